@@ -233,14 +233,8 @@ async fn every_member_reports_the_cause_of_an_election() {
         assert_eq!(election(&cluster, index, term).await.to, id(first));
     }
 
-    // Followers need a moment to connect to a new leader before they can detect its exit.
-    let direct = cluster.direct(first).await;
-    for number in 0..100 {
-        let put = direct.put("default", number.to_string(), "v").await;
-        put.expect("put");
-    }
-
     // The process of the leader ends.
+    cluster.followers_connected().await;
     cluster.member(first).kill();
     let (second, term) = lead(&cluster).await;
     for index in cluster.running() {

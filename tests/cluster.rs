@@ -310,6 +310,20 @@ impl Cluster {
         .await
     }
 
+    /// Waits until every running follower can detect the exit of the leader's process.
+    pub(crate) async fn followers_connected(&self) {
+        wait_for("all followers are connected to the leader", async || {
+            let leader = self.leader_now().await?;
+            let id = self.status(leader).await?.id;
+            let is_connected = |index: usize| {
+                let events = self.members[index].events("connected to the leader");
+                index == leader || events.last().is_some_and(|event| event["leader"] == id)
+            };
+            self.running().into_iter().all(is_connected).then_some(())
+        })
+        .await;
+    }
+
     /// Waits until every running member has applied all entries that are committed now.
     pub(crate) async fn settled(&self) {
         let leader = self.leader().await;

@@ -47,8 +47,7 @@ async fn survivors_detect_that_the_leader_process_is_gone() {
     for round in 0..3 {
         load.more(WRITES).await;
         let killed = cluster.leader().await;
-        // Followers can only miss a leader that they know.
-        cluster.settled().await;
+        cluster.followers_connected().await;
         let alarms = |cluster: &Cluster| -> usize {
             let survivors = cluster.members().iter().enumerate();
             survivors
@@ -123,6 +122,7 @@ async fn one_false_alarm_does_not_depose_the_leader() {
     let other = 3 - leader - wrong;
     let load = Load::start(&cluster, "alarm").await;
     load.more(WRITES).await;
+    cluster.followers_connected().await;
     // Only one follower sees that connections to the leader are refused.
     cluster.member(other).pause();
     links.refuse_calls_to(leader);

@@ -113,10 +113,11 @@ impl Consensus {
         loop {
             let pause = match self.call_leader(leader).await {
                 Ok((Reply::Welcome { boot, .. }, mut connection)) => {
-                    if known.is_some_and(|known| known != boot) {
-                        return "another process answers";
+                    match known.replace(boot) {
+                        None => tracing::info!(leader, "connected to the leader"),
+                        Some(known) if known != boot => return "another process answers",
+                        Some(_) => {}
                     }
-                    known = Some(boot);
                     ending = 0;
                     while let Some(Ok(_)) = connection.next().await {}
                     Duration::ZERO
@@ -141,10 +142,22 @@ impl Consensus {
         }
     }
 
+    /// Waits for the address of a member. A new follower knows its leader before it has the membership.
+    async fn wait_for_address(&self, id: u64) -> io::Result<String> {
+        let mut metrics = self.raft.server_metrics();
+        loop {
+            let membership = metrics.borrow_watched().membership_config.clone();
+            // Another task updates the table of peers, so it may lag.
+            let listed = || Some(membership.get_node(&id)?.peer_address.clone());
+            if let Some(address) = self.peers.address(id).or_else(listed) {
+                return Ok(address);
+            }
+            metrics.changed().await.map_err(io::Error::other)?;
+        }
+    }
+
     async fn call_leader(&self, leader: u64) -> io::Result<(Reply, ControlConnection)> {
-        // A new member may not have the membership yet.
-        let address = self.peers.address(leader);
-        let address = address.ok_or(io::ErrorKind::NotFound)?;
+        let address = self.wait_for_address(leader).await?;
         let request = Request::Open {
             from: self.id,
             to: leader,
