@@ -20,6 +20,7 @@ use tokio::{net::TcpStream, task::JoinSet};
 use crate::{
     cluster::{Cluster, Raftctl, Run, client_of, daemon, finish, wait_for},
     faults::clocks::WallClock,
+    http::curl::curl,
 };
 
 /// Returns a closed cluster that runs.
@@ -444,6 +445,10 @@ async fn no_secret_is_in_logs_backups_or_the_files_of_others() {
     let old = client_token.trim().parse().expect("token");
     let run = Raftctl::new(cluster.address(index)).with_token(Some(&old));
     assert_eq!(run.run(&["ns", "ls"]).code, 8);
+    // raftctl does not send the token to another cluster, but curl does.
+    let url = format!("https://{}/v1/ns", cluster.address(index));
+    let response = curl(&["--insecure", "--oauth2-bearer", client_token.trim(), &url]);
+    response.expect("response").fails(401, "unauthenticated");
 }
 
 fn collect(path: &Path, files: &mut Vec<std::path::PathBuf>) {

@@ -66,7 +66,7 @@ use std::{
 
 use common::{
     Error,
-    token::{KeyHash, TokenHash},
+    token::{KeyHash, Token, TokenKind},
 };
 use openraft::{
     Config, Raft, SnapshotPolicy, async_runtime::WatchReceiver, metrics::RaftServerMetrics,
@@ -330,11 +330,15 @@ impl Consensus {
         ids.any(|id| self.key_of(id) == Some(key))
     }
 
-    /// Returns whether this member knows a token and it has not expired. `joins` tells whether it is for a node,
-    /// or for a client.
-    pub fn has_token(&self, token: &TokenHash, joins: bool) -> bool {
+    /// Returns whether this member knows a token of this kind, and the token has not expired.
+    pub fn has_token(&self, token: &Token, kind: TokenKind) -> bool {
+        // A restored state contains the tokens of the old cluster, which name the old CA.
+        if self.keys().map(Keys::ca) != Some(token.ca()) {
+            return false;
+        }
+        let (hash, joins) = (token.hash(), kind == TokenKind::Join);
         // If the state cannot be read, the member stops when it applies the next entry.
-        state_machine::has_token(&*self.engine, token, joins, self.clock.now()).unwrap_or(false)
+        state_machine::has_token(&*self.engine, &hash, joins, self.clock.now()).unwrap_or(false)
     }
 
     /// Returns the access revision of the state, or a later one that is being applied.

@@ -232,12 +232,12 @@ impl Service {
         }
         let identity = Identity::Token(TokenId::from(&hash));
         let consensus = &self.part()?.consensus;
-        if consensus.has_token(&hash, false) {
+        if consensus.has_token(token, TokenKind::Client) {
             return Ok(identity);
         }
         // It may be new.
         self.catch_up().await?;
-        if consensus.has_token(&hash, false) {
+        if consensus.has_token(token, TokenKind::Client) {
             return Ok(identity);
         }
         rejected("the token has expired, or this member does not know it")

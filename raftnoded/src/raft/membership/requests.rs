@@ -7,7 +7,7 @@ use std::{
 
 use common::{
     Client, ClientConfig, Error,
-    token::Token,
+    token::{Token, TokenKind},
     types::{AddMemberRequest, Leader, Member, SetMemberRequest},
 };
 use openraft::ChangeMembers;
@@ -229,7 +229,7 @@ impl Consensus {
         if self.keys().is_none() {
             return Ok(());
         }
-        let is_valid = |token: &Token| self.has_token(&token.hash(), true);
+        let is_valid = |token: &Token| self.has_token(token, TokenKind::Join);
         if token.is_some_and(is_valid) {
             return Ok(());
         }
