@@ -11,9 +11,15 @@ use std::{
 };
 
 use common::{
+    Client, ClientConfig,
     token::{KeyHash, Token, TokenKind},
     transport::Credentials,
     types::{ChangeAccess, CreateToken, RemoveMemberRequest},
+};
+use rustls::{
+    crypto::aws_lc_rs::default_provider,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
+    sign::{CertifiedKey, SingleCertAndKey},
 };
 use tokio::{net::TcpStream, task::JoinSet};
 
@@ -205,8 +211,25 @@ fn exchange(address: &str, request: &str) -> String {
     String::from_utf8_lossy(&reply).into_owned()
 }
 
+/// Returns a client that identifies itself with the key of a member.
+fn impersonate(cluster: &Cluster, index: usize, address: &str) -> Client {
+    let key = cluster.members()[index].data().join("tls/member.key");
+    let path = key.to_str().expect("path");
+    let (_, pem) = openssl(&["req", "-x509", "-subj", "/CN=thief", "-key", path]);
+    let chain = vec![CertificateDer::from_pem_slice(pem.as_bytes()).expect("certificate")];
+    let key = PrivateKeyDer::from_pem_file(key).expect("key");
+    let pair = CertifiedKey::from_der(chain, key, &default_provider()).expect("matching key");
+    let ca = client_of(address).credentials().expect("token").ca();
+    let mut config = ClientConfig::new([address]);
+    config.credentials = Some(Credentials::member(
+        ca,
+        Arc::new(SingleCertAndKey::from(pair)),
+    ));
+    Client::new(config)
+}
+
 #[tokio::test]
-async fn a_removed_member_cannot_come_back_with_an_old_copy() {
+async fn a_removed_member_loses_its_connections_and_cannot_come_back() {
     let mut cluster = start(3, &[]).await;
     cluster.settled().await;
     let leader = cluster.leader().await;
@@ -214,12 +237,18 @@ async fn a_removed_member_cannot_come_back_with_an_old_copy() {
     let copy = cluster.directory().join("copy");
     cluster.member(removed).kill();
     cluster.members()[removed].copy_data(&copy);
+    let thief = impersonate(&cluster, removed, cluster.address(leader));
+    thief.revision().await.expect("the key is still valid");
     let client = cluster.client().await;
     let request = RemoveMemberRequest {
         id: removed as u64 + 1,
         force: false,
     };
     client.remove_member(request).await.expect("removal");
+    wait_for("the open connection ends", async || {
+        thief.revision().await.err()
+    })
+    .await;
     cluster.member(removed).set_data(&copy);
     let (code, stderr) = cluster.member(removed).refused().await;
     assert_eq!(code, Some(6), "{stderr}");
@@ -506,7 +535,7 @@ async fn raftctl_remembers_a_login_for_its_user_only() {
     let refused = raftctl(&["ns", "create", "secret"]);
     assert_eq!(refused.code, 8, "{}", refused.stderr);
     for words in [
-        "\"message\":\"login\"",
+        "\"message\":\"login\",\"from\":\"127.0.0.1:",
         "\"message\":\"create token\"",
         "\"subject\":\"manage:secret\"",
     ] {
@@ -546,17 +575,17 @@ async fn without_its_audit_log_a_member_rejects_changes() {
     fs::rename(&file, directory.path().join("rotated")).expect("renamed file");
     let added = add("ada");
     assert_eq!(added.code, 0, "{}", added.stderr);
-    wait_for("both lines are in a new file", async || {
+    wait_for("a new file has two lines for each change", async || {
         let text = fs::read_to_string(&file).expect("file");
-        let grants = text
-            .lines()
-            .filter(|line| line.contains("user ada: monitor"));
-        let results = grants.map(|line| {
-            let line: serde_json::Value = serde_json::from_str(line).expect("JSON");
+        let lines = text.lines().filter(|line| line.contains("user ada"));
+        let results = lines.map(|line| {
+            let line: serde_json::Value = serde_json::from_str(line).ok()?;
             line["result"].as_str().map(str::to_owned)
         });
-        let results: Option<Vec<String>> = results.collect();
-        (results? == ["started", "ok"]).then_some(())
+        let mut results: Vec<String> = results.collect::<Option<_>>()?;
+        results.sort();
+        // The user and its token.
+        (results == ["ok", "ok", "started", "started"]).then_some(())
     })
     .await;
 

@@ -330,6 +330,19 @@ impl Consensus {
         ids.any(|id| self.key_of(id) == Some(key))
     }
 
+    /// Waits until no current member has this key.
+    pub async fn key_revoked(&self, key: KeyHash) {
+        let mut metrics = self.raft.server_metrics();
+        while self.is_member_key(key) {
+            let membership = metrics.borrow_watched().membership_config.clone();
+            let is_listed = membership.nodes().any(|(_, info)| info.key == Some(key));
+            // Other keys are valid until the removal is applied, which the metrics do not report.
+            if !is_listed || metrics.changed().await.is_err() {
+                tokio::time::sleep(self.settings.heartbeat).await;
+            }
+        }
+    }
+
     /// Returns whether this member knows a token of this kind, and the token has not expired.
     pub fn has_token(&self, token: &Token, kind: TokenKind) -> bool {
         // A restored state contains the tokens of the old cluster, which name the old CA.

@@ -206,24 +206,14 @@ impl PeerServer {
                             boot: self.node.boot,
                         };
                         connection.send(welcome).await?;
-                        let from = from.node;
-                        return match channel {
-                            Channel::Append => {
-                                consensus
-                                    .serve_append(from, protocol::open(connection))
-                                    .await
-                            }
-                            Channel::Control | Channel::Watch => {
-                                let connection = protocol::open(connection);
-                                consensus
-                                    .serve_control(from, &self.node.name, connection)
-                                    .await
-                            }
-                            Channel::Snapshot => {
-                                consensus
-                                    .serve_snapshot(from, protocol::open(connection))
-                                    .await
-                            }
+                        let serving =
+                            self.serve_channel(&consensus, from.node, channel, connection);
+                        let Some(peer) = peer else {
+                            return serving.await;
+                        };
+                        return tokio::select! {
+                            served = serving => served,
+                            () = consensus.key_revoked(peer.key()) => Ok(()),
                         };
                     }
                 }
@@ -258,6 +248,31 @@ impl PeerServer {
             _ => Reply::NotReady,
         };
         connection.send(reply).await
+    }
+
+    async fn serve_channel(
+        &self,
+        consensus: &Consensus,
+        from: u64,
+        channel: Channel,
+        connection: Connection<Hello, Reply>,
+    ) -> io::Result<()> {
+        match channel {
+            Channel::Append => {
+                consensus
+                    .serve_append(from, protocol::open(connection))
+                    .await
+            }
+            Channel::Control | Channel::Watch => {
+                let (name, connection) = (&self.node.name, protocol::open(connection));
+                consensus.serve_control(from, name, connection).await
+            }
+            Channel::Snapshot => {
+                consensus
+                    .serve_snapshot(from, protocol::open(connection))
+                    .await
+            }
+        }
     }
 
     /// Returns why a closed cluster rejects a request of this caller.

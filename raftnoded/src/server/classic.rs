@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::Front;
 use crate::{
     connections::Place,
-    service::{Caller, Identity},
+    service::{Caller, Identity, Protocol},
 };
 
 /// The longest message. The original reads at most 1 KiB.
@@ -49,7 +49,7 @@ pub(super) async fn serve(
         received = timeout(TIMEOUT, receive(&mut socket)) => received??,
     };
     // These messages have no token, so a closed cluster rejects them all.
-    let caller = Caller::from(&socket);
+    let caller = Caller::new(&socket, Protocol::Classic);
     let reply = match (place, received) {
         _ if let Err(error) = front.service.authenticate(caller, None).await => {
             to_vec(&failure(error.to_string()))

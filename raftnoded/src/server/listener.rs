@@ -18,7 +18,7 @@ use crate::{
     connections::{Connections, Place, Stranger},
     failure::Failure,
     keys::Handshakes,
-    service::Service,
+    service::{Protocol, Service},
 };
 
 /// The maximum number of connections that have not identified themselves.
@@ -36,21 +36,6 @@ const MORE_BYTES: Duration = Duration::from_millis(5);
 /// How long to send the last replies at shutdown.
 const LAST_REPLIES: Duration = Duration::from_secs(1);
 
-/// The protocol of a client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Protocol {
-    /// The protocol of the Rust client. The first frame is short, so its length starts with 0.
-    Rpc,
-    /// HTTP/1.1: a method, a space and a slash.
-    Http,
-    /// HTTP on a port for health checks and metrics only.
-    Health,
-    /// The Redis protocol: an array, or a line that is not HTTP.
-    Redis,
-    /// JSON objects, as in the original raftnode.
-    Classic,
-}
-
 impl Protocol {
     /// Returns the protocol that starts with these bytes, `Err` if none does, or `Ok(None)` if more bytes
     /// are needed.
@@ -65,7 +50,7 @@ impl Protocol {
                 match end.map(|end| &start[end..]) {
                     Some([b' ', b'/', ..]) => Self::Http,
                     Some([b' ']) => return Ok(None),
-                    None if start.len() < LONGEST_METHOD => return Ok(None),
+                    None if start.len() <= LONGEST_METHOD => return Ok(None),
                     _ => Self::Redis,
                 }
             }

@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 
 use crate::service::{Identity, Service};
 
-pub(crate) use listener::{Protocol, Server};
+pub(crate) use listener::Server;
 use redis::Backend;
 
 /// The longest time that a request over HTTP can ask for.

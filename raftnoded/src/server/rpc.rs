@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     connections::{Place, Stranger},
     keys::Keys,
-    service::{Caller, Identity, Service, Session},
+    service::{Caller, Identity, Protocol, Service, Session},
 };
 use conversation::converse;
 
@@ -74,7 +74,9 @@ async fn check(
         );
         return Err(HelloReply::Refused { message });
     }
-    let sender = service.authenticate(caller, hello.token.as_ref()).await;
+    let sender = service
+        .authenticate(caller, hello.token.clone().map(Ok))
+        .await;
     let sender = sender.map_err(|error| match error {
         Error::Unauthenticated { message } => HelloReply::Unauthenticated { message },
         error => busy(format!("the token cannot be checked now: {error}")),
@@ -100,7 +102,7 @@ pub(super) async fn serve(
     relays: &Semaphore,
     stopping: CancellationToken,
 ) -> std::io::Result<()> {
-    let caller = Caller::from(&socket);
+    let caller = Caller::new(&socket, Protocol::Rpc);
     let mut connection: Connection<Hello, HelloReply> = framed(socket, MAX_HANDSHAKE_BYTES);
     let greeting = tokio::select! {
         () = stopping.cancelled() => return Ok(()),
@@ -119,6 +121,11 @@ pub(super) async fn serve(
         }
     };
     drop(stranger);
+    // A token is checked with each request, but the key of a member only once.
+    let _removal = match hello.token {
+        None => service.close_on_removal(caller, stopping.clone()),
+        Some(_) => None,
+    };
     if let Some(id) = hello.member {
         let welcome = service.welcome();
         if id != welcome.node_id {

@@ -14,11 +14,11 @@
 //! The functions that read the state or propose a command take a [`Permit`], and only the check creates
 //! one.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use common::{
     Error,
-    token::{KeyHash, Token, TokenId, TokenKind},
+    token::{InvalidToken, KeyHash, Token, TokenId, TokenKind},
     transport::Socket,
     types::{
         Command, Comparison, Consistency, Edit, GetRevision, Grant, Operation, Query, QueryReply,
@@ -27,6 +27,8 @@ use common::{
 };
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
+use strum::{IntoStaticStr, VariantArray};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{Call, Part, Service, internal};
 use crate::state_machine::{self, Account, Author};
@@ -40,27 +42,47 @@ const RECHECK: Duration = Duration::from_millis(1);
 /// The maximum number of users in memory.
 const MAX_ACCOUNTS: usize = 10_000;
 
-/// The evidence that a connection has about its client.
+/// The protocol of a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "lowercase")]
+pub(crate) enum Protocol {
+    /// The protocol of the Rust client. The first frame is short, so its length starts with 0.
+    Rpc,
+    /// HTTP/1.1: a method, a space and a slash.
+    Http,
+    /// HTTP on a port for health checks and metrics only.
+    Health,
+    /// The Redis protocol: an array, or a line that is not HTTP.
+    Redis,
+    /// JSON objects, as in the original raftnode.
+    Classic,
+}
+
+/// The client of a connection, before authentication.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Caller {
+    pub(super) address: Option<SocketAddr>,
+    pub(super) protocol: Protocol,
     is_encrypted: bool,
     /// The key of its certificate. Members have one.
     key: Option<KeyHash>,
 }
 
 impl Caller {
+    pub(crate) fn new(socket: &Socket, protocol: Protocol) -> Self {
+        // Members use no other protocol.
+        let peer = socket.peer().filter(|_| protocol == Protocol::Rpc);
+        Self {
+            address: socket.tcp().peer_addr().ok(),
+            protocol,
+            is_encrypted: matches!(socket, Socket::Tls(_)),
+            key: peer.map(|peer| peer.key()),
+        }
+    }
+
     /// Returns whether the connection uses TLS.
     pub(crate) fn is_encrypted(self) -> bool {
         self.is_encrypted
-    }
-}
-
-impl From<&Socket> for Caller {
-    fn from(socket: &Socket) -> Self {
-        Self {
-            is_encrypted: matches!(socket, Socket::Tls(_)),
-            key: socket.peer().map(|peer| peer.key()),
-        }
     }
 }
 
@@ -189,13 +211,13 @@ impl Service {
     pub(crate) async fn authenticate(
         &self,
         caller: Caller,
-        token: Option<&Token>,
+        token: Option<Result<Token, InvalidToken>>,
     ) -> Result<Identity, Error> {
         let Some(keys) = &self.about.keys else {
             return Ok(Identity::Cluster);
         };
-        let rejected = |message| {
-            self.audit.login(message);
+        let rejected = |message: &str| {
+            self.audit.login(caller, message);
             Err(unauthenticated(message))
         };
         // Without a token, it is no failed login: probes look for a server.
@@ -223,6 +245,10 @@ impl Service {
                 "this cluster is closed, and the request has no token; `raftctl token new USER` creates one",
             );
         };
+        let token = match &token {
+            Ok(token) => token,
+            Err(error) => return rejected(&error.to_string()),
+        };
         if token.kind() != TokenKind::Client {
             return rejected("this token lets a node join, and a client needs one with rnt_");
         }
@@ -241,6 +267,20 @@ impl Service {
             return Ok(identity);
         }
         rejected("the token has expired, or this member does not know it")
+    }
+
+    /// Cancels `connection` when its caller is removed from the cluster, if the caller is a member. Dropping
+    /// the result ends the wait.
+    pub(crate) fn close_on_removal(
+        &self,
+        caller: Caller,
+        connection: CancellationToken,
+    ) -> Option<AbortOnDropHandle<()>> {
+        let (key, part) = (caller.key?, Arc::clone(self.part.get()?));
+        Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            part.consensus.key_revoked(key).await;
+            connection.cancel();
+        })))
     }
 
     /// Returns the user of a sender, unless the sender has all rights or its token is not valid any more.
@@ -278,7 +318,7 @@ impl Service {
             self.catch_up().await?;
             let checked = self.check(token, &need);
             if let Err(Error::Forbidden { user, missing }) = &checked {
-                self.audit.request(user, missing);
+                self.audit.request(user, token, missing);
             }
             checked
         })

@@ -15,6 +15,7 @@ use std::{
 
 use common::{
     Error, json,
+    token::TokenId,
     types::{ChangeAccess, Command, Grant, ScheduleChange},
 };
 use futures::future::BoxFuture;
@@ -22,11 +23,12 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::task::{JoinHandle, spawn_blocking};
 
-use super::{Service, access::Identity, internal};
+use super::{Caller, Identity, Service, internal};
 use crate::{backup, connections::LogLimit};
 
 /// The audit lines of a member.
 pub(super) struct Audit {
+    member: String,
     file: Option<PathBuf>,
     /// Failed logins and requests without rights. A broken client repeats them, so most are only counted.
     logins: Mutex<Repeated>,
@@ -54,8 +56,12 @@ impl Repeated {
 #[derive(Clone, Default, Serialize)]
 pub(super) struct Line {
     at: String,
+    member: String,
     user: Option<String>,
     token: Option<String>,
+    /// The address and protocol of a failed login.
+    from: Option<String>,
+    protocol: Option<&'static str>,
     action: &'static str,
     subject: String,
     result: String,
@@ -67,7 +73,8 @@ impl Line {
     fn log(&self) {
         let (user, token, subject) = (&self.user, &self.token, &self.subject);
         let (result, omitted) = (&self.result, self.omitted);
-        tracing::info!(target: "audit", user, token, subject, result, omitted, "{}", self.action);
+        let (from, protocol, action) = (&self.from, self.protocol, self.action);
+        tracing::info!(target: "audit", user, token, from, protocol, subject, result, omitted, "{action}");
     }
 
     fn append_to(&self, file: &Path) -> io::Result<()> {
@@ -83,17 +90,20 @@ pub(crate) fn open(file: &Path) -> io::Result<std::fs::File> {
 }
 
 impl Audit {
-    pub(super) fn new(file: Option<PathBuf>) -> Self {
+    pub(super) fn new(member: String, file: Option<PathBuf>) -> Self {
         Self {
+            member,
             file,
             logins: Mutex::default(),
             requests: Mutex::default(),
         }
     }
 
-    pub(super) fn login(&self, reason: &str) {
+    pub(super) fn login(&self, caller: Caller, reason: &str) {
         if let Some(omitted) = self.logins.lock().count() {
             self.write(Line {
+                from: caller.address.map(|address| address.to_string()),
+                protocol: Some(caller.protocol.into()),
                 action: "login",
                 result: reason.to_owned(),
                 omitted: Some(omitted),
@@ -102,10 +112,11 @@ impl Audit {
         }
     }
 
-    pub(super) fn request(&self, user: &str, missing: &Grant) {
+    pub(super) fn request(&self, user: &str, token: TokenId, missing: &Grant) {
         if let Some(omitted) = self.requests.lock().count() {
             self.write(Line {
                 user: Some(user.to_owned()),
+                token: Some(token.to_string()),
                 action: "request",
                 subject: missing.to_string(),
                 result: "forbidden".to_owned(),
@@ -122,6 +133,7 @@ impl Audit {
             return None;
         };
         line.at = json::time::date(backup::now());
+        line.member.clone_from(&self.member);
         // The disk may hang.
         Some(spawn_blocking(move || {
             let written = line.append_to(&file);

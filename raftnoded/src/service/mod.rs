@@ -59,7 +59,7 @@ use read::views;
 use route::Forwarder;
 use support::SlowRequests;
 
-pub(crate) use access::{Caller, Identity};
+pub(crate) use access::{Caller, Identity, Protocol};
 pub(crate) use api::Session;
 pub(crate) use audit::open as open_audit_log;
 pub use limits::{Bounds, check_name};
@@ -175,7 +175,7 @@ impl Service {
             part: OnceLock::new(),
             forwarder: Forwarder::new(about.keys.as_deref()),
             accounts: Accounts::default(),
-            audit: Audit::new(about.config.audit_log.clone()),
+            audit: Audit::new(about.name.clone(), about.config.audit_log.clone()),
             views: views(),
             backups: backups(),
             usage: LatestUsage::default(),

@@ -33,7 +33,7 @@ use tower_service::Service;
 use super::{Front, error::Problem, guard, health_router, request::token, router};
 use crate::{
     connections::{Place, Stranger},
-    service::{Caller, Identity},
+    service::{Caller, Identity, Protocol},
 };
 
 /// How long the head of a request may take.
@@ -87,7 +87,7 @@ impl Server {
         stopping: CancellationToken,
     ) -> io::Result<()> {
         let is_local = socket.tcp().local_addr()?.ip().is_loopback();
-        let caller = Caller::from(&socket);
+        let caller = Caller::new(&socket, Protocol::Http);
         let stranger = Arc::new(Mutex::new(Some(stranger)));
         let service = service_fn(|request| {
             self.respond(request, is_local, place, caller, Arc::clone(&stranger))
@@ -144,10 +144,14 @@ impl Server {
         let front = Arc::clone(&self.front);
         let is_free = self.is_free;
         Box::pin(async move {
-            let authenticated = match token(request.headers()) {
-                _ if is_free => Ok(Identity::Cluster),
-                Ok(token) => front.service.authenticate(caller, token.as_ref()).await,
-                Err(error) => Err(error),
+            let authenticated = match is_free {
+                true => Ok(Identity::Cluster),
+                false => {
+                    front
+                        .service
+                        .authenticate(caller, token(request.headers()))
+                        .await
+                }
             };
             // Browsers ask without credentials what a website may do.
             let is_free = request.method() == Method::OPTIONS

@@ -20,7 +20,7 @@ use common::{
         self,
         time::{parse_duration, parse_ttl},
     },
-    token::Token,
+    token::{InvalidToken, Token},
     types::{Condition, Consistency, LeaseId, Revision, Tag},
 };
 use http_body_util::{BodyExt, LengthLimitError, Limited};
@@ -46,10 +46,8 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const BODY_PAUSE: Duration = Duration::from_secs(10);
 
 /// Returns the token in the header `Authorization`: as a bearer, or as the password of any user.
-pub(super) fn token(headers: &HeaderMap) -> Result<Option<Token>, Error> {
-    let Some(value) = headers.get(header::AUTHORIZATION) else {
-        return Ok(None);
-    };
+pub(super) fn token(headers: &HeaderMap) -> Option<Result<Token, InvalidToken>> {
+    let value = headers.get(header::AUTHORIZATION)?;
     let read = || {
         let (scheme, value) = value.to_str().ok()?.split_once(' ')?;
         if scheme.eq_ignore_ascii_case("bearer") {
@@ -59,13 +57,7 @@ pub(super) fn token(headers: &HeaderMap) -> Result<Option<Token>, Error> {
         let (_, password) = str::from_utf8(&decoded).ok()?.split_once(':')?;
         password.parse().ok()
     };
-    match read() {
-        Some(token) => Ok(Some(token)),
-        None => Err(unauthenticated(
-            "the header Authorization has no complete token; send `Bearer rnt_...`, or the token as the \
-             password",
-        )),
-    }
+    Some(read().ok_or(InvalidToken))
 }
 
 fn unauthenticated(message: &str) -> Error {

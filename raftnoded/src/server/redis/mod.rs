@@ -48,7 +48,7 @@ use tokio_util::sync::CancellationToken;
 use super::Front;
 use crate::{
     connections::{Place, Stranger},
-    service::{Caller, Identity},
+    service::{Caller, Identity, Protocol},
 };
 use commands::{Alone, Answer, Cursors, Pattern, Planned, Results, Scan};
 use pipeline::{Pipeline, only_read};
@@ -129,7 +129,7 @@ impl Server {
         let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
         let mut connection = Connection {
             server: self,
-            caller: Caller::from(&socket),
+            caller: Caller::new(&socket, Protocol::Redis),
             sender: Identity::Cluster,
             backend: self.front.backend(Identity::Cluster),
             stranger: self.front.service.keys().map(|_| stranger),
@@ -265,13 +265,12 @@ impl Connection<'_> {
     ) -> Option<Reply> {
         let service = &self.server.front.service;
         service.keys()?;
-        let (token, code) = match token {
-            Some(Ok(token)) => (Some(token), "WRONGPASS"),
-            Some(Err(error)) => return Some(Reply::Error(format!("WRONGPASS {error}"))),
+        let code = match token {
+            Some(_) => "WRONGPASS",
             None if self.stranger.is_none() => return None,
-            None => (None, "NOAUTH"),
+            None => "NOAUTH",
         };
-        match service.authenticate(self.caller, token.as_ref()).await {
+        match service.authenticate(self.caller, token).await {
             Ok(sender) => {
                 self.stranger = None;
                 self.sender = sender;
