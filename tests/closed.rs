@@ -24,7 +24,7 @@ use rustls::{
 use tokio::{net::TcpStream, task::JoinSet};
 
 use crate::{
-    cluster::{Cluster, Raftctl, Run, client_of, daemon, finish, wait_for},
+    cluster::{Cluster, DEFAULT_TIMEOUT, Raftctl, Run, client_of, daemon, finish, wait_for},
     faults::clocks::WallClock,
     http::curl::curl,
 };
@@ -138,6 +138,8 @@ async fn strangers_get_an_error_that_says_what_to_do() {
             "401 Unauthorized",
         ),
         (r#"{"type":"ping"}"#, "this cluster is closed"),
+        // The connection ends because no login follows.
+        ("PING\r\n", "-NOAUTH"),
     ] {
         let reply = exchange(&address, request);
         assert!(reply.contains(words), "{reply}");
@@ -202,12 +204,22 @@ async fn strangers_get_an_error_that_says_what_to_do() {
 
 /// Sends a plaintext request and returns the reply.
 fn exchange(address: &str, request: &str) -> String {
-    use std::io::{Read, Write};
+    use std::io::{ErrorKind, Read, Write};
     let mut socket = StdStream::connect(address).expect("connection");
     socket.write_all(request.as_bytes()).expect("request");
     let mut reply = Vec::new();
-    // The server closes the connection.
-    let _ = socket.read_to_end(&mut reply);
+    socket
+        .set_read_timeout(Some(DEFAULT_TIMEOUT))
+        .expect("timeout");
+    let error = socket
+        .read_to_end(&mut reply)
+        .err()
+        .map(|error| error.kind());
+    assert_ne!(
+        error,
+        Some(ErrorKind::WouldBlock),
+        "the connection stays open"
+    );
     String::from_utf8_lossy(&reply).into_owned()
 }
 

@@ -35,17 +35,17 @@ use bytes::{Bytes, BytesMut};
 use common::{
     Client, Error, Rejection,
     token::{InvalidToken, Token},
-    transport::Socket,
+    transport::{MAX_HANDSHAKE_BYTES, Socket},
     types::{Comparison, Entry, Get, Run, RunReply, Step, StepResult, Target},
 };
 use futures::TryStreamExt;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    time::timeout,
+    time::{Instant, sleep_until, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
-use super::Front;
+use super::{Front, rpc::GREETING};
 use crate::{
     connections::{Place, Stranger},
     service::{Caller, Identity, Protocol},
@@ -122,9 +122,10 @@ impl Server {
         stopping: CancellationToken,
     ) -> io::Result<()> {
         if place == Place::Taken {
-            return socket
+            socket
                 .write_all(b"-ERR max number of clients reached\r\n")
-                .await;
+                .await?;
+            return socket.shutdown().await;
         }
         let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
         let mut connection = Connection {
@@ -303,6 +304,7 @@ impl Connection<'_> {
     async fn converse(&mut self, stopping: CancellationToken) -> io::Result<()> {
         let mut parser = Parser::new(self.session.bounds.max_frame_bytes());
         let mut input = BytesMut::new();
+        let login_deadline = Instant::now() + GREETING;
         while !self.session.closing && !stopping.is_cancelled() {
             let mut requests = Vec::new();
             let mut bytes = 0;
@@ -326,6 +328,13 @@ impl Connection<'_> {
                 return Ok(());
             }
             self.flush().await?;
+            let needs_login = self.stranger.is_some();
+            if needs_login && input.len() > MAX_HANDSHAKE_BYTES {
+                self.write(&Reply::Error(
+                    "NOAUTH send AUTH before a large command".to_owned(),
+                ));
+                return Ok(());
+            }
             if !is_idle {
                 continue;
             }
@@ -336,6 +345,7 @@ impl Connection<'_> {
                 () = stopping.cancelled() => return Ok(()),
                 read = reading => read?,
                 () = tokio::time::sleep(PAUSE), if is_partial => 0,
+                () = sleep_until(login_deadline), if needs_login => 0,
             };
             if read == 0 {
                 return Ok(());
@@ -498,7 +508,8 @@ impl Connection<'_> {
         while !self.output.is_empty() {
             timeout(PAUSE, self.socket.write_buf(&mut self.output)).await??;
         }
-        Ok(())
+        // TLS buffers the bytes that the socket did not accept.
+        timeout(PAUSE, self.socket.flush()).await?
     }
 }
 

@@ -46,6 +46,7 @@ pub(super) async fn relay(
     };
     let mut client = client.into_parts();
     member.write_all(&client.read_buf).await?;
+    member.flush().await?;
     tokio::select! {
         () = stopping.cancelled() => Ok(()),
         copied = copy_bidirectional(&mut client.io, &mut member) => copied.map(|_| ()),
