@@ -544,6 +544,27 @@ async fn raftctl_remembers_a_login_for_its_user_only() {
     let unknown = raftctl(&["--context", "other", "get", "default", "k"]);
     assert_eq!(unknown.code, 3, "{}", unknown.stderr);
 
+    // A login is enough to set up curl, with any name in the certificate.
+    let ca = home.path().join("ca.pem").display().to_string();
+    fs::write(&ca, raftctl(&["ca", "show"]).stdout).expect("file");
+    let (route, user) = (
+        format!("::{address}"),
+        format!("app:{}", added.text().trim()),
+    );
+    let url = "https://raftnode.internal/v1/kv/default/k";
+    let response = curl(&[
+        "--noproxy",
+        "*",
+        "--cacert",
+        &ca,
+        "--connect-to",
+        &route,
+        "-u",
+        &user,
+        url,
+    ]);
+    assert_eq!(response.expect("response").expect(200).body, b"v");
+
     let refused = raftctl(&["ns", "create", "secret"]);
     assert_eq!(refused.code, 8, "{}", refused.stderr);
     for words in [

@@ -13,7 +13,7 @@ use common::{Error, Rejection, transport::MAX_TIMEOUT};
 use crate::{
     access::{Access, AccessArgs},
     commands::{
-        Session, args::duration, backup, bench, bloom, completion, context, count, debug, del,
+        Session, args::duration, backup, bench, bloom, ca, completion, context, count, debug, del,
         edit, elect, export, get, hll, import, incr, leader, lease, lock, log_level, ls, man,
         members, ns, put, slow, snapshot, status, token, touch, tui, txn, user, version, watch,
     },
@@ -202,6 +202,9 @@ enum Command {
     /// Manage tokens, which identify users
     #[command(subcommand)]
     Token(token::Command),
+    /// Show the certificate authority of a closed cluster
+    #[command(subcommand)]
+    Ca(ca::Command),
     /// Log in to a cluster, and use it by default
     ///
     /// Asks for your token, unless --token-file or RAFTCTL_TOKEN has it, and stores it in a file that only you
@@ -346,6 +349,7 @@ impl Command {
             Self::User(command) => user::run_user(command, session).await,
             Self::Role(command) => user::run_role(command, session).await,
             Self::Token(command) => token::run(command, session).await,
+            Self::Ca(ca::Command::Show) => ca::show(session).await,
             Self::Login(args) => context::login(args, session).await,
             Self::Context(command) => context::run(command, session),
             Self::Whoami => user::whoami(session).await,

@@ -15,6 +15,7 @@ use std::{
     time::Duration,
 };
 
+use data_encoding::BASE64;
 use rustls::{
     ClientConfig, DigitallySignedStruct, DistinguishedName, RootCertStore, ServerConfig,
     SignatureScheme,
@@ -175,6 +176,19 @@ impl Peer {
     /// Returns the hash of its public key.
     pub fn key(&self) -> KeyHash {
         self.key
+    }
+
+    /// Returns the certificate of the CA with this key as PEM, if the peer sent it.
+    pub fn ca_certificate(&self, ca: KeyHash) -> Option<String> {
+        let certificate = self.certificates.iter().find(|it| key_of(it) == Some(ca))?;
+        // Lines have 64 characters (RFC 7468, section 2).
+        let lines: String = certificate
+            .chunks(48)
+            .map(|line| BASE64.encode(line) + "\n")
+            .collect();
+        Some(format!(
+            "-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n"
+        ))
     }
 
     /// Returns whether the CA with this key has signed its certificate.

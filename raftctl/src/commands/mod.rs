@@ -4,6 +4,7 @@ pub(crate) mod args;
 pub(crate) mod backup;
 pub(crate) mod bench;
 pub(crate) mod bloom;
+pub(crate) mod ca;
 pub(crate) mod child;
 pub(crate) mod completion;
 pub(crate) mod context;

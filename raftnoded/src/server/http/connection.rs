@@ -86,8 +86,9 @@ impl Server {
         stranger: Stranger,
         stopping: CancellationToken,
     ) -> io::Result<()> {
-        let is_local = socket.tcp().local_addr()?.ip().is_loopback();
         let caller = Caller::new(&socket, Protocol::Http);
+        // With TLS, the certificate prevents DNS rebinding.
+        let is_local = !caller.is_encrypted() && socket.tcp().local_addr()?.ip().is_loopback();
         let stranger = Arc::new(Mutex::new(Some(stranger)));
         let service = service_fn(|request| {
             self.respond(request, is_local, place, caller, Arc::clone(&stranger))

@@ -113,6 +113,7 @@ fn cors(origins: &[HeaderValue]) -> CorsLayer {
             header::IF_MATCH,
             header::IF_NONE_MATCH,
             request::IDEMPOTENCY_KEY,
+            watch::LAST_EVENT_ID,
         ])
         .expose_headers([header::ETAG, header::RETRY_AFTER, request::AGE])
         .max_age(PREFLIGHT)

@@ -98,6 +98,12 @@ fn describe() -> serde_json::Result<Value> {
         operation["responses"]["431"] = oversized;
     }
     document["components"]["schemas"]["Transaction"] = serde_json::from_str(TRANSACTION)?;
+    document["components"]["securitySchemes"]["token"] = json!({
+        "type": "http",
+        "scheme": "bearer",
+        "description": "A token from `raftctl user add`. Only a closed cluster requires it.",
+    });
+    document["security"] = json!([{}, {"token": []}]);
     Ok(document)
 }
 

@@ -35,7 +35,7 @@ use super::{
 use crate::server::MAX_TIMEOUT;
 
 /// The `id` of the last event that a client has received.
-const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
+pub(super) const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
 /// How often a stream without changes sends a comment.
 const HEARTBEAT: Duration = Duration::from_secs(15);

@@ -1,0 +1,47 @@
+//! `raftctl ca`: the certificate authority of a closed cluster.
+
+use common::{token::TokenKind, transport};
+use tokio::time::timeout;
+
+use super::{Session, token::authority};
+use crate::output::{Exit, Failure, Record};
+
+const EXAMPLES: &str = "\
+Examples:
+  raftctl ca show > ca.pem
+  curl --cacert ca.pem --oauth2-bearer $TOKEN https://10.0.0.1:7420/v1/ns
+  redis-cli --tls --cacert ca.pem -h 10.0.0.1 -p 7420 --askpass";
+
+/// The subcommands of `raftctl ca`.
+#[derive(clap::Subcommand, Debug)]
+pub(crate) enum Command {
+    /// Print the CA certificate, which HTTP and Redis clients need
+    ///
+    /// Your token identifies the CA, so no other server can supply the certificate. The output is PEM and
+    /// contains no secret.
+    #[command(after_help = EXAMPLES)]
+    Show,
+}
+
+pub(crate) async fn show(session: &Session) -> Result<(), Failure> {
+    let ca = authority(TokenKind::Client, session).await?;
+    let config = session.config();
+    for address in &config.endpoints {
+        let connecting = transport::connect(address, config.credentials.as_ref());
+        if let Ok(Ok(socket)) = timeout(config.connect_timeout, connecting).await
+            && let Some(pem) = socket.peer().and_then(|peer| peer.ca_certificate(ca))
+        {
+            let record = Record::new().field("certificate", &pem);
+            return match session.output.is_json() {
+                true => session.output.print(&record),
+                false => session.output.raw(pem),
+            };
+        }
+    }
+    let failure = Failure::new(
+        Exit::UNREACHABLE,
+        "unreachable",
+        "no member sent the CA certificate",
+    );
+    Err(failure.with_hint("check the members with `raftctl status`"))
+}
