@@ -361,7 +361,7 @@ impl Command {
             Self::Debug(command) => debug::run(command, session).await,
             Self::Bench(command) => bench::run(command, session).await,
             Self::Completion(args) => completion::run(args, session),
-            Self::Man(args) => man::run(args),
+            Self::Man(args) => man::run(args, Cli::command()),
             Self::Version => version::run(session),
         }
     }

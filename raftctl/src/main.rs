@@ -33,7 +33,7 @@ fn main() -> ExitCode {
     if let Some(exit) = commands::child::stand_guard(&arguments) {
         return exit;
     }
-    if let Some(exit) = commands::completion::answer(&arguments) {
+    if let Some(exit) = commands::completion::answer::<Cli>(&arguments) {
         return exit;
     }
     let cli = match Cli::from_arguments(&arguments) {

@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use clap::{ColorChoice, CommandFactory, FromArgMatches};
+use clap::{ArgMatches, ColorChoice, CommandFactory, FromArgMatches};
 use clap_complete::{
     CompleteEnv, Shell,
     engine::{ArgValueCompleter, CompletionCandidate},
@@ -29,7 +29,6 @@ use common::{
 use super::Session;
 use crate::{
     access::AccessArgs,
-    cli::Cli,
     output::{Failure, Format, Output},
     prompt::Prompt,
 };
@@ -76,8 +75,9 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<(), Failure> {
 }
 
 /// Prints completions if a shell requests them. Otherwise, returns `None`.
-pub(crate) fn answer(arguments: &[OsString]) -> Option<ExitCode> {
-    let completions = CompleteEnv::with_factory(|| command(arguments)).var(VARIABLE);
+pub(crate) fn answer<Cli: CommandFactory>(arguments: &[OsString]) -> Option<ExitCode> {
+    let completions =
+        CompleteEnv::with_factory(|| command(Cli::command(), arguments)).var(VARIABLE);
     let directory = env::current_dir().ok();
     match completions.try_complete(arguments, directory.as_deref()) {
         Ok(false) => None,
@@ -87,11 +87,15 @@ pub(crate) fn answer(arguments: &[OsString]) -> Option<ExitCode> {
 }
 
 /// Returns the command line for a request with these arguments: `raftctl -- raftctl get de`.
-fn command(arguments: &[OsString]) -> clap::Command {
+fn command(cli: clap::Command, arguments: &[OsString]) -> clap::Command {
     let typed = arguments.iter().skip_while(|word| *word != "--").skip(1);
-    let typed: Arc<[OsString]> = typed.cloned().collect();
+    let typed: Vec<OsString> = typed.cloned().collect();
     let last = typed.last().map(OsString::as_os_str).unwrap_or_default();
-    let mut command = with_names(Cli::command(), &typed);
+    let parser = cli.clone().ignore_errors(true);
+    let matches = parser
+        .try_get_matches_from(joined(&typed))
+        .unwrap_or_default();
+    let mut command = with_names(cli, &Arc::new(matches));
     if !is_option(last) {
         // The names would drown among the options.
         command = without_options(command)
@@ -116,7 +120,7 @@ fn without_options(command: clap::Command) -> clap::Command {
 }
 
 /// Adds the names in the cluster to all arguments that take one.
-fn with_names(command: clap::Command, typed: &Arc<[OsString]>) -> clap::Command {
+fn with_names(command: clap::Command, typed: &Arc<ArgMatches>) -> clap::Command {
     command
         .mut_args(|argument| {
             let kind = argument.get_value_names().and_then(|names| names.first());
@@ -143,7 +147,7 @@ fn with_names(command: clap::Command, typed: &Arc<[OsString]>) -> clap::Command 
 }
 
 /// Asks the cluster for all names of a kind.
-fn names(kind: &str, typed: &[OsString]) -> Option<Vec<String>> {
+fn names(kind: &str, typed: &ArgMatches) -> Option<Vec<String>> {
     let session = session(typed)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -174,10 +178,8 @@ fn names(kind: &str, typed: &[OsString]) -> Option<Vec<String>> {
 }
 
 /// Returns how to reach the cluster, with the options that were typed before the Tab.
-fn session(typed: &[OsString]) -> Option<Session> {
-    let parser = Cli::command().ignore_errors(true);
-    let matches = parser.try_get_matches_from(joined(typed)).ok()?;
-    let access = AccessArgs::from_arg_matches(&matches).ok()?;
+fn session(typed: &ArgMatches) -> Option<Session> {
+    let access = AccessArgs::from_arg_matches(typed).ok()?;
     let access = access.resolve().ok()?;
     // A member that is down must leave time for the others.
     let output = Output::new(Format::Table, ColorChoice::Never, true, false);

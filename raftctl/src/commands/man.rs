@@ -2,9 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::CommandFactory;
-
-use crate::{cli::Cli, output::Failure};
+use crate::output::Failure;
 
 /// The arguments of `raftctl man`.
 #[derive(clap::Args, Debug)]
@@ -14,8 +12,8 @@ pub(crate) struct Args {
     directory: PathBuf,
 }
 
-pub(crate) fn run(args: &Args) -> Result<(), Failure> {
+pub(crate) fn run(args: &Args, cli: clap::Command) -> Result<(), Failure> {
     let directory = &args.directory;
-    clap_mangen::generate_to(Cli::command(), directory)
+    clap_mangen::generate_to(cli, directory)
         .map_err(|error| Failure::io(format!("cannot write to {}", directory.display()), &error))
 }
