@@ -358,7 +358,17 @@ async fn openssl_confirms_protocol_and_chain() {
         })
         .await;
     }
-    assert_eq!(local(&cluster, 0, &["put", "default", "k", "v"]).code, 0);
+    let token = local(&cluster, 0, &["user", "add", "prometheus", "monitor"]).text();
+    let url = format!("https://{address}/metrics");
+    let metrics = curl(&["--insecure", "--oauth2-bearer", token.trim(), &url]).expect("response");
+    let metrics = String::from_utf8(metrics.expect(200).body).expect("text");
+    let name = "raftnode_certificate_expiry_timestamp_seconds ";
+    let expiry = metrics
+        .lines()
+        .find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok());
+    let now = SystemTime::UNIX_EPOCH.elapsed().expect("date").as_secs();
+    // The default of openssl is 30 days.
+    assert_eq!((expiry.expect("metric") - now).div_ceil(86_400), 30);
 }
 
 /// Runs openssl with an empty input. Returns whether it succeeded, and its output.

@@ -56,18 +56,63 @@ fn queries(dashboard: &Value) -> Vec<String> {
         .collect()
 }
 
+/// Returns the metrics of a member, after promtool has checked them.
+fn scrape(cluster: &Cluster, index: usize, path: &str) -> String {
+    let url = format!("http://{}{path}", cluster.address(index));
+    let metrics = curl(&[&url]).expect("response").expect(200);
+    let file = cluster.directory().join("metrics");
+    fs::write(&file, &metrics.body).expect("file");
+    packages::run(promtool(&["check", "metrics"]).stdin(File::open(&file).expect("file")));
+    String::from_utf8(metrics.body).expect("text")
+}
+
+#[tokio::test]
+async fn metrics_count_namespaces_and_their_content() {
+    let cluster = Cluster::single(&[]).await;
+    for command in [
+        "ns create shop --max-keys 5",
+        "put shop k value",
+        "put default k v",
+        "lease grant 1h",
+    ] {
+        let run = cluster
+            .raftctl(0)
+            .run(&command.split(' ').collect::<Vec<_>>());
+        assert_eq!(run.code, 0, "{}", run.stderr);
+    }
+    let served = scrape(&cluster, 0, "/metrics/namespaces?prefix=sh");
+    let samples = served
+        .lines()
+        .filter_map(|line| line.strip_prefix("raftnode_namespace_"));
+    let expected = [
+        r#"keys{namespace="shop"} 1"#,
+        r#"bytes{namespace="shop"} 6"#,
+        r#"quota_keys{namespace="shop"} 5"#,
+        r#"requests_total{namespace="shop",kind="read"} 0"#,
+        r#"requests_total{namespace="shop",kind="write"} 1"#,
+    ];
+    assert_eq!(samples.collect::<Vec<_>>(), expected);
+    wait_for("the totals are current", async || {
+        let served = scrape(&cluster, 0, "/metrics");
+        let expected = [
+            "namespaces 2",
+            "keys 2",
+            "leases 1",
+            "connections{protocol=\"http\"} 1",
+        ];
+        let has = |sample| served.contains(&format!("\nraftnode_{sample}\n"));
+        expected.into_iter().all(has).then_some(())
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn dashboard_and_alerts_use_only_metrics_that_exist() {
     let cluster = Cluster::start(&[]).await;
     let leader = cluster.leader().await;
     let put = cluster.raftctl(leader).run(&["put", "default", "k", "v"]);
     assert_eq!(put.code, 0, "{}", put.stderr);
-    let url = format!("http://{}/metrics", cluster.address(leader));
-    let metrics = curl(&[&url]).expect("response").expect(200);
-    let served = String::from_utf8(metrics.body).expect("text");
-    let file = cluster.directory().join("metrics");
-    fs::write(&file, &served).expect("file");
-    packages::run(promtool(&["check", "metrics"]).stdin(File::open(&file).expect("file")));
+    let served = scrape(&cluster, leader, "/metrics");
     assert!(
         served.contains("raftnode_request_duration_seconds_count{operation=\"put\"} 1\n"),
         "{served}"

@@ -37,10 +37,10 @@ groups:
           description: Start the members that are down, or add members.
 
       - alert: RaftnodeUnstableLeader
-        expr: max by (job) (increase(raftnode_elections_total[15m])) > 4
+        expr: max by (job) (increase(raftnode_elections_total{cause="failure"}[15m])) >= 3
         labels: { severity: warning }
         annotations:
-          summary: The leader changes too often
+          summary: Leaders have failed three times within 15 minutes
           description: >
             Check the network and the disks. The dashboard of `raftctl tui` shows the cause of each election.
 
@@ -96,6 +96,13 @@ groups:
         annotations:
           summary: "The backup {{ $labels.schedule }} is overdue"
           description: "`raftctl backup schedule ls` shows the errors."
+
+      - alert: RaftnodeCertificateExpiresSoon
+        expr: raftnode_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: The certificate of {{ $labels.instance }} expires within 14 days
+          description: Replace the files of `--tls-cert` and `--tls-key`. The member needs no restart.
 
       - alert: RaftnodeAlarm
         expr: raftnode_alarms > 0

@@ -13,7 +13,10 @@ tests:
       - { series: 'raftnode_has_leader{job="raftnode", instance="b"}', values: "0x120" }
       - { series: 'raftnode_failures_tolerated{job="raftnode", instance="a"}', values: "1x120" }
       - { series: 'raftnode_members{job="raftnode", instance="a", kind="voter"}', values: "3x120" }
-      - { series: 'raftnode_elections_total{job="raftnode", instance="a"}', values: "1x60 4x60" }
+      - { series: 'raftnode_elections_total{job="raftnode", instance="a", cause="failure"}', values: "0x115 2x5" }
+      # A rolling restart.
+      - { series: 'raftnode_elections_total{job="raftnode", instance="a", cause="transfer"}', values: "0x115 5x5" }
+      - { series: 'raftnode_certificate_expiry_timestamp_seconds{job="raftnode", instance="a"}', values: "1300000x120" }
       - { series: 'raftnode_read_only{job="raftnode", instance="a"}', values: "0x120" }
       - { series: 'raftnode_quotas_near_limit{job="raftnode", instance="a"}', values: "0x120" }
       - { series: 'raftnode_alarms{job="raftnode", instance="a"}', values: "0x120" }
@@ -38,7 +41,8 @@ tests:
       - { series: 'raftnode_has_leader{job="raftnode", instance="a"}', values: "0x1600" }
       - { series: 'raftnode_failures_tolerated{job="raftnode", instance="a"}', values: "0x1600" }
       - { series: 'raftnode_members{job="raftnode", instance="a", kind="voter"}', values: "3x1600" }
-      - { series: 'raftnode_elections_total{job="raftnode", instance="a"}', values: "1+1x1600" }
+      - { series: 'raftnode_elections_total{job="raftnode", instance="a", cause="failure"}', values: "1+1x1600" }
+      - { series: 'raftnode_certificate_expiry_timestamp_seconds{job="raftnode", instance="a"}', values: "1300000x1600" }
       - { series: 'raftnode_read_only{job="raftnode", instance="a"}', values: "1x1600" }
       - { series: 'raftnode_quotas_near_limit{job="raftnode", instance="a"}', values: "1x1600" }
       - { series: 'raftnode_alarms{job="raftnode", instance="a"}', values: "2x1600" }
@@ -61,6 +65,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="RaftnodeAlarm"}', value: 1 }
           - { labels: '{alertname="RaftnodeBackupOverdue"}', value: 1 }
+          - { labels: '{alertname="RaftnodeCertificateExpiresSoon"}', value: 1 }
           - { labels: '{alertname="RaftnodeDiskFullSoon"}', value: 1 }
           - { labels: '{alertname="RaftnodeErrors"}', value: 1 }
           - { labels: '{alertname="RaftnodeMemberBehind"}', value: 1 }

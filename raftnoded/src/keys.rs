@@ -196,6 +196,13 @@ impl Keys {
         self.given.as_ref()?.fault.read().clone()
     }
 
+    /// Returns when the certificate of `--tls-cert` expires, in seconds since 1970.
+    pub fn certificate_expiry(&self) -> Option<i64> {
+        let current = self.given.as_ref()?.current.read();
+        let (_, parsed) = x509_parser::parse_x509_certificate(current.cert.first()?).ok()?;
+        Some(parsed.validity().not_after.timestamp())
+    }
+
     /// Returns the hash of the member's public key.
     pub fn key(&self) -> KeyHash {
         ca::hash_of(&self.member)

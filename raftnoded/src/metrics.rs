@@ -13,6 +13,7 @@ use std::{
 };
 
 use common::types::Latencies;
+use histogram::AtomicHistogram;
 use rustix::{
     param::{clock_ticks_per_second, page_size},
     process::{Resource, getrlimit},
@@ -34,6 +35,28 @@ macro_rules! samples {
     };
 }
 pub(crate) use samples;
+
+/// Counts durations. Recording one costs an atomic addition.
+pub struct Durations(AtomicHistogram);
+
+impl Default for Durations {
+    fn default() -> Self {
+        Self(AtomicHistogram::with_config(&Latencies::config()))
+    }
+}
+
+impl Durations {
+    /// Counts a duration.
+    pub fn record(&self, duration: Duration) {
+        // Never out of range: see `Latencies::value`.
+        let _ = self.0.increment(Latencies::value(duration));
+    }
+
+    /// Returns the counts.
+    pub fn load(&self) -> Latencies {
+        Latencies::of(&self.0.load())
+    }
+}
 
 /// The text with all metrics.
 #[derive(Default)]

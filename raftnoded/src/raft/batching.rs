@@ -86,6 +86,10 @@ impl Batcher {
         }
     }
 
+    pub(super) fn waiting_bytes(&self) -> usize {
+        MAX_WAITING_BYTES - self.room.available_permits()
+    }
+
     /// Proposes a command and returns the result of applying it.
     pub(super) async fn propose(&self, command: Vec<u8>, until: Instant) -> Answer {
         // The largest value takes all the room, and must not be rejected forever.

@@ -134,10 +134,8 @@ impl Leadership {
         elections.list.iter().map(|(it, _)| it.clone()).collect()
     }
 
-    /// Returns the number of elections, and the time without a leader before them.
-    pub(super) fn election_totals(&self) -> (u64, Duration) {
-        let elections = self.elections.lock();
-        (elections.count, elections.leaderless)
+    pub(super) fn election_totals(&self) -> ElectionTotals {
+        self.elections.lock().totals
     }
 
     /// Keeps track of the leader until consensus stops, and of the addresses in the membership. A
@@ -228,6 +226,17 @@ pub(super) fn quorum_age(
     metrics.last_quorum_acked.map(|at| at.elapsed())
 }
 
+/// The leader changes that a member noticed since its start.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ElectionTotals {
+    /// Planned changes.
+    pub transfers: u64,
+    /// Changes because the leader died or did not respond.
+    pub failures: u64,
+    /// The time without a leader.
+    pub leaderless: Duration,
+}
+
 struct Elections {
     started: Instant,
     /// Evidence does not count if the leader is heard this long after it: a handover can fail, and
@@ -235,9 +244,7 @@ struct Elections {
     grace: Duration,
     /// The latest elections, each with the leader before it.
     list: VecDeque<(Election, Option<LeaderTerm>)>,
-    /// The number of all elections, and the time without a leader before them.
-    count: u64,
-    leaderless: Duration,
+    totals: ElectionTotals,
     last: Option<LeaderTerm>,
     /// Since when there is no leader.
     gone: Option<Instant>,
@@ -250,8 +257,7 @@ impl Elections {
             started,
             grace,
             list: VecDeque::new(),
-            count: 0,
-            leaderless: Duration::ZERO,
+            totals: ElectionTotals::default(),
             last: None,
             gone: None,
             evidence: None,
@@ -311,8 +317,12 @@ impl Elections {
             cause,
         };
         tracing::debug!(?election, "there is a leader");
-        self.count += 1;
-        self.leaderless += election.leaderless;
+        match cause {
+            ElectionCause::First => {}
+            ElectionCause::HandedOver => self.totals.transfers += 1,
+            ElectionCause::ProcessEnded | ElectionCause::Silence => self.totals.failures += 1,
+        }
+        self.totals.leaderless += election.leaderless;
         if self.list.len() == MAX_ELECTIONS {
             self.list.pop_front();
         }

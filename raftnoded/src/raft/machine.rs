@@ -42,6 +42,7 @@ use super::{
 use crate::{
     disk::is_lack_of_room,
     engine::{Engine, EngineError, Reader, View},
+    metrics::Durations,
     state_machine::{self, Applied, Applier, Event, Proposal},
     watch::Hub,
 };
@@ -66,7 +67,7 @@ pub enum SnapshotData {
 type RaftSnapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
 /// The progress of the state machine, for other tasks.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Progress {
     /// The index of the last entry that the engine shows.
     pub applied: watch::Sender<u64>,
@@ -79,6 +80,7 @@ pub struct Progress {
     /// data with old rights.
     pub access: AtomicU64,
     pub members: Mutex<AppliedMembers>,
+    pub apply_durations: Durations,
 }
 
 /// The state machine, as openraft needs it.
@@ -106,7 +108,6 @@ impl Machine {
     ) -> Result<Self, EngineError> {
         let clock = Clock::new(source, state_machine::clock(&*engine)?);
         let progress = Progress {
-            applied: watch::Sender::new(0),
             durable: AtomicU64::new(durable_in(&*engine)?),
             snapshot_bytes: AtomicU64::new(if volatile {
                 files.bytes()
@@ -114,7 +115,7 @@ impl Machine {
                 engine.disk_bytes()
             }),
             access: AtomicU64::new(state_machine::access_revision(&*engine)?),
-            members: Mutex::default(),
+            ..Progress::default()
         };
         Ok(Self {
             engine,
@@ -157,6 +158,7 @@ impl Machine {
             .map(Step::new)
             .collect::<io::Result<Vec<_>>>()?;
         failpoint!(async ApplyBefore);
+        let began = Instant::now();
         // Long work must not delay heartbeats.
         let done = if self.engine.may_block() || steps.iter().any(Step::is_heavy) {
             let (engine, progress) = (Arc::clone(&self.engine), Arc::clone(&self.progress));
@@ -164,6 +166,7 @@ impl Machine {
         } else {
             apply(&*self.engine, steps, &self.progress.access)?
         };
+        self.progress.apply_durations.record(began.elapsed());
         self.clock.observe(done.clock);
         self.set_applied(last, done.members);
         failpoint!(async ApplyAfter);

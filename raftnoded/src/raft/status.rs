@@ -6,12 +6,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use common::types::{Election, Lag, Leader, Member, Role, SnapshotTransfer};
+use common::types::{Election, Lag, Latencies, Leader, Member, Role, SnapshotTransfer};
 use openraft::{ServerState, async_runtime::WatchReceiver};
 
 use super::{
     Consensus,
-    leader::quorum_age,
+    leader::{ElectionTotals, quorum_age},
     types::{AppliedMembers, LogId},
 };
 
@@ -131,9 +131,18 @@ impl Consensus {
         self.leadership.latest_elections()
     }
 
-    /// Returns the number of elections that this member noticed since its start, and for how long it had no
-    /// leader before them.
-    pub fn election_totals(&self) -> (u64, Duration) {
+    /// Returns how long each batch of log entries took to apply.
+    pub fn apply_durations(&self) -> Latencies {
+        self.progress.apply_durations.load()
+    }
+
+    /// Returns the memory of the writes that wait for replication, in bytes.
+    pub fn waiting_bytes(&self) -> usize {
+        self.batcher.waiting_bytes()
+    }
+
+    /// Returns the leader changes since the start of this member.
+    pub fn election_totals(&self) -> ElectionTotals {
         self.leadership.election_totals()
     }
 

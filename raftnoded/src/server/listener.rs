@@ -185,7 +185,7 @@ impl Server {
         if (only, found) == (Some(Protocol::Health), Protocol::Http) {
             found = Protocol::Health;
         }
-        let _open = self.front.service.enter_connection();
+        let _open = self.front.service.enter_connection(found);
         match Some(found).filter(|found| only.is_none_or(|only| only == *found)) {
             Some(Protocol::Rpc) => {
                 let service = Arc::clone(&self.front.service);

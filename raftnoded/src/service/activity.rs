@@ -20,11 +20,11 @@ use common::{
         NamespaceActivity, Operation, OperationActivity, OperationKind, Query, Step, Txn,
     },
 };
-use histogram::AtomicHistogram;
 use parking_lot::RwLock;
 
 use super::{Call, Identity, Part, Service, access::Need, internal};
 use crate::{
+    metrics::Durations,
     raft::{Content, EntryInfo},
     state_machine::{self, Action, Proposal, Upkeep},
 };
@@ -159,9 +159,10 @@ fn keys(txn: &Txn) -> impl Iterator<Item = (&str, Option<&Bytes>)> {
 }
 
 /// The requests since the start of the process.
+#[derive(Default)]
 pub(super) struct Counts {
     /// By the position in [`OperationKind::ALL`].
-    operations: [AtomicHistogram; OperationKind::ALL.len()],
+    operations: [Durations; OperationKind::ALL.len()],
     namespaces: RwLock<HashMap<Box<str>, Counters>>,
 }
 
@@ -178,37 +179,25 @@ impl Counters {
     }
 }
 
-impl Default for Counts {
-    fn default() -> Self {
-        let config = Latencies::config();
-        Self {
-            operations: OperationKind::ALL.map(|_| AtomicHistogram::with_config(&config)),
-            namespaces: RwLock::default(),
-        }
-    }
-}
-
 impl Counts {
     fn add(&self, took: Duration, work: Work<'_>, exists: impl Fn(&str) -> bool) {
-        let latency = Latencies::value(took);
-        // Never out of range: see `Latencies::value`.
-        let add = |kind: OperationKind| self.operations[kind as usize].increment(latency);
+        let add = |kind: OperationKind| self.operations[kind as usize].record(took);
         match work {
             Work::Write(Command::Run(run)) => {
                 for step in &run.steps {
                     let kind = step_kind(step);
-                    let _ = add(kind);
+                    add(kind);
                     self.add_to(place(step).0, kind != OperationKind::Get, &exists);
                 }
             }
             Work::Read(Query::GetMany(many)) => {
                 for get in &many.keys {
-                    let _ = add(OperationKind::Get);
+                    add(OperationKind::Get);
                     self.add_to(&get.namespace, false, &exists);
                 }
             }
             Work::Write(Command::Txn(txn)) => {
-                let _ = add(OperationKind::Txn);
+                add(OperationKind::Txn);
                 let mut names: Vec<&str> = keys(txn).map(|(name, _)| name).collect();
                 names.sort_unstable();
                 names.dedup();
@@ -217,7 +206,7 @@ impl Counts {
                 }
             }
             _ => {
-                let _ = add(work.kind());
+                add(work.kind());
                 if let Some(name) = work.namespace() {
                     self.add_to(name, matches!(work, Work::Write(_)), &exists);
                 }
@@ -245,7 +234,7 @@ impl Counts {
     /// Returns the latencies of each kind of request.
     pub(super) fn latencies(&self) -> impl Iterator<Item = (OperationKind, Latencies)> {
         let kinds = OperationKind::ALL.into_iter().zip(&self.operations);
-        kinds.map(|(kind, counted)| (kind, Latencies::of(&counted.load())))
+        kinds.map(|(kind, counted)| (kind, counted.load()))
     }
 
     fn operations(&self) -> Vec<OperationActivity> {
@@ -256,7 +245,7 @@ impl Counts {
     }
 
     /// Returns the namespaces, ordered by name.
-    fn namespaces(&self) -> Vec<NamespaceActivity> {
+    pub(super) fn namespaces(&self) -> Vec<NamespaceActivity> {
         let known = self.namespaces.read();
         let mut all: Vec<_> = known
             .iter()

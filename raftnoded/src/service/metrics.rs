@@ -10,11 +10,19 @@ use std::{
 
 use common::{
     Error, ErrorCode,
-    types::{MemberStatus, Role, ScheduleInfo},
+    types::{Grant, MemberStatus, NamespaceInfo, Role, ScheduleInfo},
+};
+use strum::VariantArray;
+
+use super::{Identity, Protocol, Service, access::Need, internal, schedules, status::CUT_OFF};
+use crate::{
+    keys::Keys,
+    metrics::{Metrics, samples},
+    state_machine,
 };
 
-use super::{Service, schedules, status::CUT_OFF};
-use crate::metrics::{Metrics, samples};
+/// The maximum number of namespaces in one reply. Each adds six time series to Prometheus.
+const MAX_NAMESPACES: usize = 1000;
 
 /// The errors that this member returned, by code.
 pub(super) struct Errors([AtomicU64; ErrorCode::ALL.len()]);
@@ -35,14 +43,89 @@ impl Service {
         }
     }
 
+    /// Returns the metrics of this member for a client.
+    ///
+    /// # Errors
+    /// [`Error::Forbidden`]
+    pub(crate) async fn show_metrics(&self, sender: Identity) -> Result<String, Error> {
+        self.permit(sender, Need::Grant(Grant::Monitor)).await?;
+        Ok(self.metrics())
+    }
+
+    /// Returns the metrics of the first [`MAX_NAMESPACES`] namespaces whose names have a prefix.
+    ///
+    /// # Errors
+    /// [`Error::Forbidden`], or [`Error::NoLeader`] if this member has no cluster yet.
+    pub(crate) async fn show_namespace_metrics(
+        &self,
+        sender: Identity,
+        prefix: &str,
+    ) -> Result<String, Error> {
+        self.permit(sender, Need::Grant(Grant::Monitor)).await?;
+        let view = self.part()?.engine.snapshot();
+        let reading = tokio::task::spawn_blocking(move || state_machine::namespaces(&*view));
+        let mut namespaces = reading.await.map_err(internal)?.map_err(internal)?;
+        namespaces.retain(|namespace| namespace.name.starts_with(prefix));
+        let mut metrics = Metrics::default();
+        samples!(metrics.gauge {
+            /// Matching namespaces that exceed the limit of this reply.
+            raftnode_namespaces_omitted = namespaces.len().saturating_sub(MAX_NAMESPACES);
+        });
+        namespaces.truncate(MAX_NAMESPACES);
+        let mut add = |name, help, value: fn(&NamespaceInfo) -> Option<u64>| {
+            let mut metric = metrics.gauge(name, help);
+            for namespace in &namespaces {
+                if let Some(value) = value(namespace) {
+                    metric.add(&[("namespace", &namespace.name)], value);
+                }
+            }
+        };
+        add("raftnode_namespace_keys", "Keys.", |it| Some(it.keys));
+        add(
+            "raftnode_namespace_bytes",
+            "Size of keys and values.",
+            |it| Some(it.bytes),
+        );
+        add("raftnode_namespace_quota_keys", "Key quota.", |it| {
+            it.settings.max_keys
+        });
+        add("raftnode_namespace_quota_bytes", "Size quota.", |it| {
+            it.settings.max_bytes
+        });
+        let mut requests = metrics.counter(
+            "raftnode_namespace_requests_total",
+            "Requests that this member ran.",
+        );
+        for counts in self.counts.namespaces() {
+            let name = counts.name.as_str();
+            if namespaces
+                .binary_search_by_key(&name, |it| &it.name)
+                .is_ok()
+            {
+                requests
+                    .add(&[("namespace", name), ("kind", "read")], counts.reads)
+                    .add(&[("namespace", name), ("kind", "write")], counts.writes);
+            }
+        }
+        Ok(metrics.into_text())
+    }
+
     /// Returns the metrics of this member in the format of [`crate::metrics`].
     pub fn metrics(&self) -> String {
         let status = self.status();
         let mut metrics = Metrics::default();
         self.add_cluster(&mut metrics, &status);
+        self.add_log(&mut metrics, &status);
         add_disk(&mut metrics, &status);
         self.add_requests(&mut metrics);
         self.add_backups(&mut metrics);
+        let mut expiry = metrics.gauge(
+            "raftnode_certificate_expiry_timestamp_seconds",
+            "Expiry of the certificate in --tls-cert, in seconds since 1970.",
+        );
+        if let Some(seconds) = self.keys().and_then(Keys::certificate_expiry) {
+            expiry.add(&[], seconds);
+        }
         metrics.add_process(status.uptime);
         metrics.into_text()
     }
@@ -51,7 +134,7 @@ impl Service {
         let leads = status.role == Role::Leader && status.leader == Some(status.id);
         let part = self.part.get();
         let elections = part.map(|part| part.consensus.election_totals());
-        let (elections, leaderless) = elections.unwrap_or_default();
+        let elections = elections.unwrap_or_default();
         metrics
             .gauge("raftnode_build_info", "Version and store of the member.")
             .add(&[("version", &status.version), ("store", &status.store)], 1);
@@ -62,15 +145,24 @@ impl Service {
             raftnode_is_leader = u8::from(leads);
             /// Problems that `raftctl status` explains.
             raftnode_alarms = status.alarms.len();
-            /// Index of the last committed log entry.
-            raftnode_log_commit_index = status.commit;
+            /// 1 if /readyz succeeds.
+            raftnode_ready = u8::from(self.check_ready(false).is_ok());
+            /// Current Raft term.
+            raftnode_term = status.term;
+            /// Time since the last contact with a leader, or as the leader with a majority.
+            raftnode_leader_contact_age_seconds = status.since_leader.unwrap_or(status.uptime).as_secs_f64();
         });
         samples!(metrics.counter {
-            /// Elections that the member noticed.
-            raftnode_elections_total = elections;
-            /// Time without a leader before these elections, in seconds.
-            raftnode_leaderless_seconds_total = leaderless.as_secs_f64();
+            /// Time without a leader before elections, in seconds.
+            raftnode_leaderless_seconds_total = elections.leaderless.as_secs_f64();
         });
+        metrics
+            .counter(
+                "raftnode_elections_total",
+                "Leader changes that the member noticed.",
+            )
+            .add(&[("cause", "failure")], elections.failures)
+            .add(&[("cause", "transfer")], elections.transfers);
         let voters = status.members.iter().filter(|member| member.voter);
         let voters = voters.count();
         metrics
@@ -84,15 +176,46 @@ impl Service {
         if leads {
             tolerated.add(&[], failures_tolerated(status));
         }
+    }
+
+    fn add_log(&self, metrics: &mut Metrics, status: &MemberStatus) {
+        let part = self.part.get();
+        samples!(metrics.gauge {
+            /// Index of the last log entry.
+            raftnode_log_last_index = status.last_log;
+            /// Index of the last committed log entry.
+            raftnode_log_commit_index = status.commit;
+            /// Index of the last applied log entry.
+            raftnode_log_applied_index = status.applied;
+            /// Memory of the writes that wait for replication, in bytes.
+            raftnode_proposals_waiting_bytes = part.map_or(0, |part| part.consensus.waiting_bytes());
+        });
+        let name = |id| {
+            let member = status.members.iter().find(|member| member.id == id);
+            member.map_or("", |member| &member.name)
+        };
         let mut lag = metrics.gauge(
             "raftnode_peer_lag_seconds",
             "How long another member has lacked a log entry. Only the leader has it.",
         );
         for peer in &status.lags {
-            let member = status.members.iter().find(|member| member.id == peer.id);
-            let name = member.map_or("", |member| &member.name);
-            lag.add(&[("peer", name)], peer.behind.as_secs_f64());
+            lag.add(&[("peer", name(peer.id))], peer.behind.as_secs_f64());
         }
+        let mut lag = metrics.gauge(
+            "raftnode_peer_lag_entries",
+            "Log entries that another member has not acknowledged. Only the leader has it.",
+        );
+        for peer in &status.lags {
+            let entries = status.last_log.saturating_sub(peer.matched.unwrap_or(0));
+            lag.add(&[("peer", name(peer.id))], entries);
+        }
+        let applies = part.map(|part| part.consensus.apply_durations());
+        metrics
+            .histogram(
+                "raftnode_apply_duration_seconds",
+                "Time to apply a batch of log entries.",
+            )
+            .add_latencies(&[], &applies.unwrap_or_default());
         let syncs = part.map(|part| part.consensus.log().sync_durations());
         metrics
             .histogram(
@@ -118,10 +241,18 @@ impl Service {
         for (code, count) in ErrorCode::ALL.iter().zip(&self.errors.0) {
             errors.add(&[("code", code.as_str())], count.load(Relaxed));
         }
+        let mut connections = metrics.gauge("raftnode_connections", "Open client connections.");
+        for (protocol, open) in Protocol::VARIANTS.iter().zip(&self.connections) {
+            connections.add(&[("protocol", protocol.into())], open.len());
+        }
         let usage = self.usage.get();
         samples!(metrics.gauge {
-            /// Open connections of clients.
-            raftnode_connections = self.connections.len();
+            /// Namespaces.
+            raftnode_namespaces = usage.namespaces;
+            /// Leases, including those of locks.
+            raftnode_leases = usage.leases;
+            /// Client sessions, which make retries safe.
+            raftnode_sessions = usage.sessions;
             /// Watches that wait for changes.
             raftnode_watches = self.watches.len();
             /// Keys.

@@ -34,6 +34,7 @@ use common::{
     types::{Leader, Role, Tag},
 };
 use parking_lot::Mutex;
+use strum::VariantArray;
 use tokio_util::{
     sync::CancellationToken,
     task::{TaskTracker, task_tracker::TaskTrackerToken},
@@ -154,7 +155,7 @@ pub struct Service {
     counts: Counts,
     slow: SlowRequests,
     errors: Errors,
-    connections: TaskTracker,
+    connections: [TaskTracker; Protocol::VARIANTS.len()],
     watches: TaskTracker,
     /// Running requests. It is closed when the member starts to drain.
     requests: TaskTracker,
@@ -182,7 +183,7 @@ impl Service {
             counts: Counts::default(),
             slow: SlowRequests::default(),
             errors: Errors::default(),
-            connections: TaskTracker::new(),
+            connections: Default::default(),
             watches: TaskTracker::new(),
             requests: TaskTracker::new(),
             stopping: CancellationToken::new(),
@@ -237,8 +238,8 @@ impl Service {
     }
 
     /// Counts an open client connection until the result is dropped.
-    pub(crate) fn enter_connection(&self) -> TaskTrackerToken {
-        self.connections.token()
+    pub(crate) fn enter_connection(&self, protocol: Protocol) -> TaskTrackerToken {
+        self.connections[protocol as usize].token()
     }
 
     /// Returns the greeting for a client.

@@ -1,7 +1,7 @@
 //! The size of all namespaces, notices about those that are almost full, and alarms for tokens that expire
 //! soon.
 //!
-//! The check reads all namespaces and tokens, so it runs in the background and not for each status request.
+//! The check reads all namespaces, tokens, leases and sessions, so it runs in the background.
 
 use std::{
     sync::Arc,
@@ -15,7 +15,7 @@ use common::{
 use parking_lot::Mutex;
 
 use super::Service;
-use crate::state_machine::{access_list, namespaces};
+use crate::state_machine::{access_list, count_leases_and_sessions, namespaces};
 
 /// The interval between two checks.
 const EVERY: Duration = Duration::from_secs(1);
@@ -32,6 +32,9 @@ const EXPIRES_SOON: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The result of a check.
 #[derive(Clone, Default)]
 pub(super) struct Usage {
+    pub(super) namespaces: usize,
+    pub(super) leases: usize,
+    pub(super) sessions: usize,
     pub(super) keys: u64,
     /// The size of all keys and values.
     pub(super) bytes: u64,
@@ -59,11 +62,18 @@ impl Service {
             if let Some(part) = self.part.get() {
                 let (view, now) = (part.engine.snapshot(), part.consensus.clock());
                 let checked = tokio::task::spawn_blocking(move || {
-                    (namespaces(&*view), access_list(&*view, now))
+                    (
+                        namespaces(&*view),
+                        access_list(&*view, now),
+                        count_leases_and_sessions(&*view),
+                    )
                 });
                 // If the state cannot be read, the member stops elsewhere.
-                if let Ok((Ok(all), Ok(access))) = checked.await {
+                if let Ok((Ok(all), Ok(access), [leases, sessions])) = checked.await {
                     *self.usage.0.lock() = Usage {
+                        namespaces: all.len(),
+                        leases,
+                        sessions,
                         keys: all.iter().map(|namespace| namespace.keys).sum(),
                         bytes: all.iter().map(|namespace| namespace.bytes).sum(),
                         notices: all.iter().flat_map(notices).collect(),

@@ -7,13 +7,10 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use common::{
-    Error,
-    types::{Diagnostics, Grant, SlowRequest},
-};
+use common::types::{Diagnostics, SlowRequest};
 use parking_lot::Mutex;
 
-use super::{Identity, Service, access::Need, activity::Work};
+use super::{Service, activity::Work};
 use crate::{
     logging,
     state_machine::{self, Author, Policy},
@@ -66,15 +63,6 @@ impl SlowRequests {
 }
 
 impl Service {
-    /// Returns the metrics of this member in the text format of Prometheus.
-    ///
-    /// # Errors
-    /// [`Error::Forbidden`]
-    pub(crate) async fn show_metrics(&self, sender: Identity) -> Result<String, Error> {
-        self.permit(sender, Need::Grant(Grant::Monitor)).await?;
-        Ok(self.metrics())
-    }
-
     pub(super) fn diagnostics(&self) -> Diagnostics {
         let settings = self.about.config.to_toml();
         Diagnostics {

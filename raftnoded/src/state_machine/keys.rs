@@ -377,6 +377,11 @@ pub fn leases(above: Option<u64>) -> Range {
     }
 }
 
+/// Returns the range of all sessions.
+pub fn sessions() -> Range {
+    tagged(SESSION)
+}
+
 /// Returns the range of the entries of a lease, from a namespace on.
 pub fn leased(lease: u64, from: NamespaceId) -> Range {
     let prefix = join(&[&[LEASED], &lease.to_be_bytes()]);

@@ -147,6 +147,12 @@ pub fn membership(reader: &dyn Reader) -> Result<Option<Slice>, EngineError> {
     reader.get(&Key::Membership.encode())
 }
 
+/// Returns the number of leases and the number of sessions. It reads all of them.
+pub fn count_leases_and_sessions(reader: &dyn Reader) -> [usize; 2] {
+    [keys::leases(None), keys::sessions()]
+        .map(|range| scan(reader, range, false).map_while(Result::ok).count())
+}
+
 /// Returns a hash of the replicated data, without the applied position and the membership. Members
 /// that applied the same log entries have the same hash.
 ///

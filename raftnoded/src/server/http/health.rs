@@ -88,3 +88,33 @@ pub(super) async fn metrics(
     let metrics = front.service.show_metrics(sender).await?;
     Ok(([(header::CONTENT_TYPE, CONTENT_TYPE)], metrics).into_response())
 }
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct NamespaceOptions {
+    /// Only namespaces whose names start with this prefix.
+    #[serde(default)]
+    prefix: String,
+}
+
+/// Show the metrics of up to 1,000 namespaces, for Prometheus
+#[utoipa::path(
+    get,
+    path = "/metrics/namespaces",
+    tag = "members",
+    params(NamespaceOptions),
+    responses((status = 200, description = "Their metrics", body = str))
+)]
+pub(super) async fn namespace_metrics(
+    State(front): State<Arc<Front>>,
+    Extension(sender): Extension<Identity>,
+    uri: Uri,
+) -> Result<Response, Problem> {
+    let NamespaceOptions { prefix } = query::parse(uri.query())?;
+    let metrics = front
+        .service
+        .show_namespace_metrics(sender, &prefix)
+        .await?;
+    Ok(([(header::CONTENT_TYPE, CONTENT_TYPE)], metrics).into_response())
+}

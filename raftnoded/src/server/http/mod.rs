@@ -66,6 +66,8 @@ fn router(front: Arc<Front>) -> Router {
                 .delete(leases::revoke),
         )
         .route("/v1/locks/{namespace}/{*name}", post(locks::acquire))
+        // Not on the health port, which needs no token: it shows the names of namespaces.
+        .route("/metrics/namespaces", get(health::namespace_metrics))
         .route("/v1/status", get(health::status))
         .route("/v1/openapi.json", get(openapi::document));
     let router = with_fallbacks(router);

@@ -47,6 +47,7 @@ use super::{
         health::live,
         health::ready,
         health::metrics,
+        health::namespace_metrics,
     ),
     components(schemas(
         Id,
