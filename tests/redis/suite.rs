@@ -7,8 +7,7 @@ use crate::{
     packages::{directory, run},
 };
 
-/// The version in Debian 12, which any release of Debian or Ubuntu can download.
-const SOURCE: &str = "deb-src [trusted=yes] http://deb.debian.org/debian bookworm main\n";
+/// The version in Debian 12, which any release of Debian can download.
 const ARCHIVE: &str = "redis_7.0.15.orig.tar.gz";
 const SHA256: &str = "4b1dc4ee6d622a09fff9c6777191209750fb5e5a725ef78ea012d6eef4c22982";
 
@@ -28,8 +27,20 @@ const FILES: [&str; 9] = [
 /// Tests that need a Redis process, its replicas or files, or much time.
 const TAGS: &str = "-needs:debug -needs:pfdebug -needs:repl -needs:save -slow";
 
+/// Returns the Debian mirror that this machine uses.
+fn mirror() -> Option<String> {
+    let output = Command::new("apt-get")
+        .args(["update", "--print-uris"])
+        .output();
+    let urls = String::from_utf8(output.ok()?.stdout).ok()?;
+    let (host, _) = urls
+        .lines()
+        .find_map(|line| line.split_once("/debian/dists/"))?;
+    Some(format!("{}/debian", host.trim_start_matches('\'')))
+}
+
 /// Downloads the tests next to the test programs, unless an earlier run did so. Returns their directory.
-fn download() -> PathBuf {
+fn download(mirror: &str) -> PathBuf {
     let target = program("raftnoded").with_file_name("redis-suite");
     let unpacked = target.join("redis-7.0.15");
     if unpacked.exists() {
@@ -37,7 +48,8 @@ fn download() -> PathBuf {
     }
     let _ = fs::remove_dir_all(&target);
     fs::create_dir_all(target.join("lists/partial")).expect("directory");
-    fs::write(target.join("sources.list"), SOURCE).expect("file");
+    let source = format!("deb-src [trusted=yes] {mirror} bookworm main\n");
+    fs::write(target.join("sources.list"), source).expect("file");
     let apt = || {
         let mut apt = Command::new("apt-get");
         for (option, path) in [
@@ -73,10 +85,10 @@ fn download() -> PathBuf {
 
 #[tokio::test]
 async fn the_tests_of_redis_pass() {
-    if Command::new("apt-get").arg("--version").output().is_err() {
-        return eprintln!("SKIPPED: this machine has no apt-get to download the tests of Redis");
-    }
-    let source = download();
+    let Some(mirror) = mirror() else {
+        return eprintln!("SKIPPED: this machine has no Debian mirror with the tests of Redis");
+    };
+    let source = download(&mirror);
     // There are tens of thousands of writes, one after the other.
     let settings = ["--max-value-bytes", "8MiB", "--fsync", "never"];
     let cluster = Cluster::single(&settings).await;
