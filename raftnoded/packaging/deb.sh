@@ -64,6 +64,7 @@ Architecture: $(dpkg --print-architecture)
 Maintainer: $maintainer
 Installed-Size: $(du --summarize --apparent-size --block-size=1K "$root" | cut -f1)
 Depends: ${depends#shlibs:Depends=}
+Recommends: ca-certificates
 Section: database
 Priority: optional
 Description: replicated key-value store
