@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use clap::{ColorChoice, Parser, Subcommand};
+use clap::{ColorChoice, CommandFactory, Parser, Subcommand};
 use common::{Error, Rejection, transport::MAX_TIMEOUT};
 
 use crate::{

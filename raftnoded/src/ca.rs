@@ -16,6 +16,7 @@ use rcgen::{
 };
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, pem::PemObject};
 use serde::{Deserialize, Serialize};
+use yasna::{parse_der, tags::TAG_UTCTIME};
 
 const BEGIN_CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----";
 
@@ -100,6 +101,19 @@ pub fn read_key(pem: &str) -> Result<KeyPair, String> {
 
 pub fn hash_of(key: &KeyPair) -> KeyHash {
     KeyHash::of(&key.subject_public_key_info())
+}
+
+/// Returns when a certificate expires, in seconds since 1970 (RFC 5280, section 4.1).
+pub fn expiry(certificate: &[u8]) -> Option<i64> {
+    let fields = |der: &[u8]| parse_der(der, |it| it.collect_sequence_of(|it| it.read_der())).ok();
+    let signed = fields(fields(certificate)?.first()?)?;
+    // The sequences before it are the signature algorithm and the issuer.
+    let validity = signed.iter().filter_map(|field| fields(field)).nth(2)?;
+    let not_after = parse_der(validity.get(1)?, |time| match time.lookahead_tag()? {
+        TAG_UTCTIME => Ok(*time.read_utctime()?.datetime()),
+        _ => Ok(*time.read_generalized_time()?.datetime()),
+    });
+    Some(not_after.ok()?.unix_timestamp())
 }
 
 fn authority() -> CertificateParams {

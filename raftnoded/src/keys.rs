@@ -199,8 +199,7 @@ impl Keys {
     /// Returns when the certificate of `--tls-cert` expires, in seconds since 1970.
     pub fn certificate_expiry(&self) -> Option<i64> {
         let current = self.given.as_ref()?.current.read();
-        let (_, parsed) = x509_parser::parse_x509_certificate(current.cert.first()?).ok()?;
-        Some(parsed.validity().not_after.timestamp())
+        ca::expiry(current.cert.first()?)
     }
 
     /// Returns the hash of the member's public key.

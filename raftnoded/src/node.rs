@@ -36,8 +36,8 @@ use crate::{
         Compaction, Consensus, DiskSpace, NodeInfo, NodeState, PeerServer, Settings, clock,
         machine::Machine,
     },
-    server::{Protocol, Server},
-    service::{About, Bounds, Part, Service, check_name, open_audit_log},
+    server::Server,
+    service::{About, Bounds, Part, Protocol, Service, check_name, open_audit_log},
     state_machine, upkeep, wal,
     watch::Hub,
 };

@@ -4,7 +4,7 @@ use common::{token::TokenKind, transport};
 use tokio::time::timeout;
 
 use super::{Session, token::authority};
-use crate::output::{Exit, Failure, Record};
+use crate::output::{Exit, Failure, Format, Record};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -32,9 +32,9 @@ pub(crate) async fn show(session: &Session) -> Result<(), Failure> {
             && let Some(pem) = socket.peer().and_then(|peer| peer.ca_certificate(ca))
         {
             let record = Record::new().field("certificate", &pem);
-            return match session.output.is_json() {
-                true => session.output.print(&record),
-                false => session.output.raw(pem),
+            return match session.output.format() {
+                Format::Json => session.output.print(&record),
+                _ => session.output.raw(pem),
             };
         }
     }

@@ -4,15 +4,16 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use common::types::Latencies;
-use histogram::{AtomicHistogram, Histogram};
 use parking_lot::Mutex;
+
+use crate::metrics::Durations;
 
 /// Recent syncs are those of the last one or two of these intervals.
 const INTERVAL: Duration = Duration::from_secs(30);
 
 /// Counts the syncs of the writer thread.
 pub(super) struct Stats {
-    syncs: AtomicHistogram,
+    syncs: Durations,
     opened: Instant,
     /// When the file system call began that the writer waits for, in nanoseconds after `opened`; 0
     /// if there is none.
@@ -39,10 +40,10 @@ impl Window {
 
 impl Stats {
     pub fn new() -> Self {
-        let config = Latencies::config();
-        let none = Latencies::of(&Histogram::with_config(&config));
+        let syncs = Durations::default();
+        let none = syncs.load();
         Self {
-            syncs: AtomicHistogram::with_config(&config),
+            syncs,
             opened: Instant::now(),
             waiting_since: AtomicU64::new(0),
             window: Mutex::new(Window {
@@ -74,12 +75,11 @@ impl Stats {
     }
 
     pub fn synced(&self, took: Duration) {
-        // The value is always within the range of the histogram.
-        let _ = self.syncs.increment(Latencies::value(took));
+        self.syncs.record(took);
     }
 
     pub fn counts(&self) -> Latencies {
-        Latencies::of(&self.syncs.load())
+        self.syncs.load()
     }
 
     /// Returns the 99th percentile of recent syncs.
