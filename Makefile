@@ -28,7 +28,7 @@ define install
 	fi
 endef
 
-# own TARGET-DIRECTORY: cargo takes what another checkout has built there for this one's, by its time.
+# own TARGET-DIRECTORY: removes the builds of another checkout, which cargo would mistake for current ones.
 define own
 	if [ "$$(cat $(1)/checkout 2>/dev/null)" != "$(CURDIR)" ]; then
 	  cargo clean --quiet --locked --target-dir $(1) -p raftnode -p raftnoded -p raftctl -p tests -p fuzzing -p checker
@@ -41,7 +41,7 @@ setup-compiler:
 	@command -v cargo >/dev/null || { echo "please install Rust: https://rustup.rs" >&2; exit 1; }
 	$(call install,command -v cc,gcc libc6-dev)
 
-setup: setup-compiler ## Install what the system lacks: g++ and libclang for RocksDB, and the programs that the tests use
+setup: setup-compiler ## Install missing packages: g++ and libclang for RocksDB, and the programs that the tests use
 	@$(call install,command -v c++,g++)
 	$(call install,ls /usr/lib/llvm-*/lib /usr/lib/*-linux-gnu | grep -E '^libclang(-[0-9.]+)?\.so',libclang-dev)
 	$(call install,PATH=$$PATH:/usr/sbin:/sbin; command -v mkfs.ext4 && command -v e2fsck && command -v mount,e2fsprogs mount)
@@ -113,7 +113,7 @@ bench: setup-compiler ## Measure puts and gets on a fresh cluster of three (BENC
 	    --script tests/http/bench.lua "http://$$leader" | grep -E '50%|99%|Requests/sec|Non-2xx'
 	done
 
-bench-failover: setup-compiler ## Measure how long writes stand still when the leader changes, beside etcd if it is installed
+bench-failover: setup-compiler ## Measure how long writes pause when the leader changes, compared with etcd if it is installed
 	@$(call own,$(CARGO_TARGET_DIR)/demo)
 	cargo build --locked --release --no-default-features -p raftnoded -p raftctl --target-dir $(CARGO_TARGET_DIR)/demo
 	cargo test --locked --release -p tests --target-dir $(CARGO_TARGET_DIR)/demo -- --ignored --nocapture --test-threads 1 figures::leader::
@@ -150,8 +150,8 @@ test: setup ## Install what is missing and run every check
 
 FUZZ_MINUTES ?= 10
 
-# Without RocksDB, which reads nothing from outside. One input that fails ends its target alone.
-fuzz: setup-compiler ## Feed mutated bytes to all that reads bytes from outside (FUZZ_MINUTES=10 in all)
+# Without RocksDB, which reads nothing from outside. A failing input ends only its own target.
+fuzz: setup-compiler ## Feed mutated input to every parser (FUZZ_MINUTES=10 in all)
 	@$(call own,$(CARGO_TARGET_DIR)/demo)
 	targets() {
 	  cargo test --quiet --locked --no-fail-fast --no-default-features -p raftnode -p raftnoded -p raftctl \
@@ -188,6 +188,6 @@ soak: setup ## Inject faults at random and check every answer (SOAK_MINUTES=60, 
 	export SOAK_STORE=$(SOAK_STORE) SOAK_MINUTES=$(SOAK_MINUTES) SOAK_REPORT=$(abspath $(SOAK_REPORT))
 	cargo test --locked $(SOAK_TESTS) --test tests -- --ignored --nocapture soak::
 
-fix: ## Format, and apply what clippy can repair
+fix: ## Format, and apply the fixes of clippy
 	@cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt --all

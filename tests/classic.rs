@@ -67,7 +67,7 @@ async fn malformed_messages_get_an_error() {
             (br#"{"type": "put", "key": "k"}"#, "no \"value\""),
             (
                 br#"{"type": "put", "key": "k", "value": 1, "namespace": "a/b"}"#,
-                "\"a/b\" cannot name a namespace",
+                "\"a/b\" is not a valid namespace name",
             ),
             (long.as_bytes(), "at most 65536 bytes"),
             (deep.as_bytes(), "missing field `type`"),

@@ -52,7 +52,7 @@ fn invalid_settings_are_rejected_by_name() {
     refused(
         &with(&["--name", "n4", "--peers", "n1=127.0.0.1:1,n2=127.0.0.1:2"]),
         "error: --peers: n4 is not in the list",
-        "give --name one of its names",
+        "set --name to one of these names",
     );
     for peers in [
         "n1",

@@ -61,7 +61,7 @@ fn meaning(error: &Error) -> Meaning {
 pub(crate) struct Recorded<Q, A> {
     /// The number of the client.
     pub(crate) client: u32,
-    /// What the client requested.
+    /// The request of the client.
     pub(crate) action: Q,
     /// The time before the request was sent.
     pub(crate) start: u64,

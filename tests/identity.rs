@@ -138,7 +138,10 @@ async fn directories_of_other_programs_and_stores_are_rejected() {
     cluster.member(0).set(&["--store", "rocksdb"]);
     let (code, stderr) = cluster.member(0).refused().await;
     assert_eq!(code, Some(3), "{stderr}");
-    assert!(stderr.contains("was made with --store memory"), "{stderr}");
+    assert!(
+        stderr.contains("was created with --store memory"),
+        "{stderr}"
+    );
 }
 
 #[tokio::test]

@@ -69,7 +69,7 @@ pub enum Command {
     ChangeAccess(ChangeAccess),
 }
 
-/// What a [`Command`] did.
+/// The result of a [`Command`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     /// A value was stored.
@@ -106,7 +106,7 @@ pub enum Outcome {
 
 /// The payload of a [`Command`] whose outcome has one type.
 pub trait WriteCommand: Into<Command> + Send + 'static {
-    /// What the command returns.
+    /// The result of the command.
     type Reply: Send;
 
     /// Returns the reply in an outcome, or `None` if another command has such an outcome.
@@ -243,7 +243,7 @@ pub struct Delete {
     /// The namespace.
     pub namespace: String,
     /// The keys: at most [`MAX_DELETE_BYTES`](crate::types::MAX_DELETE_BYTES) in total. A key that
-    /// does not exist is no error.
+    /// does not exist is not an error.
     pub keys: Vec<Bytes>,
     /// Reject the command unless this holds for each key.
     pub condition: Option<Condition>,
@@ -356,7 +356,7 @@ pub struct Edit {
     pub namespace: String,
     /// The key.
     pub key: Bytes,
-    /// What to change.
+    /// The change.
     pub change: ValueChange,
 }
 
@@ -521,11 +521,11 @@ pub struct Comparison {
     pub namespace: String,
     /// The key.
     pub key: Bytes,
-    /// What is compared, and with what.
+    /// The compared field and its expected value.
     pub target: Target,
 }
 
-/// What a [`Comparison`] compares. A key that does not exist has no value, version 0 and revision 0.
+/// The subject of a [`Comparison`]. A key that does not exist has no value, version 0 and revision 0.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Target {
     /// Whether the key exists.

@@ -22,7 +22,7 @@ pub enum Error {
     /// There was no leader with a majority until the deadline. Nothing was changed.
     #[error("no leader: {reason}; nothing was changed")]
     NoLeader {
-        /// What the client or member saw.
+        /// The cause, as the client or member saw it.
         reason: String,
     },
     /// The write was sent, but its reply was lost.
@@ -66,7 +66,7 @@ pub enum Error {
     /// A backup in external storage is damaged, or the member cannot use the storage or its audit log.
     #[error("{reason}")]
     StorageFailed {
-        /// What failed, and why.
+        /// The failed operation and its cause.
         reason: String,
     },
     /// The member does not exist.
@@ -78,7 +78,7 @@ pub enum Error {
     /// The member already exists.
     #[error("{what} is already a member: {name}, id {id}")]
     MemberExists {
-        /// What both have in common: a name or an address.
+        /// The conflicting name or address.
         what: String,
         /// The name of the existing member.
         name: String,
@@ -90,7 +90,7 @@ pub enum Error {
     NodeUnavailable {
         /// The address of the node.
         address: String,
-        /// What is wrong with it.
+        /// The reason.
         reason: String,
     },
     /// After the change, fewer than a majority of the voters would be reachable. Nothing was changed.
@@ -107,14 +107,14 @@ pub enum Error {
         quorum: u32,
     },
     /// Another change of the membership is in progress. Nothing was changed.
-    #[error("another change of the membership is in progress ({what}); nothing was changed")]
+    #[error("another membership change is in progress ({what}); nothing was changed")]
     ChangeInProgress {
         /// The other change.
         what: String,
     },
     /// The disk of the leader or of a majority is full. Nothing was changed. Reads and deletes still
     /// work.
-    #[error("the cluster takes no writes: {reason}; nothing was changed")]
+    #[error("the cluster rejects writes: {reason}; nothing was changed")]
     ReadOnly {
         /// Whose disk, and how full.
         reason: String,
@@ -134,7 +134,7 @@ pub enum Error {
     /// The request exceeds a size limit. Nothing was changed.
     #[error("{what} of {size} bytes exceeds the limit of {limit} bytes ({setting})")]
     TooLarge {
-        /// What is too large, such as "value".
+        /// The oversized part, such as "value".
         what: String,
         /// Its size in bytes.
         size: u64,
@@ -164,7 +164,7 @@ pub enum Error {
     },
     /// The user has no grant for the request. An earlier attempt of a write may have been applied.
     #[error(
-        "user {user} lacks the grant {missing}; an admin gives it with `raftctl user set {user} --add {}`",
+        "user {user} lacks the grant {missing}; an admin can add it with `raftctl user set {user} --add {}`",
         quoted(.missing)
     )]
     Forbidden {
@@ -197,7 +197,7 @@ pub enum Error {
     /// The member has failed.
     #[error("the member failed: {message}")]
     Internal {
-        /// What went wrong.
+        /// The cause.
         message: String,
     },
 }

@@ -85,7 +85,7 @@ pub enum QueryReply {
 
 /// The payload of a [`Query`].
 pub trait ReadQuery: Into<Query> + Send + 'static {
-    /// What the query returns.
+    /// The result of the query.
     type Reply: Send;
 
     /// Returns the reply, or `None` if it belongs to another query.

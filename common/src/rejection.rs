@@ -166,7 +166,7 @@ pub enum Rejection {
         name: String,
     },
     /// Another member makes the backup, or it is made already.
-    #[error("the backup is made already, or another member makes it")]
+    #[error("the backup is complete, or another member is making it")]
     BackupTaken,
     /// The user, role or token does not exist.
     #[error("{what} does not exist")]

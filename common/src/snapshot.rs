@@ -142,7 +142,7 @@ pub enum FormatError {
         found: u32,
     },
     /// The stream ends early.
-    #[error("the snapshot is cut off in its {part}, at byte {offset}; get a complete copy of it")]
+    #[error("the snapshot is truncated in its {part}, at byte {offset}; get a complete copy of it")]
     Truncated {
         /// The part of the stream.
         part: Part,
@@ -159,7 +159,7 @@ pub enum FormatError {
         part: Part,
         /// The position of the part in bytes.
         offset: u64,
-        /// What is wrong.
+        /// The reason.
         reason: String,
     },
     /// A record is too large for the format.

@@ -92,7 +92,7 @@ pub struct Token {
 /// The SHA-256 of a token. The cluster stores it instead of the token.
 pub type TokenHash = [u8; 32];
 
-/// Names a token: the first bytes of its hash, in hexadecimal. It is no secret.
+/// Names a token: the first bytes of its hash, in hexadecimal. It is not a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TokenId(pub u64);
 

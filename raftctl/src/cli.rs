@@ -256,7 +256,7 @@ impl Cli {
     /// Parses the command line.
     ///
     /// # Errors
-    /// What clap reports, help and version included.
+    /// A message from clap, help and version included.
     pub(crate) fn from_arguments(arguments: &[OsString]) -> Result<Self, clap::Error> {
         let parsed = Self::try_parse_from(arguments);
         // A value may begin with a dash, but clap takes it for an option: `put NS KEY -h` must store

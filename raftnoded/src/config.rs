@@ -308,7 +308,7 @@ impl Config {
             let Some((_, own)) = list.iter().find(|(peer, _)| peer == name) else {
                 let list = Peers(list.clone());
                 let reason =
-                    format!("{name} is not in the list {list}; give --name one of its names");
+                    format!("{name} is not in the list {list}; set --name to one of these names");
                 return Err(invalid("peers", reason));
             };
             let own = own.clone();
@@ -361,7 +361,7 @@ impl Config {
         ] {
             if listened.ip().is_unspecified() && advertised.is_none() {
                 let reason =
-                    format!("{listened} is no address that others can call; give the one they can");
+                    format!("{listened} is a wildcard address; specify one that others can reach");
                 return Err(invalid(setting, reason));
             }
         }
@@ -400,8 +400,14 @@ impl Config {
         }
         match (&self.tls_cert, &self.tls_key) {
             (None, None) => Ok(()),
-            (Some(_), None) => Err(invalid("tls-cert", "give its private key, too: --tls-key")),
-            (None, Some(_)) => Err(invalid("tls-key", "give its certificate, too: --tls-cert")),
+            (Some(_), None) => Err(invalid(
+                "tls-cert",
+                "it requires the private key: add --tls-key",
+            )),
+            (None, Some(_)) => Err(invalid(
+                "tls-key",
+                "it requires the certificate: add --tls-cert",
+            )),
             (Some(_), Some(_)) if !self.closed => Err(invalid(
                 "tls-cert",
                 "an open cluster has no TLS; listen on an address that others can reach, or give --ca",
@@ -413,10 +419,10 @@ impl Config {
     fn check_numbers(&self) -> Result<(), Failure> {
         let (heartbeat, election_timeout) = (self.heartbeat, self.election_timeout);
         if heartbeat.0 < Duration::from_millis(5) {
-            return Err(invalid("heartbeat", "give at least 5ms"));
+            return Err(invalid("heartbeat", "must be at least 5ms"));
         }
         if election_timeout.0 > MAX_ELECTION_TIMEOUT {
-            let reason = format!("give at most {}", Span(MAX_ELECTION_TIMEOUT));
+            let reason = format!("must be at most {}", Span(MAX_ELECTION_TIMEOUT));
             return Err(invalid("election-timeout", reason));
         }
         // Twice the heartbeat may overflow.
@@ -432,7 +438,7 @@ impl Config {
             ("max-in-flight", self.max_in_flight),
         ] {
             if number == 0 {
-                return Err(invalid(setting, "give at least 1"));
+                return Err(invalid(setting, "must be at least 1"));
             }
         }
         for (setting, size, range) in [
@@ -507,20 +513,20 @@ fn check_cluster(given: &Settings) -> Result<(), Failure> {
         ("wait", "join", given.wait && join),
     ] {
         if both {
-            let reason = format!("it contradicts --{other}; give one of them");
+            let reason = format!("it conflicts with --{other}; use only one of them");
             return Err(invalid(setting, reason));
         }
     }
     if given.learner && !given.wait && !join {
         return Err(invalid(
             "learner",
-            "only a node that joins a cluster can be a learner; give --join or --wait, too",
+            "only a node that joins a cluster can be a learner; add --join or --wait",
         ));
     }
     if given.rejoin && !peers && !join {
         return Err(invalid(
             "rejoin",
-            "the node must know whom to ask; give --peers or --join, too",
+            "it needs the address of a member; add --peers or --join",
         ));
     }
     Ok(())
@@ -552,7 +558,7 @@ fn join_token(given: &Options) -> Result<Option<Token>, Failure> {
     if given.join.is_none() && ![given.wait, given.rejoin].contains(&Some(true)) {
         return Err(invalid(
             "token",
-            "it lets a node join a cluster; give --join or --wait, too",
+            "it lets a node join a cluster; add --join or --wait",
         ));
     }
     Ok(Some(token))

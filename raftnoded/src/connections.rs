@@ -44,7 +44,7 @@ impl Drop for Stranger {
     }
 }
 
-/// The strangers at one port, oldest first, each with the signal to close it.
+/// The unauthenticated connections of one port, oldest first, each with the signal to close it.
 type Strangers = Arc<Mutex<BTreeMap<u64, CancellationToken>>>;
 
 /// The tasks that accept and serve connections.

@@ -48,8 +48,8 @@ impl Failure {
         Self::new(
             1,
             format!(
-                "the log could not be written or synced: {reason}; what was acknowledged is safe, but \
-                 this member must not go on. Check the disk, then restart"
+                "the log could not be written or synced: {reason}; acknowledged writes are safe, but this \
+                 member must stop. Check the disk, then restart"
             ),
         )
     }

@@ -167,7 +167,7 @@ impl Identity {
                     return Ok(None);
                 }
                 let message = format!(
-                    "{} is missing, though the log of a member is there: put it back, or {REPLACE}",
+                    "{} is missing, although the directory contains a log: put it back, or {REPLACE}",
                     path.display()
                 );
                 return Err(Failure::new(DATA, message));
@@ -318,7 +318,7 @@ impl DataDirectory {
         }
         if store != found.store {
             let message = format!(
-                "the data directory {path} was made with --store {}; start with that. To use {store}, \
+                "the data directory {path} was created with --store {}; start with that. To use {store}, \
                  {REPLACE}",
                 found.store
             );

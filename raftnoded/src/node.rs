@@ -126,7 +126,7 @@ impl Node {
             &peer_address,
         )?;
         if config.fsync == Fsync::Never {
-            tracing::warn!("--fsync never: a power cut may take back acknowledged writes");
+            tracing::warn!("--fsync never: a power cut can lose acknowledged writes");
         }
         if let Some(file) = &config.audit_log {
             open_audit_log(file).map_err(|error| {
@@ -456,7 +456,7 @@ fn affordable_connections(wanted: usize) -> usize {
         tracing::warn!(
             wanted,
             limit,
-            "--max-connections lowered: the system lets this process have too few open files \
+            "--max-connections lowered: the limit of open files is too low \
              (ulimit -n, LimitNOFILE)"
         );
     }

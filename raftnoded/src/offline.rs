@@ -116,7 +116,7 @@ impl<'a> Plan<'a> {
         let index = saved.index.checked_add(bump);
         let Some(index) = index.filter(|index| *index < u64::MAX / 2) else {
             let message = format!(
-                "--bump-revision {bump} on top of revision {} leaves too few revisions; give less",
+                "--bump-revision {bump} on top of revision {} leaves too few revisions; use a smaller number",
                 saved.index
             );
             return Err(Failure::new(SETTINGS, message));
@@ -289,7 +289,7 @@ impl Recovery {
     ) -> Result<Self, Failure> {
         let Some(identity) = Identity::read(data_dir)? else {
             let message = format!(
-                "{} is no data directory: it holds no identity.toml; name that of the survivor",
+                "{} is not a data directory: it has no identity.toml; use the directory of the survivor",
                 data_dir.display()
             );
             return Err(Failure::new(DATA, message));
@@ -332,7 +332,7 @@ impl Recovery {
         let log = original.join("wal");
         if opened.log.owner() != Some(membership.member_id(identity.incarnation)) {
             let message = format!(
-                "the log in {} is not this member's, or is gone; take another survivor, or a backup",
+                "the log in {} is not this member's, or is gone; use another survivor, or a backup",
                 log.display()
             );
             return Err(Failure::new(DATA, message));

@@ -166,7 +166,7 @@ fn check_environment() -> Result<(), Failure> {
     environment::check(variables, &known).map_err(|error| Failure::new(SETTINGS, error))
 }
 
-/// Prints to stdout. A closed pipe is no error.
+/// Prints to stdout. A closed pipe is not an error.
 fn say(text: &str) {
     let _ = std::io::stdout().write_all(text.as_bytes());
 }

@@ -99,7 +99,6 @@ impl Network {
         others.peek().is_some() && others.all(|from| peers.links[from][to].condition().refusing)
     }
 
-    /// Another member; returns its index.
     /// Adds a member and returns its index.
     fn add(&self, process: Arc<AtomicU32>) -> usize {
         let mut peers = self.peers.write();

@@ -131,7 +131,7 @@ async fn damage_log(member: &mut Damaged) {
     Segment::last(&member.data).tear();
     member.restart().await;
     let process = &member.run.cluster.members()[member.index];
-    let message = "wal: a record that was not written whole is cut off";
+    let message = "wal: truncating an incomplete record";
     assert_eq!(process.events(message).len(), 1, "{}", process.stderr());
     member.run.confirm_fault(DAMAGE);
 
@@ -184,7 +184,7 @@ async fn lose_log_after_kill(member: &mut Damaged) {
     assert_eq!(member.run.leader().await, leader);
     let leading = &member.run.cluster.members()[leader];
     assert_eq!(leading.process_id(), process);
-    let message = "a member has lost log that it had acknowledged: replace it";
+    let message = "a member has lost acknowledged log entries: replace it";
     assert_eq!(leading.events(message).len(), 1);
     let status = member.run.cluster.status(leader).await.expect("status");
     let alarm = format!("n{} has lost log", member.index + 1);

@@ -9,7 +9,7 @@ use tokio::{
     task::JoinHandle,
 };
 
-/// What is wrong with the connection.
+/// A fault of the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     None,

@@ -31,7 +31,7 @@ const MIN_ATTEMPT: Duration = Duration::from_secs(1);
 /// The longest time for such an attempt.
 const MAX_ATTEMPT: Duration = Duration::from_secs(5);
 
-/// What a retry would do.
+/// The effect of a retry.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     /// Write a second time.
@@ -241,7 +241,7 @@ impl Client {
             match &error {
                 Error::OutcomeUnknown { .. } if kind != Kind::Write => doubt = Some(error.clone()),
                 error if doubt.is_some() && error.is_about_the_attempt() => {
-                    let reason = format!("an attempt was cut off, then: {error}");
+                    let reason = format!("an attempt was interrupted, then: {error}");
                     return Err(Error::OutcomeUnknown { reason });
                 }
                 Error::DeadlineExceeded { .. }

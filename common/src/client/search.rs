@@ -150,7 +150,7 @@ impl Search {
                         "the leader, {name} at {address}, cannot be reached: {}",
                         reason(error)
                     ),
-                    None => format!("{name} at {address} does not lead any more"),
+                    None => format!("{name} at {address} is no longer the leader"),
                 },
             };
         }

@@ -19,7 +19,7 @@ pub struct Member<'a> {
     pub client_address: &'a str,
     /// The address for other members.
     pub peer_address: &'a str,
-    /// What the member reports.
+    /// The status of the member.
     #[serde(flatten)]
     pub state: MemberState<'a>,
 }

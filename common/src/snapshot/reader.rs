@@ -233,7 +233,7 @@ impl<R: Read> SnapshotReader<R> {
             return Err(damage("blocks are missing or too many"));
         }
         if u32_at(&trailer, 17) != before {
-            return Err(damage("the checksum of the whole does not match"));
+            return Err(damage("the overall checksum does not match"));
         }
         if !self.read_up_to(1)?.is_empty() {
             return Err(damage("bytes follow it"));

@@ -108,7 +108,7 @@ fn damage_is_named_by_block_and_a_cut_by_its_byte() {
     assert_eq!(
         verify(cut).unwrap_err().to_string(),
         format!(
-            "the snapshot is cut off in its block 2, at byte {}; get a complete copy of it",
+            "the snapshot is truncated in its block 2, at byte {}; get a complete copy of it",
             cut.len()
         )
     );

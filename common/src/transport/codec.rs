@@ -90,7 +90,7 @@ pub fn read_postcard<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> io::Result<T> {
         Ok((value, [])) => Ok(value),
         Ok((_, rest)) => Err(io::Error::new(
             io::ErrorKind::InvalidData,
-            format!("{} bytes behind the end of a message", rest.len()),
+            format!("{} bytes after the end of a message", rest.len()),
         )),
         Err(error) => Err(io::Error::new(io::ErrorKind::InvalidData, error)),
     }

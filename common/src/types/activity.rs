@@ -47,7 +47,7 @@ pub struct Activity {
     pub log: Vec<LogLine>,
     /// The latest slow requests, oldest first, if they were requested.
     pub slow: Vec<SlowRequest>,
-    /// What a debug bundle needs, if it was requested.
+    /// The data for a debug bundle, if it was requested.
     pub diagnostics: Option<Diagnostics>,
 }
 

@@ -100,7 +100,7 @@ impl Effect {
         }
         if let (Change::Add { learner: false }, [one]) = (change, &down[..]) {
             self.warnings.push(format!(
-                "to put the new node in the place of {}, use `raftctl members replace {} HOST:PORT`",
+                "to replace {} with the new node, use `raftctl members replace {} HOST:PORT`",
                 label(&one.member),
                 survey.reference(&one.member)
             ));

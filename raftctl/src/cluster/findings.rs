@@ -1,4 +1,4 @@
-//! What an operator should know about the cluster, and what helps.
+//! Problems of the cluster, and their remedies.
 //!
 //! - An *outage*: writes fail, because there is no leader or no majority.
 //! - A *problem*: the cluster works, but somebody should do something. A member does not respond, is
@@ -40,7 +40,7 @@ pub(crate) struct Finding {
     /// The member that it is about.
     pub(crate) member: Option<u64>,
     pub(crate) what: String,
-    /// What helps, with the command to type if there is one.
+    /// The remedy, with the command to type if there is one.
     pub(crate) help: Option<String>,
 }
 
@@ -151,7 +151,7 @@ impl Survey {
             Health::Waiting if self.waits_to_be_added().is_some() => return None,
             // Without a quorum, no member can be replaced.
             Health::Unreachable if self.has_quorum() => format!(
-                "start it again; if it is lost for good, `raftctl members replace {} HOST:PORT`",
+                "start it again; if it is permanently lost, `raftctl members replace {} HOST:PORT`",
                 self.reference(&seen.member)
             ),
             Health::ReadOnly => "free disk space; writes then resume without a restart".to_owned(),

@@ -209,7 +209,7 @@ pub(crate) struct Survey {
     pub(crate) voters_up: usize,
     /// All members by id, and nodes at the endpoints that are no members.
     pub(crate) members: Vec<Seen>,
-    /// What the user should know about the endpoints.
+    /// Notes about the endpoints.
     pub(crate) remarks: Vec<String>,
     /// The address of a member that relays connections to the others.
     relay: Option<String>,

@@ -139,7 +139,7 @@ pub(crate) struct WriteArgs {
     exactly_once: bool,
 }
 
-/// What the clients send.
+/// The requests of the clients.
 struct Plan {
     load: LoadArgs,
     reads_percent: u8,
@@ -355,7 +355,7 @@ fn random_bytes(length: usize) -> Bytes {
     bytes.into()
 }
 
-/// What the clients saw.
+/// The measurements of the clients.
 #[derive(Default)]
 struct Tally {
     /// All requests, those before the measurement included.

@@ -9,7 +9,7 @@ use crate::output::{Failure, Output};
 
 /// Whether the cluster cannot be reached, and the user knows it.
 pub(super) struct Outage<'a> {
-    /// What the outage interrupts.
+    /// The interrupted activity.
     what: &'static str,
     output: &'a Output,
     noted: bool,

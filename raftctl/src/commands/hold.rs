@@ -1,4 +1,4 @@
-//! What `lock` and `elect` have in common: a place in a queue, and giving it up at the end.
+//! Shared by `lock` and `elect`: joins a queue, and leaves it at the end.
 
 use std::time::Duration;
 

@@ -37,7 +37,7 @@ pub(crate) enum UserCommand {
     Add {
         /// Name: 1 to 64 of A-Z a-z 0-9 . _ - and @, starting with a letter or digit
         name: String,
-        /// What the user may do
+        /// Rights of the user
         #[arg(required = true, value_name = "GRANT")]
         grants: Vec<Grant>,
         /// When the token expires [default: never]

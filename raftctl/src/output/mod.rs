@@ -67,7 +67,7 @@ impl Tone {
     }
 }
 
-/// What stdout can show.
+/// The capabilities of stdout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Style {
     pub(crate) color: bool,

@@ -33,7 +33,7 @@ pub(crate) fn check_timing(timing: &Timing) -> Result<(), String> {
         Timing::Every(_) => Ok(()),
         Timing::Cron(expression) => {
             let cron = Cron::from_str(expression)
-                .map_err(|error| format!("{expression:?} is no cron expression: {error}"))?;
+                .map_err(|error| format!("{expression:?} is not a cron expression: {error}"))?;
             match cron.find_next_occurrence(&utc(now()), false) {
                 Ok(_) => Ok(()),
                 Err(_) => Err(format!("{expression:?} has no date in the future")),

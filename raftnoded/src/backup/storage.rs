@@ -103,7 +103,7 @@ impl Storage {
     ) -> Result<Self, StorageError> {
         let invalid = || {
             StorageError(format!(
-                "{url:?} is no URL of a storage, such as s3://BUCKET/PATH, gs://BUCKET/PATH, \
+                "{url:?} is not a storage URL, such as s3://BUCKET/PATH, gs://BUCKET/PATH, \
                  az://CONTAINER/PATH or file:///PATH"
             ))
         };
@@ -206,7 +206,7 @@ impl Storage {
         let read = self.store.get(&path).await?.bytes().await?;
         if read != TEXT {
             return Err(StorageError::new(
-                "a test file was read back with other content",
+                "a test file was read back with different content",
             ));
         }
         if let Err(error) = self.store.delete(&path).await {

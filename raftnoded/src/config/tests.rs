@@ -148,7 +148,11 @@ fn invalid_settings_are_named() {
             "--peers",
         ),
         ("learner = true", "learner", "--join or --wait"),
-        ("wait = true\nrejoin = true", "rejoin", "whom to ask"),
+        (
+            "wait = true\nrejoin = true",
+            "rejoin",
+            "address of a member",
+        ),
         ("log-segment = '1MiB'", "log-segment", "must hold a value"),
     ] {
         let error = Config::new(&options(toml)).unwrap_err().to_string();

@@ -236,7 +236,7 @@ pub(super) fn check_name(name: &str) -> Result<(), String> {
         Ok(())
     } else {
         Err(format!(
-            "{name:?} cannot name a member: give 1 to 64 of A-Z a-z 0-9 . _ -"
+            "{name:?} is not a valid member name: use 1 to 64 of A-Z a-z 0-9 . _ -"
         ))
     }
 }

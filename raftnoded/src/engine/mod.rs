@@ -90,7 +90,7 @@ pub struct Aborted;
 /// Why the content was not replaced.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplaceError {
-    #[error("the source of the records gave up; the old content was kept")]
+    #[error("reading the records failed; the old content was kept")]
     Aborted,
     #[error(transparent)]
     Engine(#[from] EngineError),

@@ -225,7 +225,7 @@ impl Node {
         }
     }
 
-    /// Keeps the addresses and keys in the identity file up to date, so that a restart knows whom to ask.
+    /// Keeps the addresses and keys in the identity file up to date, so that a restart finds the others.
     pub(super) async fn note_members(&mut self, consensus: &Consensus) -> Infallible {
         loop {
             let members = consensus.members().into_iter();
@@ -247,8 +247,8 @@ impl Node {
             StopReason::Removed { by } => {
                 self.note(|membership| membership.removed = true);
                 let message = format!(
-                    "member {id} was removed from the cluster {cluster_id:032x}{}; it must not take \
-                     part any more. To make this node a new member, start it with a new --data-dir and \
+                    "member {id} was removed from the cluster {cluster_id:032x}{}; it can no longer \
+                     take part. To make this node a new member, start it with a new --data-dir and \
                      --join",
                     says(by.as_deref())
                 );
@@ -264,9 +264,9 @@ impl Node {
             } => Failure::new(
                 DATA,
                 format!(
-                    "the data directory {path} is a copy of one in use: member {id} runs already, with \
+                    "the data directory {path} is a copy of one in use: member {id} is already running, with \
                      clients on {client_address} and members on {peer_address}. Two processes must not \
-                     be the same member: stop one of them for good, or start this one with a new \
+                     be the same member: stop one of them permanently, or start this one with a new \
                      --data-dir and --join to make it a new member"
                 ),
             ),
@@ -277,7 +277,7 @@ impl Node {
             } => Failure::new(
                 DATA,
                 format!(
-                    "this member belongs to cluster {cluster_id:032x}, which was given up: {name} at \
+                    "this member belongs to cluster {cluster_id:032x}, which was replaced: {name} at \
                      {address} continues it as cluster {successor:032x}. To add this node to that \
                      cluster, start it with a new --data-dir and --join {address}"
                 ),

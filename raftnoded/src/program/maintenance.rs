@@ -151,7 +151,7 @@ pub(super) struct RecoverArguments {
 /// Writes a new CA to a file.
 pub(super) fn create_authority(path: &Path) -> Result<(), Failure> {
     if path.exists() {
-        let message = format!("{} exists already; name another file", path.display());
+        let message = format!("{} already exists; choose another file", path.display());
         return Err(Failure::new(SETTINGS, message));
     }
     let authority = AuthorityFile::generate().map_err(|error| Failure::new(1, error))?;

@@ -47,7 +47,7 @@ const HANDING_OVER: Duration = Duration::from_millis(20);
 const MIN_PAUSE: Duration = Duration::from_secs(10);
 const MAX_PAUSE: Duration = Duration::from_secs(300);
 
-/// What a leader accepts.
+/// The writes that a leader accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Accepts {
     All,
@@ -138,7 +138,7 @@ impl DiskSpace {
         }
         if self.snapshot_postponed.load(Relaxed) {
             alarms.push(format!(
-                "no room for a snapshot, so the log grows: {}",
+                "no space for a snapshot, so the log grows: {}",
                 self.figures()
             ));
         }
@@ -151,7 +151,7 @@ impl DiskSpace {
 
     fn describe(&self) -> String {
         if self.log.is_space_low() {
-            format!("the log has no room for its next file: {}", self.figures())
+            format!("the log has no space for its next file: {}", self.figures())
         } else {
             format!("the disk is full: {}", self.figures())
         }
@@ -261,7 +261,7 @@ impl Consensus {
             None => id.to_string(),
         });
         let reason = format!(
-            "the disks of {} are full, and {majority} of {} voters must take a write",
+            "the disks of {} are full, and {majority} of {} voters must store each write",
             names.collect::<Vec<_>>().join(", "),
             levels.len()
         );

@@ -79,7 +79,7 @@ impl From<FormationError> for Failure {
             } => Self::new(
                 DATA,
                 format!(
-                    "the cluster {cluster_id:032x} knows {name} as member {id}, with another data \
+                    "the cluster {cluster_id:032x} knows {name} as member {id}, with a different data \
                      directory than this empty one; an emptied member must not come back under its old \
                      id, because it has forgotten its votes. Start it with the old directory if it still \
                      exists; if it is lost, start it with --rejoin to come back as a new member in its \

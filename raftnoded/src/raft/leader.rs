@@ -1,4 +1,4 @@
-//! Who leads, and why there was an election.
+//! The current leader, and the causes of elections.
 //!
 //! openraft names the leader of the last vote, even if that leader is silent, and names itself even
 //! if no majority replies. Here a leader counts only while it is heard. One task checks this and

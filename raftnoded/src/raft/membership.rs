@@ -56,7 +56,7 @@ const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often the leader asks whether a member that does not reply waits to be admitted.
 const ADMIT_EVERY: Duration = Duration::from_millis(1500);
 
-/// How long and how often a removed member is told.
+/// How long and how often a removed member is notified.
 const DISMISS_FOR: Duration = Duration::from_secs(10);
 const DISMISS_EVERY: Duration = Duration::from_millis(500);
 

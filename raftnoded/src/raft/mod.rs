@@ -112,9 +112,9 @@ pub enum ProposeError {
     #[error("too many writes are waiting")]
     Overloaded,
     /// No majority confirmed the writes before this one in time.
-    #[error("no majority took the writes before this one")]
+    #[error("no majority has acknowledged the earlier writes")]
     NoQuorum,
-    #[error("this leader accepts no such write now")]
+    #[error("the leader rejected the write")]
     Rejected(Error),
     #[error("this member is stopping")]
     Stopped,

@@ -69,7 +69,7 @@ const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 type RaftSnapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
 type RpcError = RPCError<TypeConfig>;
 
-/// What all clients share.
+/// The shared state of all clients.
 pub(super) struct Context {
     pub(super) id: MemberId,
     pub(super) keys: Option<Arc<Keys>>,
@@ -120,7 +120,7 @@ impl RaftNetworkFactory<TypeConfig> for Factory {
     }
 }
 
-/// What the clients of one member share.
+/// The shared state of the clients of one member.
 struct Link {
     context: Arc<Context>,
     id: u64,
@@ -155,7 +155,7 @@ impl Link {
                 return Ok(protocol::open(connection));
             }
             Reply::Welcome { .. } => format!(
-                "{name} answers at {address} with another data directory than the one that joined; if \
+                "{name} answers at {address} with a different data directory than the one that joined; if \
                  that directory is lost, replace the member"
             ),
             Reply::Refused { message } => message,
@@ -209,13 +209,13 @@ impl Link {
                             name = self.info.name,
                             acknowledged = lost.acknowledged.index(),
                             lacks = entry.index(),
-                            "a member has lost log that it had acknowledged: replace it"
+                            "a member has lost acknowledged log entries: replace it"
                         );
                     }
                     self.report_lost_log(term, lost.acknowledged);
                     // openraft must not know: it would send the entries again.
                     return Err(unreachable(&io::Error::other(
-                        "it has lost log that it had acknowledged",
+                        "it has lost acknowledged log entries",
                     )));
                 }
                 Err(StreamAppendError::Conflict(entry))

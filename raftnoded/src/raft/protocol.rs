@@ -47,7 +47,7 @@ const CLIENT_PORT_TIMEOUT: Duration = Duration::from_millis(500);
 /// threads read data.
 static LOOKUPS: Semaphore = Semaphore::const_new(8);
 
-/// What a connection between members carries.
+/// The purpose of a connection between members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Channel {
     /// Log entries or heartbeats.
@@ -314,7 +314,7 @@ common::wire_as_postcard!(
 pub(super) type AppendConnection = Connection<AppendReply, Append>;
 pub(super) type ControlConnection = Connection<ControlReply, ControlRequest>;
 
-/// Whom a call must reach in a closed cluster.
+/// The expected peer of a call in a closed cluster.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Expected {
     /// The node with this key.
@@ -335,7 +335,7 @@ impl Expected {
         let peer = socket.peer().ok_or(io::ErrorKind::InvalidData)?;
         let message = match self {
             Self::Key(key) if peer.key() != key => {
-                format!("the node at {address} has another key than the member that it should be")
+                format!("the node at {address} does not have the key of the expected member")
             }
             Self::Certified if !peer.is_certified_by(keys.ca()) => {
                 format!("the node at {address} does not belong to this cluster")
@@ -413,7 +413,7 @@ pub(super) fn open<A: Wire, B: Wire, In: Wire, Out: Wire>(
     reframe(connection, MAX_PEER_FRAME)
 }
 
-/// What was found at an address.
+/// The result of probing an address.
 #[derive(Debug)]
 pub(super) enum Found {
     Node(Box<NodeInfo>),
@@ -449,7 +449,7 @@ pub(super) async fn identify(
 ) -> Found {
     match call(keys, address, expected, Request::Identify, timeout).await {
         Ok((connection, Reply::Node(mut node))) => {
-            // What it proved, not what it says.
+            // Trust the certificate, not the reply.
             node.key = connection.get_ref().peer().map(|peer| peer.key());
             Found::Node(node)
         }

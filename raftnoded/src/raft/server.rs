@@ -318,7 +318,7 @@ impl PeerServer {
             Phase::Member(consensus) if consensus.id == admission.member => Reply::Done,
             Phase::Starting => Reply::NotReady,
             _ => Reply::Refused {
-                message: format!("{} does not wait for this admission", self.node.name),
+                message: format!("{} is not waiting for this admission", self.node.name),
             },
         }
     }
@@ -369,7 +369,7 @@ impl Consensus {
             });
         } else if to != own.node {
             format!(
-                "the caller looks for member {to}, this is member {}; correct the addresses",
+                "the caller expects member {to}, but this is member {}; correct the addresses",
                 own.node
             )
         } else {
@@ -542,7 +542,7 @@ impl Consensus {
     ) -> io::Result<Vote> {
         let begin = connection.next().await.transpose()?;
         let Some(SnapshotFrame::Begin { vote, bytes }) = begin else {
-            return Err(io::Error::other("the first frame is no header"));
+            return Err(io::Error::other("the first frame is not a header"));
         };
         tracing::info!(bytes, "receiving a snapshot");
         self.check_space(bytes)?;
@@ -582,7 +582,7 @@ impl Consensus {
         if self.space.has(bytes) {
             return Ok(());
         }
-        let message = "the disk has no room for the snapshot";
+        let message = "the disk has no space for the snapshot";
         Err(io::Error::new(io::ErrorKind::StorageFull, message))
     }
 

@@ -1,4 +1,4 @@
-//! What a member reports about consensus.
+//! The consensus status of a member.
 
 use std::{
     collections::BTreeMap,
@@ -154,7 +154,7 @@ impl Consensus {
         let alarms = members.into_iter().map(|member| {
             let last = self.peers.matched(member.id, term);
             format!(
-                "{} has lost log that it had acknowledged, up to index {}: replace it",
+                "{} has lost acknowledged log entries, up to index {}: replace it",
                 member.name,
                 last.map_or(0, |last| last.index())
             )

@@ -130,7 +130,7 @@ pub(super) async fn serve(
         let welcome = service.welcome();
         if id != welcome.node_id {
             let Ok(_permit) = relays.try_acquire() else {
-                let reply = busy("this member relays as many connections as it accepts");
+                let reply = busy("this member has reached its limit of relayed connections");
                 turn_away(connection, reply).await;
                 return Ok(());
             };

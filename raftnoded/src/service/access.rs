@@ -220,7 +220,7 @@ impl Service {
             self.audit.login(caller, message);
             Err(unauthenticated(message))
         };
-        // Without a token, it is no failed login: probes look for a server.
+        // Without a token, it is not a failed login: probes look for a server.
         let closed = |message| Err(unauthenticated(message));
         if !caller.is_encrypted {
             return closed("this cluster is closed: use TLS and a token");

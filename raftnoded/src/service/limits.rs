@@ -21,7 +21,7 @@ use crate::backup::check_timing;
 /// Room in a request for everything except key and value.
 const FRAME_SLACK: usize = 64 * 1024;
 
-/// What an operation in a transaction counts in addition to its key and value.
+/// The size of an operation in a transaction in addition to its key and value.
 const OPERATION_BYTES: usize = 64;
 
 /// The size that a request counts for each item of a Bloom filter, because an item can change a block.
@@ -360,7 +360,7 @@ pub fn check_name(name: &str) -> Result<(), Error> {
     let start: String = name.chars().take(MAX_NAMESPACE_NAME_BYTES + 1).collect();
     Err(Error::Invalid {
         message: format!(
-            "{start:?} cannot name a namespace: use 1 to {MAX_NAMESPACE_NAME_BYTES} of A-Z a-z 0-9 \
+            "{start:?} is not a valid namespace name: use 1 to {MAX_NAMESPACE_NAME_BYTES} of A-Z a-z 0-9 \
              . _ - and spaces, starting with a letter or digit, and not ending with a space"
         ),
     })
@@ -431,7 +431,7 @@ fn check_access_change(change: &ChangeAccess) -> Result<(), Error> {
             let name = set.to.name();
             if !is_user_name(name) {
                 return invalid(format!(
-                    "{name:.100?} cannot name a user or role: use 1 to {MAX_USER_NAME_BYTES} of A-Z a-z \
+                    "{name:.100?} is not a valid user or role name: use 1 to {MAX_USER_NAME_BYTES} of A-Z a-z \
                      0-9 . _ - and @, starting with a letter or digit"
                 ));
             }

@@ -171,7 +171,7 @@ impl Service {
             .add(&[("kind", "learner")], status.members.len() - voters);
         let mut tolerated = metrics.gauge(
             "raftnode_failures_tolerated",
-            "Voters that can fail now without an outage. Only the leader has it.",
+            "Voters that can fail now without an outage. Only the leader reports it.",
         );
         if leads {
             tolerated.add(&[], failures_tolerated(status));
@@ -196,14 +196,14 @@ impl Service {
         };
         let mut lag = metrics.gauge(
             "raftnode_peer_lag_seconds",
-            "How long another member has lacked a log entry. Only the leader has it.",
+            "How long another member has lacked a log entry. Only the leader reports it.",
         );
         for peer in &status.lags {
             lag.add(&[("peer", name(peer.id))], peer.behind.as_secs_f64());
         }
         let mut lag = metrics.gauge(
             "raftnode_peer_lag_entries",
-            "Log entries that another member has not acknowledged. Only the leader has it.",
+            "Log entries that another member has not acknowledged. Only the leader reports it.",
         );
         for peer in &status.lags {
             let entries = status.last_log.saturating_sub(peer.matched.unwrap_or(0));
@@ -268,7 +268,7 @@ impl Service {
         let leader = self.part.get().filter(|part| part.consensus.leads());
         let schedules = leader.map_or_else(Vec::new, |part| schedules::all(part));
         let mut add = |name, help: &str, value: fn(&ScheduleInfo) -> Option<u64>| {
-            let mut metric = metrics.gauge(name, &format!("{help} Only the leader has it."));
+            let mut metric = metrics.gauge(name, &format!("{help} Only the leader reports it."));
             for info in &schedules {
                 if let Some(value) = value(info) {
                     metric.add(&[("schedule", info.schedule.name.as_str())], value);

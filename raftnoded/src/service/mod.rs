@@ -88,7 +88,7 @@ pub struct About {
     pub bounds: Bounds,
 }
 
-/// What a member has in a cluster.
+/// The consensus and state of a member. They exist once it belongs to a cluster.
 pub struct Part {
     /// The cluster.
     pub cluster_id: u128,
@@ -213,9 +213,9 @@ impl Service {
         self.part.get().ok_or_else(|| {
             let name = &self.about.name;
             let reason = if self.joining.load(Ordering::Acquire) {
-                format!("{name} has no cluster yet: it waits to become a member of one")
+                format!("{name} has no cluster yet: it is waiting to join one")
             } else {
-                format!("{name} waits for the other members of --peers to form the cluster")
+                format!("{name} is waiting for the other members of --peers to form the cluster")
             };
             Error::NoLeader { reason }
         })

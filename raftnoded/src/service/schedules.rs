@@ -194,7 +194,7 @@ impl Service {
             {
                 Ok(summary)
             }
-            Ok(_) => Err("the storage returned another file than the one it got".to_owned()),
+            Ok(_) => Err("the storage returned a different file than the upload".to_owned()),
             Err(error) => Err(error),
         };
         match verified {

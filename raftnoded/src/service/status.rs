@@ -44,7 +44,7 @@ impl Service {
             ..MemberStatus::default()
         };
         if !status.durable {
-            let alarm = "--fsync never: a power cut may take back acknowledged writes";
+            let alarm = "--fsync never: a power cut can lose acknowledged writes";
             status.alarms.push(alarm.to_owned());
         }
         if let Some(part) = self.part.get() {
@@ -70,7 +70,7 @@ impl Service {
     /// Checks whether the process works. If not, a restart helps.
     ///
     /// # Errors
-    /// What does not work.
+    /// The reason.
     pub fn check_live(&self) -> Result<(), String> {
         let waiting = match self.part.get() {
             Some(part) => part.consensus.log().waiting(),
@@ -89,7 +89,7 @@ impl Service {
     /// reads.
     ///
     /// # Errors
-    /// What it lacks.
+    /// The reason.
     pub fn check_ready(&self, stale: bool) -> Result<(), String> {
         let status = self.status();
         let missing = |what: &str| Err(format!("{} {what}", status.name));
@@ -108,7 +108,7 @@ impl Service {
         // The commit index at the first check after the start.
         let start = *self.committed_at_start.get_or_init(|| status.commit);
         match status.applied < start {
-            true => missing("still applies writes that were made while it was down"),
+            true => missing("is still applying writes that were made while it was down"),
             false => Ok(()),
         }
     }

@@ -79,7 +79,7 @@ impl Service {
             Ok(Err(rejection)) => rejection.into(),
             Err(ProposeError::NotLeader) => Error::NotLeader { leader: None },
             Err(ProposeError::Overloaded) => Error::Overloaded {
-                reason: "too many bytes of writes wait for the disks".to_owned(),
+                reason: "too many writes are waiting for the disks".to_owned(),
                 retry_after: RETRY_AFTER,
             },
             Err(error @ ProposeError::NoQuorum) => Error::NoLeader {

@@ -133,7 +133,7 @@ pub enum Key<'a> {
     Token(u64),
 }
 
-/// What has a deadline.
+/// An object with a deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Due<'a> {
     /// An entry.

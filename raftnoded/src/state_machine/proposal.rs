@@ -19,7 +19,7 @@ pub const COMMAND_VERSION: u8 = 5;
 /// The size of version, time and date.
 const FRAME: usize = 17;
 
-/// What follows the date.
+/// The fields after the date.
 #[derive(Serialize, Deserialize)]
 enum Head {
     Write {
@@ -106,11 +106,11 @@ pub struct Proposal {
     pub date: u64,
     /// The author of a command. Upkeep is from the cluster itself.
     pub author: Author,
-    /// What to do.
+    /// The action.
     pub action: Action,
 }
 
-/// What a log entry does.
+/// The action of a log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// Applies a command of a client.
@@ -212,7 +212,7 @@ pub enum CommandError {
     /// The entry is damaged.
     #[error("the log has a malformed entry: {reason}; restore this member from the others")]
     Malformed {
-        /// What is wrong.
+        /// The reason.
         reason: String,
     },
 }

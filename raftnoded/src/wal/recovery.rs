@@ -204,7 +204,7 @@ fn judge(
         tracing::warn!(
             path = %segment.path.display(),
             offset = end,
-            "wal: a record that was not written whole is cut off"
+            "wal: truncating an incomplete record"
         );
     }
     Ok(())

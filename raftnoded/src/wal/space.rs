@@ -129,7 +129,7 @@ impl Space {
             && self.reserve.try_lock().is_some_and(|r| r.next.is_none())
     }
 
-    /// Removes released segments, and makes room. A full disk is no error, but sets
+    /// Removes released segments, and makes room. A full disk is not an error, but sets
     /// [`Space::is_low`].
     pub fn tend(&self) -> io::Result<()> {
         self.release_old()?;
@@ -141,7 +141,7 @@ impl Space {
             Err(error) => {
                 if !self.is_low() {
                     let dir = self.dir.display();
-                    tracing::warn!(%dir, %error, "wal: cannot make room ahead; free disk space");
+                    tracing::warn!(%dir, %error, "wal: cannot preallocate the log; free disk space");
                 }
                 true
             }

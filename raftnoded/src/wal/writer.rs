@@ -30,7 +30,7 @@ const LAZY_BYTES: usize = 1 << 20;
 /// The pause before the writer tries again to create a segment on a full disk.
 const WAIT_FOR_ROOM: Duration = Duration::from_millis(50);
 
-/// What callers, the writer thread and the tender thread share.
+/// The shared state of callers, the writer thread and the preallocator thread.
 pub(super) struct Shared {
     pub queue: Mutex<Queue>,
     wake: Condvar,
@@ -115,7 +115,7 @@ impl Shared {
     }
 }
 
-/// What the writer took from the queue, besides the records.
+/// The requests that the writer took from the queue, besides the records.
 struct Taken {
     callbacks: VecDeque<Done>,
     release_before: u32,

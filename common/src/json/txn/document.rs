@@ -331,7 +331,7 @@ fn lifetime(put: &PutFields, path: &str) -> Result<Lifetime, DocumentError> {
     match (chosen.next(), chosen.next()) {
         (_, Some(_)) => Err(DocumentError::at(
             path,
-            "give one of ttl, lease, keep_ttl and no_ttl",
+            "use one of ttl, lease, keep_ttl and no_ttl",
         )),
         (lifetime, None) => Ok(lifetime.unwrap_or_default()),
     }

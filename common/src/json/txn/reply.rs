@@ -1,4 +1,4 @@
-//! What a transaction did.
+//! The result of a transaction.
 
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -8,7 +8,7 @@ use crate::{
     types::{self, Entry, Operation, Txn, TxnResult},
 };
 
-/// What a transaction did.
+/// The result of a transaction.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct TxnReply<'a> {
     /// Whether all conditions held.

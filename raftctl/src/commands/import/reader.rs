@@ -82,7 +82,7 @@ pub(super) struct Reader<R> {
     is_export: bool,
     has_ended: bool,
     keys: u64,
-    /// What did not fit into the last batch, or ended it.
+    /// The item that did not fit into the last batch, or ended it.
     next: Option<Result<Item, Failure>>,
     /// The Bloom filter whose blocks follow.
     filter: Option<Item>,

@@ -41,7 +41,7 @@ pub(crate) struct Dialog {
     pub(crate) fields: Vec<Field>,
     /// The label of the button that confirms.
     pub(crate) confirm: &'static str,
-    /// What to tell the user who cancels.
+    /// The message after a cancellation.
     pub(crate) cancelled: &'static str,
     /// Whether the dialog waits for the result.
     pub(crate) working: bool,

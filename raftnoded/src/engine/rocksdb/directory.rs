@@ -36,10 +36,7 @@ impl Directory {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 if !self.databases()?.is_empty() {
-                    return Err(damaged(
-                        &pointer,
-                        "it is missing, though databases are there",
-                    ));
+                    return Err(damaged(&pointer, "it is missing, although databases exist"));
                 }
                 self.switch(1)?;
                 return Ok(1);

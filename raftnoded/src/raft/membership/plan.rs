@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::raft::types::{LogId, MemberInfo, TargetRole};
 
-/// What the leader knows about the members.
+/// The leader's view of the members.
 #[derive(Clone, Debug)]
 pub(super) struct Situation {
     /// The log entry with the membership. A change fails if there is another one by then.

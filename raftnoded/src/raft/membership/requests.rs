@@ -270,7 +270,7 @@ impl Consensus {
             NodeState::Founding { .. } => unavailable(
                 address,
                 format!(
-                    "{name} waits for the founders of its --peers; start it with --wait instead"
+                    "{name} is waiting for the founders of its --peers; start it with --wait instead"
                 ),
             ),
             NodeState::Member { cluster_id, id, .. } if *cluster_id == self.id.cluster => {
@@ -414,7 +414,7 @@ impl Consensus {
                 return unavailable(&info.peer_address, format!("{} does not answer", info.name));
             }
         } else if self.count_replying(&voters, 2).await < 2 {
-            return Err(invalid("no other voter answers that could lead"));
+            return Err(invalid("no other voter is reachable"));
         }
         let until = Instant::now() + timeout;
         self.hand_over(to, timeout).await;

@@ -69,7 +69,7 @@ impl Problem {
 
     /// The path exists, but not for this method.
     pub(super) fn method_not_allowed() -> Self {
-        let detail = "this path has other methods; the header Allow lists them";
+        let detail = "this method is not allowed here; see the Allow header";
         Self::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", detail)
     }
 
@@ -112,7 +112,7 @@ impl From<Error> for Problem {
             // The server creates all other tags itself.
             ErrorCode::InvalidTag => (
                 "idempotency_key_reused",
-                "another request had this Idempotency-Key; use a new one".to_owned(),
+                "another request used this Idempotency-Key; use a new one".to_owned(),
             ),
             code => (code.as_str(), error.to_string()),
         };

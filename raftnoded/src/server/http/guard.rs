@@ -26,7 +26,7 @@ pub(super) fn check<B>(
         && !is_local_name(host.host())
     {
         return Err(forbidden(format!(
-            "a member on a loopback address is not called {:?}; use its IP address or localhost",
+            "a member on a loopback address rejects the host name {:?}; use its IP address or localhost",
             host.host()
         )));
     }

@@ -129,7 +129,7 @@ impl LifetimeOptions {
         match given.next() {
             None => Ok(lifetime),
             Some(_) => Err(Problem::invalid(
-                "give one of ttl, lease, keep_ttl and no_ttl",
+                "use one of ttl, lease, keep_ttl and no_ttl",
             )),
         }
     }
@@ -237,7 +237,7 @@ pub(super) async fn touch(
     Write { options, client }: Write<LifetimeOptions>,
 ) -> Result<Json<Touched>, Problem> {
     let lifetime = options.lifetime()?;
-    let lifetime = lifetime.ok_or_else(|| Problem::invalid("give one of ttl, lease and no_ttl"))?;
+    let lifetime = lifetime.ok_or_else(|| Problem::invalid("use one of ttl, lease and no_ttl"))?;
     let space = client.namespace(&namespace);
     let reply = space.touch(key.clone(), lifetime).await?;
     if !reply.found {
@@ -333,7 +333,7 @@ pub(super) async fn list(
         .map(|page| BASE64_URL_SAFE_NO_PAD.decode(page));
     let page = page
         .transpose()
-        .map_err(|_| Problem::invalid("page: give `next` of the previous page"))?;
+        .map_err(|_| Problem::invalid("page: use `next` of the previous page"))?;
     if options.count {
         return count(namespace, &read).await;
     }

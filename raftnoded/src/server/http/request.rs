@@ -360,7 +360,7 @@ fn condition(headers: &HeaderMap) -> Result<Option<Condition>, Problem> {
         (Some(b"*"), None) => Ok(Some(Condition::Present)),
         (Some(tag), None) => match revision(tag) {
             Some(revision) => Ok(Some(Condition::Revision(revision))),
-            None => Err(Problem::invalid("If-Match: give the ETag of the key, or *")),
+            None => Err(Problem::invalid("If-Match: use the ETag of the key, or *")),
         },
         (None, Some(b"*")) => Ok(Some(Condition::Absent)),
         (None, Some(_)) => Err(Problem::invalid("If-None-Match: a write only takes *")),

@@ -55,7 +55,7 @@ impl<'de> Deserialize<'de> for Position {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
         text.parse().map(Self).map_err(|_| {
-            serde::de::Error::custom("give a revision, or `next` of the previous response")
+            serde::de::Error::custom("use a revision, or `next` of the previous response")
         })
     }
 }
@@ -186,7 +186,7 @@ fn last_id(headers: &HeaderMap) -> Result<Option<Cursor>, Problem> {
     };
     let cursor = id.to_str().ok().and_then(|id| id.parse().ok());
     let cursor = cursor.ok_or_else(|| {
-        Problem::invalid("Last-Event-ID: give the id of the last event that you received")
+        Problem::invalid("Last-Event-ID: use the id of the last event that you received")
     })?;
     Ok(Some(cursor))
 }

@@ -32,7 +32,7 @@ pub(super) struct Session {
     home: Option<String>,
     /// Namespaces with their own number.
     numbered: Arc<[String]>,
-    /// What must hold when the next transaction runs.
+    /// The conditions of the next transaction.
     watched: Vec<Comparison>,
     transaction: Option<Transaction>,
 }

@@ -165,7 +165,7 @@ fn an_error_has_a_place_and_a_path() {
         (
             r#"{"namespace": "n", "then": [{"put": {"key": "k", "value": "v", "ttl": "1s", "lease": 7}}]}"#,
             None,
-            "then[0].put: give one of ttl, lease, keep_ttl and no_ttl",
+            "then[0].put: use one of ttl, lease, keep_ttl and no_ttl",
         ),
         (
             r#"{"namespace": "n", "then": [{}]}"#,
