@@ -87,7 +87,7 @@ fn invalid_settings_are_rejected_by_name() {
     refused(
         &with(&["--name", "a b"]),
         "error: --name: ",
-        "cannot name a member",
+        "not a valid member name",
     );
     refused(
         &with(&["--max-value-bytes", "1GiB"]),

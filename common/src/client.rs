@@ -31,7 +31,7 @@ use std::{
 };
 
 use crate::{
-    error::{Error, spell},
+    error::{Error, format_duration},
     token::TokenId,
     transport::{Credentials, context_until},
     types::{Member, MemberStatus, Tag},
@@ -124,7 +124,7 @@ impl Client {
         match tokio::time::timeout(timeout, client.router.start()).await {
             Ok(started) => started.map(|()| client),
             Err(_) => Err(Error::Unreachable {
-                reason: format!("no endpoint answered within {}", spell(timeout)),
+                reason: format!("no endpoint answered within {}", format_duration(timeout)),
             }),
         }
     }

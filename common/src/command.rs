@@ -757,7 +757,7 @@ pub const MIN_SESSION_TTL: Duration = Duration::from_secs(10);
 pub const MAX_SESSION_TTL: Duration = Duration::from_secs(24 * 3600);
 
 /// How long the cluster keeps the reply to a [`Tag::Once`] write at least.
-pub const ONCE_KEPT: Duration = Duration::from_secs(5 * 60);
+pub const ONCE_RETENTION: Duration = Duration::from_secs(5 * 60);
 
 /// Identifies a write, so that a retry returns the first reply and is not applied again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -773,7 +773,7 @@ pub enum Tag {
         first_unacked: u64,
     },
     /// A single write with a random id. It needs no session, which would cost another log entry.
-    /// The cluster keeps the reply for [`ONCE_KEPT`]; a later retry is applied again. If the cluster
+    /// The cluster keeps the reply for [`ONCE_RETENTION`]; a later retry is applied again. If the cluster
     /// keeps too many replies, it rejects new ids with [`Rejection::SessionRequired`].
     Once(u128),
 }

@@ -40,7 +40,7 @@ pub enum Error {
         retry_after: Duration,
     },
     /// The deadline passed before the reply to a read, or before a write was sent.
-    #[error("no reply within {}; nothing was changed", spell(*.timeout))]
+    #[error("no reply within {}; nothing was changed", format_duration(*.timeout))]
     DeadlineExceeded {
         /// The timeout of the request.
         timeout: Duration,
@@ -122,8 +122,8 @@ pub enum Error {
     /// The state of the member is older than the request accepts.
     #[error(
         "the member's state may be {}, and the request accepts {}",
-        .age.map_or_else(|| "of any age".to_owned(), |age| format!("{} old", spell(age))),
-        spell(*.max_age)
+        .age.map_or_else(|| "of any age".to_owned(), |age| format!("{} old", format_duration(age))),
+        format_duration(*.max_age)
     )]
     TooStale {
         /// The time since the member last heard from a leader, if it ever did.
@@ -320,9 +320,9 @@ impl Error {
 
     /// Whether the error says nothing about earlier attempts of the same write. A rejection does,
     /// because the state machine returns the reply to the first attempt.
-    pub(crate) fn is_about_the_attempt(&self) -> bool {
+    pub(crate) fn is_attempt_error(&self) -> bool {
         match self {
-            Self::Rejected(rejection) => rejection.is_about_the_tag(),
+            Self::Rejected(rejection) => rejection.is_tag_error(),
             error => !error.is_retryable(),
         }
     }
@@ -344,7 +344,7 @@ impl Error {
 }
 
 /// Formats a duration with few digits: `5s`, `1.25s`, `40ms`.
-pub fn spell(duration: Duration) -> String {
+pub fn format_duration(duration: Duration) -> String {
     let unit = if duration < Duration::from_secs(1) {
         1
     } else {

@@ -219,7 +219,7 @@ impl Rejection {
     }
 
     /// Whether the rejection is about the tag, and says nothing about earlier attempts.
-    pub(crate) fn is_about_the_tag(&self) -> bool {
+    pub(crate) fn is_tag_error(&self) -> bool {
         matches!(
             self,
             Self::SessionExpired { .. }

@@ -91,7 +91,7 @@ pub struct Hello {
 }
 
 /// Formats an error without the error number of the operating system.
-pub fn in_words(error: &io::Error) -> String {
+pub fn describe_io_error(error: &io::Error) -> String {
     let text = error.to_string();
     match text.rfind(" (os error ") {
         Some(end) => text[..end].to_owned(),
@@ -103,7 +103,7 @@ pub fn in_words(error: &io::Error) -> String {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AwaitLeader {
     /// The maximum delay.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// The address of the former leader, which does not count.
     pub other_than: Option<String>,
 }

@@ -30,7 +30,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let arguments: Vec<OsString> = env::args_os().collect();
-    if let Some(exit) = commands::child::stand_guard(&arguments) {
+    if let Some(exit) = commands::child::run_guard(&arguments) {
         return exit;
     }
     if let Some(exit) = commands::completion::answer::<Cli>(&arguments) {

@@ -47,7 +47,7 @@ impl Prompt {
     ///
     /// # Errors
     /// As [`Prompt::confirm`].
-    pub(crate) async fn type_out(self, effect: String, name: &str) -> Result<(), Failure> {
+    pub(crate) async fn confirm_by_name(self, effect: String, name: &str) -> Result<(), Failure> {
         self.check(effect, async |effect| {
             let typed = text(format!("{effect}. Type {name} to confirm")).await?;
             Ok(typed == name)

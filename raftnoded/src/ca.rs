@@ -34,7 +34,7 @@ impl AuthorityFile {
     /// Creates a CA.
     pub fn generate() -> Result<Self, String> {
         let key = new_key()?;
-        let certificate = authority().self_signed(&key).map_err(in_words)?;
+        let certificate = authority().self_signed(&key).map_err(message)?;
         Ok(Self(format!(
             "{}{}",
             key.serialize_pem(),
@@ -58,7 +58,7 @@ pub struct Authority {
 impl Authority {
     pub fn read(file: &AuthorityFile) -> Result<Self, String> {
         let key = read_key(&file.0)?;
-        let certificate = CertificateDer::from_pem_slice(file.0.as_bytes()).map_err(in_words)?;
+        let certificate = CertificateDer::from_pem_slice(file.0.as_bytes()).map_err(message)?;
         match key_of(&certificate) == Some(hash_of(&key)) {
             true => Ok(Self { key, certificate }),
             false => Err("its certificate does not belong to its key".to_owned()),
@@ -79,24 +79,24 @@ impl Authority {
         let params = authority();
         let issuer = Issuer::from_params(&params, &self.key);
         let signed = certificate(names)?.signed_by(member, &issuer);
-        let own = signed.map_err(in_words)?.der().clone();
+        let own = signed.map_err(message)?.der().clone();
         Ok(vec![own, self.certificate.clone()])
     }
 }
 
 /// Returns a certificate for a node without a CA. It only carries the key.
 pub fn uncertified(member: &KeyPair) -> Result<Vec<CertificateDer<'static>>, String> {
-    let signed = certificate(&[])?.self_signed(member).map_err(in_words)?;
+    let signed = certificate(&[])?.self_signed(member).map_err(message)?;
     Ok(vec![signed.der().clone()])
 }
 
 pub fn new_key() -> Result<KeyPair, String> {
-    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(in_words)
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(message)
 }
 
 pub fn read_key(pem: &str) -> Result<KeyPair, String> {
-    let key = PrivatePkcs8KeyDer::from_pem_slice(pem.as_bytes()).map_err(in_words)?;
-    KeyPair::from_pkcs8_der_and_sign_algo(&key, &PKCS_ECDSA_P256_SHA256).map_err(in_words)
+    let key = PrivatePkcs8KeyDer::from_pem_slice(pem.as_bytes()).map_err(message)?;
+    KeyPair::from_pkcs8_der_and_sign_algo(&key, &PKCS_ECDSA_P256_SHA256).map_err(message)
 }
 
 pub fn hash_of(key: &KeyPair) -> KeyHash {
@@ -117,7 +117,7 @@ pub fn expiry(certificate: &[u8]) -> Option<i64> {
 }
 
 fn authority() -> CertificateParams {
-    let mut params = lasting();
+    let mut params = without_expiry();
     params
         .distinguished_name
         .push(DnType::CommonName, "raftnode cluster");
@@ -127,11 +127,11 @@ fn authority() -> CertificateParams {
 }
 
 fn certificate(names: &[String]) -> Result<CertificateParams, String> {
-    let mut params = lasting();
+    let mut params = without_expiry();
     let mut all = vec![MEMBER_NAME.to_owned()];
     all.extend(names.iter().filter(|name| *name != MEMBER_NAME).cloned());
     params.subject_alt_names = CertificateParams::new(all)
-        .map_err(in_words)?
+        .map_err(message)?
         .subject_alt_names;
     params
         .distinguished_name
@@ -144,7 +144,7 @@ fn certificate(names: &[String]) -> Result<CertificateParams, String> {
 
 /// Returns parameters that are valid from 1970 to the last second of 9999, which means "no expiry" (RFC
 /// 5280, section 4.1.2.5).
-fn lasting() -> CertificateParams {
+fn without_expiry() -> CertificateParams {
     let mut params = CertificateParams::default();
     params.not_before = date_time_ymd(1970, 1, 1);
     params.not_after = date_time_ymd(9999, 12, 31) + Duration::from_secs(24 * 3600 - 1);
@@ -152,6 +152,6 @@ fn lasting() -> CertificateParams {
     params
 }
 
-fn in_words(error: impl std::fmt::Display) -> String {
+fn message(error: impl std::fmt::Display) -> String {
     error.to_string()
 }

@@ -18,34 +18,34 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Connections beyond the limit that get an error message. Further ones are closed at once.
-const BEYOND: usize = 16;
+const MAX_EXCESS: usize = 16;
 
 /// How often the same problem is logged.
 const LOG_EVERY: Duration = Duration::from_secs(5);
 
 /// Whether a connection is within the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum Capacity {
     /// Serve it.
-    Free,
+    Available,
     /// Beyond the limit: send an error, and close it.
-    Taken,
+    Exceeded,
 }
 
 /// Marks a connection that has not identified itself yet. Drop it when it has.
-pub struct Stranger {
+pub struct PendingLogin {
     number: u64,
-    all: Strangers,
+    all: PendingLogins,
 }
 
-impl Drop for Stranger {
+impl Drop for PendingLogin {
     fn drop(&mut self) {
         self.all.lock().remove(&self.number);
     }
 }
 
 /// The unauthenticated connections of one port, oldest first, each with the signal to close it.
-type Strangers = Arc<Mutex<BTreeMap<u64, CancellationToken>>>;
+type PendingLogins = Arc<Mutex<BTreeMap<u64, CancellationToken>>>;
 
 /// The tasks that accept and serve connections.
 #[derive(Clone, Debug, Default)]
@@ -53,14 +53,14 @@ pub struct Connections {
     stopping: CancellationToken,
     aborted: CancellationToken,
     tasks: TaskTracker,
-    patience: Duration,
+    grace: Duration,
 }
 
 impl Connections {
     /// Gives connections this time to finish after [`Connections::stopping`] is cancelled.
-    pub fn patient(patience: Duration) -> Self {
+    pub fn with_grace(grace: Duration) -> Self {
         Self {
-            patience,
+            grace,
             ..Self::default()
         }
     }
@@ -72,18 +72,23 @@ impl Connections {
 
     /// Calls `serve` for each connection, in its own task. Each listener has its own limit.
     ///
-    /// If there are more than `max_strangers`, the oldest is closed. Others finish their greeting within
+    /// If there are more than `max_pending_logins`, the oldest is closed. Others finish their greeting within
     /// milliseconds, so silent connections never keep them out.
-    pub fn accept<S, F>(&self, listener: TcpListener, limit: usize, max_strangers: usize, serve: S)
-    where
-        S: Fn(TcpStream, Place, Stranger) -> F + Send + 'static,
+    pub fn accept<S, F>(
+        &self,
+        listener: TcpListener,
+        limit: usize,
+        max_pending_logins: usize,
+        serve: S,
+    ) where
+        S: Fn(TcpStream, Capacity, PendingLogin) -> F + Send + 'static,
         F: Future<Output = ()> + Send + 'static,
     {
         let free = Arc::new(Semaphore::new(limit.min(Semaphore::MAX_PERMITS)));
-        let beyond = Arc::new(Semaphore::new(BEYOND));
+        let excess = Arc::new(Semaphore::new(MAX_EXCESS));
         let this = self.clone();
         let (mut failed, mut full) = (LogLimit::default(), LogLimit::default());
-        let strangers = Strangers::default();
+        let pending_logins = PendingLogins::default();
         self.tasks.spawn(async move {
             for number in 0.. {
                 let accepted = tokio::select! {
@@ -100,34 +105,34 @@ impl Connections {
                         continue;
                     }
                 };
-                let (permit, place) = match Arc::clone(&free).try_acquire_owned() {
-                    Ok(permit) => (permit, Place::Free),
+                let (permit, capacity) = match Arc::clone(&free).try_acquire_owned() {
+                    Ok(permit) => (permit, Capacity::Available),
                     Err(_) => {
                         if full.is_due() {
                             let address = socket.local_addr().ok();
                             tracing::warn!(?address, limit, "too many connections");
                         }
-                        match Arc::clone(&beyond).try_acquire_owned() {
-                            Ok(permit) => (permit, Place::Taken),
+                        match Arc::clone(&excess).try_acquire_owned() {
+                            Ok(permit) => (permit, Capacity::Exceeded),
                             Err(_) => continue,
                         }
                     }
                 };
                 let closing = CancellationToken::new();
-                let stranger = Stranger {
+                let pending_login = PendingLogin {
                     number,
-                    all: Arc::clone(&strangers),
+                    all: Arc::clone(&pending_logins),
                 };
                 {
-                    let mut strangers = strangers.lock();
-                    strangers.insert(number, closing.clone());
-                    if strangers.len() > max_strangers
-                        && let Some((_, oldest)) = strangers.pop_first()
+                    let mut pending_logins = pending_logins.lock();
+                    pending_logins.insert(number, closing.clone());
+                    if pending_logins.len() > max_pending_logins
+                        && let Some((_, oldest)) = pending_logins.pop_first()
                     {
                         oldest.cancel();
                     }
                 }
-                let serving = serve(socket, place, stranger);
+                let serving = serve(socket, capacity, pending_login);
                 this.spawn(async move {
                     let _permit = permit;
                     tokio::select! {
@@ -154,8 +159,8 @@ impl Connections {
     pub async fn close(&self) {
         self.stopping.cancel();
         self.tasks.close();
-        if !self.patience.is_zero() {
-            let _ = tokio::time::timeout(self.patience, self.tasks.wait()).await;
+        if !self.grace.is_zero() {
+            let _ = tokio::time::timeout(self.grace, self.tasks.wait()).await;
         }
         self.aborted.cancel();
         self.tasks.wait().await;
@@ -190,18 +195,18 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let connections = Connections::default();
-        let (accepted, mut places) = mpsc::unbounded_channel();
-        connections.accept(listener, 4, 2, move |socket, place, stranger| {
-            accepted.send(place).unwrap();
+        let (accepted, mut capacities) = mpsc::unbounded_channel();
+        connections.accept(listener, 4, 2, move |socket, capacity, pending_login| {
+            accepted.send(capacity).unwrap();
             async move {
                 std::future::pending::<()>().await;
-                drop((socket, stranger));
+                drop((socket, pending_login));
             }
         });
         let mut silent = Vec::new();
         for _ in 0..10 {
             silent.push(std::net::TcpStream::connect(address).unwrap());
-            assert_eq!(places.recv().await, Some(Place::Free));
+            assert_eq!(capacities.recv().await, Some(Capacity::Available));
         }
         let mut oldest = silent.swap_remove(0);
         let closed = tokio::task::spawn_blocking(move || oldest.read(&mut [0]));
@@ -215,33 +220,38 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let connections = Connections::default();
-        let (accepted, mut places) = mpsc::unbounded_channel();
-        connections.accept(listener, LIMIT, LIMIT, move |socket, place, _stranger| {
-            accepted.send(place).unwrap();
-            async move {
-                std::future::pending::<()>().await;
-                drop(socket);
-            }
-        });
-        let flood: Vec<_> = (0..LIMIT + BEYOND + 5)
+        let (accepted, mut capacities) = mpsc::unbounded_channel();
+        connections.accept(
+            listener,
+            LIMIT,
+            LIMIT,
+            move |socket, capacity, _stranger| {
+                accepted.send(capacity).unwrap();
+                async move {
+                    std::future::pending::<()>().await;
+                    drop(socket);
+                }
+            },
+        );
+        let flood: Vec<_> = (0..LIMIT + MAX_EXCESS + 5)
             .map(|_| std::net::TcpStream::connect(address).unwrap())
             .collect();
-        for number in 0..LIMIT + BEYOND {
+        for number in 0..LIMIT + MAX_EXCESS {
             let expected = if number < LIMIT {
-                Place::Free
+                Capacity::Available
             } else {
-                Place::Taken
+                Capacity::Exceeded
             };
-            assert_eq!(places.recv().await, Some(expected));
+            assert_eq!(capacities.recv().await, Some(expected));
         }
         // The others are closed.
         let closed = tokio::task::spawn_blocking(move || {
-            flood[LIMIT + BEYOND..]
+            flood[LIMIT + MAX_EXCESS..]
                 .iter()
                 .all(|mut socket| matches!(socket.read(&mut [0]), Ok(0)))
         });
         assert!(closed.await.unwrap());
-        assert!(places.try_recv().is_err());
+        assert!(capacities.try_recv().is_err());
         connections.close().await;
     }
 }

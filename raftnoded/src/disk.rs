@@ -193,7 +193,7 @@ fn ask(directory: &Path) -> io::Result<(u64, u64)> {
 }
 
 /// Returns whether an error only means that there was no space.
-pub(crate) fn is_lack_of_room(error: &io::Error) -> bool {
+pub(crate) fn is_disk_full(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::FileTooLarge

@@ -6,7 +6,7 @@
 use rustix::process::{Resource, getrlimit};
 
 /// Files that are not for clients, up to half of the limit.
-const KEPT: usize = 1024;
+const RESERVED: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Files {
@@ -26,7 +26,7 @@ impl Files {
     }
 
     fn of(limit: usize) -> Self {
-        let kept = KEPT.min(limit / 2);
+        let kept = RESERVED.min(limit / 2);
         Self {
             clients: limit - kept,
             peers: kept / 4,

@@ -37,7 +37,7 @@ use crate::{
         machine::Machine,
     },
     server::Server,
-    service::{About, Bounds, Part, Protocol, Service, check_name, open_audit_log},
+    service::{Bounds, LocalNode, Protocol, Replica, Service, check_name, open_audit_log},
     state_machine, upkeep, wal,
     watch::Hub,
 };
@@ -139,7 +139,7 @@ impl Node {
         }
         let disk = Disk::new(directory.path(), config.disk_reserve.map(|size| size.0))
             .map_err(Failure::io("use", directory.path()))?;
-        let service = Arc::new(Service::new(About {
+        let service = Arc::new(Service::new(LocalNode {
             name: identity.name.clone(),
             client_address: client_address.clone(),
             peer_address: peer_address.clone(),
@@ -311,7 +311,7 @@ impl Node {
         }
         tokio::spawn(upkeep::reclaim(consensus.clone(), Arc::clone(&engine)));
         tokio::spawn(upkeep::expire(consensus.clone(), Arc::clone(&engine)));
-        self.service.join(Part {
+        self.service.join(Replica {
             cluster_id: membership.cluster_id,
             consensus: consensus.clone(),
             engine,

@@ -171,7 +171,7 @@ impl<'a> Plan<'a> {
             }
             Store::Rocksdb => {
                 let engine = open::engine(path, self.store)?;
-                let filled = state_machine::transplant(stream, &*engine, &self.header);
+                let filled = state_machine::restore_as(stream, &*engine, &self.header);
                 filled.map_err(|error| rejected(error, from))?
             }
         };

@@ -142,9 +142,9 @@ fn execute(arguments: Arguments) -> Result<(), Failure> {
         maintenance::check(&config)?;
     }
     match arguments.command {
-        Some(Command::Config(ConfigCommand::Check)) => say("the settings can be used\n"),
+        Some(Command::Config(ConfigCommand::Check)) => print("the settings can be used\n"),
         Some(Command::Config(ConfigCommand::Show)) => {
-            say(&config.to_toml().map_err(|error| Failure::new(1, error))?);
+            print(&config.to_toml().map_err(|error| Failure::new(1, error))?);
         }
         Some(Command::Ca(_) | Command::Extract(_) | Command::Man { .. }) => {}
         Some(Command::Init) => maintenance::run_init(&given, &config)?,
@@ -167,7 +167,7 @@ fn check_environment() -> Result<(), Failure> {
 }
 
 /// Prints to stdout. A closed pipe is not an error.
-fn say(text: &str) {
+fn print(text: &str) {
     let _ = std::io::stdout().write_all(text.as_bytes());
 }
 
@@ -210,7 +210,9 @@ fn run(config: Config) -> Result<(), Failure> {
     let code = result.as_ref().err().map_or(0, |failure| failure.exit_code);
     if let Err(failure) = result {
         match format {
-            LogFormat::Text => tell(&mut output.stderr, &format!("error: {failure}\n")),
+            LogFormat::Text => {
+                print_nonblocking(&mut output.stderr, &format!("error: {failure}\n"))
+            }
             LogFormat::Json => tracing::error!(error = %failure, "failed"),
         }
     }
@@ -219,7 +221,7 @@ fn run(config: Config) -> Result<(), Failure> {
 }
 
 /// Prints without blocking.
-fn tell(stream: &mut NonBlocking, text: &str) {
+fn print_nonblocking(stream: &mut NonBlocking, text: &str) {
     let _ = stream.write_all(text.as_bytes());
 }
 
@@ -242,7 +244,7 @@ async fn serve(config: Config, mut stdout: NonBlocking) -> Result<(), Failure> {
     let text = format!(
         "{name} serves clients on {client} and members on {peer}\ndata is in {data_dir}\n{access}"
     );
-    tell(&mut stdout, &text);
+    print_nonblocking(&mut stdout, &text);
     let access = match closed {
         true => format!("--local={data_dir}"),
         false => format!("--endpoints {client}"),
@@ -251,7 +253,7 @@ async fn serve(config: Config, mut stdout: NonBlocking) -> Result<(), Failure> {
     tokio::spawn(async move {
         if ready.wait_for(|ready| *ready).await.is_ok() {
             let text = format!("try: raftctl {access} put default greeting hello\n");
-            tell(&mut stdout, &text);
+            print_nonblocking(&mut stdout, &text);
         }
     });
     node.run(shutdown).await

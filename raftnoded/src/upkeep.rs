@@ -80,7 +80,7 @@ pub(crate) async fn expire(consensus: Consensus, engine: Arc<dyn Engine>) {
 /// Waits for `pause`, or until shortly after the next entry is applied.
 async fn wait(consensus: &Consensus, seen: u64, pause: Duration) {
     let until = Instant::now() + pause;
-    if consensus.reaches(seen + 1, until).await {
+    if consensus.wait_for_applied(seen + 1, until).await {
         tokio::time::sleep(BUSY).await;
     }
 }

@@ -23,12 +23,12 @@ use super::{finish, member::daemon, wait_for};
 #[derive(Clone, Default)]
 pub(super) struct Tokens(Arc<Mutex<Option<[Token; 2]>>>);
 
-struct Door {
+struct Endpoint {
     data: PathBuf,
     tokens: Tokens,
 }
 
-static DOORS: LazyLock<Mutex<HashMap<String, Door>>> = LazyLock::new(Mutex::default);
+static ENDPOINTS: LazyLock<Mutex<HashMap<String, Endpoint>>> = LazyLock::new(Mutex::default);
 
 /// Creates a certificate authority in a directory, and returns its file.
 pub(super) fn create_authority(directory: &Path) -> String {
@@ -40,12 +40,12 @@ pub(super) fn create_authority(directory: &Path) -> String {
 
 /// Returns the credentials for a member, if its cluster is closed.
 pub(crate) fn credentials(address: &str) -> Option<Credentials> {
-    let doors = DOORS.lock();
-    let door = doors.get(address)?;
-    let tls = door.data.join("tls");
+    let endpoints = ENDPOINTS.lock();
+    let endpoint = endpoints.get(address)?;
+    let tls = endpoint.data.join("tls");
     let local = fs::read_to_string(tls.join("local.token")).ok();
     let local = local.and_then(|file| Credentials::local(&file).ok());
-    match &*door.tokens.0.lock() {
+    match &*endpoint.tokens.0.lock() {
         // A node that waits to join has no certificate, and knows only its own token.
         Some([token, _]) if local.is_none() || tls.join("ca.key").exists() => {
             Some(Credentials::new(token.clone()))
@@ -75,11 +75,11 @@ pub(crate) fn client_of(address: &str) -> Client {
 
 impl Tokens {
     pub(super) fn register(&self, address: &str, data: &Path) {
-        let door = Door {
+        let endpoint = Endpoint {
             data: data.to_owned(),
             tokens: self.clone(),
         };
-        DOORS.lock().insert(address.to_owned(), door);
+        ENDPOINTS.lock().insert(address.to_owned(), endpoint);
     }
 
     /// Creates a token for clients and one for nodes, unless they exist.

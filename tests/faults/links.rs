@@ -163,7 +163,7 @@ impl Links {
     }
 
     /// Restores the links between two members. Delayed data arrives first.
-    pub(crate) fn mend(&self, one: usize, other: usize) {
+    pub(crate) fn reconnect(&self, one: usize, other: usize) {
         for (from, to) in [(one, other), (other, one)] {
             self.network.link(from, to).change(|now| now.cut = false);
         }

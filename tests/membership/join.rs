@@ -54,7 +54,7 @@ async fn a_waiting_node_can_be_added() {
     let Err(Error::NoLeader { reason }) = refused else {
         panic!("{refused:?}");
     };
-    assert!(reason.contains("waits to become a member"), "{reason}");
+    assert!(reason.contains("waiting to join"), "{reason}");
     let member = add_waiting(&cluster, index).await;
     assert_eq!((member.id, &*member.name), (4, "n4"));
     assert!(!member.stays_learner);
@@ -86,7 +86,7 @@ async fn only_waiting_nodes_can_be_added() {
         ),
         (clients, "that is the client port of n2"),
         (other.members()[0].peer().to_owned(), &*foreign),
-        (founder, "waits for the founders of its --peers"),
+        (founder, "waiting for the founders of its --peers"),
     ] {
         let refused = client.add_member(add(&address)).await;
         let Err(Error::NodeUnavailable { reason, .. }) = &refused else {

@@ -187,7 +187,7 @@ async fn lose_log_after_kill(member: &mut Damaged) {
     let message = "a member has lost acknowledged log entries: replace it";
     assert_eq!(leading.events(message).len(), 1);
     let status = member.run.cluster.status(leader).await.expect("status");
-    let alarm = format!("n{} has lost log", member.index + 1);
+    let alarm = format!("n{} has lost acknowledged log", member.index + 1);
     let alarms = status.alarms;
     assert!(
         alarms.iter().any(|found| found.contains(&alarm)),

@@ -10,7 +10,7 @@ use tarpc::{client::RpcError, context};
 use super::{Client, Writes, link::Link, local::Line};
 use crate::{
     api::DataClient,
-    error::{Error, spell},
+    error::{Error, format_duration},
     transport::{OversizedMessage, context_until},
     types::{
         Command, Consistency, OpenSession, Outcome, Query, QueryReply, ReadQuery, Rejection, Tag,
@@ -211,7 +211,7 @@ impl Client {
                             match reply {
                                 Ok(reply) => return Ok(reply),
                                 Err(error) => {
-                                    let error = self.in_own_time(error);
+                                    let error = self.with_own_timeout(error);
                                     self.follow(&link, &error);
                                     if matches!(error, Error::TooStale { .. }) {
                                         avoid(&mut too_old, &link);
@@ -240,7 +240,7 @@ impl Client {
             };
             match &error {
                 Error::OutcomeUnknown { .. } if kind != Kind::Write => doubt = Some(error.clone()),
-                error if doubt.is_some() && error.is_about_the_attempt() => {
+                error if doubt.is_some() && error.is_attempt_error() => {
                     let reason = format!("an attempt was interrupted, then: {error}");
                     return Err(Error::OutcomeUnknown { reason });
                 }
@@ -254,7 +254,7 @@ impl Client {
                 _ => {}
             }
             if self.router.config.relay {
-                return Err(self.at_the_end(error));
+                return Err(self.final_error(error));
             }
             let pause = match &error {
                 Error::Overloaded { retry_after, .. } => (*retry_after).max(backoff),
@@ -269,7 +269,7 @@ impl Client {
             };
             // A member may request any pause, even one that does not fit into an instant.
             if pause >= deadline.saturating_duration_since(Instant::now()) {
-                return Err(doubt.unwrap_or_else(|| self.at_the_end(error)));
+                return Err(doubt.unwrap_or_else(|| self.final_error(error)));
             }
             tokio::time::sleep(pause).await;
             backoff = (backoff * 2).min(MAX_BACKOFF);
@@ -289,7 +289,7 @@ impl Client {
     }
 
     /// Replaces the timeout in an error: a member that forwards gives the leader less time.
-    fn in_own_time(&self, error: Error) -> Error {
+    fn with_own_timeout(&self, error: Error) -> Error {
         match error {
             Error::DeadlineExceeded { .. } => Error::DeadlineExceeded {
                 timeout: self.timeout,
@@ -302,12 +302,12 @@ impl Client {
     fn not_sent(&self, last: Option<Error>) -> Error {
         let timeout = self.timeout;
         last.map_or(Error::DeadlineExceeded { timeout }, |last| {
-            self.at_the_end(last)
+            self.final_error(last)
         })
     }
 
     /// Returns the error to end with when there is no time for another attempt.
-    fn at_the_end(&self, last: Error) -> Error {
+    fn final_error(&self, last: Error) -> Error {
         match last {
             Error::NotLeader { .. } => Error::NoLeader {
                 reason: format!("no member led with a majority {}", self.within()),
@@ -337,7 +337,7 @@ impl Client {
     fn within(&self) -> String {
         match self.router.config.relay {
             true => "in time".to_owned(),
-            false => format!("within {}", spell(self.timeout)),
+            false => format!("within {}", format_duration(self.timeout)),
         }
     }
 

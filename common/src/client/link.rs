@@ -14,7 +14,7 @@ use tarpc::{ClientMessage, Response, client};
 use super::local::{Line, LocalMember};
 use crate::{
     api::{ControlClient, DataClient},
-    error::{Error, spell},
+    error::{Error, format_duration},
     transport::{
         self, Connection, Credentials, Hello, HelloReply, MAX_HANDSHAKE_BYTES, MAX_REPLY_BYTES,
         Service, Welcome, Wire, exchange, framed, reframe,
@@ -57,7 +57,7 @@ impl Route {
     }
 
     /// Returns a route to a member that this one has named.
-    pub(super) fn onward(&self, to: &Leader) -> Self {
+    pub(super) fn redirected_to(&self, to: &Leader) -> Self {
         let relay = self.relay.as_ref();
         let relay = relay.map_or(&self.address, |(address, _)| address);
         Self::relayed(&to.address, relay, to.id)
@@ -78,10 +78,10 @@ impl<T: Into<String>> From<T> for Route {
 #[derive(Clone)]
 pub(super) struct Link {
     pub(super) data: DataClient<Line>,
-    about: Arc<About>,
+    about: Arc<ServerInfo>,
 }
 
-struct About {
+struct ServerInfo {
     address: String,
     leads: bool,
     closed: AtomicBool,
@@ -125,7 +125,7 @@ impl Link {
     }
 
     fn new(address: &str, line: Line, welcome: &Welcome) -> Self {
-        let about = About {
+        let about = ServerInfo {
             address: address.to_owned(),
             leads: welcome
                 .leader
@@ -214,7 +214,7 @@ where
     .await;
     match opened {
         Err(_) => Err(Error::Unreachable {
-            reason: format!("no reply within {}", spell(timeout)),
+            reason: format!("no reply within {}", format_duration(timeout)),
         }),
         Ok(Err(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
             Err(Error::Unauthenticated {
@@ -222,7 +222,7 @@ where
             })
         }
         Ok(Err(error)) => Err(Error::Unreachable {
-            reason: transport::in_words(&error),
+            reason: transport::describe_io_error(&error),
         }),
         Ok(Ok((_, HelloReply::Unauthenticated { message }))) => {
             Err(Error::Unauthenticated { message })

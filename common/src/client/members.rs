@@ -95,7 +95,7 @@ impl Client {
             };
             match attempt(control.client, context_until(deadline)).await {
                 Ok(Err(Error::NotLeader { leader: next })) if Instant::now() < deadline => {
-                    named = next.map(|next| leader.onward(&next));
+                    named = next.map(|next| leader.redirected_to(&next));
                 }
                 Ok(Err(error)) if error.is_retryable() && Instant::now() < deadline => {}
                 Ok(reply) => return reply,
@@ -115,7 +115,7 @@ impl Client {
             let error = match self.router.link(false, &[]).await {
                 Ok(link) if link.leads() => return Ok(link.address().into()),
                 Ok(link) => match self.router.leader() {
-                    Some(leader) => return Ok(Route::from(link.address()).onward(&leader)),
+                    Some(leader) => return Ok(Route::from(link.address()).redirected_to(&leader)),
                     None => Error::NoLeader {
                         reason: "no member knows a leader".to_owned(),
                     },

@@ -10,7 +10,7 @@ use super::{
     link::{self, Control},
 };
 use crate::{
-    error::{Error, spell},
+    error::{Error, format_duration},
     transport::{Credentials, context_until},
     types::{Activity, ActivityRequest, MemberStatus, SetLogLevelRequest},
 };
@@ -76,7 +76,7 @@ impl Observer {
         .await;
         let result = looked.unwrap_or_else(|_| {
             Err(Error::Unreachable {
-                reason: format!("no reply within {}", spell(timeout)),
+                reason: format!("no reply within {}", format_duration(timeout)),
             })
         });
         if result.is_err() {

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// How often to look for the leader while another member forwards to it.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The shortest and the longest time to wait for the cluster id of an endpoint.
 const MIN_COMPARISON: Duration = Duration::from_millis(50);
@@ -99,7 +99,7 @@ impl Router {
         match state.link.as_ref().filter(live).cloned() {
             Some(link) => {
                 if !link.leads() {
-                    self.look_again(&mut state);
+                    self.search_in_background(&mut state);
                 }
                 Some(link)
             }
@@ -196,8 +196,11 @@ impl Router {
     }
 
     /// Looks for the leader in the background while a member forwards requests.
-    fn look_again(self: &Arc<Self>, state: &mut State) {
-        if state.looked.is_some_and(|at| at.elapsed() < LOOK_AGAIN) {
+    fn search_in_background(self: &Arc<Self>, state: &mut State) {
+        if state
+            .looked
+            .is_some_and(|at| at.elapsed() < SEARCH_INTERVAL)
+        {
             return;
         }
         state.looked = Some(Instant::now());
@@ -236,7 +239,7 @@ impl Router {
     }
 
     /// Uses a member that forwards from now on.
-    pub(super) fn go_through(&self, link: &Link) {
+    pub(super) fn forward_through(&self, link: &Link) {
         let mut state = self.state();
         state.link = Some(link.clone());
         state.looked = Some(Instant::now());

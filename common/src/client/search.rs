@@ -19,11 +19,11 @@ use crate::{
 const STAGGER: Duration = Duration::from_millis(150);
 
 /// How long members may take to report a new leader.
-const PATIENCE: Duration = Duration::from_millis(100);
+const LEADER_WAIT: Duration = Duration::from_millis(100);
 
 /// How long to wait for the last members before trying again those that replied. The leader that
 /// they named may hang, and they may have elected another one.
-const TRY_AGAIN: Duration = Duration::from_millis(300);
+const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 
 /// The state of one search.
 struct Search {
@@ -122,7 +122,7 @@ impl Search {
     /// Returns a member that can forward to a leader that this client cannot reach.
     fn detour(&self) -> Option<&str> {
         let (through, leader) = self.follower.as_ref()?;
-        self.why_not(&leader.address).map(|_| through.as_str())
+        self.error_of(&leader.address).map(|_| through.as_str())
     }
 
     /// Returns the address of a leader that others still name, although it is unreachable or has
@@ -131,11 +131,11 @@ impl Search {
         let (_, leader) = self.follower.as_ref()?;
         let address = &leader.address;
         let replied = self.replied.contains(address);
-        (replied || self.why_not(address).is_some()).then(|| address.clone())
+        (replied || self.error_of(address).is_some()).then(|| address.clone())
     }
 
     /// Returns why this member could not be reached.
-    fn why_not(&self, address: &str) -> Option<&Error> {
+    fn error_of(&self, address: &str) -> Option<&Error> {
         let (_, error) = self.failed.iter().find(|(failed, _)| failed == address)?;
         Some(error)
     }
@@ -145,7 +145,7 @@ impl Search {
         if let Some((_, leader)) = &self.follower {
             let Leader { name, address, .. } = leader;
             return Error::NoLeader {
-                reason: match self.why_not(address) {
+                reason: match self.error_of(address) {
                     Some(error) => format!(
                         "the leader, {name} at {address}, cannot be reached: {}",
                         reason(error)
@@ -208,7 +208,7 @@ impl Router {
                 });
             }
             let pause = if search.waiting.is_empty() {
-                TRY_AGAIN
+                RETRY_INTERVAL
             } else {
                 STAGGER
             };
@@ -243,7 +243,7 @@ impl Router {
             let through = through.to_owned();
             match self.dial(&through, false).await {
                 Ok((link, _)) => {
-                    self.go_through(&link);
+                    self.forward_through(&link);
                     return Ok(link);
                 }
                 Err(error) => search.failed.push((through, error)),
@@ -311,7 +311,7 @@ impl Router {
     /// leads.
     async fn await_leader(&self, search: &mut Search) -> Option<Link> {
         let await_leader = Some(AwaitLeader {
-            patience: PATIENCE,
+            timeout: LEADER_WAIT,
             other_than: search.former_leader(),
         });
         let mut dials: FuturesUnordered<_> = search
@@ -323,7 +323,7 @@ impl Router {
                     await_leader: await_leader.clone(),
                     ..Hello::new(Service::Data, true)
                 };
-                let timeout = self.config.connect_timeout + PATIENCE;
+                let timeout = self.config.connect_timeout + LEADER_WAIT;
                 async move { (self.open(&address, hello, timeout).await, address) }
             })
             .collect();

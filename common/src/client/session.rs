@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 use crate::{
     error::Error,
-    types::{MAX_SESSION_TTL, ONCE_KEPT, SESSION_WINDOW, Tag},
+    types::{MAX_SESSION_TTL, ONCE_RETENTION, SESSION_WINDOW, Tag},
 };
 
 /// The TTL of sessions, unless requests may take longer.
@@ -110,7 +110,7 @@ impl Sessions {
     fn single(self: &Arc<Self>) -> Option<Ticket> {
         let now = Instant::now();
         let mut last = self.single.lock();
-        if self.ttl > ONCE_KEPT || last.is_some_and(|at| now - at < self.ttl) {
+        if self.ttl > ONCE_RETENTION || last.is_some_and(|at| now - at < self.ttl) {
             return None;
         }
         *last = Some(now);
@@ -225,7 +225,7 @@ mod tests {
 
     #[tokio::test]
     async fn long_retries_need_a_session() {
-        let sessions = Arc::new(Sessions::new(ONCE_KEPT));
+        let sessions = Arc::new(Sessions::new(ONCE_RETENTION));
         assert_eq!(place(ticket(&sessions, &Mutex::new(0)).await.tag), (100, 1));
     }
 }

@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// Longer than any operation takes.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How a member replies to a greeting.
 #[derive(Clone)]
@@ -220,7 +220,7 @@ fn config<'a>(members: impl IntoIterator<Item = &'a Played>) -> ClientConfig {
         .map(|member| member.leader.address.clone())
         .collect();
     let mut config = ClientConfig::new(addresses);
-    config.timeout = PATIENCE;
+    config.timeout = TEST_TIMEOUT;
     config.exactly_once = false;
     config
 }
@@ -280,11 +280,11 @@ async fn members_that_hang_do_not_delay_the_search() {
     }
     members.push(Played::start(4, Greeting::Leads, Behaviour::Done).await);
     let mut config = config(&members);
-    config.connect_timeout = PATIENCE;
+    config.connect_timeout = TEST_TIMEOUT;
     let began = Instant::now();
     let client = Client::connect(config).await.unwrap();
     assert_eq!(client.write(put("k")).await.unwrap().revision, 4);
-    assert!(began.elapsed() < PATIENCE / 4, "{:?}", began.elapsed());
+    assert!(began.elapsed() < TEST_TIMEOUT / 4, "{:?}", began.elapsed());
 }
 
 #[tokio::test]
@@ -293,7 +293,7 @@ async fn an_election_is_noticed_while_the_old_leader_hangs() {
     let named = Greeting::Follows(Some(hung.leader.clone()));
     let other = Played::start(2, named, Behaviour::Done).await;
     let mut config = config([&other, &hung]);
-    config.connect_timeout = PATIENCE;
+    config.connect_timeout = TEST_TIMEOUT;
     let client = Client::new(config);
     let began = Instant::now();
     let waiting = tokio::spawn(async move { client.write(put("k")).await });
@@ -302,7 +302,7 @@ async fn an_election_is_noticed_while_the_old_leader_hangs() {
     }
     other.becomes(Greeting::Leads, Behaviour::Done);
     assert_eq!(waiting.await.unwrap().unwrap().revision, 2);
-    assert!(began.elapsed() < PATIENCE / 4, "{:?}", began.elapsed());
+    assert!(began.elapsed() < TEST_TIMEOUT / 4, "{:?}", began.elapsed());
 }
 
 #[tokio::test]
@@ -376,7 +376,7 @@ async fn an_unreachable_leader_is_reached_through_a_follower_until_it_is_back() 
     assert!(follower.forwards());
 
     leader.becomes(Greeting::Leads, Behaviour::Done);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     let mut slowest = Duration::ZERO;
     loop {
         let began = Instant::now();
@@ -398,12 +398,12 @@ async fn a_search_for_the_leader_does_not_delay_forwarded_requests() {
     let named = Greeting::Follows(Some(leader.leader.clone()));
     let follower = Played::start(2, named, Behaviour::Done).await;
     let mut config = config([&follower]);
-    config.connect_timeout = PATIENCE;
+    config.connect_timeout = TEST_TIMEOUT;
     let client = Client::connect(config).await.unwrap();
     client.write(put("k")).await.unwrap();
     leader.becomes(Greeting::Silence, Behaviour::Silence);
     let dialled = leader.greeted();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     // When the client looks for the leader again, a connection hangs.
     while leader.greeted() == dialled {
         assert!(Instant::now() < deadline, "it looks again");
@@ -414,7 +414,7 @@ async fn a_search_for_the_leader_does_not_delay_forwarded_requests() {
     for _ in 0..50 {
         assert_eq!(client.write(put("k")).await.unwrap().revision, 2);
     }
-    assert!(began.elapsed() < PATIENCE / 4, "{:?}", began.elapsed());
+    assert!(began.elapsed() < TEST_TIMEOUT / 4, "{:?}", began.elapsed());
 }
 
 #[tokio::test]
@@ -427,7 +427,7 @@ async fn a_member_that_forwards_tries_only_the_leader_and_only_once() {
     let began = Instant::now();
     let outcome = Client::new(config).write(put("k")).await;
     // It returns at once. The member that forwards looks for the leader.
-    assert!(began.elapsed() < PATIENCE / 4, "{:?}", began.elapsed());
+    assert!(began.elapsed() < TEST_TIMEOUT / 4, "{:?}", began.elapsed());
     assert!(
         matches!(outcome, Err(Error::NoLeader { .. })),
         "{outcome:?}"
@@ -490,8 +490,8 @@ async fn connecting_has_a_timeout() {
     let hung = Played::start(1, Greeting::Silence, Behaviour::Silence).await;
     let mut config = config([&hung]);
     config.timeout = Duration::from_millis(200);
-    config.connect_timeout = 10 * PATIENCE;
-    let connecting = tokio::time::timeout(PATIENCE, Client::connect(config));
+    config.connect_timeout = 10 * TEST_TIMEOUT;
+    let connecting = tokio::time::timeout(TEST_TIMEOUT, Client::connect(config));
     let outcome = connecting.await.expect("in time").err();
     assert!(
         matches!(outcome, Some(Error::Unreachable { .. })),
@@ -508,7 +508,7 @@ async fn requests_that_wait_for_one_search_share_its_failure() {
     let client = Client::new(config);
     let began = Instant::now();
     let outcomes = join_all((0..50).map(|_| client.write(put("k")))).await;
-    assert!(began.elapsed() < PATIENCE / 2, "{:?}", began.elapsed());
+    assert!(began.elapsed() < TEST_TIMEOUT / 2, "{:?}", began.elapsed());
     for outcome in outcomes {
         assert!(
             matches!(outcome, Err(Error::Unreachable { .. })),

@@ -339,7 +339,7 @@ impl Watch {
                 self.resync();
                 return Ok(());
             }
-            if !filtered || pages.is_news(&event) {
+            if !filtered || pages.is_unlisted(&event) {
                 self.ready.push_back(Pending {
                     at: place,
                     item: WatchItem::Event(event),

@@ -10,11 +10,11 @@ use common::{
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 
-use super::{CatchUp, Health, Kind, Seen, Survey, label};
+use super::{CatchUp, Health, Kind, MemberReport, Survey, label};
 
 /// The longest time for a connection attempt or the status of one member. A member that is down must
 /// not use up the time of a request.
-pub(crate) const PER_MEMBER: Duration = Duration::from_secs(1);
+pub(crate) const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The port of addresses without one.
 const DEFAULT_PORT: u16 = 7420;
@@ -170,13 +170,13 @@ pub(crate) fn assemble(replies: Vec<Reply>) -> Result<Survey, Error> {
                 .position(|(_, status)| is_report_of(status, &member));
             let reply = match own {
                 Some(index) => Ok(reports.swap_remove(index).1),
-                None => Err(why_silent(&member, &reports, &mut errors)),
+                None => Err(unreachable_reason(&member, &reports, &mut errors)),
             };
             (member, reply)
         })
         .collect();
     let leader = Leader::find(&members);
-    let mut members: Vec<Seen> = members
+    let mut members: Vec<MemberReport> = members
         .into_iter()
         .map(|(member, reply)| seen(member, reply, commit, leader.status.as_ref()))
         .collect();
@@ -278,7 +278,7 @@ fn is_report_of(status: &MemberStatus, member: &Member) -> bool {
 }
 
 /// Explains why there is no report of a member.
-fn why_silent(
+fn unreachable_reason(
     member: &Member,
     reports: &[(String, MemberStatus)],
     errors: &mut Vec<(String, Error)>,
@@ -300,7 +300,7 @@ fn seen(
     answer: Result<MemberStatus, String>,
     commit: u64,
     leader: Option<&MemberStatus>,
-) -> Seen {
+) -> MemberReport {
     let known = leader.and_then(|leader| leader.lags.iter().find(|lag| lag.id == member.id));
     let itself = leader.filter(|leader| leader.id == member.id);
     // Others may have reported later than the leader.
@@ -352,7 +352,7 @@ fn seen(
     let lacks = leader.zip(known.and_then(|known| known.matched));
     let lacks = lacks.map(|(leader, matched)| leader.last_log.saturating_sub(matched));
     let heard = status.and_then(|status| status.since_leader);
-    Seen {
+    MemberReport {
         entries_behind: lag.or(lacks),
         time_behind: known.map(|known| known.behind),
         last_contact: heard.or(known.and_then(|known| known.last_contact)),
@@ -414,7 +414,7 @@ fn reason(error: &Error) -> String {
 /// Returns the address for members of the node at an address. If it does not respond, the leader
 /// tries the same address.
 pub(crate) async fn peer_address(client: &Client, address: &str) -> String {
-    let status = client.status_of(address, PER_MEMBER).await;
+    let status = client.status_of(address, MEMBER_TIMEOUT).await;
     status.map_or_else(|_| address.to_owned(), |status| status.peer_address)
 }
 

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use super::{Seen, Survey, findings::even_voters, label, quorum, tolerance};
+use super::{MemberReport, Survey, findings::even_voters, label, quorum, tolerance};
 
 /// A change of the membership.
 #[derive(Clone, Copy, Debug)]
@@ -14,10 +14,10 @@ pub(crate) enum Change<'a> {
     Add {
         learner: bool,
     },
-    Remove(&'a Seen),
-    Promote(&'a Seen),
+    Remove(&'a MemberReport),
+    Promote(&'a MemberReport),
     /// A new voter takes the place of a member.
-    Replace(&'a Seen),
+    Replace(&'a MemberReport),
 }
 
 /// The number of voters and what follows from it.
@@ -51,8 +51,8 @@ pub(crate) struct Effect {
 
 impl Effect {
     pub(crate) fn of(change: Change<'_>, survey: &Survey) -> Self {
-        let is_voter = |seen: &Seen| usize::from(seen.member.voter);
-        let is_up = |seen: &Seen| usize::from(seen.member.voter && seen.is_up());
+        let is_voter = |seen: &MemberReport| usize::from(seen.member.voter);
+        let is_up = |seen: &MemberReport| usize::from(seen.member.voter && seen.is_up());
         let (voters, up) = (survey.voters, survey.voters_up);
         // A new voter is up: it is promoted only when it has caught up.
         let (voters, up) = match change {
@@ -89,14 +89,14 @@ impl Effect {
             self.warnings
                 .push(format!("{name} leads: it hands leadership over first"));
         }
-        let down: Vec<&Seen> = survey
+        let down: Vec<&MemberReport> = survey
             .membership()
             .filter(|seen| seen.member.voter && !seen.is_up())
             .filter(|seen| leaving.is_none_or(|gone| gone.member.id != seen.member.id))
             .collect();
         let changes = self.before.voters != self.after.voters;
         if changes && !down.is_empty() && self.up >= self.after.quorum {
-            self.warnings.push(still_count(&down, self));
+            self.warnings.push(down_voters_warning(&down, self));
         }
         if let (Change::Add { learner: false }, [one]) = (change, &down[..]) {
             self.warnings.push(format!(
@@ -123,7 +123,7 @@ impl Effect {
 }
 
 /// Returns the warning that members which are down count as voters.
-fn still_count(down: &[&Seen], effect: &Effect) -> String {
+fn down_voters_warning(down: &[&MemberReport], effect: &Effect) -> String {
     let names: Vec<&str> = down.iter().map(|seen| label(&seen.member)).collect();
     let (verb, count) = if down.len() == 1 {
         ("is", "counts")

@@ -8,7 +8,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
-use super::{CatchUp, Health, Kind, Seen, Survey, label, used_percent};
+use super::{CatchUp, Health, Kind, MemberReport, Survey, label, used_percent};
 use crate::output::text::{counted_as, milliseconds, rounded, size};
 
 pub(super) const NO_LEADER: &str = "no leader";
@@ -55,7 +55,7 @@ impl Finding {
         }
     }
 
-    fn about(mut self, seen: &Seen) -> Self {
+    fn about(mut self, seen: &MemberReport) -> Self {
         self.member = Some(seen.member.id);
         self
     }
@@ -138,7 +138,7 @@ impl Survey {
     }
 
     /// Returns what prevents a member from working.
-    fn trouble(&self, seen: &Seen) -> Option<Finding> {
+    fn trouble(&self, seen: &MemberReport) -> Option<Finding> {
         let name = label(&seen.member);
         let help = match seen.health {
             Health::Ok | Health::Joining => return None,
@@ -192,7 +192,7 @@ impl Survey {
         let mut notices: Vec<&String> = match self.leader_status() {
             Some(leader) => leader.notices.iter().collect(),
             None => {
-                let reports = self.members.iter().filter_map(Seen::status);
+                let reports = self.members.iter().filter_map(MemberReport::status);
                 reports.flat_map(|status| &status.notices).collect()
             }
         };
@@ -216,7 +216,7 @@ pub(super) fn even_voters(voters: usize) -> Option<String> {
 }
 
 /// Returns how far a member is behind: `913 entries and 9s behind`.
-fn behind(seen: &Seen) -> Option<String> {
+fn behind(seen: &MemberReport) -> Option<String> {
     let entries = seen.entries_behind.filter(|entries| *entries > 0)?;
     let entries = counted_as(entries, "entry", "entries");
     let time = seen.time_behind.filter(|time| !time.is_zero());
@@ -224,7 +224,7 @@ fn behind(seen: &Seen) -> Option<String> {
     Some(format!("{entries}{time} behind"))
 }
 
-fn disk(seen: &Seen) -> Option<Finding> {
+fn disk(seen: &MemberReport) -> Option<Finding> {
     let status = seen.status()?;
     let disk = status.disk.filter(|disk| disk.total > 0)?;
     let free = u128::from(disk.free) * 100 / u128::from(disk.total);
@@ -244,7 +244,7 @@ fn disk(seen: &Seen) -> Option<Finding> {
 }
 
 /// Returns the progress of a member that joins or receives a snapshot.
-fn progress(seen: &Seen) -> Option<Finding> {
+fn progress(seen: &MemberReport) -> Option<Finding> {
     let joins = seen.health == Health::Joining && Kind::of(&seen.member) == Kind::Joining;
     let progress = match seen.catch_up {
         Some(CatchUp::Snapshot { bytes, total }) => {
@@ -266,7 +266,7 @@ fn progress(seen: &Seen) -> Option<Finding> {
     Some(Finding::new(Weight::Notice, what, help).about(seen))
 }
 
-fn slow_sync(seen: &Seen) -> Option<Finding> {
+fn slow_sync(seen: &MemberReport) -> Option<Finding> {
     let latency = seen.status()?.fsync_p99;
     let (name, time) = (label(&seen.member), milliseconds(latency));
     let what = format!("{name}: the 99th percentile of log sync times is {time}");

@@ -28,7 +28,7 @@ use common::{
 use strum::IntoStaticStr;
 
 use crate::output::{Exit, Failure, text::counted_as};
-pub(crate) use ask::{PER_MEMBER, Reply, ask, assemble, parse_endpoint, peer_address};
+pub(crate) use ask::{MEMBER_TIMEOUT, Reply, ask, assemble, parse_endpoint, peer_address};
 pub(crate) use findings::{Finding, Weight};
 
 /// If the leader heard from a majority within this time, a majority is up, even if it does not
@@ -125,7 +125,7 @@ impl CatchUp {
 
 /// A member: its entry in the membership, its own report, and what the leader knows about it.
 #[derive(Clone, Debug)]
-pub(crate) struct Seen {
+pub(crate) struct MemberReport {
     pub(crate) member: Member,
     /// Its report, or why there is none.
     pub(crate) answer: Result<MemberStatus, String>,
@@ -140,7 +140,7 @@ pub(crate) struct Seen {
     pub(crate) health: Health,
 }
 
-impl Seen {
+impl MemberReport {
     /// Explains the health; empty if its name says everything.
     pub(crate) fn detail(&self) -> String {
         match &self.answer {
@@ -208,7 +208,7 @@ pub(crate) struct Survey {
     /// The number of voters that responded.
     pub(crate) voters_up: usize,
     /// All members by id, and nodes at the endpoints that are no members.
-    pub(crate) members: Vec<Seen>,
+    pub(crate) members: Vec<MemberReport>,
     /// Notes about the endpoints.
     pub(crate) remarks: Vec<String>,
     /// The address of a member that relays connections to the others.
@@ -263,14 +263,14 @@ impl Survey {
     ///
     /// # Errors
     /// [`Exit::NOT_FOUND`] if there is none, [`Exit::USAGE`] if there are several.
-    pub(crate) fn find(&self, wanted: &str) -> Result<&Seen, Failure> {
-        let list = |members: &[&Seen]| {
+    pub(crate) fn find(&self, wanted: &str) -> Result<&MemberReport, Failure> {
+        let list = |members: &[&MemberReport]| {
             let names = members.iter().map(|seen| &seen.member);
             let names = names.map(|member| format!("{} (id:{})", label(member), member.id));
             names.collect::<Vec<_>>().join(", ")
         };
-        let all: Vec<&Seen> = self.membership().collect();
-        let is_number = |seen: &&Seen| seen.member.name.parse::<u64>().is_ok();
+        let all: Vec<&MemberReport> = self.membership().collect();
+        let is_number = |seen: &&MemberReport| seen.member.name.parse::<u64>().is_ok();
         let id = match wanted.strip_prefix("id:") {
             Some(id) => id.parse().ok(),
             None if all.iter().any(is_number) => None,
@@ -308,12 +308,12 @@ impl Survey {
     }
 
     /// Returns the member with this id.
-    pub(crate) fn member(&self, id: u64) -> Option<&Seen> {
+    pub(crate) fn member(&self, id: u64) -> Option<&MemberReport> {
         self.membership().find(|seen| seen.member.id == id)
     }
 
     /// Returns all members, without nodes that are not part of the cluster.
-    pub(crate) fn membership(&self) -> impl Iterator<Item = &Seen> {
+    pub(crate) fn membership(&self) -> impl Iterator<Item = &MemberReport> {
         let members = self.members.iter();
         members.filter(|seen| seen.member.id != 0 && seen.health != Health::Removed)
     }
@@ -349,8 +349,8 @@ impl Survey {
     ///
     /// # Errors
     /// [`Exit::PRECONDITION`] if it cannot.
-    pub(crate) fn can_lead(&self, to: Option<&Seen>) -> Result<(), Failure> {
-        let can_lead = |seen: &&Seen| seen.member.voter && seen.is_up();
+    pub(crate) fn can_lead(&self, to: Option<&MemberReport>) -> Result<(), Failure> {
+        let can_lead = |seen: &&MemberReport| seen.member.voter && seen.is_up();
         let message = match to {
             Some(to) if can_lead(&to) => return Ok(()),
             Some(to) if !to.member.voter => {

@@ -3,7 +3,7 @@
 use common::types::MemberStatus;
 use serde_json::json;
 
-use super::{CatchUp, Health, Kind, Seen, label, used_percent};
+use super::{CatchUp, Health, Kind, MemberReport, label, used_percent};
 use crate::output::{
     Record, Style, Tone, Value,
     text::{escape, grouped, rounded},
@@ -19,7 +19,7 @@ impl Health {
     }
 }
 
-impl Seen {
+impl MemberReport {
     /// Returns the lag in entries, and the time if it is a second or more.
     pub(crate) fn lag_text(&self) -> Option<String> {
         let entries = grouped(self.entries_behind?);

@@ -32,7 +32,7 @@ const STORAGE_TIMEOUT: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// If no member works on a backup for this long, all have failed. The leader leaves it to others for 5 s.
-const GIVE_UP: Duration = Duration::from_secs(12);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(12);
 
 const SET: &str = "\
 URL is s3://BUCKET/PATH, gs://BUCKET/PATH, az://CONTAINER/PATH, or file:///PATH below the --backup-dir of \
@@ -318,7 +318,7 @@ async fn make(name: &str, session: &Session) -> Result<(), Failure> {
             bar.set_position(running.bytes);
             idle = Instant::now();
         }
-        if idle.elapsed() > GIVE_UP {
+        if idle.elapsed() > IDLE_TIMEOUT {
             let message = format!("no member could make the backup {name}");
             let hint = "the members try again in 15 minutes; `raftctl backup schedule ls` shows the result";
             return Err(Failure::new(Exit::ERROR, "storage_failed", message).with_hint(hint));

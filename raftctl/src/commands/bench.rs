@@ -263,12 +263,17 @@ async fn watch(count: u32, namespace: &str, clients: &[Client]) -> Result<Vec<Wa
 }
 
 /// Runs the clients until the time is over.
-async fn measure(plan: &Plan, clients: &[Client], watchers: Vec<Watch>, output: &Output) -> Tally {
+async fn measure(
+    plan: &Plan,
+    clients: &[Client],
+    watchers: Vec<Watch>,
+    output: &Output,
+) -> Measurements {
     let has_watchers = !watchers.is_empty();
     let began = Instant::now();
     let from = began + plan.load.warmup;
     let until = from + plan.load.duration;
-    let tally = RefCell::new(Tally::default());
+    let tally = RefCell::new(Measurements::default());
     let send_requests = async |client: &Client| {
         let value = random_bytes(plan.load.value_size);
         loop {
@@ -357,7 +362,7 @@ fn random_bytes(length: usize) -> Bytes {
 
 /// The measurements of the clients.
 #[derive(Default)]
-struct Tally {
+struct Measurements {
     /// All requests, those before the measurement included.
     sent: u64,
     /// The latencies of each operation, in microseconds.
@@ -371,7 +376,7 @@ struct Tally {
     first_error: Option<Error>,
 }
 
-impl Tally {
+impl Measurements {
     /// Adds a reply. One that arrives before or after the measurement does not count, except an error
     /// that outlasts it.
     fn add(
@@ -509,7 +514,7 @@ mod tests {
             ops: 0,
             consistency: Consistency::Linearizable,
         };
-        let mut tally = Tally::default();
+        let mut tally = Measurements::default();
         for _ in 0..1000 {
             tally.record_latency("put", Duration::from_millis(15));
             tally.record_latency("get", Duration::from_micros(250));

@@ -42,7 +42,7 @@ const VARIABLE: &str = "RAFTCTL_TETHER";
 const GUARD: &str = "raftctl-guard";
 
 /// This program, even if its file was replaced.
-const MYSELF: &str = "/proc/self/exe";
+const CURRENT_EXE: &str = "/proc/self/exe";
 
 /// The pause between two searches for processes that are about to exit.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -107,8 +107,8 @@ impl Child {
         // Orphaned processes become children of this program, which then releases their ids.
         #[cfg(target_os = "linux")]
         set_child_subreaper(Some(getpid()))?;
-        if Path::new(MYSELF).exists() {
-            let mut guard = Command::new(MYSELF);
+        if Path::new(CURRENT_EXE).exists() {
+            let mut guard = Command::new(CURRENT_EXE);
             guard.arg0(GUARD).arg(&self.mark);
             guard
                 .stdin(Stdio::piped())
@@ -200,7 +200,7 @@ fn marked(mark: &str) -> Vec<Pid> {
 }
 
 /// Runs the guard if the program was started as one.
-pub(crate) fn stand_guard(arguments: &[OsString]) -> Option<ExitCode> {
+pub(crate) fn run_guard(arguments: &[OsString]) -> Option<ExitCode> {
     let [name, mark] = arguments else {
         return None;
     };

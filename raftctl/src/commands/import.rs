@@ -42,7 +42,7 @@ use crate::{
 use reader::{FilterPart, Item, Reader};
 
 /// How long to retry while the cluster does not respond, unless the user sets a timeout.
-const PATIENCE: Duration = Duration::from_secs(5 * 60);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// After this long without a reply, the user learns why nothing happens.
 const SILENCE: Duration = Duration::from_secs(5);
@@ -109,7 +109,7 @@ pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
     let client = session
         .connect_with(|config| {
             if !session.chosen {
-                config.timeout = PATIENCE;
+                config.timeout = RETRY_TIMEOUT;
             }
         })
         .await?;

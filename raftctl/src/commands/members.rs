@@ -15,7 +15,7 @@ use common::{
 use super::{Session, args::parse_duration, token};
 use crate::{
     cluster::{
-        CatchUp, Health, Kind, PER_MEMBER, Seen, Survey,
+        CatchUp, Health, Kind, MEMBER_TIMEOUT, MemberReport, Survey,
         effect::{Change, Counts, Effect},
         label, parse_endpoint, peer_address,
     },
@@ -190,7 +190,7 @@ impl Changes<'_> {
         &self,
         address: &str,
         learner: bool,
-        old: Option<&Seen>,
+        old: Option<&MemberReport>,
         wait: Option<Duration>,
     ) -> Result<(), Failure> {
         let replaces = old.map(|old| old.member.id);
@@ -235,7 +235,7 @@ impl Changes<'_> {
         output.print_as(&record, || format!("{command}\n"))
     }
 
-    async fn remove(&self, seen: &Seen, force: bool) -> Result<(), Failure> {
+    async fn remove(&self, seen: &MemberReport, force: bool) -> Result<(), Failure> {
         self.confirm_loss("removes", seen, force).await?;
         let id = seen.member.id;
         let request = RemoveMemberRequest { id, force };
@@ -246,7 +246,7 @@ impl Changes<'_> {
             .await
     }
 
-    async fn promote(&self, seen: &Seen, wait: Option<Duration>) -> Result<(), Failure> {
+    async fn promote(&self, seen: &MemberReport, wait: Option<Duration>) -> Result<(), Failure> {
         self.show_effect(Change::Promote(seen));
         let request = SetMemberRequest {
             voter: Some(true),
@@ -257,7 +257,7 @@ impl Changes<'_> {
         self.finish("promoted", id, wait, is_voter).await
     }
 
-    async fn demote(&self, seen: &Seen, force: bool) -> Result<(), Failure> {
+    async fn demote(&self, seen: &MemberReport, force: bool) -> Result<(), Failure> {
         self.confirm_loss("takes the vote from", seen, force)
             .await?;
         let request = SetMemberRequest {
@@ -266,7 +266,7 @@ impl Changes<'_> {
             ..unchanged(seen)
         };
         let id = self.set(request).await?;
-        let is_learner = |seen: &Seen| Kind::of(&seen.member) == Kind::Learner;
+        let is_learner = |seen: &MemberReport| Kind::of(&seen.member) == Kind::Learner;
         let is_learner = |cluster: &Survey| cluster.member(id).is_some_and(is_learner);
         let wait = Some(self.session.timeout);
         self.finish("demoted", id, wait, is_learner).await
@@ -274,14 +274,19 @@ impl Changes<'_> {
 
     async fn update(
         &self,
-        seen: &Seen,
+        seen: &MemberReport,
         client_address: &Option<String>,
         peer_address: &Option<String>,
     ) -> Result<(), Failure> {
         let (id, name) = (seen.member.id, label(&seen.member));
         if let Some(address) = client_address {
             // The leader only checks the address for members.
-            match self.session.client().status_of(address, PER_MEMBER).await {
+            match self
+                .session
+                .client()
+                .status_of(address, MEMBER_TIMEOUT)
+                .await
+            {
                 Ok(status) if status.id != id => {
                     let message =
                         format!("{address} is the address of {}, not of {name}", status.name);
@@ -325,7 +330,12 @@ impl Changes<'_> {
     }
 
     /// Asks for confirmation before a member is removed or loses its vote.
-    async fn confirm_loss(&self, verb: &str, seen: &Seen, force: bool) -> Result<(), Failure> {
+    async fn confirm_loss(
+        &self,
+        verb: &str,
+        seen: &MemberReport,
+        force: bool,
+    ) -> Result<(), Failure> {
         let name = label(&seen.member);
         let effect = Effect::of(Change::Remove(seen), self.cluster);
         if effect.after.voters == 0 {
@@ -337,7 +347,7 @@ impl Changes<'_> {
         let clause = format!("this {verb} {}", described(seen));
         if force {
             let clause = format!("{clause}, even if the cluster loses its quorum");
-            return self.session.prompt.type_out(clause, name).await;
+            return self.session.prompt.confirm_by_name(clause, name).await;
         }
         match seen.member.voter && seen.is_up() {
             true => self.session.prompt.confirm(clause).await,
@@ -442,7 +452,7 @@ impl Changes<'_> {
     }
 }
 
-fn unchanged(seen: &Seen) -> SetMemberRequest {
+fn unchanged(seen: &MemberReport) -> SetMemberRequest {
     SetMemberRequest {
         id: seen.member.id,
         voter: None,
@@ -453,7 +463,7 @@ fn unchanged(seen: &Seen) -> SetMemberRequest {
 }
 
 /// Describes a member in a question: "the voter n3".
-fn described(seen: &Seen) -> String {
+fn described(seen: &MemberReport) -> String {
     let kind = match Kind::of(&seen.member) {
         Kind::Voter => "voter",
         Kind::Learner => "learner",
@@ -462,7 +472,7 @@ fn described(seen: &Seen) -> String {
     format!("the {kind} {}", label(&seen.member))
 }
 
-fn member(seen: &Seen, cluster: &Survey) -> Record {
+fn member(seen: &MemberReport, cluster: &Survey) -> Record {
     let member = &seen.member;
     let status = seen.status();
     let percent = seen.catch_up.and_then(CatchUp::percent);

@@ -55,7 +55,7 @@ use futures::future::join_all;
 
 use crate::{
     access::Access,
-    cluster::{self, Health, PER_MEMBER, Seen, Survey, label, parse_endpoint},
+    cluster::{self, Health, MEMBER_TIMEOUT, MemberReport, Survey, label, parse_endpoint},
     output::{Exit, Failure, Output, Record, Tone},
     prompt::Prompt,
 };
@@ -99,7 +99,7 @@ impl Session {
         let mut config = ClientConfig::new(self.endpoints.clone());
         config.credentials = self.credentials.clone();
         config.timeout = self.timeout;
-        config.connect_timeout = self.timeout.min(PER_MEMBER);
+        config.connect_timeout = self.timeout.min(MEMBER_TIMEOUT);
         config
     }
 
@@ -132,7 +132,7 @@ impl Session {
             let client = self.connect().await.ok()?;
             typo::similar_namespace(&namespace, &client).await
         };
-        let similar = tokio::time::timeout(PER_MEMBER, search).await;
+        let similar = tokio::time::timeout(MEMBER_TIMEOUT, search).await;
         let error = Error::from(Rejection::NamespaceNotFound { namespace });
         match similar.ok().flatten() {
             Some(similar) => {
@@ -147,7 +147,7 @@ impl Session {
     pub(crate) async fn look(&self, also: &[String]) -> Result<Survey, Error> {
         let mut addresses = self.endpoints.clone();
         addresses.extend_from_slice(also);
-        cluster::ask(&self.client(), &addresses, self.timeout.min(PER_MEMBER)).await
+        cluster::ask(&self.client(), &addresses, self.timeout.min(MEMBER_TIMEOUT)).await
     }
 
     /// Returns the name and route of members. Without names, these are all members, followers first:
@@ -162,12 +162,12 @@ impl Session {
             return names.iter().map(by_address).collect();
         }
         let cluster = self.survey().await?;
-        let route = |seen: &Seen| {
+        let route = |seen: &MemberReport| {
             let member = &seen.member;
             (label(member).to_owned(), cluster.route_to(member))
         };
         if names.is_empty() {
-            let mut members: Vec<&Seen> = cluster.membership().collect();
+            let mut members: Vec<&MemberReport> = cluster.membership().collect();
             members
                 .sort_by_key(|seen| (seen.health != Health::Ok, seen.leads(), seen.entries_behind));
             return Ok(members.into_iter().map(route).collect());

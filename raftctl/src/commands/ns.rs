@@ -211,7 +211,7 @@ pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Fail
                 if keys > 0 {
                     let keys = counted(keys, "key");
                     let effect = format!("this deletes namespace {name:?} and the {keys} in it");
-                    session.prompt.type_out(effect, name).await?;
+                    session.prompt.confirm_by_name(effect, name).await?;
                 }
             }
             let delete = DeleteNamespace {

@@ -15,7 +15,7 @@ use common::{
 
 use super::{
     Dashboard, Overlay,
-    monitor::{Health, Seen, Survey, label},
+    monitor::{Health, MemberReport, Survey, label},
     requests::Edit,
     screens::{Screen, View},
     text::{self, counted, exact, parse_key, size},
@@ -81,7 +81,7 @@ fn name_field(name: &str) -> Field {
 
 pub(crate) fn put(it: &mut Dashboard) {
     let Some(namespace) = it.browser.namespace.clone() else {
-        return it.context.complain("no namespace is open");
+        return it.context.show_error("no namespace is open");
     };
     let mut fields = vec![
         field("key", "escapes: \\n \\t \\xNN \\\\"),
@@ -212,7 +212,7 @@ fn edit_again(it: &mut Dashboard, edit: Edit) {
 pub(crate) fn delete_key(it: &mut Dashboard) {
     let key = it.browser.selected_key();
     let Some(subject) = it.browser.namespace.clone().zip(key) else {
-        return it.context.complain("no key is selected");
+        return it.context.show_error("no key is selected");
     };
     let title = format!("Delete {}", text::key(&subject.1, 40));
     let effect = |it: &Dashboard, _: &Dialog, (namespace, key): &(String, Bytes)| {
@@ -278,7 +278,7 @@ pub(crate) fn create_namespace(it: &mut Dashboard) {
 
 pub(crate) fn delete_namespace(it: &mut Dashboard) {
     let Some(name) = it.namespaces.selected(&it.context).map(|row| row.name) else {
-        return it.context.complain("no namespace is selected");
+        return it.context.show_error("no namespace is selected");
     };
     let effect = |it: &Dashboard, _: &Dialog, name: &String| {
         let effect = match it.namespaces.find(name) {
@@ -334,7 +334,7 @@ pub(crate) fn add_member(it: &mut Dashboard) {
 }
 
 /// Returns the selected member, as it is now.
-fn selected_member(it: &mut Dashboard) -> Option<Seen> {
+fn selected_member(it: &mut Dashboard) -> Option<MemberReport> {
     if !matches!(it.screen, Screen::Overview | Screen::Members) {
         return None;
     }
@@ -347,13 +347,13 @@ fn selected_member(it: &mut Dashboard) -> Option<Seen> {
 
 pub(crate) fn remove_member(it: &mut Dashboard) {
     let Some(seen) = selected_member(it) else {
-        return it.context.complain("no member is selected");
+        return it.context.show_error("no member is selected");
     };
     let name = label(&seen.member);
     let survey = it.context.monitor.survey.as_ref();
     if seen.member.voter && survey.is_some_and(|survey| survey.voters == 1) {
         let reason = format!("{name} is the only voter and cannot be removed");
-        return it.context.complain(reason);
+        return it.context.show_error(reason);
     }
     let dialog = Dialog::new(format!("Remove {name}"), "Remove", vec![name_field(name)]);
     let effect = |it: &Dashboard, _: &Dialog, id: &NodeId| on_member(it, *id, "", Change::Remove);
@@ -374,11 +374,11 @@ pub(crate) fn remove_member(it: &mut Dashboard) {
 
 pub(crate) fn promote_member(it: &mut Dashboard) {
     let Some(seen) = selected_member(it) else {
-        return it.context.complain("no member is selected");
+        return it.context.show_error("no member is selected");
     };
     let name = label(&seen.member);
     if seen.member.voter {
-        return it.context.complain(format!("{name} is a voter already"));
+        return it.context.show_error(format!("{name} is a voter already"));
     }
     let dialog = Dialog::new(format!("Promote {name}"), "Promote", Vec::new());
     let effect = |it: &Dashboard, _: &Dialog, id: &NodeId| {
@@ -454,7 +454,7 @@ impl Dashboard {
                 None => question.dialog.cancelled,
             };
             if !text.is_empty() {
-                self.context.say(text);
+                self.context.show_message(text);
             }
             return;
         }
@@ -476,14 +476,14 @@ impl Dashboard {
         let error = match result {
             Ok(text) => {
                 self.browser.draft.take_if(is_written);
-                return self.context.say(text);
+                return self.context.show_message(text);
             }
             Err(error) => error,
         };
         let is_conflict = matches!(error, Error::Rejected(Rejection::ConditionFailed { .. }));
         let reason = Failure::Api(error).in_full();
         let Some(Overlay::Question(mut question)) = question else {
-            return self.context.complain(reason);
+            return self.context.show_error(reason);
         };
         if let Some(draft) = self
             .browser
@@ -503,7 +503,7 @@ fn on_member<'a>(
     it: &'a Dashboard,
     id: NodeId,
     then: &str,
-    change: fn(&'a Seen) -> Change<'a>,
+    change: fn(&'a MemberReport) -> Change<'a>,
 ) -> Preview {
     let survey = it.context.monitor.survey.as_ref();
     match survey.and_then(|survey| Some((survey, survey.member(id)?))) {
@@ -531,7 +531,7 @@ fn membership(first: String, change: Change<'_>, survey: &Survey) -> Preview {
 }
 
 /// Returns "n3 is up and follows the leader."
-fn condition(seen: &Seen) -> String {
+fn condition(seen: &MemberReport) -> String {
     let name = label(&seen.member);
     match seen.health {
         Health::Unreachable => format!("{name} is down."),
@@ -542,7 +542,7 @@ fn condition(seen: &Seen) -> String {
 }
 
 /// Finds the next leader by its name. None: the cluster chooses.
-fn successor<'a>(name: &str, survey: &'a Survey) -> Result<Option<&'a Seen>, String> {
+fn successor<'a>(name: &str, survey: &'a Survey) -> Result<Option<&'a MemberReport>, String> {
     let to = match name.trim() {
         "" => None,
         name => Some(survey.find(name).map_err(|failure| failure.in_full())?),

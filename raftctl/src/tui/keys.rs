@@ -76,12 +76,12 @@ const FIND: &[Key] = keys! {
 };
 
 const GENERAL: &[Key] = keys! {
-    "1"     ""       "overview"    "members, load, leaders, events" View(|it| it.go(Screen::Overview));
-    "2"     ""       "members"     "one member in full"         View(|it| it.go(Screen::Members));
-    "3"     ""       "raft"        "elections and the log"      View(|it| it.go(Screen::Raft));
-    "4"     ""       "namespaces"  "namespaces"                 View(|it| it.go(Screen::Namespaces));
-    "5"     ""       "browser"     "keys of a namespace"        View(|it| it.go(Screen::Browser));
-    "6"     ""       "watch"       "changes as they happen"     View(|it| it.go(Screen::Watch));
+    "1"     ""       "overview"    "members, load, leaders, events" View(|it| it.show_screen(Screen::Overview));
+    "2"     ""       "members"     "one member in full"         View(|it| it.show_screen(Screen::Members));
+    "3"     ""       "raft"        "elections and the log"      View(|it| it.show_screen(Screen::Raft));
+    "4"     ""       "namespaces"  "namespaces"                 View(|it| it.show_screen(Screen::Namespaces));
+    "5"     ""       "browser"     "keys of a namespace"        View(|it| it.show_screen(Screen::Browser));
+    "6"     ""       "watch"       "changes as they happen"     View(|it| it.show_screen(Screen::Watch));
     "Space" "freeze" "freeze"      "freeze or resume"           View(Dashboard::freeze);
     "+ ="   ""       "faster"      "refresh more often"         View(|it| it.set_interval(true));
     "-"     ""       "slower"      "refresh less often"         View(|it| it.set_interval(false));

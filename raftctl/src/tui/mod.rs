@@ -97,7 +97,7 @@ pub(crate) async fn run(settings: Settings, screen: Screen, client: Client) -> R
     let requests = Requests::new(client, sender, settings.interval);
     let mut signals = Signals::listen()?;
     let mut dashboard = Dashboard::new(settings, requests);
-    dashboard.go(screen);
+    dashboard.show_screen(screen);
     let mut terminal = Terminal::open(dashboard.mouse).map_err(Failure::Output)?;
     let unread = |error| Failure::io("cannot read the terminal", &error);
     let mut ticks = interval(TICK);
@@ -181,12 +181,12 @@ impl Context {
     }
 
     /// Shows a result in the footer.
-    pub(crate) fn say(&mut self, text: impl Into<String>) {
+    pub(crate) fn show_message(&mut self, text: impl Into<String>) {
         self.notice = Some((text.into(), theme::BOLD, self.monitor.now));
     }
 
     /// Shows an error in the footer.
-    pub(crate) fn complain(&mut self, text: impl Into<String>) {
+    pub(crate) fn show_error(&mut self, text: impl Into<String>) {
         let text = format!("! {}", text.into());
         self.notice = Some((text, theme::BAD, self.monitor.now));
     }
@@ -401,7 +401,7 @@ impl Dashboard {
         }
         let tab = self.tabs.iter().find(|(area, _)| area.contains(position));
         if let Some((_, screen)) = tab.filter(|_| wheel == 0) {
-            return self.go(*screen);
+            return self.show_screen(*screen);
         }
         let (view, context) = self.view();
         let rows = view.rows(context);
@@ -462,7 +462,7 @@ impl Dashboard {
             Some(pane) => pane.focused = !pane.focused,
             None => {
                 let screens = self.screen as usize + screens;
-                self.go(Screen::ALL[screens % Screen::ALL.len()]);
+                self.show_screen(Screen::ALL[screens % Screen::ALL.len()]);
             }
         }
     }
@@ -494,7 +494,7 @@ impl Dashboard {
     }
 
     /// Shows a screen. This ends a freeze.
-    fn go(&mut self, screen: Screen) {
+    fn show_screen(&mut self, screen: Screen) {
         let (view, _) = self.view();
         if let Some(pane) = view.pane() {
             pane.focused = false;
@@ -524,12 +524,12 @@ impl Dashboard {
     /// Opens a namespace in the browser. The prefix is written with escapes.
     fn browse(&mut self, namespace: String, prefix: &str) {
         self.browser.open(namespace, prefix);
-        self.go(Screen::Browser);
+        self.show_screen(Screen::Browser);
     }
 
     fn watch_keys(&mut self, namespace: String, prefix: &str) {
         self.watch.open(namespace, prefix);
-        self.go(Screen::Watch);
+        self.show_screen(Screen::Watch);
     }
 
     fn browse_selected(&mut self) {
@@ -557,14 +557,14 @@ impl Dashboard {
         if let Some(row) = self.overview.selected(&self.context) {
             self.members.table.select_id(row.id);
         }
-        self.go(Screen::Members);
+        self.show_screen(Screen::Members);
     }
 
     /// Opens the key of the selected log entry.
     fn open_entry(&mut self) {
         match self.raft.key(&self.context) {
             Some((namespace, key)) => self.browse(namespace, &text::escape(&key)),
-            None => self.context.complain("this entry has no key"),
+            None => self.context.show_error("this entry has no key"),
         }
     }
 
@@ -592,7 +592,7 @@ impl Dashboard {
         };
         settings.interval = next.unwrap_or(settings.interval);
         let text = format!("refresh interval: {}", text::exact(settings.interval));
-        self.context.say(text);
+        self.context.show_message(text);
     }
 
     /// Copies the key or name of the selected row.
@@ -600,7 +600,7 @@ impl Dashboard {
         let (view, context) = self.view();
         match view.selected(context).filter(|row| !row.name.is_empty()) {
             Some(row) => self.copy_bytes(row.name.into()),
-            None => self.context.complain("nothing is selected"),
+            None => self.context.show_error("nothing is selected"),
         }
     }
 
@@ -610,28 +610,28 @@ impl Dashboard {
             _ => (self.browser.selected_key(), &self.browser.namespace),
         };
         let Some((namespace, key)) = namespace.as_ref().zip(key) else {
-            return self.context.complain("no key is selected");
+            return self.context.show_error("no key is selected");
         };
         let get = Get::new(namespace, key);
         self.context
             .requests
             .read(get, |it, reply| match reply.map(|reply| reply.entry) {
                 Ok(Some(entry)) => it.copy_bytes(entry.value),
-                Ok(None) => it.context.complain("the key no longer exists"),
-                Err(reason) => it.context.complain(reason),
+                Ok(None) => it.context.show_error("the key no longer exists"),
+                Err(reason) => it.context.show_error(reason),
             });
     }
 
     fn copy_bytes(&mut self, bytes: Bytes) {
         self.context
-            .say(format!("copied {}", text::size(bytes.len() as u64)));
+            .show_message(format!("copied {}", text::size(bytes.len() as u64)));
         self.context.actions.push(Action::Copy(bytes));
     }
 
     fn toggle_mouse(&mut self) {
         self.mouse = !self.mouse;
         self.context.actions.push(Action::SetMouse(self.mouse));
-        self.context.say(match self.mouse {
+        self.context.show_message(match self.mouse {
             true => "mouse on: it selects rows and scrolls",
             false => "mouse off: the terminal selects text",
         });
@@ -645,7 +645,7 @@ impl Dashboard {
     fn edit(&mut self) {
         let key = self.browser.selected_key();
         let Some((namespace, key)) = self.browser.namespace.clone().zip(key) else {
-            return self.context.complain("no key is selected");
+            return self.context.show_error("no key is selected");
         };
         let draft = self.browser.draft.as_ref().map(|draft| &draft.0);
         let draft = draft.filter(|draft| draft.namespace == namespace && draft.key == key);
@@ -669,7 +669,7 @@ impl Dashboard {
             (Err(reason), Some(Overlay::Question(question))) => {
                 (question.dialog.working, question.dialog.error) = (false, Some(reason));
             }
-            (Err(reason), _) => self.context.complain(reason),
+            (Err(reason), _) => self.context.show_error(reason),
         }
     }
 
@@ -677,8 +677,8 @@ impl Dashboard {
     fn on_edited(&mut self, edited: Result<Option<Edit>, Failure>) {
         match edited {
             Ok(Some(edit)) => dialogs::write(self, edit),
-            Ok(None) => self.context.say("unchanged: nothing was written"),
-            Err(failure) => self.context.complain(failure.in_full()),
+            Ok(None) => self.context.show_message("unchanged: nothing was written"),
+            Err(failure) => self.context.show_error(failure.in_full()),
         }
     }
 }

@@ -21,7 +21,7 @@ use super::{
     theme,
 };
 use crate::cluster;
-pub(crate) use crate::cluster::{CatchUp, Health, Kind, Seen, Survey, Weight, label};
+pub(crate) use crate::cluster::{CatchUp, Health, Kind, MemberReport, Survey, Weight, label};
 
 /// Samples that are kept: ten minutes.
 const SAMPLES: usize = 600;
@@ -201,7 +201,7 @@ impl Monitor {
     }
 
     /// Returns the last status of a member, also if it is down.
-    pub(crate) fn status<'a>(&'a self, seen: &'a Seen) -> Option<&'a MemberStatus> {
+    pub(crate) fn status<'a>(&'a self, seen: &'a MemberReport) -> Option<&'a MemberStatus> {
         let last = || self.probe(seen.member.id)?.status.as_ref();
         seen.status().or_else(last)
     }
@@ -316,7 +316,7 @@ impl Monitor {
                 if let Some(status) = status.filter(|_| counted) {
                     let away = down_since.map(|since| self.since(since));
                     for (style, text) in events::of_member(before.as_ref(), &status, away) {
-                        self.tell(style, text);
+                        self.add_event(style, text);
                     }
                 }
             }
@@ -328,7 +328,7 @@ impl Monitor {
                     probe.error = Some(reason);
                 }
                 if was_up {
-                    self.tell(theme::BAD, text);
+                    self.add_event(theme::BAD, text);
                 }
             }
         }
@@ -346,7 +346,7 @@ impl Monitor {
         member.map_or(address, label).to_owned()
     }
 
-    fn tell(&mut self, style: Style, text: String) {
+    fn add_event(&mut self, style: Style, text: String) {
         let at = self.clock();
         self.events.push_back(Event { at, style, text });
         self.events
@@ -423,7 +423,7 @@ impl Monitor {
         let before = self.survey.as_ref().and_then(members);
         if let (Some(before), Some(after)) = (before, members(&survey)) {
             for (style, text) in events::of_membership(&before, &after) {
-                self.tell(style, text);
+                self.add_event(style, text);
             }
         }
         for seen in survey.membership() {
@@ -433,7 +433,7 @@ impl Monitor {
     }
 
     /// Reports when a member begins to catch up, and when it has caught up.
-    fn follow(&mut self, seen: &Seen) {
+    fn follow(&mut self, seen: &MemberReport) {
         let (id, name) = (seen.member.id, label(&seen.member));
         let behind = seen.entries_behind.unwrap_or(0);
         let known = self.catching_up.get(&id).copied();
@@ -443,7 +443,7 @@ impl Monitor {
             let (since, most) = known.unwrap_or((self.now, 0));
             self.catching_up.insert(id, (since, most.max(behind)));
             if known.is_none() {
-                self.tell(
+                self.add_event(
                     theme::WARNING,
                     events::catching_up(name, seen.catch_up, behind),
                 );
@@ -451,7 +451,7 @@ impl Monitor {
         } else if let Some((since, most)) = known {
             self.catching_up.remove(&id);
             let text = events::caught_up(name, most, self.since(since));
-            self.tell(theme::GOOD, text);
+            self.add_event(theme::GOOD, text);
         }
     }
 }

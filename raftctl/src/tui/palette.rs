@@ -148,7 +148,7 @@ impl Dashboard {
                     Some(key) => key.run(self),
                     None => self
                         .context
-                        .complain(format!("unknown command {line:?}; press ? for help")),
+                        .show_error(format!("unknown command {line:?}; press ? for help")),
                 }
             }
         }

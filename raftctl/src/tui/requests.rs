@@ -23,10 +23,10 @@ use tokio::{
 };
 
 use super::Dashboard;
-use crate::{cluster::PER_MEMBER, editor::not_text, output::Failure};
+use crate::{cluster::MEMBER_TIMEOUT, editor::not_text, output::Failure};
 
 /// How long the leader may take to reply to a read before any member is asked.
-const PATIENCE: Duration = Duration::from_millis(1500);
+const LEADER_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The number of keys that are read before and after the cursor.
 const PAGE: u32 = 200;
@@ -308,7 +308,7 @@ async fn poll(
             namespaces: wanted.namespaces,
             ..ActivityRequest::default()
         };
-        let result = observer.look(request, PER_MEMBER).await;
+        let result = observer.look(request, MEMBER_TIMEOUT).await;
         let result = result.map_err(|error| reason(&error));
         let (address, took) = (route.address().to_owned(), began.elapsed());
         let reply: Reply = Box::new(move |it| it.on_status(&address, took, result));
@@ -322,7 +322,7 @@ async fn poll(
 }
 
 async fn read<Q: ReadQuery + Clone>(client: &Client, query: Q) -> Result<Q::Reply, String> {
-    let patient = client.with_timeout(PATIENCE);
+    let patient = client.with_timeout(LEADER_TIMEOUT);
     let reply = match patient.read(query.clone(), Consistency::Linearizable).await {
         Err(error) if error.is_retryable() => client.read(query, Consistency::STALE).await,
         reply => reply,

@@ -703,7 +703,7 @@ fn figures() {
             br#"{"cart":["9781593278281"],"uid":1042}"#,
         );
         for &screen in Screen::ALL {
-            it.dashboard.go(screen);
+            it.dashboard.show_screen(screen);
             let mut terminal = ratatui::Terminal::new(TestBackend::new(120, 35)).unwrap();
             let mut times: Vec<Duration> = Vec::new();
             for _ in 0..500 {

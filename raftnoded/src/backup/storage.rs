@@ -92,14 +92,14 @@ pub(crate) struct Storage {
 
 impl Storage {
     /// Opens the folder that a URL names, without contacting the storage. A failed request is repeated for
-    /// `patience`.
+    /// `retry_timeout`.
     ///
     /// # Errors
     /// If the URL or the environment is not valid.
     pub(crate) fn open(
         url: &str,
         folders: Folders<'_>,
-        patience: Duration,
+        retry_timeout: Duration,
     ) -> Result<Self, StorageError> {
         let invalid = || {
             StorageError(format!(
@@ -112,7 +112,7 @@ impl Storage {
         let (store, path) = match scheme {
             "file" if container.is_empty() => local(FilePath::new(place), folders)?,
             "s3" | "gs" | "az" if is_container(container) => {
-                (cloud(scheme, container, patience)?, path.to_owned())
+                (cloud(scheme, container, retry_timeout)?, path.to_owned())
             }
             _ => return Err(invalid()),
         };
@@ -262,7 +262,7 @@ fn local(
 fn cloud(
     scheme: &str,
     container: &str,
-    patience: Duration,
+    retry_timeout: Duration,
 ) -> Result<Arc<dyn ObjectStore>, StorageError> {
     use object_store::{
         ClientConfigKey, RetryConfig,
@@ -272,7 +272,7 @@ fn cloud(
     };
     let retry = RetryConfig {
         max_retries: usize::MAX,
-        retry_timeout: patience,
+        retry_timeout: retry_timeout,
         ..RetryConfig::default()
     };
     // A part may take long. Only the environment names an endpoint, so HTTP is what the operator wants.

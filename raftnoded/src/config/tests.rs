@@ -95,7 +95,7 @@ fn the_first_setting_given_wins() {
 #[test]
 fn invalid_settings_are_named() {
     for (toml, setting, words) in [
-        ("name = 'a b'", "name", "cannot name a member"),
+        ("name = 'a b'", "name", "not a valid member name"),
         (
             "name = 'n9'\npeers = 'n1=h:1'",
             "peers",
@@ -117,7 +117,7 @@ fn invalid_settings_are_named() {
         (
             "listen = '0.0.0.0:1'\ninsecure = true",
             "advertise",
-            "others can call",
+            "wildcard address",
         ),
         (
             "heartbeat = '200ms'",

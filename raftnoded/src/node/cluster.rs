@@ -38,7 +38,7 @@ impl Node {
             if membership.removed {
                 return Err(self.stopped_by(StopReason::Removed { by: None }));
             }
-            self.check_standing(&membership).await?;
+            self.check_membership(&membership).await?;
             return Ok(membership);
         }
         // There is no data to read.
@@ -47,7 +47,7 @@ impl Node {
             self.join(members).await?
         } else if self.config.wait {
             notify::status("waits to be added to a cluster");
-            self.service.joins();
+            self.service.set_joining();
             self.admitted(formation::wait(&self.peers).await)?
         } else if let Some(Peers(list)) = &self.config.peers {
             notify::status("waits for the other members of --peers");
@@ -77,7 +77,7 @@ impl Node {
 
     async fn join(&self, members: &[String]) -> Result<Membership, Failure> {
         notify::status("asks to become a member");
-        self.service.joins();
+        self.service.set_joining();
         let request = JoinRequest {
             name: self.identity.name.clone(),
             incarnation: self.identity.incarnation,
@@ -101,7 +101,7 @@ impl Node {
     }
 
     /// Asks other nodes whether this member may take part.
-    async fn check_standing(&mut self, membership: &Membership) -> Result<(), Failure> {
+    async fn check_membership(&mut self, membership: &Membership) -> Result<(), Failure> {
         let cluster_id = membership.cluster_id;
         let is_member = |key| membership.keys.iter().any(|(_, known)| *known == key);
         let (keys, hints) = (self.keys.as_deref(), self.hints(membership));

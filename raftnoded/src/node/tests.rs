@@ -20,7 +20,7 @@ use crate::config::Options;
 const TEN_MINUTES: u64 = 600_000;
 
 /// Longer than any operation takes.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A member with its own threads, so that it can be killed at once.
 struct Member {
@@ -101,7 +101,7 @@ impl Cluster {
             })
             .collect();
         let mut config = ClientConfig::new(members.iter().map(|member| member.address.clone()));
-        config.timeout = PATIENCE;
+        config.timeout = TEST_TIMEOUT;
         let runtime = Runtime::new().unwrap();
         let client = runtime.block_on(Client::connect(config)).unwrap();
         Self {
@@ -123,7 +123,7 @@ impl Cluster {
     }
 
     fn leader(&self) -> usize {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         loop {
             for (index, member) in self.members.iter().enumerate() {
                 let client = Client::new(ClientConfig::new([&member.address]));
@@ -143,7 +143,7 @@ impl Cluster {
     /// Waits until a key has expired, and returns the time since `since`.
     fn expired_after(&self, key: &'static str, since: Instant) -> Duration {
         while self.exists(key) {
-            assert!(since.elapsed() < PATIENCE, "{key} does not expire");
+            assert!(since.elapsed() < TEST_TIMEOUT, "{key} does not expire");
             thread::sleep(Duration::from_millis(10));
         }
         since.elapsed()

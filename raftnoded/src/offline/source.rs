@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// How long a failed request to the storage is repeated.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A backup.
 pub(crate) enum Source {
@@ -131,7 +131,7 @@ impl Folder {
             .worker_threads(1)
             .enable_all()
             .build();
-        let storage = Storage::open(&url, Folders::Any, PATIENCE);
+        let storage = Storage::open(&url, Folders::Any, RETRY_TIMEOUT);
         Ok(Self {
             storage: storage.map_err(|error| Failure::new(SETTINGS, error))?,
             runtime: runtime.map_err(|error| Failure::new(1, error))?,

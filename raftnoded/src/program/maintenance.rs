@@ -16,7 +16,7 @@ use clap::Args;
 use common::json::time::date_in_seconds;
 use tokio::runtime::Builder;
 
-use super::say;
+use super::print;
 use crate::{
     ca::AuthorityFile,
     config::{Config, Options, invalid},
@@ -157,7 +157,7 @@ pub(super) fn create_authority(path: &Path) -> Result<(), Failure> {
     let authority = AuthorityFile::generate().map_err(|error| Failure::new(1, error))?;
     keys::write(path, &authority.0)?;
     let file = quoted(&path.display().to_string());
-    say(&format!(
+    print(&format!(
         "created {file}\ncopy it to each member, and start each with --ca {file}\n"
     ));
     Ok(())
@@ -208,7 +208,7 @@ fn quoted(word: &str) -> String {
 pub(super) fn run_init(given: &Options, config: &Config) -> Result<(), Failure> {
     let name = config.name.as_ref().unwrap_or(&config.default_name);
     let (identity, cluster_id) = init(&config.data_dir, name, config.store)?;
-    say(&format!(
+    print(&format!(
         "created the cluster {cluster_id:032x} with one member, {}, in {}\nstart it: raftnoded {}\n",
         identity.name,
         config.data_dir.display(),
@@ -231,7 +231,7 @@ pub(super) fn list(arguments: &RestoreArguments) -> Result<(), Failure> {
         let (date, size) = (date_in_seconds(file.date), ByteSize(file.bytes).to_string());
         let _ = writeln!(text, "{date}  {size:>10}  {url}");
     }
-    say(&text);
+    print(&text);
     Ok(())
 }
 
@@ -248,7 +248,7 @@ pub(super) fn run_restore(
         config.store.unwrap_or_default(),
         arguments.bump_revision,
     )?;
-    say(&format!(
+    print(&format!(
         "restored {} records ({} bytes) of cluster {:032x} at revision {} into {}\n\
          new cluster {:032x}, its revisions are beyond {}; its one member is {name}, id 1\n\
          start it: raftnoded {}\n",
@@ -273,7 +273,7 @@ pub(super) fn run_recover(
     let runtime = runtime.map_err(|error| Failure::new(1, error))?;
     let examined = Recovery::examine(&config.data_dir, config.name.as_deref(), config.store);
     let recovery = runtime.block_on(examined)?;
-    say(&describe(&recovery, arguments.bump_revision));
+    print(&describe(&recovery, arguments.bump_revision));
     let name = recovery.identity.name.clone();
     match &arguments.confirm {
         Some(given) if *given == name => {}
@@ -296,7 +296,7 @@ pub(super) fn run_recover(
             }
         }
         None => {
-            say(&format!(
+            print(&format!(
                 "nothing was changed; to create the new cluster: raftnoded recover {} --bump-revision \
                  {} --confirm {name}\n",
                 settings(given, &config.data_dir, &name),
@@ -306,7 +306,7 @@ pub(super) fn run_recover(
         }
     }
     let (cluster_id, beyond, kept) = recovery.create_cluster(arguments.bump_revision)?;
-    say(&format!(
+    print(&format!(
         "recovered: new cluster {cluster_id:032x} in {}, its revisions are beyond {beyond}\n\
          the old directory is kept as {}\n\
          start it: raftnoded {}\n",

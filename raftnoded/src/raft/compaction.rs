@@ -21,8 +21,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(250);
 
 /// openraft silently drops a request for a snapshot while it builds another one. It is repeated
 /// after this time, or after the shorter one if a client waits.
-const ASK_AGAIN: Duration = Duration::from_secs(60);
-const ASK_AGAIN_SOON: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+const FAST_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How often a waiting client's snapshot is checked.
 const POLL_EVERY: Duration = Duration::from_millis(10);
@@ -62,7 +62,7 @@ impl Consensus {
         while durable() <= goal {
             let asked = self.raft.trigger().snapshot().await;
             asked.map_err(|_| Error::ShuttingDown)?;
-            let again = Instant::now() + ASK_AGAIN_SOON;
+            let again = Instant::now() + FAST_RETRY_INTERVAL;
             while durable() <= goal && Instant::now() < again {
                 if Instant::now() >= until {
                     let timeout = began.elapsed();
@@ -71,7 +71,7 @@ impl Consensus {
                 tokio::time::sleep(POLL_EVERY).await;
             }
         }
-        let wait_until = until.min(Instant::now() + ASK_AGAIN_SOON);
+        let wait_until = until.min(Instant::now() + FAST_RETRY_INTERVAL);
         while self.purge().await? && Instant::now() < wait_until {
             tokio::time::sleep(POLL_EVERY).await;
         }
@@ -107,7 +107,7 @@ impl Consensus {
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
             let durable = self.progress.durable.load(Ordering::Acquire);
-            if durable > before || asked.is_some_and(|at| at.elapsed() > ASK_AGAIN) {
+            if durable > before || asked.is_some_and(|at| at.elapsed() > RETRY_INTERVAL) {
                 asked = None;
             }
             before = durable;

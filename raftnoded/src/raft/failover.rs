@@ -42,7 +42,7 @@ const ELECTION: Duration = Duration::from_millis(100);
 const CALL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The pause after a call that proves nothing.
-const CALL_AGAIN: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The pause after a connection that broke at once: the kernel may still accept connections for a
 /// process that is ending.
@@ -134,9 +134,9 @@ impl Consensus {
                         ending += 1;
                         ENDING_PAUSE
                     }
-                    _ => CALL_AGAIN,
+                    _ => RETRY_PAUSE,
                 },
-                Ok(_) | Err(_) => CALL_AGAIN,
+                Ok(_) | Err(_) => RETRY_PAUSE,
             };
             tokio::time::sleep(pause).await;
         }

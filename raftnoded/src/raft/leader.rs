@@ -305,7 +305,7 @@ impl Elections {
         }
         let (cause, since) = match from {
             None => (ElectionCause::First, self.started),
-            Some(from) => self.judge(from, heard.or(gone).unwrap_or(now), gone.unwrap_or(now)),
+            Some(from) => self.cause_of(from, heard.or(gone).unwrap_or(now), gone.unwrap_or(now)),
         };
         let at = SystemTime::now().duration_since(UNIX_EPOCH);
         let election = Election {
@@ -330,7 +330,7 @@ impl Elections {
     }
 
     /// Returns why `from` no longer leads, and since when there was no leader.
-    fn judge(&self, from: LeaderTerm, led: Instant, gone: Instant) -> (ElectionCause, Instant) {
+    fn cause_of(&self, from: LeaderTerm, led: Instant, gone: Instant) -> (ElectionCause, Instant) {
         match self.evidence {
             Some((leader, cause, at)) if leader == from && led <= at + self.grace => {
                 let handed_over = cause == ElectionCause::HandedOver;

@@ -40,7 +40,7 @@ use super::{
     },
 };
 use crate::{
-    disk::is_lack_of_room,
+    disk::is_disk_full,
     engine::{Engine, EngineError, Reader, View},
     metrics::Durations,
     state_machine::{self, Applied, Applier, Event, Proposal},
@@ -440,7 +440,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             Ok(bytes) => bytes,
             // An error would stop the member. `durable` stays, so the log is kept and another
             // snapshot follows.
-            Err(error) if is_lack_of_room(&error) => {
+            Err(error) if is_disk_full(&error) => {
                 tracing::warn!(%error, "snapshot not taken");
                 return Ok(snapshot);
             }

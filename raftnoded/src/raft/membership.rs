@@ -32,7 +32,7 @@ use super::{
     types::{MemberId, MemberInfo, StoredMembership, TargetRole},
 };
 use crate::keys::Keys;
-use plan::{Situation, Step, quorum};
+use plan::{ClusterView, Step, quorum};
 
 /// How long a change may take to be committed: much longer than it needs with a majority.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -116,7 +116,7 @@ impl Consensus {
         members.collect()
     }
 
-    fn situation(&self) -> Situation {
+    fn situation(&self) -> ClusterView {
         let metrics = self.metrics();
         let membership = &metrics.membership_config;
         let term = metrics.vote.leader_id.term;
@@ -133,7 +133,7 @@ impl Consensus {
             let round = self.settings.election_timeout;
             matched.is_some_and(|last| self.samples.has_caught_up(last.index(), round))
         };
-        Situation {
+        ClusterView {
             version: *membership.log_id(),
             me: self.id.node,
             configs: membership.membership().get_joint_config().clone(),
@@ -164,7 +164,7 @@ impl Consensus {
     /// could not be committed, and neither could any write after it.
     async fn check_voters(
         &self,
-        situation: &Situation,
+        situation: &ClusterView,
         voters: &BTreeSet<u64>,
         force: bool,
     ) -> Result<(), Error> {
@@ -189,14 +189,14 @@ impl Consensus {
             }
         }
         if !voters.contains(&self.id.node) {
-            return Err(self.make_way().await);
+            return Err(self.step_down().await);
         }
         Ok(())
     }
 
     /// Transfers leadership, because another member must make a change that takes the vote of this
     /// leader. Returns an error that names the new leader.
-    async fn make_way(&self) -> Error {
+    async fn step_down(&self) -> Error {
         match self.transfer_leader(None, HAND_OVER_TIMEOUT).await {
             Ok(next) => Error::NotLeader { leader: Some(next) },
             // Nothing was changed, so the client may retry.
@@ -232,7 +232,7 @@ impl Consensus {
     /// if `retain`. A change that breaks the quorum needs `force`.
     async fn change(
         &self,
-        situation: &Situation,
+        situation: &ClusterView,
         changes: Vec<Change>,
         retain: bool,
         force: bool,
@@ -317,7 +317,7 @@ impl Consensus {
         }
     }
 
-    async fn apply_step(&self, situation: &Situation, step: &Step) -> Result<(), Error> {
+    async fn apply_step(&self, situation: &ClusterView, step: &Step) -> Result<(), Error> {
         let name = |id: &u64| situation.members.get(id).map(|info| info.name.clone());
         match step {
             Step::Finish { stay } => {
@@ -340,14 +340,14 @@ impl Consensus {
                 tracing::info!(id = of, name = name(of), by, "member replaced");
                 self.dismiss(situation, [*of]);
             }
-            Step::HandOver => return Err(self.make_way().await),
+            Step::HandOver => return Err(self.step_down().await),
         }
         Ok(())
     }
 
     /// Looks at the addresses of members that do not reply: a node may have missed that it was
     /// added.
-    fn admit_missing(&self, situation: &Situation, asked: &mut BTreeMap<u64, Instant>) {
+    fn admit_missing(&self, situation: &ClusterView, asked: &mut BTreeMap<u64, Instant>) {
         asked.retain(|id, _| situation.members.contains_key(id));
         for (id, info) in &situation.members {
             let last = asked.get(id);
@@ -398,7 +398,7 @@ impl Consensus {
     }
 
     /// Tells members that they were removed. One that misses it asks when it hears no leader.
-    fn dismiss(&self, before: &Situation, gone: impl IntoIterator<Item = u64>) {
+    fn dismiss(&self, before: &ClusterView, gone: impl IntoIterator<Item = u64>) {
         for id in gone {
             let Some(info) = before.members.get(&id).filter(|_| id != self.id.node) else {
                 continue;
@@ -422,7 +422,7 @@ impl Consensus {
     }
 }
 
-impl Situation {
+impl ClusterView {
     fn member(&self, id: u64) -> Result<&MemberInfo, Error> {
         self.members.get(&id).ok_or(Error::MemberNotFound { id })
     }
@@ -434,7 +434,7 @@ fn set(id: u64, info: MemberInfo) -> Change {
 
 /// Returns the changes that remove a member, to be made without `retain`. Its replacement becomes
 /// an ordinary voter.
-fn removal(situation: &Situation, id: u64) -> Vec<Change> {
+fn removal(situation: &ClusterView, id: u64) -> Vec<Change> {
     let mut changes = Vec::new();
     for (other, info) in &situation.members {
         if info.target == (TargetRole::Replacement { of: id }) {

@@ -15,7 +15,7 @@ use common::{
     Client, ClientConfig, Error,
     token::{KeyHash, Token},
     transport::{
-        self, Connection, MAX_HANDSHAKE_BYTES, Socket, Wire, exchange, framed, in_words,
+        self, Connection, MAX_HANDSHAKE_BYTES, Socket, Wire, describe_io_error, exchange, framed,
         read_postcard, reframe, write_postcard,
     },
 };
@@ -435,7 +435,10 @@ impl Found {
                 "that is the client port of {name}; its port for members is {peer_address}"
             )),
             Self::Refused(message) => Err(message),
-            Self::Nothing(error) => Err(format!("no node answers there ({})", in_words(&error))),
+            Self::Nothing(error) => Err(format!(
+                "no node answers there ({})",
+                describe_io_error(&error)
+            )),
         }
     }
 }

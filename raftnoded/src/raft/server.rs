@@ -51,7 +51,7 @@ use super::{
     },
 };
 use crate::{
-    connections::{Connections, Place, Stranger},
+    connections::{Capacity, Connections, PendingLogin},
     disk::Level,
     failure::Failure,
     files::Files,
@@ -115,11 +115,11 @@ impl PeerServer {
             listener,
             limit,
             limit / 2,
-            move |socket, place, stranger| {
+            move |socket, capacity, pending_login| {
                 let server = serving.clone();
                 async move {
-                    if place == Place::Free
-                        && let Err(error) = server.serve(socket, stranger).await
+                    if capacity == Capacity::Available
+                        && let Err(error) = server.serve(socket, pending_login).await
                     {
                         tracing::debug!(%error, "connection from a member ended");
                     }
@@ -182,7 +182,7 @@ impl PeerServer {
         Ok(hello.map(|hello| (connection, hello)))
     }
 
-    async fn serve(&self, socket: TcpStream, stranger: Stranger) -> io::Result<()> {
+    async fn serve(&self, socket: TcpStream, pending_login: PendingLogin) -> io::Result<()> {
         transport::tune(&socket)?;
         let greeted = tokio::time::timeout(HELLO_TIMEOUT, self.greet(socket)).await;
         let Some((mut connection, hello)) = greeted?? else {
@@ -192,7 +192,7 @@ impl PeerServer {
         if let Some(message) = fault.or_else(|| self.refusal(&connection, &hello.request)) {
             return connection.send(Reply::Refused { message }).await;
         }
-        drop(stranger);
+        drop(pending_login);
         let reply = match (hello.request, self.phase()) {
             (Request::Identify, _) => Reply::Node(Box::new(self.node_info())),
             (Request::Admit(admission), phase) => self.admit(admission, &phase),
@@ -286,7 +286,7 @@ impl PeerServer {
             ));
         };
         let is_member = |id| match self.phase() {
-            Phase::Member(consensus) => consensus.speaks_for(&peer, id),
+            Phase::Member(consensus) => consensus.has_key_of(&peer, id),
             _ => true,
         };
         let is_allowed = match request {
@@ -344,7 +344,7 @@ impl Consensus {
     }
 
     /// Returns whether a caller has the key of a member.
-    fn speaks_for(&self, peer: &Peer, id: u64) -> bool {
+    fn has_key_of(&self, peer: &Peer, id: u64) -> bool {
         self.key_of(id) == Some(peer.key())
     }
 
@@ -379,7 +379,7 @@ impl Consensus {
                      copied must not come back under the old id: replace the member",
                     from.node, known.name
                 ),
-                _ if peer.is_some_and(|peer| !self.speaks_for(peer, from.node)) => format!(
+                _ if peer.is_some_and(|peer| !self.has_key_of(peer, from.node)) => format!(
                     "this member does not know the key of member {}: it joined a moment ago, or it is \
                      another node",
                     from.node

@@ -163,7 +163,7 @@ impl Consensus {
     }
 
     /// Waits until the state contains an index. Returns whether it does.
-    pub async fn reaches(&self, index: u64, until: Instant) -> bool {
+    pub async fn wait_for_applied(&self, index: u64, until: Instant) -> bool {
         let mut applied = self.progress.applied.subscribe();
         let reached = applied.wait_for(|applied| *applied >= index);
         let waited = tokio::time::timeout_at(until.into(), reached).await;

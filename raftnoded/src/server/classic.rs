@@ -19,9 +19,9 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::Front;
+use super::Gateway;
 use crate::{
-    connections::Place,
+    connections::Capacity,
     service::{Caller, Identity, Protocol},
 };
 
@@ -40,8 +40,8 @@ const DEFAULT_NAMESPACE: &str = "default";
 /// Answers one message and closes the connection. Nothing has been read from it.
 pub(super) async fn serve(
     mut socket: Socket,
-    place: Place,
-    front: &Arc<Front>,
+    capacity: Capacity,
+    gateway: &Arc<Gateway>,
     stopping: CancellationToken,
 ) -> io::Result<()> {
     let received = tokio::select! {
@@ -50,15 +50,15 @@ pub(super) async fn serve(
     };
     // These messages have no token, so a closed cluster rejects them all.
     let caller = Caller::new(&socket, Protocol::Classic);
-    let reply = match (place, received) {
-        _ if let Err(error) = front.service.authenticate(caller, None).await => {
+    let reply = match (capacity, received) {
+        _ if let Err(error) = gateway.service.authenticate(caller, None).await => {
             to_vec(&failure(error.to_string()))
         }
-        (Place::Taken, _) => to_vec(&failure("the member has too many connections")),
-        (Place::Free, None) => to_vec(&failure(format!(
+        (Capacity::Exceeded, _) => to_vec(&failure("the member has too many connections")),
+        (Capacity::Available, None) => to_vec(&failure(format!(
             "a message has at most {MAX_MESSAGE} bytes"
         ))),
-        (Place::Free, Some(message)) => reply(&message, front).await,
+        (Capacity::Available, Some(message)) => reply(&message, gateway).await,
     };
     timeout(TIMEOUT, socket.write_all(&reply?)).await??;
     socket.shutdown().await?;
@@ -131,18 +131,18 @@ fn failure(error: impl Into<String>) -> Reply<'static> {
 }
 
 /// Returns the reply to a message, as JSON.
-async fn reply(message: &[u8], front: &Front) -> serde_json::Result<Vec<u8>> {
+async fn reply(message: &[u8], gateway: &Gateway) -> serde_json::Result<Vec<u8>> {
     let message: Message<'_> = match parse(message) {
         Ok(message) => message,
         Err(error) => return to_vec(&failure(format!("cannot read the message: {error}"))),
     };
-    let client = front.client(Identity::Cluster).with_timeout(TIMEOUT);
+    let client = gateway.client(Identity::Cluster).with_timeout(TIMEOUT);
     let done = match message.r#type.as_str() {
         "put" => put(&message, &client).await,
         "get" => get(&message, &client).await,
         "delete" => delete(&message, &client).await,
-        "peers" => return to_vec(&peers(front)),
-        "ping" => return to_vec(&ping(front)),
+        "peers" => return to_vec(&peers(gateway)),
+        "ping" => return to_vec(&ping(gateway)),
         other => Err(format!(
             "unknown type {other:?}: send put, get, delete, peers or ping"
         )),
@@ -195,16 +195,16 @@ async fn delete<'a>(message: &Message<'a>, client: &Client) -> Result<Data<'a>, 
 }
 
 /// Returns the client addresses of the other members.
-fn peers(front: &Front) -> Value {
-    let welcome = front.service.welcome();
+fn peers(gateway: &Gateway) -> Value {
+    let welcome = gateway.service.welcome();
     let others = welcome.members.iter();
     let others = others.filter(|member| member.id != welcome.node_id);
     let peers: Vec<_> = others.map(|member| &member.client_address).collect();
     json!({"type": "peers", "peers": peers})
 }
 
-fn ping(front: &Front) -> Value {
-    let address = front.service.status().client_address;
+fn ping(gateway: &Gateway) -> Value {
+    let address = gateway.service.status().client_address;
     json!({"type": "ping", "is_alive": true, "addr": address})
 }
 

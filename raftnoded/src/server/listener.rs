@@ -13,28 +13,28 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Front, classic, http, redis, rpc};
+use super::{Gateway, classic, http, redis, rpc};
 use crate::{
-    connections::{Connections, Place, Stranger},
+    connections::{Capacity, Connections, PendingLogin},
     failure::Failure,
     keys::Handshakes,
     service::{Protocol, Service},
 };
 
 /// The maximum number of connections that have not identified themselves.
-const MAX_STRANGERS: usize = 1000;
+const MAX_PENDING_LOGINS: usize = 1000;
 
 /// How long a client may take for the TLS handshake and the bytes that tell its protocol.
-const FIRST_BYTES: Duration = rpc::GREETING;
+const DETECTION_TIMEOUT: Duration = rpc::HELLO_TIMEOUT;
 
 /// The length of OPTIONS and CONNECT.
 const LONGEST_METHOD: usize = 7;
 
 /// The interval of looking for more bytes, if a client sends less than a word.
-const MORE_BYTES: Duration = Duration::from_millis(5);
+const PEEK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How long to send the last replies at shutdown.
-const LAST_REPLIES: Duration = Duration::from_secs(1);
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 
 impl Protocol {
     /// Returns the protocol that starts with these bytes, `Err` if none does, or `Ok(None)` if more bytes
@@ -76,13 +76,13 @@ async fn recognize(socket: &mut Socket) -> io::Result<Option<Protocol>> {
             return Ok(Some(protocol));
         }
         // The socket stays readable, so there is nothing to wait for.
-        tokio::time::sleep(MORE_BYTES).await;
+        tokio::time::sleep(PEEK_INTERVAL).await;
     }
 }
 
 /// Serves clients.
 pub(crate) struct Server {
-    front: Arc<Front>,
+    gateway: Arc<Gateway>,
     http: http::Server,
     health: http::Server,
     redis: redis::Server,
@@ -100,12 +100,12 @@ impl Server {
         databases: Vec<String>,
     ) -> Result<Self, Failure> {
         let handshakes = service.keys().map(Handshakes::new).transpose()?;
-        let front = Arc::new(Front::new(service, origins));
+        let gateway = Arc::new(Gateway::new(service, origins));
         Ok(Self {
-            http: http::Server::new(Arc::clone(&front)),
-            health: http::Server::for_health(Arc::clone(&front)),
-            redis: redis::Server::new(Arc::clone(&front), databases),
-            front,
+            http: http::Server::new(Arc::clone(&gateway)),
+            health: http::Server::for_health(Arc::clone(&gateway)),
+            redis: redis::Server::new(Arc::clone(&gateway), databases),
+            gateway,
             relays: Semaphore::new(rpc::relay::MAX_RELAYED),
             handshakes,
         })
@@ -118,7 +118,7 @@ impl Server {
         clients: TcpListener,
         special: Vec<(TcpListener, Protocol)>,
     ) -> Connections {
-        let connections = Connections::patient(LAST_REPLIES);
+        let connections = Connections::with_grace(SHUTDOWN_GRACE);
         let server = Arc::new(self);
         for (listener, protocol) in special {
             server.accept(&connections, listener, Some(protocol));
@@ -135,18 +135,18 @@ impl Server {
     ) {
         let server = Arc::clone(self);
         let stopping = connections.stopping();
-        let limit = server.front.service.bounds().max_connections;
+        let limit = server.gateway.service.bounds().max_connections;
         connections.accept(
             listener,
             limit,
-            MAX_STRANGERS,
-            move |socket, place, stranger| {
+            MAX_PENDING_LOGINS,
+            move |socket, capacity, pending_login| {
                 let server = Arc::clone(&server);
                 // Each connection has its own token, because a shared one is a contended lock.
                 let stopping = stopping.child_token();
                 async move {
                     if let Err(error) = server
-                        .converse(socket, place, stranger, only, stopping)
+                        .serve_connection(socket, capacity, pending_login, only, stopping)
                         .await
                     {
                         tracing::debug!(%error, "client connection ended");
@@ -166,18 +166,18 @@ impl Server {
         Ok(found.map(|found| (socket, found)))
     }
 
-    async fn converse(
+    async fn serve_connection(
         &self,
         socket: TcpStream,
-        place: Place,
-        stranger: Stranger,
+        capacity: Capacity,
+        pending_login: PendingLogin,
         only: Option<Protocol>,
         stopping: CancellationToken,
     ) -> io::Result<()> {
         transport::tune(&socket)?;
         let opened = tokio::select! {
             () = stopping.cancelled() => return Ok(()),
-            opened = tokio::time::timeout(FIRST_BYTES, self.open(socket)) => opened??,
+            opened = tokio::time::timeout(DETECTION_TIMEOUT, self.open(socket)) => opened??,
         };
         let Some((socket, mut found)) = opened else {
             return Ok(());
@@ -185,27 +185,37 @@ impl Server {
         if (only, found) == (Some(Protocol::Health), Protocol::Http) {
             found = Protocol::Health;
         }
-        let _open = self.front.service.enter_connection(found);
+        let _open = self.gateway.service.enter_connection(found);
         match Some(found).filter(|found| only.is_none_or(|only| only == *found)) {
             Some(Protocol::Rpc) => {
-                let service = Arc::clone(&self.front.service);
+                let service = Arc::clone(&self.gateway.service);
                 // Boxed, because each connection needs memory for the largest future.
                 Box::pin(rpc::serve(
                     socket,
-                    place,
-                    stranger,
+                    capacity,
+                    pending_login,
                     service,
                     &self.relays,
                     stopping,
                 ))
                 .await
             }
-            Some(Protocol::Http) => self.http.serve(socket, place, stranger, stopping).await,
-            Some(Protocol::Health) => self.health.serve(socket, place, stranger, stopping).await,
-            Some(Protocol::Redis) => {
-                Box::pin(self.redis.serve(socket, place, stranger, stopping)).await
+            Some(Protocol::Http) => {
+                self.http
+                    .serve(socket, capacity, pending_login, stopping)
+                    .await
             }
-            Some(Protocol::Classic) => classic::serve(socket, place, &self.front, stopping).await,
+            Some(Protocol::Health) => {
+                self.health
+                    .serve(socket, capacity, pending_login, stopping)
+                    .await
+            }
+            Some(Protocol::Redis) => {
+                Box::pin(self.redis.serve(socket, capacity, pending_login, stopping)).await
+            }
+            Some(Protocol::Classic) => {
+                classic::serve(socket, capacity, &self.gateway, stopping).await
+            }
             None => Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 format!("this port does not serve {found:?}"),

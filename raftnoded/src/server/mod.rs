@@ -34,7 +34,7 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_CLIENTS: usize = 1000;
 
 /// State shared by the protocols that are translated to requests of a [`Client`].
-pub(in crate::server) struct Front {
+pub(in crate::server) struct Gateway {
     /// Reads and changes data, at the leader, with all rights.
     backend: Arc<Backend>,
     /// The same for the holders of tokens.
@@ -45,7 +45,7 @@ pub(in crate::server) struct Front {
     pub origins: Vec<HeaderValue>,
 }
 
-impl Front {
+impl Gateway {
     fn new(service: Arc<Service>, origins: Vec<HeaderValue>) -> Self {
         let member = Arc::new(rpc::Local(Arc::clone(&service)));
         let credentials = service.keys().map(|keys| keys.credentials().clone());

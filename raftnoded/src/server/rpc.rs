@@ -20,24 +20,24 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    connections::{Place, Stranger},
+    connections::{Capacity, PendingLogin},
     keys::Keys,
     service::{Caller, Identity, Protocol, Service, Session},
 };
-use conversation::converse;
+use conversation::serve_requests;
 
 /// How long a client may take to send its greeting.
-pub(super) const GREETING: Duration = Duration::from_secs(5);
+pub(super) const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a rejected client may take to read the reason.
-const FAREWELL: Duration = Duration::from_secs(1);
+const LINGER: Duration = Duration::from_secs(1);
 
 /// How long a client should wait if the member has too many connections.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-async fn turn_away(mut connection: Connection<Hello, HelloReply>, reply: HelloReply) {
+async fn reject(mut connection: Connection<Hello, HelloReply>, reply: HelloReply) {
     // Closing a socket with unread bytes would discard the reply, so read them first.
-    let _ = tokio::time::timeout(FAREWELL, async {
+    let _ = tokio::time::timeout(LINGER, async {
         connection.send(reply).await?;
         connection.close().await?;
         while connection.next().await.transpose()?.is_some() {}
@@ -57,7 +57,7 @@ fn busy(message: impl Into<String>) -> HelloReply {
 async fn check(
     hello: &Hello,
     caller: Caller,
-    place: Place,
+    capacity: Capacity,
     service: &Service,
 ) -> Result<Identity, HelloReply> {
     if hello.magic != Hello::MAGIC {
@@ -82,7 +82,7 @@ async fn check(
         error => busy(format!("the token cannot be checked now: {error}")),
     })?;
     // An operator must reach a member that has too many connections.
-    if place == Place::Taken && hello.service != Wanted::Control {
+    if capacity == Capacity::Exceeded && hello.service != Wanted::Control {
         let limit = service.bounds().max_connections;
         return Err(busy(format!(
             "this member serves {limit} connections already (--max-connections, ulimit -n); close \
@@ -96,8 +96,8 @@ async fn check(
 /// their replies.
 pub(super) async fn serve(
     socket: Socket,
-    place: Place,
-    stranger: Stranger,
+    capacity: Capacity,
+    pending_login: PendingLogin,
     service: Arc<Service>,
     relays: &Semaphore,
     stopping: CancellationToken,
@@ -106,21 +106,21 @@ pub(super) async fn serve(
     let mut connection: Connection<Hello, HelloReply> = framed(socket, MAX_HANDSHAKE_BYTES);
     let greeting = tokio::select! {
         () = stopping.cancelled() => return Ok(()),
-        greeting = tokio::time::timeout(GREETING, connection.next()) => greeting,
+        greeting = tokio::time::timeout(HELLO_TIMEOUT, connection.next()) => greeting,
     };
     let hello = match greeting {
         Ok(Some(hello)) => hello?,
         Ok(None) => return Ok(()),
         Err(_) => return Err(std::io::ErrorKind::TimedOut.into()),
     };
-    let sender = match check(&hello, caller, place, &service).await {
+    let sender = match check(&hello, caller, capacity, &service).await {
         Ok(sender) => sender,
         Err(reply) => {
-            turn_away(connection, reply).await;
+            reject(connection, reply).await;
             return Ok(());
         }
     };
-    drop(stranger);
+    drop(pending_login);
     // A token is checked with each request, but the key of a member only once.
     let _removal = match hello.token {
         None => service.close_on_removal(caller, stopping.clone()),
@@ -131,7 +131,7 @@ pub(super) async fn serve(
         if id != welcome.node_id {
             let Ok(_permit) = relays.try_acquire() else {
                 let reply = busy("this member has reached its limit of relayed connections");
-                turn_away(connection, reply).await;
+                reject(connection, reply).await;
                 return Ok(());
             };
             let credentials = service.keys().map(Keys::credentials);
@@ -165,11 +165,11 @@ pub(super) async fn serve(
     match hello.service {
         Wanted::Data => {
             let answer = |context, request| Data::serve(session.clone()).serve(context, request);
-            converse(reframe(connection, frame), limit, stopping, answer).await
+            serve_requests(reframe(connection, frame), limit, stopping, answer).await
         }
         Wanted::Control => {
             let answer = |context, request| Control::serve(session.clone()).serve(context, request);
-            converse(reframe(connection, frame), limit, stopping, answer).await
+            serve_requests(reframe(connection, frame), limit, stopping, answer).await
         }
     }
 }

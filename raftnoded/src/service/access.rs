@@ -30,11 +30,11 @@ use parking_lot::RwLock;
 use strum::{IntoStaticStr, VariantArray};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-use super::{Call, Part, Service, internal};
+use super::{Call, Replica, Service, internal};
 use crate::state_machine::{self, Account, Author};
 
 /// How long it may take to learn the latest users and rights.
-const CHECK: Duration = Duration::from_secs(2);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The pause before a read runs again, because the rights of its sender change.
 const RECHECK: Duration = Duration::from_millis(1);
@@ -140,9 +140,9 @@ impl Permit {
     }
 
     /// Returns whether the rights of the user are still the same. If not, waits for a moment.
-    pub(super) async fn is_current(&self, part: &Part) -> bool {
+    pub(super) async fn is_current(&self, replica: &Replica) -> bool {
         let current = match &self.0 {
-            Some(account) => account.access == part.consensus.access_revision(),
+            Some(account) => account.access == replica.consensus.access_revision(),
             None => true,
         };
         if !current {
@@ -171,13 +171,13 @@ impl Permit {
 pub(super) struct Accounts(RwLock<HashMap<TokenId, Arc<Account>>>);
 
 impl Accounts {
-    fn find(&self, part: &Part, token: TokenId) -> Result<Arc<Account>, Error> {
-        let current = part.consensus.access_revision();
+    fn find(&self, replica: &Replica, token: TokenId) -> Result<Arc<Account>, Error> {
+        let current = replica.consensus.access_revision();
         let known = self.0.read().get(&token).cloned();
         let account = match known.filter(|account| account.access == current) {
             Some(account) => account,
             None => {
-                let found = state_machine::account(&*part.engine.snapshot(), token);
+                let found = state_machine::account(&*replica.engine.snapshot(), token);
                 let Some(account) = found.map_err(internal)?.map(Arc::new) else {
                     return Err(unauthenticated("the token was revoked or has expired"));
                 };
@@ -189,7 +189,7 @@ impl Accounts {
                 account
             }
         };
-        let now = part.consensus.clock();
+        let now = replica.consensus.clock();
         match account.ends.is_some_and(|ends| ends <= now) {
             true => Err(unauthenticated("the token has expired")),
             false => Ok(account),
@@ -213,7 +213,7 @@ impl Service {
         caller: Caller,
         token: Option<Result<Token, InvalidToken>>,
     ) -> Result<Identity, Error> {
-        let Some(keys) = &self.about.keys else {
+        let Some(keys) = &self.node.keys else {
             return Ok(Identity::Cluster);
         };
         let rejected = |message: &str| {
@@ -228,7 +228,7 @@ impl Service {
         // A member that relays a connection sends the token of the client.
         let Some(token) = token else {
             if let Some(key) = caller.key {
-                let consensus = &self.part()?.consensus;
+                let consensus = &self.replica()?.consensus;
                 if consensus.is_member_key(key) {
                     return Ok(Identity::Cluster);
                 }
@@ -257,7 +257,7 @@ impl Service {
             return Ok(Identity::Cluster);
         }
         let identity = Identity::Token(TokenId::from(&hash));
-        let consensus = &self.part()?.consensus;
+        let consensus = &self.replica()?.consensus;
         if consensus.has_token(token, TokenKind::Client) {
             return Ok(identity);
         }
@@ -276,9 +276,9 @@ impl Service {
         caller: Caller,
         connection: CancellationToken,
     ) -> Option<AbortOnDropHandle<()>> {
-        let (key, part) = (caller.key?, Arc::clone(self.part.get()?));
+        let (key, replica) = (caller.key?, Arc::clone(self.replica.get()?));
         Some(AbortOnDropHandle::new(tokio::spawn(async move {
-            part.consensus.key_revoked(key).await;
+            replica.consensus.key_revoked(key).await;
             connection.cancel();
         })))
     }
@@ -287,7 +287,7 @@ impl Service {
     pub(crate) fn account(&self, sender: Identity) -> Option<Arc<Account>> {
         match sender {
             Identity::Cluster => None,
-            Identity::Token(token) => self.accounts.find(self.part.get()?, token).ok(),
+            Identity::Token(token) => self.accounts.find(self.replica.get()?, token).ok(),
         }
     }
 
@@ -325,7 +325,7 @@ impl Service {
     }
 
     fn check(&self, token: TokenId, need: &Need<'_>) -> Result<Permit, Error> {
-        let account = self.accounts.find(self.part()?, token)?;
+        let account = self.accounts.find(self.replica()?, token)?;
         match Rights(&account.grants).check(need) {
             Ok(()) => Ok(Permit(Some(account))),
             Err(missing) => Err(Error::Forbidden {
@@ -353,20 +353,22 @@ impl Service {
 
     /// Waits until this member has applied everything that is committed now.
     async fn catch_up(&self) -> Result<(), Error> {
-        let call = Call::new(Identity::Cluster, CHECK);
+        let call = Call::new(Identity::Cluster, CATCH_UP_TIMEOUT);
         let query = GetRevision.into();
         let latest = self.read(&call, Consistency::Linearizable, &query);
         let QueryReply::Revision(revision) = latest.await? else {
             return Err(internal("the leader replied to another query"));
         };
         match self
-            .part()?
+            .replica()?
             .consensus
-            .reaches(revision, call.last_word())
+            .wait_for_applied(revision, call.reply_deadline())
             .await
         {
             true => Ok(()),
-            false => Err(Error::DeadlineExceeded { timeout: CHECK }),
+            false => Err(Error::DeadlineExceeded {
+                timeout: CATCH_UP_TIMEOUT,
+            }),
         }
     }
 }

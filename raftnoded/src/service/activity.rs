@@ -22,7 +22,7 @@ use common::{
 };
 use parking_lot::RwLock;
 
-use super::{Call, Identity, Part, Service, access::Need, internal};
+use super::{Call, Identity, Replica, Service, access::Need, internal};
 use crate::{
     metrics::Durations,
     raft::{Content, EntryInfo},
@@ -56,7 +56,7 @@ impl<'a> Work<'a> {
     pub(super) fn describe(self) -> (&'static str, Option<&'a str>) {
         match self {
             Work::Write(command) => {
-                let (name, namespace, _) = about(command);
+                let (name, namespace, _) = describe_command(command);
                 (name, namespace)
             }
             Work::Read(_) => (self.kind().as_str(), self.namespace()),
@@ -67,7 +67,7 @@ impl<'a> Work<'a> {
     fn namespace(self) -> Option<&'a str> {
         match self {
             Work::Write(command) => {
-                let (_, namespace, key) = about(command);
+                let (_, namespace, key) = describe_command(command);
                 key.and(namespace)
             }
             Work::Read(Query::Get(get)) => Some(&get.namespace),
@@ -79,7 +79,7 @@ impl<'a> Work<'a> {
 }
 
 /// Returns the operation as `raftctl` names it, its namespace and its key.
-fn about(command: &Command) -> (&'static str, Option<&str>, Option<&Bytes>) {
+fn describe_command(command: &Command) -> (&'static str, Option<&str>, Option<&Bytes>) {
     let key = |name, namespace, key| (name, Some(namespace), Some(key));
     match command {
         Command::Put(put) => key("put", put.namespace.as_str(), &put.key),
@@ -273,12 +273,12 @@ impl Counts {
 
 impl Service {
     /// Counts a request that this member ran.
-    pub(super) fn count(&self, part: &Part, call: &Call, work: Work<'_>) {
+    pub(super) fn count(&self, replica: &Replica, call: &Call, work: Work<'_>) {
         // If the state cannot be read, the member stops elsewhere.
-        let exists = |name: &str| state_machine::exists(&*part.engine, name).unwrap_or(false);
+        let exists = |name: &str| state_machine::exists(&*replica.engine, name).unwrap_or(false);
         let took = call.began.elapsed();
         self.counts.add(took, work, exists);
-        if took >= self.about.config.slow_request.0 {
+        if took >= self.node.config.slow_request.0 {
             self.slow.add(work, took);
         }
     }
@@ -299,13 +299,13 @@ impl Service {
         if request.diagnostics {
             activity.diagnostics = Some(self.diagnostics());
         }
-        let Some(part) = self.part.get() else {
+        let Some(replica) = self.replica.get() else {
             return Ok(activity);
         };
-        activity.elections = part.consensus.elections();
+        activity.elections = replica.consensus.elections();
         if request.namespaces {
             let all = self.counts.namespaces().into_iter();
-            let engine = part.engine.clone();
+            let engine = replica.engine.clone();
             let sorted = tokio::task::spawn_blocking(move || {
                 all.partition(|it| state_machine::exists(&*engine, &it.name).unwrap_or(true))
             });
@@ -314,7 +314,7 @@ impl Service {
             activity.namespaces = existing;
         }
         if request.log_tail > 0 {
-            let log = part.consensus.log().clone();
+            let log = replica.consensus.log().clone();
             let count = request.log_tail.min(MAX_LOG_TAIL) as usize;
             let lines = tokio::task::spawn_blocking(move || {
                 let lines = log.tail(count)?.into_iter();
@@ -342,7 +342,7 @@ fn line(entry: EntryInfo) -> LogLine {
         },
     };
     let (operation, namespace, key) = match &decoded {
-        Ok(command) => about(command),
+        Ok(command) => describe_command(command),
         Err(name) => (*name, None, None),
     };
     LogLine {

@@ -23,7 +23,7 @@ use tarpc::context::Context;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::{
-    Call, Identity, Part, Service,
+    Call, Identity, Replica, Service,
     access::Need,
     backup::{Pinned, Stream, pin},
     internal,
@@ -32,7 +32,7 @@ use super::{
 use crate::{config::check_address, logging};
 
 /// The maximum duration of a transfer of leadership.
-const HAND_OVER: Duration = Duration::from_secs(2);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A connection.
 #[derive(Clone)]
@@ -57,10 +57,10 @@ impl Session {
     }
 
     /// Starts a request to the cluster that needs a grant.
-    async fn begin(&self, grant: Grant) -> Result<(TaskTrackerToken, &Arc<Part>), Error> {
+    async fn begin(&self, grant: Grant) -> Result<(TaskTrackerToken, &Arc<Replica>), Error> {
         let admitted = self.service.admit()?;
         self.service.permit(self.sender, Need::Grant(grant)).await?;
-        Ok((admitted, self.service.part()?))
+        Ok((admitted, self.service.replica()?))
     }
 
     /// Makes a change that only operators make, with its audit lines.
@@ -127,22 +127,25 @@ impl Control for Session {
     }
 
     async fn add_member(self, _: Context, request: AddMemberRequest) -> Result<Member, Error> {
-        let (_admitted, part) = self.begin(Grant::Operate).await?;
+        let (_admitted, replica) = self.begin(Grant::Operate).await?;
         let address = &request.address;
         check_address(address).map_err(invalid)?;
-        let adding = part.consensus.add_member(&request);
+        let adding = replica.consensus.add_member(&request);
         self.audited("add member", address, adding).await
     }
 
     async fn set_member(self, _: Context, request: SetMemberRequest) -> Result<Member, Error> {
-        let (_admitted, part) = self.begin(Grant::Operate).await?;
+        let (_admitted, replica) = self.begin(Grant::Operate).await?;
         for address in [&request.client_address, &request.peer_address] {
             address
                 .as_deref()
                 .map_or(Ok(()), check_address)
                 .map_err(invalid)?;
         }
-        let (member, changing) = (request.id.to_string(), part.consensus.set_member(&request));
+        let (member, changing) = (
+            request.id.to_string(),
+            replica.consensus.set_member(&request),
+        );
         self.audited("change member", &member, changing).await
     }
 
@@ -151,8 +154,8 @@ impl Control for Session {
         _: Context,
         RemoveMemberRequest { id, force }: RemoveMemberRequest,
     ) -> Result<Member, Error> {
-        let (_admitted, part) = self.begin(Grant::Operate).await?;
-        let removing = part.consensus.remove_member(id, force);
+        let (_admitted, replica) = self.begin(Grant::Operate).await?;
+        let removing = replica.consensus.remove_member(id, force);
         self.audited("remove member", &id.to_string(), removing)
             .await
     }
@@ -162,10 +165,12 @@ impl Control for Session {
         context: Context,
         TransferLeaderRequest { to }: TransferLeaderRequest,
     ) -> Result<Leader, Error> {
-        let (_admitted, part) = self.begin(Grant::Operate).await?;
-        let last_word = self.call(None, &context).last_word();
-        let left = last_word.saturating_duration_since(Instant::now());
-        let transferring = part.consensus.transfer_leader(to, left.min(HAND_OVER));
+        let (_admitted, replica) = self.begin(Grant::Operate).await?;
+        let reply_deadline = self.call(None, &context).reply_deadline();
+        let left = reply_deadline.saturating_duration_since(Instant::now());
+        let transferring = replica
+            .consensus
+            .transfer_leader(to, left.min(TRANSFER_TIMEOUT));
         let to = to.map_or("any member".to_owned(), |to| to.to_string());
         self.audited("transfer leadership", &to, transferring).await
     }
@@ -177,7 +182,7 @@ impl Control for Session {
         context: Context,
         request: OpenBackupRequest,
     ) -> Result<OpenBackupReply, Error> {
-        let (_admitted, part) = self.begin(Grant::Backup).await?;
+        let (_admitted, replica) = self.begin(Grant::Backup).await?;
         let backups = &self.service.backups;
         backups.check()?;
         if request.consistency == Consistency::Linearizable {
@@ -191,7 +196,11 @@ impl Control for Session {
             let QueryReply::Revision(revision) = latest.await? else {
                 return Err(internal("the leader replied to another query"));
             };
-            if !part.consensus.reaches(revision, call.last_word()).await {
+            if !replica
+                .consensus
+                .wait_for_applied(revision, call.reply_deadline())
+                .await
+            {
                 let timeout = call.began.elapsed();
                 return Err(Error::DeadlineExceeded { timeout });
             }
@@ -201,14 +210,14 @@ impl Control for Session {
             revision,
             keys,
             estimated_bytes,
-        } = pin(part).await?;
+        } = pin(replica).await?;
         let backup = backups.open(Arc::new(Mutex::new(Stream::new(writer))))?;
         tracing::info!(revision, keys, "backup started");
         Ok(OpenBackupReply {
             backup,
-            cluster_id: format!("{:032x}", part.cluster_id),
-            node_id: part.consensus.node_id(),
-            name: self.service.about.name.clone(),
+            cluster_id: format!("{:032x}", replica.cluster_id),
+            node_id: replica.consensus.node_id(),
+            name: self.service.node.name.clone(),
             revision,
             keys,
             estimated_bytes,
@@ -235,13 +244,13 @@ impl Control for Session {
     }
 
     async fn test_storage(self, _: Context, url: String) -> Result<(), Error> {
-        let (_admitted, part) = self.begin(Grant::Backup).await?;
-        self.service.test_storage(part, &url).await
+        let (_admitted, replica) = self.begin(Grant::Backup).await?;
+        self.service.test_storage(replica, &url).await
     }
 
     async fn list_backups(self, _: Context, schedule: String) -> Result<Vec<BackupFile>, Error> {
-        let (_admitted, part) = self.begin(Grant::Backup).await?;
-        let (_, files) = self.service.stored_backups(part, &schedule).await?;
+        let (_admitted, replica) = self.begin(Grant::Backup).await?;
+        let (_, files) = self.service.stored_backups(replica, &schedule).await?;
         Ok(files)
     }
 
@@ -250,8 +259,8 @@ impl Control for Session {
         _: Context,
         VerifyBackupRequest { schedule, file }: VerifyBackupRequest,
     ) -> Result<VerifyBackupReply, Error> {
-        let (_admitted, part) = self.begin(Grant::Backup).await?;
-        let (storage, files) = self.service.stored_backups(part, &schedule).await?;
+        let (_admitted, replica) = self.begin(Grant::Backup).await?;
+        let (storage, files) = self.service.stored_backups(replica, &schedule).await?;
         let is_wanted = |found: &BackupFile| file.as_ref().is_none_or(|name| found.name == *name);
         let found = files.into_iter().find(is_wanted);
         let failed = |reason| Error::StorageFailed { reason };
@@ -269,9 +278,9 @@ impl Control for Session {
     }
 
     async fn trigger_snapshot(self, context: Context) -> Result<TriggerSnapshotReply, Error> {
-        let (_admitted, part) = self.begin(Grant::Operate).await?;
-        let consensus = &part.consensus;
-        let until = self.call(None, &context).last_word();
+        let (_admitted, replica) = self.begin(Grant::Operate).await?;
+        let consensus = &replica.consensus;
+        let until = self.call(None, &context).reply_deadline();
         let (index, purged) = consensus.compact(until).await?;
         Ok(TriggerSnapshotReply {
             index,

@@ -185,7 +185,7 @@ impl Service {
                         reason: format!(
                             "{} cannot write to its audit log {}: {error}; nothing was changed. Make room \
                              for the file, or check its permissions",
-                            self.about.name,
+                            self.node.name,
                             file.display()
                         ),
                     })?;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use common::{Error, types::BACKUP_IDLE};
 use parking_lot::Mutex;
 
-use super::{Part, internal, pool::Pool, read::applied};
+use super::{Replica, internal, pool::Pool, read::applied};
 use crate::state_machine::{self, SnapshotWriter};
 
 /// The maximum number of open backups. Each keeps old data that was overwritten or deleted.
@@ -83,9 +83,9 @@ pub(super) struct Pinned {
 }
 
 /// Pins the state of this member.
-pub(super) async fn pin(part: &Part) -> Result<Pinned, Error> {
-    let view = part.engine.snapshot();
-    let cluster_id = part.cluster_id;
+pub(super) async fn pin(replica: &Replica) -> Result<Pinned, Error> {
+    let view = replica.engine.snapshot();
+    let cluster_id = replica.cluster_id;
     let prepared = tokio::task::spawn_blocking(move || {
         let all = state_machine::namespaces(&*view).map_err(internal)?;
         let keys: u64 = all.iter().map(|namespace| namespace.keys).sum();

@@ -14,7 +14,9 @@ use common::{
 };
 use strum::VariantArray;
 
-use super::{Identity, Protocol, Service, access::Need, internal, schedules, status::CUT_OFF};
+use super::{
+    Identity, Protocol, Service, access::Need, internal, schedules, status::CONTACT_TIMEOUT,
+};
 use crate::{
     keys::Keys,
     metrics::{Metrics, samples},
@@ -62,7 +64,7 @@ impl Service {
         prefix: &str,
     ) -> Result<String, Error> {
         self.permit(sender, Need::Grant(Grant::Monitor)).await?;
-        let view = self.part()?.engine.snapshot();
+        let view = self.replica()?.engine.snapshot();
         let reading = tokio::task::spawn_blocking(move || state_machine::namespaces(&*view));
         let mut namespaces = reading.await.map_err(internal)?.map_err(internal)?;
         namespaces.retain(|namespace| namespace.name.starts_with(prefix));
@@ -132,8 +134,8 @@ impl Service {
 
     fn add_cluster(&self, metrics: &mut Metrics, status: &MemberStatus) {
         let leads = status.role == Role::Leader && status.leader == Some(status.id);
-        let part = self.part.get();
-        let elections = part.map(|part| part.consensus.election_totals());
+        let replica = self.replica.get();
+        let elections = replica.map(|replica| replica.consensus.election_totals());
         let elections = elections.unwrap_or_default();
         metrics
             .gauge("raftnode_build_info", "Version and store of the member.")
@@ -179,7 +181,7 @@ impl Service {
     }
 
     fn add_log(&self, metrics: &mut Metrics, status: &MemberStatus) {
-        let part = self.part.get();
+        let replica = self.replica.get();
         samples!(metrics.gauge {
             /// Index of the last log entry.
             raftnode_log_last_index = status.last_log;
@@ -188,7 +190,7 @@ impl Service {
             /// Index of the last applied log entry.
             raftnode_log_applied_index = status.applied;
             /// Memory of the writes that wait for replication, in bytes.
-            raftnode_proposals_waiting_bytes = part.map_or(0, |part| part.consensus.waiting_bytes());
+            raftnode_proposals_waiting_bytes = replica.map_or(0, |replica| replica.consensus.waiting_bytes());
         });
         let name = |id| {
             let member = status.members.iter().find(|member| member.id == id);
@@ -209,14 +211,14 @@ impl Service {
             let entries = status.last_log.saturating_sub(peer.matched.unwrap_or(0));
             lag.add(&[("peer", name(peer.id))], entries);
         }
-        let applies = part.map(|part| part.consensus.apply_durations());
+        let applies = replica.map(|replica| replica.consensus.apply_durations());
         metrics
             .histogram(
                 "raftnode_apply_duration_seconds",
                 "Time to apply a batch of log entries.",
             )
             .add_latencies(&[], &applies.unwrap_or_default());
-        let syncs = part.map(|part| part.consensus.log().sync_durations());
+        let syncs = replica.map(|replica| replica.consensus.log().sync_durations());
         metrics
             .histogram(
                 "raftnode_log_sync_duration_seconds",
@@ -265,8 +267,11 @@ impl Service {
     }
 
     fn add_backups(&self, metrics: &mut Metrics) {
-        let leader = self.part.get().filter(|part| part.consensus.leads());
-        let schedules = leader.map_or_else(Vec::new, |part| schedules::all(part));
+        let leader = self
+            .replica
+            .get()
+            .filter(|replica| replica.consensus.leads());
+        let schedules = leader.map_or_else(Vec::new, |replica| schedules::all(replica));
         let mut add = |name, help: &str, value: fn(&ScheduleInfo) -> Option<u64>| {
             let mut metric = metrics.gauge(name, &format!("{help} Only the leader reports it."));
             for info in &schedules {
@@ -325,7 +330,8 @@ fn failures_tolerated(leader: &MemberStatus) -> usize {
     let is_alive = |id| {
         let mut lags = leader.lags.iter();
         let lag = lags.find(|lag| lag.id == id);
-        id == leader.id || lag.is_some_and(|lag| lag.last_contact.is_some_and(|at| at <= CUT_OFF))
+        id == leader.id
+            || lag.is_some_and(|lag| lag.last_contact.is_some_and(|at| at <= CONTACT_TIMEOUT))
     };
     let voters: Vec<u64> = leader
         .members

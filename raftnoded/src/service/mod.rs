@@ -66,11 +66,11 @@ pub(crate) use audit::open as open_audit_log;
 pub use limits::{Bounds, check_name};
 
 /// The longest time that a greeting waits for a leader.
-const MAX_PATIENCE: Duration = Duration::from_secs(1);
+const MAX_LEADER_WAIT: Duration = Duration::from_secs(1);
 
 /// The fixed properties of a member.
 #[derive(Clone, Debug)]
-pub struct About {
+pub struct LocalNode {
     pub config: Config,
     /// The name in the data directory.
     pub name: String,
@@ -89,7 +89,7 @@ pub struct About {
 }
 
 /// The consensus and state of a member. They exist once it belongs to a cluster.
-pub struct Part {
+pub struct Replica {
     /// The cluster.
     pub cluster_id: u128,
     /// The consensus.
@@ -129,7 +129,7 @@ impl Call {
     }
 
     /// Returns when to stop waiting, so that the caller gets an error with a reason before its deadline.
-    fn last_word(&self) -> Instant {
+    fn reply_deadline(&self) -> Instant {
         self.deadline
             .checked_sub(Duration::from_millis(50))
             .unwrap_or(self.deadline)
@@ -137,15 +137,15 @@ impl Call {
 
     /// Whether there is time for another attempt.
     fn has_time(&self) -> bool {
-        Instant::now() < self.last_word()
+        Instant::now() < self.reply_deadline()
     }
 }
 
 /// The operations of one member.
 pub struct Service {
-    about: About,
+    node: LocalNode,
     started: Instant,
-    part: OnceLock<Arc<Part>>,
+    replica: OnceLock<Arc<Replica>>,
     forwarder: Forwarder,
     accounts: Accounts,
     audit: Audit,
@@ -170,13 +170,13 @@ pub struct Service {
 
 impl Service {
     /// Creates a member without a cluster.
-    pub fn new(about: About) -> Self {
+    pub fn new(node: LocalNode) -> Self {
         Self {
             started: Instant::now(),
-            part: OnceLock::new(),
-            forwarder: Forwarder::new(about.keys.as_deref()),
+            replica: OnceLock::new(),
+            forwarder: Forwarder::new(node.keys.as_deref()),
             accounts: Accounts::default(),
-            audit: Audit::new(about.name.clone(), about.config.audit_log.clone()),
+            audit: Audit::new(node.name.clone(), node.config.audit_log.clone()),
             views: views(),
             backups: backups(),
             usage: LatestUsage::default(),
@@ -190,17 +190,17 @@ impl Service {
             ready: AtomicBool::new(false),
             committed_at_start: OnceLock::new(),
             joining: AtomicBool::new(false),
-            about,
+            node,
         }
     }
 
     /// Makes the member part of a cluster. Later calls change nothing.
-    pub fn join(&self, part: Part) {
-        let _ = self.part.set(Arc::new(part));
+    pub fn join(&self, replica: Replica) {
+        let _ = self.replica.set(Arc::new(replica));
     }
 
     /// Notes that the member waits to join an existing cluster.
-    pub fn joins(&self) {
+    pub fn set_joining(&self) {
         self.joining.store(true, Ordering::Release);
     }
 
@@ -209,9 +209,9 @@ impl Service {
         self.ready.store(true, Ordering::Release);
     }
 
-    fn part(&self) -> Result<&Arc<Part>, Error> {
-        self.part.get().ok_or_else(|| {
-            let name = &self.about.name;
+    fn replica(&self) -> Result<&Arc<Replica>, Error> {
+        self.replica.get().ok_or_else(|| {
+            let name = &self.node.name;
             let reason = if self.joining.load(Ordering::Acquire) {
                 format!("{name} has no cluster yet: it is waiting to join one")
             } else {
@@ -230,11 +230,11 @@ impl Service {
         }
     }
 
-    /// Rejects new requests from now on, and waits for running ones, at most for `patience`.
-    pub async fn drain(&self, patience: Duration) {
+    /// Rejects new requests from now on, and waits for running ones, at most for `timeout`.
+    pub async fn drain(&self, timeout: Duration) {
         self.requests.close();
         self.stopping.cancel();
-        let _ = tokio::time::timeout(patience, self.requests.wait()).await;
+        let _ = tokio::time::timeout(timeout, self.requests.wait()).await;
     }
 
     /// Counts an open client connection until the result is dropped.
@@ -244,54 +244,60 @@ impl Service {
 
     /// Returns the greeting for a client.
     pub fn welcome(&self) -> Welcome {
-        let part = self.part.get();
+        let replica = self.replica.get();
         Welcome {
             protocol: common::transport::PROTOCOL_VERSION,
-            cluster_id: part.map_or_else(String::new, |part| format!("{:032x}", part.cluster_id)),
-            node_id: part.map_or(0, |part| part.consensus.node_id()),
-            leader: part
+            cluster_id: replica.map_or_else(String::new, |replica| {
+                format!("{:032x}", replica.cluster_id)
+            }),
+            node_id: replica.map_or(0, |replica| replica.consensus.node_id()),
+            leader: replica
                 .filter(|_| !self.requests.is_closed())
-                .and_then(|part| part.consensus.leader()),
-            members: part.map_or_else(Vec::new, |part| part.consensus.members()),
-            max_request_bytes: self.about.bounds.max_frame_bytes() as u64,
+                .and_then(|replica| replica.consensus.leader()),
+            members: replica.map_or_else(Vec::new, |replica| replica.consensus.members()),
+            max_request_bytes: self.node.bounds.max_frame_bytes() as u64,
         }
     }
 
-    /// Waits for a leader that the client can connect to, at most for [`MAX_PATIENCE`].
+    /// Waits for a leader that the client can connect to, at most for [`MAX_LEADER_WAIT`].
     pub(crate) async fn leader_known(&self, awaited: &AwaitLeader) {
-        let until = Instant::now() + awaited.patience.min(MAX_PATIENCE);
-        while let Some(part) = self.part.get() {
-            let leader = part.consensus.leader();
+        let until = Instant::now() + awaited.timeout.min(MAX_LEADER_WAIT);
+        while let Some(replica) = self.replica.get() {
+            let leader = replica.consensus.leader();
             let left = until.saturating_duration_since(Instant::now());
             let gone = |leader: &Leader| awaited.other_than.as_ref() == Some(&leader.address);
             if left.is_zero() || leader.as_ref().is_some_and(|leader| !gone(leader)) {
                 return;
             }
             let before = leader.map(|leader| leader.id);
-            part.consensus.leader_changed(before, left).await;
+            replica.consensus.leader_changed(before, left).await;
         }
     }
 
     /// Returns the address of this member for clients.
     pub fn client_address(&self) -> &str {
-        &self.about.client_address
+        &self.node.client_address
     }
 
     /// Returns the keys of this member, if the cluster is closed.
     pub(crate) fn keys(&self) -> Option<&Keys> {
-        self.about.keys.as_deref()
+        self.node.keys.as_deref()
     }
 
     /// Returns the limits of this member.
     pub fn bounds(&self) -> &Bounds {
-        &self.about.bounds
+        &self.node.bounds
     }
 
     fn role(&self) -> Role {
         if self.requests.is_closed() {
             return Role::Stopping;
         }
-        match self.part.get().map(|part| part.consensus.view().role) {
+        match self
+            .replica
+            .get()
+            .map(|replica| replica.consensus.view().role)
+        {
             None if self.joining.load(Ordering::Acquire) => Role::Joining,
             None => Role::Forming,
             Some(role) => role,

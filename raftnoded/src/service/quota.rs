@@ -18,7 +18,7 @@ use super::Service;
 use crate::state_machine::{access_list, count_leases_and_sessions, namespaces};
 
 /// The interval between two checks.
-const EVERY: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_secs(1);
 
 /// A check takes at most this fraction of the time, so with many namespaces there are fewer.
 const SHARE: u32 = 50;
@@ -59,8 +59,8 @@ impl Service {
     pub(crate) async fn measure_quotas(self: Arc<Self>) {
         loop {
             let began = Instant::now();
-            if let Some(part) = self.part.get() {
-                let (view, now) = (part.engine.snapshot(), part.consensus.clock());
+            if let Some(replica) = self.replica.get() {
+                let (view, now) = (replica.engine.snapshot(), replica.consensus.clock());
                 let checked = tokio::task::spawn_blocking(move || {
                     (
                         namespaces(&*view),
@@ -81,7 +81,7 @@ impl Service {
                     };
                 }
             }
-            tokio::time::sleep(EVERY.max(began.elapsed() * SHARE)).await;
+            tokio::time::sleep(INTERVAL.max(began.elapsed() * SHARE)).await;
         }
     }
 }

@@ -12,7 +12,7 @@ use common::{
 };
 
 use super::{
-    Call, Part, Service,
+    Call, Replica, Service,
     access::{Need, Permit},
     activity::Work,
     internal,
@@ -66,9 +66,9 @@ impl Service {
             _ => None,
         };
         if let Some(max_age) = stale {
-            let part = self.part()?;
-            let result = self.read_stale(part, call, query, max_age).await;
-            self.count(part, call, Work::Read(query));
+            let replica = self.replica()?;
+            let result = self.read_stale(replica, call, query, max_age).await;
+            self.count(replica, call, Work::Read(query));
             return result;
         }
         #[cfg(feature = "failpoints")]
@@ -76,25 +76,25 @@ impl Service {
             && failpoint::is_on(Switch::LocalReads)
         {
             let permit = self.permit(call.sender, Need::Read(query)).await?;
-            return get_here(self.part()?, &permit, get, None).map(QueryReply::Entry);
+            return get_here(self.replica()?, &permit, get, None).map(QueryReply::Entry);
         }
         self.route(
             call,
             Work::Read(query),
             || async {
-                let part = self.part()?;
+                let replica = self.replica()?;
                 loop {
                     let permit = self.permit(call.sender, Need::Read(query)).await?;
                     let mut reply = None;
                     if matches!(query, Query::Get(_) | Query::GetMany(_)) {
-                        barrier(part, call).await?;
-                        reply = Some(look_up(part, &permit, query, None).await?);
+                        barrier(replica, call).await?;
+                        reply = Some(look_up(replica, &permit, query, None).await?);
                     }
                     let reply = match reply.filter(|reply| !shows_expired(reply)) {
                         Some(reply) => reply,
-                        None => self.read_latest(part, &permit, call, query).await?,
+                        None => self.read_latest(replica, &permit, call, query).await?,
                     };
-                    if permit.is_current(part).await {
+                    if permit.is_current(replica).await {
                         return Ok(reply);
                     }
                 }
@@ -106,16 +106,16 @@ impl Service {
 
     async fn read_stale(
         &self,
-        part: &Part,
+        replica: &Replica,
         call: &Call,
         query: &Query,
         max_age: Option<Duration>,
     ) -> Result<QueryReply, Error> {
         loop {
             let permit = self.permit(call.sender, Need::Read(query)).await?;
-            let age = age(part, max_age)?;
-            let reply = look_up(part, &permit, query, Some(age)).await?;
-            if permit.is_current(part).await {
+            let age = age(replica, max_age)?;
+            let reply = look_up(replica, &permit, query, Some(age)).await?;
+            if permit.is_current(replica).await {
                 return Ok(reply);
             }
         }
@@ -126,7 +126,7 @@ impl Service {
     /// Boxed, because the future of each request has room for it.
     fn read_latest<'a>(
         &'a self,
-        part: &'a Part,
+        replica: &'a Replica,
         permit: &'a Permit,
         call: &'a Call,
         query: &'a Query,
@@ -138,23 +138,23 @@ impl Service {
             }
             match query {
                 Query::GetRevision(_) => {
-                    barrier(part, call).await?;
-                    Ok(QueryReply::Revision(part.consensus.applied()))
+                    barrier(replica, call).await?;
+                    Ok(QueryReply::Revision(replica.consensus.applied()))
                 }
                 Query::CloseView(close) => {
                     self.views.remove(close.view);
                     Ok(QueryReply::Closed(()))
                 }
                 Query::OpenView(_) => {
-                    self.settle(part, permit, call).await?;
-                    let view = part.engine.snapshot();
+                    self.settle(replica, permit, call).await?;
+                    let view = replica.engine.snapshot();
                     let revision = applied(&*view)?;
-                    let view = self.views.open((view, part.consensus.clock()))?;
+                    let view = self.views.open((view, replica.consensus.clock()))?;
                     Ok(QueryReply::View(OpenViewReply { view, revision }))
                 }
                 _ => {
-                    self.settle(part, permit, call).await?;
-                    look_up(part, permit, query, None).await
+                    self.settle(replica, permit, call).await?;
+                    look_up(replica, permit, query, None).await
                 }
             }
         })
@@ -162,10 +162,10 @@ impl Service {
 
     /// Waits until the state has everything that was acknowledged before the call, and hides what has
     /// expired since the last write.
-    async fn settle(&self, part: &Part, permit: &Permit, call: &Call) -> Result<(), Error> {
-        barrier(part, call).await?;
-        let due = state_machine::next_end(&*part.engine).map_err(internal)?;
-        if due.is_none_or(|at| at > part.consensus.clock()) {
+    async fn settle(&self, replica: &Replica, permit: &Permit, call: &Call) -> Result<(), Error> {
+        barrier(replica, call).await?;
+        let due = state_machine::next_end(&*replica.engine).map_err(internal)?;
+        if due.is_none_or(|at| at > replica.consensus.clock()) {
             return Ok(());
         }
         // This moves the clock of the state, so that no later read shows more, whoever leads then.
@@ -209,16 +209,16 @@ fn shows_expired(reply: &QueryReply) -> bool {
 
 /// Runs a query on the state of this member.
 async fn look_up(
-    part: &Part,
+    replica: &Replica,
     permit: &Permit,
     query: &Query,
     age: Option<Age>,
 ) -> Result<QueryReply, Error> {
     if let Query::Get(get) = query {
-        return get_here(part, permit, get, age).map(QueryReply::Entry);
+        return get_here(replica, permit, get, age).map(QueryReply::Entry);
     }
-    let (view, now) = (part.engine.snapshot(), part.consensus.clock());
-    if matches!(query, Query::GetMany(_)) && !part.engine.may_block() {
+    let (view, now) = (replica.engine.snapshot(), replica.consensus.clock());
+    if matches!(query, Query::GetMany(_)) && !replica.engine.may_block() {
         return reply(&*view, permit, query, now, age);
     }
     // Boxed, because the future of each request has room for it.
@@ -227,10 +227,10 @@ async fn look_up(
 
 /// Reads a key. This does not block for long even with RocksDB, because most keys are in a cache, and
 /// another thread would cost more.
-fn get_here(part: &Part, _: &Permit, get: &Get, age: Option<Age>) -> Result<GetReply, Error> {
+fn get_here(replica: &Replica, _: &Permit, get: &Get, age: Option<Age>) -> Result<GetReply, Error> {
     // Before the entry: the state must have everything up to the revision in the reply.
-    let applied = part.consensus.applied();
-    let entry = state_machine::get_live(&*part.engine, get, part.consensus.clock())?;
+    let applied = replica.consensus.applied();
+    let entry = state_machine::get_live(&*replica.engine, get, replica.consensus.clock())?;
     let revision = entry.as_ref().map_or(0, |entry| entry.revision);
     let revision = revision.max(applied);
     Ok(GetReply {
@@ -328,8 +328,8 @@ fn reply(
 }
 
 /// Returns how old the state may be. It must be measured before the read.
-fn age(part: &Part, max_age: Option<Duration>) -> Result<Age, Error> {
-    let age = part.consensus.since_leader();
+fn age(replica: &Replica, max_age: Option<Duration>) -> Result<Age, Error> {
+    let age = replica.consensus.since_leader();
     match max_age {
         Some(max_age) if age.is_none_or(|age| age > max_age) => {
             Err(Error::TooStale { age, max_age })
@@ -342,8 +342,11 @@ fn staleness(applied: u64, age: Option<Age>) -> Option<Staleness> {
     age.map(|age| Staleness { applied, age })
 }
 
-async fn barrier(part: &Part, call: &Call) -> Result<(), Error> {
-    let waited = tokio::time::timeout_at(call.last_word().into(), part.consensus.read_barrier());
+async fn barrier(replica: &Replica, call: &Call) -> Result<(), Error> {
+    let waited = tokio::time::timeout_at(
+        call.reply_deadline().into(),
+        replica.consensus.read_barrier(),
+    );
     match waited.await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(ReadError::NotLeader | ReadError::NoQuorum)) => {

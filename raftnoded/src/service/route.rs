@@ -13,7 +13,7 @@ use common::{Client, ClientConfig, Error, transport::Credentials, types::Leader}
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
-use super::{Call, Identity, Part, Service, activity::Work};
+use super::{Call, Identity, Replica, Service, activity::Work};
 use crate::keys::Keys;
 
 /// A forwarded request has this much less time, so that its caller still gets an error.
@@ -84,18 +84,18 @@ impl Service {
         RF: Future<Output = Result<T, Error>> + Send,
     {
         async move {
-            let part = self.part()?;
+            let replica = self.replica()?;
             loop {
-                if part.consensus.leads() && !part.consensus.has_lost_quorum() {
+                if replica.consensus.leads() && !replica.consensus.has_lost_quorum() {
                     let result = here().await;
                     if !matches!(result, Err(Error::NotLeader { .. })) {
-                        self.count(part, call, work);
+                        self.count(replica, call, work);
                         return result;
                     }
                 }
-                let known = part.consensus.leader();
+                let known = replica.consensus.leader();
                 let before = known.as_ref().map(|leader| leader.id);
-                let leader = known.filter(|leader| leader.id != part.consensus.node_id());
+                let leader = known.filter(|leader| leader.id != replica.consensus.node_id());
                 if call.follow_leader {
                     return Err(Error::NotLeader { leader });
                 }
@@ -106,7 +106,7 @@ impl Service {
                         result => return result,
                     }
                 }
-                self.await_leader(part, call, before).await?;
+                self.await_leader(replica, call, before).await?;
             }
         }
     }
@@ -134,18 +134,21 @@ impl Service {
 
     async fn await_leader(
         &self,
-        part: &Part,
+        replica: &Replica,
         call: &Call,
         before: Option<u64>,
     ) -> Result<(), Error> {
-        let left = call.last_word().saturating_duration_since(Instant::now());
+        let left = call
+            .reply_deadline()
+            .saturating_duration_since(Instant::now());
         if left.is_zero() {
             return Err(Error::NoLeader {
-                reason: format!("{} knows no leader with a majority", self.about.name),
+                reason: format!("{} knows no leader with a majority", self.node.name),
             });
         }
         // A leader without a majority remains the known leader, so check again soon.
-        part.consensus
+        replica
+            .consensus
             .leader_changed(before, left.min(Duration::from_millis(50)))
             .await;
         Ok(())

@@ -27,7 +27,7 @@ use tokio::sync::mpsc;
 use tokio_util::{io::SyncIoBridge, sync::CancellationToken};
 
 use super::{
-    Call, Identity, Part, Service,
+    Call, Identity, Replica, Service,
     backup::{Pinned, pin},
     internal,
 };
@@ -58,8 +58,8 @@ const CATCH_UP: Duration = Duration::from_secs(60);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long failed requests to the storage are repeated, for a backup and for a user who waits.
-const PATIENCE: Duration = Duration::from_secs(3 * 60);
-const SHORT_PATIENCE: Duration = Duration::from_secs(2);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(3 * 60);
+const SHORT_RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The number of chunks that wait for the upload.
 const CHUNKS: usize = 4;
@@ -69,23 +69,23 @@ impl Service {
     pub(crate) async fn make_backups(self: Arc<Self>) {
         loop {
             tokio::time::sleep(LOOK_EVERY).await;
-            let Some(part) = self.part.get() else {
+            let Some(replica) = self.replica.get() else {
                 continue;
             };
             // If the state cannot be read, the member stops elsewhere.
-            for schedule in state_machine::schedules(&*part.engine).unwrap_or_default() {
-                if let Some(due) = turn(part, &schedule) {
-                    self.back_up(part, &schedule.name, due).await;
+            for schedule in state_machine::schedules(&*replica.engine).unwrap_or_default() {
+                if let Some(due) = turn(replica, &schedule) {
+                    self.back_up(replica, &schedule.name, due).await;
                 }
             }
         }
     }
 
     /// Claims a backup and makes it, unless another member was faster.
-    async fn back_up(&self, part: &Part, name: &str, due: u64) {
+    async fn back_up(&self, replica: &Replica, name: &str, due: u64) {
         // A member that stops waits until the upload is aborted.
         let Ok(_admitted) = self.admit() else { return };
-        let member = part.consensus.node_id();
+        let member = replica.consensus.node_id();
         let claim = ScheduleChange::Claim { member, due };
         let Ok(schedule) = self.change_schedule(name, claim).await else {
             return;
@@ -95,7 +95,7 @@ impl Service {
         };
         tracing::info!(schedule = name, "backup started");
         let (sent, stop) = (AtomicU64::new(0), self.stopping.child_token());
-        let mut making = std::pin::pin!(self.make(part, &schedule, &running, &sent, &stop));
+        let mut making = std::pin::pin!(self.make(replica, &schedule, &running, &sent, &stop));
         let made = tokio::select! {
             made = &mut making => made,
             reason = self.renew(name, running.claim, &sent) => {
@@ -147,25 +147,31 @@ impl Service {
     /// could not be deleted.
     async fn make(
         &self,
-        part: &Part,
+        replica: &Replica,
         schedule: &Schedule,
         running: &RunningBackup,
         sent: &AtomicU64,
         stop: &CancellationToken,
     ) -> Result<(BackupFile, Option<String>), String> {
         let until = Instant::now() + CATCH_UP;
-        if !part.consensus.reaches(running.claim, until).await {
+        if !replica
+            .consensus
+            .wait_for_applied(running.claim, until)
+            .await
+        {
             return Err("the member is too far behind the leader".to_owned());
         }
         let describe = |error: StorageError| error.to_string();
-        let storage = self.storage(part, schedule, PATIENCE).map_err(describe)?;
+        let storage = self
+            .storage(replica, schedule, RETRY_TIMEOUT)
+            .map_err(describe)?;
         let Pinned {
             mut writer,
             revision,
             estimated_bytes,
             ..
-        } = pin(part).await.map_err(|error| error.to_string())?;
-        let name = backup::file_name(running.began, revision, &self.about.name);
+        } = pin(replica).await.map_err(|error| error.to_string())?;
+        let name = backup::file_name(running.began, revision, &self.node.name);
         let (sender, chunks) = mpsc::channel(CHUNKS);
         let encoding = tokio::task::spawn_blocking(move || {
             while let Some(chunk) = writer.next_chunk()? {
@@ -186,7 +192,7 @@ impl Service {
         let verified = match verified {
             // Equal states have equal streams, so this is the file that was sent.
             Ok((header, summary))
-                if header.cluster_id == part.cluster_id
+                if header.cluster_id == replica.cluster_id
                     && header
                         .applied
                         .is_some_and(|applied| applied.index == revision)
@@ -203,7 +209,7 @@ impl Service {
                     name,
                     date: running.began,
                     revision,
-                    member: self.about.name.clone(),
+                    member: self.node.name.clone(),
                     bytes: summary.bytes,
                 };
                 let warning = delete_old(&storage, schedule).await;
@@ -221,18 +227,18 @@ impl Service {
     /// Returns the folder of a schedule.
     fn storage(
         &self,
-        part: &Part,
+        replica: &Replica,
         schedule: &Schedule,
-        patience: Duration,
+        retry_timeout: Duration,
     ) -> Result<Storage, StorageError> {
-        let storage = self.open_storage(&schedule.settings.url, patience)?;
-        let cluster = format!("{:032x}", part.cluster_id);
+        let storage = self.open_storage(&schedule.settings.url, retry_timeout)?;
+        let cluster = format!("{:032x}", replica.cluster_id);
         Ok(storage.folder(&cluster).folder(&schedule.name))
     }
 
-    fn open_storage(&self, url: &str, patience: Duration) -> Result<Storage, StorageError> {
-        let directory = self.about.config.backup_dir.as_deref();
-        Storage::open(url, Folders::Below(directory), patience)
+    fn open_storage(&self, url: &str, retry_timeout: Duration) -> Result<Storage, StorageError> {
+        let directory = self.node.config.backup_dir.as_deref();
+        Storage::open(url, Folders::Below(directory), retry_timeout)
     }
 
     async fn change_schedule(&self, name: &str, change: ScheduleChange) -> Result<Schedule, Error> {
@@ -246,21 +252,21 @@ impl Service {
     }
 
     /// Checks that this member can use the URL of a schedule.
-    pub(super) async fn test_storage(&self, part: &Part, url: &str) -> Result<(), Error> {
-        let storage = self.open_storage(url, SHORT_PATIENCE)?;
-        let cluster = format!("{:032x}", part.cluster_id);
-        let name = format!("test-{}", self.about.name);
+    pub(super) async fn test_storage(&self, replica: &Replica, url: &str) -> Result<(), Error> {
+        let storage = self.open_storage(url, SHORT_RETRY_TIMEOUT)?;
+        let cluster = format!("{:032x}", replica.cluster_id);
+        let name = format!("test-{}", self.node.name);
         Ok(storage.folder(&cluster).test(&name).await?)
     }
 
     /// Returns the folder of a schedule, and the backups in it, newest first.
     pub(super) async fn stored_backups(
         &self,
-        part: &Part,
+        replica: &Replica,
         schedule: &str,
     ) -> Result<(Storage, Vec<BackupFile>), Error> {
-        let schedule = state_machine::schedule(&*part.engine, schedule)?;
-        let storage = self.storage(part, &schedule, SHORT_PATIENCE)?;
+        let schedule = state_machine::schedule(&*replica.engine, schedule)?;
+        let storage = self.storage(replica, &schedule, SHORT_RETRY_TIMEOUT)?;
         let files = storage.list().await?.into_iter();
         Ok((storage, files.map(|(_, file)| file).collect()))
     }
@@ -275,8 +281,8 @@ impl From<StorageError> for Error {
 }
 
 /// Returns the time of a backup that this member should make now.
-fn turn(part: &Part, schedule: &Schedule) -> Option<u64> {
-    let (consensus, now) = (&part.consensus, backup::now());
+fn turn(replica: &Replica, schedule: &Schedule) -> Option<u64> {
+    let (consensus, now) = (&replica.consensus, backup::now());
     let (id, millis) = (consensus.node_id(), |time: Duration| {
         time.as_millis() as u64
     });
@@ -324,18 +330,18 @@ async fn delete_old(storage: &Storage, schedule: &Schedule) -> Result<(), Storag
 }
 
 /// Returns the schedules of a cluster.
-pub(super) fn all(part: &Part) -> Vec<ScheduleInfo> {
+pub(super) fn all(replica: &Replica) -> Vec<ScheduleInfo> {
     let now = backup::now();
     // If the state cannot be read, the member stops elsewhere.
-    let schedules = state_machine::schedules(&*part.engine).unwrap_or_default();
+    let schedules = state_machine::schedules(&*replica.engine).unwrap_or_default();
     let described = schedules.into_iter().map(|it| backup::describe(it, now));
     described.collect()
 }
 
 /// Returns problems and notices about the backups of a cluster.
-pub(super) fn reports(part: &Part) -> (Vec<String>, Vec<String>) {
+pub(super) fn reports(replica: &Replica) -> (Vec<String>, Vec<String>) {
     let (mut alarms, mut notices) = (Vec::new(), Vec::new());
-    for info in all(part) {
+    for info in all(replica) {
         let schedule = info.schedule;
         let name = &schedule.name;
         if schedule.paused {

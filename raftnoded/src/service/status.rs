@@ -7,12 +7,12 @@ use common::{
     types::{Disk, Grant, MemberStatus, Role},
 };
 
-use super::{Identity, Part, Service, access::Need, schedules};
+use super::{Identity, Replica, Service, access::Need, schedules};
 use crate::{config::Fsync, formats::formats, keys::Keys};
 
 /// How long a member may be without a leader before it causes an alarm. This is much longer than an
 /// election.
-pub(super) const CUT_OFF: Duration = Duration::from_secs(5);
+pub(super) const CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Service {
     /// Returns the status for a client. Works in every state of the member.
@@ -23,21 +23,21 @@ impl Service {
 
     /// Returns the status for other parts of the member.
     pub fn status(&self) -> MemberStatus {
-        let (about, config) = (&self.about, &self.about.config);
+        let (node, config) = (&self.node, &self.node.config);
         let usage = self.usage.get();
         let mut status = MemberStatus {
-            name: about.name.clone(),
+            name: node.name.clone(),
             role: self.role(),
-            store: about.store.to_string(),
+            store: node.store.to_string(),
             durable: config.fsync == Fsync::Always,
-            client_address: about.client_address.clone(),
-            peer_address: about.peer_address.clone(),
+            client_address: node.client_address.clone(),
+            peer_address: node.peer_address.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             uptime: self.started.elapsed(),
             ready: self.ready.load(Ordering::Acquire) && !self.requests.is_closed(),
             disk: Some(Disk {
-                total: about.disk.total(),
-                free: about.disk.free(),
+                total: node.disk.total(),
+                free: node.disk.free(),
             }),
             formats: formats(),
             notices: usage.notices,
@@ -47,14 +47,18 @@ impl Service {
             let alarm = "--fsync never: a power cut can lose acknowledged writes";
             status.alarms.push(alarm.to_owned());
         }
-        if let Some(part) = self.part.get() {
-            fill(&mut status, part);
-            status.alarms.extend(cut_off(&status));
+        if let Some(replica) = self.replica.get() {
+            fill(&mut status, replica);
+            status.alarms.extend(contact_alarm(&status));
         }
         status.alarms.extend(self.keys().and_then(Keys::alarm));
         // One member is enough to report them.
-        if let Some(part) = self.part.get().filter(|part| part.consensus.leads()) {
-            let (alarms, notices) = schedules::reports(part);
+        if let Some(replica) = self
+            .replica
+            .get()
+            .filter(|replica| replica.consensus.leads())
+        {
+            let (alarms, notices) = schedules::reports(replica);
             status.alarms.extend(alarms);
             status.alarms.extend(usage.alarms);
             status.notices.extend(notices);
@@ -64,7 +68,7 @@ impl Service {
 }
 
 /// A log sync that takes longer than this never ends.
-const STUCK: Duration = Duration::from_secs(30);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Service {
     /// Checks whether the process works. If not, a restart helps.
@@ -72,11 +76,11 @@ impl Service {
     /// # Errors
     /// The reason.
     pub fn check_live(&self) -> Result<(), String> {
-        let waiting = match self.part.get() {
-            Some(part) => part.consensus.log().waiting(),
+        let waiting = match self.replica.get() {
+            Some(replica) => replica.consensus.log().waiting(),
             None => Duration::ZERO,
         };
-        match waiting > STUCK {
+        match waiting > SYNC_TIMEOUT {
             true => Err(format!(
                 "the disk has not responded for {} s",
                 waiting.as_secs()
@@ -102,7 +106,10 @@ impl Service {
         if stale {
             return Ok(());
         }
-        if status.since_leader.is_none_or(|since| since > CUT_OFF) {
+        if status
+            .since_leader
+            .is_none_or(|since| since > CONTACT_TIMEOUT)
+        {
             return missing("has not heard from a leader with a majority for 5 s");
         }
         // The commit index at the first check after the start.
@@ -114,9 +121,9 @@ impl Service {
     }
 }
 
-fn cut_off(status: &MemberStatus) -> Option<String> {
+fn contact_alarm(status: &MemberStatus) -> Option<String> {
     let since = status.since_leader.unwrap_or(status.uptime);
-    if since < CUT_OFF || status.role == Role::Stopping {
+    if since < CONTACT_TIMEOUT || status.role == Role::Stopping {
         return None;
     }
     let seconds = since.as_secs();
@@ -129,10 +136,10 @@ fn cut_off(status: &MemberStatus) -> Option<String> {
     })
 }
 
-fn fill(status: &mut MemberStatus, part: &Part) {
-    let view = part.consensus.view();
-    status.cluster_id = format!("{:032x}", part.cluster_id);
-    status.id = part.consensus.node_id();
+fn fill(status: &mut MemberStatus, replica: &Replica) {
+    let view = replica.consensus.view();
+    status.cluster_id = format!("{:032x}", replica.cluster_id);
+    status.id = replica.consensus.node_id();
     status.term = view.term;
     status.leader = view.leader;
     status.last_log = view.last_log;
@@ -140,16 +147,16 @@ fn fill(status: &mut MemberStatus, part: &Part) {
     status.applied = view.applied;
     status.snapshot = view.snapshot;
     status.purged = view.purged;
-    status.state_bytes = part.consensus.state_bytes();
-    status.fsync_p99 = part.consensus.log().sync_p99();
+    status.state_bytes = replica.consensus.state_bytes();
+    status.fsync_p99 = replica.consensus.log().sync_p99();
     status.since_quorum = view.since_quorum;
-    status.since_leader = part.consensus.since_leader();
-    let room = part.consensus.disk_space();
+    status.since_leader = replica.consensus.since_leader();
+    let room = replica.consensus.disk_space();
     status.read_only = room.read_only();
     status.alarms.extend(room.alarms());
-    status.alarms.extend(part.consensus.alarms());
-    status.transfers = part.consensus.transfers();
-    status.lags = part.consensus.lags();
-    status.members = part.consensus.members();
-    status.log_bytes = part.consensus.log().disk_bytes();
+    status.alarms.extend(replica.consensus.alarms());
+    status.transfers = replica.consensus.transfers();
+    status.lags = replica.consensus.lags();
+    status.members = replica.consensus.members();
+    status.log_bytes = replica.consensus.log().disk_bytes();
 }

@@ -64,7 +64,7 @@ impl SlowRequests {
 
 impl Service {
     pub(super) fn diagnostics(&self) -> Diagnostics {
-        let settings = self.about.config.to_toml();
+        let settings = self.node.config.to_toml();
         Diagnostics {
             settings: settings.unwrap_or_else(|error| error.to_string()),
             metrics: self.metrics(),

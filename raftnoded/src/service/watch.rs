@@ -22,7 +22,7 @@ const BOUNDS: Bounds = Bounds {
 };
 
 /// How often a waiting member checks that it is in contact with a leader.
-const CHECK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Service {
     /// See [`Data::watch`](common::api::Data::watch).
@@ -52,22 +52,22 @@ impl Service {
         let need = || Need::Keys(&selection.namespace, &prefix);
         let mut permit = self.permit(call.sender, need()).await?;
         let wait = request.max_wait.min(MAX_WATCH_WAIT);
-        let until = call.last_word().min(Instant::now() + wait);
-        let part = self.part()?;
+        let until = call.reply_deadline().min(Instant::now() + wait);
+        let replica = self.replica()?;
         let mut from = request.from;
         let _watching = self.watches.token();
         loop {
-            let slice = until.min(Instant::now() + CHECK);
+            let slice = until.min(Instant::now() + CHECK_INTERVAL);
             let found = tokio::select! {
-                found = part.hub.poll(&selection, from, BOUNDS, slice) => found,
+                found = replica.hub.poll(&selection, from, BOUNDS, slice) => found,
                 () = self.stopping.cancelled() => return Err(Error::ShuttingDown),
             };
             let found = found.map_err(|Compacted { oldest }| Error::Compacted { oldest })?;
             from = found.next;
-            while !permit.is_current(part).await {
+            while !permit.is_current(replica).await {
                 permit = self.permit(call.sender, need()).await?;
             }
-            let in_contact = part.consensus.leader().is_some();
+            let in_contact = replica.consensus.leader().is_some();
             if !found.events.is_empty() || !in_contact || Instant::now() >= until {
                 let events = found.events.iter();
                 return Ok(WatchReply {

@@ -29,16 +29,16 @@ impl Service {
     /// [`Error`]
     pub async fn write(&self, call: &Call, command: &Command) -> Result<Outcome, Error> {
         let _admitted = self.admit()?;
-        self.about.bounds.check_command(command)?;
+        self.node.bounds.check_command(command)?;
         self.route(
             call,
             Work::Write(command),
             || async {
-                let room = self.part()?.consensus.disk_space();
+                let room = self.replica()?.consensus.disk_space();
                 room.accepts(frees_space(command))?;
                 let policy = Policy {
-                    create_namespaces: self.about.config.auto_create_namespaces,
-                    max_value_bytes: self.about.bounds.max_value_bytes as u64,
+                    create_namespaces: self.node.config.auto_create_namespaces,
+                    max_value_bytes: self.node.bounds.max_value_bytes as u64,
                 };
                 let mut line = None;
                 loop {
@@ -73,22 +73,24 @@ impl Service {
         call: &Call,
         entry: Vec<u8>,
     ) -> Result<Outcome, Error> {
-        let until = call.last_word();
-        Err(match self.part()?.consensus.propose(entry, until).await {
-            Ok(Ok(outcome)) => return Ok(outcome),
-            Ok(Err(rejection)) => rejection.into(),
-            Err(ProposeError::NotLeader) => Error::NotLeader { leader: None },
-            Err(ProposeError::Overloaded) => Error::Overloaded {
-                reason: "too many writes are waiting for the disks".to_owned(),
-                retry_after: RETRY_AFTER,
+        let until = call.reply_deadline();
+        Err(
+            match self.replica()?.consensus.propose(entry, until).await {
+                Ok(Ok(outcome)) => return Ok(outcome),
+                Ok(Err(rejection)) => rejection.into(),
+                Err(ProposeError::NotLeader) => Error::NotLeader { leader: None },
+                Err(ProposeError::Overloaded) => Error::Overloaded {
+                    reason: "too many writes are waiting for the disks".to_owned(),
+                    retry_after: RETRY_AFTER,
+                },
+                Err(error @ ProposeError::NoQuorum) => Error::NoLeader {
+                    reason: error.to_string(),
+                },
+                Err(ProposeError::Rejected(error)) => error,
+                Err(ProposeError::Stopped) => Error::ShuttingDown,
+                Err(ProposeError::Unknown { reason }) => Error::OutcomeUnknown { reason },
             },
-            Err(error @ ProposeError::NoQuorum) => Error::NoLeader {
-                reason: error.to_string(),
-            },
-            Err(ProposeError::Rejected(error)) => error,
-            Err(ProposeError::Stopped) => Error::ShuttingDown,
-            Err(ProposeError::Unknown { reason }) => Error::OutcomeUnknown { reason },
-        })
+        )
     }
 }
 

@@ -108,7 +108,7 @@ pub(super) fn remove(
     key: &[u8],
     found: &Found,
 ) -> Result<(), EngineError> {
-    entry::discount(space, key, found)?;
+    entry::subtract_usage(space, key, found)?;
     bloom::abandon(applier, found);
     expiry::untrack(applier, space.id, key, found.head.life)?;
     let place = Key::Entry(space.id, key).encode();
@@ -117,6 +117,6 @@ pub(super) fn remove(
         true => EventKind::Delete,
         false => EventKind::Expire,
     };
-    applier.tell(kind, name, place, None, Some(Slice::clone(&found.stored)));
+    applier.emit(kind, name, place, None, Some(Slice::clone(&found.stored)));
     Ok(())
 }

@@ -187,7 +187,7 @@ pub(super) fn check(
 }
 
 /// Subtracts an entry from the counts of its namespace.
-pub(super) fn discount(
+pub(super) fn subtract_usage(
     space: &mut NamespaceRecord,
     key: &[u8],
     found: &Found,

@@ -117,7 +117,7 @@ impl Names {
 
 impl Applier<'_> {
     /// Adds an event with the record of the entry after and before the change.
-    pub(super) fn tell(
+    pub(super) fn emit(
         &mut self,
         kind: EventKind,
         namespace: &str,

@@ -72,7 +72,7 @@ pub use proposal::{Action, COMMAND_VERSION, Policy, Proposal, Upkeep, encode, st
 pub use schedule::{is_free, is_wanted, schedule, schedules};
 pub use snapshot::{
     CopyError, FormatError, Header, SnapshotError, SnapshotWriter, Summary, copy_as, restore,
-    transplant, verify,
+    restore_as, verify,
 };
 
 use crate::engine::{Batch, EngineError, Reader, Slice};

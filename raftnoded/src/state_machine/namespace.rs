@@ -128,7 +128,7 @@ pub(super) fn store(batch: &mut Batch<'_>, name: &str, record: &NamespaceRecord)
     batch.put(Key::Namespace(name).encode(), record::encode(record));
 }
 
-/// Returns the record of a new namespace. It writes nothing; [`establish`] does.
+/// Returns the record of a new namespace. It writes nothing; [`reserve_id`] does.
 pub(super) fn draft(
     applier: &Applier<'_>,
     settings: NamespaceSettings,
@@ -150,7 +150,7 @@ pub(super) fn draft(
 }
 
 /// Takes the id of a new namespace. The caller stores its record.
-pub(super) fn establish(applier: &mut Applier<'_>, name: &str, space: &NamespaceRecord) {
+pub(super) fn reserve_id(applier: &mut Applier<'_>, name: &str, space: &NamespaceRecord) {
     let next = record::encode_number(space.id + 1);
     applier.batch.put(Key::NextNamespaceId.encode(), next);
     applier
@@ -168,7 +168,7 @@ pub(super) fn create(
         return Err(Rejection::NamespaceExists { namespace }.into());
     }
     let space = draft(applier, create.settings)?;
-    establish(applier, name, &space);
+    reserve_id(applier, name, &space);
     store(&mut applier.batch, name, &space);
     Ok(info(name, &space, Hidden::default()))
 }
@@ -203,7 +203,7 @@ pub(super) fn delete(
     applier.batch.delete(Key::Namespace(name).encode());
     applier.batch.delete(Key::Name(space.id).encode());
     let nothing = Slice::from([]);
-    applier.tell(EventKind::NamespaceDeleted, name, nothing, None, None);
+    applier.emit(EventKind::NamespaceDeleted, name, nothing, None, None);
     if space.keys > 0 {
         store_dropped(&mut applier.batch, space.id, None);
     }

@@ -110,7 +110,7 @@ pub(super) fn store(
         sketch,
     };
     if namespace_created {
-        namespace::establish(applier, name, &space);
+        namespace::reserve_id(applier, name, &space);
     }
     let stored = record::encode_entry(&head, &put.value);
     track(applier, &mut space, key, size, life, found.as_ref())?;
@@ -127,20 +127,20 @@ pub(super) fn store(
         Some(found) if found.is_live(clock) => Some(found.stored),
         Some(expired) => {
             let place = Slice::clone(&encoded);
-            applier.tell(EventKind::Expire, name, place, None, Some(expired.stored));
+            applier.emit(EventKind::Expire, name, place, None, Some(expired.stored));
             None
         }
         None => None,
     };
     match content {
-        Content::Value => applier.tell(EventKind::Put, name, encoded, Some(stored), replaced),
+        Content::Value => applier.emit(EventKind::Put, name, encoded, Some(stored), replaced),
         Content::HyperLogLog => {
             let sketch = Some(size);
             let brief = record::encode_entry(&EntryHead { sketch, ..head }, &[]);
-            applier.tell(EventKind::Change, name, encoded, Some(brief), None);
+            applier.emit(EventKind::Change, name, encoded, Some(brief), None);
         }
         Content::BloomFilter(_) => {
-            applier.tell(EventKind::Change, name, encoded, Some(stored), None);
+            applier.emit(EventKind::Change, name, encoded, Some(stored), None);
         }
     }
     Ok(PutReply {
@@ -162,7 +162,7 @@ fn track(
     found: Option<&Found>,
 ) -> Result<(), EngineError> {
     if let Some(found) = found {
-        entry::discount(space, key, found)?;
+        entry::subtract_usage(space, key, found)?;
     }
     space.keys += 1;
     space.bytes += key.len() as u64 + size;

@@ -15,7 +15,7 @@ use crate::engine::{EngineError, Slice};
 const FORM: u8 = 0;
 
 /// An entry that can expire: its [`Life`] follows the numbers.
-const FORM_MORTAL: u8 = 1;
+const FORM_EXPIRING: u8 = 1;
 
 /// A sketch: its [`Life`] and its size follow the numbers.
 const FORM_SKETCH: u8 = 2;
@@ -145,7 +145,7 @@ pub fn encode_entry(head: &EntryHead, value: &[u8]) -> Slice {
     match (head.sketch, head.life) {
         (Some(size), life) => with_tail(FORM_SKETCH, &(numbers, life, size), value),
         (None, Life::Forever) => with_tail(FORM, &numbers, value),
-        (None, life) => with_tail(FORM_MORTAL, &(numbers, life), value),
+        (None, life) => with_tail(FORM_EXPIRING, &(numbers, life), value),
     }
 }
 
@@ -156,7 +156,7 @@ pub fn decode_entry<'a>(
 ) -> Result<(EntryHead, &'a [u8]), EngineError> {
     let mut sketch = None;
     let ((numbers, life), value) = match bytes.split_first() {
-        Some((&FORM_MORTAL, body)) => take(key, body)?,
+        Some((&FORM_EXPIRING, body)) => take(key, body)?,
         Some((&FORM_SKETCH, body)) => {
             let ((numbers, life, size), value) = take(key, body)?;
             sketch = Some(size);

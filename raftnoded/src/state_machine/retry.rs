@@ -13,14 +13,14 @@
 //! - An unknown session is rejected and never created, because its replies are lost. To other users, a
 //!   session is unknown.
 //! - A session expires when it was not used for its TTL. A retry does not count as a use.
-//! - The reply to a single command is kept for [`ONCE_KEPT`]. Later single commands remove it, so it
+//! - The reply to a single command is kept for [`ONCE_RETENTION`]. Later single commands remove it, so it
 //!   needs no separate log entry.
 //! - If the replies to single commands take [`MAX_ONCE_BYTES`], new ids are rejected, and no reply is
 //!   removed early.
 
 use std::time::Duration;
 
-use common::types::{Command, ONCE_KEPT, Rejection, SESSION_WINDOW};
+use common::types::{Command, ONCE_RETENTION, Rejection, SESSION_WINDOW};
 use serde::{Deserialize, Serialize};
 
 use super::apply::{Applier, Reply};
@@ -185,7 +185,7 @@ pub(super) fn once(
         let stored = encode_reply(fingerprint, &reply);
         all.bytes += size(&stored);
         applier.batch.put(key.encode(), stored);
-        let end = Key::OutcomeEnd(expiry::after(applier.clock, ONCE_KEPT), id);
+        let end = Key::OutcomeEnd(expiry::after(applier.clock, ONCE_RETENTION), id);
         applier.batch.put(end.encode(), &[][..]);
         reply
     } else {

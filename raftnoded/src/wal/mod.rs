@@ -143,7 +143,7 @@ pub trait Journal: Send + Sync {
 pub struct Wal {
     shared: Arc<Shared>,
     threads: Mutex<Vec<JoinHandle<()>>>,
-    tender: Option<std::thread::Thread>,
+    preallocator: Option<std::thread::Thread>,
 }
 
 impl Wal {
@@ -184,21 +184,25 @@ impl Wal {
         let mut wal = Self {
             shared: Arc::new(Shared::new(space, log.end, on_failure)),
             threads: Mutex::new(Vec::new()),
-            tender: None,
+            preallocator: None,
         };
-        wal.tender = if background {
+        wal.preallocator = if background {
             let shared = Arc::clone(&wal.shared);
-            Some(wal.spawn("wal-tender", move || {
-                if catch_unwind(AssertUnwindSafe(|| tend(&shared))).is_err() {
-                    shared.fail(io::Error::other("the log's tender thread panicked"));
+            Some(wal.spawn("wal-prealloc", move || {
+                if catch_unwind(AssertUnwindSafe(|| preallocate(&shared))).is_err() {
+                    shared.fail(io::Error::other("the log's preallocator thread panicked"));
                 }
             })?)
         } else {
             None
         };
-        let writer = Writer::new(Arc::clone(&wal.shared), log.active, wal.tender.clone());
+        let writer = Writer::new(
+            Arc::clone(&wal.shared),
+            log.active,
+            wal.preallocator.clone(),
+        );
         if let Err(error) = wal.spawn("wal-writer", move || writer.run()) {
-            // Dropping the log waits for the tender.
+            // Dropping the log waits for the preallocator.
             wal.shared.close();
             wal.make_room();
             return Err(error);
@@ -244,8 +248,8 @@ impl Wal {
 
     /// Tries again to create the next file, in the background. Otherwise only a write does that.
     pub fn make_room(&self) {
-        if let Some(tender) = &self.tender {
-            tender.unpark();
+        if let Some(preallocator) = &self.preallocator {
+            preallocator.unpark();
         }
     }
 
@@ -324,20 +328,20 @@ impl Drop for Wal {
     }
 }
 
-/// Runs the tender thread, which prepares files when the writer wakes it.
-fn tend(shared: &Shared) {
+/// Runs the preallocator thread, which prepares files when the writer wakes it.
+fn preallocate(shared: &Shared) {
     loop {
         std::thread::park();
         if shared.failure().is_some() {
             return;
         }
         let closing = shared.lock().closing;
-        let tended = if closing {
+        let result = if closing {
             shared.space.release_old()
         } else {
-            shared.space.tend()
+            shared.space.preallocate()
         };
-        if let Err(error) = tended {
+        if let Err(error) = result {
             shared.fail(error);
         }
         if closing {

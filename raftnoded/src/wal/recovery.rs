@@ -116,7 +116,7 @@ fn scan(segments: &[Segment], visit: &mut Visit<'_>) -> Result<usize, OpenError>
             });
         }
         let Some(next) = segments.get(at + 1) else {
-            judge(segment, end, &buffer, &[], segment, end)?;
+            classify_damage(segment, end, &buffer, &[], segment, end)?;
             return Ok(at);
         };
         let link = next
@@ -131,7 +131,7 @@ fn scan(segments: &[Segment], visit: &mut Visit<'_>) -> Result<usize, OpenError>
             Some(_) => (segment, end),
             None => (next, PAGE),
         };
-        judge(segment, end, &buffer, &segments[at + 1..], bad, offset)?;
+        classify_damage(segment, end, &buffer, &segments[at + 1..], bad, offset)?;
         return Ok(at);
     }
     Ok(0)
@@ -165,7 +165,7 @@ fn scan_segment(segment: &Segment, bytes: &[u8], visit: &mut Visit<'_>) -> Resul
 /// Decides whether a log that stops at `end` of `segment` has a torn write there (`Ok`) or damage.
 /// `bytes` is the content of that segment, and `later` are those after it. The bad record is at
 /// `offset` of `bad`.
-fn judge(
+fn classify_damage(
     segment: &Segment,
     end: u32,
     bytes: &[u8],

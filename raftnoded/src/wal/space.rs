@@ -1,6 +1,6 @@
 //! The segment files: space ahead of the writer, and recycling behind it.
 //!
-//! The tender thread keeps [`AHEAD`] bytes of zeros in front of the writer: first in the active
+//! The preallocator thread keeps [`AHEAD`] bytes of zeros in front of the writer: first in the active
 //! segment, then in the next one. So a new node need not write 64 MiB first, and the writer need
 //! not create files.
 //!
@@ -107,13 +107,13 @@ impl Space {
         Ok(segment)
     }
 
-    /// Marks the segments before `before` for removal by the tender.
+    /// Marks the segments before `before` for removal by the preallocator.
     pub fn release(&self, before: u32) {
         self.release_before.fetch_max(before, Ordering::AcqRel);
     }
 
-    /// Returns whether there is work for [`Space::tend`]. Does not block.
-    pub fn wants_tending(&self, active: &Segment) -> bool {
+    /// Returns whether there is work for [`Space::preallocate`]. Does not block.
+    pub fn needs_preallocation(&self, active: &Segment) -> bool {
         let end = active.end();
         let near = end.saturating_add(self.ahead() / 2);
         if active.filled() < near.min(self.segment_bytes) {
@@ -131,7 +131,7 @@ impl Space {
 
     /// Removes released segments, and makes room. A full disk is not an error, but sets
     /// [`Space::is_low`].
-    pub fn tend(&self) -> io::Result<()> {
+    pub fn preallocate(&self) -> io::Result<()> {
         self.release_old()?;
         let Some(active) = self.list().pop() else {
             return Ok(());

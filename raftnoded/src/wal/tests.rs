@@ -139,7 +139,7 @@ fn ignore_failure() -> OnFailure {
     Box::new(|_| {})
 }
 
-/// Opens a log without the tender thread, so that only the test changes the files.
+/// Opens a log without the preallocator thread, so that only the test changes the files.
 fn try_open(
     dir: &Path,
     options: Options,

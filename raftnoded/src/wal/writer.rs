@@ -22,13 +22,13 @@ use super::segment::{PAGE, Segment};
 use super::space::Space;
 use super::stats::Stats;
 use super::{Done, OnFailure};
-use crate::disk::is_lack_of_room;
+use crate::disk::is_disk_full;
 
 /// Records without a callback are written, unsynced, when there are this many bytes.
 const LAZY_BYTES: usize = 1 << 20;
 
 /// The pause before the writer tries again to create a segment on a full disk.
-const WAIT_FOR_ROOM: Duration = Duration::from_millis(50);
+const DISK_FULL_PAUSE: Duration = Duration::from_millis(50);
 
 /// The shared state of callers, the writer thread and the preallocator thread.
 pub(super) struct Shared {
@@ -74,7 +74,7 @@ impl Shared {
         let waiting = self.queued_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         if let Some(done) = done {
             queue.callbacks.push(done);
-            self.hurry(queue);
+            self.wake_writer(queue);
         } else if waiting >= LAZY_BYTES && !queue.urgent {
             self.wake.notify_one();
         }
@@ -84,16 +84,16 @@ impl Shared {
     pub fn release(&self, before: u32) {
         let queue = &mut *self.lock();
         queue.release_before = queue.release_before.max(before);
-        self.hurry(queue);
+        self.wake_writer(queue);
     }
 
     pub fn close(&self) {
         let queue = &mut *self.lock();
         queue.closing = true;
-        self.hurry(queue);
+        self.wake_writer(queue);
     }
 
-    fn hurry(&self, queue: &mut Queue) {
+    fn wake_writer(&self, queue: &mut Queue) {
         if !std::mem::replace(&mut queue.urgent, true) {
             self.wake.notify_one();
         }
@@ -130,26 +130,26 @@ pub(super) struct Writer {
     synced_upto: u32,
     dirty: bool,
     /// Makes room. Without it, the writer does.
-    tender: Option<Thread>,
+    preallocator: Option<Thread>,
     spare_callbacks: Vec<Done>,
 }
 
 impl Writer {
-    pub fn new(shared: Arc<Shared>, active: Arc<Segment>, tender: Option<Thread>) -> Self {
+    pub fn new(shared: Arc<Shared>, active: Arc<Segment>, preallocator: Option<Thread>) -> Self {
         let synced_upto = if shared.space.fsync { active.end() } else { 0 };
         Self {
             shared,
             active,
             synced_upto,
             dirty: false,
-            tender,
+            preallocator,
             spare_callbacks: Vec::new(),
         }
     }
 
     /// Works until the log is closed.
     pub fn run(mut self) {
-        self.tend();
+        self.preallocate();
         loop {
             let mut taken = self.take();
             let closing = taken.closing;
@@ -158,15 +158,15 @@ impl Writer {
             if turn.is_err() {
                 let error = io::Error::other("the log's writer thread panicked");
                 self.shared.fail(error);
-                self.land();
+                self.release_batch();
                 self.answer(&mut taken);
             }
             if closing {
                 break;
             }
         }
-        if let Some(tender) = &self.tender {
-            tender.unpark();
+        if let Some(preallocator) = &self.preallocator {
+            preallocator.unpark();
         }
     }
 
@@ -193,19 +193,19 @@ impl Writer {
         {
             self.shared.fail(error);
         }
-        self.land();
+        self.release_batch();
         self.answer(taken);
         self.spare_callbacks = std::mem::take(&mut taken.callbacks).into();
         if self.shared.failure.get().is_none() {
             if taken.release_before > 0 {
                 self.shared.space.release(taken.release_before);
             }
-            self.tend();
+            self.preallocate();
         }
     }
 
     /// Drops the batch, which is in the files unless the log has failed.
-    fn land(&self) {
+    fn release_batch(&self) {
         let flight = &mut *self.shared.flight.write();
         let bytes = flight.bytes.len();
         flight.clear();
@@ -218,13 +218,13 @@ impl Writer {
         }
     }
 
-    fn tend(&self) {
-        if !self.shared.space.wants_tending(&self.active) {
+    fn preallocate(&self) {
+        if !self.shared.space.needs_preallocation(&self.active) {
             return;
         }
-        if let Some(tender) = &self.tender {
-            tender.unpark();
-        } else if let Err(error) = self.shared.space.tend() {
+        if let Some(preallocator) = &self.preallocator {
+            preallocator.unpark();
+        } else if let Err(error) = self.shared.space.preallocate() {
             self.shared.fail(error);
         }
     }
@@ -277,9 +277,9 @@ impl Writer {
                 .stats
                 .calling(|| self.shared.space.roll(sequence))
             {
-                Err(error) if is_lack_of_room(&error) && !self.shared.lock().closing => {
+                Err(error) if is_disk_full(&error) && !self.shared.lock().closing => {
                     self.shared.space.set_low();
-                    std::thread::sleep(WAIT_FOR_ROOM);
+                    std::thread::sleep(DISK_FULL_PAUSE);
                 }
                 rolled => return rolled,
             }

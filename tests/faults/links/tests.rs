@@ -180,7 +180,7 @@ async fn a_one_way_cut_delays_data_in_one_direction() {
     assert!(is_silent(&mut open).await, "the reply arrived");
     assert!(setup.links.stats(TARGET, CALLER).held > 0);
     assert_eq!(setup.links.stats(CALLER, TARGET).held, 0);
-    setup.links.mend(CALLER, TARGET);
+    setup.links.reconnect(CALLER, TARGET);
     let mut reply = [0; 3];
     open.read_exact(&mut reply).await.expect("reply");
     assert_eq!(&reply, b"abc");
@@ -189,7 +189,7 @@ async fn a_one_way_cut_delays_data_in_one_direction() {
     open.write_all(b"def").await.expect("sent");
     assert!(is_silent(&mut open).await);
     assert_eq!(setup.got.load(Ordering::Relaxed), 4);
-    setup.links.mend(CALLER, TARGET);
+    setup.links.reconnect(CALLER, TARGET);
     open.read_exact(&mut reply).await.expect("reply");
     assert_eq!(&reply, b"def");
 }

@@ -113,7 +113,7 @@ impl Members {
                     if !self.adrift || !reply.events.is_empty() {
                         self.compacted.clear();
                         if self.adrift {
-                            self.move_on();
+                            self.try_next_member();
                         }
                         return Ok(reply);
                     }
@@ -124,7 +124,7 @@ impl Members {
                 }
                 Err(error) => error,
             };
-            self.move_on();
+            self.try_next_member();
             failed += 1;
             match &error {
                 Error::Invalid { .. }
@@ -143,7 +143,7 @@ impl Members {
                 return Err(Error::Compacted { oldest });
             }
             if began.elapsed() >= self.client.timeout {
-                return Err(failures.in_the_end());
+                return Err(failures.final_error());
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -153,7 +153,7 @@ impl Members {
         &self.client.router
     }
 
-    fn move_on(&mut self) {
+    fn try_next_member(&mut self) {
         self.link = None;
         self.at += 1;
     }
@@ -219,7 +219,7 @@ impl Failures {
     }
 
     /// Returns the error of a member that replied, or else the reasons of all.
-    fn in_the_end(mut self) -> Error {
+    fn final_error(mut self) -> Error {
         let replied = |(_, error): &(String, Error)| !matches!(error, Error::Unreachable { .. });
         if let Some(index) = self.last.iter().position(replied) {
             return self.last.swap_remove(index).1;
@@ -255,7 +255,7 @@ mod tests {
         failures.note("b:2".to_owned(), silent("it does not respond"));
         failures.note("a:1".to_owned(), silent("refused"));
         assert_eq!(
-            failures.in_the_end(),
+            failures.final_error(),
             silent("b:2: it does not respond; a:1: refused")
         );
 
@@ -266,6 +266,6 @@ mod tests {
         failures.note("a:1".to_owned(), silent("refused"));
         failures.note("b:2".to_owned(), adrift.clone());
         failures.note("c:3".to_owned(), silent("refused"));
-        assert_eq!(failures.in_the_end(), adrift);
+        assert_eq!(failures.final_error(), adrift);
     }
 }

@@ -22,7 +22,7 @@ impl Pages {
     }
 
     /// Whether no page shows a change: neither one that was read, nor one that will be.
-    pub(super) fn is_news(&self, event: &Event) -> bool {
+    pub(super) fn is_unlisted(&self, event: &Event) -> bool {
         let covers = |end: &Option<Bytes>| end.as_ref().is_none_or(|end| event.key <= *end);
         match self.read.iter().find(|(end, _)| covers(end)) {
             Some((_, revision)) => event.revision > *revision,
@@ -73,12 +73,12 @@ mod tests {
         let mut pages = Pages::default();
         pages.add(Some("f".into()), 10);
         // A later page shows this key.
-        assert!(!pages.is_news(&event("g", 11)));
-        assert!(pages.is_news(&event("f", 11)));
+        assert!(!pages.is_unlisted(&event("g", 11)));
+        assert!(pages.is_unlisted(&event("f", 11)));
         pages.add(None, 20);
-        assert!(!pages.is_news(&event("f", 10)));
-        assert!(!pages.is_news(&event("g", 20)));
-        assert!(pages.is_news(&event("g", 21)));
+        assert!(!pages.is_unlisted(&event("f", 10)));
+        assert!(!pages.is_unlisted(&event("g", 20)));
+        assert!(pages.is_unlisted(&event("g", 21)));
         pages.forget_before(20);
         assert!(!pages.is_empty());
         pages.forget_before(21);

@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// Longer than any operation takes.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 const NAMESPACE: &str = "default";
 
@@ -160,7 +160,7 @@ impl Cluster {
     }
 
     fn watch(&self, start: Start, resync: bool) -> Watch {
-        self.client(PATIENCE).watch(options(start, resync))
+        self.client(TEST_TIMEOUT).watch(options(start, resync))
     }
 
     fn kill(&self, index: usize) {
@@ -254,7 +254,7 @@ fn short(item: &WatchItem) -> String {
 
 async fn expect(watch: &mut Watch, expected: &[&str]) {
     for expected in expected {
-        let next = tokio::time::timeout(PATIENCE, watch.next());
+        let next = tokio::time::timeout(TEST_TIMEOUT, watch.next());
         assert_eq!(short(&next.await.unwrap().unwrap()), *expected);
     }
 }

@@ -8,7 +8,7 @@ use std::fmt;
 use bytes::Bytes;
 use serde::Deserialize;
 
-use super::fields::{Base64, Number, Object, Text, Ttl, Versus, given};
+use super::fields::{Base64, Number, Object, Operands, Text, Ttl, given};
 use crate::types::{
     Comparison, Delete, DeletePrefix, Get, LeaseId, Lifetime, Operation, Operator, Put, Target, Txn,
 };
@@ -97,15 +97,15 @@ struct CompareFields {
     #[serde(default, deserialize_with = "given")]
     exists: Option<bool>,
     #[serde(default, deserialize_with = "given")]
-    value: Option<Versus<Text>>,
+    value: Option<Operands<Text>>,
     #[serde(default, deserialize_with = "given")]
-    value_b64: Option<Versus<Base64>>,
+    value_b64: Option<Operands<Base64>>,
     #[serde(default, deserialize_with = "given")]
-    version: Option<Versus<Number>>,
+    version: Option<Operands<Number>>,
     #[serde(default, deserialize_with = "given")]
-    revision: Option<Versus<Number>>,
+    revision: Option<Operands<Number>>,
     #[serde(default, deserialize_with = "given")]
-    create_revision: Option<Versus<Number>>,
+    create_revision: Option<Operands<Number>>,
 }
 
 /// Exactly one of these.
@@ -254,7 +254,7 @@ fn comparisons(
 }
 
 fn numbers(
-    versus: Option<Versus<Number>>,
+    versus: Option<Operands<Number>>,
     target: fn(Operator, u64) -> Target,
 ) -> impl Iterator<Item = Target> {
     let pairs = versus.into_iter().flat_map(|versus| versus.0);

@@ -130,7 +130,7 @@ impl TryFrom<String> for Ttl {
 /// The comparisons of a value. All comparisons in `{"ge": 3, "lt": 10}` must hold, and `3` means
 /// `{"eq": 3}`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Versus<T>(pub(super) Vec<(Operator, T)>);
+pub(super) struct Operands<T>(pub(super) Vec<(Operator, T)>);
 
 /// The names of the operators.
 #[derive(Deserialize)]
@@ -157,24 +157,24 @@ impl From<OperatorName> for Operator {
     }
 }
 
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Versus<T> {
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Operands<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(VersusVisitor(PhantomData))
+        deserializer.deserialize_any(OperandsVisitor(PhantomData))
     }
 }
 
-struct VersusVisitor<T>(PhantomData<T>);
+struct OperandsVisitor<T>(PhantomData<T>);
 
-impl<'de, T: Deserialize<'de>> VersusVisitor<T> {
+impl<'de, T: Deserialize<'de>> OperandsVisitor<T> {
     /// Reads a bare value; `T` rejects other types.
-    fn equal<E: de::Error>(value: impl IntoDeserializer<'de, E>) -> Result<Versus<T>, E> {
+    fn equal<E: de::Error>(value: impl IntoDeserializer<'de, E>) -> Result<Operands<T>, E> {
         let value = T::deserialize(value.into_deserializer())?;
-        Ok(Versus(vec![(Operator::Equal, value)]))
+        Ok(Operands(vec![(Operator::Equal, value)]))
     }
 }
 
-impl<'de, T: Deserialize<'de>> Visitor<'de> for VersusVisitor<T> {
-    type Value = Versus<T>;
+impl<'de, T: Deserialize<'de>> Visitor<'de> for OperandsVisitor<T> {
+    type Value = Operands<T>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a value, or an object of eq, ne, lt, le, gt, ge")
@@ -190,7 +190,7 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for VersusVisitor<T> {
         if versus.is_empty() {
             return Err(de::Error::invalid_length(0, &self));
         }
-        Ok(Versus(versus))
+        Ok(Operands(versus))
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Self::Value, E> {
@@ -242,25 +242,33 @@ mod tests {
 
     #[test]
     fn a_bare_value_means_equal_and_several_operators_are_a_range() {
-        assert_eq!(read("3"), Ok(Versus(vec![(Operator::Equal, Number(3))])));
+        assert_eq!(read("3"), Ok(Operands(vec![(Operator::Equal, Number(3))])));
         assert_eq!(
             read(r#"{"ge": 3, "lt": "10"}"#),
-            Ok(Versus(vec![
+            Ok(Operands(vec![
                 (Operator::GreaterOrEqual, Number(3)),
                 (Operator::Less, Number(10)),
             ]))
         );
         assert_eq!(
             read(r#"{"ne": "a"}"#),
-            Ok(Versus(vec![(Operator::NotEqual, Text("a".into()))]))
+            Ok(Operands(vec![(Operator::NotEqual, Text("a".into()))]))
         );
-        assert!(read::<Versus<Number>>("{}").unwrap_err().contains("eq, ne"));
         assert!(
-            read::<Versus<Number>>(r#"{"like": 3}"#)
+            read::<Operands<Number>>("{}")
+                .unwrap_err()
+                .contains("eq, ne")
+        );
+        assert!(
+            read::<Operands<Number>>(r#"{"like": 3}"#)
                 .unwrap_err()
                 .contains("`like`")
         );
-        assert!(read::<Versus<Text>>("3").unwrap_err().contains("a string"));
+        assert!(
+            read::<Operands<Text>>("3")
+                .unwrap_err()
+                .contains("a string")
+        );
     }
 
     #[test]

@@ -51,7 +51,7 @@ fn tag() -> Option<Tag> {
 
 pub(super) fn hellos() -> Vec<Vec<u8>> {
     let waiting = AwaitLeader {
-        patience: SOME_TIME,
+        timeout: SOME_TIME,
         other_than: Some("127.0.0.1:7421".to_owned()),
     };
     let hellos = [

@@ -15,7 +15,7 @@ use crate::{
     tui::{
         Context, dialogs,
         keys::{Key, Run, keys},
-        monitor::{Health, Kind, Monitor, Seen, Survey, Weight, label},
+        monitor::{Health, Kind, MemberReport, Monitor, Survey, Weight, label},
         text::{self, grouped, latency, rounded, size},
         theme,
         widgets::{
@@ -183,7 +183,7 @@ pub(super) fn table(
     }
 }
 
-fn cells(monitor: &Monitor, survey: &Survey, seen: &Seen) -> Vec<Cell> {
+fn cells(monitor: &Monitor, survey: &Survey, seen: &MemberReport) -> Vec<Cell> {
     let down = seen.health == Health::Unreachable;
     let silent = monitor.silent.is_some();
     // The last values of a member that is down stay, dimmed.
@@ -219,7 +219,7 @@ fn cells(monitor: &Monitor, survey: &Survey, seen: &Seen) -> Vec<Cell> {
 }
 
 /// Returns the symbol of a member. The word beside it says the same.
-fn mark(seen: &Seen) -> (&'static str, Style) {
+fn mark(seen: &MemberReport) -> (&'static str, Style) {
     use Health::{Forming, Removed, Starting, Stopping, Unreachable, Waiting};
     match (seen.health, seen.status().map(|status| status.role)) {
         (Unreachable, _) => ("✗", theme::BAD),
@@ -232,7 +232,7 @@ fn mark(seen: &Seen) -> (&'static str, Style) {
 }
 
 /// Returns the role of a member, or its problem.
-fn role(monitor: &Monitor, survey: &Survey, seen: &Seen) -> (String, Style) {
+fn role(monitor: &Monitor, survey: &Survey, seen: &MemberReport) -> (String, Style) {
     let role = seen.status().map(|status| status.role);
     let leader = survey.leader.as_ref().map(|leader| leader.id);
     let word = role.map_or(Kind::of(&seen.member).as_str(), Role::as_str);
@@ -259,7 +259,7 @@ fn role(monitor: &Monitor, survey: &Survey, seen: &Seen) -> (String, Style) {
 }
 
 /// Returns how far a member is behind: `412 · 12 ms`, without the time if there is no room.
-fn lag(seen: &Seen) -> String {
+fn lag(seen: &MemberReport) -> String {
     let entries = seen
         .entries_behind
         .filter(|_| !seen.leads() && seen.is_up());
@@ -283,7 +283,7 @@ fn lag(seen: &Seen) -> String {
 fn details(
     monitor: &Monitor,
     survey: &Survey,
-    seen: &Seen,
+    seen: &MemberReport,
     cells: usize,
 ) -> Vec<Vec<Line<'static>>> {
     let wrap = |text: &str, style: Style| {
@@ -316,7 +316,7 @@ fn details(
     }
     let probe = monitor.probe(seen.member.id);
     let status = monitor.status(seen);
-    let last = Seen {
+    let last = MemberReport {
         answer: status.cloned().ok_or_else(|| seen.detail()),
         ..seen.clone()
     };

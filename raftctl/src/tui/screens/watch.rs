@@ -83,7 +83,7 @@ impl Watch {
             }
             WatchReport::Lost => {
                 (self.watch, self.next) = (None, None);
-                context.complain("some changes were compacted; the watch continues from now");
+                context.show_error("some changes were compacted; the watch continues from now");
             }
         }
     }

@@ -16,7 +16,7 @@ use crate::raft::types::{LogId, MemberInfo, TargetRole};
 
 /// The leader's view of the members.
 #[derive(Clone, Debug)]
-pub(super) struct Situation {
+pub(super) struct ClusterView {
     /// The log entry with the membership. A change fails if there is another one by then.
     pub(super) version: Option<LogId>,
     /// The leader.
@@ -46,7 +46,7 @@ pub(super) fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-impl Situation {
+impl ClusterView {
     /// Returns the voters, or the new voters during a change.
     pub(super) fn voters(&self) -> BTreeSet<u64> {
         self.configs.last().cloned().unwrap_or_default()
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     /// Applies a step. If the leader dies in the middle, a joint configuration remains.
-    fn apply(situation: &mut Situation, step: &Step, die_in_the_middle: bool) {
+    fn apply(situation: &mut ClusterView, step: &Step, die_in_the_middle: bool) {
         let before = situation.voters();
         let mut after = before.clone();
         match step {
@@ -165,7 +165,7 @@ mod tests {
         }
     }
 
-    fn situations() -> impl Strategy<Value = Situation> {
+    fn situations() -> impl Strategy<Value = ClusterView> {
         let target = prop_oneof![
             3 => Just(TargetRole::Voter),
             1 => Just(TargetRole::Learner),
@@ -174,7 +174,7 @@ mod tests {
         let each = (target, any::<bool>(), any::<bool>(), any::<bool>());
         proptest::collection::vec(each, 2..=6).prop_map(|all| {
             let mut voters = BTreeSet::new();
-            let mut situation = Situation {
+            let mut situation = ClusterView {
                 version: None,
                 me: 1,
                 configs: Vec::new(),
@@ -234,14 +234,14 @@ mod tests {
         }
     }
 
-    fn three(fourth: TargetRole) -> Situation {
+    fn three(fourth: TargetRole) -> ClusterView {
         let targets = [
             TargetRole::Voter,
             TargetRole::Voter,
             TargetRole::Voter,
             fourth,
         ];
-        Situation {
+        ClusterView {
             version: None,
             me: 1,
             configs: vec![BTreeSet::from([1, 2, 3])],
@@ -252,7 +252,7 @@ mod tests {
     }
 
     /// The steps until there is nothing left to do.
-    fn steps(mut situation: Situation) -> Vec<Step> {
+    fn steps(mut situation: ClusterView) -> Vec<Step> {
         let mut steps = Vec::new();
         while let Some(step) = situation.next() {
             apply(&mut situation, &step, false);
@@ -287,7 +287,7 @@ mod tests {
         let replace = |by| Step::Replace { of: 1, by };
         let situation = three(TargetRole::Replacement { of: 1 });
         assert_eq!(steps(situation), [promote(4), Step::HandOver, replace(4)]);
-        let alone = Situation {
+        let alone = ClusterView {
             version: None,
             me: 1,
             configs: vec![BTreeSet::from([1])],

@@ -30,9 +30,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::{io::InspectReader, sync::CancellationToken};
 use tower_service::Service;
 
-use super::{Front, error::Problem, guard, health_router, request::token, router};
+use super::{Gateway, error::Problem, guard, health_router, request::token, router};
 use crate::{
-    connections::{Place, Stranger},
+    connections::{Capacity, PendingLogin},
     service::{Caller, Identity, Protocol},
 };
 
@@ -43,7 +43,7 @@ const HEAD: Duration = Duration::from_secs(5);
 const MAX_HEAD_BYTES: usize = 32 * 1024;
 
 /// How long a client has to read an error before the connection is closed, if it still sends.
-const FAREWELL: Duration = Duration::from_secs(1);
+const LINGER: Duration = Duration::from_secs(1);
 
 /// Paths that work even if the member has too many connections.
 const ALWAYS_SERVED: [&str; 4] = ["/livez", "/readyz", "/metrics", "/v1/status"];
@@ -54,26 +54,26 @@ const HEALTH: [&str; 2] = ["/livez", "/readyz"];
 /// Serves HTTP connections.
 pub(in crate::server) struct Server {
     router: Router,
-    front: Arc<Front>,
+    gateway: Arc<Gateway>,
     /// Whether requests need neither TLS nor a token.
-    is_free: bool,
+    is_public: bool,
 }
 
 impl Server {
-    pub(in crate::server) fn new(front: Arc<Front>) -> Self {
+    pub(in crate::server) fn new(gateway: Arc<Gateway>) -> Self {
         Self {
-            router: router(Arc::clone(&front)),
-            front,
-            is_free: false,
+            router: router(Arc::clone(&gateway)),
+            gateway,
+            is_public: false,
         }
     }
 
     /// Creates a server for health checks and metrics only.
-    pub(in crate::server) fn for_health(front: Arc<Front>) -> Self {
+    pub(in crate::server) fn for_health(gateway: Arc<Gateway>) -> Self {
         Self {
-            router: health_router(Arc::clone(&front)),
-            front,
-            is_free: true,
+            router: health_router(Arc::clone(&gateway)),
+            gateway,
+            is_public: true,
         }
     }
 
@@ -82,16 +82,22 @@ impl Server {
     pub(in crate::server) async fn serve(
         &self,
         socket: Socket,
-        place: Place,
-        stranger: Stranger,
+        capacity: Capacity,
+        pending_login: PendingLogin,
         stopping: CancellationToken,
     ) -> io::Result<()> {
         let caller = Caller::new(&socket, Protocol::Http);
         // With TLS, the certificate prevents DNS rebinding.
         let is_local = !caller.is_encrypted() && socket.tcp().local_addr()?.ip().is_loopback();
-        let stranger = Arc::new(Mutex::new(Some(stranger)));
+        let pending_login = Arc::new(Mutex::new(Some(pending_login)));
         let service = service_fn(|request| {
-            self.respond(request, is_local, place, caller, Arc::clone(&stranger))
+            self.respond(
+                request,
+                is_local,
+                capacity,
+                caller,
+                Arc::clone(&pending_login),
+            )
         });
         let received = Arc::new(AtomicBool::new(true));
         let socket = {
@@ -122,7 +128,7 @@ impl Server {
         }
         let socket = connection.into_parts().io.into_inner().into_inner();
         // The client may be gone; then nobody waits for this.
-        let _ = tokio::time::timeout(FAREWELL, close(socket)).await;
+        let _ = tokio::time::timeout(LINGER, close(socket)).await;
         Ok(())
     }
 
@@ -131,39 +137,39 @@ impl Server {
         &self,
         mut request: Request<Incoming>,
         is_local: bool,
-        place: Place,
+        capacity: Capacity,
         caller: Caller,
-        stranger: Arc<Mutex<Option<Stranger>>>,
+        pending_login: Arc<Mutex<Option<PendingLogin>>>,
     ) -> Pin<Box<dyn Future<Output = Result<Response, std::convert::Infallible>> + Send>> {
-        let allowed = guard::check(&request, is_local, &self.front.origins).and_then(|()| {
-            match place == Place::Taken && !ALWAYS_SERVED.contains(&request.uri().path()) {
-                true => Err(Problem::too_many_connections(self.front.service.bounds())),
+        let allowed = guard::check(&request, is_local, &self.gateway.origins).and_then(|()| {
+            match capacity == Capacity::Exceeded && !ALWAYS_SERVED.contains(&request.uri().path()) {
+                true => Err(Problem::too_many_connections(self.gateway.service.bounds())),
                 false => Ok(()),
             }
         });
         let mut router = self.router.clone();
-        let front = Arc::clone(&self.front);
-        let is_free = self.is_free;
+        let gateway = Arc::clone(&self.gateway);
+        let is_public = self.is_public;
         Box::pin(async move {
-            let authenticated = match is_free {
+            let authenticated = match is_public {
                 true => Ok(Identity::Cluster),
                 false => {
-                    front
+                    gateway
                         .service
                         .authenticate(caller, token(request.headers()))
                         .await
                 }
             };
             // Browsers ask without credentials what a website may do.
-            let is_free = request.method() == Method::OPTIONS
+            let is_public = request.method() == Method::OPTIONS
                 || HEALTH.contains(&request.uri().path()) && caller.is_encrypted();
-            let is_stranger = authenticated.is_err();
+            let is_anonymous = authenticated.is_err();
             if let Ok(sender) = &authenticated {
-                stranger.lock().take();
+                pending_login.lock().take();
                 request.extensions_mut().insert(*sender);
             }
             let allowed = allowed.and(match authenticated {
-                Err(error) if !is_free => Err(Problem::from(error)),
+                Err(error) if !is_public => Err(Problem::from(error)),
                 _ => Ok(()),
             });
             let mut response = match allowed {
@@ -178,7 +184,7 @@ impl Server {
             headers
                 .entry(header::CACHE_CONTROL)
                 .or_insert(HeaderValue::from_static("no-cache"));
-            if place == Place::Taken || is_stranger {
+            if capacity == Capacity::Exceeded || is_anonymous {
                 headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
             Ok(response)

@@ -12,7 +12,7 @@ use common::json;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use super::{Front, error::Problem, request::query};
+use super::{Gateway, error::Problem, request::query};
 use crate::{metrics::CONTENT_TYPE, service::Identity};
 
 /// Show the state of this member
@@ -23,10 +23,10 @@ use crate::{metrics::CONTENT_TYPE, service::Identity};
     responses((status = 200, description = "Its state", body = json::Member))
 )]
 pub(super) async fn status(
-    State(front): State<Arc<Front>>,
+    State(gateway): State<Arc<Gateway>>,
     Extension(sender): Extension<Identity>,
 ) -> Result<Response, Problem> {
-    let status = front.service.show_status(sender).await?;
+    let status = gateway.service.show_status(sender).await?;
     Ok(Json(json::Member::from(&status)).into_response())
 }
 
@@ -39,8 +39,8 @@ pub(super) async fn status(
     tag = "members",
     responses((status = 200, description = "It works", body = str))
 )]
-pub(super) async fn live(State(front): State<Arc<Front>>) -> Result<&'static str, Problem> {
-    match front.service.check_live() {
+pub(super) async fn live(State(gateway): State<Arc<Gateway>>) -> Result<&'static str, Problem> {
+    match gateway.service.check_live() {
         Ok(()) => Ok("ok\n"),
         Err(reason) => Err(Problem::unavailable("not_live", reason)),
     }
@@ -64,11 +64,11 @@ pub(super) struct ReadyOptions {
     responses((status = 200, description = "It can", body = str))
 )]
 pub(super) async fn ready(
-    State(front): State<Arc<Front>>,
+    State(gateway): State<Arc<Gateway>>,
     uri: Uri,
 ) -> Result<&'static str, Problem> {
     let options: ReadyOptions = query::parse(uri.query())?;
-    match front.service.check_ready(options.stale) {
+    match gateway.service.check_ready(options.stale) {
         Ok(()) => Ok("ok\n"),
         Err(reason) => Err(Problem::unavailable("not_ready", reason)),
     }
@@ -82,10 +82,10 @@ pub(super) async fn ready(
     responses((status = 200, description = "Its metrics", body = str))
 )]
 pub(super) async fn metrics(
-    State(front): State<Arc<Front>>,
+    State(gateway): State<Arc<Gateway>>,
     Extension(sender): Extension<Identity>,
 ) -> Result<Response, Problem> {
-    let metrics = front.service.show_metrics(sender).await?;
+    let metrics = gateway.service.show_metrics(sender).await?;
     Ok(([(header::CONTENT_TYPE, CONTENT_TYPE)], metrics).into_response())
 }
 
@@ -107,12 +107,12 @@ pub(super) struct NamespaceOptions {
     responses((status = 200, description = "Their metrics", body = str))
 )]
 pub(super) async fn namespace_metrics(
-    State(front): State<Arc<Front>>,
+    State(gateway): State<Arc<Gateway>>,
     Extension(sender): Extension<Identity>,
     uri: Uri,
 ) -> Result<Response, Problem> {
     let NamespaceOptions { prefix } = query::parse(uri.query())?;
-    let metrics = front
+    let metrics = gateway
         .service
         .show_namespace_metrics(sender, &prefix)
         .await?;

@@ -18,18 +18,18 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::{
-    Front,
+    Gateway,
     error::Problem,
     openapi::{ConditionParameters, IdempotencyKey, IfNoneMatch},
     operations,
     request::{
-        AGE, CommonOptions, ConditionalWrite, Namespace, NoOptions, Place, Read, ReadOptions, Ttl,
-        Value, Write, is_known,
+        AGE, CommonOptions, ConditionalWrite, KeyPath, Namespace, NoOptions, Read, ReadOptions,
+        Ttl, Value, Write, is_known,
     },
 };
 
 /// The methods of a key.
-pub(super) fn methods() -> MethodRouter<Arc<Front>> {
+pub(super) fn methods() -> MethodRouter<Arc<Gateway>> {
     routing::get(get)
         .put(put)
         .delete(delete)
@@ -66,7 +66,7 @@ pub(super) struct GetOptions {
     get,
     path = "/v1/kv/{namespace}/{key}",
     tag = "keys",
-    params(Place, GetOptions, ReadOptions, IfNoneMatch),
+    params(KeyPath, GetOptions, ReadOptions, IfNoneMatch),
     responses(
         (status = 200, description = "The value, or the entry with `meta`", content(
             (Vec<u8> = "application/octet-stream"),
@@ -76,7 +76,7 @@ pub(super) struct GetOptions {
     )
 )]
 pub(super) async fn get(
-    place: Place,
+    place: KeyPath,
     read: Read<GetOptions>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
@@ -151,7 +151,7 @@ pub(super) struct Stored {
     put,
     path = "/v1/kv/{namespace}/{key}",
     tag = "keys",
-    params(Place, LifetimeOptions, CommonOptions, ConditionParameters, IdempotencyKey),
+    params(KeyPath, LifetimeOptions, CommonOptions, ConditionParameters, IdempotencyKey),
     request_body(content_type = "application/octet-stream"),
     responses(
         (status = 200, description = "The key has a new value", body = Stored),
@@ -159,7 +159,7 @@ pub(super) struct Stored {
     )
 )]
 pub(super) async fn put(
-    place: Place,
+    place: KeyPath,
     ConditionalWrite { write, condition }: ConditionalWrite<LifetimeOptions>,
     Value(value): Value,
 ) -> Result<Response, Problem> {
@@ -203,11 +203,11 @@ impl From<DeleteReply> for Deleted {
     delete,
     path = "/v1/kv/{namespace}/{key}",
     tag = "keys",
-    params(Place, CommonOptions, ConditionParameters, IdempotencyKey),
+    params(KeyPath, CommonOptions, ConditionParameters, IdempotencyKey),
     responses((status = 200, description = "The key does not exist any more", body = Deleted))
 )]
 pub(super) async fn delete(
-    place: Place,
+    place: KeyPath,
     ConditionalWrite { write, condition }: ConditionalWrite<NoOptions>,
 ) -> Result<Json<Deleted>, Problem> {
     let delete = types::Delete {
@@ -229,11 +229,11 @@ pub(super) struct Touched {
     patch,
     path = "/v1/kv/{namespace}/{key}",
     tag = "keys",
-    params(Place, LifetimeOptions, CommonOptions, IdempotencyKey),
+    params(KeyPath, LifetimeOptions, CommonOptions, IdempotencyKey),
     responses((status = 200, description = "The key has a new expiry", body = Touched))
 )]
 pub(super) async fn touch(
-    Place { namespace, key }: Place,
+    KeyPath { namespace, key }: KeyPath,
     Write { options, client }: Write<LifetimeOptions>,
 ) -> Result<Json<Touched>, Problem> {
     let lifetime = options.lifetime()?;

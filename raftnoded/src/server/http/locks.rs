@@ -9,7 +9,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::{
     error::Problem,
-    request::{LeaseTtl, Place, Sender, TIMEOUT, Timeout, Ttl, Value, query},
+    request::{KeyPath, LeaseTtl, Sender, TIMEOUT, Timeout, Ttl, Value, query},
 };
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -42,13 +42,13 @@ pub(super) struct Lock {
     post,
     path = "/v1/locks/{namespace}/{key}",
     tag = "locks",
-    params(Place, LockOptions),
+    params(KeyPath, LockOptions),
     request_body(content_type = "application/octet-stream"),
     responses((status = 200, description = "You hold the lock", body = Lock))
 )]
 pub(super) async fn acquire(
     Sender(client): Sender,
-    Place { namespace, key }: Place,
+    KeyPath { namespace, key }: KeyPath,
     uri: Uri,
     Value(value): Value,
 ) -> Result<Json<Lock>, Problem> {

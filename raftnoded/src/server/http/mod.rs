@@ -31,7 +31,7 @@ use axum::{
 };
 use tower_http::cors::CorsLayer;
 
-use super::Front;
+use super::Gateway;
 use error::Problem;
 
 pub(super) use connection::Server;
@@ -39,7 +39,7 @@ pub(super) use connection::Server;
 /// How long a preflight request stays valid.
 const PREFLIGHT: std::time::Duration = std::time::Duration::from_secs(600);
 
-fn router(front: Arc<Front>) -> Router {
+fn router(gateway: Arc<Gateway>) -> Router {
     let router = health_routes()
         .route(
             "/v1/kv/{namespace}",
@@ -71,19 +71,19 @@ fn router(front: Arc<Front>) -> Router {
         .route("/v1/status", get(health::status))
         .route("/v1/openapi.json", get(openapi::document));
     let router = with_fallbacks(router);
-    let router = match front.origins.is_empty() {
+    let router = match gateway.origins.is_empty() {
         true => router,
-        false => router.layer(cors(&front.origins)),
+        false => router.layer(cors(&gateway.origins)),
     };
-    router.with_state(front)
+    router.with_state(gateway)
 }
 
 /// Returns a router for health checks and metrics only.
-fn health_router(front: Arc<Front>) -> Router {
-    with_fallbacks(health_routes()).with_state(front)
+fn health_router(gateway: Arc<Gateway>) -> Router {
+    with_fallbacks(health_routes()).with_state(gateway)
 }
 
-fn health_routes() -> Router<Arc<Front>> {
+fn health_routes() -> Router<Arc<Gateway>> {
     Router::new()
         .route("/livez", get(health::live))
         .route("/readyz", get(health::ready))
@@ -91,7 +91,7 @@ fn health_routes() -> Router<Arc<Front>> {
 }
 
 /// Explains requests that match no route.
-fn with_fallbacks(router: Router<Arc<Front>>) -> Router<Arc<Front>> {
+fn with_fallbacks(router: Router<Arc<Gateway>>) -> Router<Arc<Gateway>> {
     router
         .fallback(async || Problem::not_found())
         .method_not_allowed_fallback(async || Problem::method_not_allowed())

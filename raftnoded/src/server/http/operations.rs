@@ -15,7 +15,7 @@ use utoipa::{IntoParams, ToSchema};
 use super::{
     error::Problem,
     openapi::IdempotencyKey,
-    request::{CommonOptions, Document, Place, Ttl, Write},
+    request::{CommonOptions, Document, KeyPath, Ttl, Write},
 };
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -33,15 +33,15 @@ pub(super) struct Options {
     #[param(value_type = Option<Ttl>)]
     ttl: Option<Ttl>,
     /// For `bloom-create`: the number of items.
-    #[serde(default = "hundred")]
+    #[serde(default = "default_capacity")]
     #[param(default = 100, minimum = 1, maximum = 100_000_000)]
     capacity: u64,
     /// For `bloom-create`: the maximum share of other items that the filter confirms.
-    #[serde(default = "one_percent")]
+    #[serde(default = "default_error_rate")]
     #[param(default = 0.01, exclusive_minimum = 0.0, exclusive_maximum = 1.0)]
     error_rate: f64,
     /// For `bloom-create`: how much larger the filter gets when it is full; 0 if it must not grow.
-    #[serde(default = "two")]
+    #[serde(default = "default_expansion")]
     #[param(default = 2)]
     expansion: u32,
 }
@@ -71,15 +71,15 @@ fn one() -> i64 {
     1
 }
 
-fn two() -> u32 {
+fn default_expansion() -> u32 {
     2
 }
 
-fn hundred() -> u64 {
+fn default_capacity() -> u64 {
     100
 }
 
-fn one_percent() -> f64 {
+fn default_error_rate() -> f64 {
     0.01
 }
 
@@ -201,15 +201,15 @@ pub(super) enum Done {
     path = "/v1/kv/{namespace}/{key}",
     tag = "keys",
     operation_id = "operate",
-    params(Place, Options, CommonOptions, IdempotencyKey),
+    params(KeyPath, Options, CommonOptions, IdempotencyKey),
     request_body = Option<Items>,
     responses((status = 200, description = "The result of the operation", body = Done))
 )]
 pub(super) async fn run(
-    Place {
+    KeyPath {
         namespace: name,
         key,
-    }: Place,
+    }: KeyPath,
     Write { options, client }: Write<Options>,
     Document(document): Document,
 ) -> Result<Json<Done>, Problem> {

@@ -30,7 +30,7 @@ use sha2::{Digest, Sha256};
 use tower_http::timeout::{TimeoutBody, TimeoutError};
 use utoipa::{IntoParams, ToSchema};
 
-use super::{Front, error::Problem, openapi::NamespaceName};
+use super::{Gateway, error::Problem, openapi::NamespaceName};
 use crate::{server::MAX_TIMEOUT, service::Identity};
 
 /// Names a write, so that a retry is not applied again.
@@ -69,11 +69,14 @@ fn unauthenticated(message: &str) -> Error {
 /// A client with the rights of the sender.
 pub(super) struct Sender(pub(super) Client);
 
-impl FromRequestParts<Arc<Front>> for Sender {
+impl FromRequestParts<Arc<Gateway>> for Sender {
     type Rejection = Problem;
 
-    async fn from_request_parts(parts: &mut Parts, front: &Arc<Front>) -> Result<Self, Problem> {
-        identity(parts).map(|sender| Self(front.client(sender)))
+    async fn from_request_parts(
+        parts: &mut Parts,
+        gateway: &Arc<Gateway>,
+    ) -> Result<Self, Problem> {
+        identity(parts).map(|sender| Self(gateway.client(sender)))
     }
 }
 
@@ -95,7 +98,7 @@ pub(super) struct Namespace(
 /// A key in the path: everything behind the namespace, decoded once.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Path)]
-pub(super) struct Place {
+pub(super) struct KeyPath {
     /// The namespace.
     #[param(value_type = NamespaceName)]
     pub(super) namespace: String,
@@ -124,7 +127,7 @@ impl<S: Sync> FromRequestParts<S> for Namespace {
     }
 }
 
-impl<S: Sync> FromRequestParts<S> for Place {
+impl<S: Sync> FromRequestParts<S> for KeyPath {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
@@ -259,10 +262,13 @@ pub(super) struct Read<T> {
     pub(super) client: Client,
 }
 
-impl<T: DeserializeOwned> FromRequestParts<Arc<Front>> for Read<T> {
+impl<T: DeserializeOwned> FromRequestParts<Arc<Gateway>> for Read<T> {
     type Rejection = Problem;
 
-    async fn from_request_parts(parts: &mut Parts, front: &Arc<Front>) -> Result<Self, Problem> {
+    async fn from_request_parts(
+        parts: &mut Parts,
+        gateway: &Arc<Gateway>,
+    ) -> Result<Self, Problem> {
         let (how, options): (ReadOptions, T) =
             query::parse_shared(parts.uri.query(), &["consistency", "max_age", "timeout"])?;
         let max_age = how.max_age.map(|age| age.0);
@@ -276,7 +282,7 @@ impl<T: DeserializeOwned> FromRequestParts<Arc<Front>> for Read<T> {
                     Consistency::Stale { max_age }
                 }
             },
-            client: front.client(identity(parts)?).with_timeout(how.timeout.0),
+            client: gateway.client(identity(parts)?).with_timeout(how.timeout.0),
         })
     }
 }
@@ -288,10 +294,10 @@ pub(super) struct Write<T> {
 }
 
 impl<T: DeserializeOwned> Write<T> {
-    fn new(parts: &Parts, front: &Front) -> Result<Self, Problem> {
+    fn new(parts: &Parts, gateway: &Gateway) -> Result<Self, Problem> {
         let (how, options): (CommonOptions, T) =
             query::parse_shared(parts.uri.query(), &["timeout"])?;
-        let client = front.client(identity(parts)?).with_timeout(how.timeout.0);
+        let client = gateway.client(identity(parts)?).with_timeout(how.timeout.0);
         let client = match idempotency_key(&parts.headers)? {
             Some(id) => client.with_tag(Some(Tag::Once(id))),
             None => client,
@@ -300,16 +306,19 @@ impl<T: DeserializeOwned> Write<T> {
     }
 }
 
-impl<T: DeserializeOwned> FromRequestParts<Arc<Front>> for Write<T> {
+impl<T: DeserializeOwned> FromRequestParts<Arc<Gateway>> for Write<T> {
     type Rejection = Problem;
 
-    async fn from_request_parts(parts: &mut Parts, front: &Arc<Front>) -> Result<Self, Problem> {
+    async fn from_request_parts(
+        parts: &mut Parts,
+        gateway: &Arc<Gateway>,
+    ) -> Result<Self, Problem> {
         if condition(&parts.headers)?.is_some() {
             return Err(Problem::invalid(
                 "this request takes no If-Match or If-None-Match",
             ));
         }
-        Self::new(parts, front)
+        Self::new(parts, gateway)
     }
 }
 
@@ -319,13 +328,16 @@ pub(super) struct ConditionalWrite<T> {
     pub(super) condition: Option<Condition>,
 }
 
-impl<T: DeserializeOwned> FromRequestParts<Arc<Front>> for ConditionalWrite<T> {
+impl<T: DeserializeOwned> FromRequestParts<Arc<Gateway>> for ConditionalWrite<T> {
     type Rejection = Problem;
 
-    async fn from_request_parts(parts: &mut Parts, front: &Arc<Front>) -> Result<Self, Problem> {
+    async fn from_request_parts(
+        parts: &mut Parts,
+        gateway: &Arc<Gateway>,
+    ) -> Result<Self, Problem> {
         Ok(Self {
             condition: condition(&parts.headers)?,
-            write: Write::new(parts, front)?,
+            write: Write::new(parts, gateway)?,
         })
     }
 }
@@ -385,11 +397,11 @@ pub(super) fn is_known(headers: &HeaderMap, current: Revision) -> bool {
 /// A body that is stored as a value.
 pub(super) struct Value(pub(super) Bytes);
 
-impl FromRequest<Arc<Front>> for Value {
+impl FromRequest<Arc<Gateway>> for Value {
     type Rejection = Problem;
 
-    async fn from_request(request: Request<Body>, front: &Arc<Front>) -> Result<Self, Problem> {
-        let limit = front.service.bounds().max_value_bytes;
+    async fn from_request(request: Request<Body>, gateway: &Arc<Gateway>) -> Result<Self, Problem> {
+        let limit = gateway.service.bounds().max_value_bytes;
         read(request, limit, "value").await.map(Self)
     }
 }
@@ -397,11 +409,11 @@ impl FromRequest<Arc<Front>> for Value {
 /// A body that is a JSON document.
 pub(super) struct Document(pub(super) Bytes);
 
-impl FromRequest<Arc<Front>> for Document {
+impl FromRequest<Arc<Gateway>> for Document {
     type Rejection = Problem;
 
-    async fn from_request(request: Request<Body>, front: &Arc<Front>) -> Result<Self, Problem> {
-        let limit = front.service.bounds().max_frame_bytes();
+    async fn from_request(request: Request<Body>, gateway: &Arc<Gateway>) -> Result<Self, Problem> {
+        let limit = gateway.service.bounds().max_frame_bytes();
         read(request, limit, "document").await.map(Self)
     }
 }

@@ -45,12 +45,12 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Front, rpc::GREETING};
+use super::{Gateway, rpc::HELLO_TIMEOUT};
 use crate::{
-    connections::{Place, Stranger},
+    connections::{Capacity, PendingLogin},
     service::{Caller, Identity, Protocol},
 };
-use commands::{Alone, Answer, Cursors, Pattern, Planned, Results, Scan};
+use commands::{Answer, Cursors, Pattern, Planned, Results, Scan, Unbatched};
 use pipeline::{Pipeline, only_read};
 use reply::{Reply, Version};
 use request::{Malformed, Parser, Request};
@@ -95,7 +95,7 @@ impl Backend {
 
 /// Serves connections.
 pub(super) struct Server {
-    front: Arc<Front>,
+    gateway: Arc<Gateway>,
     cursors: Cursors,
     /// The namespaces of the databases 0, 1, 2, ...
     databases: Arc<[String]>,
@@ -103,9 +103,9 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) fn new(front: Arc<Front>, databases: Vec<String>) -> Self {
+    pub(super) fn new(gateway: Arc<Gateway>, databases: Vec<String>) -> Self {
         Self {
-            front,
+            gateway,
             cursors: Cursors::new(),
             databases: databases.into(),
             last_id: AtomicI64::new(0),
@@ -117,11 +117,11 @@ impl Server {
     pub(super) async fn serve(
         &self,
         mut socket: Socket,
-        place: Place,
-        stranger: Stranger,
+        capacity: Capacity,
+        pending_login: PendingLogin,
         stopping: CancellationToken,
     ) -> io::Result<()> {
-        if place == Place::Taken {
+        if capacity == Capacity::Exceeded {
             socket
                 .write_all(b"-ERR max number of clients reached\r\n")
                 .await?;
@@ -132,13 +132,13 @@ impl Server {
             server: self,
             caller: Caller::new(&socket, Protocol::Redis),
             sender: Identity::Cluster,
-            backend: self.front.backend(Identity::Cluster),
-            stranger: self.front.service.keys().map(|_| stranger),
+            backend: self.gateway.backend(Identity::Cluster),
+            pending_login: self.gateway.service.keys().map(|_| pending_login),
             socket,
-            session: Session::new(&self.front, &self.databases, id),
+            session: Session::new(&self.gateway, &self.databases, id),
             output: BytesMut::new(),
         };
-        let ended = connection.converse(stopping).await;
+        let ended = connection.serve_requests(stopping).await;
         connection.flush().await?;
         connection.socket.shutdown().await?;
         ended
@@ -231,7 +231,7 @@ struct Connection<'a> {
     sender: Identity,
     backend: Arc<Backend>,
     /// Present until the client of a closed cluster has sent a valid token.
-    stranger: Option<Stranger>,
+    pending_login: Option<PendingLogin>,
     socket: Socket,
     session: Session,
     /// Replies that were not sent yet.
@@ -264,18 +264,18 @@ impl Connection<'_> {
         request: &Request,
         token: Option<Result<Token, InvalidToken>>,
     ) -> Option<Reply> {
-        let service = &self.server.front.service;
+        let service = &self.server.gateway.service;
         service.keys()?;
         let code = match token {
             Some(_) => "WRONGPASS",
-            None if self.stranger.is_none() => return None,
+            None if self.pending_login.is_none() => return None,
             None => "NOAUTH",
         };
         match service.authenticate(self.caller, token).await {
             Ok(sender) => {
-                self.stranger = None;
+                self.pending_login = None;
                 self.sender = sender;
-                self.backend = self.server.front.backend(sender);
+                self.backend = self.server.gateway.backend(sender);
                 self.session.log_in(service.account(sender).as_deref());
                 let is_auth = request.first()?.eq_ignore_ascii_case(b"auth");
                 is_auth.then_some(Reply::OK)
@@ -291,7 +291,7 @@ impl Connection<'_> {
     async fn plan(&mut self, request: Request, steps: &mut Vec<Step>) -> Planned {
         let before = steps.len();
         let planned = commands::plan(&mut self.session, request, steps);
-        let service = &self.server.front.service;
+        let service = &self.server.gateway.service;
         match service.check_steps(self.sender, &steps[before..]).await {
             Ok(()) => planned,
             Err(error) => {
@@ -301,10 +301,10 @@ impl Connection<'_> {
         }
     }
 
-    async fn converse(&mut self, stopping: CancellationToken) -> io::Result<()> {
+    async fn serve_requests(&mut self, stopping: CancellationToken) -> io::Result<()> {
         let mut parser = Parser::new(self.session.bounds.max_frame_bytes());
         let mut input = BytesMut::new();
-        let login_deadline = Instant::now() + GREETING;
+        let login_deadline = Instant::now() + HELLO_TIMEOUT;
         while !self.session.closing && !stopping.is_cancelled() {
             let mut requests = Vec::new();
             let mut bytes = 0;
@@ -328,7 +328,7 @@ impl Connection<'_> {
                 return Ok(());
             }
             self.flush().await?;
-            let needs_login = self.stranger.is_some();
+            let needs_login = self.pending_login.is_some();
             if needs_login && input.len() > MAX_HANDSHAKE_BYTES {
                 self.write(&Reply::Error(
                     "NOAUTH send AUTH before a large command".to_owned(),
@@ -360,7 +360,7 @@ impl Connection<'_> {
             if self.session.closing {
                 break;
             }
-            let is_closed = self.server.front.service.keys().is_some();
+            let is_closed = self.server.gateway.service.keys().is_some();
             let token = is_closed.then(|| take_token(&mut request)).flatten();
             if token.is_some() {
                 // The commands before it have the rights of the former user.
@@ -374,10 +374,14 @@ impl Connection<'_> {
             let pending = match planned {
                 Planned::Reply(reply) => Pending::Ready(reply),
                 Planned::Steps(count, answer) => Pending::Waiting(count, answer),
-                Planned::Alone(alone) => {
+                Planned::Unbatched(command) => {
                     batch.bytes = bytes;
                     self.finish(std::mem::take(&mut batch)).await?;
-                    Pending::Ready(self.run_alone(alone).await.unwrap_or_else(|error| error))
+                    Pending::Ready(
+                        self.run_unbatched(command)
+                            .await
+                            .unwrap_or_else(|error| error),
+                    )
                 }
             };
             batch.replies.push((self.session.version, pending));
@@ -418,16 +422,16 @@ impl Connection<'_> {
         Ok(())
     }
 
-    async fn run_alone(&mut self, alone: Alone) -> Result<Reply, Reply> {
+    async fn run_unbatched(&mut self, command: Unbatched) -> Result<Reply, Reply> {
         let backend = Arc::clone(&self.backend);
-        match alone {
-            Alone::Count(namespace) => {
+        match command {
+            Unbatched::Count(namespace) => {
                 let count = backend.client.namespace(namespace).count("").await;
                 let count = existing(count)?.unwrap_or_default();
                 Ok(Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX)))
             }
-            Alone::Flush(namespaces) => backend.flush(namespaces).await,
-            Alone::Watch(keys) => {
+            Unbatched::Flush(namespaces) => backend.flush(namespaces).await,
+            Unbatched::Watch(keys) => {
                 let found = backend.client.get_many(keys.clone()).await;
                 let found = found.map_err(|error| Reply::from(&error))?;
                 let comparisons = keys.into_iter().zip(found).map(|(get, entry)| {
@@ -441,14 +445,14 @@ impl Connection<'_> {
                 });
                 self.session.watch(comparisons.collect())
             }
-            Alone::Exec(transaction) => self.run_transaction(transaction).await,
-            Alone::Txn(txn) => match backend.client.write(txn).await {
+            Unbatched::Exec(transaction) => self.run_transaction(transaction).await,
+            Unbatched::Txn(txn) => match backend.client.write(txn).await {
                 Ok(reply) => Ok(Reply::Integer(reply.succeeded.into())),
                 Err(error) => Err(Reply::from(&error)),
             },
-            Alone::Scan(scan) => self.server.scan(&backend.client, scan).await,
-            Alone::Keys(namespace, pattern) => backend.keys(namespace, pattern).await,
-            Alone::Info => {
+            Unbatched::Scan(scan) => self.server.scan(&backend.client, scan).await,
+            Unbatched::Keys(namespace, pattern) => backend.keys(namespace, pattern).await,
+            Unbatched::Info => {
                 let namespaces = backend.client.namespaces().await;
                 let namespaces = namespaces.map_err(|error| Reply::from(&error))?;
                 Ok(Reply::text(commands::info(&self.session, &namespaces)))
@@ -475,7 +479,9 @@ impl Connection<'_> {
                 match commands::plan_queued(&mut self.session, request, &mut steps) {
                     Planned::Reply(reply) => Pending::Ready(reply),
                     Planned::Steps(count, answer) => Pending::Waiting(count, answer),
-                    Planned::Alone(_) => Pending::Ready(Reply::error("it does not work in MULTI")),
+                    Planned::Unbatched(_) => {
+                        Pending::Ready(Reply::error("it does not work in MULTI"))
+                    }
                 },
             );
         }

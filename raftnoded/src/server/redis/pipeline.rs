@@ -164,7 +164,7 @@ async fn run_together(client: &Client, submissions: Vec<Submission>) {
             }
         }
         // For example on a full disk, which accepts deletes.
-        Err(error) if replies.len() > 1 && is_about_the_content(&error) => {
+        Err(error) if replies.len() > 1 && is_content_error(&error) => {
             for (count, reply) in replies {
                 let own = steps.by_ref().take(count).collect();
                 let (mut own, results) = perform(client, own).await;
@@ -184,7 +184,7 @@ async fn run_together(client: &Client, submissions: Vec<Submission>) {
 
 /// Whether a request was rejected because of what it contains. Nothing was changed, and a part of it may
 /// be accepted.
-fn is_about_the_content(error: &Error) -> bool {
+fn is_content_error(error: &Error) -> bool {
     matches!(
         error,
         Error::ReadOnly { .. } | Error::TooLarge { .. } | Error::Invalid { .. }

@@ -9,7 +9,7 @@ use super::{
     reply::{Reply, Version},
     request::Request,
 };
-use crate::{server::Front, service::Bounds, state_machine::Account};
+use crate::{server::Gateway, service::Bounds, state_machine::Account};
 
 /// The number of databases that clients know, as in Redis.
 const DATABASES: usize = 16;
@@ -19,7 +19,7 @@ const MAX_WATCHED: usize = 16 * 1024;
 
 /// The state of a connection.
 pub(super) struct Session {
-    pub(super) front: Arc<Front>,
+    pub(super) gateway: Arc<Gateway>,
     pub(super) bounds: Bounds,
     pub(super) id: i64,
     pub(super) version: Version,
@@ -48,10 +48,10 @@ pub(super) struct Transaction {
 }
 
 impl Session {
-    pub(super) fn new(front: &Arc<Front>, numbered: &Arc<[String]>, id: i64) -> Self {
+    pub(super) fn new(gateway: &Arc<Gateway>, numbered: &Arc<[String]>, id: i64) -> Self {
         let mut session = Self {
-            front: Arc::clone(front),
-            bounds: *front.service.bounds(),
+            gateway: Arc::clone(gateway),
+            bounds: *gateway.service.bounds(),
             id,
             version: Version::Two,
             name: Bytes::new(),
@@ -166,7 +166,7 @@ impl Session {
 
     pub(super) fn reset(&mut self) -> Result<Reply, Reply> {
         let home = self.home.take();
-        *self = Self::new(&self.front, &self.numbered, self.id);
+        *self = Self::new(&self.gateway, &self.numbered, self.id);
         self.home = home;
         self.namespace = self.database(0);
         Ok(Reply::Text("RESET"))

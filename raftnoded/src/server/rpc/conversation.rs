@@ -8,7 +8,7 @@
 //! cancels it. At the limit, cancellations are not read either.
 //!
 //! The task of a write checks whether there is memory for it. So the conversation lets these tasks run
-//! after each [`BYTES_AT_A_TIME`]. Otherwise it would hold many requests that are then rejected.
+//! after each [`YIELD_AFTER_BYTES`]. Otherwise it would hold many requests that are then rejected.
 
 use std::{collections::HashMap, io};
 
@@ -19,11 +19,11 @@ use tokio::sync::mpsc;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 /// How many bytes of requests to read before their tasks run.
-const BYTES_AT_A_TIME: u64 = 64 << 10;
+const YIELD_AFTER_BYTES: u64 = 64 << 10;
 
 /// Answers the requests of a connection until it closes. After `stopping` is cancelled, reads no more
 /// requests, and closes the connection when the client has all replies.
-pub(super) async fn converse<Req, Resp, F>(
+pub(super) async fn serve_requests<Req, Resp, F>(
     mut connection: Connection<ClientMessage<Req>, Response<Resp>>,
     limit: usize,
     stopping: CancellationToken,
@@ -63,7 +63,7 @@ where
                         .map(move |reply| drop(done.send((id, reply.ok()))));
                     running.insert(id, AbortOnDropHandle::new(tokio::spawn(task)));
                     let received = connection.codec().received();
-                    if received - paused_at >= BYTES_AT_A_TIME {
+                    if received - paused_at >= YIELD_AFTER_BYTES {
                         paused_at = received;
                         tokio::task::yield_now().await;
                     }

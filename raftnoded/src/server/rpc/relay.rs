@@ -11,8 +11,8 @@ use std::{io, time::Duration};
 
 use common::{
     transport::{
-        self, Connection, Credentials, Hello, HelloReply, MAX_HANDSHAKE_BYTES, Socket, framed,
-        in_words,
+        self, Connection, Credentials, Hello, HelloReply, MAX_HANDSHAKE_BYTES, Socket,
+        describe_io_error, framed,
     },
     types::{Member, NodeId},
 };
@@ -39,7 +39,7 @@ pub(super) async fn relay(
     let mut member = match opened.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
         Ok(member) => member,
         Err(error) => {
-            let reason = in_words(&error);
+            let reason = describe_io_error(&error);
             client.send(HelloReply::Unreachable { reason }).await?;
             return client.close().await;
         }

@@ -6,7 +6,7 @@
 //!
 //! # Invariants
 //!
-//! - [`restore`] and [`transplant`] change the engine only if the whole snapshot is valid.
+//! - [`restore`] and [`restore_as`] change the engine only if the whole snapshot is valid.
 //! - A record with an unknown key is an error, even if its checksum matches.
 
 mod writer;
@@ -122,7 +122,7 @@ pub fn restore(
 ///
 /// # Errors
 /// The engine keeps its old content on all errors.
-pub fn transplant(
+pub fn restore_as(
     stream: impl Read,
     engine: &dyn Engine,
     header: &Header,

@@ -160,7 +160,7 @@ impl Model {
             }
         }
         let reply = self.execute(command);
-        let place = (after(self.clock, ONCE_KEPT), id);
+        let place = (after(self.clock, ONCE_RETENTION), id);
         self.single.insert(place, (command.clone(), reply.clone()));
         reply
     }
@@ -259,7 +259,7 @@ impl Model {
                     self.dropped.insert(space.id, space.items);
                 }
                 let kind = EventKind::NamespaceDeleted;
-                self.tell(kind, &namespace, &Bytes::new(), None, None);
+                self.emit(kind, &namespace, &Bytes::new(), None, None);
                 Outcome::Deleted(deleted(keys))
             }
             Command::GrantLease(GrantLease { ttl }) => {
@@ -434,9 +434,9 @@ impl Model {
         };
         let replaced = self.space(name)?.items.insert(key.clone(), item);
         if let (Some(expired), None) = (&replaced, &found) {
-            self.tell(EventKind::Expire, name, key, None, Some(&expired.entry));
+            self.emit(EventKind::Expire, name, key, None, Some(&expired.entry));
         }
-        self.tell(EventKind::Put, name, key, Some(&entry), before);
+        self.emit(EventKind::Put, name, key, Some(&entry), before);
         Ok(PutReply {
             revision: self.index,
             version,
@@ -723,7 +723,7 @@ impl Model {
             true => EventKind::Delete,
             false => EventKind::Expire,
         };
-        self.tell(kind, namespace, key, None, Some(&item.entry));
+        self.emit(kind, namespace, key, None, Some(&item.entry));
     }
 
     fn operate(&mut self, operation: &Operation) -> Result<TxnResult, Rejection> {
@@ -877,7 +877,7 @@ impl Model {
         }
     }
 
-    fn tell(
+    fn emit(
         &mut self,
         kind: EventKind,
         namespace: &str,

@@ -147,7 +147,7 @@ fn another_cluster_starts_with_paused_schedules() {
     let copied = Store::new(TestEngine::memory());
     restore(&copy[..], &**copied.engine(), None).unwrap();
     let moved = Store::new(TestEngine::memory());
-    transplant(&stream[..], &**moved.engine(), &header).unwrap();
+    restore_as(&stream[..], &**moved.engine(), &header).unwrap();
     for (store, paused) in [(store, false), (copied, true), (moved, true)] {
         let schedules = schedules(&**store.engine()).unwrap();
         assert_eq!(schedules[0].paused, paused);

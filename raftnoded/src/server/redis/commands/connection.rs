@@ -173,8 +173,8 @@ pub(super) fn role(_: &mut Session, _: Request) -> Plan<Reply> {
 /// Answers as a Redis Sentinel that names this member as the master, whatever its name. So a client
 /// whose sentinels are the members always finds one that works.
 pub(super) fn sentinel(session: &mut Session, request: Request) -> Plan<Reply> {
-    let welcome = session.front.service.welcome();
-    let address = session.front.service.client_address().to_owned();
+    let welcome = session.gateway.service.welcome();
+    let address = session.gateway.service.client_address().to_owned();
     let address = address
         .rsplit_once(':')
         .filter(|_| welcome.leader.is_some());
@@ -226,7 +226,7 @@ pub(super) fn sentinel(session: &mut Session, request: Request) -> Plan<Reply> {
 
 /// Returns the text of INFO, with the number of keys in each database.
 pub(in crate::server::redis) fn info(session: &Session, all: &[NamespaceInfo]) -> String {
-    let service = &session.front.service;
+    let service = &session.gateway.service;
     let port = service
         .client_address()
         .rsplit(':')

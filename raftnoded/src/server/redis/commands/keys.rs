@@ -9,7 +9,8 @@ use common::{
 };
 
 use super::{
-    Alone, Answer, Plan, Reply, Request, Results, Session, get as read, integer, mismatch, option,
+    Answer, Plan, Reply, Request, Results, Session, Unbatched, get as read, integer, mismatch,
+    option,
 };
 use crate::{
     server::redis::expiry::{self, Unit},
@@ -242,11 +243,11 @@ pub(super) fn pexpiretime(
     })
 }
 
-pub(super) fn watch(session: &mut Session, request: Request) -> Plan<Alone> {
+pub(super) fn watch(session: &mut Session, request: Request) -> Plan<Unbatched> {
     if session.in_transaction() {
         return Err(Reply::error("WATCH inside MULTI is not allowed"));
     }
     let keys = request[1..].iter();
     let keys = keys.map(|key| Get::new(&session.namespace, key.clone()));
-    Ok(Alone::Watch(keys.collect()))
+    Ok(Unbatched::Watch(keys.collect()))
 }

@@ -43,9 +43,9 @@ enum Handler {
     /// Needs only the state of the connection.
     Session(fn(&mut Session, Request) -> Plan<Reply>),
     /// Runs between two runs.
-    Alone(fn(&mut Session, Request) -> Plan<Alone>),
+    Unbatched(fn(&mut Session, Request) -> Plan<Unbatched>),
 }
-use Handler::{Alone as A, Session as C, Steps as S};
+use Handler::{Session as C, Steps as S, Unbatched as A};
 
 /// Names, and the number of arguments with the name: the least, if it is negative. Ordered by name.
 #[rustfmt::skip]
@@ -61,19 +61,19 @@ const COMMANDS: &[(&str, i64, Handler)] = &[
     ("client", -2, C(connection::client)),
     ("command", -1, C(connection::command)),
     ("config", -2, C(connection::config)),
-    ("dbsize", 1, A(|session, _| Ok(Alone::Count(session.namespace.clone())))),
+    ("dbsize", 1, A(|session, _| Ok(Unbatched::Count(session.namespace.clone())))),
     ("decr", 2, S(strings::decr)),
     ("decrby", 3, S(strings::decrby)),
     ("del", -2, S(keys::del)),
     ("discard", 1, C(|session, _| session.discard())),
     ("echo", 2, C(|_, mut request| Ok(Reply::maybe(request.pop())))),
-    ("exec", 1, A(|session, _| session.take_transaction().map(Alone::Exec))),
+    ("exec", 1, A(|session, _| session.take_transaction().map(Unbatched::Exec))),
     ("exists", -2, S(keys::exists)),
     ("expire", -3, S(keys::expire)),
     ("expireat", -3, S(keys::expireat)),
     ("expiretime", 2, S(keys::expiretime)),
-    ("flushall", -1, A(|session, _| Ok(Alone::Flush(session.databases())))),
-    ("flushdb", -1, A(|session, _| Ok(Alone::Flush(vec![session.namespace.clone()])))),
+    ("flushall", -1, A(|session, _| Ok(Unbatched::Flush(session.databases())))),
+    ("flushdb", -1, A(|session, _| Ok(Unbatched::Flush(vec![session.namespace.clone()])))),
     ("get", 2, S(strings::get)),
     ("getdel", 2, S(strings::getdel)),
     ("getex", -2, S(strings::getex)),
@@ -96,7 +96,7 @@ const COMMANDS: &[(&str, i64, Handler)] = &[
     ("hvals", 2, S(hashes::hvals)),
     ("incr", 2, S(strings::incr)),
     ("incrby", 3, S(strings::incrby)),
-    ("info", -1, A(|_, _| Ok(Alone::Info))),
+    ("info", -1, A(|_, _| Ok(Unbatched::Info))),
     ("keys", 2, A(scan::keys)),
     ("mget", -2, S(strings::mget)),
     ("mset", -3, S(strings::mset)),
@@ -145,11 +145,11 @@ pub(super) enum Planned {
     Reply(Reply),
     /// It has added this number of steps.
     Steps(usize, Answer),
-    Alone(Alone),
+    Unbatched(Unbatched),
 }
 
 /// A command that runs between two runs.
-pub(super) enum Alone {
+pub(super) enum Unbatched {
     /// Counts the keys of a namespace.
     Count(String),
     /// Deletes all keys of namespaces.
@@ -173,7 +173,7 @@ pub(super) fn plan(session: &mut Session, request: Request, steps: &mut Vec<Step
         }
     };
     if session.in_transaction() && !NEVER_QUEUED.contains(&name) {
-        if let Handler::Alone(_) = handler {
+        if let Handler::Unbatched(_) = handler {
             session.break_transaction();
             let name = name.to_uppercase();
             return Planned::Reply(Reply::error(format!("{name} does not work in MULTI")));
@@ -203,7 +203,7 @@ fn run(
 ) -> Planned {
     let planned = match handler {
         Handler::Session(reply) => reply(session, request).map(Planned::Reply),
-        Handler::Alone(alone) => alone(session, request).map(Planned::Alone),
+        Handler::Unbatched(alone) => alone(session, request).map(Planned::Unbatched),
         Handler::Steps(add) => {
             let before = steps.len();
             let answer = add(&session.namespace, request, steps);
@@ -288,7 +288,7 @@ impl Results {
 
     /// Returns why the next step was rejected, if it was.
     fn rejection(&self) -> Option<&Rejection> {
-        match self.0.front() {
+        match self.0.gateway() {
             Some(StepResult::Rejected(rejection)) => Some(rejection),
             _ => None,
         }

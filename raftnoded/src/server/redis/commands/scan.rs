@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::{Alone, Plan, Reply, Request, Session, integer, option, syntax_error};
+use super::{Plan, Reply, Request, Session, Unbatched, integer, option, syntax_error};
 
 /// The number of cursors that a member remembers.
 const MAX_CURSORS: usize = 16_384;
@@ -24,7 +24,7 @@ pub(in crate::server::redis) struct Scan {
     pub kind: Option<String>,
 }
 
-pub(super) fn scan(session: &mut Session, request: Request) -> Plan<Alone> {
+pub(super) fn scan(session: &mut Session, request: Request) -> Plan<Unbatched> {
     let cursor = str::from_utf8(&request[1]).ok();
     let cursor = cursor.and_then(|cursor| cursor.parse().ok());
     let mut scan = Scan {
@@ -50,12 +50,12 @@ pub(super) fn scan(session: &mut Session, request: Request) -> Plan<Alone> {
             _ => return Err(syntax_error()),
         }
     }
-    Ok(Alone::Scan(scan))
+    Ok(Unbatched::Scan(scan))
 }
 
-pub(super) fn keys(session: &mut Session, request: Request) -> Plan<Alone> {
+pub(super) fn keys(session: &mut Session, request: Request) -> Plan<Unbatched> {
     let pattern = Pattern::new(request[1].clone());
-    Ok(Alone::Keys(session.namespace.clone(), pattern))
+    Ok(Unbatched::Keys(session.namespace.clone(), pattern))
 }
 
 /// The positions of listings. A cursor of the protocol is a number, but our positions are keys.

@@ -7,7 +7,7 @@ use common::types::{
 };
 
 use super::{
-    Alone, Answer, Plan, Reply, Request, Session, arguments, get as read, integer, mismatch,
+    Answer, Plan, Reply, Request, Session, Unbatched, arguments, get as read, integer, mismatch,
     option, syntax_error, wrong_number,
 };
 use crate::server::redis::expiry::{self, Unit};
@@ -215,14 +215,14 @@ pub(super) fn mset(namespace: &str, request: Request, steps: &mut Vec<Step>) -> 
     }))
 }
 
-pub(super) fn msetnx(session: &mut Session, request: Request) -> Plan<Alone> {
+pub(super) fn msetnx(session: &mut Session, request: Request) -> Plan<Unbatched> {
     let pairs = pairs(&session.namespace, &request, "msetnx")?;
     let absent = |put: &Put| Comparison {
         namespace: put.namespace.clone(),
         key: put.key.clone(),
         target: Target::Exists(false),
     };
-    Ok(Alone::Txn(Txn {
+    Ok(Unbatched::Txn(Txn {
         compare: pairs.iter().map(absent).collect(),
         then: pairs.into_iter().map(Operation::Put).collect(),
         otherwise: Vec::new(),

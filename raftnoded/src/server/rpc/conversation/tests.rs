@@ -21,7 +21,7 @@ use tokio::{
 use super::*;
 
 /// Longer than any operation takes.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 type Far = Connection<Response<DataResponse>, ClientMessage<DataRequest>>;
 
@@ -81,7 +81,7 @@ async fn start(limit: usize, reply: usize) -> Server {
         }
     };
     let near = framed(near.into(), 1 << 20);
-    let conversation = converse(near, limit, stopping.clone(), answer);
+    let conversation = serve_requests(near, limit, stopping.clone(), answer);
     let ended = tokio::spawn(async move {
         // The client may have closed the connection first.
         let _ = conversation.await;
@@ -148,7 +148,7 @@ fn cancel(id: u64) -> ClientMessage<DataRequest> {
 }
 
 async fn until(what: &str, condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     while !condition() {
         assert!(Instant::now() < deadline, "{what}");
         tokio::time::sleep(Duration::from_millis(2)).await;
@@ -156,7 +156,7 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
 }
 
 async fn receive(far: &mut Far) -> Option<u64> {
-    let received = tokio::time::timeout(PATIENCE, far.next()).await;
+    let received = tokio::time::timeout(TEST_TIMEOUT, far.next()).await;
     let reply = received.expect("in time")?.expect("a reply");
     Some(reply.request_id)
 }
@@ -165,7 +165,7 @@ async fn receive(far: &mut Far) -> Option<u64> {
 async fn requests_beyond_the_bound_wait_and_each_is_answered_once() {
     let mut server = start(8, 10).await;
     for id in 0..200 {
-        server.far.feed(get(id, PATIENCE)).await.unwrap();
+        server.far.feed(get(id, TEST_TIMEOUT)).await.unwrap();
     }
     server.far.flush().await.unwrap();
     until("eight run", || {
@@ -188,7 +188,7 @@ async fn large_requests_are_taken_no_faster_than_their_tasks_start() {
     let mut server = start(100, 10).await;
     server.finish.add_permits(100);
     for id in 0..100 {
-        let message = get_key(id, vec![7; KEY], PATIENCE);
+        let message = get_key(id, vec![7; KEY], TEST_TIMEOUT);
         server.far.feed(message).await.unwrap();
     }
     server.far.flush().await.unwrap();
@@ -196,14 +196,17 @@ async fn large_requests_are_taken_no_faster_than_their_tasks_start() {
         receive(&mut server.far).await.expect("a reply");
     }
     let ahead = server.seen.ahead.load(Ordering::SeqCst);
-    assert!(ahead * KEY <= BYTES_AT_A_TIME as usize, "{ahead} requests");
+    assert!(
+        ahead * KEY <= YIELD_AFTER_BYTES as usize,
+        "{ahead} requests"
+    );
 }
 
 #[tokio::test]
 async fn a_cancelled_request_frees_its_place() {
     let mut server = start(4, 10).await;
     for id in 0..3 {
-        server.far.feed(get(id, PATIENCE)).await.unwrap();
+        server.far.feed(get(id, TEST_TIMEOUT)).await.unwrap();
     }
     for id in 0..3 {
         server.far.feed(cancel(id)).await.unwrap();
@@ -212,7 +215,7 @@ async fn a_cancelled_request_frees_its_place() {
         server.far.feed(cancel(1000 + id)).await.unwrap();
     }
     for id in 10..20 {
-        server.far.feed(get(id, PATIENCE)).await.unwrap();
+        server.far.feed(get(id, TEST_TIMEOUT)).await.unwrap();
     }
     server.far.flush().await.unwrap();
     until("four run", || {
@@ -234,9 +237,9 @@ async fn what_expired_makes_room_without_a_word_from_anyone() {
         server.far.feed(message).await.unwrap();
     }
     // A second request with the id of a running one is ignored.
-    server.far.feed(get(0, PATIENCE)).await.unwrap();
+    server.far.feed(get(0, TEST_TIMEOUT)).await.unwrap();
     for id in 10..14 {
-        server.far.feed(get(id, PATIENCE)).await.unwrap();
+        server.far.feed(get(id, TEST_TIMEOUT)).await.unwrap();
     }
     server.far.flush().await.unwrap();
     until("those behind are reached", || {
@@ -290,7 +293,7 @@ async fn requests_are_not_read_while_the_client_reads_no_replies() {
 async fn a_stopping_member_answers_requests_before_it_closes_the_connection() {
     let mut server = start(64, 100_000).await;
     for id in 0..20 {
-        server.far.feed(get(id, PATIENCE)).await.unwrap();
+        server.far.feed(get(id, TEST_TIMEOUT)).await.unwrap();
     }
     server.far.flush().await.unwrap();
     until("they run", || {
@@ -299,7 +302,7 @@ async fn a_stopping_member_answers_requests_before_it_closes_the_connection() {
     .await;
     server.stopping.cancel();
     // This request is not read, and must not affect the other replies.
-    server.far.send(get(99, PATIENCE)).await.unwrap();
+    server.far.send(get(99, TEST_TIMEOUT)).await.unwrap();
     server.finish.add_permits(100);
     let mut answered = Vec::new();
     while let Some(id) = receive(&mut server.far).await {
@@ -309,7 +312,7 @@ async fn a_stopping_member_answers_requests_before_it_closes_the_connection() {
     answered.retain(|id| *id < 20);
     assert_eq!(answered, (0..20).collect::<Vec<_>>());
     drop(server.far);
-    let ended = tokio::time::timeout(PATIENCE, server.ended).await;
+    let ended = tokio::time::timeout(TEST_TIMEOUT, server.ended).await;
     ended.expect("it ends").unwrap();
 }
 
