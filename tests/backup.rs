@@ -305,7 +305,11 @@ async fn damaged_and_foreign_backups_are_rejected_before_anything_is_written() {
         let mut damaged = good.clone();
         damaged[at] ^= 0x10;
         cases.push((format!("byte {at} flipped"), damaged, ""));
-        cases.push((format!("truncated to {at}"), good[..at].to_vec(), "truncated"));
+        cases.push((
+            format!("truncated to {at}"),
+            good[..at].to_vec(),
+            "truncated",
+        ));
     }
     let mut longer = good.clone();
     longer.push(0);

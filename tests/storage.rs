@@ -26,7 +26,7 @@ use wire::{Fault, Wire};
 
 const BUCKET: &str = "backups";
 
-/// An S3 server with an empty bucket, until it is dropped.
+/// A storage server with an empty bucket, until it is dropped.
 struct Server {
     process: Child,
     port: u16,
@@ -232,10 +232,42 @@ async fn google_cloud_storage_works() {
         ),
         ("GOOGLE_BEARER_TOKEN", "test".to_owned()),
     ];
-    let cluster = start(1, &[], &variables).await;
+    back_up_and_restore("gs", &variables).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn azure_works() {
+    let (port, key) = (free_port(), "dGVzdA==");
+    let packages = packages::node("storage");
+    let process = Command::new(packages.join("node_modules/.bin/azurite-blob"))
+        .args(["--inMemoryPersistence", "--disableTelemetry", "--blobPort"])
+        .arg(port.to_string())
+        .env("AZURITE_ACCOUNTS", format!("tests:{key}"))
+        .stdout(Stdio::null())
+        .spawn();
+    let process = process.expect("node is installed");
+    let _server = Server { process, port };
+    let endpoint = format!("http://127.0.0.1:{port}/tests");
+    let variables = [
+        ("AZURE_STORAGE_ACCOUNT_NAME", "tests".to_owned()),
+        ("AZURE_STORAGE_ACCOUNT_KEY", key.to_owned()),
+        ("AZURE_STORAGE_ENDPOINT", endpoint.clone()),
+    ];
+    wait_for("the server listens", async || curl(&[&endpoint])).await;
+    let mut create = Command::new("node");
+    create
+        .arg(packages.join("create_container.mjs"))
+        .arg(format!("{endpoint}/{BUCKET}"));
+    packages::run(create.envs(variables.clone()));
+    back_up_and_restore("az", &variables).await;
+}
+
+/// Makes two backups with several parts each, keeps one, and restores it.
+async fn back_up_and_restore(scheme: &str, variables: &[(&str, String)]) {
+    let cluster = start(1, &[], variables).await;
     fill(&cluster.client().await, 12, 1_000_000).await;
     let raftctl = cluster.raftctl(0);
-    let url = format!("gs://{BUCKET}/a");
+    let url = format!("{scheme}://{BUCKET}/a");
     let set = ["backup", "schedule", "set", "nightly", &url];
     ok(
         &raftctl,
@@ -246,7 +278,7 @@ async fn google_cloud_storage_works() {
     }
     let list = ok(&raftctl, &["backup", "ls", "nightly", "-o", "json"]).objects();
     assert_eq!(list.len(), 1, "{list:?}");
-    let restored = restore(&url, &variables).await;
+    let restored = restore(&url, variables).await;
     assert_equal(&cluster, 0, &restored).await;
 }
 
