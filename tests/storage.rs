@@ -174,9 +174,7 @@ async fn a_backup_is_made_although_its_member_the_leader_and_the_connection_fail
     cluster.settled().await;
     cluster.member(leader).kill();
     cluster.leader().await;
-    wire.set(Fault::Reset);
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    wire.set(Fault::None);
+    wire.reset_connections().await;
     let client = cluster.client().await;
     let last = wait_for("the backup is verified", async || {
         schedule(&client).await?.schedule.last

@@ -53,6 +53,14 @@ impl Wire {
         self.port
     }
 
+    /// Resets all open connections, and lets new ones work.
+    pub(super) async fn reset_connections(&self) {
+        self.set(Fault::Reset);
+        // Each connection has a receiver.
+        self.fault.closed().await;
+        self.set(Fault::None);
+    }
+
     pub(super) fn set(&self, fault: Fault) {
         self.fault.send_replace(fault);
     }
