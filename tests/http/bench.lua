@@ -7,5 +7,5 @@ function init()
 end
 
 function request()
-  return wrk.format(method, "/v1/kv/bench/k" .. math.random(0, 99999), nil, body)
+  return wrk.format(method, string.format("/v1/kv/bench/k%011d", math.random(0, 99999)), nil, body)
 end
