@@ -272,7 +272,7 @@ fn cloud(
     };
     let retry = RetryConfig {
         max_retries: usize::MAX,
-        retry_timeout: retry_timeout,
+        retry_timeout,
         ..RetryConfig::default()
     };
     // A part may take long. Only the environment names an endpoint, so HTTP is what the operator wants.

@@ -45,7 +45,7 @@ async fn a_member_that_is_too_old_is_skipped() {
     let client = Client::new(config([&old, &older, &young]));
     let began = Instant::now();
     assert_eq!(read(&client).await, Ok(3));
-    assert!(began.elapsed() < PATIENCE / 2);
+    assert!(began.elapsed() < TEST_TIMEOUT / 2);
     assert_eq!((old.requests(), older.requests()), (1, 1));
     // The next read starts at the member that replied.
     assert_eq!(read(&client).await, Ok(3));
@@ -72,7 +72,7 @@ async fn if_all_members_are_too_old_the_client_tries_until_its_timeout() {
     assert!(asked[0] + asked[1] < 100, "{asked:?}");
     // A running request finds a member that has caught up.
     let waiting = tokio::spawn({
-        let client = client.with_timeout(PATIENCE);
+        let client = client.with_timeout(TEST_TIMEOUT);
         async move { read(&client).await }
     });
     members[1].becomes(Greeting::Follows(None), Behaviour::Done);

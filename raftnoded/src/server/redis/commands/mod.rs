@@ -288,7 +288,7 @@ impl Results {
 
     /// Returns why the next step was rejected, if it was.
     fn rejection(&self) -> Option<&Rejection> {
-        match self.0.gateway() {
+        match self.0.front() {
             Some(StepResult::Rejected(rejection)) => Some(rejection),
             _ => None,
         }
