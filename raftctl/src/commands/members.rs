@@ -241,6 +241,12 @@ impl Changes<'_> {
         let request = RemoveMemberRequest { id, force };
         self.send(async |client| client.remove_member(request).await)
             .await?;
+        let local = self.session.credentials.as_ref().and_then(|it| it.only());
+        if local == Some(&seen.member.client_address) {
+            // The removed member stops, and no other one accepts its local token.
+            let effect = Effect::of(Change::Remove(seen), self.cluster);
+            return self.report("removed", &seen.member, effect.after);
+        }
         let wait = Some(self.session.timeout);
         self.finish("removed", id, wait, |cluster| cluster.member(id).is_none())
             .await
@@ -427,14 +433,19 @@ impl Changes<'_> {
         };
         bar.finish_and_clear();
         let seen = after.member(id).or_else(|| self.cluster.member(id));
-        let Some(member) = seen.map(|seen| &seen.member) else {
-            return Ok(());
-        };
+        seen.map_or(Ok(()), |seen| {
+            self.report(verb, &seen.member, Counts::of(after.voters))
+        })
+    }
+
+    /// Prints a changed member and the new quorum.
+    fn report(&self, verb: &str, member: &Member, counts: Counts) -> Result<(), Failure> {
+        let id = member.id;
         let Counts {
             voters,
             quorum,
             tolerates,
-        } = Counts::of(after.voters);
+        } = counts;
         let record = Record::new()
             .field("name", &member.name)
             .field("id", Value::Id(id))
