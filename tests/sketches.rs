@@ -118,6 +118,8 @@ async fn visitors_are_counted_through_any_member_and_protocol() {
     raftctl
         .run(&["hll", "count", "default", "monday"])
         .prints("3\n");
+    let list = raftctl.run(&["ls", "default"]).text();
+    assert!(list.contains("HyperLogLog with about 3 elements"), "{list}");
 
     // An element in both counts once.
     let both = raftctl.run(&["hll", "count", "default", "monday", "tuesday"]);

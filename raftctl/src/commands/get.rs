@@ -11,7 +11,7 @@ use serde_json::json;
 use super::{
     Session,
     args::{KeyArgs, ReadArgs},
-    bloom,
+    bloom, hll,
 };
 use crate::output::{
     Failure, Format, Record, Tone, Value,
@@ -88,12 +88,13 @@ pub(super) fn entry(namespace: &str, entry: &Entry) -> Record {
 
 /// Returns an entry with another form of its value.
 fn entry_with(namespace: &str, entry: &Entry, name: &'static str, value: Value) -> Record {
+    let filter = entry.bloom.as_deref().map(bloom::summary);
     Record::new()
         .json("namespace", namespace)
         .field("key", &entry.key)
         .tone(Tone::Accent)
         .field(name, value)
-        .shown(entry.bloom.as_deref().map(bloom::summary))
+        .shown(filter.or_else(|| hll::summary(&entry.value)))
         .last()
         .field("revision", Value::Id(entry.revision))
         .field("version", entry.version)

@@ -126,3 +126,9 @@ pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Fail
         }
     }
 }
+
+/// Describes a value in a list of keys, if it is a HyperLogLog.
+pub(super) fn summary(value: &[u8]) -> Option<String> {
+    let elements = counted(HyperLogLog::parse(value)?.count(), "element");
+    Some(format!("HyperLogLog with about {elements}"))
+}
