@@ -65,7 +65,7 @@ impl Small {
         let alarm = status
             .alarms
             .iter()
-            .find(|alarm| alarm.contains("takes no writes"));
+            .find(|alarm| alarm.contains("rejects writes"));
         assert!(alarm.is_some(), "{:?}", status.alarms);
     }
 
@@ -237,7 +237,7 @@ async fn writes_are_rejected_while_a_majority_of_disks_is_full() {
         .raftctl(others[0])
         .run(&["put", "default", "kept", "x"]);
     assert!(run.code != 0, "{run:?}");
-    assert!(run.stderr.contains("takes no writes"), "{run:?}");
+    assert!(run.stderr.contains("rejects writes"), "{run:?}");
     // Deletes free space and are still possible.
     let delete = Delete::new("default", vec!["gone".into()]);
     let deleted = client.write(delete).await.expect("delete");

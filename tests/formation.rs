@@ -115,7 +115,7 @@ async fn a_member_reports_that_it_waits_for_the_others() {
         panic!("{refused:?}");
     };
     assert!(
-        reason.contains("n1 waits for the other members"),
+        reason.contains("n1 is waiting for the other members"),
         "{reason}"
     );
     wait_for("the missing members are logged", async || {

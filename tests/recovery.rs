@@ -150,7 +150,10 @@ async fn missing_and_damaged_directories_are_not_recovered() {
     fs::create_dir(&empty).unwrap();
     let refused = recover(&empty, &[]);
     assert_eq!(refused.code, 3, "{refused:?}");
-    assert!(refused.stderr.contains("no data directory"), "{refused:?}");
+    assert!(
+        refused.stderr.contains("not a data directory"),
+        "{refused:?}"
+    );
     assert_eq!(fs::read_dir(&empty).unwrap().count(), 0);
 
     let mut cluster = Cluster::single(&[]).await;

@@ -54,7 +54,7 @@ pub(crate) fn describe(consensus: &Consensus) -> String {
         None => words.push_str(", no leader"),
     }
     if let Some(reason) = consensus.disk_space().read_only() {
-        words.push_str(&format!("; takes no writes: {reason}"));
+        words.push_str(&format!("; rejects writes: {reason}"));
     }
     words
 }

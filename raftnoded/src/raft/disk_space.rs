@@ -112,7 +112,7 @@ impl DiskSpace {
         }
     }
 
-    /// Returns why this member takes no writes, if it does not.
+    /// Returns why this member rejects writes, if it does.
     pub fn read_only(&self) -> Option<String> {
         if self.level() >= Level::Full {
             return Some(self.describe());
@@ -125,7 +125,7 @@ impl DiskSpace {
     pub fn alarms(&self) -> Vec<String> {
         let mut alarms = Vec::new();
         if let Some(reason) = self.read_only() {
-            alarms.push(format!("takes no writes: {reason}"));
+            alarms.push(format!("rejects writes: {reason}"));
         } else if self.level() == Level::Low {
             alarms.push(format!("disk space is low: {}", self.figures()));
         }

@@ -72,7 +72,7 @@ fn adding_a_member_while_another_is_down_suggests_replace() {
         effect.warnings[..2],
         [
             "n3 is down but still counts: with 3 of 4 voters up, the cluster tolerates 0 failures",
-            "to put the new node in the place of n3, use `raftctl members replace n3 HOST:PORT`"
+            "to replace n3 with the new node, use `raftctl members replace n3 HOST:PORT`"
         ]
     );
 }
