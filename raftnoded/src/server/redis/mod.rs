@@ -511,6 +511,9 @@ impl Connection<'_> {
     }
 
     async fn flush(&mut self) -> io::Result<()> {
+        if self.output.is_empty() {
+            return Ok(());
+        }
         while !self.output.is_empty() {
             timeout(PAUSE, self.socket.write_buf(&mut self.output)).await??;
         }
