@@ -6,6 +6,7 @@ use common::{
     Error,
     types::{Consistency, Role},
 };
+use tokio::net::TcpStream;
 
 use crate::{
     cluster::{Cluster, Direct, wait_at_most, wait_for},
@@ -114,7 +115,9 @@ async fn an_isolated_leader_redirects_its_clients() {
 
 #[tokio::test]
 async fn one_false_alarm_does_not_depose_the_leader() {
-    let (mut cluster, links) = Cluster::prepare_behind_links(3, &[], SEED);
+    // The paused follower must not reach its election timeout.
+    let settings = ["--election-timeout", "3s"];
+    let (mut cluster, links) = Cluster::prepare_behind_links(3, &settings, SEED);
     cluster.start_all();
     let leader = cluster.leader().await;
     let term = cluster.status(leader).await.expect("status").term;
@@ -133,6 +136,13 @@ async fn one_false_alarm_does_not_depose_the_leader() {
     .await;
     load.more(WRITES).await;
     links.heal();
+    // Otherwise, the other follower would raise a second alarm.
+    wait_for("the proxy accepts connections again", async || {
+        let status = cluster.status(leader).await?;
+        let listed = status.members.iter().find(|it| it.id == status.id)?;
+        TcpStream::connect(&listed.peer_address).await.ok()
+    })
+    .await;
     cluster.member(other).resume();
     load.more(WRITES).await;
     let status = cluster.status(leader).await.expect("status");
