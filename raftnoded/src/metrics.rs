@@ -48,8 +48,13 @@ impl Default for Durations {
 impl Durations {
     /// Counts a duration.
     pub fn record(&self, duration: Duration) {
+        self.record_many(duration, 1);
+    }
+
+    /// Counts a duration several times.
+    pub fn record_many(&self, duration: Duration, count: usize) {
         // Never out of range: see `Latencies::value`.
-        let _ = self.0.increment(Latencies::value(duration));
+        let _ = self.0.add(Latencies::value(duration), count as u64);
     }
 
     /// Returns the counts.

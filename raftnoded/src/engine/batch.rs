@@ -3,16 +3,16 @@
 //! Several commands are applied as one write to the engine, and each must see the ones before it.
 //! So a batch merges its writes with the content of the engine.
 
-use std::collections::{BTreeMap, HashSet, btree_map};
+use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::ops::Bound;
 
 use parking_lot::Mutex;
 
-use super::{EngineError, Reader, Record, Scan, Slice, is_empty_range};
+use super::{EngineError, Reader, Record, Scan, Slice, is_empty_range, key::Key};
 
 /// Puts and deletes, at most one per key.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct Writes(BTreeMap<Slice, Option<Slice>>);
+pub struct Writes(BTreeMap<Key, Option<Slice>>);
 
 impl Writes {
     pub fn is_empty(&self) -> bool {
@@ -25,20 +25,20 @@ impl Writes {
 
     /// Returns the writes in key order. `None` deletes.
     #[cfg(any(test, feature = "rocksdb"))]
-    pub fn iter(&self) -> impl Iterator<Item = (&Slice, Option<&Slice>)> {
-        self.0.iter().map(|(key, value)| (key, value.as_ref()))
+    pub fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&Slice>)> {
+        self.0.iter().map(|(key, value)| (&**key, value.as_ref()))
     }
 
     /// Puts or deletes a key, instead of an earlier write of it.
     #[cfg(test)]
     pub fn set(&mut self, key: impl Into<Slice>, value: Option<Slice>) {
-        self.0.insert(key.into(), value);
+        self.0.insert(Key::new(key.into()), value);
     }
 }
 
 impl IntoIterator for Writes {
-    type Item = (Slice, Option<Slice>);
-    type IntoIter = btree_map::IntoIter<Slice, Option<Slice>>;
+    type Item = (Key, Option<Slice>);
+    type IntoIter = btree_map::IntoIter<Key, Option<Slice>>;
 
     fn into_iter(self) -> Self::IntoIter {
         self.0.into_iter()
@@ -50,10 +50,10 @@ pub struct Batch<'a> {
     base: &'a dyn Reader,
     /// Keys that are not in `base`. A transaction first checks that the keys it creates are absent,
     /// so the second lookup costs nothing.
-    absent: Mutex<HashSet<Slice>>,
+    absent: Mutex<BTreeSet<Key>>,
     writes: Writes,
     /// The earlier values of what changed in `writes` since the first savepoint, oldest first.
-    undo: Vec<(Slice, Option<Option<Slice>>)>,
+    undo: Vec<(Key, Option<Option<Slice>>)>,
     /// The length of `undo` at each savepoint.
     savepoints: Vec<usize>,
 }
@@ -78,6 +78,7 @@ impl<'a> Batch<'a> {
     }
 
     fn set(&mut self, key: Slice, value: Option<Slice>) {
+        let key = Key::new(key);
         if self.savepoints.is_empty() {
             self.writes.0.insert(key, value);
         } else {
@@ -110,14 +111,14 @@ impl<'a> Batch<'a> {
         }
     }
 
-    fn get_from_base(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
+    fn get_from_base(&self, key: Key) -> Result<Option<Slice>, EngineError> {
         let mut absent = self.absent.lock();
-        if absent.contains(key) {
+        if absent.contains(&key) {
             return Ok(None);
         }
-        let found = self.base.get(key)?;
+        let found = self.base.get(&key)?;
         if found.is_none() {
-            absent.insert(key.into());
+            absent.insert(key);
         }
         Ok(found)
     }
@@ -135,7 +136,8 @@ impl<'a> Batch<'a> {
 
 impl Reader for Batch<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
-        match self.writes.0.get(key) {
+        let key = Key::new(key);
+        match self.writes.0.get(&key) {
             Some(written) => Ok(written.clone()),
             None => self.get_from_base(key),
         }
@@ -160,13 +162,13 @@ struct Merge<'a, W> {
     base: Scan<'a>,
     written: W,
     next_base: Option<Record>,
-    next_written: Option<(&'a Slice, &'a Option<Slice>)>,
+    next_written: Option<(&'a Key, &'a Option<Slice>)>,
     reverse: bool,
     started: bool,
     failed: bool,
 }
 
-impl<'a, W: Iterator<Item = (&'a Slice, &'a Option<Slice>)>> Merge<'a, W> {
+impl<'a, W: Iterator<Item = (&'a Key, &'a Option<Slice>)>> Merge<'a, W> {
     fn new(base: Scan<'a>, written: W, reverse: bool) -> Self {
         Self {
             base,
@@ -191,11 +193,11 @@ impl<'a, W: Iterator<Item = (&'a Slice, &'a Option<Slice>)>> Merge<'a, W> {
                 (None, Some(_)) => true,
                 (Some(_), None) => false,
                 (Some((below, _)), Some((above, _))) => {
-                    if below == above {
+                    if below[..] == above[..] {
                         self.next_base = self.base.next().transpose()?;
                         true
                     } else {
-                        (above < below) != self.reverse
+                        (above[..] < below[..]) != self.reverse
                     }
                 }
             };
@@ -207,13 +209,13 @@ impl<'a, W: Iterator<Item = (&'a Slice, &'a Option<Slice>)>> Merge<'a, W> {
                 std::mem::replace(&mut self.next_written, self.written.next())
                 && let Some(value) = value
             {
-                return Ok(Some((key.clone(), value.clone())));
+                return Ok(Some((key.to_slice(), value.clone())));
             }
         }
     }
 }
 
-impl<'a, W: Iterator<Item = (&'a Slice, &'a Option<Slice>)>> Iterator for Merge<'a, W> {
+impl<'a, W: Iterator<Item = (&'a Key, &'a Option<Slice>)>> Iterator for Merge<'a, W> {
     type Item = Result<Record, EngineError>;
 
     fn next(&mut self) -> Option<Self::Item> {

@@ -5,8 +5,6 @@
 //!
 //! Nothing is written to disk: the caller writes snapshot files and replays its log.
 
-mod key;
-
 use std::collections::VecDeque;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -14,11 +12,9 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use parking_lot::RwLock;
 
-use key::{Key, Probe};
-
 use super::{
     Aborted, Engine, EngineError, Reader, Record, ReplaceError, Scan, Slice, View, Writes,
-    is_empty_range,
+    is_empty_range, key::Key,
 };
 
 /// A larger batch blocks readers for more than about ten milliseconds.
@@ -36,8 +32,8 @@ pub struct Memory(RwLock<Map>);
 fn apply(map: &mut Map, writes: Writes) {
     for (key, value) in writes {
         match value {
-            Some(value) => map.insert(key.into(), value),
-            None => map.remove(&Probe::new(&key)),
+            Some(value) => map.insert(key, value),
+            None => map.remove(&key),
         };
     }
 }
@@ -56,7 +52,7 @@ impl Memory {
 
 impl Reader for Memory {
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
-        Ok(self.0.read().get(&Probe::new(key)).cloned())
+        Ok(self.0.read().get(&Key::new(key)).cloned())
     }
 
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, reverse: bool) -> Scan<'_> {
@@ -106,7 +102,7 @@ impl Engine for Memory {
         let mut map = Map::default();
         for record in records {
             let (key, value) = record.map_err(|Aborted| ReplaceError::Aborted)?;
-            map.insert(key.into(), value);
+            map.insert(Key::new(key), value);
         }
         self.set(map);
         Ok(())
@@ -125,15 +121,15 @@ struct Pinned(Map);
 
 impl Reader for Pinned {
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
-        Ok(self.0.get(&Probe::new(key)).cloned())
+        Ok(self.0.get(&Key::new(key)).cloned())
     }
 
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, reverse: bool) -> Scan<'_> {
         if is_empty_range(start, end) {
             return Box::new(std::iter::empty());
         }
-        let range = self.0.range((start.map(Probe::new), end.map(Probe::new)));
-        let record = |(key, value): (&Key, &Slice)| Ok((key.bytes().clone(), value.clone()));
+        let range = self.0.range((start.map(Key::new), end.map(Key::new)));
+        let record = |(key, value): (&Key, &Slice)| Ok((key.to_slice(), value.clone()));
         if reverse {
             Box::new(range.rev().map(record))
         } else {
@@ -159,8 +155,8 @@ impl Cursor {
         if is_empty_range(start, end) {
             return;
         }
-        let range = self.map.range((start.map(Probe::new), end.map(Probe::new)));
-        let record = |(key, value): (&Key, &Slice)| (key.bytes().clone(), value.clone());
+        let range = self.map.range((start.map(Key::new), end.map(Key::new)));
+        let record = |(key, value): (&Key, &Slice)| (key.to_slice(), value.clone());
         if self.reverse {
             self.ready.extend(range.rev().take(self.chunk).map(record));
         } else {

@@ -19,6 +19,7 @@
 //! - The memory engine persists nothing. The caller writes snapshot files.
 
 mod batch;
+mod key;
 pub mod memory;
 #[cfg(feature = "rocksdb")]
 pub mod rocksdb;

@@ -173,53 +173,57 @@ struct Counters {
 }
 
 impl Counters {
-    fn add(&self, write: bool) {
+    fn add(&self, write: bool, count: usize) {
         let counter = if write { &self.writes } else { &self.reads };
-        counter.fetch_add(1, Ordering::Relaxed);
+        counter.fetch_add(count as u64, Ordering::Relaxed);
     }
 }
 
 impl Counts {
     fn add(&self, took: Duration, work: Work<'_>, exists: impl Fn(&str) -> bool) {
-        let add = |kind: OperationKind| self.operations[kind as usize].record(took);
+        let add =
+            |kind: OperationKind, count| self.operations[kind as usize].record_many(took, count);
         match work {
             Work::Write(Command::Run(run)) => {
-                for step in &run.steps {
-                    let kind = step_kind(step);
-                    add(kind);
-                    self.add_to(place(step).0, kind != OperationKind::Get, &exists);
+                for steps in run
+                    .steps
+                    .chunk_by(|a, b| step_kind(a) == step_kind(b) && place(a).0 == place(b).0)
+                {
+                    let (kind, name) = (step_kind(&steps[0]), place(&steps[0]).0);
+                    add(kind, steps.len());
+                    self.add_to(name, kind != OperationKind::Get, steps.len(), &exists);
                 }
             }
             Work::Read(Query::GetMany(many)) => {
-                for get in &many.keys {
-                    add(OperationKind::Get);
-                    self.add_to(&get.namespace, false, &exists);
+                add(OperationKind::Get, many.keys.len());
+                for gets in many.keys.chunk_by(|a, b| a.namespace == b.namespace) {
+                    self.add_to(&gets[0].namespace, false, gets.len(), &exists);
                 }
             }
             Work::Write(Command::Txn(txn)) => {
-                add(OperationKind::Txn);
+                add(OperationKind::Txn, 1);
                 let mut names: Vec<&str> = keys(txn).map(|(name, _)| name).collect();
                 names.sort_unstable();
                 names.dedup();
                 for name in names {
-                    self.add_to(name, true, &exists);
+                    self.add_to(name, true, 1, &exists);
                 }
             }
             _ => {
-                add(work.kind());
+                add(work.kind(), 1);
                 if let Some(name) = work.namespace() {
-                    self.add_to(name, matches!(work, Work::Write(_)), &exists);
+                    self.add_to(name, matches!(work, Work::Write(_)), 1, &exists);
                 }
             }
         }
     }
 
     /// Counts a request in a namespace, if it exists: invented names must not use up the memory.
-    fn add_to(&self, name: &str, write: bool, exists: &impl Fn(&str) -> bool) {
+    fn add_to(&self, name: &str, write: bool, count: usize, exists: &impl Fn(&str) -> bool) {
         {
             let known = self.namespaces.read();
             if let Some(counters) = known.get(name) {
-                return counters.add(write);
+                return counters.add(write, count);
             }
             if known.len() >= MAX_NAMESPACES {
                 return;
@@ -227,7 +231,7 @@ impl Counts {
         }
         if exists(name) {
             let mut known = self.namespaces.write();
-            known.entry(name.into()).or_default().add(write);
+            known.entry(name.into()).or_default().add(write, count);
         }
     }
 

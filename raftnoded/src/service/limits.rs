@@ -349,10 +349,10 @@ fn check_schedule(change: &ChangeSchedule) -> Result<(), Error> {
 /// Checks the name of a namespace. A name that starts with punctuation or ends with a space would be
 /// easy to confuse with another.
 pub fn check_name(name: &str) -> Result<(), Error> {
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | ' ');
+    let is_allowed = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'.' | b'_' | b'-' | b' ');
     if name.len() <= MAX_NAMESPACE_NAME_BYTES
         && name.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && name.chars().all(is_allowed)
+        && name.bytes().all(is_allowed)
         && !name.ends_with(' ')
     {
         return Ok(());

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use common::types::{Condition, Current, Entry, Get, Rejection};
 
 use super::apply::Applier;
@@ -95,7 +95,11 @@ impl Found {
     pub(super) fn entry(&self, key: Bytes, keys_only: bool, now: u64) -> Entry {
         let value = match keys_only || self.filter.is_some() {
             true => Bytes::new(),
-            false => Bytes::from_owner(Slice::clone(&self.stored)).slice(self.value_at..),
+            false => {
+                let mut record = Bytes::from_owner(Slice::clone(&self.stored));
+                record.advance(self.value_at);
+                record
+            }
         };
         Entry {
             key,

@@ -9,6 +9,7 @@
 //! 1970, which users see in watches.
 
 use common::types::{Command, Operation, Tag};
+use postcard::ser_flavors::Size;
 use serde::{Deserialize, Serialize};
 
 use super::access::Author;
@@ -63,11 +64,7 @@ impl Upkeep {
 
 /// Returns the log entry of a command, without time and date. See [`stamp`].
 pub fn encode(command: &Command, tag: Option<Tag>, policy: Policy, author: Author) -> Vec<u8> {
-    let size = match command {
-        Command::Put(put) => put.namespace.len() + put.key.len() + put.value.len(),
-        Command::Delete(delete) => delete.keys.iter().map(|key| key.len() + 5).sum(),
-        _ => 0,
-    };
+    let size = postcard::serialize_with_flavor(command, Size::default()).unwrap_or_default();
     let head = Head::Write {
         tag,
         policy,

@@ -77,6 +77,7 @@ pub(super) fn store(
         }
         None => return Err(namespace::not_found(name)),
     };
+    let usage = (space.keys, space.bytes);
     let place = Key::Entry(space.id, key);
     let encoded = place.encode();
     let found = match applier.batch.get(&encoded)? {
@@ -122,7 +123,9 @@ pub(super) fn store(
     applier
         .batch
         .put(Slice::clone(&encoded), Slice::clone(&stored));
-    namespace::store(&mut applier.batch, name, &space);
+    if usage != (space.keys, space.bytes) {
+        namespace::store(&mut applier.batch, name, &space);
+    }
     let replaced = match found {
         Some(found) if found.is_live(clock) => Some(found.stored),
         Some(expired) => {

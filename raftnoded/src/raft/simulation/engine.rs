@@ -89,7 +89,7 @@ impl Watched {
                 first == Some(ENTRY) && known() && !self.drifted.swap(true, Relaxed)
             };
             if !lost {
-                left.set(key, value);
+                left.set(&*key, value);
             }
         }
         left

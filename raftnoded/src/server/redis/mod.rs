@@ -23,7 +23,9 @@ mod session;
 
 use std::{
     collections::VecDeque,
+    future::pending,
     io,
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicI64, Ordering},
@@ -38,10 +40,10 @@ use common::{
     transport::{MAX_HANDSHAKE_BYTES, Socket},
     types::{Comparison, Entry, Get, Run, RunReply, Step, StepResult, Target},
 };
-use futures::TryStreamExt;
+use futures::{TryStreamExt, future::poll_immediate};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -186,7 +188,7 @@ impl Backend {
     async fn keys(&self, namespace: String, pattern: Pattern) -> Result<Reply, Reply> {
         let namespace = self.client.namespace(namespace);
         let entries = namespace.list(pattern.prefix()).keys_only().entries();
-        let mut entries = std::pin::pin!(entries);
+        let mut entries = pin!(entries);
         let (mut keys, mut bytes) = (Vec::new(), 0);
         while let Some(entry) = existing(entries.try_next().await)?.flatten() {
             if pattern.matches(&entry.key) {
@@ -305,8 +307,9 @@ impl Connection<'_> {
         let mut parser = Parser::new(self.session.bounds.max_frame_bytes());
         let mut input = BytesMut::new();
         let login_deadline = Instant::now() + HELLO_TIMEOUT;
-        while !self.session.closing && !stopping.is_cancelled() {
-            let mut requests = Vec::new();
+        let mut stopped = pin!(stopping.cancelled());
+        let mut requests = Vec::new();
+        loop {
             let mut bytes = 0;
             let malformed = loop {
                 if requests.len() == MAX_BATCH || bytes > MAX_BATCH_BYTES {
@@ -321,8 +324,8 @@ impl Connection<'_> {
                     Err(malformed) => break Some(malformed),
                 }
             };
-            let is_idle = requests.is_empty();
-            self.execute(requests, bytes).await?;
+            let has_more = !requests.is_empty() && !input.is_empty();
+            self.execute(&mut requests, bytes).await?;
             if let Some(Malformed(reason)) = malformed {
                 self.write(&Reply::error(format!("Protocol error: {reason}")));
                 return Ok(());
@@ -335,28 +338,40 @@ impl Connection<'_> {
                 ));
                 return Ok(());
             }
-            if !is_idle {
+            if self.session.closing || stopping.is_cancelled() {
+                return Ok(());
+            }
+            if has_more {
                 continue;
             }
             input.reserve(16 * 1024);
             let is_partial = !input.is_empty();
-            let reading = self.socket.read_buf(&mut input);
-            let read = tokio::select! {
-                () = stopping.cancelled() => return Ok(()),
-                read = reading => read?,
-                () = tokio::time::sleep(PAUSE), if is_partial => 0,
-                () = sleep_until(login_deadline), if needs_login => 0,
+            let too_slow = async {
+                match (needs_login, is_partial) {
+                    (true, _) => sleep_until(login_deadline).await,
+                    (false, true) => sleep(PAUSE).await,
+                    (false, false) => pending().await,
+                }
             };
-            if read == 0 {
+            let read = tokio::select! {
+                biased;
+                read = self.socket.read_buf(&mut input) => read?,
+                () = &mut stopped => 0,
+                () = too_slow => 0,
+            };
+            if read == 0 || (needs_login && Instant::now() >= login_deadline) {
                 return Ok(());
             }
         }
-        Ok(())
     }
 
-    async fn execute(&mut self, requests: Vec<Request>, bytes: usize) -> io::Result<()> {
-        let mut batch = Batch::default();
-        for mut request in requests {
+    async fn execute(&mut self, requests: &mut Vec<Request>, bytes: usize) -> io::Result<()> {
+        let mut batch = Batch {
+            steps: Vec::with_capacity(requests.len()),
+            replies: Vec::with_capacity(requests.len()),
+            bytes,
+        };
+        for mut request in requests.drain(..) {
             if self.session.closing {
                 break;
             }
@@ -515,10 +530,19 @@ impl Connection<'_> {
             return Ok(());
         }
         while !self.output.is_empty() {
-            timeout(PAUSE, self.socket.write_buf(&mut self.output)).await??;
+            unless_stalled(self.socket.write_buf(&mut self.output)).await?;
         }
         // TLS buffers the bytes that the socket did not accept.
-        timeout(PAUSE, self.socket.flush()).await?
+        unless_stalled(self.socket.flush()).await
+    }
+}
+
+/// Fails a write after [`PAUSE`]. Most writes finish at once and need no timer.
+async fn unless_stalled<T>(write: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let mut write = pin!(write);
+    match poll_immediate(&mut write).await {
+        Some(written) => written,
+        None => timeout(PAUSE, write).await?,
     }
 }
 
@@ -562,7 +586,10 @@ impl Work {
             self.steps = rest;
             self.steps.extend(later);
             bytes += more.iter().map(value_bytes).sum::<usize>();
-            results.extend(more);
+            match results.is_empty() {
+                true => *results = more.into(),
+                false => results.extend(more),
+            }
         }
         Ok(true)
     }

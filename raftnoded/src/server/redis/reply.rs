@@ -1,7 +1,5 @@
 //! Replies, in version 2 or 3 of the protocol.
 
-use std::fmt::Write;
-
 use bytes::{BufMut, Bytes, BytesMut};
 use common::{Error, ErrorCode, Rejection};
 
@@ -42,22 +40,19 @@ impl Reply {
     }
 
     pub(super) fn write(&self, out: &mut BytesMut, version: Version) {
-        // Writing to memory cannot fail.
-        let mut head = |kind: char, value: i64| {
-            let _ = write!(out, "{kind}{value}\r\n");
+        let mut line = |kind: u8, text: &str| {
+            out.extend_from_slice(&[kind]);
+            out.extend_from_slice(text.as_bytes());
+            out.extend_from_slice(b"\r\n");
         };
+        let mut head = |kind, value: i64| line(kind, itoa::Buffer::new().format(value));
         let length = |length: usize| i64::try_from(length).unwrap_or(i64::MAX);
         match self {
-            Self::Text(text) => {
-                let _ = write!(out, "+{text}\r\n");
-            }
-            Self::Error(message) => {
-                let message = message.replace(['\r', '\n'], " ");
-                let _ = write!(out, "-{message}\r\n");
-            }
-            Self::Integer(number) => head(':', *number),
+            Self::Text(text) => line(b'+', text),
+            Self::Error(message) => line(b'-', &message.replace(['\r', '\n'], " ")),
+            Self::Integer(number) => head(b':', *number),
             Self::Bytes(bytes) => {
-                head('$', length(bytes.len()));
+                head(b'$', length(bytes.len()));
                 out.put_slice(bytes);
                 out.put_slice(b"\r\n");
             }
@@ -65,13 +60,13 @@ impl Reply {
             Self::Null => out.put_slice(b"$-1\r\n"),
             Self::NullArray => out.put_slice(b"*-1\r\n"),
             Self::Array(items) => {
-                head('*', length(items.len()));
+                head(b'*', length(items.len()));
                 items.iter().for_each(|item| item.write(out, version));
             }
             Self::Map(pairs) => {
                 match version {
-                    Version::Two => head('*', length(pairs.len() * 2)),
-                    Version::Three => head('%', length(pairs.len())),
+                    Version::Two => head(b'*', length(pairs.len() * 2)),
+                    Version::Three => head(b'%', length(pairs.len())),
                 }
                 for (key, value) in pairs {
                     key.write(out, version);

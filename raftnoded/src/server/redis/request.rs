@@ -130,7 +130,14 @@ impl Parser {
 }
 
 fn number(digits: &[u8]) -> Option<i64> {
-    str::from_utf8(digits).ok()?.parse().ok()
+    let (sign, digits) = digits
+        .strip_prefix(b"-")
+        .map_or((1, digits), |rest| (-1, rest));
+    digits.first()?;
+    digits.iter().try_fold(0_i64, |number, digit| {
+        let digit = i64::from(char::from(*digit).to_digit(10)?);
+        number.checked_mul(10)?.checked_add(sign * digit)
+    })
 }
 
 /// Splits a line into words. Quotes and escapes work as in `redis-cli`.

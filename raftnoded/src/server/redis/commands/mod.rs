@@ -224,9 +224,10 @@ fn run(
 
 fn find(request: &Request) -> Result<(&'static str, Handler), Reply> {
     let given = request.first().map_or(&b""[..], |name| name);
-    let name = String::from_utf8_lossy(&given[..given.len().min(32)]).to_ascii_lowercase();
-    let found = COMMANDS.binary_search_by(|(command, _, _)| (*command).cmp(&name));
+    let lowercase = given.iter().map(u8::to_ascii_lowercase);
+    let found = COMMANDS.binary_search_by(|(name, _, _)| name.bytes().cmp(lowercase.clone()));
     let Ok(found) = found else {
+        let name = option(&given[..given.len().min(32)]);
         let name = name.escape_debug();
         return Err(Reply::error(format!(
             "unknown command '{name}': raftnode does not support it"
