@@ -396,7 +396,7 @@ impl Handshakes {
         };
         let (ours, others) = (Arc::clone(&self.ours), Arc::clone(&self.others));
         let handshake = async move {
-            let begun = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
+            let begun = LazyConfigAcceptor::new(Acceptor::default(), socket.into()).await?;
             let is_ours = begun.client_hello().server_name() == Some(MEMBER_NAME);
             begun.into_stream(if is_ours { ours } else { others }).await
         };

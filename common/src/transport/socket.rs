@@ -11,10 +11,11 @@ use std::{
     io,
     pin::Pin,
     sync::{Arc, LazyLock},
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
+use bytes::{Buf, BytesMut};
 use data_encoding::BASE64;
 use rustls::{
     ClientConfig, DigitallySignedStruct, DistinguishedName, RootCertStore, ServerConfig,
@@ -37,12 +38,16 @@ use tokio::{
     net::TcpStream,
 };
 use tokio_rustls::{TlsConnector, TlsStream};
+use tokio_util::io::poll_read_buf;
 
 use super::tune;
 use crate::token::{InvalidToken, KeyHash, Token};
 
 /// The name by which raftnode's own clients ask for a member. Every member has a certificate for it.
 pub const MEMBER_NAME: &str = "raftnode.internal";
+
+/// How many bytes of a large message to read at once.
+const READ_AHEAD: usize = 64 * 1024;
 
 static PROVIDER: LazyLock<Arc<CryptoProvider>> =
     LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
@@ -53,7 +58,7 @@ pub enum Socket {
     /// Plaintext.
     Plain(TcpStream),
     /// TLS 1.3.
-    Tls(Box<TlsStream<TcpStream>>),
+    Tls(Box<TlsStream<Ciphertext>>),
 }
 
 impl Socket {
@@ -61,7 +66,7 @@ impl Socket {
     pub fn tcp(&self) -> &TcpStream {
         match self {
             Self::Plain(socket) => socket,
-            Self::Tls(stream) => stream.get_ref().0,
+            Self::Tls(stream) => &stream.get_ref().0.socket,
         }
     }
 
@@ -122,24 +127,6 @@ impl AsyncWrite for Socket {
         }
     }
 
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        parts: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Self::Plain(socket) => Pin::new(socket).poll_write_vectored(cx, parts),
-            Self::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, parts),
-        }
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        match self {
-            Self::Plain(socket) => socket.is_write_vectored(),
-            Self::Tls(stream) => stream.is_write_vectored(),
-        }
-    }
-
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(socket) => Pin::new(socket).poll_flush(cx),
@@ -152,6 +139,78 @@ impl AsyncWrite for Socket {
             Self::Plain(socket) => Pin::new(socket).poll_shutdown(cx),
             Self::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
         }
+    }
+}
+
+/// The TCP connection below TLS. It saves system calls: rustls reads only 4 KiB at a time, and always
+/// writes with the slower `writev`.
+#[derive(Debug)]
+pub struct Ciphertext {
+    socket: TcpStream,
+    /// The rest of a large message.
+    ahead: BytesMut,
+}
+
+impl From<TcpStream> for Ciphertext {
+    fn from(socket: TcpStream) -> Self {
+        Self {
+            socket,
+            ahead: BytesMut::new(),
+        }
+    }
+}
+
+impl AsyncRead for Ciphertext {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let Self { socket, ahead } = self.get_mut();
+        if ahead.is_empty() {
+            // An idle connection holds no buffer.
+            *ahead = BytesMut::new();
+            ready!(Pin::new(&mut *socket).poll_read(cx, buffer))?;
+            if buffer.remaining() == 0 {
+                ahead.reserve(READ_AHEAD);
+                // If the connection is broken, the next read fails or ends.
+                let _ = poll_read_buf(Pin::new(socket), cx, ahead);
+            }
+        } else {
+            let length = ahead.len().min(buffer.remaining());
+            buffer.put_slice(&ahead[..length]);
+            ahead.advance(length);
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Ciphertext {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match parts {
+            [part] => self.poll_write(cx, part),
+            _ => Pin::new(&mut self.socket).poll_write_vectored(cx, parts),
+        }
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(cx)
     }
 }
 
@@ -411,7 +470,7 @@ impl Credentials {
     /// If the server does not speak TLS, or the connection breaks.
     pub async fn encrypt(&self, socket: TcpStream) -> io::Result<Socket> {
         let name = ServerName::try_from(MEMBER_NAME).map_err(io::Error::other)?;
-        let stream = TlsConnector::from(Arc::clone(&self.tls)).connect(name, socket);
+        let stream = TlsConnector::from(Arc::clone(&self.tls)).connect(name, socket.into());
         Ok(Socket::Tls(Box::new(TlsStream::from(stream.await?))))
     }
 }
