@@ -151,8 +151,8 @@ impl Script {
         let mut batch = Batch::new(&**self.engine.get());
         for (key, value) in writes.iter() {
             match value {
-                Some(value) => batch.put(key.clone(), value.clone()),
-                None => batch.delete(key.clone()),
+                Some(value) => batch.put(key, value.clone()),
+                None => batch.delete(key),
             }
         }
         read(&batch)

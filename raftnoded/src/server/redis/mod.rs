@@ -344,6 +344,7 @@ impl Connection<'_> {
             if has_more {
                 continue;
             }
+            requests.shrink_to(MAX_READS);
             input.reserve(16 * 1024);
             let is_partial = !input.is_empty();
             let too_slow = async {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use common::{
     Client, Error,
-    types::{Command, Consistency, GetMany, Outcome, QueryReply, Run, Step, StepResult},
+    types::{Command, Consistency, GetMany, Outcome, Query, QueryReply, Run, Step, StepResult},
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -21,6 +21,9 @@ const MAX_STEPS: usize = 1000;
 
 /// The maximum size of the commands in a request, unless those of one connection are larger.
 const MAX_BYTES: usize = 256 * 1024;
+
+/// The maximum number of turns of the event loop that a request waits for more commands.
+const MAX_TURNS: usize = 8;
 
 /// How long a request may take at least, although its commands have waited.
 const MIN_TIMEOUT: Duration = Duration::from_millis(100);
@@ -81,40 +84,61 @@ pub(super) fn only_read(steps: &[Step]) -> bool {
     steps.iter().all(|step| matches!(step, Step::Get(_)))
 }
 
-/// Runs steps as one request. Returns them with the results of the first ones.
-async fn perform(client: &Client, steps: Vec<Step>) -> (Vec<Step>, Result<Vec<StepResult>, Error>) {
+/// Runs steps as one request. Returns the results of the first ones, and the steps that did not run.
+async fn perform(client: &Client, steps: Vec<Step>) -> (Result<Vec<StepResult>, Error>, Vec<Step>) {
     let mismatch = || Error::Internal {
         message: "the reply belongs to another request".to_owned(),
     };
     if only_read(&steps) {
-        let keys = steps.iter().filter_map(|step| match step {
-            Step::Get(get) => Some(get.clone()),
+        let keys = steps.into_iter().filter_map(|step| match step {
+            Step::Get(get) => Some(get),
             _ => None,
         });
-        let query = GetMany {
+        let query = Query::GetMany(GetMany {
             keys: keys.collect(),
-        };
-        let read = client.run(&query.into(), Consistency::Linearizable).await;
-        let result = read.and_then(|reply| match reply {
+        });
+        let read = client.run(&query, Consistency::Linearizable).await;
+        let results = read.and_then(|reply| match reply {
             QueryReply::Found(found) => {
                 Ok(found.entries.into_iter().map(StepResult::Entry).collect())
             }
             _ => Err(mismatch()),
         });
-        return (steps, result);
+        let done = results.as_ref().map_or(0, Vec::len);
+        let rest = match query {
+            Query::GetMany(many) => many.keys.into_iter().skip(done).map(Step::Get).collect(),
+            _ => Vec::new(),
+        };
+        return (results, rest);
     }
     let command = Command::Run(Run {
         steps,
         ..Run::default()
     });
-    let result = match client.apply(&command).await {
+    let results = match client.apply(&command).await {
         Ok(Outcome::Ran(reply)) => Ok(reply.results.unwrap_or_default()),
         Ok(_) => Err(mismatch()),
         Err(error) => Err(error),
     };
+    let done = results.as_ref().map_or(0, Vec::len);
     match command {
-        Command::Run(run) => (run.steps, result),
-        _ => (Vec::new(), result),
+        Command::Run(run) => (results, run.steps.into_iter().skip(done).collect()),
+        _ => (results, Vec::new()),
+    }
+}
+
+/// Lets the connections run while their commands keep arriving. Otherwise the clients that just got their replies
+/// miss this request, and two groups take turns with half the batch size.
+async fn gather(submissions: &mpsc::UnboundedReceiver<Submission>) {
+    let mut idle_turns = 0;
+    for _ in 0..MAX_TURNS {
+        let before = submissions.len();
+        tokio::task::yield_now().await;
+        idle_turns += usize::from(submissions.len() == before);
+        // The first turn may only send replies.
+        if idle_turns == 2 || submissions.len() >= MAX_STEPS {
+            return;
+        }
     }
 }
 
@@ -128,6 +152,7 @@ async fn run_all(client: Client, mut submissions: mpsc::UnboundedReceiver<Submis
                 None => return,
             },
         };
+        gather(&submissions).await;
         let (mut count, mut bytes) = (first.steps.len(), first.bytes);
         let left = first.deadline.saturating_duration_since(Instant::now());
         let mut together = vec![first];
@@ -151,7 +176,7 @@ async fn run_together(client: &Client, submissions: Vec<Submission>) {
         replies.push((submission.steps.len(), submission.reply));
         steps.extend(submission.steps);
     }
-    let (steps, result) = perform(client, steps).await;
+    let (result, steps) = perform(client, steps).await;
     let mut steps = steps.into_iter();
     // A connection that has closed does not wait for its results.
     match result {
@@ -159,7 +184,7 @@ async fn run_together(client: &Client, submissions: Vec<Submission>) {
             let mut results = results.into_iter();
             for (count, reply) in replies {
                 let own: Vec<_> = results.by_ref().take(count).collect();
-                let rest = steps.by_ref().take(count).skip(own.len()).collect();
+                let rest = steps.by_ref().take(count - own.len()).collect();
                 let _ = reply.send(Ok((own, rest)));
             }
         }
@@ -167,11 +192,8 @@ async fn run_together(client: &Client, submissions: Vec<Submission>) {
         Err(error) if replies.len() > 1 && is_content_error(&error) => {
             for (count, reply) in replies {
                 let own = steps.by_ref().take(count).collect();
-                let (mut own, results) = perform(client, own).await;
-                let _ = reply.send(results.map(|results| {
-                    own.drain(..results.len().min(own.len()));
-                    (results, own)
-                }));
+                let (results, rest) = perform(client, own).await;
+                let _ = reply.send(results.map(|results| (results, rest)));
             }
         }
         Err(error) => {
