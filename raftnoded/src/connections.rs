@@ -7,10 +7,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures::FutureExt;
 use parking_lot::Mutex;
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::Semaphore,
+    task::{AbortHandle, JoinSet},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -44,14 +46,13 @@ impl Drop for PendingLogin {
     }
 }
 
-/// The unauthenticated connections of one port, oldest first, each with the signal to close it.
-type PendingLogins = Arc<Mutex<BTreeMap<u64, CancellationToken>>>;
+/// The unauthenticated connections of one port, oldest first, each with its task once that runs.
+type PendingLogins = Arc<Mutex<BTreeMap<u64, Option<AbortHandle>>>>;
 
 /// The tasks that accept and serve connections.
 #[derive(Clone, Debug, Default)]
 pub struct Connections {
     stopping: CancellationToken,
-    aborted: CancellationToken,
     tasks: TaskTracker,
     grace: Duration,
 }
@@ -90,9 +91,11 @@ impl Connections {
         let (mut failed, mut full) = (LogLimit::default(), LogLimit::default());
         let pending_logins = PendingLogins::default();
         self.tasks.spawn(async move {
+            let mut running = JoinSet::new();
             for number in 0.. {
                 let accepted = tokio::select! {
-                    () = this.stopping.cancelled() => return,
+                    () = this.stopping.cancelled() => break,
+                    Some(_) = running.join_next() => continue,
                     accepted = listener.accept() => accepted,
                 };
                 let socket = match accepted {
@@ -118,40 +121,26 @@ impl Connections {
                         }
                     }
                 };
-                let closing = CancellationToken::new();
                 let pending_login = PendingLogin {
                     number,
                     all: Arc::clone(&pending_logins),
                 };
-                {
-                    let mut pending_logins = pending_logins.lock();
-                    pending_logins.insert(number, closing.clone());
-                    if pending_logins.len() > max_pending_logins
-                        && let Some((_, oldest)) = pending_logins.pop_first()
-                    {
-                        oldest.cancel();
-                    }
-                }
+                pending_logins.lock().insert(number, None);
                 let serving = serve(socket, capacity, pending_login);
-                this.spawn(async move {
-                    let _permit = permit;
-                    tokio::select! {
-                        () = closing.cancelled() => {}
-                        () = serving => {}
-                    }
-                });
+                let task = running.spawn(serving.map(|()| drop(permit)));
+                let evicted = {
+                    let mut pending = pending_logins.lock();
+                    pending.entry(number).and_modify(|slot| *slot = Some(task));
+                    (pending.len() > max_pending_logins).then(|| pending.pop_first()?.1)
+                };
+                if let Some(oldest) = evicted.flatten() {
+                    oldest.abort();
+                }
             }
-        });
-    }
-
-    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        // All connections would contend for the lock of a shared token.
-        let aborted = self.aborted.child_token();
-        self.tasks.spawn(async move {
-            tokio::select! {
-                () = aborted.cancelled() => {}
-                () = task => {}
-            }
+            drop(listener);
+            let finished = async { while running.join_next().await.is_some() {} };
+            let _ = tokio::time::timeout(this.grace, finished).await;
+            running.shutdown().await;
         });
     }
 
@@ -159,10 +148,6 @@ impl Connections {
     pub async fn close(&self) {
         self.stopping.cancel();
         self.tasks.close();
-        if !self.grace.is_zero() {
-            let _ = tokio::time::timeout(self.grace, self.tasks.wait()).await;
-        }
-        self.aborted.cancel();
         self.tasks.wait().await;
     }
 }
