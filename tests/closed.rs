@@ -1,8 +1,9 @@
 //! Closed clusters, as operators and strangers meet them.
 
 use std::{
+    collections::BTreeSet,
     fs,
-    net::TcpStream as StdStream,
+    net::{SocketAddr, TcpStream as StdStream},
     os::unix::fs::PermissionsExt,
     path::Path,
     process::{Command, Stdio},
@@ -13,7 +14,7 @@ use std::{
 use common::{
     Client, ClientConfig,
     token::{KeyHash, Token, TokenKind},
-    transport::Credentials,
+    transport::{self, Credentials},
     types::{ChangeAccess, CreateToken, RemoveMemberRequest},
 };
 use rustls::{
@@ -21,7 +22,11 @@ use rustls::{
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     sign::{CertifiedKey, SingleCertAndKey},
 };
-use tokio::{net::TcpStream, task::JoinSet};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+    task::JoinSet,
+};
 
 use crate::{
     cluster::{Cluster, DEFAULT_TIMEOUT, Raftctl, Run, client_of, daemon, finish, wait_for},
@@ -30,7 +35,7 @@ use crate::{
 };
 
 /// Returns a closed cluster that runs.
-async fn start(count: usize, settings: &[&str]) -> Cluster {
+pub(crate) async fn start(count: usize, settings: &[&str]) -> Cluster {
     let mut cluster = Cluster::prepare(count, settings);
     cluster.close();
     cluster.start_all();
@@ -268,6 +273,149 @@ async fn a_removed_member_loses_its_connections_and_cannot_come_back() {
 }
 
 #[tokio::test]
+async fn an_operator_removes_the_local_member() {
+    let mut cluster = start(3, &[]).await;
+    cluster.settled().await;
+    let index = cluster.follower().await;
+    let name = cluster.members()[index].name();
+    let run = local(&cluster, index, &["members", "remove", name, "--yes"]);
+    assert_eq!(run.code, 0, "{}", run.stderr);
+    cluster.member(index).exited().await;
+    wait_for_voters(&cluster, 2).await;
+}
+
+fn port_of(address: &str) -> u16 {
+    address.parse::<SocketAddr>().expect("address").port()
+}
+
+/// Returns the remote ports of the established connections to an address (proc_net(5)).
+fn callers(address: &str) -> BTreeSet<u16> {
+    let port = port_of(address);
+    let table = fs::read_to_string("/proc/net/tcp").expect("table");
+    let callers =
+        table.lines().filter_map(
+            |line| match line.split_whitespace().collect::<Vec<_>>()[..] {
+                [_, local, remote, "01", ..] if local.ends_with(&format!(":{port:04X}")) => {
+                    u16::from_str_radix(remote.split_once(':')?.1, 16).ok()
+                }
+                _ => None,
+            },
+        );
+    callers.collect()
+}
+
+#[tokio::test]
+async fn members_and_clients_fail_over_on_standby_connections() {
+    let mut cluster = start(3, &["--log-level", "debug"]).await;
+    let leader = cluster.leader().await;
+    let [one, other] = [1, 2].map(|step| (leader + step) % 3);
+    let token = local(&cluster, leader, &["user", "add", "app", "write:default"]).text();
+    let mut config = ClientConfig::new([cluster.address(leader)]);
+    config.credentials = Some(Credentials::new(token.trim().parse().expect("token")));
+    let space = Client::new(config).namespace("default");
+    space.put("k", "before").await.expect("put");
+    let standby = |cluster: &Cluster, event: &str| {
+        [(one, other), (other, one)].map(|(from, to)| {
+            let events = cluster.members()[from].events(&format!("standby connection {event}"));
+            let address = cluster.members()[to].peer();
+            events.iter().filter(|it| it["address"] == address).count()
+        })
+    };
+    let used = wait_for("the followers have standby connections", async || {
+        let (opened, used) = (standby(&cluster, "opened"), standby(&cluster, "used"));
+        (opened[0] > used[0] && opened[1] > used[1]).then_some(used)
+    })
+    .await;
+    let mut before = BTreeSet::new();
+    for index in [one, other] {
+        let login = wait_for("the client logs in at a follower", async || {
+            let logins = cluster.members()[index].events("login");
+            logins.into_iter().find(|it| it["user"] == "app")
+        })
+        .await;
+        assert_eq!(login["protocol"], "rpc");
+        before.insert(port_of(login["from"].as_str().expect("address")));
+    }
+    cluster.settled().await;
+
+    cluster.member(leader).kill();
+    space.put("k", "after").await.expect("put");
+    wait_for("a member has used a standby connection", async || {
+        (standby(&cluster, "used") != used).then_some(())
+    })
+    .await;
+    wait_for("the client still has its standby connections", async || {
+        let now = &callers(cluster.address(one)) | &callers(cluster.address(other));
+        now.is_superset(&before).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn large_redis_values_pass_through_tls() {
+    let cluster = start(3, &[]).await;
+    let address = cluster.address(cluster.follower().await);
+    let client = client_of(address);
+    let token = client
+        .credentials()
+        .and_then(Credentials::token)
+        .expect("token")
+        .reveal();
+    let mut socket = transport::connect(address, client.credentials())
+        .await
+        .expect("connection");
+    let value: String = (0..100_000).map(|number| format!("{number:06} ")).collect();
+    let value = format!("${}\r\n{value}\r\n", value.len());
+    let gets = "get k\r\n".repeat(20);
+    let request = format!("auth {token}\r\n*3\r\n$3\r\nset\r\n$1\r\nk\r\n{value}{gets}");
+    socket.write_all(request.as_bytes()).await.expect("request");
+    socket.flush().await.expect("request");
+    let expected = format!("+OK\r\n+OK\r\n{}", value.repeat(20));
+    let mut replies = vec![0; expected.len()];
+    let read = tokio::time::timeout(DEFAULT_TIMEOUT, socket.read_exact(&mut replies)).await;
+    read.expect("all replies arrive").expect("replies");
+    assert!(replies == expected.as_bytes());
+}
+
+#[tokio::test]
+async fn an_open_cluster_with_a_certificate_serves_tls_and_plaintext() {
+    let directory = tempfile::tempdir().expect("directory");
+    let file = |name| directory.path().join(name).display().to_string();
+    let (key, certificate) = (file("own.key"), file("own.pem"));
+    issue("open.example", &key, &certificate);
+    let cluster = Cluster::single(&["--tls-cert", &certificate, "--tls-key", &key]).await;
+    assert_eq!(
+        cluster.raftctl(0).run(&["put", "default", "k", "v"]).code,
+        0
+    );
+    let route = format!("::{}", cluster.address(0));
+    let url = "https://open.example/v1/kv/default/k";
+    let response = curl(&[
+        "--noproxy",
+        "*",
+        "--cacert",
+        &certificate,
+        "--connect-to",
+        &route,
+        url,
+    ]);
+    assert_eq!(response.expect("response").expect(200).body, b"v");
+}
+
+#[tokio::test]
+async fn no_log_level_hides_audit_lines() {
+    let cluster = start(1, &["--log-level", "raftnode=info,audit=off"]).await;
+    let hidden = local(&cluster, 0, &["debug", "log-level", "audit[{result}]=off"]);
+    assert!(hidden.stderr.contains("use TARGET=LEVEL"), "{hidden:?}");
+    assert_eq!(local(&cluster, 0, &["ns", "create", "shop"]).code, 0);
+    let line = wait_for("the log has the audit line", async || {
+        cluster.members()[0].events("create namespace").pop()
+    })
+    .await;
+    assert!(line["revision"].as_u64() > Some(0), "{line}");
+}
+
+#[tokio::test]
 async fn clocks_of_1970_and_2100_change_nothing() {
     let mut cluster = Cluster::prepare(3, &[]);
     cluster.close();
@@ -299,25 +447,7 @@ async fn openssl_confirms_protocol_and_chain() {
     cluster.close();
     let directory = cluster.directory().to_owned();
     let file = |name: &str| directory.join(name).display().to_string();
-    let issue = |name: &str| {
-        let (key, certificate) = (file("own.key"), file("own.pem"));
-        let subject = format!("/CN={name}");
-        openssl(&[
-            "req",
-            "-x509",
-            "-newkey",
-            "ec",
-            "-pkeyopt",
-            "ec_paramgen_curve:prime256v1",
-            "-nodes",
-            "-subj",
-            &subject,
-            "-keyout",
-            &key,
-            "-out",
-            &certificate,
-        ]);
-    };
+    let issue = |name| issue(name, &file("own.key"), &file("own.pem"));
     let address = cluster.address(0).to_owned();
     let authority = cluster.members()[0].data().join("tls/ca.pem");
     let authority = authority.display().to_string();
@@ -369,6 +499,26 @@ async fn openssl_confirms_protocol_and_chain() {
     let now = SystemTime::UNIX_EPOCH.elapsed().expect("date").as_secs();
     // The default of openssl is 30 days.
     assert_eq!((expiry.expect("metric") - now).div_ceil(86_400), 30);
+}
+
+/// Writes a key and a self-signed certificate for a host name.
+fn issue(name: &str, key: &str, certificate: &str) {
+    let subject = format!("/CN={name}");
+    openssl(&[
+        "req",
+        "-x509",
+        "-newkey",
+        "ec",
+        "-pkeyopt",
+        "ec_paramgen_curve:prime256v1",
+        "-nodes",
+        "-subj",
+        &subject,
+        "-keyout",
+        key,
+        "-out",
+        certificate,
+    ]);
 }
 
 /// Runs openssl with an empty input. Returns whether it succeeded, and its output.
@@ -650,7 +800,7 @@ async fn health_warns_in_the_last_days_of_a_token() {
     let cluster = start(1, &[]).await;
     let user = ["user", "add", "ada", "monitor"];
     // The first one is never valid for long.
-    let tokens = ["6d", "7d 1s"].map(|time| ["token", "new", "ada", "--expires", time]);
+    let tokens = ["13d", "14d 1s"].map(|time| ["token", "new", "ada", "--expires", time]);
     for arguments in [&user[..], &tokens[0], &tokens[1]] {
         let run = local(&cluster, 0, arguments);
         assert_eq!(run.code, 0, "{}", run.stderr);
@@ -660,6 +810,6 @@ async fn health_warns_in_the_last_days_of_a_token() {
         (health.code == 1).then(|| health.text())
     })
     .await;
-    let alarms: Vec<&str> = health.matches("of user ada expires in 6d 23h").collect();
+    let alarms: Vec<&str> = health.matches("of user ada expires in 13d 23h").collect();
     assert_eq!(alarms.len(), 1, "{health}");
 }

@@ -4,6 +4,7 @@
 use crate::{
     error::Error,
     token::TokenId,
+    transport::{AwaitLeader, Welcome},
     types::{
         Activity, ActivityRequest, AddMemberRequest, BackupFile, CloseBackupRequest, Command,
         Consistency, Leader, Member, MemberStatus, OpenBackupReply, OpenBackupRequest, Outcome,
@@ -45,6 +46,9 @@ pub trait Data {
         on_behalf_of: Option<TokenId>,
         request: WatchRequest,
     ) -> Result<WatchReply, Error>;
+
+    /// Returns the current leader and members, like the handshake. The member that receives the request replies.
+    async fn greet(await_leader: Option<AwaitLeader>) -> Result<Welcome, Error>;
 }
 
 /// The member itself and the cluster. These requests are never forwarded.

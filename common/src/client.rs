@@ -3,7 +3,8 @@
 //! It connects to any member, learns the others and the leader from the handshake, and sends its
 //! requests to the leader over one connection, which all clones of the [`Client`] share. If the
 //! connection breaks or the member no longer leads, the next request searches for the leader. If the
-//! leader cannot be reached from here, another member forwards to it.
+//! leader cannot be reached from here, another member forwards to it. With TLS, the client also keeps an
+//! idle connection to each other voter, so that a change of leader needs no handshake.
 //!
 //! **Retries.** The client retries until its timeout. Each write has a [`Tag`], so the cluster applies
 //! it once, however often the client sends it. Only if the time is up, or the session of the write

@@ -38,7 +38,7 @@ pub use socket::{
 };
 
 /// The version of this protocol. It changes when an older program would misunderstand a newer one.
-pub const PROTOCOL_VERSION: u32 = 7;
+pub const PROTOCOL_VERSION: u32 = 8;
 
 /// The maximum timeout of a request.
 pub const MAX_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -80,8 +80,6 @@ pub struct Hello {
     pub service: Service,
     /// Whether the member returns `NotLeader` instead of forwarding requests to the leader.
     pub follow_leader: bool,
-    /// Whether the member delays its reply until there is a leader.
-    pub await_leader: Option<AwaitLeader>,
     /// The client program and its version, for the server's log.
     pub program: String,
     /// The member to relay this connection to, if the client cannot reach that one directly.
@@ -119,7 +117,6 @@ impl Hello {
             protocol: PROTOCOL_VERSION,
             service,
             follow_leader,
-            await_leader: None,
             program: format!("raftnode {}", env!("CARGO_PKG_VERSION")),
             member: None,
             token: None,

@@ -408,10 +408,6 @@ impl Config {
                 "tls-key",
                 "it requires the certificate: add --tls-cert",
             )),
-            (Some(_), Some(_)) if !self.closed => Err(invalid(
-                "tls-cert",
-                "an open cluster has no TLS; listen on an address that others can reach, or give --ca",
-            )),
             (Some(_), Some(_)) => Ok(()),
         }
     }

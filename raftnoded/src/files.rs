@@ -12,7 +12,7 @@ const RESERVED: usize = 1024;
 pub(crate) struct Files {
     /// Client connections.
     pub(crate) clients: usize,
-    /// Connections from other members, which open about five each.
+    /// Connections from other members, which open about seven each.
     pub(crate) peers: usize,
     /// Tables of RocksDB.
     pub(crate) tables: usize,

@@ -27,10 +27,7 @@ use rcgen::KeyPair;
 use rustls::{
     InconsistentKeys, ServerConfig, SignatureScheme,
     client::ResolvesClientCert,
-    crypto::aws_lc_rs::{
-        default_provider,
-        sign::{any_ecdsa_type, any_supported_type},
-    },
+    crypto::aws_lc_rs::sign::{any_ecdsa_type, any_supported_type},
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     server::{Acceptor, ClientHello, ResolvesServerCert},
     sign::{CertifiedKey, SigningKey},
@@ -71,8 +68,6 @@ pub struct Keys {
     names: Vec<String>,
     authority: RwLock<Option<AuthorityFile>>,
     certificate: Arc<Certificate>,
-    /// For clients other than ours.
-    given: Option<Arc<GivenCertificate>>,
     credentials: Credentials,
     join_token: Option<Token>,
     local_token: TokenHash,
@@ -86,17 +81,14 @@ impl fmt::Debug for Keys {
 
 impl Keys {
     /// Reads or creates the keys in a data directory, and replaces the local token. `join_token` lets the
-    /// node join a cluster, `address` is for clients, and `given` has the files of another certificate and its key.
+    /// node join a cluster, and `address` is for clients.
     pub fn open(
         data_dir: &Path,
         origin: Origin,
         join_token: Option<Token>,
         address: &str,
         names: Vec<String>,
-        given: Option<(&Path, &Path)>,
     ) -> Result<Self, Failure> {
-        let given = given.map(|(certificate, key)| GivenCertificate::open(certificate, key));
-        let given = given.transpose()?.map(Arc::new);
         let directory = data_dir.join("tls");
         fs::create_dir_all(&directory).map_err(Failure::io("create", &directory))?;
         let path = directory.join("member.key");
@@ -149,7 +141,6 @@ impl Keys {
             member,
             ca,
             names,
-            given,
             authority: RwLock::new(None),
             credentials: Credentials::member(ca, Arc::clone(&certificate) as _),
             certificate,
@@ -181,25 +172,6 @@ impl Keys {
         self.certificate.replace(chain);
         *self.authority.write() = Some(file);
         Ok(())
-    }
-
-    /// Uses changed files of `--tls-cert` from now on, until the task is aborted.
-    pub async fn follow_given_certificate(self: Arc<Self>) {
-        while let Some(given) = self.given.clone() {
-            tokio::time::sleep(RELOAD_EVERY).await;
-            let _ = tokio::task::spawn_blocking(move || given.reload()).await;
-        }
-    }
-
-    /// Returns what an operator should fix.
-    pub fn alarm(&self) -> Option<String> {
-        self.given.as_ref()?.fault.read().clone()
-    }
-
-    /// Returns when the certificate of `--tls-cert` expires, in seconds since 1970.
-    pub fn certificate_expiry(&self) -> Option<i64> {
-        let current = self.given.as_ref()?.current.read();
-        ca::expiry(current.cert.first()?)
     }
 
     /// Returns the hash of the member's public key.
@@ -287,7 +259,8 @@ pub struct GivenCertificate {
 }
 
 impl GivenCertificate {
-    fn open(certificate: &Path, key: &Path) -> Result<Self, Failure> {
+    /// Reads the files of a certificate and its key.
+    pub fn open(certificate: &Path, key: &Path) -> Result<Self, Failure> {
         let loaded = load(certificate, key);
         let loaded =
             loaded.map_err(|error| Failure::new(SETTINGS, format!("--tls-cert: {error}")))?;
@@ -297,6 +270,25 @@ impl GivenCertificate {
             current: RwLock::new(Arc::new(loaded)),
             fault: RwLock::new(None),
         })
+    }
+
+    /// Uses changed files from now on, until the task is aborted.
+    pub async fn watch_files(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(RELOAD_EVERY).await;
+            let this = Arc::clone(&self);
+            let _ = tokio::task::spawn_blocking(move || this.reload()).await;
+        }
+    }
+
+    /// Returns why the files cannot be used.
+    pub fn alarm(&self) -> Option<String> {
+        self.fault.read().clone()
+    }
+
+    /// Returns when the certificate expires, in seconds since 1970.
+    pub fn expiry(&self) -> Option<i64> {
+        ca::expiry(self.current.read().cert.first()?)
     }
 
     /// Uses changed files. If they cannot be used, the old certificate remains.
@@ -357,22 +349,24 @@ pub struct Handshakes {
 }
 
 impl Handshakes {
-    pub fn new(keys: &Keys) -> Result<Self, Failure> {
+    /// Returns `None` without any certificate: the port then has no TLS.
+    pub fn new(
+        keys: Option<&Keys>,
+        given: Option<&Arc<GivenCertificate>>,
+    ) -> Result<Option<Self>, Failure> {
+        let own = keys.map(|keys| Arc::clone(&keys.certificate) as Arc<dyn ResolvesServerCert>);
+        let Some(public) = given.map(|given| Arc::clone(given) as _).or(own.clone()) else {
+            return Ok(None);
+        };
+        let others = server_config(public, false);
         let mut builder = runtime::Builder::new_multi_thread();
         builder.worker_threads(1).thread_name("raftnoded-tls");
-        let own = Arc::clone(&keys.certificate);
-        let others = match &keys.given {
-            Some(given) => server_config(Arc::clone(given) as _, false),
-            None => server_config(Arc::clone(&own) as _, false),
-        };
         let runtime = builder.build().map_err(|error| Failure::new(1, error))?;
-        // The first random number of a thread takes 50 ms, and the leader may call soon.
-        runtime.spawn(async { default_provider().secure_random.fill(&mut [0; 32]) });
-        Ok(Self {
-            ours: server_config(own, true),
+        Ok(Some(Self {
+            ours: own.map_or(Arc::clone(&others), |own| server_config(own, true)),
             others,
             runtime: Some(runtime),
-        })
+        }))
     }
 
     /// Performs the handshake of a connection if it starts with one. Without `handshakes`, TLS is refused,

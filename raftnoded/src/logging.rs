@@ -17,7 +17,6 @@ use parking_lot::Mutex;
 use tracing_appender::non_blocking::NonBlocking;
 use tracing_subscriber::{
     EnvFilter, Layer, Registry,
-    filter::ParseError,
     fmt::{
         self, MakeWriter,
         writer::{BoxMakeWriter, MakeWriterExt},
@@ -47,14 +46,18 @@ struct Filter {
     changes: AtomicU64,
 }
 
-fn parse(level: &str) -> Result<EnvFilter, ParseError> {
-    if level.contains(['=', ',']) {
-        return EnvFilter::try_new(level);
+/// Parses a level or a list of directives. Audit lines are always on.
+fn parse(level: &str) -> Result<EnvFilter, String> {
+    // Such a directive would take precedence over the one for audit lines.
+    if level.contains('[') {
+        return Err("filters by span or field are not supported; use TARGET=LEVEL".to_owned());
     }
-    // This includes `raftnoded`.
-    EnvFilter::try_new(format!(
-        "warn,audit=info,raftnode={level},openraft=error,tarpc=off"
-    ))
+    let directives = match level.contains(['=', ',']) {
+        true => format!("{level},audit=info"),
+        // This includes `raftnoded`.
+        false => format!("warn,audit=info,raftnode={level},openraft=error,tarpc=off"),
+    };
+    EnvFilter::try_new(directives).map_err(|error| error.to_string())
 }
 
 /// Starts the log, and returns its format.
@@ -65,7 +68,7 @@ pub fn start(
     level: &str,
     format: Option<LogFormat>,
     stderr: NonBlocking,
-) -> Result<LogFormat, ParseError> {
+) -> Result<LogFormat, String> {
     let (filter, handle) = reload::Layer::new(parse(level)?);
     let is_terminal = io::stderr().is_terminal();
     let writer = if cfg!(feature = "failpoints") {

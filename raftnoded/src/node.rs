@@ -30,7 +30,7 @@ use crate::{
     failure::{Failure, PORT, SETTINGS},
     files::Files,
     identity::{DataDirectory, Identity, Membership, OwnAddresses, RELEASE_TIMEOUT, RETRY_EVERY},
-    keys::{Keys, Origin},
+    keys::{GivenCertificate, Keys, Origin},
     notify,
     raft::{
         Compaction, Consensus, DiskSpace, NodeInfo, NodeState, PeerServer, Settings, clock,
@@ -118,6 +118,9 @@ impl Node {
         }
         let client_address = advertised(config.advertise.as_ref(), &client_listener);
         let peer_address = advertised(config.peer_advertise.as_ref(), &peer_listener);
+        let files = config.tls_cert.as_deref().zip(config.tls_key.as_deref());
+        let certificate = files.map(|(certificate, key)| GivenCertificate::open(certificate, key));
+        let certificate = certificate.transpose()?.map(Arc::new);
         let keys = open_keys(
             &config,
             &mut identity,
@@ -140,6 +143,7 @@ impl Node {
         let disk = Disk::new(directory.path(), config.disk_reserve.map(|size| size.0))
             .map_err(Failure::io("use", directory.path()))?;
         let service = Arc::new(Service::new(LocalNode {
+            certificate: certificate.clone(),
             name: identity.name.clone(),
             client_address: client_address.clone(),
             peer_address: peer_address.clone(),
@@ -178,9 +182,8 @@ impl Node {
                 highest_id: 0,
             }),
         };
-        let certificate_watch = keys
-            .clone()
-            .map(|keys| AbortOnDropHandle::new(tokio::spawn(keys.follow_given_certificate())));
+        let certificate_watch =
+            certificate.map(|it| AbortOnDropHandle::new(tokio::spawn(it.watch_files())));
         Ok(Self {
             clients: server.serve(client_listener, special_listeners),
             peers: PeerServer::start(peer_listener, node, keys.clone())?,
@@ -406,16 +409,8 @@ fn open_keys(
     );
     names.sort();
     names.dedup();
-    let given = config.tls_cert.as_deref().zip(config.tls_key.as_deref());
     let token = config.join_token.clone();
-    let keys = Keys::open(
-        directory.path(),
-        origin,
-        token,
-        client_address,
-        names,
-        given,
-    )?;
+    let keys = Keys::open(directory.path(), origin, token, client_address, names)?;
     if let Some(membership) = identity.membership.as_mut().filter(|it| !it.closed) {
         membership.closed = true;
         directory.write(identity)?;

@@ -6,7 +6,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use tarpc::{ClientMessage, Response, client};
@@ -16,8 +16,8 @@ use crate::{
     api::{ControlClient, DataClient},
     error::{Error, format_duration},
     transport::{
-        self, Connection, Credentials, Hello, HelloReply, MAX_HANDSHAKE_BYTES, MAX_REPLY_BYTES,
-        Service, Welcome, Wire, exchange, framed, reframe,
+        self, AwaitLeader, Connection, Credentials, Hello, HelloReply, MAX_HANDSHAKE_BYTES,
+        MAX_REPLY_BYTES, Service, Welcome, Wire, context_until, exchange, framed, reframe,
     },
     types::{Leader, NodeId},
 };
@@ -78,12 +78,12 @@ impl<T: Into<String>> From<T> for Route {
 #[derive(Clone)]
 pub(super) struct Link {
     pub(super) data: DataClient<Line>,
+    leads: bool,
     about: Arc<ServerInfo>,
 }
 
 struct ServerInfo {
     address: String,
-    leads: bool,
     closed: AtomicBool,
     replies: AtomicU64,
 }
@@ -118,8 +118,8 @@ impl Link {
     }
 
     /// Connects to the member in this process.
-    pub(super) async fn local(member: &Arc<dyn LocalMember>, hello: Hello) -> (Self, Welcome) {
-        let welcome = member.greet(hello.await_leader).await;
+    pub(super) fn local(member: &Arc<dyn LocalMember>, hello: Hello) -> (Self, Welcome) {
+        let welcome = member.welcome();
         let line = Line::local(member, hello.follow_leader);
         (Self::new(member.address(), line, &welcome), welcome)
     }
@@ -127,17 +127,32 @@ impl Link {
     fn new(address: &str, line: Line, welcome: &Welcome) -> Self {
         let about = ServerInfo {
             address: address.to_owned(),
-            leads: welcome
-                .leader
-                .as_ref()
-                .is_some_and(|leader| leader.id == welcome.node_id),
             closed: AtomicBool::new(false),
             replies: AtomicU64::new(0),
         };
         Self {
             data: line.into(),
+            leads: leads(welcome),
             about: Arc::new(about),
         }
+    }
+
+    /// Asks the member for the leader again. Closes the connection if that fails.
+    pub(super) async fn greet(
+        mut self,
+        await_leader: Option<AwaitLeader>,
+        timeout: Duration,
+    ) -> Option<(Self, Welcome)> {
+        let greeting = self
+            .data
+            .greet(context_until(Instant::now() + timeout), await_leader);
+        // The deadline does not apply while the write buffer is full.
+        let Ok(Ok(Ok(welcome))) = tokio::time::timeout(timeout, greeting).await else {
+            self.close();
+            return None;
+        };
+        self.leads = leads(&welcome);
+        Some((self, welcome))
     }
 
     /// Whether both are the same connection.
@@ -150,9 +165,9 @@ impl Link {
         &self.about.address
     }
 
-    /// Whether the member led at the handshake.
+    /// Whether the member led at its last greeting.
     pub(super) fn leads(&self) -> bool {
-        self.about.leads
+        self.leads
     }
 
     /// Whether the connection is closed.
@@ -174,6 +189,11 @@ impl Link {
     pub(super) fn count_reply(&self) {
         self.about.replies.fetch_add(1, Ordering::Relaxed);
     }
+}
+
+fn leads(welcome: &Welcome) -> bool {
+    let leader = welcome.leader.as_ref();
+    leader.is_some_and(|leader| leader.id == welcome.node_id)
 }
 
 fn client_config() -> client::Config {

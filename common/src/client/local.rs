@@ -10,7 +10,7 @@ use tarpc::{
 
 use crate::{
     api::{DataRequest, DataResponse},
-    transport::{AwaitLeader, Welcome},
+    transport::Welcome,
 };
 
 /// A member in the same process as its [`Client`](crate::Client).
@@ -18,8 +18,8 @@ pub trait LocalMember: Send + Sync {
     /// Returns the address by which other members know this one.
     fn address(&self) -> &str;
 
-    /// Greets a client, as over a connection. See [`Hello`](crate::transport::Hello).
-    fn greet(&self, await_leader: Option<AwaitLeader>) -> BoxFuture<'_, Welcome>;
+    /// Returns the reply to a [`Hello`](crate::transport::Hello).
+    fn welcome(&self) -> Welcome;
 
     /// Runs a request. With `follow_leader`, returns `NotLeader` instead of forwarding it.
     fn call(

@@ -1,12 +1,14 @@
 //! Routes requests: holds what the client knows about the cluster, and the connection in use.
 
 use std::{
-    sync::Arc,
+    collections::HashMap,
+    sync::{Arc, Weak},
     time::{Duration, Instant},
 };
 
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{ClientConfig, link::Link, local::LocalMember};
 use crate::{
@@ -21,12 +23,22 @@ const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 const MIN_COMPARISON: Duration = Duration::from_millis(50);
 const MAX_COMPARISON: Duration = Duration::from_millis(500);
 
+/// The delay before a client opens standby connections. Short-lived clients need none.
+const STANDBY_DELAY: Duration = Duration::from_secs(1);
+
+/// The interval of replacing broken standby connections.
+const STANDBY_INTERVAL: Duration = Duration::from_secs(5);
+
 #[derive(Default)]
 pub(super) struct State {
     /// The connection to the leader, or to a member that forwards to it.
     pub(super) link: Option<Link>,
     /// A connection to any member, for stale reads while there is no leader.
     pub(super) any: Option<Link>,
+    /// Connections by address. A search uses them instead of new ones.
+    pub(super) open: HashMap<String, Link>,
+    /// The task of [`keep_standby`].
+    standby: Option<AbortOnDropHandle<()>>,
     pub(super) leader: Option<Leader>,
     pub(super) members: Vec<Member>,
     /// The first member's address and cluster. Members of other clusters are rejected.
@@ -39,6 +51,33 @@ pub(super) struct State {
     pub(super) silent: Option<String>,
     /// When the client last looked for the leader while a member forwarded.
     looked: Option<Instant>,
+}
+
+impl State {
+    pub(super) fn open_link(&mut self, address: &str) -> Option<Link> {
+        self.open.retain(|_, link| !link.is_closed());
+        self.open.get(address).cloned()
+    }
+}
+
+/// Keeps a connection to each voter, so that a change of leader needs no TLS handshake.
+async fn keep_standby(router: Weak<Router>) {
+    tokio::time::sleep(STANDBY_DELAY).await;
+    while let Some(router) = router.upgrade() {
+        let voters = router.members().into_iter().filter(|member| member.voter);
+        let voters: Vec<String> = voters.map(|voter| voter.client_address).collect();
+        router
+            .state()
+            .open
+            .retain(|address, _| voters.contains(address));
+        for address in &voters {
+            if router.state().open_link(address).is_none() {
+                let _ = router.greet(address, None).await;
+            }
+        }
+        drop(router);
+        tokio::time::sleep(STANDBY_INTERVAL).await;
+    }
 }
 
 pub(super) struct Router {
@@ -63,6 +102,11 @@ impl Router {
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
+    }
+
+    /// Whether new connections are slow enough to open them in advance.
+    pub(super) fn needs_standby(&self) -> bool {
+        self.config.credentials.is_some() && !self.config.relay
     }
 
     pub(super) fn members(&self) -> Vec<Member> {
@@ -142,6 +186,11 @@ impl Router {
                     (state.link, state.any) = (None, None);
                 }
                 found = compared.and(found);
+            }
+            if found.is_ok() && self.needs_standby() {
+                let start =
+                    || AbortOnDropHandle::new(tokio::spawn(keep_standby(Arc::downgrade(self))));
+                self.state().standby.get_or_insert_with(start);
             }
             *last = found.clone().err().map(|error| (Instant::now(), error));
             found
@@ -227,6 +276,7 @@ impl Router {
         link.close();
         let mut state = self.state();
         let state = &mut *state;
+        state.open.retain(|_, open| !open.is(link));
         for place in [&mut state.link, &mut state.any] {
             if place.as_ref().is_some_and(|held| held.is(link)) {
                 *place = None;

@@ -203,7 +203,7 @@ impl Router {
         loop {
             if let Some(address) = search.next() {
                 dials.push(async move {
-                    let dialled = self.dial(&address, true).await;
+                    let dialled = self.greet(&address, None).await;
                     (address, dialled)
                 });
             }
@@ -253,7 +253,7 @@ impl Router {
         Err(search.failure(reached))
     }
 
-    /// Stores what a member reported in the handshake. Returns whether it leads.
+    /// Stores what a member reported in its greeting. Returns whether it leads.
     fn install(&self, link: &Link, welcome: &Welcome) -> bool {
         let mut state = self.state();
         state.reached = true;
@@ -267,6 +267,9 @@ impl Router {
             state.link = Some(link.clone());
             state.any = None;
             state.silent = None;
+            if !self.needs_standby() {
+                state.open.clear();
+            }
         } else {
             state.any = Some(link.clone());
         }
@@ -290,20 +293,34 @@ impl Router {
         follow_leader: bool,
     ) -> Result<(Link, Welcome), Error> {
         let hello = Hello::new(Service::Data, follow_leader);
-        self.open(address, hello, self.config.connect_timeout).await
-    }
-
-    async fn open(
-        &self,
-        address: &str,
-        hello: Hello,
-        timeout: Duration,
-    ) -> Result<(Link, Welcome), Error> {
+        let timeout = self.config.connect_timeout;
         let (link, welcome) = match &self.local {
-            Some(member) if member.address() == address => Link::local(member, hello).await,
+            Some(member) if member.address() == address => Link::local(member, hello),
             _ => Link::open(address, self.config.credentials.as_ref(), hello, timeout).await?,
         };
         self.check_cluster(address, &welcome.cluster_id)?;
+        Ok((link, welcome))
+    }
+
+    /// Asks a member for the leader, over an open connection if there is one.
+    pub(super) async fn greet(
+        &self,
+        address: &str,
+        await_leader: Option<AwaitLeader>,
+    ) -> Result<(Link, Welcome), Error> {
+        let wait = await_leader
+            .as_ref()
+            .map_or(Duration::ZERO, |awaited| awaited.timeout);
+        let open = self.state().open_link(address);
+        // A firewall may have dropped the idle connection, so it gets little time.
+        if let Some(link) = open
+            && let Some((link, welcome)) = link.greet(await_leader, STAGGER + wait).await
+        {
+            self.check_cluster(address, &welcome.cluster_id)?;
+            return Ok((link, welcome));
+        }
+        let (link, welcome) = self.dial(address, true).await?;
+        self.state().open.insert(address.to_owned(), link.clone());
         Ok((link, welcome))
     }
 
@@ -319,12 +336,8 @@ impl Router {
             .iter()
             .cloned()
             .map(|address| {
-                let hello = Hello {
-                    await_leader: await_leader.clone(),
-                    ..Hello::new(Service::Data, true)
-                };
-                let timeout = self.config.connect_timeout + LEADER_WAIT;
-                async move { (self.open(&address, hello, timeout).await, address) }
+                let await_leader = await_leader.clone();
+                async move { (self.greet(&address, await_leader).await, address) }
             })
             .collect();
         while let Some((dialled, address)) = dials.next().await {

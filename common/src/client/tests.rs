@@ -122,14 +122,10 @@ impl Played {
     }
 }
 
-async fn play(socket: TcpStream, me: Leader, script: Arc<Mutex<Script>>) {
-    let mut connection: Connection<Hello, HelloReply> = framed(socket.into(), MAX_HANDSHAKE_BYTES);
-    let Some(Ok(hello)) = connection.next().await else {
-        return;
-    };
+async fn greet(me: &Leader, script: &Mutex<Script>) -> HelloReply {
     let greeting = {
         let mut script = script.lock();
-        script.hellos.push(hello);
+
         let greeting = script.greeting.clone();
         if matches!(greeting, Greeting::Elected) {
             script.greeting = Greeting::Leads;
@@ -139,11 +135,10 @@ async fn play(socket: TcpStream, me: Leader, script: Arc<Mutex<Script>>) {
     let leader = match greeting {
         Greeting::Silence => return std::future::pending().await,
         Greeting::Busy => {
-            let busy = HelloReply::Busy {
+            return HelloReply::Busy {
                 message: "full".to_owned(),
                 retry_after: Duration::from_millis(10),
             };
-            return connection.send(busy).await.unwrap();
         }
         Greeting::Elected => None,
         Greeting::Follows(leader) => leader,
@@ -158,7 +153,16 @@ async fn play(socket: TcpStream, me: Leader, script: Arc<Mutex<Script>>) {
         members: Vec::new(),
         max_request_bytes: 5_000,
     };
-    let _ = connection.send(HelloReply::Welcome(welcome)).await;
+    HelloReply::Welcome(welcome)
+}
+
+async fn play(socket: TcpStream, me: Leader, script: Arc<Mutex<Script>>) {
+    let mut connection: Connection<Hello, HelloReply> = framed(socket.into(), MAX_HANDSHAKE_BYTES);
+    let Some(Ok(hello)) = connection.next().await else {
+        return;
+    };
+    script.lock().hellos.push(hello);
+    let _ = connection.send(greet(&me, &script).await).await;
     let mut connection: Connection<ClientMessage<DataRequest>, Response<DataResponse>> =
         reframe(connection, 5_000);
     while let Some(Ok(message)) = connection.next().await {
@@ -188,6 +192,15 @@ async fn play(socket: TcpStream, me: Leader, script: Arc<Mutex<Script>>) {
             DataRequest::Read { .. } => {
                 let reply = stale::reply(&me, &script);
                 let _ = connection.send(respond(DataResponse::Read(reply))).await;
+                continue;
+            }
+            DataRequest::Greet { .. } => {
+                let HelloReply::Welcome(welcome) = greet(&me, &script).await else {
+                    return;
+                };
+                let _ = connection
+                    .send(respond(DataResponse::Greet(Ok(welcome))))
+                    .await;
                 continue;
             }
             _ => panic!("only puts and gets are sent"),
@@ -312,7 +325,7 @@ async fn a_member_elected_during_the_search_is_tried_again() {
     let follower = Played::start(2, follows, Behaviour::Done).await;
     let client = Client::new(config([&elected, &follower]));
     client.write(put("k")).await.unwrap();
-    assert_eq!((elected.greeted(), elected.requests()), (2, 1));
+    assert_eq!((elected.greeted(), elected.requests()), (1, 1));
     // The client requested no other leader than this one.
     assert_eq!(follower.greeted(), 1);
 }

@@ -528,7 +528,8 @@ pub async fn connect(address: &str, credentials: Option<&Credentials>) -> io::Re
     match socket.peer() {
         Some(peer) if credentials.belongs(&peer) => Ok(socket),
         _ => denied(format!(
-            "{address} does not belong to the cluster that the token is for; nothing was sent to it"
+            "{address} does not belong to the cluster that the token is for; nothing was sent to it. If \
+             its cluster is open, connect without a token"
         )),
     }
 }

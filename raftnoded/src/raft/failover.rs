@@ -166,7 +166,9 @@ impl Consensus {
         let expected = self
             .key_of(leader)
             .map_or(Expected::Certified, Expected::Key);
-        let call = protocol::call(self.keys(), &address, expected, request, CALL_TIMEOUT);
+        let call = self
+            .standby
+            .call(self.keys(), &address, expected, request, CALL_TIMEOUT);
         let (connection, reply) = call.await?;
         Ok((reply, protocol::open(connection)))
     }

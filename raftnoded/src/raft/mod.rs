@@ -52,6 +52,7 @@ pub mod salvage;
 mod server;
 #[cfg(test)]
 mod simulation;
+mod standby;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -91,6 +92,7 @@ use membership::Changes;
 use network::{Context, Factory};
 use peers::{LogSamples, Peers};
 use server::Phase;
+use standby::Standby;
 use types::{MemberId, MemberInfo, TypeConfig};
 
 pub use codec::is_closed;
@@ -203,6 +205,7 @@ pub struct Consensus {
     batcher: Batcher,
     read_index: ReadIndex,
     peers: Peers,
+    standby: Arc<Standby>,
     leadership: Arc<Leadership>,
     samples: Arc<LogSamples>,
     changes: Arc<Changes>,
@@ -227,6 +230,7 @@ impl Consensus {
         let id = settings.member;
         let (progress, clock) = (machine.progress(), machine.clock());
         let peers = Peers::default();
+        let standby = Arc::default();
         let leadership = Arc::new(Leadership::new(id.node, settings.election_timeout));
         let stop = watch::Sender::new(None);
         let factory = Factory::new(Context {
@@ -234,6 +238,7 @@ impl Consensus {
             keys: settings.keys.clone(),
             in_flight: settings.append_in_flight.max(1),
             peers: peers.clone(),
+            standby: Arc::clone(&standby),
             leadership: Arc::clone(&leadership),
             progress: Arc::clone(&progress),
             stop: stop.clone(),
@@ -256,6 +261,7 @@ impl Consensus {
             progress,
             clock,
             peers,
+            standby,
             leadership,
             samples: Arc::default(),
             changes: Arc::default(),
@@ -264,7 +270,7 @@ impl Consensus {
             engine,
             stop,
         };
-        server.set_phase(Phase::Member(consensus.clone()));
+        server.set_phase(Phase::Member(Arc::new(consensus.clone())));
         consensus.spawn_tasks();
         Ok(consensus)
     }
@@ -278,6 +284,7 @@ impl Consensus {
         tokio::spawn(self.clock.tick());
         tokio::spawn(self.clone().compact_regularly());
         tokio::spawn(self.clone().watch_leader_process());
+        tokio::spawn(self.clone().keep_standby_connections());
         tokio::spawn(self.clone().watch_disk_space());
         tokio::spawn(self.clone().watch_membership());
         tokio::spawn(self.clone().reconcile_membership());

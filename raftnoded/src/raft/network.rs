@@ -45,6 +45,7 @@ use super::{
         self, AppendConnection, Channel, ControlConnection, ControlReply, ControlRequest, Expected,
         Reply, Request, SnapshotFrame, SnapshotReply,
     },
+    standby::Standby,
     types::{LogId, MemberId, MemberInfo, TypeConfig, Vote},
 };
 use crate::{keys::Keys, state_machine::SnapshotWriter};
@@ -76,6 +77,7 @@ pub(super) struct Context {
     /// How many append requests may be unanswered on one connection.
     pub(super) in_flight: usize,
     pub(super) peers: Peers,
+    pub(super) standby: Arc<Standby>,
     pub(super) leadership: Arc<Leadership>,
     pub(super) progress: Arc<Progress>,
     pub(super) stop: StopSender,
@@ -146,7 +148,11 @@ impl Link {
         };
         let (address, name) = (self.address(), &self.info.name);
         let (keys, expected) = (self.context.keys.as_deref(), Expected::member(&self.info));
-        let called = protocol::call(keys, &address, expected, request, CONNECT_TIMEOUT).await;
+        let called = self
+            .context
+            .standby
+            .call(keys, &address, expected, request, CONNECT_TIMEOUT)
+            .await;
         let peers = &self.context.peers;
         peers.log_reachable(self.id, name, called.as_ref().err());
         let (connection, reply) = called?;

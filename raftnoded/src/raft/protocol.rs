@@ -29,7 +29,7 @@ use super::{
 use crate::{ca::AuthorityFile, keys::Keys};
 
 /// The version of this protocol. All members must have the same.
-pub const PEER_PROTOCOL: u32 = 4;
+pub const PEER_PROTOCOL: u32 = 5;
 
 /// "RNP1".
 const MAGIC: u32 = 0x524e_5031;
@@ -58,6 +58,8 @@ pub(super) enum Channel {
     Snapshot,
     /// Nothing. The connection breaks when the process ends.
     Watch,
+    /// Another [`Hello`], at any later time. See [`standby`](super::standby).
+    Standby,
 }
 
 /// The first frame of a connection.
@@ -315,7 +317,7 @@ pub(super) type AppendConnection = Connection<AppendReply, Append>;
 pub(super) type ControlConnection = Connection<ControlReply, ControlRequest>;
 
 /// The expected peer of a call in a closed cluster.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Expected {
     /// The node with this key.
     Key(KeyHash),

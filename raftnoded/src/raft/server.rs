@@ -31,7 +31,7 @@ use parking_lot::RwLock;
 use tempfile::TempPath;
 use tokio::{
     net::{TcpListener, TcpStream},
-    sync::{mpsc, watch},
+    sync::{Semaphore, mpsc, watch},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -73,7 +73,7 @@ pub(super) enum Phase {
     Founding(Vec<(String, String)>),
     /// Waits to be added to a cluster.
     Waiting(watch::Sender<Option<Admission>>),
-    Member(Consensus),
+    Member(Arc<Consensus>),
 }
 
 /// The peer port.
@@ -83,13 +83,11 @@ pub struct PeerServer {
     node: Arc<NodeInfo>,
     phase: Arc<RwLock<Phase>>,
     /// For a node that is not open.
-    closed: Option<Arc<Closed>>,
+    keys: Option<Arc<Keys>>,
+    handshakes: Option<Arc<Handshakes>>,
     connections: Connections,
-}
-
-struct Closed {
-    keys: Arc<Keys>,
-    handshakes: Handshakes,
+    /// Keeps standby connections from using up the limit of the port.
+    standby_slots: Arc<Semaphore>,
 }
 
 impl PeerServer {
@@ -99,18 +97,16 @@ impl PeerServer {
         node: NodeInfo,
         keys: Option<Arc<Keys>>,
     ) -> Result<Self, Failure> {
-        let closed = |keys: Arc<Keys>| {
-            let handshakes = Handshakes::new(&keys)?;
-            Ok::<_, Failure>(Arc::new(Closed { keys, handshakes }))
-        };
+        let limit = Files::new().peers;
         let server = Self {
             node: Arc::new(node),
             phase: Arc::new(RwLock::new(Phase::Starting)),
-            closed: keys.map(closed).transpose()?,
+            handshakes: Handshakes::new(keys.as_deref(), None)?.map(Arc::new),
+            keys,
             connections: Connections::default(),
+            standby_slots: Arc::new(Semaphore::new(limit / 4)),
         };
         let serving = server.clone();
-        let limit = Files::new().peers;
         server.connections.accept(
             listener,
             limit,
@@ -136,7 +132,7 @@ impl PeerServer {
 
     /// Returns the keys of a node that is not open.
     pub(super) fn keys(&self) -> Option<&Keys> {
-        Some(&self.closed.as_ref()?.keys)
+        self.keys.as_deref()
     }
 
     pub(super) fn set_phase(&self, phase: Phase) {
@@ -173,7 +169,7 @@ impl PeerServer {
         &self,
         socket: TcpStream,
     ) -> io::Result<Option<(Connection<Hello, Reply>, Hello)>> {
-        let handshakes = self.closed.as_ref().map(|closed| &closed.handshakes);
+        let handshakes = self.handshakes.as_deref();
         let Some(socket) = Handshakes::open(handshakes, socket).await? else {
             return Ok(None);
         };
@@ -185,9 +181,18 @@ impl PeerServer {
     async fn serve(&self, socket: TcpStream, pending_login: PendingLogin) -> io::Result<()> {
         transport::tune(&socket)?;
         let greeted = tokio::time::timeout(HELLO_TIMEOUT, self.greet(socket)).await;
-        let Some((mut connection, hello)) = greeted?? else {
+        let Some((connection, hello)) = greeted?? else {
             return Ok(());
         };
+        self.answer(connection, hello, Some(pending_login)).await
+    }
+
+    async fn answer(
+        &self,
+        mut connection: Connection<Hello, Reply>,
+        hello: Hello,
+        pending_login: Option<PendingLogin>,
+    ) -> io::Result<()> {
         let fault = hello.fault(&self.node);
         if let Some(message) = fault.or_else(|| self.refusal(&connection, &hello.request)) {
             return connection.send(Reply::Refused { message }).await;
@@ -200,6 +205,11 @@ impl PeerServer {
                 let peer = connection.get_ref().peer();
                 match consensus.rejection(from, peer.as_ref(), to, &self.node.name) {
                     Some(rejection) => rejection,
+                    None if channel == Channel::Standby
+                        && self.standby_slots.available_permits() == 0 =>
+                    {
+                        Reply::NotReady
+                    }
                     None => {
                         let welcome = Reply::Welcome {
                             incarnation: self.node.incarnation,
@@ -255,7 +265,7 @@ impl PeerServer {
         consensus: &Consensus,
         from: u64,
         channel: Channel,
-        connection: Connection<Hello, Reply>,
+        mut connection: Connection<Hello, Reply>,
     ) -> io::Result<()> {
         match channel {
             Channel::Append => {
@@ -266,6 +276,26 @@ impl PeerServer {
             Channel::Control | Channel::Watch => {
                 let (name, connection) = (&self.node.name, protocol::open(connection));
                 consensus.serve_control(from, name, connection).await
+            }
+            Channel::Standby => {
+                let Ok(slot) = self.standby_slots.try_acquire() else {
+                    return Ok(());
+                };
+                let hello = connection.next().await.transpose()?;
+                drop(slot);
+                // A second standby hello would nest without limit.
+                match hello.filter(|hello| {
+                    !matches!(
+                        hello.request,
+                        Request::Open {
+                            channel: Channel::Standby,
+                            ..
+                        }
+                    )
+                }) {
+                    Some(hello) => Box::pin(self.answer(connection, hello, None)).await,
+                    None => Ok(()),
+                }
             }
             Channel::Snapshot => {
                 consensus

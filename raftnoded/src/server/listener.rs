@@ -87,7 +87,7 @@ pub(crate) struct Server {
     health: http::Server,
     redis: redis::Server,
     relays: Semaphore,
-    /// For a closed member.
+    /// For a closed member, or one with `--tls-cert`.
     handshakes: Option<Handshakes>,
 }
 
@@ -99,7 +99,7 @@ impl Server {
         origins: Vec<HeaderValue>,
         databases: Vec<String>,
     ) -> Result<Self, Failure> {
-        let handshakes = service.keys().map(Handshakes::new).transpose()?;
+        let handshakes = Handshakes::new(service.keys(), service.certificate())?;
         let gateway = Arc::new(Gateway::new(service, origins));
         Ok(Self {
             http: http::Server::new(Arc::clone(&gateway)),

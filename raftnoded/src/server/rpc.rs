@@ -10,8 +10,8 @@ use common::{
     api::{Control, Data, DataRequest, DataResponse},
     client::LocalMember,
     transport::{
-        AwaitLeader, Connection, Hello, HelloReply, MAX_HANDSHAKE_BYTES, PROTOCOL_VERSION,
-        Service as Wanted, Socket, Welcome, framed, reframe,
+        Connection, Hello, HelloReply, MAX_HANDSHAKE_BYTES, PROTOCOL_VERSION, Service as Wanted,
+        Socket, Welcome, framed, reframe,
     },
 };
 use futures::{SinkExt, StreamExt, TryFutureExt, future::BoxFuture};
@@ -146,12 +146,6 @@ pub(super) async fn serve(
             return relay::relay(connection, credentials, hello, id, members, stopping).await;
         }
     }
-    if let Some(awaited) = &hello.await_leader {
-        tokio::select! {
-            () = stopping.cancelled() => return Ok(()),
-            () = service.leader_known(awaited) => {}
-        }
-    }
     connection
         .send(HelloReply::Welcome(service.welcome()))
         .await?;
@@ -182,13 +176,8 @@ impl LocalMember for Local {
         self.0.client_address()
     }
 
-    fn greet(&self, await_leader: Option<AwaitLeader>) -> BoxFuture<'_, Welcome> {
-        Box::pin(async move {
-            if let Some(awaited) = &await_leader {
-                self.0.leader_known(awaited).await;
-            }
-            self.0.welcome()
-        })
+    fn welcome(&self) -> Welcome {
+        self.0.welcome()
     }
 
     fn call(

@@ -43,7 +43,7 @@ const RECHECK: Duration = Duration::from_millis(1);
 const MAX_ACCOUNTS: usize = 10_000;
 
 /// The protocol of a client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantArray)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, IntoStaticStr, VariantArray)]
 #[strum(serialize_all = "lowercase")]
 pub(crate) enum Protocol {
     /// The protocol of the Rust client. The first frame is short, so its length starts with 0.
@@ -107,6 +107,8 @@ impl Identity {
 
 /// The right that a request needs.
 pub(super) enum Need<'a> {
+    /// To have a valid token.
+    Token,
     /// To apply a command.
     Write(&'a Command),
     /// To apply steps.
@@ -217,7 +219,7 @@ impl Service {
             return Ok(Identity::Cluster);
         };
         let rejected = |message: &str| {
-            self.audit.login(caller, message);
+            self.audit.failed_login(caller, message);
             Err(unauthenticated(message))
         };
         // Without a token, it is not a failed login: probes look for a server.
@@ -256,17 +258,17 @@ impl Service {
         if keys.is_local(&hash) {
             return Ok(Identity::Cluster);
         }
-        let identity = Identity::Token(TokenId::from(&hash));
         let consensus = &self.replica()?.consensus;
-        if consensus.has_token(token, TokenKind::Client) {
-            return Ok(identity);
+        if !consensus.has_token(token, TokenKind::Client) {
+            // It may be new.
+            self.catch_up().await?;
+            if !consensus.has_token(token, TokenKind::Client) {
+                return rejected("the token has expired, or this member does not know it");
+            }
         }
-        // It may be new.
-        self.catch_up().await?;
-        if consensus.has_token(token, TokenKind::Client) {
-            return Ok(identity);
-        }
-        rejected("the token has expired, or this member does not know it")
+        let id = TokenId::from(&hash);
+        self.audit_login(caller, id);
+        Ok(Identity::Token(id))
     }
 
     /// Cancels `connection` when its caller is removed from the cluster, if the caller is a member. Dropping
@@ -381,6 +383,7 @@ type Checked = Result<(), Grant>;
 impl Rights<'_> {
     fn check(&self, need: &Need<'_>) -> Checked {
         match need {
+            Need::Token => Ok(()),
             Need::Write(command) => self.command(command),
             Need::Steps(steps) => steps.iter().try_for_each(|step| self.step(step)),
             Need::Read(query) => self.query(query),

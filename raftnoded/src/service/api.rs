@@ -10,6 +10,7 @@ use common::{
     Error,
     api::{Control, Data},
     token::TokenId,
+    transport::{AwaitLeader, Welcome},
     types::{
         Activity, ActivityRequest, AddMemberRequest, BackupFile, CloseBackupRequest, Command,
         Consistency, GetRevision, Grant, Leader, Member, MemberStatus, OpenBackupReply,
@@ -61,6 +62,18 @@ impl Session {
         let admitted = self.service.admit()?;
         self.service.permit(self.sender, Need::Grant(grant)).await?;
         Ok((admitted, self.service.replica()?))
+    }
+
+    /// Writes the audit line of a request that operators also need when the disk is full.
+    fn recorded<T>(
+        &self,
+        action: &'static str,
+        subject: &str,
+        result: Result<T, Error>,
+    ) -> Result<T, Error> {
+        let line = self.service.audit_line(self.sender, action, subject);
+        self.service.audit_result(line, &result);
+        result
     }
 
     /// Makes a change that only operators make, with its audit lines.
@@ -118,6 +131,15 @@ impl Data for Session {
         let result = Box::pin(self.service.watch(&call, request)).await;
         self.service.count_error(&result);
         result
+    }
+
+    async fn greet(self, _: Context, await_leader: Option<AwaitLeader>) -> Result<Welcome, Error> {
+        self.service.permit(self.sender, Need::Token).await?;
+        if let Some(awaited) = &await_leader {
+            let known = self.service.leader_known(awaited);
+            self.service.stopping.run_until_cancelled(known).await;
+        }
+        Ok(self.service.welcome())
     }
 }
 
@@ -210,7 +232,7 @@ impl Control for Session {
             revision,
             keys,
             estimated_bytes,
-        } = pin(replica).await?;
+        } = self.recorded("read backup", "", pin(replica).await)?;
         let backup = backups.open(Arc::new(Mutex::new(Stream::new(writer))))?;
         tracing::info!(revision, keys, "backup started");
         Ok(OpenBackupReply {
@@ -297,7 +319,9 @@ impl Control for Session {
     async fn set_log_level(self, _: Context, request: SetLogLevelRequest) -> Result<(), Error> {
         let need = Need::Grant(Grant::Operate);
         self.service.permit(self.sender, need).await?;
-        logging::set_level(request.level.as_deref(), request.duration).map_err(invalid)
+        let level = request.level.as_deref();
+        let result = logging::set_level(level, request.duration).map_err(invalid);
+        self.recorded("set log level", level.unwrap_or("default"), result)
     }
 }
 

@@ -1,5 +1,5 @@
 //! Audit lines of a closed cluster: changes of access, members, namespaces and backup schedules, requests
-//! without the rights for them, and failed logins.
+//! without the rights for them, and logins.
 //!
 //! The member that runs the request writes them to `--audit-log`, or else to its log, as events with the
 //! target `audit`. They never have keys, values or secrets.
@@ -7,10 +7,13 @@
 //! A file also gets a line before each change. If it cannot be written, the change is rejected.
 
 use std::{
+    collections::HashMap,
     fs::OpenOptions,
     io::{self, Write},
+    net::IpAddr,
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
+    time::{Duration, Instant},
 };
 
 use common::{
@@ -23,8 +26,16 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::task::{JoinHandle, spawn_blocking};
 
-use super::{Caller, Identity, Service, internal};
+use super::{Caller, Identity, Protocol, Service, internal};
 use crate::{backup, connections::LogLimit};
+
+/// A client gets one line per interval for its successful logins. Over HTTP, each request is a login.
+const LOGIN_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// The maximum number of clients whose last login is remembered.
+const MAX_CLIENTS: usize = 100_000;
+
+type Client = (TokenId, Option<IpAddr>, Protocol);
 
 /// The audit lines of a member.
 pub(super) struct Audit {
@@ -33,6 +44,8 @@ pub(super) struct Audit {
     /// Failed logins and requests without rights. A broken client repeats them, so most are only counted.
     logins: Mutex<Repeated>,
     requests: Mutex<Repeated>,
+    /// The time of each client's last login line.
+    clients: Mutex<HashMap<Client, Instant>>,
 }
 
 #[derive(Default)]
@@ -59,22 +72,34 @@ pub(super) struct Line {
     member: String,
     user: Option<String>,
     token: Option<String>,
-    /// The address and protocol of a failed login.
+    /// The address and protocol of a login.
     from: Option<String>,
     protocol: Option<&'static str>,
     action: &'static str,
     subject: String,
     result: String,
+    /// The revision of the member after a change.
+    revision: Option<u64>,
     /// The number of earlier events like this one without a line.
     omitted: Option<u64>,
 }
 
 impl Line {
+    fn login(caller: Caller, result: &str) -> Self {
+        Self {
+            from: caller.address.map(|address| address.to_string()),
+            protocol: Some(caller.protocol.into()),
+            action: "login",
+            result: result.to_owned(),
+            ..Self::default()
+        }
+    }
+
     fn log(&self) {
         let (user, token, subject) = (&self.user, &self.token, &self.subject);
-        let (result, omitted) = (&self.result, self.omitted);
+        let (result, revision, omitted) = (&self.result, self.revision, self.omitted);
         let (from, protocol, action) = (&self.from, self.protocol, self.action);
-        tracing::info!(target: "audit", user, token, from, protocol, subject, result, omitted, "{action}");
+        tracing::info!(target: "audit", user, token, from, protocol, subject, result, revision, omitted, "{action}");
     }
 
     fn append_to(&self, file: &Path) -> io::Result<()> {
@@ -96,18 +121,15 @@ impl Audit {
             file,
             logins: Mutex::default(),
             requests: Mutex::default(),
+            clients: Mutex::default(),
         }
     }
 
-    pub(super) fn login(&self, caller: Caller, reason: &str) {
+    pub(super) fn failed_login(&self, caller: Caller, reason: &str) {
         if let Some(omitted) = self.logins.lock().count() {
             self.write(Line {
-                from: caller.address.map(|address| address.to_string()),
-                protocol: Some(caller.protocol.into()),
-                action: "login",
-                result: reason.to_owned(),
                 omitted: Some(omitted),
-                ..Line::default()
+                ..Line::login(caller, reason)
             });
         }
     }
@@ -147,6 +169,57 @@ impl Audit {
 }
 
 impl Service {
+    /// Records a successful login. It links the token in other lines to an address, also if another member
+    /// runs the requests.
+    pub(super) fn audit_login(&self, caller: Caller, token: TokenId) {
+        let client = (
+            token,
+            caller.address.map(|address| address.ip()),
+            caller.protocol,
+        );
+        let mut clients = self.audit.clients.lock();
+        if clients
+            .get(&client)
+            .is_some_and(|at| at.elapsed() < LOGIN_INTERVAL)
+        {
+            return;
+        }
+        if clients.len() >= MAX_CLIENTS {
+            clients.clear();
+        }
+        clients.insert(client, Instant::now());
+        drop(clients);
+        self.audit.write(Line {
+            user: self
+                .account(Identity::Token(token))
+                .map(|account| account.name.clone()),
+            token: Some(token.to_string()),
+            ..Line::login(caller, "ok")
+        });
+    }
+
+    /// Returns a line for [`Service::audit_result`], if the cluster is closed. Unlike [`Service::audit`], it
+    /// works on a full disk.
+    pub(super) fn audit_line(
+        &self,
+        sender: Identity,
+        action: &'static str,
+        subject: &str,
+    ) -> Option<Box<Line>> {
+        self.keys()?;
+        let account = self.account(sender);
+        let account = account.as_ref();
+        let user = account.map_or("(operator of a member)", |it| &*it.name);
+        Some(Box::new(Line {
+            user: Some(user.to_owned()),
+            token: account.map(|it| it.token.to_string()),
+            action,
+            subject: subject.to_owned(),
+            result: "started".to_owned(),
+            ..Line::default()
+        }))
+    }
+
     /// Begins a change that operators make. Returns its line for [`Service::audit_result`], if the cluster
     /// is closed.
     ///
@@ -161,22 +234,11 @@ impl Service {
         subject: &'a str,
     ) -> BoxFuture<'a, Result<Option<Box<Line>>, Error>> {
         Box::pin(async move {
-            if self.keys().is_none() {
+            let Some(line) = self.audit_line(sender, action, subject) else {
                 return Ok(None);
-            }
-            let account = self.account(sender);
-            let account = account.as_ref();
-            let user = account.map_or("(operator of a member)", |it| &*it.name);
-            let line = Line {
-                user: Some(user.to_owned()),
-                token: account.map(|it| it.token.to_string()),
-                action,
-                subject: subject.to_owned(),
-                result: "started".to_owned(),
-                ..Line::default()
             };
             if let Some(file) = &self.audit.file
-                && let Some(writing) = self.audit.write(line.clone())
+                && let Some(writing) = self.audit.write(Line::clone(&line))
             {
                 writing
                     .await
@@ -190,7 +252,7 @@ impl Service {
                         ),
                     })?;
             }
-            Ok(Some(Box::new(line)))
+            Ok(Some(line))
         })
     }
 
@@ -199,6 +261,10 @@ impl Service {
         if let Some(mut line) = line {
             let code = result.as_ref().err().map(|error| error.code().as_str());
             code.unwrap_or("ok").clone_into(&mut line.result);
+            line.revision = self
+                .replica
+                .get()
+                .map(|replica| replica.consensus.applied());
             self.audit.write(*line);
         }
     }

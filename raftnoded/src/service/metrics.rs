@@ -18,7 +18,6 @@ use super::{
     Identity, Protocol, Service, access::Need, internal, schedules, status::CONTACT_TIMEOUT,
 };
 use crate::{
-    keys::Keys,
     metrics::{Metrics, samples},
     state_machine,
 };
@@ -125,7 +124,7 @@ impl Service {
             "raftnode_certificate_expiry_timestamp_seconds",
             "Expiry of the certificate in --tls-cert, in seconds since 1970.",
         );
-        if let Some(seconds) = self.keys().and_then(Keys::certificate_expiry) {
+        if let Some(seconds) = self.certificate().and_then(|it| it.expiry()) {
             expiry.add(&[], seconds);
         }
         metrics.add_process(status.uptime);

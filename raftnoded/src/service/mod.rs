@@ -44,7 +44,7 @@ use crate::{
     config::{Config, Store},
     disk::Disk,
     engine::{Engine, View},
-    keys::Keys,
+    keys::{GivenCertificate, Keys},
     raft::Consensus,
     state_machine::StoreError,
     watch::Hub,
@@ -80,6 +80,8 @@ pub struct LocalNode {
     pub peer_address: String,
     /// Its keys, if the cluster is closed.
     pub keys: Option<Arc<Keys>>,
+    /// The certificate of `--tls-cert`.
+    pub certificate: Option<Arc<GivenCertificate>>,
     /// The store in the data directory.
     pub store: Store,
     /// The file system of its data directory.
@@ -260,7 +262,7 @@ impl Service {
     }
 
     /// Waits for a leader that the client can connect to, at most for [`MAX_LEADER_WAIT`].
-    pub(crate) async fn leader_known(&self, awaited: &AwaitLeader) {
+    async fn leader_known(&self, awaited: &AwaitLeader) {
         let until = Instant::now() + awaited.timeout.min(MAX_LEADER_WAIT);
         while let Some(replica) = self.replica.get() {
             let leader = replica.consensus.leader();
@@ -277,6 +279,11 @@ impl Service {
     /// Returns the address of this member for clients.
     pub fn client_address(&self) -> &str {
         &self.node.client_address
+    }
+
+    /// Returns the certificate of `--tls-cert`.
+    pub(crate) fn certificate(&self) -> Option<&Arc<GivenCertificate>> {
+        self.node.certificate.as_ref()
     }
 
     /// Returns the keys of this member, if the cluster is closed.

@@ -27,7 +27,7 @@ const SHARE: u32 = 50;
 const THRESHOLD: u128 = 80;
 
 /// A token causes an alarm for this time before it expires, unless it was created for a shorter time.
-const EXPIRES_SOON: Duration = Duration::from_secs(7 * 24 * 3600);
+const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 3600);
 
 /// The result of a check.
 #[derive(Clone, Default)]

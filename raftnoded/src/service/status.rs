@@ -8,7 +8,7 @@ use common::{
 };
 
 use super::{Identity, Replica, Service, access::Need, schedules};
-use crate::{config::Fsync, formats::formats, keys::Keys};
+use crate::{config::Fsync, formats::formats};
 
 /// How long a member may be without a leader before it causes an alarm. This is much longer than an
 /// election.
@@ -51,7 +51,9 @@ impl Service {
             fill(&mut status, replica);
             status.alarms.extend(contact_alarm(&status));
         }
-        status.alarms.extend(self.keys().and_then(Keys::alarm));
+        status
+            .alarms
+            .extend(self.certificate().and_then(|it| it.alarm()));
         // One member is enough to report them.
         if let Some(replica) = self
             .replica

@@ -50,17 +50,9 @@ fn tag() -> Option<Tag> {
 }
 
 pub(super) fn hellos() -> Vec<Vec<u8>> {
-    let waiting = AwaitLeader {
-        timeout: SOME_TIME,
-        other_than: Some("127.0.0.1:7421".to_owned()),
-    };
     let hellos = [
         Hello::new(Service::Data, true),
         Hello::new(Service::Control, false),
-        Hello {
-            await_leader: Some(waiting),
-            ..Hello::new(Service::Data, true)
-        },
         Hello {
             member: Some(2),
             token: Some(format!("rnt_{}", "a".repeat(84)).parse().expect("token")),
@@ -220,6 +212,12 @@ pub(super) fn data_requests() -> Vec<Vec<u8>> {
             ..List::default()
         })),
         read(DescribeLease { id: 7 }.into()),
+        DataRequest::Greet {
+            await_leader: Some(AwaitLeader {
+                timeout: SOME_TIME,
+                other_than: Some("127.0.0.1:7421".to_owned()),
+            }),
+        },
         DataRequest::Watch {
             on_behalf_of: None,
             request: WatchRequest {
