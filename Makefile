@@ -13,7 +13,7 @@ DEMO := $(CACHE)/demo
 DEMO_BIN := $(CARGO_TARGET_DIR)/demo/release
 DEMO_PEERS := n1=127.0.0.1:7421,n2=127.0.0.1:7431,n3=127.0.0.1:7441
 
-.PHONY: help setup-compiler setup demo demo-stop bench bench-failover bench-dashboard bench-large screenshots test deb test-deb fuzz check soak fix
+.PHONY: help setup-compiler setup demo demo-stop bench bench-ratios bench-failover bench-dashboard bench-large screenshots test deb test-deb fuzz check soak fix
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(MAKEFILE_LIST) | expand -t 22
@@ -112,6 +112,11 @@ bench: setup-compiler ## Measure puts and gets on a fresh cluster of three (BENC
 	  METHOD=$$method wrk --threads 1 --connections 64 --duration $(BENCH_SECONDS)s --latency \
 	    --script tests/http/bench.lua "http://$$leader" | grep -E '50%|99%|Requests/sec|Non-2xx'
 	done
+
+bench-ratios: setup ## Compare the throughput with Redis, and that of a closed cluster with an open one
+	@$(call own,$(CARGO_TARGET_DIR)/demo)
+	cargo build --locked --release --no-default-features -p raftnoded -p raftctl --target-dir $(CARGO_TARGET_DIR)/demo
+	cargo test --locked --release -p tests --target-dir $(CARGO_TARGET_DIR)/demo -- --ignored --nocapture --test-threads 1 figures::throughput::
 
 bench-failover: setup-compiler ## Measure how long writes pause when the leader changes, compared with etcd if it is installed
 	@$(call own,$(CARGO_TARGET_DIR)/demo)

@@ -1,9 +1,10 @@
 //! Benchmarks with real processes. They print results and check nothing. `make bench-failover`,
-//! `make bench-dashboard` and `make bench-large` run them with release builds.
+//! `make bench-ratios`, `make bench-dashboard` and `make bench-large` run them with release builds.
 
 mod dashboard;
 mod large;
 mod leader;
+mod throughput;
 
 use std::{fs, time::Duration};
 

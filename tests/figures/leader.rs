@@ -105,16 +105,11 @@ enum End {
 }
 
 async fn changes_of_leader(what: &str, end: End) {
-    let mut clusters = Vec::new();
-    for closed in [false, true] {
-        let mut cluster = Cluster::prepare(3, &[]);
-        if closed {
-            cluster.close();
-        }
-        cluster.start_all();
-        cluster.leader().await;
-        clusters.push((cluster, Vec::new()));
-    }
+    let clusters = [
+        Cluster::start(&[]).await,
+        crate::closed::start(3, &[]).await,
+    ];
+    let mut clusters = clusters.map(|cluster| (cluster, Vec::new()));
     for _ in 0..ROUNDS {
         for (cluster, gaps) in &mut clusters {
             gaps.push(change_of_leader(cluster, end).await);
