@@ -406,7 +406,7 @@ async fn an_open_cluster_with_a_certificate_serves_tls_and_plaintext() {
 async fn no_log_level_hides_audit_lines() {
     let cluster = start(1, &["--log-level", "raftnode=info,audit=off"]).await;
     let hidden = local(&cluster, 0, &["log-level", "audit[{result}]=off"]);
-    assert!(hidden.stderr.contains("use TARGET=LEVEL"), "{hidden:?}");
+    assert!(hidden.text().contains("use TARGET=LEVEL"), "{hidden:?}");
     assert_eq!(local(&cluster, 0, &["ns", "create", "shop"]).code, 0);
     let line = wait_for("the log has the audit line", async || {
         cluster.members()[0].events("create namespace").pop()
