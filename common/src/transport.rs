@@ -34,7 +34,7 @@ use crate::{
 pub(crate) use codec::context_until;
 pub use codec::{MessageCodec, OversizedMessage, Wire, read_postcard, write_postcard};
 pub use socket::{
-    Ciphertext, Credentials, MEMBER_NAME, Peer, Socket, connect, key_of, refuse_tls, server_config,
+    BufferedTcp, Credentials, MEMBER_NAME, Peer, Socket, connect, key_of, refuse_tls, server_config,
 };
 
 /// The version of this protocol. It changes when an older program would misunderstand a newer one.

@@ -46,7 +46,7 @@ impl Drop for PendingLogin {
     }
 }
 
-/// The unauthenticated connections of one port, oldest first, each with its task once that runs.
+/// The unauthenticated connections of one port, oldest first. The handle is `None` until the task is spawned.
 type PendingLogins = Arc<Mutex<BTreeMap<u64, Option<AbortHandle>>>>;
 
 /// The tasks that accept and serve connections.

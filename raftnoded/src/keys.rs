@@ -272,7 +272,7 @@ impl GivenCertificate {
         })
     }
 
-    /// Uses changed files from now on, until the task is aborted.
+    /// Reloads the files when they change, until the task is aborted.
     pub async fn watch_files(self: Arc<Self>) {
         loop {
             tokio::time::sleep(RELOAD_EVERY).await;

@@ -26,7 +26,7 @@ const MAX_COMPARISON: Duration = Duration::from_millis(500);
 /// The delay before a client opens standby connections. Short-lived clients need none.
 const STANDBY_DELAY: Duration = Duration::from_secs(1);
 
-/// The interval of replacing broken standby connections.
+/// How often to replace broken standby connections.
 const STANDBY_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -54,7 +54,7 @@ pub(super) struct State {
 }
 
 impl State {
-    pub(super) fn open_link(&mut self, address: &str) -> Option<Link> {
+    pub(super) fn cached_link(&mut self, address: &str) -> Option<Link> {
         self.open.retain(|_, link| !link.is_closed());
         self.open.get(address).cloned()
     }
@@ -71,7 +71,7 @@ async fn keep_standby(router: Weak<Router>) {
             .open
             .retain(|address, _| voters.contains(address));
         for address in &voters {
-            if router.state().open_link(address).is_none() {
+            if router.state().cached_link(address).is_none() {
                 let _ = router.greet(address, None).await;
             }
         }

@@ -311,8 +311,8 @@ impl Router {
         let wait = await_leader
             .as_ref()
             .map_or(Duration::ZERO, |awaited| awaited.timeout);
-        let open = self.state().open_link(address);
-        // A firewall may have dropped the idle connection, so it gets little time.
+        let open = self.state().cached_link(address);
+        // A firewall may have dropped the idle connection, so the timeout is short.
         if let Some(link) = open
             && let Some((link, welcome)) = link.greet(await_leader, STAGGER + wait).await
         {

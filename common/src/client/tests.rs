@@ -125,7 +125,6 @@ impl Played {
 async fn greet(me: &Leader, script: &Mutex<Script>) -> HelloReply {
     let greeting = {
         let mut script = script.lock();
-
         let greeting = script.greeting.clone();
         if matches!(greeting, Greeting::Elected) {
             script.greeting = Greeting::Leads;

@@ -58,7 +58,7 @@ pub enum Socket {
     /// Plaintext.
     Plain(TcpStream),
     /// TLS 1.3.
-    Tls(Box<TlsStream<Ciphertext>>),
+    Tls(Box<TlsStream<BufferedTcp>>),
 }
 
 impl Socket {
@@ -145,13 +145,13 @@ impl AsyncWrite for Socket {
 /// The TCP connection below TLS. It saves system calls: rustls reads only 4 KiB at a time, and always
 /// writes with the slower `writev`.
 #[derive(Debug)]
-pub struct Ciphertext {
+pub struct BufferedTcp {
     socket: TcpStream,
     /// The rest of a large message.
     ahead: BytesMut,
 }
 
-impl From<TcpStream> for Ciphertext {
+impl From<TcpStream> for BufferedTcp {
     fn from(socket: TcpStream) -> Self {
         Self {
             socket,
@@ -160,7 +160,7 @@ impl From<TcpStream> for Ciphertext {
     }
 }
 
-impl AsyncRead for Ciphertext {
+impl AsyncRead for BufferedTcp {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -185,7 +185,7 @@ impl AsyncRead for Ciphertext {
     }
 }
 
-impl AsyncWrite for Ciphertext {
+impl AsyncWrite for BufferedTcp {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

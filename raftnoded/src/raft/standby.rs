@@ -19,7 +19,7 @@ use crate::keys::Keys;
 /// One connection each for votes, entries and heartbeats.
 const PER_VOTER: usize = 3;
 
-/// The interval of replacing used and broken connections, and the timeout of opening one.
+/// How often to replace used and broken connections. It is also the connect timeout.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 type Idle = Connection<Reply, Hello>;

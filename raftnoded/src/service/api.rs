@@ -64,8 +64,8 @@ impl Session {
         Ok((admitted, self.service.replica()?))
     }
 
-    /// Writes the audit line of a request that operators also need when the disk is full.
-    fn recorded<T>(
+    /// Audits a finished request. Unlike [`Session::audited`], it does not fail on a full disk.
+    fn audit_afterwards<T>(
         &self,
         action: &'static str,
         subject: &str,
@@ -232,7 +232,7 @@ impl Control for Session {
             revision,
             keys,
             estimated_bytes,
-        } = self.recorded("read backup", "", pin(replica).await)?;
+        } = self.audit_afterwards("read backup", "", pin(replica).await)?;
         let backup = backups.open(Arc::new(Mutex::new(Stream::new(writer))))?;
         tracing::info!(revision, keys, "backup started");
         Ok(OpenBackupReply {
@@ -321,7 +321,7 @@ impl Control for Session {
         self.service.permit(self.sender, need).await?;
         let level = request.level.as_deref();
         let result = logging::set_level(level, request.duration).map_err(invalid);
-        self.recorded("set log level", level.unwrap_or("default"), result)
+        self.audit_afterwards("set log level", level.unwrap_or("default"), result)
     }
 }
 

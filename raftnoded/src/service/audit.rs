@@ -169,7 +169,7 @@ impl Audit {
 }
 
 impl Service {
-    /// Records a successful login. It links the token in other lines to an address, also if another member
+    /// Records a successful login. It links the token in other lines to an address, even if another member
     /// runs the requests.
     pub(super) fn audit_login(&self, caller: Caller, token: TokenId) {
         let client = (
