@@ -32,6 +32,7 @@
 //! activity     statistics, election causes and the log tail that members report
 //! metrics      metrics, health checks, dashboard and alerts, with promtool
 //! formats      files written by a newer version are rejected
+//! compatibility programs and data of earlier releases, and upgrades
 //! support      log level, slow requests and debug bundles
 //! systemd      service notifications and the unit file
 //! packaging    the Debian package and the Kubernetes manifest
@@ -92,6 +93,7 @@ mod bulk;
 mod classic;
 mod cli;
 mod closed;
+mod compatibility;
 mod conditions;
 mod config;
 mod coordination;

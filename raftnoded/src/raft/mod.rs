@@ -48,6 +48,8 @@ mod membership;
 mod network;
 mod peers;
 mod protocol;
+#[cfg(test)]
+mod released;
 pub mod salvage;
 mod server;
 #[cfg(test)]

@@ -9,6 +9,7 @@ mod invariants;
 mod live;
 mod model;
 mod proposal;
+mod released;
 mod schedule;
 mod snapshot;
 

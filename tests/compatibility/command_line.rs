@@ -1,0 +1,1 @@
+//! Flags and output fields of the releases.

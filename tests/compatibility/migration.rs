@@ -1,0 +1,1 @@
+//! Directories and backups of f312b31.
