@@ -33,6 +33,12 @@ fn frames(package: &str, name: &str) -> Vec<Vec<u8>> {
     inputs.iter().map(|input| frame(input)).collect()
 }
 
+/// Skips requests with an address, because the member would connect to it.
+fn without_addresses(mut frames: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+    frames.retain(|it| !it.windows(3).any(|some| some == b"127"));
+    frames
+}
+
 /// What to send on a connection: mutated handshakes, or a valid handshake and then mutated frames.
 struct Attack {
     /// `None` if the handshake itself is mutated.
@@ -114,17 +120,13 @@ async fn mutated_handshakes_and_frames_do_no_harm() {
         },
         Attack {
             greeting: greeting(Service::Control),
-            // Skip requests with an address, because the member would connect to it.
-            frames: frames("common", "control-request")
-                .into_iter()
-                .filter(|it| !it.windows(3).any(|some| some == b"127"))
-                .collect(),
+            frames: without_addresses(frames("common", "control-request")),
         },
     ];
     let on_members = [
         Attack {
             greeting: None,
-            frames: frames("raftnoded", "greeting"),
+            frames: without_addresses(frames("raftnoded", "greeting")),
         },
         Attack {
             greeting: Some(snapshot_greeting(&status.cluster_id)),
