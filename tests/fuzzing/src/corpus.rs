@@ -5,31 +5,40 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Reads all inputs of a corpus, sorted by name. Returns none if the directory does not exist.
-pub(crate) fn read(directory: &Path) -> io::Result<Vec<Vec<u8>>> {
+/// The names of valid inputs start with this.
+pub(crate) const SAMPLE: &str = "sample-";
+
+/// Reads the inputs whose names start with `prefix`, sorted by name.
+pub(crate) fn read(directory: &Path, prefix: &str) -> io::Result<Vec<Vec<u8>>> {
+    list(directory, prefix)?.into_iter().map(fs::read).collect()
+}
+
+/// Returns no files if the directory does not exist.
+fn list(directory: &Path, prefix: &str) -> io::Result<Vec<PathBuf>> {
     let files = match fs::read_dir(directory) {
         Ok(files) => files,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => return Err(error),
     };
-    let mut paths = files
-        .map(|file| Ok(file?.path()))
-        .collect::<io::Result<Vec<_>>>()?;
+    let mut paths = Vec::new();
+    for file in files {
+        let file = file?;
+        if file.file_name().to_string_lossy().starts_with(prefix) {
+            paths.push(file.path());
+        }
+    }
     paths.sort();
-    paths.into_iter().map(fs::read).collect()
+    Ok(paths)
 }
 
 /// Replaces the samples in a corpus.
 pub(crate) fn write_samples(directory: &Path, samples: &[Vec<u8>]) -> io::Result<()> {
     fs::create_dir_all(directory)?;
-    for file in fs::read_dir(directory)? {
-        let file = file?;
-        if file.file_name().as_encoded_bytes().starts_with(b"sample-") {
-            fs::remove_file(file.path())?;
-        }
+    for path in list(directory, SAMPLE)? {
+        fs::remove_file(path)?;
     }
     for (number, sample) in samples.iter().enumerate() {
-        fs::write(directory.join(format!("sample-{number:02}")), sample)?;
+        fs::write(directory.join(format!("{SAMPLE}{number:02}")), sample)?;
     }
     Ok(())
 }

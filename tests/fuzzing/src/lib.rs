@@ -7,6 +7,7 @@
 //! A target fails, and saves the input in its corpus, if the parser
 //!
 //! - panics, or violates an assertion of the target, such as `decode(encode(x)) == x`;
+//! - rejects a sample, or a file `sample-*` of the corpus;
 //! - takes longer than [`TIME_LIMIT`];
 //! - allocates more memory than the target permits for an input of that size.
 //!
@@ -27,6 +28,7 @@
 
 mod corpus;
 mod mutator;
+pub mod released;
 mod run;
 
 use std::{path::PathBuf, time::Duration};
@@ -105,6 +107,6 @@ impl Target {
 /// If they cannot be read.
 pub fn corpus(crate_directory: &str, name: &str) -> Vec<Vec<u8>> {
     let directory: PathBuf = [crate_directory, "corpus", name].iter().collect();
-    corpus::read(&directory)
+    corpus::read(&directory, "")
         .unwrap_or_else(|error| panic!("cannot read {}: {error}", directory.display()))
 }

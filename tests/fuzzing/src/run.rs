@@ -149,8 +149,11 @@ impl Target {
             Ok((result, new))
         };
 
-        let mut inputs = corpus::read(&self.corpus)
-            .unwrap_or_else(|error| panic!("cannot read {}: {error}", self.corpus.display()));
+        let stored = |prefix| {
+            corpus::read(&self.corpus, prefix)
+                .unwrap_or_else(|error| panic!("cannot read {}: {error}", self.corpus.display()))
+        };
+        let mut inputs = stored("");
         assert!(
             !inputs.is_empty(),
             "{} has no inputs; run this test with FUZZ_SAMPLES=1 to write some",
@@ -159,7 +162,7 @@ impl Target {
         for input in &inputs {
             drop(parse(input)?);
         }
-        for sample in &self.samples {
+        for sample in stored(corpus::SAMPLE).iter().chain(&self.samples) {
             if let (Err(reason), _) = parse(sample)? {
                 return Err(Failure {
                     input: sample.clone(),
@@ -248,11 +251,18 @@ mod tests {
 
     /// Runs a parser with a corpus of one input.
     fn outcome(read: impl Fn(&[u8]) -> Answer + Send + 'static) -> Result<Tally, String> {
+        outcome_with(b"a 12 b", read)
+    }
+
+    fn outcome_with(
+        stored: &[u8],
+        read: impl Fn(&[u8]) -> Answer + Send + 'static,
+    ) -> Result<Tally, String> {
         let directory = env::temp_dir().join(format!("fuzzing-{:016x}", rand::random::<u64>()));
         let crate_directory = directory.to_str().expect("text");
         let target = Target::new("test", crate_directory).samples([b"a 12 b".to_vec()]);
         let target = target.memory(1 << 16, 8);
-        corpus::write_samples(&target.corpus, &target.samples).expect("written");
+        corpus::write_samples(&target.corpus, &[stored.to_vec()]).expect("written");
         let result = target.watch(Budget::Rounds(20_000), 5, read);
         std::fs::remove_dir_all(&directory).expect("removed");
         result.map_err(|failure| failure.reason)
@@ -268,7 +278,7 @@ mod tests {
     #[test]
     fn a_correct_parser_passes() {
         let tally = outcome(answered).expect("nothing to find");
-        assert_eq!(tally.inputs, 20_002);
+        assert_eq!(tally.inputs, 20_003);
         assert!((1000..19_000).contains(&tally.accepted), "{tally:?}");
         assert_eq!(tally.novel, 2);
     }
@@ -300,6 +310,12 @@ mod tests {
         })
         .expect_err("it allocates");
         assert!(reason.contains("bytes at a time"), "{reason}");
+    }
+
+    #[test]
+    fn a_rejected_sample_in_the_corpus_is_a_failure() {
+        let reason = outcome_with(b"older format", answered).expect_err("it is rejected");
+        assert!(reason.contains("rejected: not an a"), "{reason}");
     }
 
     #[test]
