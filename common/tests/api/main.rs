@@ -1,0 +1,53 @@
+//! Programs that were written against a release of this crate still compile.
+//!
+//! For each release, [`record`] has generated a program that uses every public item in the strictest way: with
+//! exact types and exhaustive patterns. If it no longer compiles, a change has broken the API. Additions pass.
+//!
+//! # Limitations
+//!
+//! - The values of constants and the rules of macros are not compared.
+//! - Additions that only make a name or a type ambiguous pass, as in Cargo's rules for SemVer.
+
+#![cfg(feature = "json")]
+
+mod program;
+mod record;
+mod syntax;
+
+use fuzzing::released::{self, RELEASES};
+
+#[allow(warnings, clippy::all, reason = "generated, and never run")]
+mod release_3b6a2a9 {
+    include!("../../../tests/compatibility/fixtures/3b6a2a9/api.rs");
+}
+
+/// The fixture with the crates whose types and traits are part of the API.
+const DEPENDENCIES: &str = "dependencies.txt";
+
+/// Returns the part of a dependency's version that compatible versions share, such as `1` or `0.23`.
+fn major_version(name: &str) -> Option<String> {
+    let package = |name: &str| {
+        let mut packages = include_str!("../../../Cargo.lock").split("[[package]]\n");
+        packages.find_map(|package| package.strip_prefix(&format!("name = \"{name}\"\n")))
+    };
+    // The list of dependencies has the version only if the lock file has several.
+    let mut listed = package("raftnode")?.split('"');
+    let version = listed.find_map(|entry| entry.strip_prefix(name)?.strip_prefix(' '));
+    let version = version.or_else(|| package(name)?.split('"').nth(1))?;
+    let parts: Vec<_> = version.split('.').collect();
+    Some(parts[..=parts.iter().position(|part| *part != "0")?].join("."))
+}
+
+#[test]
+fn exposed_dependencies_keep_their_major_versions() {
+    for release in RELEASES {
+        for line in released::read(release, DEPENDENCIES).lines() {
+            let (name, version) = line.split_once(' ').expect("name and version");
+            assert_eq!(
+                major_version(name).as_deref(),
+                Some(version),
+                "the API of {release} has types of {name}"
+            );
+        }
+    }
+}
