@@ -1,1 +1,0 @@
-//! Directories, backups and routes of 3b6a2a9.

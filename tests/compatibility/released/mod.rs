@@ -1,0 +1,25 @@
+//! Messages, directories, backups, routes and metrics of 3b6a2a9 and later releases.
+//!
+//! [`fuzzing::released`] describes how to record the fixtures.
+
+mod content;
+mod data;
+mod messages;
+mod metrics;
+mod openapi;
+mod record;
+mod setup;
+
+use hyper::Method;
+
+use crate::cluster::Http;
+
+/// Returns the body of a successful HTTP request.
+async fn get(address: &str, path: &str) -> String {
+    let response = Http::new(address)
+        .send(Method::GET, path, &[], "")
+        .await
+        .expect("response");
+    assert_eq!(response.status(), 200, "{path}");
+    String::from_utf8(response.into_body().into()).expect("text")
+}

@@ -1,0 +1,138 @@
+//! Records fixtures with the programs of a release, which are in the folder `RECORD_PROGRAMS`.
+
+use std::{env, fs, path::Path, process::Command};
+
+use common::{Client, ClientConfig, transport::Credentials, types::Grant};
+use flate2::{Compression, write::GzEncoder};
+use fuzzing::released::record;
+use serde_json::json;
+
+use super::{
+    content::{self, PARTS},
+    metrics, openapi,
+    setup::{Setup, connect, install_keys, token},
+};
+use crate::cluster::{Cluster, DEFAULT_TIMEOUT, finish, wait_for};
+
+fn program(name: &str) -> &'static str {
+    env::var("RECORD_RELEASE").expect("RECORD_RELEASE names the release");
+    let folder = env::var("RECORD_PROGRAMS").expect("RECORD_PROGRAMS is an absolute path");
+    format!("{folder}/{name}").leak()
+}
+
+fn start(cluster: &mut Cluster) {
+    for member in cluster.members_mut() {
+        member.set_program(program("raftnoded"));
+        member.start();
+    }
+}
+
+/// Adds files without their owners and dates. Skips private keys, and RocksDB's text log, which has paths.
+fn pack(archive: &mut tar::Builder<GzEncoder<Vec<u8>>>, root: &Path, path: &Path) {
+    if path.ends_with("tls") || path.ends_with("LOG") {
+        return;
+    }
+    let name = path.strip_prefix(root).expect("path in the cluster");
+    archive.append_path_with_name(path, name).expect("archive");
+    if path.is_dir() {
+        for entry in fs::read_dir(path).expect("folder") {
+            pack(archive, root, &entry.expect("entry").path());
+        }
+    }
+}
+
+async fn record_cluster(setup: Setup<'_>) {
+    let (_lock, mut cluster) = setup.prepare().await;
+    if setup.closed {
+        // A new directory must be empty. So each member first runs alone, where no other one learns its random key.
+        for member in cluster.members_mut() {
+            member.set_program(program("raftnoded"));
+            member.start();
+            let last = member.data().join("tls/ca.pem");
+            wait_for("the member creates its files", async || {
+                last.exists().then_some(())
+            })
+            .await;
+            member.kill();
+        }
+        install_keys(&cluster);
+    }
+    start(&mut cluster);
+    let direct = connect(&cluster.members()[0]).await;
+    let admin = setup.closed.then(|| token("root"));
+    if setup.closed {
+        content::add_user(&direct, "root", Grant::Admin).await;
+    }
+    let mut config = ClientConfig::new([cluster.address(0)]);
+    config.credentials = admin.clone().map(Credentials::new);
+    let client = Client::new(config);
+
+    let mut retries = Vec::new();
+    for part in PARTS {
+        retries.push(content::fill(&direct, part).await);
+        if setup.closed {
+            content::add_user(&direct, part, Grant::Read(part.into())).await;
+        }
+        for member in cluster.members() {
+            connect(member).await;
+            if part == PARTS[0] {
+                client
+                    .trigger_snapshot_of(member.client(), DEFAULT_TIMEOUT)
+                    .await
+                    .expect("snapshot");
+            }
+        }
+    }
+    let dump = content::dump(&direct, setup.closed).await;
+
+    let backup = cluster.directory().join("backup.snap");
+    let mut save = Command::new(program("raftctl"));
+    save.env_clear()
+        .envs(admin.map(|token| ("RAFTCTL_TOKEN", token.reveal())));
+    save.args(["-e", cluster.address(0), "snapshot", "save"]);
+    let saved = finish(save.arg(&backup), None);
+    assert_eq!(saved.code, 0, "{}", saved.stderr);
+
+    cluster.kill_all();
+    let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::best()));
+    archive.mode(tar::HeaderMode::Deterministic);
+    for member in cluster.members() {
+        pack(&mut archive, cluster.directory(), member.data());
+    }
+    let archive = archive
+        .into_inner()
+        .and_then(GzEncoder::finish)
+        .expect("archive");
+    record(&setup.fixture("killed.tar.gz"), || archive);
+    record(&setup.fixture("backup.snap"), || {
+        fs::read(backup).expect("backup")
+    });
+    record(&setup.fixture("content.jsonl"), || dump);
+    record(&setup.fixture("retries.json"), || {
+        format!("{}\n", json!(retries))
+    });
+}
+
+/// RocksDB stores the host name in its tables, so record on a machine whose name may be published.
+#[tokio::test]
+#[ignore = "records the fixtures of a release"]
+async fn directories_and_backups() {
+    for store in ["memory", "rocksdb"] {
+        for closed in [false, true] {
+            record_cluster(Setup { store, closed }).await;
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "records the fixtures of a release"]
+async fn routes_and_metrics() {
+    let mut cluster = Cluster::prepare(3, &[]);
+    start(&mut cluster);
+    let series = metrics::served(&cluster).await;
+    record(metrics::FIXTURE, || {
+        String::from_iter(series.into_iter().map(|line| line + "\n"))
+    });
+    let document = openapi::served(&cluster).await;
+    record(openapi::FIXTURE, || format!("{document:#}\n"));
+}
