@@ -86,7 +86,7 @@ spec:
       terminationGracePeriodSeconds: 40
       containers:
         - name: raftnoded
-          image: registry.example/raftnode:0.1.0
+          image: registry.example/raftnode:0.2.0
           env:
             - name: POD
               valueFrom:
