@@ -25,7 +25,7 @@ use bytes::Bytes;
 use common::{
     Client, Error, Rejection,
     transport::Credentials,
-    types::{Consistency, List, MemberStatus, Role},
+    types::{Consistency, List, MemberDetails, MemberStatus, Role},
 };
 use tempfile::TempDir;
 
@@ -64,7 +64,7 @@ pub(crate) async fn wait_at_most<T>(
 }
 
 /// Returns the path of a program of this workspace. It is next to the test binary.
-pub(crate) fn program(name: &str) -> PathBuf {
+pub(crate) fn program(name: impl AsRef<Path>) -> PathBuf {
     let path = place(name);
     assert!(
         path.exists(),
@@ -79,7 +79,7 @@ pub(crate) fn is_built(name: &str) -> bool {
     place(name).exists()
 }
 
-fn place(name: &str) -> PathBuf {
+fn place(name: impl AsRef<Path>) -> PathBuf {
     let own = std::env::current_exe().expect("path of the test binary");
     let profile = own
         .parent()
@@ -205,7 +205,12 @@ impl Cluster {
     pub(crate) async fn start_many(count: usize, settings: &[&str]) -> Self {
         let mut cluster = Self::prepare(count, settings);
         cluster.start_all();
-        cluster.leader().await;
+        // The entry that raises the level must not race with the test.
+        wait_for("the new cluster has its feature level", async || {
+            let details = cluster.details(cluster.leader().await).await?;
+            (details.level == details.supported_level).then_some(())
+        })
+        .await;
         cluster
     }
 
@@ -263,6 +268,15 @@ impl Cluster {
             .status_of(address, Duration::from_secs(2))
             .await
             .ok()
+    }
+
+    /// Returns the feature levels of a member, if it responds.
+    pub(crate) async fn details(&self, index: usize) -> Option<MemberDetails> {
+        let address = self.address(index);
+        let report = client_of(address)
+            .report_of(address, Duration::from_secs(2))
+            .await;
+        Some(report.ok()?.details)
     }
 
     /// Returns the leader if a majority follows it at the moment.

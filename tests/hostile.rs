@@ -140,13 +140,13 @@ async fn extreme_deadlines_are_accepted() {
 }
 
 #[tokio::test]
-async fn other_protocol_versions_are_rejected() {
+async fn older_protocol_versions_are_rejected() {
     let cluster = Cluster::single(&[]).await;
-    for protocol in [0, PROTOCOL_VERSION + 1, u32::MAX] {
+    for protocol in [0, PROTOCOL_VERSION - 1] {
         for service in [Service::Data, Service::Control] {
             let hello = Hello {
                 protocol,
-                program: "a later raftctl 9.9".to_owned(),
+                program: "an early raftctl".to_owned(),
                 ..Hello::new(service, true)
             };
             let (_, reply) = greet(cluster.address(0), hello).await.expect("reply");
@@ -154,9 +154,9 @@ async fn other_protocol_versions_are_rejected() {
                 panic!("{reply:?}");
             };
             for words in [
-                format!("a later raftctl 9.9 speaks protocol {protocol}"),
+                format!("an early raftctl speaks protocol {protocol}"),
                 format!("speaks {PROTOCOL_VERSION}"),
-                "use a client of the same version".to_owned(),
+                "upgrade the client".to_owned(),
             ] {
                 assert!(message.contains(&words), "{words:?} is not in {message}");
             }

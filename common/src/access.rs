@@ -2,6 +2,9 @@
 //!
 //! A user has grants, and tokens that prove who it is. A role is a list of grants that users share. There
 //! are no prohibitions: a request needs one grant that covers it.
+//!
+//! Released clients reject unknown kinds of grants. So a new right is a known grant for a reserved scope,
+//! such as `write:.name`: no namespace starts with a dot.
 
 use std::{
     fmt::{self, Display},

@@ -1,5 +1,8 @@
 //! The two services of a member. The handshake selects one of them for a connection; see
 //! [`Hello`](crate::transport::Hello).
+//!
+//! They are version [`PROTOCOL_VERSION`](crate::transport::PROTOCOL_VERSION) of the protocol, which every
+//! release serves. Newer operations are methods of [`Client`](crate::Client).
 
 use crate::{
     error::Error,

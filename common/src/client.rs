@@ -26,15 +26,13 @@ mod session;
 mod tests;
 mod watch;
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, time::Duration};
 
 use crate::{
     error::{Error, format_duration},
+    protocol::EmbeddedMember,
     token::TokenId,
-    transport::{Credentials, context_until},
+    transport::Credentials,
     types::{Member, MemberStatus, Tag},
 };
 use route::Router;
@@ -45,7 +43,7 @@ pub use coordination::{Contender, LockRequest};
 pub use link::Route;
 pub use local::LocalMember;
 pub use namespace::Namespace;
-pub use observer::Observer;
+pub use observer::{Observer, Report};
 pub use request::{ReadRequest, WriteRequest};
 pub use watch::{Changes, Start, Watch, WatchItem, WatchOptions};
 
@@ -143,13 +141,23 @@ impl Client {
         timeout: Duration,
         credentials: Option<Credentials>,
     ) -> Self {
+        Self::embedded(Arc::new(local::Adapter(member)), timeout, credentials)
+    }
+
+    /// See [`Client::local`]. Only `raftnoded` may use it.
+    #[doc(hidden)]
+    pub fn embedded(
+        member: Arc<dyn EmbeddedMember>,
+        timeout: Duration,
+        credentials: Option<Credentials>,
+    ) -> Self {
         let mut config = ClientConfig::new([member.address()]);
         config.timeout = timeout;
         config.credentials = credentials;
         Self::build(config, Some(member))
     }
 
-    fn build(config: ClientConfig, local: Option<Arc<dyn LocalMember>>) -> Self {
+    fn build(config: ClientConfig, local: Option<Arc<dyn EmbeddedMember>>) -> Self {
         Self {
             timeout: config.timeout,
             writes: if config.exactly_once && !config.relay {
@@ -227,14 +235,8 @@ impl Client {
         route: impl Into<Route>,
         timeout: Duration,
     ) -> Result<(MemberStatus, bool), Error> {
-        let route = route.into();
-        let deadline = Instant::now() + timeout;
-        let control = link::control(&route, self.credentials(), timeout).await?;
-        let status = control.client.status(context_until(deadline)).await;
-        let status = status.map_err(|error| Error::Unreachable {
-            reason: error.to_string(),
-        })??;
-        Ok((status, control.relayed))
+        let report = self.report_of(route, timeout).await?;
+        Ok((report.status, report.relayed))
     }
 
     /// Returns how the client identifies itself to a closed cluster.

@@ -1,12 +1,6 @@
 //! Writes: a [`Command`] has an [`Outcome`], or a [`Rejection`] if it changed nothing.
 //!
-//! The client, the wire, the replicated log and the state machine share these types. A new operation
-//! is a variant here, a match arm in the state machine, and a method of the client.
-//!
-//! # Changing them
-//!
-//! The log and the snapshots store them with postcard, which knows variants and fields by their
-//! position. Once a version is released, append variants and leave existing ones alone.
+//! These types are released, and never change. Newer writes are methods of [`Client`](crate::Client).
 
 use std::time::Duration;
 

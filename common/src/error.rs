@@ -4,7 +4,10 @@ use std::{fmt, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::{Grant, Leader, NodeId, Rejection, Revision};
+use crate::{
+    protocol::WITH_LEVELS,
+    types::{Grant, Leader, NodeId, Rejection, Revision},
+};
 
 /// Why a request failed.
 ///
@@ -200,6 +203,18 @@ pub enum Error {
         /// The cause.
         message: String,
     },
+    /// The request uses a feature that the cluster does not have yet. Nothing was changed.
+    #[error("{reason}; upgrade all members, then run `raftctl upgrade finish`")]
+    UpgradeRequired {
+        /// What the cluster lacks.
+        reason: String,
+    },
+    /// A node does not confirm a feature level: its release is too old, or it does not respond.
+    #[error("{reason}")]
+    UpgradeBlocked {
+        /// Which node, and what to do next.
+        reason: String,
+    },
 }
 
 macro_rules! codes {
@@ -267,6 +282,8 @@ codes! {
     OtherCluster "other_cluster",
     Unreachable "unreachable",
     Internal "internal",
+    UpgradeRequired "upgrade_required",
+    UpgradeBlocked "upgrade_blocked",
 }
 
 impl fmt::Display for ErrorCode {
@@ -315,6 +332,47 @@ impl Error {
             Self::OtherCluster { .. } => ErrorCode::OtherCluster,
             Self::Unreachable { .. } => ErrorCode::Unreachable,
             Self::Internal { .. } => ErrorCode::Internal,
+            Self::UpgradeRequired { .. } => ErrorCode::UpgradeRequired,
+            Self::UpgradeBlocked { .. } => ErrorCode::UpgradeBlocked,
+        }
+    }
+
+    /// Returns an error that a client with this protocol version can decode, with the same retry meaning.
+    /// There is no wildcard, so a new error cannot be forgotten.
+    pub(crate) fn downgrade(self, protocol: u32) -> Self {
+        match self {
+            Self::UpgradeRequired { .. } | Self::UpgradeBlocked { .. } => match protocol {
+                WITH_LEVELS.. => self,
+                _ => Self::Invalid {
+                    message: self.to_string(),
+                },
+            },
+            Self::NotLeader { .. }
+            | Self::NoLeader { .. }
+            | Self::OutcomeUnknown { .. }
+            | Self::Overloaded { .. }
+            | Self::DeadlineExceeded { .. }
+            | Self::ShuttingDown
+            | Self::Rejected(_)
+            | Self::Compacted { .. }
+            | Self::ViewNotFound
+            | Self::BackupNotFound
+            | Self::StorageFailed { .. }
+            | Self::MemberNotFound { .. }
+            | Self::MemberExists { .. }
+            | Self::NodeUnavailable { .. }
+            | Self::QuorumAtRisk { .. }
+            | Self::ChangeInProgress { .. }
+            | Self::ReadOnly { .. }
+            | Self::TooStale { .. }
+            | Self::TooLarge { .. }
+            | Self::Invalid { .. }
+            | Self::Incompatible { .. }
+            | Self::Unauthenticated { .. }
+            | Self::Forbidden { .. }
+            | Self::OtherCluster { .. }
+            | Self::Unreachable { .. }
+            | Self::Internal { .. } => self,
         }
     }
 

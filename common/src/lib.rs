@@ -30,7 +30,7 @@
 //! - [`Client`] finds the members, follows the leader and retries. It manages namespaces, leases and
 //!   transactions.
 //! - [`Namespace`](client::Namespace) has the methods for keys, watches, locks and elections.
-//! - [`Command`] and [`Query`](types::Query) are all writes and reads. Send them with
+//! - [`Command`] and [`Query`](types::Query) are writes and reads as values. Send them with
 //!   [`Client::write`] and [`Client::read`].
 //! - [`HyperLogLog`] counts distinct elements, and [`BloomFilter`] describes filters.
 //! - [`Error`] is the only error type, on the wire and in the client.
@@ -48,6 +48,8 @@ mod error;
 mod hyperloglog;
 #[cfg(feature = "json")]
 pub mod json;
+#[doc(hidden)]
+pub mod protocol;
 mod query;
 mod rejection;
 pub mod snapshot;

@@ -37,8 +37,11 @@ pub use socket::{
     BufferedTcp, Credentials, MEMBER_NAME, Peer, Socket, connect, key_of, refuse_tls, server_config,
 };
 
-/// The version of this protocol. It changes when an older program would misunderstand a newer one.
+/// The version of the protocol that [`crate::api`] defines. Every release serves it.
 pub const PROTOCOL_VERSION: u32 = 8;
+
+/// The highest version that [`Client`](crate::Client) and the members of this release speak.
+pub const LATEST_PROTOCOL: u32 = 9;
 
 /// The maximum timeout of a request.
 pub const MAX_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -74,7 +77,7 @@ pub enum Service {
 pub struct Hello {
     /// [`Hello::MAGIC`], which identifies a raftnode client.
     pub magic: u32,
-    /// [`PROTOCOL_VERSION`] of the client.
+    /// The highest protocol version of the client.
     pub protocol: u32,
     /// The requested service.
     pub service: Service,
@@ -127,7 +130,7 @@ impl Hello {
 /// The reply of a server that accepts the connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Welcome {
-    /// [`PROTOCOL_VERSION`] of the server.
+    /// The protocol version of the connection: the highest that both sides speak.
     pub protocol: u32,
     /// The id of the cluster, as 32 hexadecimal digits. It is empty until the cluster is formed.
     pub cluster_id: String,

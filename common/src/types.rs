@@ -26,8 +26,9 @@ pub use backup::{
     ScheduleSettings, Timing, TriggerSnapshotReply, VerifyBackupReply, VerifyBackupRequest,
 };
 pub use member::{
-    AddMemberRequest, Disk, Formats, Lag, Leader, Member, MemberStatus, RemoveMemberRequest, Role,
-    SetMemberRequest, SnapshotTransfer, TransferDirection, TransferLeaderRequest,
+    AddMemberRequest, Disk, Formats, Lag, Leader, Member, MemberDetails, MemberStatus,
+    RemoveMemberRequest, Role, SetMemberRequest, SnapshotTransfer, TransferDirection,
+    TransferLeaderRequest,
 };
 pub use support::{Diagnostics, SetLogLevelRequest, SlowRequest};
 pub use watch::{
@@ -45,6 +46,9 @@ pub type LeaseId = u64;
 
 /// The id of a session: the revision that opened it.
 pub type SessionId = u64;
+
+/// The commands and formats that a cluster uses. Level 0 is raftnode 0.1, and level 1 is raftnode 0.2.
+pub type FeatureLevel = u8;
 
 /// The maximum size of a key. It is fixed, because indexes and caches keep keys in memory.
 pub const MAX_KEY_BYTES: usize = 4096;

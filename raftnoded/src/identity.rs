@@ -9,7 +9,8 @@
 //! db/             the RocksDB store
 //! ```
 //!
-//! `identity.toml` is replaced atomically.
+//! `identity.toml` is replaced atomically. Its format names the feature level that a program needs to open
+//! the directory; see [`RequiredLevel`].
 
 use std::{
     ffi::OsStr,
@@ -17,25 +18,35 @@ use std::{
     io,
     os::unix::fs::{DirBuilderExt, OpenOptionsExt},
     path::{Path, PathBuf},
+    sync::atomic::{AtomicU8, Ordering},
     thread,
     time::{Duration, Instant},
 };
 
 use clap::ValueEnum;
-use common::token::KeyHash;
+use common::{token::KeyHash, types::FeatureLevel};
+use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
 use crate::{
     failure::{DATA, Failure},
     keys,
-    raft::types::{MemberId, MemberInfo},
-    state_machine::Position,
+    raft::{
+        RequiredLevel,
+        types::{MemberId, MemberInfo},
+    },
+    state_machine::{Position, SUPPORTED_LEVEL},
     wal::REPLACE,
 };
 
-/// The version of everything in the directory. It is checked before anything else is opened.
-pub(crate) const FORMAT: u32 = 1;
+/// The highest version of a directory. It is checked before anything else is opened.
+pub(crate) const FORMAT: u32 = format_of(SUPPORTED_LEVEL);
+
+/// Returns the version of a directory that requires a feature level.
+const fn format_of(level: FeatureLevel) -> u32 {
+    level as u32 + 1
+}
 
 /// How long a process that was killed may take to release its data directory and its ports.
 pub(crate) const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -156,6 +167,11 @@ mod hex {
 }
 
 impl Identity {
+    fn level(&self) -> FeatureLevel {
+        let level = self.format.saturating_sub(format_of(0));
+        level.try_into().unwrap_or(FeatureLevel::MAX)
+    }
+
     /// Reads the identity in a data directory, which need not be locked. Returns `None` if it has
     /// none.
     pub(crate) fn read(directory: &Path) -> Result<Option<Self>, Failure> {
@@ -185,7 +201,7 @@ impl Identity {
             format: u32,
         }
         let Format { format } = toml::from_str(&text).map_err(|error| damaged(&error))?;
-        if format != FORMAT {
+        if !(format_of(0)..=FORMAT).contains(&format) {
             let message = format!(
                 "the data directory {} has format {format}, this program (raftnode {}) reads up to \
                  {FORMAT}; run the newer program that wrote it",
@@ -211,6 +227,9 @@ fn checksum(body: &str) -> String {
 #[derive(Debug)]
 pub(crate) struct DataDirectory {
     path: PathBuf,
+    required: AtomicU8,
+    /// Held while the identity file is replaced.
+    writing: Mutex<()>,
     _lock: File,
 }
 
@@ -267,6 +286,8 @@ impl DataDirectory {
         match flock(&lock, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Some(Self {
                 path: path.to_owned(),
+                required: AtomicU8::new(0),
+                writing: Mutex::new(()),
                 _lock: lock,
             })),
             Err(rustix::io::Errno::WOULDBLOCK) => Ok(None),
@@ -287,7 +308,7 @@ impl DataDirectory {
         given_store: Option<Store>,
     ) -> Result<Identity, Failure> {
         let found = self.existing()?.unwrap_or_else(|| Identity {
-            format: FORMAT,
+            format: format_of(0),
             name: default_name.to_owned(),
             store: Store::default(),
             incarnation: rand::random::<u64>() >> 1,
@@ -301,6 +322,8 @@ impl DataDirectory {
         let path = self.path.display();
         if found.membership.is_none() {
             let identity = Identity {
+                // The level depends on the cluster that the node will find.
+                format: format_of(0),
                 name,
                 store,
                 ..found
@@ -324,6 +347,7 @@ impl DataDirectory {
             );
             return Err(Failure::new(DATA, message));
         }
+        self.required.fetch_max(found.level(), Ordering::AcqRel);
         Ok(found)
     }
 
@@ -333,9 +357,33 @@ impl DataDirectory {
 
     /// Replaces the identity file. After an error, the old one is unchanged.
     pub(crate) fn write(&self, identity: &Identity) -> Result<(), Failure> {
+        let _writing = self.writing.lock();
+        self.replace(identity.clone(), self.get())
+    }
+
+    /// Writes an identity that requires at least `level`.
+    fn replace(&self, mut identity: Identity, level: FeatureLevel) -> Result<(), Failure> {
+        identity.format = identity.format.max(format_of(level));
         let path = self.path.join("identity.toml");
-        let body = toml::to_string(identity).map_err(|error| Failure::new(1, error))?;
+        let body = toml::to_string(&identity).map_err(|error| Failure::new(1, error))?;
         keys::write(&path, &format!("{}\n{body}", checksum(&body)))
+    }
+}
+
+impl RequiredLevel for DataDirectory {
+    fn get(&self) -> FeatureLevel {
+        self.required.load(Ordering::Acquire)
+    }
+
+    fn raise(&self, level: FeatureLevel) -> Result<(), Failure> {
+        let _writing = self.writing.lock();
+        if level > self.get() {
+            if let Some(identity) = self.existing()? {
+                self.replace(identity, level)?;
+            }
+            self.required.store(level, Ordering::Release);
+        }
+        Ok(())
     }
 }
 

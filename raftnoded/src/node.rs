@@ -52,7 +52,7 @@ const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A node with open ports.
 pub(crate) struct Node {
     config: Config,
-    directory: DataDirectory,
+    directory: Arc<DataDirectory>,
     identity: Identity,
     /// The keys of this member, if the cluster is closed.
     keys: Option<Arc<Keys>>,
@@ -91,6 +91,7 @@ impl Node {
         let directory = opening
             .await
             .map_err(|error| Failure::io("open", &config.data_dir)(error.into()))??;
+        let directory = Arc::new(directory);
         let mut identity =
             directory.identity(config.name.as_deref(), &config.default_name, config.store)?;
         let client_listener = listen(config.listen, "listen").await?;
@@ -150,6 +151,7 @@ impl Node {
             keys: keys.clone(),
             store: identity.store,
             disk: Arc::clone(&disk),
+            required: directory.clone(),
             bounds: Bounds {
                 max_value_bytes: config.max_value_bytes.0 as usize,
                 max_connections: affordable_connections(config.max_connections as usize),
@@ -186,7 +188,7 @@ impl Node {
             certificate.map(|it| AbortOnDropHandle::new(tokio::spawn(it.watch_files())));
         Ok(Self {
             clients: server.serve(client_listener, special_listeners),
-            peers: PeerServer::start(peer_listener, node, keys.clone())?,
+            peers: PeerServer::start(peer_listener, node, keys.clone(), directory.clone())?,
             keys,
             ready,
             config,

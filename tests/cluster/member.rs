@@ -29,7 +29,7 @@ pub(crate) struct Member {
     peer: String,
     data: PathBuf,
     output: PathBuf,
-    program: &'static str,
+    program: PathBuf,
     settings: Vec<String>,
     environment: BTreeMap<String, OsString>,
     process: Option<Child>,
@@ -47,7 +47,7 @@ impl Member {
             name,
             client: client.to_owned(),
             peer: peer.to_owned(),
-            program: DAEMON,
+            program: DAEMON.into(),
             settings: Vec::new(),
             environment: BTreeMap::new(),
             process: None,
@@ -118,9 +118,9 @@ impl Member {
         self.environment.insert(name.to_owned(), value.into());
     }
 
-    /// Changes the program from the next start on.
-    pub(crate) fn set_program(&mut self, name: &'static str) {
-        self.program = name;
+    /// Changes the program from the next start on: one of this workspace, or an absolute path.
+    pub(crate) fn set_program(&mut self, name: impl Into<PathBuf>) {
+        self.program = name.into();
     }
 
     /// Removes all arguments except name, addresses and data directory from the next start on.
@@ -130,7 +130,7 @@ impl Member {
 
     /// Returns the command line of this member.
     pub(crate) fn command(&self) -> Command {
-        let mut command = bare(self.program);
+        let mut command = bare(&self.program);
         command
             .args(["--name", &self.name])
             .args(["--listen", &self.client])
@@ -344,7 +344,7 @@ pub(crate) fn daemon() -> Command {
     bare(DAEMON)
 }
 
-fn bare(name: &str) -> Command {
+fn bare(name: impl AsRef<Path>) -> Command {
     let mut command = Command::new(program(name));
     command.env_clear().env("RUST_BACKTRACE", "1");
     if let Some(path) = std::env::var_os("PATH") {

@@ -4,6 +4,7 @@ use std::{
     ffi::OsStr,
     io::Write,
     os::unix::process::ExitStatusExt,
+    path::PathBuf,
     process::{Command, Stdio},
 };
 
@@ -14,6 +15,7 @@ use super::program;
 /// Runs raftctl with fixed endpoints.
 #[derive(Clone)]
 pub(crate) struct Raftctl {
+    program: PathBuf,
     endpoints: String,
     token: Option<Token>,
 }
@@ -69,9 +71,16 @@ impl Raftctl {
     /// Passes the endpoints in the environment.
     pub(crate) fn new(endpoints: &str) -> Self {
         Self {
+            program: "raftctl".into(),
             endpoints: endpoints.to_owned(),
             token: None,
         }
+    }
+
+    /// Runs the raftctl at an absolute path.
+    pub(crate) fn with_program(mut self, path: PathBuf) -> Self {
+        self.program = path;
+        self
     }
 
     /// Passes a token in the environment.
@@ -82,7 +91,7 @@ impl Raftctl {
 
     /// Returns the command without arguments, and with an otherwise empty environment.
     pub(crate) fn command(&self) -> Command {
-        let mut command = Command::new(program("raftctl"));
+        let mut command = Command::new(program(&self.program));
         command
             .env_clear()
             .env("RAFTCTL_ENDPOINTS", &self.endpoints)

@@ -8,8 +8,8 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 use super::{Client, Route, link};
 use crate::{
-    api::ControlClient,
     error::Error,
+    protocol::ControlClient,
     transport::context_until,
     types::{
         BackupFile, CloseBackupRequest, Consistency, OpenBackupReply, OpenBackupRequest,

@@ -9,11 +9,11 @@ use tarpc::{client::RpcError, context};
 
 use super::{Client, Writes, link::Link, local::Line};
 use crate::{
-    api::DataClient,
     error::{Error, format_duration},
+    protocol::{Command, DataClient, Outcome},
     transport::{OversizedMessage, context_until},
     types::{
-        Command, Consistency, OpenSession, Outcome, Query, QueryReply, ReadQuery, Rejection, Tag,
+        self, Consistency, FeatureLevel, OpenSession, Query, QueryReply, ReadQuery, Rejection, Tag,
         WriteCommand,
     },
 };
@@ -51,8 +51,11 @@ impl Client {
     /// [`Error::Rejected`] if the command changed nothing, [`Error::OutcomeUnknown`] if its reply was
     /// lost, or why it was not sent.
     pub async fn write<C: WriteCommand>(&self, command: C) -> Result<C::Reply, Error> {
-        let outcome = self.apply(&command.into()).await?;
-        C::reply(outcome).ok_or_else(mismatch)
+        let outcome = self.submit(&Command::from(command)).await?;
+        outcome
+            .into_public()
+            .and_then(C::reply)
+            .ok_or_else(mismatch)
     }
 
     /// Runs a query and returns its reply.
@@ -103,13 +106,33 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::write`].
-    pub async fn apply(&self, command: &Command) -> Result<Outcome, Error> {
+    pub async fn apply(&self, command: &types::Command) -> Result<types::Outcome, Error> {
+        let outcome = self.submit(&command.clone().into()).await?;
+        outcome.into_public().ok_or_else(mismatch)
+    }
+
+    /// Raises the feature level of the cluster, and returns the level that it has then. After that, no
+    /// member can go back to a release without this level. It is safe to repeat.
+    ///
+    /// # Errors
+    /// [`Error::UpgradeBlocked`] or [`Error::UpgradeRequired`] unless all members run and support the
+    /// level. See [`Client::write`], too.
+    pub async fn finish_upgrade(&self, level: FeatureLevel) -> Result<FeatureLevel, Error> {
+        match self.submit(&Command::RaiseLevel(level)).await? {
+            Outcome::Level(level) => Ok(level),
+            _ => Err(mismatch()),
+        }
+    }
+
+    /// See [`Client::apply`]. Only `raftnoded` may use it.
+    #[doc(hidden)]
+    pub async fn submit(&self, command: &Command) -> Result<Outcome, Error> {
         let deadline = Instant::now() + self.timeout;
         let sessions = match &self.writes {
             // An unused session expires.
             _ if matches!(
                 command,
-                Command::KeepAliveLease(_) | Command::OpenSession(_)
+                Command::KeepAliveLease(_) | Command::OpenSession(_) | Command::RaiseLevel(_)
             ) =>
             {
                 return self.send(deadline, Kind::Idempotent, None, command).await;
@@ -164,6 +187,11 @@ impl Client {
         self.call(deadline, kind, |link, context| {
             let command = command.clone();
             async move {
+                let (protocol, _) = command.since();
+                if protocol > link.protocol() {
+                    let reason = format!("the member at {} runs an older release", link.address());
+                    return Ok(Err(Error::UpgradeRequired { reason }));
+                }
                 let write = link.data.write(context, self.on_behalf_of, tag, command);
                 write.await
             }

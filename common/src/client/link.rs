@@ -11,13 +11,14 @@ use std::{
 
 use tarpc::{ClientMessage, Response, client};
 
-use super::local::{Line, LocalMember};
+use super::local::Line;
 use crate::{
-    api::{ControlClient, DataClient},
     error::{Error, format_duration},
+    protocol::{ControlClient, DataClient, EmbeddedMember},
     transport::{
-        self, AwaitLeader, Connection, Credentials, Hello, HelloReply, MAX_HANDSHAKE_BYTES,
-        MAX_REPLY_BYTES, Service, Welcome, Wire, context_until, exchange, framed, reframe,
+        self, AwaitLeader, Connection, Credentials, Hello, HelloReply, LATEST_PROTOCOL,
+        MAX_HANDSHAKE_BYTES, MAX_REPLY_BYTES, PROTOCOL_VERSION, Service, Welcome, Wire,
+        context_until, exchange, framed, reframe,
     },
     types::{Leader, NodeId},
 };
@@ -84,6 +85,7 @@ pub(super) struct Link {
 
 struct ServerInfo {
     address: String,
+    protocol: u32,
     closed: AtomicBool,
     replies: AtomicU64,
 }
@@ -118,7 +120,7 @@ impl Link {
     }
 
     /// Connects to the member in this process.
-    pub(super) fn local(member: &Arc<dyn LocalMember>, hello: Hello) -> (Self, Welcome) {
+    pub(super) fn local(member: &Arc<dyn EmbeddedMember>, hello: Hello) -> (Self, Welcome) {
         let welcome = member.welcome();
         let line = Line::local(member, hello.follow_leader);
         (Self::new(member.address(), line, &welcome), welcome)
@@ -127,6 +129,7 @@ impl Link {
     fn new(address: &str, line: Line, welcome: &Welcome) -> Self {
         let about = ServerInfo {
             address: address.to_owned(),
+            protocol: welcome.protocol,
             closed: AtomicBool::new(false),
             replies: AtomicU64::new(0),
         };
@@ -163,6 +166,11 @@ impl Link {
     /// Returns the address of the member.
     pub(super) fn address(&self) -> &str {
         &self.about.address
+    }
+
+    /// Returns the protocol version of the connection.
+    pub(super) fn protocol(&self) -> u32 {
+        self.about.protocol
     }
 
     /// Whether the member led at its last greeting.
@@ -225,11 +233,19 @@ where
         });
     }
     hello.token = credentials.and_then(|credentials| credentials.token().cloned());
+    hello.protocol = LATEST_PROTOCOL;
     let opened = tokio::time::timeout(timeout, async {
-        let socket = transport::connect(address, credentials).await?;
-        let mut connection: Connection<HelloReply, Hello> = framed(socket, MAX_HANDSHAKE_BYTES);
-        let reply = exchange(&mut connection, hello).await?;
-        Ok::<_, io::Error>((connection, reply))
+        loop {
+            let socket = transport::connect(address, credentials).await?;
+            let mut connection: Connection<HelloReply, Hello> = framed(socket, MAX_HANDSHAKE_BYTES);
+            match exchange(&mut connection, hello.clone()).await? {
+                // raftnode 0.1 accepts only its own version.
+                HelloReply::Refused { .. } if hello.protocol > PROTOCOL_VERSION => {
+                    hello.protocol = PROTOCOL_VERSION;
+                }
+                reply => return Ok::<_, io::Error>((connection, reply)),
+            }
+        }
     })
     .await;
     match opened {
@@ -269,6 +285,8 @@ where
 #[derive(Clone)]
 pub(super) struct Control {
     pub(super) client: ControlClient,
+    /// The protocol version of the connection.
+    pub(super) protocol: u32,
     /// Whether another member relays it.
     pub(super) relayed: bool,
 }
@@ -282,18 +300,18 @@ pub(super) async fn control(
     credentials: Option<&Credentials>,
     timeout: Duration,
 ) -> Result<Control, Error> {
-    let connected = |connection, relayed| Control {
+    let connected = |(connection, welcome): (_, Welcome), relayed| Control {
+        protocol: welcome.protocol,
         client: ControlClient::new(client_config(), connection).spawn(),
         relayed,
     };
     let hello = Hello::new(Service::Control, true);
     let mut direct = Box::pin(connect(&route.address, credentials, hello.clone(), timeout));
     let Some((relay, id)) = &route.relay else {
-        let (connection, _) = direct.await?;
-        return Ok(connected(connection, false));
+        return Ok(connected(direct.await?, false));
     };
     let failure = match tokio::time::timeout(HEAD_START, &mut direct).await {
-        Ok(Ok((connection, _))) => return Ok(connected(connection, false)),
+        Ok(Ok(opened)) => return Ok(connected(opened, false)),
         Ok(Err(error)) => Some(error),
         Err(_) => None,
     };
@@ -304,13 +322,10 @@ pub(super) async fn control(
     let timeout = timeout.saturating_sub(HEAD_START);
     let needs_relay = credentials.is_some_and(|it| it.elsewhere(&route.address).is_some());
     match (connect(relay, credentials, hello, timeout).await, failure) {
-        (Ok((connection, _)), _) => Ok(connected(connection, true)),
+        (Ok(opened), _) => Ok(connected(opened, true)),
         // Only the relay has tried to reach the member.
         (Err(error), _) if needs_relay => Err(error),
         (Err(_), Some(failure)) => Err(failure),
-        (Err(_), None) => {
-            let (connection, _) = direct.await?;
-            Ok(connected(connection, false))
-        }
+        (Err(_), None) => Ok(connected(direct.await?, false)),
     }
 }

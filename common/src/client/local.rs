@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use serde::{Serialize, de::DeserializeOwned};
 use tarpc::{
     client::{Channel, RpcError, stub::Stub},
     context::Context,
 };
 
 use crate::{
-    api::{DataRequest, DataResponse},
-    transport::Welcome,
+    api,
+    protocol::{DataRequest, DataResponse, EmbeddedMember},
+    transport::{PROTOCOL_VERSION, Welcome},
 };
 
 /// A member in the same process as its [`Client`](crate::Client).
@@ -26,8 +28,42 @@ pub trait LocalMember: Send + Sync {
         &self,
         follow_leader: bool,
         context: Context,
+        request: api::DataRequest,
+    ) -> BoxFuture<'_, Result<api::DataResponse, RpcError>>;
+}
+
+/// Lets a client call a [`LocalMember`].
+pub(super) struct Adapter(pub(super) Arc<dyn LocalMember>);
+
+impl EmbeddedMember for Adapter {
+    fn address(&self) -> &str {
+        self.0.address()
+    }
+
+    fn welcome(&self) -> Welcome {
+        Welcome {
+            protocol: PROTOCOL_VERSION,
+            ..self.0.welcome()
+        }
+    }
+
+    fn call(
+        &self,
+        follow_leader: bool,
+        context: Context,
         request: DataRequest,
-    ) -> BoxFuture<'_, Result<DataResponse, RpcError>>;
+    ) -> BoxFuture<'_, Result<DataResponse, RpcError>> {
+        Box::pin(async move {
+            let request = transcode(&request)?;
+            transcode(&self.0.call(follow_leader, context, request).await?)
+        })
+    }
+}
+
+/// Converts a message to another type with the same bytes.
+fn transcode<T: DeserializeOwned>(message: &impl Serialize) -> Result<T, RpcError> {
+    let converted = postcard::to_stdvec(message).and_then(|bytes| postcard::from_bytes(&bytes));
+    converted.map_err(|error| RpcError::Send(error.into()))
 }
 
 /// Carries requests to a member.
@@ -35,13 +71,13 @@ pub trait LocalMember: Send + Sync {
 pub(super) enum Line {
     Connection(Channel<DataRequest, DataResponse>),
     Local {
-        member: Arc<dyn LocalMember>,
+        member: Arc<dyn EmbeddedMember>,
         follow_leader: bool,
     },
 }
 
 impl Line {
-    pub(super) fn local(member: &Arc<dyn LocalMember>, follow_leader: bool) -> Self {
+    pub(super) fn local(member: &Arc<dyn EmbeddedMember>, follow_leader: bool) -> Self {
         Self::Local {
             member: Arc::clone(member),
             follow_leader,

@@ -9,8 +9,8 @@ use tarpc::{client::RpcError, context::Context};
 
 use super::{Client, Route, link};
 use crate::{
-    api::ControlClient,
     error::Error,
+    protocol::ControlClient,
     transport::context_until,
     types::{
         AddMemberRequest, Leader, Member, RemoveMemberRequest, SetMemberRequest,

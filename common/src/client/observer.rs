@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use futures::future::OptionFuture;
 use tarpc::client::RpcError;
 
 use super::{
@@ -11,11 +12,75 @@ use super::{
 };
 use crate::{
     error::{Error, format_duration},
+    protocol::{FIRST_COMMAND_VERSION, WITH_LEVELS},
     transport::{Credentials, context_until},
-    types::{Activity, ActivityRequest, MemberStatus, SetLogLevelRequest},
+    types::{
+        Activity, ActivityRequest, FeatureLevel, MemberDetails, MemberStatus, SetLogLevelRequest,
+    },
 };
 
+/// The whole status of a member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Report {
+    /// The fields that all releases have.
+    pub status: MemberStatus,
+    /// The newer fields.
+    pub details: MemberDetails,
+    /// Whether another member relayed the connection.
+    pub relayed: bool,
+}
+
+impl Control {
+    async fn report(&self, deadline: Instant) -> Result<Report, Error> {
+        let context = context_until(deadline);
+        let details = (self.protocol >= WITH_LEVELS).then(|| self.client.details(context));
+        let (status, details) =
+            futures::join!(self.client.status(context), OptionFuture::from(details));
+        let status = status.map_err(broken)??;
+        let details = match details {
+            Some(json) => serde_json::from_str(&json.map_err(broken)??).map_err(|error| {
+                let message = format!("its status cannot be read: {error}");
+                Error::Internal { message }
+            })?,
+            // The member or its relay runs raftnode 0.1, so the cluster is at level 0.
+            None => {
+                let version = FeatureLevel::try_from(status.formats.command).unwrap_or_default();
+                MemberDetails {
+                    supported_level: version.saturating_sub(FIRST_COMMAND_VERSION),
+                    ..MemberDetails::default()
+                }
+            }
+        };
+        Ok(Report {
+            status,
+            details,
+            relayed: self.relayed,
+        })
+    }
+}
+
+fn broken(error: RpcError) -> Error {
+    Error::Unreachable {
+        reason: format!("the connection broke ({error})"),
+    }
+}
+
 impl Client {
+    /// Returns the whole status of a member, over a separate connection. `timeout` includes connecting.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`] if it does not respond in time.
+    pub async fn report_of(
+        &self,
+        route: impl Into<Route>,
+        timeout: Duration,
+    ) -> Result<Report, Error> {
+        let deadline = Instant::now() + timeout;
+        let control = link::control(&route.into(), self.credentials(), timeout).await?;
+        control.report(deadline).await
+    }
+
     /// Changes the log level of a member.
     ///
     /// # Errors
@@ -62,6 +127,19 @@ impl Observer {
         request: ActivityRequest,
         timeout: Duration,
     ) -> Result<(MemberStatus, Activity), Error> {
+        let (report, activity) = self.report(request, timeout).await?;
+        Ok((report.status, activity))
+    }
+
+    /// Returns the same with the whole status.
+    ///
+    /// # Errors
+    /// See [`Observer::look`].
+    pub async fn report(
+        &mut self,
+        request: ActivityRequest,
+        timeout: Duration,
+    ) -> Result<(Report, Activity), Error> {
         let looked = tokio::time::timeout(timeout, async {
             let kept = self.control.is_some();
             match self.attempt(request, timeout).await {
@@ -89,20 +167,17 @@ impl Observer {
         &mut self,
         request: ActivityRequest,
         timeout: Duration,
-    ) -> Result<(MemberStatus, Activity), Error> {
+    ) -> Result<(Report, Activity), Error> {
         let deadline = Instant::now() + timeout;
         let control = match &self.control {
             Some(control) => control.clone(),
             None => link::control(&self.route, self.credentials.as_ref(), timeout).await?,
         };
         self.control = Some(control.clone());
-        let failed = |error: RpcError| Error::Unreachable {
-            reason: format!("the connection broke ({error})"),
-        };
-        let (status, activity) = futures::join!(
-            control.client.status(context_until(deadline)),
+        let (report, activity) = futures::join!(
+            control.report(deadline),
             control.client.activity(context_until(deadline), request)
         );
-        Ok((status.map_err(failed)??, activity.map_err(failed)??))
+        Ok((report?, activity.map_err(broken)??))
     }
 }

@@ -10,9 +10,10 @@ use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{ClientConfig, link::Link, local::LocalMember};
+use super::{ClientConfig, link::Link};
 use crate::{
     error::Error,
+    protocol::EmbeddedMember,
     types::{Leader, Member},
 };
 
@@ -83,7 +84,7 @@ async fn keep_standby(router: Weak<Router>) {
 pub(super) struct Router {
     pub(super) config: ClientConfig,
     /// The member in this process.
-    pub(super) local: Option<Arc<dyn LocalMember>>,
+    pub(super) local: Option<Arc<dyn EmbeddedMember>>,
     state: Mutex<State>,
     /// Held during a search, so that many waiting requests share one. Contains the last failure, so
     /// that requests that waited for this search do not repeat it.
@@ -91,7 +92,7 @@ pub(super) struct Router {
 }
 
 impl Router {
-    pub(super) fn new(config: ClientConfig, local: Option<Arc<dyn LocalMember>>) -> Self {
+    pub(super) fn new(config: ClientConfig, local: Option<Arc<dyn EmbeddedMember>>) -> Self {
         Self {
             config,
             local,

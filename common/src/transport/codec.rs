@@ -112,7 +112,7 @@ macro_rules! wire_as_postcard {
 }
 wire_as_postcard!(HelloReply);
 
-/// New versions only append fields, so a server can read any greeting and reject it with a message.
+/// New versions only append fields, so a server can read any greeting.
 impl Wire for Hello {
     fn write(&self, buffer: &mut BytesMut) -> io::Result<()> {
         write_postcard(self, buffer)

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::NodeId;
+use super::{FeatureLevel, NodeId};
 
 /// The leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -138,6 +138,24 @@ pub struct MemberStatus {
     pub members: Vec<Member>,
 }
 
+/// The part of a member's status that grows with new releases. A field has its default value if the
+/// member does not know it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "json", derive(utoipa::ToSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct MemberDetails {
+    /// The feature level of the cluster, as far as the member has applied the log.
+    #[cfg_attr(feature = "json", schema(value_type = u8))]
+    pub level: FeatureLevel,
+    /// The highest feature level that its program supports.
+    #[cfg_attr(feature = "json", schema(value_type = u8))]
+    pub supported_level: FeatureLevel,
+    /// The feature level that a program must support to open its data directory.
+    #[cfg_attr(feature = "json", schema(value_type = u8))]
+    pub required_level: FeatureLevel,
+}
+
 /// A file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "json", derive(utoipa::ToSchema))]
@@ -185,7 +203,7 @@ pub struct Lag {
     pub last_contact: Option<Duration>,
 }
 
-/// The versions of the formats on disk and on the network.
+/// The highest versions of the formats on disk and on the network.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "json", derive(utoipa::ToSchema))]
 pub struct Formats {

@@ -19,12 +19,12 @@ use crate::{
     identity::Membership,
     notify,
     raft::{
-        Admission, Consensus, JoinRequest, NodeState, StopReason, discovery,
+        Admission, Consensus, JoinRequest, NodeState, RequiredLevel, StopReason, discovery,
         formation::{self, FormationError},
         log::LogStore,
         types::{MemberInfo, TargetRole},
     },
-    state_machine::Position,
+    state_machine::{Position, SUPPORTED_LEVEL},
     wal::REPLACE,
 };
 
@@ -65,6 +65,7 @@ impl Node {
                 Err(error) => return Err(error.into()),
             }
         } else {
+            self.directory.raise(SUPPORTED_LEVEL)?;
             Membership::alone(rand::random())
         };
         membership.closed = self.keys.is_some();

@@ -52,7 +52,7 @@ const COPIES: usize = 2;
 /// The most bytes of waiting writes. Further writes are rejected.
 const MAX_WAITING_BYTES: usize = 32 << 20;
 
-type Answer = Result<Result<Outcome, Rejection>, ProposeError>;
+pub(super) type Answer = Result<Result<Outcome, Rejection>, ProposeError>;
 
 struct Waiting {
     command: Vec<u8>,

@@ -30,6 +30,7 @@ use super::{
     },
     server::{PeerServer, Phase},
     types::{MemberInfo, TargetRole},
+    upgrade,
 };
 use crate::{
     connections::LogLimit,
@@ -141,7 +142,12 @@ pub async fn form(
             missing.push(format!("{name} ({reason})"));
         }
         if founders.len() == list.len() {
-            return Ok(found(&own, &list, &founders));
+            let formed = found(&own, &list, &founders);
+            match upgrade::prepare_founders(server, &formed.founders).await {
+                Ok(()) => return Ok(formed),
+                Err(reason) => missing.push(reason),
+            }
+            founders.retain(|name, _| *name == own.name);
         }
         if log.is_due() {
             let missing = missing.join(", ");

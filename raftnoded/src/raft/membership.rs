@@ -211,7 +211,7 @@ impl Consensus {
     }
 
     /// Waits for the turn of a change, which `what` describes.
-    async fn turn(&self, what: String) -> Result<MutexGuard<'_, ()>, Error> {
+    pub(super) async fn turn(&self, what: String) -> Result<MutexGuard<'_, ()>, Error> {
         if !self.leads() {
             return Err(self.not_leader());
         }
@@ -370,6 +370,10 @@ impl Consensus {
             node.state == NodeState::Waiting && node.incarnation == info.incarnation
         }) {
             return;
+        }
+        // The node may have restarted since it was added, even with another release.
+        if let Err(error) = self.check_new_member(info).await {
+            return tracing::warn!(id, name = info.name, %error, "node not admitted");
         }
         let request = Request::Admit(self.admission(id, info.incarnation));
         match protocol::ask(keys, address, expected, request, ANSWER_TIMEOUT).await {

@@ -24,6 +24,7 @@
 //! - A node id belongs to one data directory ([`formation`]) and one process ([`discovery`]), and
 //!   is never reused.
 //! - A member votes only after it has caught up ([`membership`]).
+//! - The log has only entries that every member can apply ([`upgrade`]).
 //!
 //! # Caveats
 //!
@@ -59,6 +60,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 pub mod types;
+mod upgrade;
 
 use std::{
     collections::BTreeMap,
@@ -96,6 +98,7 @@ use peers::{LogSamples, Peers};
 use server::Phase;
 use standby::Standby;
 use types::{MemberId, MemberInfo, TypeConfig};
+use upgrade::Levels;
 
 pub use codec::is_closed;
 pub use compaction::Compaction;
@@ -104,6 +107,7 @@ pub use disk_space::DiskSpace;
 pub use log::{Content, EntryInfo};
 pub use protocol::{Admission, JoinRequest, NodeInfo, NodeState, PEER_PROTOCOL};
 pub use server::PeerServer;
+pub use upgrade::{RequiredLevel, UpgradeStep};
 
 type RaftHandle = Raft<TypeConfig, Machine>;
 
@@ -211,6 +215,7 @@ pub struct Consensus {
     leadership: Arc<Leadership>,
     samples: Arc<LogSamples>,
     changes: Arc<Changes>,
+    levels: Arc<Levels>,
     vote_requests: Arc<VoteRequests>,
     /// The keys of members that this one does not have in its membership yet. Other members named them.
     new_keys: Arc<Mutex<BTreeMap<u64, KeyHash>>>,
@@ -267,6 +272,7 @@ impl Consensus {
             leadership,
             samples: Arc::default(),
             changes: Arc::default(),
+            levels: Arc::new(Levels::new(Arc::clone(&server.required))),
             vote_requests: Arc::default(),
             new_keys: Arc::new(Mutex::new(new_keys)),
             engine,
@@ -290,6 +296,7 @@ impl Consensus {
         tokio::spawn(self.clone().watch_disk_space());
         tokio::spawn(self.clone().watch_membership());
         tokio::spawn(self.clone().reconcile_membership());
+        tokio::spawn(self.clone().watch_level());
     }
 
     /// Writes the first log entry of a new cluster, whose members have the ids 1, 2, ... All
@@ -378,6 +385,10 @@ impl Consensus {
         command: Vec<u8>,
         until: Instant,
     ) -> Result<Result<Outcome, Rejection>, ProposeError> {
+        if !self.is_at_level(state_machine::level_of(&command)) {
+            // Boxed, because the future of each write has room for it.
+            return Box::pin(self.propose_during_upgrade(command, until)).await;
+        }
         self.batcher.propose(command, until).await
     }
 

@@ -8,7 +8,7 @@
 //! In a closed cluster, all of this is in TLS, and both sides check each other's key: the caller before
 //! it sends the hello ([`Expected`]), and the other side before it replies.
 
-use std::{io, net::SocketAddr, time::Duration};
+use std::{io, net::SocketAddr, ops::RangeInclusive, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use common::{
@@ -18,6 +18,7 @@ use common::{
         self, Connection, MAX_HANDSHAKE_BYTES, Socket, Wire, describe_io_error, exchange, framed,
         read_postcard, reframe, write_postcard,
     },
+    types::FeatureLevel,
 };
 use serde::{Deserialize, Serialize};
 use tokio::{net::TcpStream, sync::Semaphore};
@@ -28,8 +29,12 @@ use super::{
 };
 use crate::{ca::AuthorityFile, keys::Keys};
 
-/// The version of this protocol. All members must have the same.
-pub const PEER_PROTOCOL: u32 = 5;
+/// The highest version of this protocol. A hello has the lowest version that knows its request, so members
+/// of different releases work together.
+pub const PEER_PROTOCOL: u32 = 6;
+
+/// The versions that this program accepts.
+const VERSIONS: RangeInclusive<u32> = 5..=PEER_PROTOCOL;
 
 /// "RNP1".
 const MAGIC: u32 = 0x524e_5031;
@@ -74,7 +79,7 @@ impl Hello {
     pub(super) fn new(request: Request) -> Self {
         Self {
             magic: MAGIC,
-            protocol: PEER_PROTOCOL,
+            protocol: request.version(),
             request,
         }
     }
@@ -86,11 +91,12 @@ impl Hello {
                 "{} is the peer port of {}, for other members only; clients use {}",
                 me.peer_address, me.name, me.client_address
             ))
-        } else if self.protocol != PEER_PROTOCOL {
+        } else if !VERSIONS.contains(&self.protocol) {
             Some(format!(
-                "protocol {} between members, this one speaks {PEER_PROTOCOL}: run the same \
-                 version on all members",
-                self.protocol
+                "protocol {} between members, this one speaks {} to {PEER_PROTOCOL}: upgrade \
+                 the older member",
+                self.protocol,
+                VERSIONS.start()
             ))
         } else {
             None
@@ -123,9 +129,38 @@ pub(super) enum Request {
         term: u64,
         acknowledged: WireLogId,
     },
+    /// Asks whether a node supports a feature level. Only a node that does not replies
+    /// [`Reply::Refused`], as raftnode 0.1 does.
+    Level(LevelRequest),
     /// Stands for any request of another protocol version.
     #[serde(skip)]
     Unknown,
+}
+
+impl Request {
+    /// Returns the first protocol version that has this request.
+    fn version(&self) -> u32 {
+        match self {
+            Self::Open { .. }
+            | Self::Identify
+            | Self::Join(_)
+            | Self::Admit(_)
+            | Self::UpdateAddresses(_)
+            | Self::Dismiss(_)
+            | Self::LogLost { .. }
+            | Self::Unknown => 5,
+            Self::Level(_) => 6,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct LevelRequest {
+    /// The data directory that the sender expects.
+    pub(super) incarnation: u64,
+    pub(super) level: FeatureLevel,
+    /// Whether the directory must require the level from now on.
+    pub(super) require: bool,
 }
 
 /// The reply to a [`Hello`].
@@ -294,11 +329,13 @@ impl Wire for Hello {
     /// Reads magic and version first, so that any other version gets a message.
     fn read(bytes: &[u8]) -> io::Result<Self> {
         match postcard::take_from_bytes::<(u32, u32)>(bytes) {
-            Ok(((magic, protocol), _)) if (magic, protocol) != (MAGIC, PEER_PROTOCOL) => Ok(Self {
-                magic,
-                protocol,
-                request: Request::Unknown,
-            }),
+            Ok(((magic, protocol), _)) if magic != MAGIC || !VERSIONS.contains(&protocol) => {
+                Ok(Self {
+                    magic,
+                    protocol,
+                    request: Request::Unknown,
+                })
+            }
             _ => read_postcard(bytes),
         }
     }
@@ -540,7 +577,7 @@ mod tests {
             bytes.extend_from_slice(rest);
             let fault = Hello::read(&bytes).unwrap().fault(&node()).unwrap();
             let newer = format!("protocol {} between members", PEER_PROTOCOL + 1);
-            for part in [newer, format!("speaks {PEER_PROTOCOL}")] {
+            for part in [newer, format!("speaks 5 to {PEER_PROTOCOL}")] {
                 assert!(fault.contains(&part), "{fault}");
             }
         }

@@ -36,7 +36,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Consensus, StopReason,
+    Consensus, RequiredLevel, StopReason,
     codec::{Append, AppendReply, AppendResult, decode_applied_members},
     leader::LeaderTerm,
     machine::SnapshotData,
@@ -49,6 +49,7 @@ use super::{
         AppliedMembers, LogId, MemberId, SnapshotMeta, StoredMembership, TypeConfig, Vote, log_id,
         position,
     },
+    upgrade,
 };
 use crate::{
     connections::{Capacity, Connections, PendingLogin},
@@ -85,6 +86,7 @@ pub struct PeerServer {
     /// For a node that is not open.
     keys: Option<Arc<Keys>>,
     handshakes: Option<Arc<Handshakes>>,
+    pub(super) required: Arc<dyn RequiredLevel>,
     connections: Connections,
     /// Keeps standby connections from using up the limit of the port.
     standby_slots: Arc<Semaphore>,
@@ -96,6 +98,7 @@ impl PeerServer {
         listener: TcpListener,
         node: NodeInfo,
         keys: Option<Arc<Keys>>,
+        required: Arc<dyn RequiredLevel>,
     ) -> Result<Self, Failure> {
         let limit = Files::new().peers;
         let server = Self {
@@ -103,6 +106,7 @@ impl PeerServer {
             phase: Arc::new(RwLock::new(Phase::Starting)),
             handshakes: Handshakes::new(keys.as_deref(), None)?.map(Arc::new),
             keys,
+            required,
             connections: Connections::default(),
             standby_slots: Arc::new(Semaphore::new(limit / 4)),
         };
@@ -195,11 +199,17 @@ impl PeerServer {
     ) -> io::Result<()> {
         let fault = hello.fault(&self.node);
         if let Some(message) = fault.or_else(|| self.refusal(&connection, &hello.request)) {
-            return connection.send(Reply::Refused { message }).await;
+            let reply = match hello.request {
+                // A refusal would mean that this release is too old.
+                Request::Level(_) => Reply::Later { message },
+                _ => Reply::Refused { message },
+            };
+            return connection.send(reply).await;
         }
         drop(pending_login);
         let reply = match (hello.request, self.phase()) {
             (Request::Identify, _) => Reply::Node(Box::new(self.node_info())),
+            (Request::Level(request), _) => upgrade::answer(self, request).await,
             (Request::Admit(admission), phase) => self.admit(admission, &phase),
             (Request::Open { from, to, channel }, Phase::Member(consensus)) => {
                 let peer = connection.get_ref().peer();
@@ -327,6 +337,11 @@ impl PeerServer {
             Request::Dismiss(_) | Request::LogLost { .. } => match self.phase() {
                 Phase::Member(consensus) => consensus.is_member_key(peer.key()),
                 _ => false,
+            },
+            Request::Level(_) => match self.phase() {
+                Phase::Member(consensus) => consensus.is_member_key(peer.key()),
+                // A member that is starting cannot tell who was removed.
+                _ => self.node.state == NodeState::Starting && peer.is_certified_by(keys.ca()),
             },
             Request::Join(_) | Request::Unknown => true,
         };

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::simulation::runtime::Runtime;
 use crate::state_machine::{Outcome, Position, Rejection};
 
-/// An encoded [`Command`](common::types::Command), as it is stored in the log.
+/// An encoded [`Command`](common::protocol::Command), as it is stored in the log.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Proposal(pub Bytes);
 

@@ -49,7 +49,7 @@ impl Gateway {
     fn new(service: Arc<Service>, origins: Vec<HeaderValue>) -> Self {
         let member = Arc::new(rpc::Local(Arc::clone(&service)));
         let credentials = service.keys().map(|keys| keys.credentials().clone());
-        let client = Client::local(member, MAX_TIMEOUT, credentials);
+        let client = Client::embedded(member, MAX_TIMEOUT, credentials);
         Self {
             backend: Backend::new(client),
             backends: Mutex::default(),

@@ -7,11 +7,10 @@ use std::{sync::Arc, time::Duration};
 
 use common::{
     Error,
-    api::{Control, Data, DataRequest, DataResponse},
-    client::LocalMember,
+    protocol::{Control, Data, DataRequest, DataResponse, EmbeddedMember},
     transport::{
-        Connection, Hello, HelloReply, MAX_HANDSHAKE_BYTES, PROTOCOL_VERSION, Service as Wanted,
-        Socket, Welcome, framed, reframe,
+        Connection, Hello, HelloReply, LATEST_PROTOCOL, MAX_HANDSHAKE_BYTES, PROTOCOL_VERSION,
+        Service as Wanted, Socket, Welcome, framed, reframe,
     },
 };
 use futures::{SinkExt, StreamExt, TryFutureExt, future::BoxFuture};
@@ -64,10 +63,10 @@ async fn check(
         let message = "this is the client port of raftnode".to_owned();
         return Err(HelloReply::Refused { message });
     }
-    if hello.protocol != PROTOCOL_VERSION {
+    if hello.protocol < PROTOCOL_VERSION {
         let message = format!(
-            "{} speaks protocol {}, this member (raftnode {}) speaks {PROTOCOL_VERSION}; use a \
-             client of the same version",
+            "{} speaks protocol {}, this member (raftnode {}) speaks {PROTOCOL_VERSION} to \
+             {LATEST_PROTOCOL}; upgrade the client",
             hello.program,
             hello.protocol,
             env!("CARGO_PKG_VERSION")
@@ -146,23 +145,31 @@ pub(super) async fn serve(
             return relay::relay(connection, credentials, hello, id, members, stopping).await;
         }
     }
-    connection
-        .send(HelloReply::Welcome(service.welcome()))
-        .await?;
+    let protocol = hello.protocol.min(LATEST_PROTOCOL);
     let frame = service.bounds().max_frame_bytes();
     let limit = service.bounds().max_in_flight;
     let session = Session {
         service,
         sender,
         follow_leader: hello.follow_leader,
+        protocol,
     };
+    connection
+        .send(HelloReply::Welcome(session.welcome()))
+        .await?;
     match hello.service {
         Wanted::Data => {
-            let answer = |context, request| Data::serve(session.clone()).serve(context, request);
+            let answer = |context, request| {
+                let reply = Data::serve(session.clone()).serve(context, request);
+                reply.map_ok(move |response| response.downgrade(protocol))
+            };
             serve_requests(reframe(connection, frame), limit, stopping, answer).await
         }
         Wanted::Control => {
-            let answer = |context, request| Control::serve(session.clone()).serve(context, request);
+            let answer = |context, request| {
+                let reply = Control::serve(session.clone()).serve(context, request);
+                reply.map_ok(move |response| response.downgrade(protocol))
+            };
             serve_requests(reframe(connection, frame), limit, stopping, answer).await
         }
     }
@@ -171,7 +178,7 @@ pub(super) async fn serve(
 /// This member, for the protocols that are translated to requests of a client.
 pub(super) struct Local(pub(super) Arc<Service>);
 
-impl LocalMember for Local {
+impl EmbeddedMember for Local {
     fn address(&self) -> &str {
         self.0.client_address()
     }
@@ -190,6 +197,7 @@ impl LocalMember for Local {
             service: Arc::clone(&self.0),
             sender: Identity::Cluster,
             follow_leader,
+            protocol: LATEST_PROTOCOL,
         };
         let reply = Data::serve(session).serve(context, request);
         Box::pin(reply.map_err(RpcError::Server))

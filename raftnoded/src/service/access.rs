@@ -18,11 +18,12 @@ use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use common::{
     Error,
+    protocol::Command,
     token::{InvalidToken, KeyHash, Token, TokenId, TokenKind},
     transport::Socket,
     types::{
-        Command, Comparison, Consistency, Edit, GetRevision, Grant, Operation, Query, QueryReply,
-        Sender, Step, ValueChange,
+        Comparison, Consistency, Edit, GetRevision, Grant, Operation, Query, QueryReply, Sender,
+        Step, ValueChange,
     },
 };
 use futures::future::BoxFuture;
@@ -482,6 +483,7 @@ impl Rights<'_> {
                 Ok(())
             }
             Command::ChangeSchedule(_) => self.has(&Grant::Backup),
+            Command::RaiseLevel(_) => self.has(&Grant::Operate),
             Command::ChangeAccess(_) => self.has(&Grant::Admin),
         }
     }

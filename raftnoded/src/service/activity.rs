@@ -15,8 +15,9 @@ use std::{
 use bytes::Bytes;
 use common::{
     Error,
+    protocol::Command,
     types::{
-        Activity, ActivityRequest, ChangeAccess, Command, Grant, Latencies, LogLine, MAX_LOG_TAIL,
+        Activity, ActivityRequest, ChangeAccess, Grant, Latencies, LogLine, MAX_LOG_TAIL,
         NamespaceActivity, Operation, OperationActivity, OperationKind, Query, Step, Txn,
     },
 };
@@ -104,6 +105,7 @@ fn describe_command(command: &Command) -> (&'static str, Option<&str>, Option<&B
         Command::KeepAliveLease(_) => ("lease keep-alive", None, None),
         Command::RevokeLease(_) => ("lease revoke", None, None),
         Command::OpenSession(_) => ("session", None, None),
+        Command::RaiseLevel(_) => ("upgrade finish", None, None),
         Command::ChangeSchedule(_) => ("backup schedule", None, None),
         Command::AddItems(add) => key("bloom add", &add.namespace, &add.key),
         Command::LoadFilter(load) => key("bloom load", &load.namespace, &load.key),

@@ -8,15 +8,15 @@ use std::{
 use bytes::Bytes;
 use common::{
     Error,
-    api::{Control, Data},
+    protocol::{Command, Control, Data, Outcome, WITH_LEVELS},
     token::TokenId,
     transport::{AwaitLeader, Welcome},
     types::{
-        Activity, ActivityRequest, AddMemberRequest, BackupFile, CloseBackupRequest, Command,
-        Consistency, GetRevision, Grant, Leader, Member, MemberStatus, OpenBackupReply,
-        OpenBackupRequest, Outcome, Query, QueryReply, ReadBackupReply, ReadBackupRequest,
-        RemoveMemberRequest, SetLogLevelRequest, SetMemberRequest, Tag, TransferLeaderRequest,
-        TriggerSnapshotReply, VerifyBackupReply, VerifyBackupRequest, WatchReply, WatchRequest,
+        Activity, ActivityRequest, AddMemberRequest, BackupFile, CloseBackupRequest, Consistency,
+        GetRevision, Grant, Leader, Member, MemberStatus, OpenBackupReply, OpenBackupRequest,
+        Query, QueryReply, ReadBackupReply, ReadBackupRequest, RemoveMemberRequest,
+        SetLogLevelRequest, SetMemberRequest, Tag, TransferLeaderRequest, TriggerSnapshotReply,
+        VerifyBackupReply, VerifyBackupRequest, WatchReply, WatchRequest,
     },
 };
 use parking_lot::Mutex;
@@ -43,9 +43,19 @@ pub(crate) struct Session {
     pub(crate) sender: Identity,
     /// Whether the client follows the leader, and needs no forwarding.
     pub(crate) follow_leader: bool,
+    /// The protocol version of the connection.
+    pub(crate) protocol: u32,
 }
 
 impl Session {
+    /// Returns the greeting for the client.
+    pub(crate) fn welcome(&self) -> Welcome {
+        Welcome {
+            protocol: self.protocol,
+            ..self.service.welcome()
+        }
+    }
+
     /// Returns the call of a request that a member may have sent for its client.
     fn call(&self, client: Option<TokenId>, context: &Context) -> Call {
         Call {
@@ -139,13 +149,23 @@ impl Data for Session {
             let known = self.service.leader_known(awaited);
             self.service.stopping.run_until_cancelled(known).await;
         }
-        Ok(self.service.welcome())
+        Ok(self.welcome())
     }
 }
 
 impl Control for Session {
     async fn status(self, _: Context) -> Result<MemberStatus, Error> {
-        self.service.show_status(self.sender).await
+        let mut status = self.service.show_status(self.sender).await?;
+        if self.protocol < WITH_LEVELS {
+            status.notices.extend(self.service.upgrade_notice());
+        }
+        Ok(status)
+    }
+
+    async fn details(self, _: Context) -> Result<String, Error> {
+        let need = Need::Grant(Grant::Monitor);
+        self.service.permit(self.sender, need).await?;
+        serde_json::to_string(&self.service.details()).map_err(internal)
     }
 
     async fn add_member(self, _: Context, request: AddMemberRequest) -> Result<Member, Error> {

@@ -1,5 +1,5 @@
-//! Audit lines of a closed cluster: changes of access, members, namespaces and backup schedules, requests
-//! without the rights for them, and logins.
+//! Audit lines of a closed cluster: changes of access, members, namespaces, backup schedules and the feature
+//! level, requests without the rights for them, and logins.
 //!
 //! The member that runs the request writes them to `--audit-log`, or else to its log, as events with the
 //! target `audit`. They never have keys, values or secrets.
@@ -18,8 +18,9 @@ use std::{
 
 use common::{
     Error, json,
+    protocol::Command,
     token::TokenId,
-    types::{ChangeAccess, Command, Grant, ScheduleChange},
+    types::{ChangeAccess, Grant, ScheduleChange},
 };
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -288,6 +289,7 @@ pub(super) fn change(command: &Command) -> Option<(&'static str, String)> {
         Command::ChangeAccess(ChangeAccess::RemoveToken(token)) => {
             ("revoke token", token.to_string())
         }
+        Command::RaiseLevel(level) => ("finish upgrade", format!("level {level}")),
         Command::ChangeSchedule(change) => {
             let action = match change.change {
                 ScheduleChange::Set(_) => "set backup schedule",

@@ -5,10 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::{
     BloomFilter, Error,
+    protocol::Command,
     transport::MAX_REPLY_BYTES,
     types::{
         AccessList, AddItems, BLOOM_BLOCK_BYTES, BloomBlock, Change, ChangeAccess, ChangeSchedule,
-        Command, Comparison, Delete, Edit, Get, Grant, Grantee, Increment, Lifetime, LoadFilter,
+        Comparison, Delete, Edit, Get, Grant, Grantee, Increment, Lifetime, LoadFilter,
         MAX_DELETE_BYTES, MAX_ITEMS, MAX_KEY_BYTES, MAX_NAMESPACE_NAME_BYTES, MAX_SESSION_TTL,
         MAX_TTL, MAX_USER_NAME_BYTES, MIN_LEASE_TTL, MIN_SESSION_TTL, NamespaceInfo, Operation,
         Put, Query, Rename, Run, ScheduleChange, Step, Target, Timing, Touch, Txn, ValueChange,
@@ -16,7 +17,7 @@ use common::{
     },
 };
 
-use crate::backup::check_timing;
+use crate::{backup::check_timing, state_machine::SUPPORTED_LEVEL};
 
 /// Room in a request for everything except key and value.
 const FRAME_SLACK: usize = 64 * 1024;
@@ -94,6 +95,13 @@ impl Bounds {
             Command::KeepAliveLease(_) | Command::RevokeLease(_) => Ok(()),
             Command::AddItems(add) => check_add(add).map(drop),
             Command::LoadFilter(load) => check_load(load),
+            Command::RaiseLevel(0) => Err(Error::Invalid {
+                message: "the feature level must be at least 1".to_owned(),
+            }),
+            Command::RaiseLevel(level) if *level > SUPPORTED_LEVEL => Err(Error::UpgradeRequired {
+                reason: format!("this member does not support feature level {level}"),
+            }),
+            Command::RaiseLevel(_) => Ok(()),
         }
     }
 

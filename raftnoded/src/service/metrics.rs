@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{
     metrics::{Metrics, samples},
+    raft::UpgradeStep,
     state_machine,
 };
 
@@ -116,6 +117,7 @@ impl Service {
         let status = self.status();
         let mut metrics = Metrics::default();
         self.add_cluster(&mut metrics, &status);
+        self.add_upgrade(&mut metrics);
         self.add_log(&mut metrics, &status);
         add_disk(&mut metrics, &status);
         self.add_requests(&mut metrics);
@@ -176,6 +178,29 @@ impl Service {
         );
         if leads {
             tolerated.add(&[], failures_tolerated(status));
+        }
+    }
+
+    fn add_upgrade(&self, metrics: &mut Metrics) {
+        let details = self.details();
+        samples!(metrics.gauge {
+            /// Feature level of the cluster.
+            raftnode_feature_level = details.level;
+            /// Highest feature level that the member supports.
+            raftnode_feature_level_supported = details.supported_level;
+        });
+        let mut steps = metrics.gauge(
+            "raftnode_upgrade_next_step",
+            "1 for the next step of an upgrade. Only the leader reports it.",
+        );
+        if let Some(next) = self
+            .replica
+            .get()
+            .and_then(|it| it.consensus.upgrade_step())
+        {
+            for step in UpgradeStep::VARIANTS {
+                steps.add(&[("step", step.into())], u8::from(*step == next));
+            }
         }
     }
 

@@ -45,7 +45,7 @@ use crate::{
     disk::Disk,
     engine::{Engine, View},
     keys::{GivenCertificate, Keys},
-    raft::Consensus,
+    raft::{Consensus, RequiredLevel},
     state_machine::StoreError,
     watch::Hub,
 };
@@ -86,6 +86,8 @@ pub struct LocalNode {
     pub store: Store,
     /// The file system of its data directory.
     pub disk: Arc<Disk>,
+    /// The feature level that its data directory requires.
+    pub required: Arc<dyn RequiredLevel>,
     /// The limits of requests.
     pub bounds: Bounds,
 }
@@ -248,7 +250,7 @@ impl Service {
     pub fn welcome(&self) -> Welcome {
         let replica = self.replica.get();
         Welcome {
-            protocol: common::transport::PROTOCOL_VERSION,
+            protocol: common::transport::LATEST_PROTOCOL,
             cluster_id: replica.map_or_else(String::new, |replica| {
                 format!("{:032x}", replica.cluster_id)
             }),

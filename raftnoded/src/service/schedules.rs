@@ -18,9 +18,9 @@ use std::{
 
 use common::{
     Error,
+    protocol::Outcome,
     types::{
-        BackupFile, ChangeSchedule, Outcome, Role, RunningBackup, Schedule, ScheduleChange,
-        ScheduleInfo,
+        BackupFile, ChangeSchedule, Role, RunningBackup, Schedule, ScheduleChange, ScheduleInfo,
     },
 };
 use tokio::sync::mpsc;

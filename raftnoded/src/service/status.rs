@@ -4,11 +4,11 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use common::{
     Error,
-    types::{Disk, Grant, MemberStatus, Role},
+    types::{Disk, Grant, MemberDetails, MemberStatus, Role},
 };
 
 use super::{Identity, Replica, Service, access::Need, schedules};
-use crate::{config::Fsync, formats::formats};
+use crate::{config::Fsync, formats::formats, raft::UpgradeStep, state_machine::SUPPORTED_LEVEL};
 
 /// How long a member may be without a leader before it causes an alarm. This is much longer than an
 /// election.
@@ -19,6 +19,22 @@ impl Service {
     pub(crate) async fn show_status(&self, sender: Identity) -> Result<MemberStatus, Error> {
         self.permit(sender, Need::Grant(Grant::Monitor)).await?;
         Ok(self.status())
+    }
+
+    /// Returns the newer fields of the status.
+    pub(crate) fn details(&self) -> MemberDetails {
+        let mut details = MemberDetails::default();
+        details.level = self.replica.get().map_or(0, |it| it.consensus.level());
+        details.supported_level = SUPPORTED_LEVEL;
+        details.required_level = self.node.required.get();
+        details
+    }
+
+    /// Returns the next step of an upgrade, for clients that know no levels.
+    pub(super) fn upgrade_notice(&self) -> Option<String> {
+        let step = self.replica.get()?.consensus.upgrade_step()?;
+        let notice = "all members are upgraded: upgrade raftctl, then run `raftctl upgrade finish`";
+        (step == UpgradeStep::Finish).then(|| notice.to_owned())
     }
 
     /// Returns the status for other parts of the member.
@@ -157,6 +173,7 @@ fn fill(status: &mut MemberStatus, replica: &Replica) {
     status.read_only = room.read_only();
     status.alarms.extend(room.alarms());
     status.alarms.extend(replica.consensus.alarms());
+    status.alarms.extend(replica.consensus.upgrade_alarm());
     status.transfers = replica.consensus.transfers();
     status.lags = replica.consensus.lags();
     status.members = replica.consensus.members();

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use common::{
     Error,
-    types::{ChangeAccess, Command, Operation, Outcome, Rejection, Step, Tag},
+    protocol::{Command, Outcome},
+    types::{ChangeAccess, Operation, Rejection, Step, Tag},
 };
 use sha2::{Digest, Sha256};
 
@@ -61,7 +62,7 @@ impl Service {
                     return result;
                 }
             },
-            |leader| async move { leader.apply(command).await },
+            |leader| async move { leader.submit(command).await },
         )
         .await
     }
@@ -135,6 +136,7 @@ fn frees_space(command: &Command) -> bool {
         | Command::KeepAliveLease(_)
         | Command::RevokeLease(_)
         | Command::OpenSession(_)
+        | Command::RaiseLevel(_)
         // Small, and an operator with a full disk wants a backup.
         | Command::ChangeSchedule(_) => true,
     }

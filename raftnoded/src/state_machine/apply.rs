@@ -1,14 +1,17 @@
 //! Applying log entries: a run of them becomes one batch.
 
-use common::types::{Command, Outcome, Rejection, Tag};
+use common::{
+    protocol::{Command, Outcome},
+    types::{Rejection, Tag},
+};
 
 use super::access::Author;
 use super::event::{Event, Names};
 use super::keys::Key;
 use super::proposal::{Action, Policy, Proposal, Upkeep};
 use super::{
-    Position, StoreError, access, bloom, delete, edit, expiry, lease, namespace, put, record,
-    retry, run, schedule, txn,
+    Position, StoreError, access, bloom, delete, edit, expiry, lease, level, namespace, put,
+    record, retry, run, schedule, txn,
 };
 use crate::engine::{Batch, EngineError, Reader, Writes};
 #[cfg(feature = "failpoints")]
@@ -153,6 +156,7 @@ impl<'a> Applier<'a> {
             Command::LoadFilter(load) => Outcome::Put(bloom::load(self, load)?),
             Command::ChangeSchedule(change) => Outcome::Schedule(schedule::change(self, change)?),
             Command::ChangeAccess(change) => Outcome::Access(access::change(self, change)?),
+            Command::RaiseLevel(to) => Outcome::Level(level::raise(self, *to)?),
         })
     }
 

@@ -10,6 +10,7 @@
 //! 00 06                      totals of single replies   Outcomes
 //! 00 07                      next filter id             u64
 //! 00 08                      access revision            u64
+//! 00 09                      feature level, unless 0    u8
 //! 10 <name>                  namespace by name          NamespaceRecord
 //! 11 <id: u32>               dropped namespace          DroppedRecord
 //! 12 <id: u32>               name of a live namespace   its bytes
@@ -72,6 +73,7 @@ const SWEPT: u8 = 0x05;
 const OUTCOMES: u8 = 0x06;
 const NEXT_FILTER_ID: u8 = 0x07;
 const ACCESS: u8 = 0x08;
+const LEVEL: u8 = 0x09;
 
 /// The id of a namespace. It is never reused.
 pub type NamespaceId = u32;
@@ -97,6 +99,8 @@ pub enum Key<'a> {
     NextFilterId,
     /// The log index of the last change of a user, role or token.
     Access,
+    /// The feature level.
+    Level,
     /// A namespace, by name.
     Namespace(&'a str),
     /// A deleted namespace with entries.
@@ -162,6 +166,7 @@ impl<'a> Key<'a> {
             Key::Outcomes => Slice::from([META, OUTCOMES]),
             Key::NextFilterId => Slice::from([META, NEXT_FILTER_ID]),
             Key::Access => Slice::from([META, ACCESS]),
+            Key::Level => Slice::from([META, LEVEL]),
             Key::Namespace(name) => join(&[&[NAMESPACE], name.as_bytes()]),
             Key::Dropped(id) => Slice::from(numbered(DROPPED, id)),
             Key::Name(id) => Slice::from(numbered(NAME, id)),
@@ -212,6 +217,7 @@ impl<'a> Key<'a> {
             [META, OUTCOMES] => Some(Key::Outcomes),
             [META, NEXT_FILTER_ID] => Some(Key::NextFilterId),
             [META, ACCESS] => Some(Key::Access),
+            [META, LEVEL] => Some(Key::Level),
             [NAMESPACE, name @ ..] => std::str::from_utf8(name).ok().map(Key::Namespace),
             [DROPPED, a, b, c, d] => Some(Key::Dropped(u32::from_be_bytes([*a, *b, *c, *d]))),
             [NAME, id @ ..] => exact(id).map(|id| Key::Name(u32::from_be_bytes(id))),
@@ -284,6 +290,7 @@ impl std::fmt::Display for Key<'_> {
             Key::Outcomes => f.write_str("totals of single replies"),
             Key::NextFilterId => f.write_str("next filter id"),
             Key::Access => f.write_str("access revision"),
+            Key::Level => f.write_str("feature level"),
             Key::Namespace(name) => write!(f, "namespace {name}"),
             Key::Dropped(id) => write!(f, "dropped namespace {id}"),
             Key::Name(id) => write!(f, "name of namespace {id}"),

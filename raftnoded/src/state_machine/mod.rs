@@ -42,6 +42,7 @@ mod fuzz;
 mod keys;
 mod kv;
 mod lease;
+mod level;
 mod namespace;
 mod proposal;
 mod put;
@@ -59,16 +60,18 @@ pub use access::{Account, Author, access_list, access_revision, account, has_tok
 pub use apply::{Applied, Applier};
 pub use bloom::read_blocks;
 pub use common::{
+    protocol::Outcome,
     snapshot::{LAYOUT_VERSION, Position},
-    types::{EventKind, Outcome, Rejection},
+    types::{EventKind, Rejection},
 };
 pub use event::Event;
 pub use expiry::{next_deadline, next_end};
 pub use fields::Fields;
 pub use kv::{count, get, get_live, get_many, list};
 pub use lease::{describe_lease, leases};
+pub use level::{SUPPORTED_LEVEL, level};
 pub use namespace::{describe, exists, has_dropped, namespaces};
-pub use proposal::{Action, COMMAND_VERSION, Policy, Proposal, Upkeep, encode, stamp};
+pub use proposal::{Action, COMMAND_VERSION, Policy, Proposal, Upkeep, encode, level_of, stamp};
 pub use schedule::{is_free, is_wanted, schedule, schedules};
 pub use snapshot::{
     CopyError, FormatError, Header, SnapshotError, SnapshotWriter, Summary, copy_as, restore,

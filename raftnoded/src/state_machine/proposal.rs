@@ -4,18 +4,24 @@
 //! version: u8, time: u64, date: u64 (little-endian), then in postcard: Head, and for a write Command
 //! ```
 //!
+//! The version names the lowest feature level that has the command. So a command of an earlier release keeps
+//! its bytes at every level.
+//!
 //! The leader stamps time and date when it proposes the entry. The time is the clock of the cluster
 //! in milliseconds; the state machine knows no other. The date is the wall clock in milliseconds since
 //! 1970, which users see in watches.
 
-use common::types::{Command, Operation, Tag};
+use common::{
+    protocol::{Command, FIRST_COMMAND_VERSION},
+    types::{FeatureLevel, Operation, Tag},
+};
 use postcard::ser_flavors::Size;
 use serde::{Deserialize, Serialize};
 
-use super::access::Author;
+use super::{SUPPORTED_LEVEL, access::Author};
 
-/// The version of this format.
-pub const COMMAND_VERSION: u8 = 5;
+/// The highest version of this format.
+pub const COMMAND_VERSION: u8 = FIRST_COMMAND_VERSION + SUPPORTED_LEVEL;
 
 /// The size of version, time and date.
 const FRAME: usize = 17;
@@ -58,7 +64,10 @@ pub enum Upkeep {
 impl Upkeep {
     /// Returns the log entry, without time and date. See [`stamp`].
     pub fn encode(self) -> Vec<u8> {
-        encode_head(&Head::Upkeep(self), 0)
+        let level = match self {
+            Self::Reclaim { .. } | Self::Expire { .. } => 0,
+        };
+        encode_head(level, &Head::Upkeep(self), 0)
     }
 }
 
@@ -70,13 +79,20 @@ pub fn encode(command: &Command, tag: Option<Tag>, policy: Policy, author: Autho
         policy,
         author,
     };
-    extend(encode_head(&head, size), command)
+    let (_, level) = command.since();
+    extend(encode_head(level, &head, size), command)
 }
 
-fn encode_head(head: &Head, more: usize) -> Vec<u8> {
+/// Returns the feature level that an encoded entry needs.
+pub fn level_of(encoded: &[u8]) -> FeatureLevel {
+    let version = encoded.first().copied().unwrap_or_default();
+    version.saturating_sub(FIRST_COMMAND_VERSION)
+}
+
+fn encode_head(level: FeatureLevel, head: &Head, more: usize) -> Vec<u8> {
     const SMALL_FIELDS: usize = 96;
     let mut buffer = Vec::with_capacity(SMALL_FIELDS + more);
-    buffer.push(COMMAND_VERSION);
+    buffer.push(FIRST_COMMAND_VERSION.saturating_add(level));
     buffer.extend_from_slice(&[0; FRAME - 1]);
     extend(buffer, head)
 }
@@ -132,7 +148,7 @@ impl Proposal {
     /// [`CommandError`]
     pub fn decode(bytes: &[u8]) -> Result<Self, CommandError> {
         if let Some(&found) = bytes.first()
-            && found != COMMAND_VERSION
+            && !(FIRST_COMMAND_VERSION..=COMMAND_VERSION).contains(&found)
         {
             return Err(CommandError::OtherVersion { found });
         }
@@ -199,7 +215,7 @@ pub enum CommandError {
     /// Another version of the program wrote the entry.
     #[error(
         "the log has an entry with format version {found}, but this program (raftnode {}) reads \
-         version {COMMAND_VERSION}; run the program that wrote it",
+         versions {FIRST_COMMAND_VERSION} to {COMMAND_VERSION}; run the program that wrote it",
         env!("CARGO_PKG_VERSION")
     )]
     OtherVersion {

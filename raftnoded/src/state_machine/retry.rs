@@ -20,7 +20,10 @@
 
 use std::time::Duration;
 
-use common::types::{Command, ONCE_RETENTION, Rejection, SESSION_WINDOW};
+use common::{
+    protocol::Command,
+    types::{ONCE_RETENTION, Rejection, SESSION_WINDOW},
+};
 use serde::{Deserialize, Serialize};
 
 use super::apply::{Applier, Reply};

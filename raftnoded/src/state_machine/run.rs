@@ -1,6 +1,9 @@
 //! Several steps in one log entry, each with its own result.
 
-use common::types::{Outcome, Run, RunReply, Step, StepResult};
+use common::{
+    protocol::Outcome,
+    types::{Run, RunReply, Step, StepResult},
+};
 
 use super::apply::{Applier, Reply};
 use super::delete::MAX_REPLY;

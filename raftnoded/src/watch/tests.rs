@@ -6,7 +6,10 @@ mod waiting;
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::types::{Command, DeleteNamespace, Operation, Put, Txn};
+use common::{
+    protocol::Command,
+    types::{DeleteNamespace, Operation, Put, Txn},
+};
 
 use super::*;
 use crate::engine::{Batch, Engine, Memory};

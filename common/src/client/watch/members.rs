@@ -7,15 +7,10 @@ use std::{
 
 use tarpc::client::RpcError;
 
-use super::super::{
-    Client,
-    link::Link,
-    local::{Line, LocalMember},
-    route::Router,
-};
+use super::super::{Client, link::Link, local::Line, route::Router};
 use crate::{
-    api::DataClient,
     error::Error,
+    protocol::{DataClient, EmbeddedMember},
     transport::context_until,
     types::{Consistency, List, ListReply, Revision, WatchReply, WatchRequest},
 };
@@ -76,7 +71,7 @@ impl Members {
     /// Requests changes from the member in this process. It waits during an election.
     async fn poll_local(
         &self,
-        member: &Arc<dyn LocalMember>,
+        member: &Arc<dyn EmbeddedMember>,
         request: &WatchRequest,
     ) -> Result<WatchReply, Error> {
         let began = Instant::now();

@@ -177,6 +177,7 @@ impl Consensus {
             Err(error @ (Error::MemberExists { .. } | Error::Invalid { .. })) => Reply::Refused {
                 message: format!("{error}; give the node its own name and addresses"),
             },
+            Err(Error::UpgradeBlocked { reason }) => Reply::Refused { message: reason },
             Err(error) => later(error.to_string()),
         }
     }
@@ -365,6 +366,7 @@ impl Consensus {
             target,
             key: node.key,
         };
+        self.check_new_member(&info).await?;
         changes.push(set(id, info.clone()));
         self.change(&situation, changes, true, false).await?;
         tracing::info!(id, name = info.name, role = ?info.target, "node added as a learner");
@@ -377,7 +379,7 @@ impl Consensus {
 
     /// Waits until a majority confirms that this member leads, and until it has applied everything that
     /// was committed before.
-    async fn confirm_leadership(&self) -> Result<(), Error> {
+    pub(in crate::raft) async fn confirm_leadership(&self) -> Result<(), Error> {
         match tokio::time::timeout(CONFIRM_TIMEOUT, self.read_barrier()).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(ReadError::NotLeader)) => Err(self.not_leader()),

@@ -7,9 +7,10 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use common::{
     BloomFilter, HyperLogLog,
+    protocol::Command,
     types::{
-        AddItems, AddItemsReply, ChangeAccess, Command, Edit, EditReply, Get, GrantMode, Grantee,
-        Increment, Lifetime, OpenSession, Put, PutReply, SetGrants, Tag, ValueChange,
+        AddItems, AddItemsReply, ChangeAccess, Edit, EditReply, Get, GrantMode, Grantee, Increment,
+        Lifetime, OpenSession, Put, PutReply, SetGrants, Tag, ValueChange,
     },
 };
 use rand::RngExt;

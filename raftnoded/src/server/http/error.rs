@@ -140,6 +140,8 @@ fn status_of(code: ErrorCode) -> StatusCode {
         | ErrorCode::MemberExists
         | ErrorCode::NodeUnavailable
         | ErrorCode::QuorumAtRisk
+        | ErrorCode::UpgradeRequired
+        | ErrorCode::UpgradeBlocked
         | ErrorCode::ChangeInProgress => StatusCode::CONFLICT,
         ErrorCode::Unauthenticated => StatusCode::UNAUTHORIZED,
         ErrorCode::Forbidden => StatusCode::FORBIDDEN,

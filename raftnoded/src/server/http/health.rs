@@ -8,26 +8,36 @@ use axum::{
     http::{Uri, header},
     response::{IntoResponse, Response},
 };
-use common::json;
-use serde::Deserialize;
-use utoipa::IntoParams;
+use common::{json, types::MemberDetails};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
 
 use super::{Gateway, error::Problem, request::query};
 use crate::{metrics::CONTENT_TYPE, service::Identity};
+
+/// A member, its state and its feature levels.
+#[derive(Serialize, ToSchema)]
+struct Status<'a> {
+    #[serde(flatten)]
+    member: json::Member<'a>,
+    #[serde(flatten)]
+    details: MemberDetails,
+}
 
 /// Show the state of this member
 #[utoipa::path(
     get,
     path = "/v1/status",
     tag = "members",
-    responses((status = 200, description = "Its state", body = json::Member))
+    responses((status = 200, description = "Its state", body = Status))
 )]
 pub(super) async fn status(
     State(gateway): State<Arc<Gateway>>,
     Extension(sender): Extension<Identity>,
 ) -> Result<Response, Problem> {
     let status = gateway.service.show_status(sender).await?;
-    Ok(Json(json::Member::from(&status)).into_response())
+    let (member, details) = ((&status).into(), gateway.service.details());
+    Ok(Json(Status { member, details }).into_response())
 }
 
 /// Check whether the process works

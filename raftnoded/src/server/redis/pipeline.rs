@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 
 use common::{
     Client, Error,
-    types::{Command, Consistency, GetMany, Outcome, Query, QueryReply, Run, Step, StepResult},
+    protocol::{Command, Outcome},
+    types::{Consistency, GetMany, Query, QueryReply, Run, Step, StepResult},
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -115,7 +116,7 @@ async fn perform(client: &Client, steps: Vec<Step>) -> (Result<Vec<StepResult>, 
         steps,
         ..Run::default()
     });
-    let results = match client.apply(&command).await {
+    let results = match client.submit(&command).await {
         Ok(Outcome::Ran(reply)) => Ok(reply.results.unwrap_or_default()),
         Ok(_) => Err(mismatch()),
         Err(error) => Err(error),

@@ -153,6 +153,7 @@ fn layout_is_fixed() {
         (Key::Outcomes, b"\x00\x06"),
         (Key::NextFilterId, b"\x00\x07"),
         (Key::Access, b"\x00\x08"),
+        (Key::Level, b"\x00\x09"),
         (Key::User("ab"), b"\x70ab"),
         (Key::Role("ab"), b"\x71ab"),
         (Key::Namespace("ab"), b"\x10ab"),

@@ -20,7 +20,7 @@ use common::snapshot::{SnapshotEncoder, SnapshotReader};
 pub use writer::SnapshotWriter;
 
 use super::keys::Key;
-use super::{LAYOUT_VERSION, applied, membership, record, schedule};
+use super::{LAYOUT_VERSION, applied, level, membership, record, schedule};
 use crate::engine::{Aborted, Engine, EngineError, Reader, Record, ReplaceError};
 
 /// Returns the header for the state in `view`.
@@ -91,7 +91,8 @@ fn read<R: Read>(stream: R) -> Result<SnapshotReader<R>, FormatError> {
 pub fn verify(stream: impl Read) -> Result<(Header, Summary), SnapshotError> {
     let mut reader = read(stream)?;
     for record in &mut reader {
-        record?;
+        let (key, value) = record?;
+        level::check_record(&key, &value)?;
     }
     Ok(reader.finish()?)
 }

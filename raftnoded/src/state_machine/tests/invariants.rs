@@ -162,6 +162,7 @@ fn read(reader: &dyn Reader) -> Walk {
             Key::Token(id) => {
                 walk.tokens.insert(id, record::decode(key, &value).unwrap());
             }
+            Key::Level => assert!(record::decode::<u8>(key, &value).unwrap() > 0),
             Key::Access => walk.access = record::decode(key, &value).unwrap(),
             Key::User(name) | Key::Role(name) => {
                 let record: GranteeRecord = record::decode(key, &value).unwrap();

@@ -6,6 +6,7 @@ mod cost;
 mod damage;
 mod history;
 mod invariants;
+mod level;
 mod live;
 mod model;
 mod proposal;
@@ -20,6 +21,7 @@ use bytes::Bytes;
 use common::token::TokenId;
 use common::{
     BloomFilter, HyperLogLog,
+    protocol::{Command, Outcome},
     snapshot::{Part, SNAPSHOT_VERSION},
     types::*,
 };

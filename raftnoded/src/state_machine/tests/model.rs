@@ -300,8 +300,10 @@ impl Model {
                 self.access = revision;
                 Outcome::Access(revision)
             }
-            // Schedules have tests of their own, and nothing else depends on them.
-            Command::ChangeSchedule(_) => unreachable!("no history has one"),
+            // Levels and schedules have tests of their own, and nothing else depends on them.
+            Command::RaiseLevel(_) | Command::ChangeSchedule(_) => {
+                unreachable!("no history has one")
+            }
             Command::AddItems(_) | Command::LoadFilter(_) => {
                 unreachable!("Bloom filters have a test of their own")
             }

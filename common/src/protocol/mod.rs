@@ -1,0 +1,54 @@
+//! The client protocol as this release speaks it. Only `raftnoded` may use this module: it changes
+//! with each release.
+//!
+//! The public enums and services are exhaustive, so a new variant or method would break programs. This
+//! module repeats them in the same order, and appends to them. postcard knows variants by their position,
+//! so each message of an earlier version is a message of this one, with the same bytes. The client, the
+//! daemon and the log therefore have one set of types for all versions. Programs get new operations as
+//! methods of [`Client`](crate::Client).
+//!
+//! # Versions
+//!
+//! A connection uses the lower version of both sides. A client sends only what that version has, and a
+//! member replaces newer errors by older ones. raftnode 0.1 refuses any version but its own, so the client
+//! then connects again.
+//!
+//! | version | release | additions |
+//! | --- | --- | --- |
+//! | 8 | 0.1 | |
+//! | 9 | 0.2 | [`Command::RaiseLevel`], [`Control::details`], the errors of upgrades |
+
+mod command;
+mod services;
+#[cfg(test)]
+mod tests;
+
+use futures::future::BoxFuture;
+use tarpc::{client::RpcError, context::Context};
+
+use crate::transport::Welcome;
+pub use command::{Command, Outcome};
+pub use services::*;
+
+/// The first version with feature levels.
+pub const WITH_LEVELS: u32 = 9;
+
+/// The version of the log entries at feature level 0. Each level adds 1.
+pub const FIRST_COMMAND_VERSION: u8 = 5;
+
+/// A [`LocalMember`](crate::client::LocalMember) that has all operations.
+pub trait EmbeddedMember: Send + Sync {
+    /// Returns the address by which other members know this one.
+    fn address(&self) -> &str;
+
+    /// Returns the reply to a [`Hello`](crate::transport::Hello).
+    fn welcome(&self) -> Welcome;
+
+    /// Runs a request. With `follow_leader`, returns `NotLeader` instead of forwarding it.
+    fn call(
+        &self,
+        follow_leader: bool,
+        context: Context,
+        request: DataRequest,
+    ) -> BoxFuture<'_, Result<DataResponse, RpcError>>;
+}

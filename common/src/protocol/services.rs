@@ -1,0 +1,73 @@
+//! All requests. Append new methods at the end.
+
+use super::{Command, Outcome};
+use crate::{
+    error::Error,
+    token::TokenId,
+    transport::{AwaitLeader, Welcome},
+    types::*,
+};
+
+/// The methods of [`api::Data`](crate::api::Data), then newer ones.
+#[tarpc::service]
+pub trait Data {
+    async fn write(
+        on_behalf_of: Option<TokenId>,
+        tag: Option<Tag>,
+        command: Command,
+    ) -> Result<Outcome, Error>;
+    async fn read(
+        on_behalf_of: Option<TokenId>,
+        consistency: Consistency,
+        query: Query,
+    ) -> Result<QueryReply, Error>;
+    async fn watch(
+        on_behalf_of: Option<TokenId>,
+        request: WatchRequest,
+    ) -> Result<WatchReply, Error>;
+    async fn greet(await_leader: Option<AwaitLeader>) -> Result<Welcome, Error>;
+}
+
+/// The methods of [`api::Control`](crate::api::Control), then newer ones.
+#[tarpc::service]
+pub trait Control {
+    async fn status() -> Result<MemberStatus, Error>;
+    async fn add_member(request: AddMemberRequest) -> Result<Member, Error>;
+    async fn set_member(request: SetMemberRequest) -> Result<Member, Error>;
+    async fn remove_member(request: RemoveMemberRequest) -> Result<Member, Error>;
+    async fn transfer_leader(request: TransferLeaderRequest) -> Result<Leader, Error>;
+    async fn open_backup(request: OpenBackupRequest) -> Result<OpenBackupReply, Error>;
+    async fn read_backup(request: ReadBackupRequest) -> Result<ReadBackupReply, Error>;
+    async fn close_backup(request: CloseBackupRequest) -> Result<(), Error>;
+    async fn test_storage(url: String) -> Result<(), Error>;
+    async fn list_backups(schedule: String) -> Result<Vec<BackupFile>, Error>;
+    async fn verify_backup(request: VerifyBackupRequest) -> Result<VerifyBackupReply, Error>;
+    async fn trigger_snapshot() -> Result<TriggerSnapshotReply, Error>;
+    async fn activity(request: ActivityRequest) -> Result<Activity, Error>;
+    async fn set_log_level(request: SetLogLevelRequest) -> Result<(), Error>;
+    /// Returns [`MemberDetails`] as JSON, so that fields can be added.
+    async fn details() -> Result<String, Error>;
+}
+
+macro_rules! downgrade {
+    ($response:ident: $($method:ident),*) => {
+        impl $response {
+            /// Returns the response in a form that a client with this protocol version can decode.
+            #[must_use]
+            pub fn downgrade(self, protocol: u32) -> Self {
+                match self {
+                    $(Self::$method(result) => {
+                        Self::$method(result.map_err(|error| error.downgrade(protocol)))
+                    })*
+                }
+            }
+        }
+    };
+}
+
+downgrade!(DataResponse: Write, Read, Watch, Greet);
+downgrade!(
+    ControlResponse: Status, AddMember, SetMember, RemoveMember, TransferLeader, OpenBackup,
+    ReadBackup, CloseBackup, TestStorage, ListBackups, VerifyBackup, TriggerSnapshot, Activity,
+    SetLogLevel, Details
+);
