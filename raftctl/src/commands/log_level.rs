@@ -33,6 +33,6 @@ pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
     };
     let replies = session.ask(&args.members, set).await?;
     let level = args.level.as_deref().unwrap_or("as in the settings");
-    let fields = |reply: Option<()>| Record::new().field("level", reply.map(|()| level));
+    let fields = |reply: Result<(), _>| Record::new().field("level", reply.ok().map(|()| level));
     session.print_replies(replies, fields)
 }

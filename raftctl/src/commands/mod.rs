@@ -195,13 +195,13 @@ impl Session {
     fn print_replies<T>(
         &self,
         replies: Replies<T>,
-        fields: impl Fn(Option<T>) -> Record,
+        fields: impl Fn(Result<T, Error>) -> Record,
     ) -> Result<(), Failure> {
         let failed = replies.iter().any(|(_, reply)| reply.is_err());
         let records = replies.into_iter().map(|(name, reply)| {
             let error = reply.as_ref().err().map(ToString::to_string);
             let record = Record::new().field("name", name).tone(Tone::Accent);
-            let record = record.extend(fields(reply.ok()));
+            let record = record.extend(fields(reply));
             record.field("error", error).tone(Tone::Bad)
         });
         self.output.table(records)?;

@@ -241,6 +241,8 @@ async fn trigger(names: &[String], session: &Session) -> Result<(), Failure> {
     let replies = session.ask(names, trigger).await;
     bar.finish_and_clear();
     session.print_replies(replies?, |reply| {
+        let reason = reply.as_ref().err().map(ToString::to_string);
+        let reply = reply.ok();
         let bytes =
             |bytes: fn(&TriggerSnapshotReply) -> u64| reply.map(|it| Value::Size(bytes(&it)));
         Record::new()
@@ -248,5 +250,6 @@ async fn trigger(names: &[String], session: &Session) -> Result<(), Failure> {
             .field("state_bytes", bytes(|reply| reply.state_bytes))
             .field("purged", reply.and_then(|it| it.purged).map(Value::Id))
             .field("log_bytes", bytes(|reply| reply.log_bytes))
+            .nullable("reason", reason)
     })
 }

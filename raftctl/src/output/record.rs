@@ -3,7 +3,7 @@
 //! - A table shows the fields of several records as columns, and those of a single one as lines.
 //!   Columns without any value are omitted.
 //! - Plain output is a line for each record, with tabs between the fields. A missing one is `-`.
-//! - JSON is an object for each record. Missing fields are absent.
+//! - JSON is an object for each record. Missing fields are absent, unless they are nullable.
 //!
 //! Records inside a record are an array in JSON. In the other formats they follow it.
 
@@ -207,6 +207,15 @@ impl Record {
     /// Adds a field that only JSON has.
     pub(crate) fn json(self, name: &'static str, value: impl Into<Value>) -> Self {
         self.add(name, value.into(), Place::Json)
+    }
+
+    /// Adds a field that only JSON has, and that is null without a value. Programs for f312b31 expect
+    /// that. New fields use [`Record::json`].
+    pub(crate) fn nullable(self, name: &'static str, value: impl Into<Value>) -> Self {
+        match value.into() {
+            Value::None => self.json(name, serde_json::Value::Null),
+            value => self.json(name, value),
+        }
     }
 
     fn add(mut self, name: &'static str, value: Value, place: Place) -> Self {
