@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use clap::{ColorChoice, CommandFactory, Parser, Subcommand};
+use clap::{ColorChoice, CommandFactory, FromArgMatches, Parser, Subcommand};
 use common::{Error, Rejection, transport::MAX_TIMEOUT};
 
 use crate::{
@@ -273,7 +273,19 @@ impl Cli {
         {
             return Ok(cli);
         }
-        parsed
+        parsed.or_else(|error| Self::with_dashed_value(arguments).ok_or(error))
+    }
+
+    /// Parses a command line whose value begins with a dash and is no option, such as `-x` or `--- a`.
+    fn with_dashed_value(arguments: &[OsString]) -> Option<Self> {
+        let allow =
+            |command: clap::Command| command.mut_arg("value", |it| it.allow_hyphen_values(true));
+        let command = Self::command()
+            .mut_subcommand("put", allow)
+            .mut_subcommand("elect", allow);
+        let cli = Self::from_arg_matches(&command.try_get_matches_from(arguments).ok()?).ok()?;
+        let is_misspelled_option = matches!(cli.command.value()?[..], [b'-', b'-', next, ..] if next.is_ascii_alphabetic());
+        (!is_misspelled_option).then_some(cli)
     }
 
     /// Returns what the command prints to.
