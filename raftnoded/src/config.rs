@@ -673,11 +673,18 @@ fn data_dir(given: &Options) -> Result<PathBuf, Failure> {
     let state = variable("XDG_STATE_HOME")
         .map(PathBuf::from)
         .or_else(|| variable("HOME").map(|home| Path::new(&home).join(".local").join("state")));
-    state.map(|state| state.join("raftnoded")).ok_or_else(|| {
+    let directory = state.map(|state| state.join("raftnoded")).ok_or_else(|| {
         invalid(
             "data-dir",
             "neither $STATE_DIRECTORY, $XDG_STATE_HOME nor $HOME is set; give the directory",
         )
+    })?;
+    // f312b31 had a directory for each name.
+    let named = directory.join(given.name.clone().unwrap_or_else(host_name));
+    let has_member = |directory: &Path| directory.join("identity.toml").exists();
+    Ok(match has_member(&named) && !has_member(&directory) {
+        true => named,
+        false => directory,
     })
 }
 
