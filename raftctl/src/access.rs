@@ -116,10 +116,15 @@ fn endpoints(option: &[String], variable: &str) -> Result<Vec<String>, Failure> 
     if !option.is_empty() {
         return Ok(option.to_vec());
     }
-    if variable.is_empty() {
+    // A list that a script builds often ends with a comma.
+    let mut listed = variable
+        .split(',')
+        .filter(|it| !it.trim().is_empty())
+        .peekable();
+    if listed.peek().is_none() {
         return Ok(vec![DEFAULT_ENDPOINT.to_owned()]);
     }
-    let endpoints = variable.split(',').map(parse_endpoint);
+    let endpoints = listed.map(parse_endpoint);
     endpoints.collect::<Result<_, _>>().map_err(|message| {
         let message = format!("{ENDPOINTS_VARIABLE}: {message}");
         Failure::usage(message, "set it to HOST:PORT,... or unset it")
@@ -196,7 +201,7 @@ mod tests {
     fn the_option_beats_the_variable_and_the_variable_the_default() {
         let option = ["a:1".to_owned()];
         assert_eq!(endpoints(&option, "b:2").unwrap(), ["a:1"]);
-        assert_eq!(endpoints(&[], "b:2, c").unwrap(), ["b:2", "c:7420"]);
+        assert_eq!(endpoints(&[], "b:2, c,").unwrap(), ["b:2", "c:7420"]);
         assert_eq!(endpoints(&[], "").unwrap(), [DEFAULT_ENDPOINT]);
         let failure = endpoints(&[], "b:port").unwrap_err();
         assert_eq!(failure.exit().0, 2);

@@ -64,6 +64,11 @@ impl Draft {
         ended.map(|()| Some(draft))
     }
 
+    /// Keeps the file, prints the warning, and returns the path.
+    pub(crate) fn keep(self) -> PathBuf {
+        self.path.clone()
+    }
+
     /// Removes the file: the text is stored.
     pub(crate) fn discard(self) {
         // If it cannot be removed, the warning tells its path.

@@ -340,3 +340,33 @@ async fn bench_prints_throughput_and_percentiles() {
     }
     cluster.settled().await;
 }
+
+#[tokio::test]
+async fn bench_fills_and_watches_the_requested_keys() {
+    let cluster = Cluster::single(&["--fsync", "never"]).await;
+    let raftctl = cluster.raftctl(0);
+    let run = |line: &str| {
+        let words: Vec<&str> = line.split(' ').chain(["-o", "json"]).collect();
+        raftctl.run(&words).objects().remove(0)
+    };
+    let bench = |line: &str| {
+        run(&format!(
+            "bench {line} --keys 1 --warmup 0s --duration 300ms"
+        ))
+    };
+    let version = || run("get bench k00000000000")["version"].take();
+
+    // The number of keys is right, but the key to read is missing.
+    run("put bench k00000000007 v");
+    let unfilled = bench("get --fill never");
+    assert_eq!(unfilled["missing"], unfilled["get"]["operations"]);
+    for (fill, writes) in [("auto", 1), ("auto", 1), ("always", 2)] {
+        assert_eq!(bench(&format!("get --fill {fill}"))["missing"], 0);
+        assert_eq!(version(), writes, "{fill}");
+    }
+
+    let events =
+        |keys| bench(&format!("put --watchers 1 --watch {keys}"))["watch"]["events"].as_u64();
+    assert_eq!(events("other"), Some(0));
+    assert!(events("same") > Some(0));
+}

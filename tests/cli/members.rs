@@ -226,6 +226,8 @@ async fn leadership_can_be_transferred() {
         .objects()[0];
     assert_eq!(object["from"], *name);
     assert_ne!(object["to"], *name);
+    let status = cluster.status(cluster.leader().await).await;
+    assert_eq!(object["term"], status.expect("status").term.to_string());
 }
 
 #[tokio::test]

@@ -17,6 +17,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use clap::ValueEnum;
 use common::{
     Client, Error, Rejection,
     client::{Start, Watch, WatchItem, WatchOptions},
@@ -37,6 +38,12 @@ use crate::output::{
 
 /// The first byte of every key.
 const KEY_PREFIX: &str = "k";
+
+/// A prefix that no key has.
+const OTHER_PREFIX: &str = "other/";
+
+/// The number of keys that are read to check whether all exist.
+const SAMPLE: u64 = 128;
 
 /// The number of connections that are opened at the same time.
 const CONNECTING: usize = 32;
@@ -67,9 +74,8 @@ pub(crate) enum Command {
         load: LoadArgs,
         #[command(flatten)]
         write: WriteArgs,
-        /// Number of open watches on the written keys; the line "watch" counts the changes received
-        #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=16_384))]
-        watchers: u32,
+        #[command(flatten)]
+        watch: WatchArgs,
     },
     /// Measure reads
     #[command(after_help = DETAILS)]
@@ -77,7 +83,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         load: LoadArgs,
         #[command(flatten)]
-        read: ReadArgs,
+        read: GetArgs,
     },
     /// Measure reads and writes together
     #[command(after_help = DETAILS)]
@@ -85,7 +91,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         load: LoadArgs,
         #[command(flatten)]
-        read: ReadArgs,
+        read: GetArgs,
         #[command(flatten)]
         write: WriteArgs,
         /// Percentage of reads
@@ -139,35 +145,66 @@ pub(crate) struct WriteArgs {
     exactly_once: bool,
 }
 
+/// The options of reads.
+#[derive(clap::Args, Debug)]
+pub(crate) struct GetArgs {
+    #[command(flatten)]
+    level: ReadArgs,
+    /// When to write all keys first; auto writes them if some are missing
+    #[arg(long, value_enum, value_name = "WHEN", default_value = "auto")]
+    fill: Fill,
+}
+
+/// When to write all keys before the measurement.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Fill {
+    Auto,
+    Always,
+    Never,
+}
+
+/// The options of watches.
+#[derive(clap::Args, Clone, Copy, Debug)]
+pub(crate) struct WatchArgs {
+    /// Number of open watches; the line "watch" counts the changes received
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=16_384))]
+    watchers: u32,
+    /// Watch the written keys, or other keys to measure the cost of idle watches
+    #[arg(
+        long = "watch",
+        value_enum,
+        value_name = "KEYS",
+        default_value = "same"
+    )]
+    watched: Watched,
+}
+
+/// The keys of the watches.
+#[derive(Clone, Copy, Debug, ValueEnum, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Watched {
+    Same,
+    Other,
+}
+
 /// The requests of the clients.
 struct Plan {
+    /// The name of the subcommand.
+    workload: &'static str,
     load: LoadArgs,
     reads_percent: u8,
     /// The number of writes in a transaction; 0 for single writes.
     ops: u32,
     consistency: Consistency,
+    exactly_once: bool,
+    fill: Fill,
+    watch: Option<WatchArgs>,
 }
 
 pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Failure> {
     let output = &session.output;
-    let linearizable = Consistency::Linearizable;
-    let (load, reads_percent, ops, consistency, exactly_once) = match command {
-        Command::Put { load, write, .. } => (load, 0, 0, linearizable, write.exactly_once),
-        Command::Get { load, read } => (load, 100, 0, read.consistency()?, false),
-        Command::Mixed {
-            load,
-            read,
-            write,
-            ratio,
-        } => (load, *ratio, 0, read.consistency()?, write.exactly_once),
-        Command::Txn { load, write, ops } => (load, 0, *ops, linearizable, write.exactly_once),
-    };
-    let plan = Plan {
-        load: load.clone(),
-        reads_percent,
-        ops,
-        consistency,
-    };
+    let plan = Plan::new(command)?;
+    let (load, exactly_once) = (&plan.load, plan.exactly_once);
     let connections = load.connections.unwrap_or(load.clients).min(load.clients);
     // Each starts with another endpoint: stale reads stay with the member that was reached first.
     let clients: Vec<Client> = stream::iter(0..connections as usize)
@@ -182,9 +219,9 @@ pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Fail
         .try_collect()
         .await?;
     prepare(&plan, &clients, output).await?;
-    let watchers = match command {
-        Command::Put { watchers, .. } => watch(*watchers, &load.namespace, &clients).await?,
-        _ => Vec::new(),
+    let watchers = match plan.watch {
+        Some(args) => watch(args, &load.namespace, &clients).await?,
+        None => Vec::new(),
     };
     let tally = measure(&plan, &clients, watchers, output).await;
     if let Some(error) = tally
@@ -219,8 +256,12 @@ async fn prepare(plan: &Plan, clients: &[Client], output: &Output) -> Result<(),
         Ok(_) | Err(Error::Rejected(Rejection::NamespaceExists { .. })) => {}
         Err(error) => return Err(error.into()),
     }
-    let count = clients[0].namespace(namespace).count(KEY_PREFIX);
-    if plan.reads_percent == 0 || count.await? >= *keys {
+    let fills = match plan.fill {
+        Fill::Auto => plan.reads_percent > 0 && !has_keys(&plan.load, &clients[0]).await?,
+        Fill::Always => true,
+        Fill::Never => false,
+    };
+    if !fills {
         return Ok(());
     }
     let bar = output.progress(
@@ -240,12 +281,35 @@ async fn prepare(plan: &Plan, clients: &[Client], output: &Output) -> Result<(),
     Ok(())
 }
 
-/// Opens watches on all keys, each on its own connection, spread over the members.
-async fn watch(count: u32, namespace: &str, clients: &[Client]) -> Result<Vec<Watch>, Failure> {
+/// Whether all keys seem to exist.
+async fn has_keys(load: &LoadArgs, client: &Client) -> Result<bool, Error> {
+    let space = client.namespace(&load.namespace);
+    if space.count(KEY_PREFIX).await? < load.keys {
+        return Ok(false);
+    }
+    // The count includes what an earlier run with more keys has written.
+    for index in (0..load.keys).step_by(load.keys.div_ceil(SAMPLE) as usize) {
+        if space.get(key(index)).await?.is_none() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Opens the watches, each on its own connection, spread over the members.
+async fn watch(
+    args: WatchArgs,
+    namespace: &str,
+    clients: &[Client],
+) -> Result<Vec<Watch>, Failure> {
+    let prefix = match args.watched {
+        Watched::Same => KEY_PREFIX,
+        Watched::Other => OTHER_PREFIX,
+    };
     let open = |index: usize| {
         let mut watch = clients[index % clients.len()].watch(WatchOptions {
             namespace: namespace.to_owned(),
-            target: WatchTarget::Prefix(KEY_PREFIX.into()),
+            target: WatchTarget::Prefix(prefix.into()),
             start: Start::Now,
             previous: false,
             keys_only: false,
@@ -258,7 +322,7 @@ async fn watch(count: u32, namespace: &str, clients: &[Client]) -> Result<Vec<Wa
             Ok::<_, Failure>(watch)
         }
     };
-    let watches = stream::iter((0..count as usize).map(open));
+    let watches = stream::iter((0..args.watchers as usize).map(open));
     watches.buffered(CONNECTING).try_collect().await
 }
 
@@ -421,7 +485,7 @@ impl Measurements {
             Record::new()
                 .field("operation", operation)
                 .field("count", Value::Count(count))
-                .field("per_second", Value::Decimal((rate * 10.0).round() / 10.0))
+                .field("per_second", Value::Decimal(plan.per_second(count)))
                 .shown(grouped(rate.round() as u64))
                 .tone(Tone::Accent)
                 .field("p50_us", quantile(0.5))
@@ -438,7 +502,8 @@ impl Measurements {
             let total = self.results.values().map(Histogram::len).sum();
             lines.push(line("total", total, None));
         }
-        if self.changes > 0 {
+        let is_idle = |watch: WatchArgs| matches!(watch.watched, Watched::Other);
+        if self.changes > 0 || plan.watch.is_some_and(is_idle) {
             lines.push(line("watch", self.changes, None));
         }
         Record::new()
@@ -451,6 +516,46 @@ impl Measurements {
             .field("results", lines)
             .json("missing", Value::Count(self.missing))
             .json("errors", json!(self.errors))
+            .extend(self.older_fields(plan))
+    }
+
+    /// Returns the JSON fields that programs for f312b31 read.
+    fn older_fields(&self, plan: &Plan) -> Record {
+        let result = |operation: &str| {
+            let latencies = self.results.get(operation)?;
+            Some(json!({
+                "operations": latencies.len(),
+                "per_second": plan.per_second(latencies.len()),
+                "p50_us": latencies.value_at_quantile(0.5),
+                "p99_us": latencies.value_at_quantile(0.99),
+                "p999_us": latencies.value_at_quantile(0.999),
+                "max_us": latencies.max(),
+            }))
+        };
+        let watch = plan.watch.map(|watch| {
+            json!({
+                "watchers": watch.watchers,
+                "keys": watch.watched,
+                "events": self.changes,
+                "per_second": plan.per_second(self.changes),
+            })
+        });
+        let consistency = (plan.reads_percent > 0).then_some(match plan.consistency {
+            Consistency::Linearizable => "linearizable",
+            Consistency::Stale { .. } => "stale",
+        });
+        let total: u64 = self.results.values().map(Histogram::len).sum();
+        Record::new()
+            .json("workload", plan.workload)
+            .json("duration_seconds", json!(plan.load.duration.as_secs_f64()))
+            .nullable("consistency", consistency)
+            .json("operations", total)
+            .json("per_second", json!(plan.per_second(total)))
+            .nullable("put", result("put"))
+            .nullable("get", result("get"))
+            .json("txn", result("txn"))
+            .json("puts", (plan.ops > 0).then_some(u64::from(plan.ops)))
+            .json("watch", watch)
     }
 
     /// Returns lines about reads that found no key and about errors.
@@ -473,6 +578,51 @@ impl Measurements {
 }
 
 impl Plan {
+    fn new(command: &Command) -> Result<Self, Failure> {
+        let base = |workload, load: &LoadArgs, exactly_once| Self {
+            workload,
+            load: load.clone(),
+            reads_percent: 0,
+            ops: 0,
+            consistency: Consistency::Linearizable,
+            exactly_once,
+            fill: Fill::Never,
+            watch: None,
+        };
+        Ok(match command {
+            Command::Put { load, write, watch } => Self {
+                watch: (watch.watchers > 0).then_some(*watch),
+                ..base("put", load, write.exactly_once)
+            },
+            Command::Get { load, read } => Self {
+                reads_percent: 100,
+                consistency: read.level.consistency()?,
+                fill: read.fill,
+                ..base("get", load, false)
+            },
+            Command::Mixed {
+                load,
+                read,
+                write,
+                ratio,
+            } => Self {
+                reads_percent: *ratio,
+                consistency: read.level.consistency()?,
+                fill: read.fill,
+                ..base("mixed", load, write.exactly_once)
+            },
+            Command::Txn { load, write, ops } => Self {
+                ops: *ops,
+                ..base("txn", load, write.exactly_once)
+            },
+        })
+    }
+
+    /// Returns the rate of a count, rounded to tenths.
+    fn per_second(&self, count: u64) -> f64 {
+        (count as f64 / self.load.duration.as_secs_f64() * 10.0).round() / 10.0
+    }
+
     /// Describes the load in a line.
     fn describe(&self, connections: u32) -> String {
         let load = &self.load;
@@ -510,6 +660,10 @@ mod tests {
                 keys: 100_000,
                 namespace: "bench".to_owned(),
             },
+            workload: "mixed",
+            exactly_once: false,
+            fill: Fill::Auto,
+            watch: None,
             reads_percent: 80,
             ops: 0,
             consistency: Consistency::Linearizable,
@@ -520,6 +674,11 @@ mod tests {
             tally.record_latency("get", Duration::from_micros(250));
         }
         let record = tally.record(&plan, 16);
+        let object = json!(record);
+        assert_eq!(object["operations"], 2000);
+        assert_eq!(object["per_second"], 400.0);
+        assert_eq!(object["get"]["per_second"], 200.0);
+        assert_eq!(object["put"]["max_us"], 15_007);
         assert_eq!(
             record.tables(Style::PLAIN),
             "\

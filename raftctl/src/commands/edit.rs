@@ -5,15 +5,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::{
     Error, Rejection,
+    json::Current,
     types::{Condition, Entry, Get, Lifetime, Put},
 };
+use serde_json::json;
 use similar::TextDiff;
 
 use super::{Session, args::KeyArgs, typo};
 use crate::{
     editor::{Draft, not_text},
     output::{
-        Exit, Failure, Value,
+        Exit, Failure, Record, Value,
         error::arguments,
         text::{escape, quote},
     },
@@ -95,9 +97,9 @@ pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
             Err(error) => return Err(error.into()),
         }
         let theirs = read().await?;
-        output.difference(&difference(key, theirs.as_ref(), &draft.text));
-        // Tells where the text is.
-        drop(draft);
+        let difference = difference(key, theirs.as_ref(), &draft.text);
+        output.difference(&difference);
+        let kept = draft.keep();
         let question = "Someone else changed the key. Edit the new value?".to_owned();
         if !session.prompt.agrees(question).await? {
             let message = format!(
@@ -108,9 +110,17 @@ pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
                 "`raftctl edit {}` opens the new value",
                 arguments(namespace, key)
             );
-            return Err(
-                Failure::new(Exit::PRECONDITION, "condition_failed", message).with_hint(hint),
-            );
+            let current = theirs.map(|entry| Current {
+                version: entry.version,
+                revision: entry.revision.into(),
+            });
+            let details = Record::new()
+                .json("key", key)
+                .json("current", json!(current))
+                .json("difference", difference)
+                .json("kept", kept.display().to_string());
+            let failure = Failure::new(Exit::PRECONDITION, "condition_failed", message);
+            return Err(failure.with_hint(hint).with_details(details));
         }
     }
 }

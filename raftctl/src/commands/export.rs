@@ -58,6 +58,14 @@ pub(crate) struct Args {
     namespace: String,
     /// File to write; by default, write to stdout
     file: Option<PathBuf>,
+    /// The same as FILE
+    #[arg(
+        long = "file",
+        value_name = "FILE",
+        hide = true,
+        conflicts_with = "file"
+    )]
+    file_option: Option<PathBuf>,
     /// Export only keys with this prefix
     #[arg(long, value_name = "P", allow_hyphen_values = true, value_parser = bytes())]
     prefix: Option<Bytes>,
@@ -66,7 +74,8 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
     let output = &session.output;
     let client = session.connect().await?;
-    let mut file = Destination::open(args.file.as_deref())?;
+    let path = args.file.as_deref().or(args.file_option.as_deref());
+    let mut file = Destination::open(path)?;
     let is_file = file.is_file();
     let mut attempt = 1;
     let (keys, revision) = loop {

@@ -3,12 +3,13 @@
 use std::time::{Duration, Instant};
 
 use common::types::TransferLeaderRequest;
+use serde_json::json;
 
 use super::Session;
 use crate::{
     cluster::label,
     output::{
-        Failure, Record, Value,
+        Failure, Format, Record, Value,
         text::{escape, milliseconds},
     },
 };
@@ -47,16 +48,18 @@ pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Fail
     };
     let to = member.as_ref().map(|name| cluster.find(name)).transpose()?;
     let from = escape(label(leader));
-    let record = |to: &str, id: u64, took| {
+    let record = |to: &str, id: u64, term: Option<u64>, took| {
         Record::new()
             .field("from", &leader.name)
             .field("from_id", Value::Id(leader.id))
             .field("to", to)
             .field("to_id", Value::Id(id))
             .field("took_ms", Value::Millis(took))
+            .json("changed", json!(id != leader.id))
+            .json("term", term.map(Value::Id))
     };
     if to.is_some_and(|to| to.member.id == leader.id) {
-        let record = record(&leader.name, leader.id, Duration::ZERO);
+        let record = record(&leader.name, leader.id, Some(cluster.term), Duration::ZERO);
         return output.done_as(&record, format!("{from} already leads"));
     }
     cluster.can_lead(to)?;
@@ -75,5 +78,11 @@ pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Fail
         escape(&new.name),
         milliseconds(took)
     );
-    output.done_as(&record(&new.name, new.id, took), text)
+    // Only JSON has the term. The transfer is done, even if no member responds now.
+    let after = match output.format() {
+        Format::Json => session.look(&cluster.addresses()).await.ok(),
+        Format::Table | Format::Plain => None,
+    };
+    let term = after.map(|after| after.term);
+    output.done_as(&record(&new.name, new.id, term, took), text)
 }

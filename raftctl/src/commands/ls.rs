@@ -9,7 +9,7 @@ use super::{
     get::{entry, staleness},
 };
 use crate::output::{
-    Failure, Format, Record, Table, Tone,
+    Failure, Format, Record, Table, Tone, Value,
     text::{base64, from_base64},
 };
 
@@ -88,7 +88,12 @@ pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
             true => Record::new()
                 .json("namespace", &args.namespace)
                 .field("key", &listed.key)
-                .tone(Tone::Accent),
+                .tone(Tone::Accent)
+                .json("revision", Value::Id(listed.revision))
+                .json("version", listed.version)
+                .json("create_revision", Value::Id(listed.create_revision))
+                .json("ttl_ms", listed.ttl.map(Value::Millis))
+                .json("lease", listed.lease.map(Value::Id)),
             false => entry(&args.namespace, listed),
         });
         output.list(&mut table, &records.collect::<Vec<_>>())?;

@@ -11,6 +11,7 @@ use common::{
     token::TokenKind,
     types::{AddMemberRequest, Member, RemoveMemberRequest, SetMemberRequest},
 };
+use serde_json::json;
 
 use super::{Session, args::parse_duration, token};
 use crate::{
@@ -179,6 +180,27 @@ pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Fail
     }
 }
 
+/// A confirmed change, for its report.
+struct Action<'a> {
+    /// A verb in the past tense.
+    verb: &'static str,
+    /// Whether the member did not already have the requested role.
+    changed: bool,
+    replaced: Option<&'a Member>,
+    began: Instant,
+}
+
+impl Action<'_> {
+    fn begin(verb: &'static str) -> Self {
+        Self {
+            verb,
+            changed: true,
+            replaced: None,
+            began: Instant::now(),
+        }
+    }
+}
+
 /// Changes the membership.
 struct Changes<'a> {
     cluster: &'a Survey,
@@ -202,6 +224,10 @@ impl Changes<'_> {
             let clause = format!("this replaces {}, which is up", described(old));
             self.session.prompt.confirm(clause).await?;
         }
+        let action = Action {
+            replaced: old.map(|old| &old.member),
+            ..Action::begin(if old.is_some() { "replaced" } else { "added" })
+        };
         let request = AddMemberRequest {
             address: peer_address(&self.session.client(), address).await,
             learner,
@@ -210,10 +236,6 @@ impl Changes<'_> {
         let id = self
             .send(async |client| client.add_member(request.clone()).await)
             .await?;
-        let verb = match old {
-            Some(old) => format!("replaced {} with", escape(label(&old.member))),
-            None => "added".to_owned(),
-        };
         let is_done = |cluster: &Survey| {
             let is_gone = replaces.is_none_or(|old| cluster.member(old).is_none());
             cluster.member(id).is_some_and(|new| match learner {
@@ -221,7 +243,7 @@ impl Changes<'_> {
                 false => new.member.voter && is_gone,
             })
         };
-        self.finish(&verb, id, wait, is_done).await
+        self.finish(&action, id, wait, is_done).await
     }
 
     async fn invite(&self) -> Result<(), Failure> {
@@ -238,6 +260,7 @@ impl Changes<'_> {
     async fn remove(&self, seen: &MemberReport, force: bool) -> Result<(), Failure> {
         self.confirm_loss("removes", seen, force).await?;
         let id = seen.member.id;
+        let action = Action::begin("removed");
         let request = RemoveMemberRequest { id, force };
         self.send(async |client| client.remove_member(request).await)
             .await?;
@@ -245,37 +268,45 @@ impl Changes<'_> {
         if local == Some(&seen.member.client_address) {
             // The removed member stops, and no other one accepts its local token.
             let effect = Effect::of(Change::Remove(seen), self.cluster);
-            return self.report("removed", &seen.member, effect.after);
+            return self.report(&action, &seen.member, effect.after);
         }
         let wait = Some(self.session.timeout);
-        self.finish("removed", id, wait, |cluster| cluster.member(id).is_none())
+        self.finish(&action, id, wait, |cluster| cluster.member(id).is_none())
             .await
     }
 
     async fn promote(&self, seen: &MemberReport, wait: Option<Duration>) -> Result<(), Failure> {
         self.show_effect(Change::Promote(seen));
+        let action = Action {
+            changed: !seen.member.voter,
+            ..Action::begin("promoted")
+        };
         let request = SetMemberRequest {
             voter: Some(true),
             ..unchanged(seen)
         };
         let id = self.set(request).await?;
         let is_voter = |cluster: &Survey| cluster.member(id).is_some_and(|seen| seen.member.voter);
-        self.finish("promoted", id, wait, is_voter).await
+        self.finish(&action, id, wait, is_voter).await
     }
 
     async fn demote(&self, seen: &MemberReport, force: bool) -> Result<(), Failure> {
         self.confirm_loss("takes the vote from", seen, force)
             .await?;
+        let is_learner = |seen: &MemberReport| Kind::of(&seen.member) == Kind::Learner;
+        let action = Action {
+            changed: !is_learner(seen),
+            ..Action::begin("demoted")
+        };
         let request = SetMemberRequest {
             voter: Some(false),
             force,
             ..unchanged(seen)
         };
         let id = self.set(request).await?;
-        let is_learner = |seen: &MemberReport| Kind::of(&seen.member) == Kind::Learner;
         let is_learner = |cluster: &Survey| cluster.member(id).is_some_and(is_learner);
         let wait = Some(self.session.timeout);
-        self.finish("demoted", id, wait, is_learner).await
+        self.finish(&action, id, wait, is_learner).await
     }
 
     async fn update(
@@ -304,6 +335,7 @@ impl Changes<'_> {
                 }
             }
         }
+        let action = Action::begin("updated");
         let request = SetMemberRequest {
             client_address: client_address.clone(),
             peer_address: peer_address.clone(),
@@ -326,7 +358,7 @@ impl Changes<'_> {
             })
         };
         let wait = Some(self.session.timeout);
-        self.finish("updated", id, wait, is_done).await
+        self.finish(&action, id, wait, is_done).await
     }
 
     /// Shows the effect of a change on the quorum.
@@ -390,7 +422,7 @@ impl Changes<'_> {
     /// Waits until the membership shows a change, and prints the member.
     async fn finish(
         &self,
-        verb: &str,
+        action: &Action<'_>,
         id: u64,
         wait: Option<Duration>,
         is_done: impl Fn(&Survey) -> bool,
@@ -434,12 +466,12 @@ impl Changes<'_> {
         bar.finish_and_clear();
         let seen = after.member(id).or_else(|| self.cluster.member(id));
         seen.map_or(Ok(()), |seen| {
-            self.report(verb, &seen.member, Counts::of(after.voters))
+            self.report(action, &seen.member, Counts::of(after.voters))
         })
     }
 
     /// Prints a changed member and the new quorum.
-    fn report(&self, verb: &str, member: &Member, counts: Counts) -> Result<(), Failure> {
+    fn report(&self, action: &Action<'_>, member: &Member, counts: Counts) -> Result<(), Failure> {
         let id = member.id;
         let Counts {
             voters,
@@ -454,7 +486,15 @@ impl Changes<'_> {
             .field("peer_address", &member.peer_address)
             .field("voters", Value::Count(voters as u64))
             .field("quorum", Value::Count(quorum as u64))
-            .field("tolerates", Value::Count(tolerates as u64));
+            .field("tolerates", Value::Count(tolerates as u64))
+            .json("action", action.verb)
+            .json("changed", json!(action.changed))
+            .nullable("replaced", action.replaced.map(|old| Value::Id(old.id)))
+            .json("took_ms", Value::Millis(action.began.elapsed()));
+        let verb = match action.replaced {
+            Some(old) => format!("replaced {} with", escape(label(old))),
+            None => action.verb.to_owned(),
+        };
         let name = escape(label(member));
         let text = format!(
             "{verb} {name} (id {id})  voters {voters}  quorum {quorum}  tolerates {tolerates}"
@@ -517,4 +557,6 @@ fn member(seen: &MemberReport, cluster: &Survey) -> Record {
         .tone(seen.health.tone())
         .detail("caught_up_percent", percent)
         .detail("replaces", member.replaces.map(Value::Id))
+        .json("voter", json!(member.voter))
+        .nullable("catch_up", seen.catch_up)
 }

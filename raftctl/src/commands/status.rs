@@ -63,10 +63,25 @@ pub(crate) async fn health(session: &Session) -> Result<(), Failure> {
             "reasons",
             Some(reasons).filter(|reasons| !reasons.is_empty()),
         )
-        .extend(summary(&cluster));
+        .extend(summary(&cluster))
+        .json("problems", problems(&cluster));
     let color = output.style().color;
     output.print_as(&record, || health_text(&cluster, color))?;
     verdict(&cluster).2.result()
+}
+
+/// Returns the findings that are not notices, as programs for f312b31 read them.
+fn problems(cluster: &Survey) -> Vec<Record> {
+    let findings = cluster.findings().into_iter();
+    let problems = findings.filter(|finding| finding.weight > Weight::Notice);
+    let record = |problem: Finding| {
+        Record::new()
+            .json("severity", <&str>::from(problem.weight))
+            .nullable("member", problem.member.map(Value::Id))
+            .json("message", problem.what)
+            .nullable("hint", problem.help)
+    };
+    problems.map(record).collect()
 }
 
 /// Returns the health of the cluster: its name, its color, and the exit code.
@@ -152,9 +167,13 @@ fn summary(cluster: &Survey) -> Record {
 fn print(cluster: &Survey, details: bool, output: &Output) -> Result<(), Failure> {
     let style = output.style();
     let members = cluster.members.iter().map(|seen| seen.record(style));
+    let findings = cluster.findings().into_iter();
+    let notices = findings.filter(|finding| finding.weight == Weight::Notice);
+    let notices: Vec<String> = notices.map(|notice| notice.what).collect();
     let record = Record::new()
         .json("health", verdict(cluster).0)
         .extend(summary(cluster))
+        .json("notices", json!(notices))
         .field("members", members.collect::<Vec<_>>());
     output.print_as(&record, || text(cluster, details, style))
 }

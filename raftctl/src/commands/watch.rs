@@ -68,6 +68,9 @@ pub(crate) struct Args {
     /// Watch only keys with this prefix
     #[arg(value_parser = bytes())]
     prefix: Option<Bytes>,
+    /// The same as PREFIX
+    #[arg(long = "prefix", value_name = "PREFIX", hide = true, conflicts_with_all = ["prefix", "key"], allow_hyphen_values = true, value_parser = bytes())]
+    prefix_option: Option<Bytes>,
     /// Watch only this key
     #[arg(long, conflicts_with = "prefix", allow_hyphen_values = true, value_parser = bytes())]
     key: Option<Bytes>,
@@ -93,11 +96,12 @@ pub(crate) struct Args {
 
 impl Args {
     fn options(&self) -> WatchOptions {
+        let prefix = self.prefix.as_ref().or(self.prefix_option.as_ref());
         WatchOptions {
             namespace: self.namespace.clone(),
             target: match &self.key {
                 Some(key) => WatchTarget::Key(key.clone()),
-                None => WatchTarget::Prefix(self.prefix.clone().unwrap_or_default()),
+                None => WatchTarget::Prefix(prefix.cloned().unwrap_or_default()),
             },
             start: match self.from_rev {
                 Some(revision) => Start::At(Cursor::at(revision)),

@@ -2,12 +2,12 @@
 
 use std::io;
 
-use common::{Error, ErrorCode, Rejection};
+use common::{Error, ErrorCode, Rejection, json::Current};
 use serde_json::json;
 use tokio::task::JoinError;
 
 use super::{
-    Record, Value,
+    Record,
     text::{exact, quote},
 };
 
@@ -70,6 +70,8 @@ pub(crate) enum Failure {
         code: &'static str,
         message: String,
         hint: Option<String>,
+        /// Further fields for JSON.
+        details: Box<Record>,
     },
 }
 
@@ -86,6 +88,7 @@ impl Failure {
             code,
             message: message.into(),
             hint: None,
+            details: Box::default(),
         }
     }
 
@@ -93,6 +96,14 @@ impl Failure {
     pub(crate) fn with_hint(mut self, text: impl Into<String>) -> Self {
         if let Self::Other { hint, .. } = &mut self {
             *hint = Some(text.into());
+        }
+        self
+    }
+
+    /// Adds fields to the JSON form.
+    pub(crate) fn with_details(mut self, fields: Record) -> Self {
+        if let Self::Other { details, .. } = &mut self {
+            **details = fields;
         }
         self
     }
@@ -167,17 +178,14 @@ impl Failure {
             .json("message", self.to_string())
             .json("hint", self.hint())
             .json("retryable", json!(retryable));
-        let Self::Api(Error::Rejected(Rejection::ConditionFailed { key, current, .. })) = self
-        else {
-            return record;
-        };
-        let current = current.map(|current| {
-            let revision = current.revision.to_string();
-            json!({ "version": current.version, "revision": revision })
-        });
-        record
-            .json("key", Value::Bytes(key.clone()))
-            .json("current", current)
+        match self {
+            Self::Api(Error::Rejected(Rejection::ConditionFailed { key, current, .. })) => {
+                let current = current.map(|current| json!(Current::from(current)));
+                record.json("key", key).json("current", current)
+            }
+            Self::Other { details, .. } => record.extend(Record::clone(details)),
+            _ => record,
+        }
     }
 }
 
