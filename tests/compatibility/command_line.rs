@@ -1,1 +1,0 @@
-//! Flags and output fields of the releases.
