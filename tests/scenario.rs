@@ -17,7 +17,7 @@ mod evidence;
 mod observer;
 mod plan;
 mod report;
-mod state;
+pub(crate) mod state;
 
 use std::{
     fmt::Display,

@@ -219,7 +219,7 @@ impl Identity {
 }
 
 /// Returns the first line of an identity file.
-fn checksum(body: &str) -> String {
+pub(crate) fn checksum(body: &str) -> String {
     format!("# checksum {:08x}", crc32c::crc32c(body.as_bytes()))
 }
 

@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct State {
+pub(crate) struct State {
     /// The applied index.
     index: u64,
     /// Covers the position, the membership and all records.
@@ -45,7 +45,7 @@ impl fmt::Display for State {
 /// # Errors
 /// Describes the difference if the states differ at the same index, or if there was no common index
 /// within the time limit.
-pub(super) async fn equal(cluster: &Cluster, within: Duration) -> Result<State, String> {
+pub(crate) async fn equal(cluster: &Cluster, within: Duration) -> Result<State, String> {
     let deadline = Instant::now() + within;
     loop {
         let why = match attempt(cluster).await {

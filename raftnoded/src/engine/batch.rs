@@ -24,7 +24,6 @@ impl Writes {
     }
 
     /// Returns the writes in key order. `None` deletes.
-    #[cfg(any(test, feature = "rocksdb"))]
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&Slice>)> {
         self.0.iter().map(|(key, value)| (&**key, value.as_ref()))
     }

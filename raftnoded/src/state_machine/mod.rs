@@ -39,7 +39,7 @@ mod expiry;
 mod fields;
 #[cfg(test)]
 mod fuzz;
-mod keys;
+pub(crate) mod keys;
 mod kv;
 mod lease;
 mod level;
@@ -47,7 +47,7 @@ mod namespace;
 mod proposal;
 mod put;
 mod quota;
-mod record;
+pub(crate) mod record;
 mod retry;
 mod run;
 mod schedule;
@@ -74,8 +74,8 @@ pub use namespace::{describe, exists, has_dropped, namespaces};
 pub use proposal::{Action, COMMAND_VERSION, Policy, Proposal, Upkeep, encode, level_of, stamp};
 pub use schedule::{is_free, is_wanted, schedule, schedules};
 pub use snapshot::{
-    CopyError, FormatError, Header, SnapshotError, SnapshotWriter, Summary, copy_as, restore,
-    restore_as, verify,
+    CopyError, FormatError, Header, SnapshotError, SnapshotWriter, Summary, copy_as, records_of,
+    restore, restore_as, verify,
 };
 
 use crate::engine::{Batch, EngineError, Reader, Slice};

@@ -34,7 +34,7 @@ fn header_of(view: &dyn Reader, cluster_id: u128) -> Result<Header, SnapshotErro
 }
 
 /// Returns the records for the contents of the header, in key order.
-fn records_of(header: &Header) -> Vec<Record> {
+pub fn records_of(header: &Header) -> Vec<Record> {
     let applied = header
         .applied
         .map(|position| (Key::Applied.encode(), record::encode(&position)));
