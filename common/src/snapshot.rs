@@ -43,6 +43,9 @@ pub const SNAPSHOT_VERSION: u32 = 1;
 /// The version of the layout of the records.
 pub const LAYOUT_VERSION: u32 = 3;
 
+/// The layout of the first release, commit f312b31.
+const FIRST_LAYOUT: u32 = 2;
+
 const MAGIC: [u8; 8] = *b"RNODSNAP";
 const BLOCK: u8 = 1;
 const TRAILER: u8 = 2;
@@ -132,10 +135,10 @@ pub enum FormatError {
         /// The version that this program supports.
         supported: u32,
     },
-    /// A program from before the first release wrote the snapshot.
+    /// The snapshot has an older layout than the reader accepts.
     #[error(
         "the snapshot has layout version {found}, this program reads {LAYOUT_VERSION}: it was \
-         written before the first release"
+         written by an older program"
     )]
     OlderLayout {
         /// The version in the stream.
@@ -199,13 +202,13 @@ impl FormatError {
     }
 }
 
-/// Reads a snapshot and checks its format, but not what the records mean. The stream need not be
-/// buffered.
+/// Reads a snapshot of any release and checks its format, but not what the records mean. The stream
+/// need not be buffered.
 ///
 /// # Errors
 /// If the snapshot is not valid.
 pub fn verify(stream: impl Read) -> Result<(Header, Summary), FormatError> {
-    let mut reader = SnapshotReader::new(stream)?;
+    let mut reader = SnapshotReader::of_any_release(stream)?;
     for record in &mut reader {
         record?;
     }

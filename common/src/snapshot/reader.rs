@@ -6,8 +6,8 @@ use std::{
 };
 
 use super::{
-    BLOCK, BLOCK_HEAD, FormatError, Header, LAYOUT_VERSION, MAGIC, MAX_HEADER, Part, Record,
-    SNAPSHOT_VERSION, Summary, TRAILER, TRAILER_LEN,
+    BLOCK, BLOCK_HEAD, FIRST_LAYOUT, FormatError, Header, LAYOUT_VERSION, MAGIC, MAX_HEADER, Part,
+    Record, SNAPSHOT_VERSION, Summary, TRAILER, TRAILER_LEN,
 };
 
 /// Iterates over the records of a snapshot, in key order.
@@ -37,6 +37,19 @@ impl<R: Read> SnapshotReader<R> {
     /// [`FormatError::NotASnapshot`], [`FormatError::Newer`], [`FormatError::OlderLayout`],
     /// or what is wrong with the header.
     pub fn new(stream: R) -> Result<Self, FormatError> {
+        Self::open(stream, LAYOUT_VERSION)
+    }
+
+    /// Like [`new`](Self::new), but also accepts the layouts of earlier releases. The records have the
+    /// layout that [`Header::layout`] names.
+    ///
+    /// # Errors
+    /// See [`new`](Self::new).
+    pub fn of_any_release(stream: R) -> Result<Self, FormatError> {
+        Self::open(stream, FIRST_LAYOUT)
+    }
+
+    fn open(stream: R, oldest_layout: u32) -> Result<Self, FormatError> {
         let mut reader = Self {
             stream,
             header: Header {
@@ -58,7 +71,7 @@ impl<R: Read> SnapshotReader<R> {
             failed: false,
             check: |_| Ok(()),
         };
-        reader.header = reader.read_header()?;
+        reader.header = reader.read_header(oldest_layout)?;
         Ok(reader)
     }
 
@@ -96,7 +109,7 @@ impl<R: Read> SnapshotReader<R> {
         }
     }
 
-    fn read_header(&mut self) -> Result<Header, FormatError> {
+    fn read_header(&mut self, oldest_layout: u32) -> Result<Header, FormatError> {
         let magic = self.read_up_to(MAGIC.len())?;
         if !MAGIC.starts_with(&magic) {
             return Err(FormatError::NotASnapshot);
@@ -135,7 +148,7 @@ impl<R: Read> SnapshotReader<R> {
                 supported: LAYOUT_VERSION,
             });
         }
-        if header.layout < LAYOUT_VERSION {
+        if header.layout < oldest_layout {
             return Err(FormatError::OlderLayout {
                 found: header.layout,
             });
