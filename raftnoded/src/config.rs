@@ -21,7 +21,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     failure::{Failure, SETTINGS},
-    identity::{Identity, Membership},
+    identity::Membership,
+    migrate,
 };
 
 pub use crate::identity::Store;
@@ -295,7 +296,7 @@ impl Config {
         let mut given = given.clone();
         let data_dir = data_dir(&given)?;
         // A member keeps its name when the host name changes.
-        let known = Identity::read(&data_dir).ok().flatten();
+        let known = migrate::read_identity(&data_dir).ok().flatten();
         let (default_name, membership, last) = match known {
             Some(known) => (known.name, known.membership, known.addresses),
             None => (host_name(), None, None),

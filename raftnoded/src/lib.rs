@@ -5,6 +5,7 @@
 //! node            opens, connects, starts and stops everything
 //! offline         creates data directories: init, restore, recover
 //! config          the settings
+//! migrate         converts the data of commit f312b31
 //! identity        the data directory and its owner
 //! keys, ca        keys, certificates and TLS of a closed cluster
 //! server          the client port: one protocol per file or folder
@@ -38,6 +39,7 @@ mod identity;
 mod keys;
 mod logging;
 mod metrics;
+mod migrate;
 mod node;
 mod notify;
 mod offline;

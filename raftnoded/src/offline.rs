@@ -50,6 +50,7 @@ use crate::{
     config::Store,
     failure::{DATA, Failure, SETTINGS},
     identity::{DataDirectory, Identity, Membership, is_vacant},
+    migrate,
     node::open::{self, Opened},
     raft::{
         is_closed,
@@ -76,7 +77,7 @@ pub(crate) fn init(
     store: Option<Store>,
 ) -> Result<(Identity, u128), Failure> {
     let directory = DataDirectory::open(data_dir)?;
-    if let Some(known) = directory.existing()?.and_then(|found| found.membership) {
+    if let Some(known) = migrate::read_identity(data_dir)?.and_then(|found| found.membership) {
         let message = format!(
             "{} belongs to the cluster {:032x} already; start it without `init`, or give a new \
              --data-dir",
@@ -85,6 +86,7 @@ pub(crate) fn init(
         );
         return Err(Failure::new(DATA, message));
     }
+    migrate::convert_in_place(&directory, segment_bytes(&data_dir.join("wal")))?;
     let mut identity = directory.identity(Some(name), name, store)?;
     let cluster_id = rand::random();
     identity.membership = Some(Membership::alone(cluster_id));
@@ -287,7 +289,7 @@ impl Recovery {
         name: Option<&str>,
         store: Option<Store>,
     ) -> Result<Self, Failure> {
-        let Some(identity) = Identity::read(data_dir)? else {
+        let Some(identity) = migrate::read_identity(data_dir)? else {
             let message = format!(
                 "{} is not a data directory: it has no identity.toml; use the directory of the survivor",
                 data_dir.display()
@@ -303,13 +305,36 @@ impl Recovery {
             );
             return Err(Failure::new(DATA, message));
         };
-        lock.identity(name, &identity.name, store)?;
         let workspace = Workspace::new(&original)?;
         let copy = workspace.0.join("copy");
-        for part in ["wal", "snapshot", "db"] {
-            let from = original.join(part);
-            if from.exists() {
-                copy_all(&from, &copy.join(part)).map_err(Failure::io("copy", &from))?;
+        // The operator knows the original, not the copy.
+        let in_original = |failure: Failure| {
+            let (copy, original) = (copy.display().to_string(), original.display().to_string());
+            let message = failure.to_string().replace(&copy, &original);
+            Failure::new(failure.exit_code, message)
+        };
+        if migrate::is_old(&original) {
+            let converted = DataDirectory::open(&copy)?;
+            converted.write(&identity)?;
+            converted
+                .identity(name, &identity.name, store)
+                .map_err(in_original)?;
+            let segment_bytes = segment_bytes(&original.join("wal"));
+            // A survivor may have lost the end of its log.
+            let mut survivor = identity.clone();
+            survivor.membership = Some(Membership {
+                must_hold: None,
+                ..membership.clone()
+            });
+            migrate::convert_into(&original, &survivor, &copy, segment_bytes)?;
+        } else {
+            lock.identity(name, &identity.name, store)?;
+            migrate::resume(&lock)?;
+            for part in ["wal", "snapshot", "db"] {
+                let from = original.join(part);
+                if from.exists() {
+                    copy_all(&from, &copy.join(part)).map_err(Failure::io("copy", &from))?;
+                }
             }
         }
         let options = wal::Options {
@@ -323,12 +348,7 @@ impl Recovery {
             options,
             |_| {},
         );
-        let mut opened = opened.map_err(|failure| {
-            // The operator knows the original, not the copy.
-            let (copy, original) = (copy.display().to_string(), original.display().to_string());
-            let message = failure.to_string().replace(&copy, &original);
-            Failure::new(failure.exit_code, message)
-        })?;
+        let mut opened = opened.map_err(in_original)?;
         let log = original.join("wal");
         if opened.log.owner() != Some(membership.member_id(identity.incarnation)) {
             let message = format!(

@@ -4,7 +4,8 @@ use std::{
     collections::BTreeMap,
     fmt,
     fs::File,
-    io::{BufReader, Read},
+    io::{self, BufReader, Read, Seek},
+    os::unix::fs::FileTypeExt,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -13,10 +14,11 @@ use common::{json::time::date_in_seconds, types::BackupFile};
 use tokio::runtime::Runtime;
 use tokio_util::io::SyncIoBridge;
 
-use super::BUFFER;
+use super::{BUFFER, rejected};
 use crate::{
     backup::{Folders, Storage, StorageError},
     failure::{DATA, Failure, SETTINGS},
+    migrate,
 };
 
 /// How long a failed request to the storage is repeated.
@@ -26,6 +28,8 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) enum Source {
     /// A file on this machine.
     File(PathBuf),
+    /// A pipe, and a temporary file with its content.
+    Piped(PathBuf, File),
     /// A file in external storage.
     Stored {
         /// Its URL.
@@ -39,7 +43,7 @@ pub(crate) enum Source {
 impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::File(path) => path.display().fmt(f),
+            Self::File(path) | Self::Piped(path, _) => path.display().fmt(f),
             Self::Stored { url, .. } => f.write_str(url),
         }
     }
@@ -85,12 +89,42 @@ impl Source {
         })
     }
 
-    /// Opens the backup at its beginning.
+    /// Copies a pipe to a temporary file, so that it can be opened twice.
+    pub(crate) fn buffered(self) -> Result<Self, Failure> {
+        let is_pipe = |path: &Path| path.metadata().is_ok_and(|it| it.file_type().is_fifo());
+        let path = match self {
+            Self::File(path) if is_pipe(&path) => path,
+            other => return Ok(other),
+        };
+        let mut pipe = File::open(&path).map_err(Failure::io("read", &path))?;
+        let copy =
+            tempfile::tempfile().and_then(|mut file| io::copy(&mut pipe, &mut file).map(|_| file));
+        let copy = copy.map_err(|error| {
+            let message = format!(
+                "cannot copy {} to a temporary file: {error}; set $TMPDIR to a directory with room \
+                 for the backup",
+                path.display()
+            );
+            Failure::new(DATA, message)
+        })?;
+        Ok(Self::Piped(path, copy))
+    }
+
+    /// Opens the backup at its beginning, in the current layout.
     pub(super) fn open(&self) -> Result<Box<dyn Read + '_>, Failure> {
+        migrate::read_backup(self.open_file()?).map_err(|error| rejected(error, self))
+    }
+
+    fn open_file(&self) -> Result<Box<dyn Read + '_>, Failure> {
         match self {
             Self::File(path) => {
                 let file = File::open(path).map_err(Failure::io("read", path))?;
                 Ok(Box::new(BufReader::with_capacity(BUFFER, file)))
+            }
+            Self::Piped(path, copy) => {
+                let mut reader = BufReader::with_capacity(BUFFER, copy);
+                reader.rewind().map_err(Failure::io("read", path))?;
+                Ok(Box::new(reader))
             }
             Self::Stored {
                 storage,

@@ -242,7 +242,7 @@ pub(super) fn run_restore(
 ) -> Result<(), Failure> {
     let name = config.name.as_ref().unwrap_or(&config.default_name);
     let restored = restore(
-        &arguments.source.find()?,
+        &arguments.source.find()?.buffered()?,
         &config.data_dir,
         name,
         config.store.unwrap_or_default(),

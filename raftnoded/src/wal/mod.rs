@@ -88,6 +88,7 @@ use writer::{Shared, Writer};
 pub(crate) use error::REPLACE;
 pub use error::{OpenError, RecordTooLarge};
 pub use record::{Position, Record, RecordRef, encoded_size};
+pub use recovery::inspect;
 
 /// Called on the writer thread when everything appended so far is durable, or when the log has
 /// failed. It must not block.

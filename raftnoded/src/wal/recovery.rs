@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::Visit;
 use super::error::OpenError;
 use super::record::{Header, Position, Role};
-use super::segment::{IoHook, Name, PAGE, Segment, segment_path, spare_path, sync_dir};
+use super::segment::{IoHook, Name, NoHook, PAGE, Segment, segment_path, spare_path, sync_dir};
 use super::space::SPARES;
 
 pub(super) struct Recovered {
@@ -73,6 +73,14 @@ pub(super) fn recover(
         spares,
         end,
     })
+}
+
+/// Calls `visit` with each record that opening the log would keep, and changes nothing. Blocks.
+pub fn inspect(dir: &Path, visit: &mut Visit<'_>) -> Result<(), OpenError> {
+    let (sequences, _) = list(dir)?;
+    let open = |sequence| Segment::open(dir, sequence, Arc::new(NoHook));
+    let segments: Result<Vec<_>, _> = sequences.into_iter().map(open).collect();
+    scan(&segments?, visit).map(drop)
 }
 
 /// Returns the numbers of the segments, in order, and the spare files.
