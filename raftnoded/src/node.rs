@@ -31,7 +31,7 @@ use crate::{
     files::Files,
     identity::{DataDirectory, Identity, Membership, OwnAddresses, RELEASE_TIMEOUT, RETRY_EVERY},
     keys::{GivenCertificate, Keys, Origin},
-    notify,
+    migrate, notify,
     raft::{
         Compaction, Consensus, DiskSpace, NodeInfo, NodeState, PeerServer, Settings, clock,
         machine::Machine,
@@ -72,7 +72,7 @@ impl Node {
     pub(crate) async fn bind(config: Config) -> Result<Self, Failure> {
         let ready = watch::Sender::new(false);
         tokio::spawn(notify::start(ready.subscribe()));
-        let found = Identity::read(&config.data_dir)?;
+        let found = migrate::read_identity(&config.data_dir)?;
         if found.is_none_or(|identity| identity.membership.is_none())
             && !config.may_create_cluster()
         {
@@ -87,7 +87,11 @@ impl Node {
             return Err(Failure::new(SETTINGS, message));
         }
         let path = config.data_dir.clone();
-        let opening = tokio::task::spawn_blocking(move || DataDirectory::open(&path));
+        let segment_bytes = config.log_segment.0 as u32;
+        let opening = tokio::task::spawn_blocking(move || {
+            let directory = DataDirectory::open(&path)?;
+            migrate::convert_in_place(&directory, segment_bytes).map(|()| directory)
+        });
         let directory = opening
             .await
             .map_err(|error| Failure::io("open", &config.data_dir)(error.into()))??;
@@ -314,6 +318,7 @@ impl Node {
         if pristine && !founders.is_empty() {
             consensus.initialize(founders).await?;
         }
+        migrate::sweep(self.directory.path(), consensus.clone());
         tokio::spawn(upkeep::reclaim(consensus.clone(), Arc::clone(&engine)));
         tokio::spawn(upkeep::expire(consensus.clone(), Arc::clone(&engine)));
         self.service.join(Replica {
