@@ -15,7 +15,8 @@ use crate::{
     commands::{
         Session, args::duration, backup, bench, bloom, ca, completion, context, count, debug, del,
         edit, elect, export, get, hll, import, incr, leader, lease, lock, log_level, ls, man,
-        members, ns, put, slow, snapshot, status, token, touch, tui, txn, user, version, watch,
+        members, ns, put, slow, snapshot, status, token, touch, tui, txn, upgrade, user, version,
+        watch,
     },
     output::{Failure, Format, Output, text::milliseconds},
     prompt::Prompt,
@@ -220,6 +221,9 @@ enum Command {
     /// Show or transfer leadership
     #[command(subcommand)]
     Leader(leader::Command),
+    /// Show or finish an upgrade to a new release
+    #[command(subcommand)]
+    Upgrade(upgrade::Command),
     /// Save and verify backups
     #[command(subcommand)]
     Snapshot(snapshot::Command),
@@ -366,6 +370,7 @@ impl Command {
             Self::Context(command) => context::run(command, session),
             Self::Whoami => user::whoami(session).await,
             Self::Leader(command) => leader::run(command, session).await,
+            Self::Upgrade(command) => upgrade::run(command, session).await,
             Self::Snapshot(command) => snapshot::run(command, session).await,
             Self::Backup(command) => backup::run(command, session).await,
             Self::Slow => slow::run(session).await,

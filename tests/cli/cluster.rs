@@ -5,7 +5,7 @@ use std::{
     process::Stdio,
 };
 
-use common::{transport::PROTOCOL_VERSION, types::MemberStatus};
+use common::{transport::LATEST_PROTOCOL, types::MemberStatus};
 
 use super::{put, single};
 use crate::cluster::{Cluster, Raftctl, Slots, finish, free_port};
@@ -292,7 +292,7 @@ fn version_and_completion_work_without_a_cluster() {
         .run(&["version", "-o", "plain"])
         .prints(format!("{VERSION}\n"));
     raftctl.run(&["version", "-o", "json"]).prints(format!(
-        "{{\"program\":\"raftctl\",\"version\":\"{VERSION}\",\"protocol\":{PROTOCOL_VERSION}}}\n"
+        "{{\"program\":\"raftctl\",\"version\":\"{VERSION}\",\"protocol\":{LATEST_PROTOCOL}}}\n"
     ));
     for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
         let run = raftctl.run(&["completion", shell]);

@@ -52,6 +52,7 @@ pub(crate) async fn ask(
     let mut pending: Vec<Route> = Vec::new();
     let mut replies: Vec<Reply> = Vec::new();
     let mut relay: Option<String> = None;
+    let mut reports = Vec::new();
     let mut far = Vec::new();
     loop {
         for route in next.drain(..) {
@@ -59,8 +60,8 @@ pub(crate) async fn ask(
                 asked.push(route.clone());
                 pending.push(route.clone());
                 waiting.push(async move {
-                    let status = client.relayed_status_of(route.clone(), timeout).await;
-                    (route, status)
+                    let report = client.report_of(route.clone(), timeout).await;
+                    (route, report)
                 });
             }
         }
@@ -68,7 +69,7 @@ pub(crate) async fn ask(
         if pending.iter().all(|route| has_responded(&replies, route)) {
             break;
         }
-        let Some((route, status)) = waiting.next().await else {
+        let Some((route, report)) = waiting.next().await else {
             break;
         };
         pending.retain(|other| *other != route);
@@ -76,13 +77,14 @@ pub(crate) async fn ask(
             continue;
         }
         let address = route.address().to_owned();
-        match &status {
-            Ok((status, true)) => far.push(status.id),
+        match &report {
+            Ok(report) if report.relayed => far.push(report.status.id),
             Ok(_) => _ = relay.get_or_insert_with(|| address.clone()),
             Err(_) => {}
         }
         replies.retain(|(known, _)| *known != address);
-        replies.push((address, status.map(|(status, _)| status)));
+        reports.extend(report.clone());
+        replies.push((address, report.map(|report| report.status)));
         if let Some(relay) = &relay {
             let route = |member: &Member| Route::relayed(&member.client_address, relay, member.id);
             next = silent(&replies).map(route).collect();
@@ -91,6 +93,9 @@ pub(crate) async fn ask(
     // In the order of the endpoints, no matter which responded first.
     replies.sort_by_key(|(address, _)| asked.iter().position(|route| route.address() == address));
     let mut survey = assemble(replies)?;
+    for report in &reports {
+        survey.add_details(&report.status, &report.details);
+    }
     survey.relay = relay;
     let far: Vec<&str> = survey
         .membership()
@@ -358,6 +363,7 @@ fn seen(
         last_contact: heard.or(known.and_then(|known| known.last_contact)),
         member,
         answer,
+        details: None,
         catch_up,
         health,
     }

@@ -73,6 +73,7 @@ impl Survey {
         let even = even_voters(self.voters);
         findings.extend(even.map(|what| Finding::new(Weight::Notice, what, help)));
         findings.extend(self.versions());
+        findings.extend(self.upgrade().finding());
         for seen in &self.members {
             findings.extend(progress(seen));
             findings.extend(slow_sync(seen));

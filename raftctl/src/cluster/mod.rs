@@ -17,19 +17,21 @@ mod ask;
 pub(crate) mod effect;
 mod findings;
 mod record;
+mod upgrade;
 
 use std::time::Duration;
 
 use common::{
     Error,
     client::Route,
-    types::{Disk, Member, MemberStatus, NamespaceInfo, Role},
+    types::{Disk, Member, MemberDetails, MemberStatus, NamespaceInfo, Role},
 };
 use strum::IntoStaticStr;
 
 use crate::output::{Exit, Failure, text::counted_as};
 pub(crate) use ask::{MEMBER_TIMEOUT, Reply, ask, assemble, parse_endpoint, peer_address};
 pub(crate) use findings::{Finding, Weight};
+pub(crate) use upgrade::NextStep;
 
 /// If the leader heard from a majority within this time, a majority is up, even if it does not
 /// respond to this client. Several heartbeat intervals.
@@ -129,6 +131,8 @@ pub(crate) struct MemberReport {
     pub(crate) member: Member,
     /// Its report, or why there is none.
     pub(crate) answer: Result<MemberStatus, String>,
+    /// The newer fields of its report.
+    pub(crate) details: Option<MemberDetails>,
     /// The number of entries that it has not applied or, if it does not respond, that it lacks.
     pub(crate) entries_behind: Option<u64>,
     /// How long the leader has had an entry that the member lacks.

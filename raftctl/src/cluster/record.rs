@@ -124,6 +124,13 @@ impl MemberReport {
             .detail("behind_ms", self.time_behind.map(Value::Millis))
             .detail("last_contact_ms", self.last_contact.map(Value::Millis))
             .detail("caught_up_percent", percent)
+            .json("level", self.details.as_ref().map(|it| u64::from(it.level)))
+            .json(
+                "supported_level",
+                self.details
+                    .as_ref()
+                    .map(|it| u64::from(it.supported_level)),
+            )
             .json("durable", status.map(|it| json!(it.durable)))
             .json("ready", status.map(|it| json!(it.ready)))
             .json("alarms", status.map(|it| json!(it.alarms)))

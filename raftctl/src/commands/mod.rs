@@ -39,6 +39,7 @@ pub(crate) mod touch;
 pub(crate) mod tui;
 pub(crate) mod txn;
 mod typo;
+pub(crate) mod upgrade;
 pub(crate) mod user;
 pub(crate) mod version;
 pub(crate) mod watch;

@@ -1,6 +1,6 @@
 //! `raftctl version`.
 
-use common::transport::PROTOCOL_VERSION;
+use common::transport::LATEST_PROTOCOL;
 
 use super::Session;
 use crate::output::{Failure, Record, Value};
@@ -10,7 +10,7 @@ pub(crate) fn run(session: &Session) -> Result<(), Failure> {
     let record = Record::new()
         .json("program", "raftctl")
         .field("version", version)
-        .json("protocol", Value::Number(PROTOCOL_VERSION.into()));
+        .json("protocol", Value::Number(LATEST_PROTOCOL.into()));
     session
         .output
         .print_as(&record, || format!("raftctl {version}\n"))

@@ -210,7 +210,9 @@ fn exit(code: ErrorCode) -> Exit {
             Exit::LIMIT
         }
         NamespaceExists | NamespaceNotEmpty | ConditionFailed | MemberExists | AccessExists
-        | QuorumAtRisk | ChangeInProgress | TooStale => Exit::PRECONDITION,
+        | QuorumAtRisk | ChangeInProgress | TooStale | UpgradeRequired | UpgradeBlocked => {
+            Exit::PRECONDITION
+        }
         Invalid => Exit::USAGE,
         Unauthenticated | Forbidden => Exit::NOT_PERMITTED,
         Unreachable | NodeUnavailable => Exit::UNREACHABLE,
@@ -357,6 +359,9 @@ fn hint(error: &Error) -> Option<String> {
         }
         Error::Unauthenticated { .. } => {
             "`raftctl --local token new USER` on a machine with a member creates a token; set RAFTCTL_TOKEN"
+        }
+        Error::UpgradeRequired { .. } | Error::UpgradeBlocked { .. } => {
+            "`raftctl upgrade status` shows the versions of the members"
         }
         Error::Internal { .. } => "the log of the member has details",
         _ => return None,

@@ -127,6 +127,11 @@ fn facts(context: &Context) -> Vec<HeaderPart> {
             format!("{up}/{voters}"),
         ));
         facts.extend(problems(context, survey));
+        let upgrade = survey.upgrade();
+        if upgrade.level < upgrade.target {
+            let long = format!("upgrading, level {} of {}", upgrade.level, upgrade.target);
+            facts.push(fact(4, theme::WARNING, long, "upgrading"));
+        }
     }
     facts
 }

@@ -12,7 +12,10 @@ use std::{
 use common::{
     Error,
     client::Route,
-    types::{Activity, Election, ElectionCause, Latencies, MemberStatus, NodeId, OperationKind},
+    types::{
+        Activity, Election, ElectionCause, Latencies, MemberDetails, MemberStatus, NodeId,
+        OperationKind,
+    },
 };
 use ratatui::style::Style;
 
@@ -42,6 +45,7 @@ pub(crate) struct Probe {
     pub(crate) down_since: Option<Instant>,
     /// The load of the last second.
     pub(crate) rates: Rates,
+    details: MemberDetails,
     activity: Activity,
     /// The time and the counters of the last sample.
     sampled: Option<(Instant, Activity)>,
@@ -285,6 +289,13 @@ impl Monitor {
             .drain(..self.samples.len().saturating_sub(SAMPLES));
     }
 
+    /// Records the newer fields of a status, before [`Monitor::reply`].
+    pub(crate) fn set_details(&mut self, address: &str, details: MemberDetails) {
+        if let Some(probe) = self.probes.get_mut(address) {
+            probe.details = details;
+        }
+    }
+
     /// Records the reply of a member, or why there is none.
     pub(crate) fn reply(
         &mut self,
@@ -391,7 +402,12 @@ impl Monitor {
             .filter_map(reply)
             .collect();
         match cluster::assemble(replies) {
-            Ok(survey) => {
+            Ok(mut survey) => {
+                for probe in self.probes.values() {
+                    if let Some(status) = &probe.status {
+                        survey.add_details(status, &probe.details);
+                    }
+                }
                 self.silent = None;
                 self.update(survey);
             }

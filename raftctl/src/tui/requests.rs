@@ -308,10 +308,16 @@ async fn poll(
             namespaces: wanted.namespaces,
             ..ActivityRequest::default()
         };
-        let result = observer.look(request, MEMBER_TIMEOUT).await;
+        let result = observer.report(request, MEMBER_TIMEOUT).await;
         let result = result.map_err(|error| reason(&error));
         let (address, took) = (route.address().to_owned(), began.elapsed());
-        let reply: Reply = Box::new(move |it| it.on_status(&address, took, result));
+        let reply: Reply = Box::new(move |it| {
+            let result = result.map(|(report, activity)| {
+                it.context.monitor.set_details(&address, report.details);
+                (report.status, activity)
+            });
+            it.on_status(&address, took, result);
+        });
         if replies.send(reply).await.is_err() {
             return;
         }

@@ -299,7 +299,8 @@ fn details(
     let mut blocks = Vec::new();
     let mut attention = Vec::new();
     let findings = survey.findings().into_iter();
-    for finding in findings.filter(|it| it.member == Some(seen.member.id)) {
+    let own = findings.filter(|it| it.member == Some(seen.member.id));
+    for finding in own.chain(survey.upgrade().finding()) {
         let style = match finding.weight {
             Weight::Outage => theme::BAD,
             Weight::Problem => theme::WARNING,
@@ -338,6 +339,12 @@ fn details(
     let replied = probe.and_then(|probe| probe.replied).filter(|_| is_down);
     let mut record = last
         .record(output::Style::PLAIN)
+        .table(
+            "feature level",
+            seen.details
+                .as_ref()
+                .map(|it| format!("{}, supports {}", it.level, it.supported_level)),
+        )
         .table("formats", formats)
         .table("leader", leader.map(|leader| monitor.name(leader)))
         .table(

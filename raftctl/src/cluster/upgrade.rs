@@ -1,0 +1,135 @@
+//! The progress of an upgrade, and its next step.
+
+use common::types::{FeatureLevel, MemberDetails, MemberStatus};
+use strum::IntoStaticStr;
+
+use super::{Finding, MemberReport, Survey, Weight, label};
+use crate::output::Record;
+
+/// What an operator does next. Members are given by their names.
+#[derive(Clone, Debug, PartialEq, Eq, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
+pub(crate) enum NextStep {
+    None,
+    StartMembers(String),
+    UpgradeMembers(String),
+    Finish,
+}
+
+/// The feature levels of a cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Upgrade {
+    pub(crate) level: FeatureLevel,
+    /// The highest level that a member supports.
+    pub(crate) target: FeatureLevel,
+    pub(crate) next: NextStep,
+}
+
+impl Upgrade {
+    pub(crate) fn advice(&self) -> Option<String> {
+        Some(match &self.next {
+            NextStep::None => return None,
+            NextStep::StartMembers(names) => {
+                format!("start {names}, then see `raftctl upgrade status`")
+            }
+            NextStep::UpgradeMembers(names) => {
+                format!("upgrade {names}, then run `raftctl upgrade finish`")
+            }
+            NextStep::Finish => "run `raftctl upgrade finish`".to_owned(),
+        })
+    }
+
+    /// Returns "feature level 0 of 1", or "feature level 1" without an upgrade.
+    pub(crate) fn words(&self) -> String {
+        match self.next {
+            NextStep::None => format!("feature level {}", self.level),
+            _ => format!("feature level {} of {}", self.level, self.target),
+        }
+    }
+
+    pub(crate) fn finding(&self) -> Option<Finding> {
+        Some(Finding {
+            weight: Weight::Notice,
+            member: None,
+            what: format!("an upgrade is in progress, at {}", self.words()),
+            help: Some(self.advice()?),
+        })
+    }
+
+    pub(crate) fn record(&self) -> Record {
+        Record::new()
+            .json("level", u64::from(self.level))
+            .json("target_level", u64::from(self.target))
+            .json("next_step", <&str>::from(&self.next))
+    }
+}
+
+impl Survey {
+    /// Adds the newer fields to the member that reported this status.
+    pub(crate) fn add_details(&mut self, status: &MemberStatus, details: &MemberDetails) {
+        let mut members = self.members.iter_mut();
+        if let Some(seen) = members.find(|seen| seen.status() == Some(status)) {
+            seen.details = Some(details.clone());
+        }
+    }
+
+    pub(crate) fn upgrade(&self) -> Upgrade {
+        let details = || self.membership().filter_map(|seen| seen.details.as_ref());
+        let level = details().map(|it| it.level).max().unwrap_or(0);
+        let target = details().map(|it| it.supported_level).max().unwrap_or(0);
+        let names = |is_wanted: &dyn Fn(&MemberReport) -> bool| {
+            let members = self.membership().filter(|seen| is_wanted(seen));
+            let names: Vec<&str> = members.map(|seen| label(&seen.member)).collect();
+            (!names.is_empty()).then(|| names.join(", "))
+        };
+        let is_old = |it: &MemberDetails| it.supported_level < target;
+        let next = if level >= target {
+            NextStep::None
+        } else if let Some(down) = names(&|seen| !seen.is_up()) {
+            // To stop a second member could cost the quorum.
+            NextStep::StartMembers(down)
+        } else if let Some(old) = names(&|seen| seen.details.as_ref().is_none_or(is_old)) {
+            NextStep::UpgradeMembers(old)
+        } else {
+            NextStep::Finish
+        };
+        Upgrade {
+            level,
+            target,
+            next,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::{assemble, tests::all_well};
+
+    /// Returns the next step of three members. The first ones respond with these supported levels.
+    fn next(level: FeatureLevel, supported: &[FeatureLevel]) -> NextStep {
+        let mut statuses = all_well();
+        statuses.sort_by_key(|status| status.id);
+        statuses.truncate(supported.len());
+        let reply = |it: &MemberStatus| (it.client_address.clone(), Ok(it.clone()));
+        let mut survey = assemble(statuses.iter().map(reply).collect()).unwrap();
+        for (status, supported) in statuses.iter().zip(supported) {
+            let mut details = MemberDetails::default();
+            (details.level, details.supported_level) = (level, *supported);
+            survey.add_details(status, &details);
+        }
+        survey.upgrade().next
+    }
+
+    #[test]
+    fn the_next_step_follows_the_members() {
+        assert_eq!(next(0, &[0, 0, 0]), NextStep::None);
+        assert_eq!(
+            next(0, &[0, 1, 0]),
+            NextStep::UpgradeMembers("n1, n3".into())
+        );
+        assert_eq!(next(0, &[0, 1]), NextStep::StartMembers("n3".into()));
+        assert_eq!(next(0, &[1, 1, 1]), NextStep::Finish);
+        assert_eq!(next(1, &[1, 1]), NextStep::None);
+    }
+}

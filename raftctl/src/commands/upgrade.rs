@@ -1,0 +1,107 @@
+//! `raftctl upgrade`: shows and finishes a rolling upgrade.
+
+use common::{ErrorCode, types::FeatureLevel};
+use serde_json::json;
+
+use super::Session;
+use crate::{
+    cluster::{MemberReport, NextStep, Survey},
+    output::{Exit, Failure, Record, Table, Value, text::escape},
+};
+
+/// The subcommands of `raftctl upgrade`.
+#[derive(clap::Subcommand, Debug)]
+pub(crate) enum Command {
+    /// Show the versions of the members, the feature level and the next step
+    ///
+    /// Plain output: NAME, ID, VERSION, LEVEL, SUPPORTED_LEVEL, REQUIRED_LEVEL, HEALTH.
+    Status,
+    /// Turn on the features of the release that all members run
+    ///
+    /// This needs confirmation: afterwards, no member can go back to the previous release. All members must
+    /// be up. It is safe to repeat.
+    ///
+    /// Plain output: LEVEL.
+    Finish,
+}
+
+pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Failure> {
+    let cluster = session.survey().await?;
+    match command {
+        Command::Status => status(&cluster, session),
+        Command::Finish => finish(&cluster, session).await,
+    }
+}
+
+fn status(cluster: &Survey, session: &Session) -> Result<(), Failure> {
+    let (output, upgrade) = (&session.output, cluster.upgrade());
+    let members = || cluster.membership().map(member).collect::<Vec<_>>();
+    let record = upgrade
+        .record()
+        .json("hint", upgrade.advice())
+        .field("members", members());
+    output.print_as(&record, || {
+        let table = Table::default().part(&members(), output.style());
+        let next = match upgrade.advice() {
+            Some(advice) => format!("next step: {}", escape(advice)),
+            None => {
+                "no upgrade is in progress; to start one, restart a member with a newer release"
+                    .to_owned()
+            }
+        };
+        format!("{}\n\n{table}\n{next}\n", upgrade.words())
+    })
+}
+
+fn member(seen: &MemberReport) -> Record {
+    let details = seen.details.as_ref();
+    Record::new()
+        .field("name", &seen.member.name)
+        .field("id", Value::Id(seen.member.id))
+        .field("version", seen.status().map(|it| &it.version))
+        .detail("level", details.map(|it| u64::from(it.level)))
+        .field(
+            "supported_level",
+            details.map(|it| u64::from(it.supported_level)),
+        )
+        .field(
+            "required_level",
+            details.map(|it| u64::from(it.required_level)),
+        )
+        .field("health", seen.health.as_str())
+        .shown(seen.health.words().to_owned())
+        .tone(seen.health.tone())
+}
+
+async fn finish(cluster: &Survey, session: &Session) -> Result<(), Failure> {
+    let (output, upgrade) = (&session.output, cluster.upgrade());
+    let record = |level: FeatureLevel| {
+        let record = Record::new().field("level", u64::from(level));
+        record.json("changed", json!(level > upgrade.level))
+    };
+    let obstacle = match &upgrade.next {
+        NextStep::None if upgrade.level == 0 => "no member runs a newer release than 0.1",
+        NextStep::None => {
+            let text = format!("the cluster already has {}", upgrade.words());
+            return output.done_as(&record(upgrade.level), text);
+        }
+        NextStep::StartMembers(_) => "not all members are up",
+        NextStep::UpgradeMembers(_) => "not all members run the new release",
+        NextStep::Finish => {
+            let effect = format!(
+                "this raises the feature level from {} to {}, and no member can go back to the previous release",
+                upgrade.level, upgrade.target
+            );
+            session.prompt.confirm(effect).await?;
+            let client = session.connect().await?;
+            let level = client.finish_upgrade(upgrade.target).await?;
+            return output.done_as(&record(level), format!("feature level {level}"));
+        }
+    };
+    let message = format!("cannot finish the upgrade: {obstacle}; nothing was changed");
+    let hint = upgrade
+        .advice()
+        .unwrap_or_else(|| "upgrade the members first, one at a time".to_owned());
+    let code = ErrorCode::UpgradeBlocked.as_str();
+    Err(Failure::new(Exit::PRECONDITION, code, message).with_hint(hint))
+}
