@@ -1,6 +1,7 @@
 //! Data directories of new clusters, created while no process uses them: an empty one ([`init`]),
 //! one from a backup ([`restore`]), or one from the only survivor of a cluster that lost its quorum
-//! ([`Recovery`]). The new cluster has one member with the id 1. Others join it.
+//! ([`Recovery`]). The new cluster has one member with the id 1, and the latest feature level. Others
+//! join it.
 //!
 //! The last two start with the state of another cluster. This changes:
 //!
@@ -53,11 +54,13 @@ use crate::{
     migrate,
     node::open::{self, Opened},
     raft::{
-        is_closed,
+        RequiredLevel, is_closed,
         machine::files::SnapshotFiles,
         salvage::{Salvaged, salvage},
     },
-    state_machine::{self, CopyError, Header, LAYOUT_VERSION, Position, SnapshotWriter, Summary},
+    state_machine::{
+        self, CopyError, Header, LAYOUT_VERSION, Position, SUPPORTED_LEVEL, SnapshotWriter, Summary,
+    },
     wal,
 };
 
@@ -90,6 +93,7 @@ pub(crate) fn init(
     let mut identity = directory.identity(Some(name), name, store)?;
     let cluster_id = rand::random();
     identity.membership = Some(Membership::alone(cluster_id));
+    directory.raise(SUPPORTED_LEVEL)?;
     directory.write(&identity)?;
     give_to_owner(data_dir, data_dir)?;
     Ok((identity, cluster_id))
@@ -183,6 +187,7 @@ impl<'a> Plan<'a> {
             closed: self.closed,
             ..Membership::alone(self.header.cluster_id)
         });
+        directory.raise(SUPPORTED_LEVEL)?;
         directory.write(&identity)?;
         sync_all(path).map_err(Failure::io("sync", path))?;
         Ok(summary)

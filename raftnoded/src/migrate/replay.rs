@@ -8,7 +8,10 @@
 //! - A number with whitespace cannot be incremented.
 //! - A namespace with an invalid name is not created. The service did not check that.
 
-use common::types::{Command, Get, Tag, Txn};
+use common::{
+    protocol::Command,
+    types::{Get, Tag, Txn},
+};
 
 use super::{
     Result,
