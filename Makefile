@@ -13,7 +13,7 @@ DEMO := $(CACHE)/demo
 DEMO_BIN := $(CARGO_TARGET_DIR)/demo/release
 DEMO_PEERS := n1=127.0.0.1:7421,n2=127.0.0.1:7431,n3=127.0.0.1:7441
 
-.PHONY: help setup-compiler setup demo demo-stop bench bench-ratios bench-failover bench-dashboard bench-large screenshots test deb test-deb fuzz check soak fix
+.PHONY: help setup-compiler setup demo demo-stop bench bench-ratios bench-failover bench-dashboard bench-large screenshots test test-upgrade deb test-deb fuzz check soak fix
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(MAKEFILE_LIST) | expand -t 22
@@ -34,6 +34,20 @@ define own
 	  cargo clean --quiet --locked --target-dir $(1) -p raftnode -p raftnoded -p raftctl -p tests -p fuzzing -p checker
 	  mkdir -p $(1)
 	  echo "$(CURDIR)" >$(1)/checkout
+	fi
+endef
+
+ROCKSDB := 11.8.1
+
+# Links tests with the RocksDB of conda-forge if micromamba can install it. Packages always build their own.
+define prebuilt-rocksdb
+	prefix=$(CACHE)/rocksdb-$(ROCKSDB)
+	if [ ! -e "$$prefix/lib/librocksdb.so" ] && command -v micromamba >/dev/null; then
+	  micromamba create -q -y -p "$$prefix" -c conda-forge rocksdb=$(ROCKSDB) || rm -rf "$$prefix"
+	fi
+	if [ -e "$$prefix/lib/librocksdb.so" ]; then
+	  export ROCKSDB_LIB_DIR=$$(realpath "$$prefix/lib")
+	  export RUSTFLAGS="$${RUSTFLAGS:-} -C link-arg=-Wl,-rpath,$$ROCKSDB_LIB_DIR"
 	fi
 endef
 
@@ -153,6 +167,26 @@ test-deb: setup ## Install the Debian package into a new Debian system and start
 test: setup ## Install what is missing and run every check
 	@$(MAKE) --no-print-directory check
 
+PREVIOUS := 3b6a2a9
+PREVIOUS_BIN := $(CACHE)/releases/$(PREVIOUS)
+
+# The release is built in the same target directory, so that RocksDB is not built again.
+test-upgrade: setup ## Upgrade clusters of the previous release under load, and go back
+	@$(call own,$(CARGO_TARGET_DIR))
+	$(prebuilt-rocksdb)
+	if [ ! -d $(PREVIOUS_BIN) ]; then
+	  git cat-file -e $(PREVIOUS) || { echo "this needs the history: git fetch --unshallow" >&2; exit 1; }
+	  mkdir -p $(CACHE)/releases
+	  source=$$(mktemp -d -p $(CACHE)/releases)
+	  trap 'rm -rf "$$source"' EXIT
+	  git archive $(PREVIOUS) | tar -xm -C "$$source"
+	  cargo build --locked --workspace --bins --manifest-path "$$source/Cargo.toml"
+	  install -D -t "$$source/bin" $(CARGO_TARGET_DIR)/debug/{raftnoded,raftctl}
+	  mv "$$source/bin" $(PREVIOUS_BIN)
+	fi
+	cargo build --locked --workspace --bins
+	RAFTNODE_PROGRAMS=$(PREVIOUS_BIN) cargo test --locked --workspace --test tests -- --ignored --nocapture compatibility::rolling::
+
 FUZZ_MINUTES ?= 10
 
 # Without RocksDB, which reads nothing from outside. A failing input ends only its own target.
@@ -172,6 +206,7 @@ FAULTY := --workspace --features raftnoded/failpoints
 
 check: ## Formatting, lints, documentation and all tests; changes nothing
 	@$(call own,$(CARGO_TARGET_DIR))
+	$(prebuilt-rocksdb)
 	cargo fmt --all --check
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 	cargo clippy --locked $(FAULTY) --lib --bin raftnoded-faulty -- -D warnings
@@ -188,11 +223,13 @@ SOAK_TESTS := $(if $(filter rocksdb,$(SOAK_STORE)),--workspace,-p tests)
 
 soak: setup ## Inject faults at random and check every answer (SOAK_MINUTES=60, SOAK_STORE=memory, SOAK_REPORT=FILE)
 	@$(call own,$(CARGO_TARGET_DIR))
+	$(prebuilt-rocksdb)
 	cargo build --locked $(SOAK_BUILD) --bins
 	cargo build --locked $(SOAK_BUILD) --features raftnoded/failpoints --bin raftnoded-faulty
 	export SOAK_STORE=$(SOAK_STORE) SOAK_MINUTES=$(SOAK_MINUTES) SOAK_REPORT=$(abspath $(SOAK_REPORT))
 	cargo test --locked $(SOAK_TESTS) --test tests -- --ignored --nocapture soak::
 
 fix: ## Format, and apply the fixes of clippy
-	@cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
+	@$(prebuilt-rocksdb)
+	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt --all

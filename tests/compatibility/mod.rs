@@ -1,5 +1,7 @@
 //! Programs and data of earlier releases keep working.
 
 mod command_line;
+mod levels;
 mod migration;
 mod released;
+mod rolling;

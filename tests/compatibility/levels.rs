@@ -1,0 +1,205 @@
+//! Feature levels and protocol versions, with the programs of this release alone.
+
+use std::fs;
+
+use common::{
+    transport::{Hello, HelloReply, LATEST_PROTOCOL, PROTOCOL_VERSION, Service},
+    types::{FeatureLevel, Put},
+};
+use serde_json::Value;
+
+use crate::cluster::{Cluster, Member, Raftctl, daemon, finish, greet, wait_for};
+
+/// Returns `raftctl upgrade status` as JSON.
+pub(super) fn upgrade_status(raftctl: &Raftctl) -> Option<Value> {
+    raftctl
+        .run(&["-o", "json", "upgrade", "status"])
+        .objects()
+        .pop()
+}
+
+pub(super) async fn wait_for_step(raftctl: &Raftctl, step: &str) {
+    wait_for(&format!("the next step is {step}"), async || {
+        (upgrade_status(raftctl)?["next_step"] == step).then_some(())
+    })
+    .await;
+}
+
+/// Waits until the states and the directories of all running members have a level.
+pub(super) async fn wait_for_level(cluster: &Cluster, level: FeatureLevel) {
+    for index in cluster.running() {
+        wait_for(&format!("level {level}"), async || {
+            (cluster.details(index).await?.level == level).then_some(())
+        })
+        .await;
+        let file = cluster.members()[index].data().join("identity.toml");
+        let identity = fs::read_to_string(file).expect("identity");
+        assert!(
+            identity.contains(&format!("format = {}\n", level + 1)),
+            "{identity}"
+        );
+    }
+}
+
+fn change_format(member: &Member, from: u32, to: u32) {
+    let file = member.data().join("identity.toml");
+    let text = fs::read_to_string(&file).expect("identity");
+    let (_, body) = text.split_once('\n').expect("checksum");
+    let changed = body.replace(&format!("format = {from}"), &format!("format = {to}"));
+    assert_ne!(body, changed);
+    let checksum = crc32c::crc32c(changed.as_bytes());
+    fs::write(file, format!("# checksum {checksum:08x}\n{changed}")).expect("identity");
+}
+
+async fn join(cluster: &mut Cluster, settings: &[&str]) -> usize {
+    let first = cluster.members()[0].peer().to_owned();
+    let index = cluster.add(&[&["--join", &first], settings].concat());
+    cluster.member(index).start();
+    wait_for("the node follows the leader", async || {
+        cluster.status(index).await?.leader
+    })
+    .await;
+    index
+}
+
+/// Starts a voter and a learner at level 0, as after `raftnoded init` of 0.1.
+async fn at_level_0(closed: bool) -> Cluster {
+    let mut cluster = Cluster::prepare(1, &[]);
+    if closed {
+        cluster.close();
+    }
+    let first = &cluster.members()[0];
+    let created = finish(
+        daemon()
+            .args(["init", "--name", "n1", "--data-dir"])
+            .arg(first.data()),
+        None,
+    );
+    assert_eq!(created.code, 0, "{created:?}");
+    change_format(first, 2, 1);
+    cluster.start_all();
+    cluster.leader().await;
+    join(&mut cluster, &["--learner"]).await;
+    wait_for_level(&cluster, 0).await;
+    cluster
+}
+
+#[tokio::test]
+async fn a_new_cluster_has_the_latest_level_before_its_first_write() {
+    let mut cluster = Cluster::prepare(3, &[]);
+    cluster.start_all();
+    let client = cluster.client().await;
+    client
+        .write(Put::new("default", "a", "1"))
+        .await
+        .expect("put");
+    let details = cluster.details(cluster.leader().await).await;
+    assert_eq!(details.expect("status").level, 1);
+    wait_for_level(&cluster, 1).await;
+    wait_for_step(&cluster.raftctl(0), "none").await;
+}
+
+#[tokio::test]
+async fn an_operator_finishes_when_every_member_confirms() {
+    let mut cluster = at_level_0(true).await;
+    let admin = cluster.raftctl(0);
+    let user = |name, grant| {
+        let added = admin
+            .run(&["-o", "json", "user", "add", name, grant])
+            .objects();
+        let token = added[0]["token"]
+            .as_str()
+            .expect("token")
+            .parse()
+            .expect("token");
+        cluster.raftctl(1).with_token(Some(&token))
+    };
+    let (monitor, operator) = (user("viewer", "monitor"), user("ops", "operate"));
+    wait_for_step(&monitor, "finish").await;
+    let status = monitor.run(&["-o", "table", "status"]).text();
+    assert!(status.contains("`raftctl upgrade finish`"), "{status}");
+    assert_eq!(monitor.run(&["upgrade", "finish", "--yes"]).code, 8);
+    assert_eq!(operator.run(&["upgrade", "finish"]).code, 10);
+
+    cluster.member(1).kill();
+    wait_for_step(&admin, "start_members").await;
+    assert_eq!(admin.run(&["upgrade", "finish", "--yes"]).code, 4);
+    let client = cluster.client().await;
+    for (level, code) in [
+        (0, "invalid"),
+        (1, "upgrade_blocked"),
+        (2, "upgrade_required"),
+    ] {
+        let error = client.finish_upgrade(level).await.expect_err(code);
+        assert_eq!(error.code().as_str(), code, "{error}");
+    }
+    wait_for_level(&cluster, 0).await;
+
+    cluster.member(1).start();
+    wait_for_step(&admin, "finish").await;
+    for changed in [true, false] {
+        let run = operator.run(&["-o", "json", "upgrade", "finish", "--yes"]);
+        assert_eq!(run.code, 0, "{run:?}");
+        assert_eq!(run.objects()[0]["changed"], changed);
+    }
+    let audited = cluster.members()[0].events("finish upgrade");
+    assert!(
+        audited
+            .iter()
+            .any(|it| it["user"] == "ops" && it["result"] == "ok"),
+        "{audited:?}"
+    );
+    join(&mut cluster, &[]).await;
+    wait_for_level(&cluster, 1).await;
+}
+
+#[tokio::test]
+async fn an_interrupted_finish_is_reported_and_resumes() {
+    let mut cluster = at_level_0(false).await;
+    cluster.kill_all();
+    change_format(&cluster.members()[0], 1, 2);
+    cluster.member(0).start();
+    let raftctl = cluster.raftctl(0);
+    wait_for("the alarm", async || {
+        let health = raftctl.run(&["health"]).text();
+        health
+            .contains("cannot move to feature level 1: n2")
+            .then_some(())
+    })
+    .await;
+    let url = format!("http://{}/metrics", cluster.address(0));
+    let mut curl = std::process::Command::new("curl");
+    let metrics = finish(curl.args(["-s", "--noproxy", "*", &url]), None).text();
+    for line in [
+        "raftnode_feature_level 0",
+        "raftnode_upgrade_next_step{step=\"start_members\"} 1",
+    ] {
+        assert!(metrics.contains(line), "{line} is not in {metrics}");
+    }
+    assert_eq!(raftctl.run(&["put", "default", "a", "1"]).code, 0);
+
+    cluster.member(1).start();
+    wait_for_level(&cluster, 1).await;
+    wait_for("the alarm ends", async || {
+        (raftctl.run(&["health"]).code == 0).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_connection_has_the_lower_version_of_both_sides() {
+    let cluster = Cluster::single(&[]).await;
+    for (protocol, expected) in [
+        (PROTOCOL_VERSION, PROTOCOL_VERSION),
+        (LATEST_PROTOCOL + 1, LATEST_PROTOCOL),
+    ] {
+        let hello = Hello {
+            protocol,
+            ..Hello::new(Service::Data, true)
+        };
+        match greet(cluster.address(0), hello).await.expect("reply") {
+            (_, HelloReply::Welcome(welcome)) => assert_eq!(welcome.protocol, expected),
+            (_, reply) => panic!("{reply:?}"),
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! Rolling upgrades from the previous release, under checked load. `make test-upgrade` builds that release.
+
+use std::path::PathBuf;
+
+use common::{
+    ErrorCode,
+    types::{Put, TransferLeaderRequest},
+};
+
+use super::levels::{wait_for_level, wait_for_step};
+use crate::{
+    cluster::{Cluster, Raftctl, program, wait_for},
+    scenario::{Plan, Run},
+};
+
+/// Acknowledged calls between two steps.
+const CALLS: usize = 100;
+
+#[derive(Clone, Copy, Debug)]
+enum Release {
+    Old,
+    New,
+}
+use Release::{New, Old};
+
+impl Release {
+    fn program(self, name: &str) -> PathBuf {
+        let folder = std::env::var_os("RAFTNODE_PROGRAMS");
+        match self {
+            Old => {
+                PathBuf::from(folder.expect("RAFTNODE_PROGRAMS is a folder of programs")).join(name)
+            }
+            New => program(name),
+        }
+    }
+}
+
+struct Upgrade {
+    run: Run,
+    /// The value of the counter that both command lines increment.
+    count: u64,
+}
+
+impl Upgrade {
+    fn raftctl(&self, release: Release, index: usize) -> Raftctl {
+        let raftctl = self.run.cluster.raftctl(index);
+        raftctl.with_program(release.program("raftctl"))
+    }
+
+    /// Compares the states of all members, and uses both command lines through each of them.
+    async fn check(&mut self) {
+        self.run.wait_for_calls(CALLS).await;
+        self.run.recover().await;
+        for index in self.run.cluster.running() {
+            for release in [Old, New] {
+                let raftctl = self.raftctl(release, index);
+                self.count += 1;
+                let sum = raftctl.run(&["-o", "plain", "incr", "default", "count"]);
+                assert_eq!(sum.code, 0, "{sum:?}");
+                raftctl
+                    .run(&["get", "default", "count"])
+                    .prints(self.count.to_string());
+                wait_for("a healthy cluster", async || {
+                    (raftctl.run(&["health"]).code == 0).then_some(())
+                })
+                .await;
+            }
+        }
+    }
+
+    async fn stop(&mut self, index: usize) {
+        let member = self.run.cluster.member(index);
+        member.terminate();
+        assert!(member.exited().await.success());
+    }
+
+    async fn start(&mut self, index: usize, release: Release) {
+        self.run.note(format!("n{} runs {release:?}", index + 1));
+        self.run
+            .cluster
+            .member(index)
+            .set_program(release.program("raftnoded"));
+        self.run.restart(index).await;
+        self.check().await;
+    }
+
+    async fn replace(&mut self, index: usize, release: Release) {
+        self.stop(index).await;
+        self.start(index, release).await;
+    }
+
+    /// Kills a member while it leads.
+    async fn kill_as_leader(&mut self, index: usize) {
+        let cluster = &self.run.cluster;
+        let client = cluster.client().await;
+        wait_for("the member leads", async || {
+            let to = Some(cluster.status(index).await?.id);
+            client
+                .transfer_leader(TransferLeaderRequest { to })
+                .await
+                .ok()?;
+            (cluster.leader_now().await? == index).then_some(())
+        })
+        .await;
+        self.run.wait_for_calls(CALLS).await;
+        self.run.kill(index).await;
+    }
+
+    /// Starts a stopped member after the others have purged the entries that it lacks.
+    async fn start_by_snapshot(&mut self, index: usize, release: Release) {
+        let cluster = &self.run.cluster;
+        let client = cluster.client().await;
+        let ballast = Put::new("ballast", "key", vec![0; 512 << 10]);
+        let lacks = client.write(ballast.clone()).await.expect("put").revision;
+        for other in cluster.running() {
+            wait_for("the log is purged", async || {
+                client.write(ballast.clone()).await.ok()?;
+                (cluster.status(other).await?.purged > lacks).then_some(())
+            })
+            .await;
+        }
+        let installed = |run: &Run| {
+            run.cluster.members()[index]
+                .events("snapshot installed")
+                .len()
+        };
+        let before = installed(&self.run);
+        self.start(index, release).await;
+        assert!(installed(&self.run) > before);
+    }
+
+    /// Replaces all members. While the first one alone has the release, the two others send it a snapshot
+    /// and take over from it. So both cross from one release to the other.
+    async fn roll(&mut self, release: Release) {
+        self.run.kill(0).await;
+        self.start_by_snapshot(0, release).await;
+        self.kill_as_leader(0).await;
+        self.start(0, release).await;
+        self.replace(1, release).await;
+        self.cannot_finish("upgrade_members").await;
+        self.kill_as_leader(2).await;
+        self.start(2, release).await;
+        wait_for_level(&self.run.cluster, 0).await;
+    }
+
+    async fn cannot_finish(&self, step: &str) {
+        let raftctl = self.raftctl(New, 0);
+        wait_for_step(&raftctl, step).await;
+        assert_eq!(raftctl.run(&["upgrade", "finish", "--yes"]).code, 4);
+        let client = self.run.cluster.client().await;
+        let error = client.finish_upgrade(1).await.expect_err("an old member");
+        assert!(
+            matches!(
+                error.code(),
+                ErrorCode::UpgradeBlocked | ErrorCode::UpgradeRequired
+            ),
+            "{error}"
+        );
+    }
+
+    async fn old_daemons_are_locked_out(&mut self) {
+        self.stop(2).await;
+        let member = self.run.cluster.member(2);
+        member.set_program(Old.program("raftnoded"));
+        let (code, stderr) = member.refused().await;
+        assert!(
+            code == Some(3) && stderr.contains("run the newer program"),
+            "{stderr}"
+        );
+        self.start_by_snapshot(2, New).await;
+
+        let cluster = &mut self.run.cluster;
+        let peer = cluster.members()[0].peer().to_owned();
+        let joining = cluster.add(&["--join", &peer]);
+        cluster
+            .member(joining)
+            .set_program(Old.program("raftnoded"));
+        let (_, stderr) = cluster.member(joining).refused().await;
+        assert!(stderr.contains("upgrade it first"), "{stderr}");
+
+        let waiting = cluster.add(&["--wait"]);
+        let node = cluster.member(waiting);
+        node.set_program(Old.program("raftnoded"));
+        node.start();
+        let address = node.peer().to_owned();
+        let raftctl = self.raftctl(Old, 0);
+        wait_for("the old raftctl shows a new error", async || {
+            let added = raftctl.run(&["members", "add", &address, "--yes"]);
+            added.stderr.contains("upgrade it first").then_some(())
+        })
+        .await;
+        self.run.cluster.member(waiting).kill();
+    }
+}
+
+async fn upgrade(store: &'static str, closed: bool) {
+    let mut plan = Plan::new(store);
+    "make test-upgrade".clone_into(&mut plan.command);
+    let mut cluster = Cluster::prepare(3, &plan.arguments());
+    if closed {
+        cluster.close();
+    }
+    for member in cluster.members_mut() {
+        member.set_program(Old.program("raftnoded"));
+    }
+    let run = Run::start_prepared(cluster, plan).await;
+    let mut upgrade = Upgrade { run, count: 0 };
+    upgrade.check().await;
+    upgrade.cannot_finish("none").await;
+    for release in [New, Old, New] {
+        upgrade.roll(release).await;
+    }
+
+    let (old, new) = (upgrade.raftctl(Old, 0), upgrade.raftctl(New, 0));
+    wait_for("the old raftctl names the next step", async || {
+        let status = old.run(&["-o", "json", "status"]).text();
+        status.contains("raftctl upgrade finish").then_some(())
+    })
+    .await;
+    let finished = new.run(&["upgrade", "finish", "--yes"]);
+    assert_eq!(finished.code, 0, "{finished:?}");
+    wait_for_level(&upgrade.run.cluster, 1).await;
+    upgrade.kill_as_leader(1).await;
+    upgrade.start(1, New).await;
+
+    let file = upgrade.run.cluster.directory().join("backup.snap");
+    let saved = old.run(&["snapshot", "save", &file.display().to_string()]);
+    assert_eq!(saved.code, 0, "{saved:?}");
+    upgrade.old_daemons_are_locked_out().await;
+    upgrade.run.finish(20 * CALLS).await;
+}
+
+macro_rules! upgrades {
+    ($($name:ident: $store:literal, $closed:literal;)*) => {$(
+        #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+        #[ignore = "needs the previous release: make test-upgrade"]
+        async fn $name() {
+            upgrade($store, $closed).await;
+        }
+    )*};
+}
+
+upgrades! {
+    memory_open: "memory", false;
+    memory_closed: "memory", true;
+    rocksdb_open: "rocksdb", false;
+    rocksdb_closed: "rocksdb", true;
+}
+
+#[tokio::test]
+#[ignore = "needs the previous release: make test-upgrade"]
+async fn a_cluster_with_an_old_founder_starts_at_level_0() {
+    let mut cluster = Cluster::prepare(3, &[]);
+    cluster.member(1).set_program(Old.program("raftnoded"));
+    cluster.start_all();
+    let client = cluster.client().await;
+    client
+        .write(Put::new("default", "a", "1"))
+        .await
+        .expect("put");
+    cluster.assert_replicas_equal("default").await;
+    wait_for_level(&cluster, 0).await;
+}
