@@ -20,7 +20,7 @@
 //!
 //! - A converted entry depends only on the log up to it. So a member may get it from any other.
 //! - Applying a converted entry to a converted state gives the conversion of the next old state. So
-//!   the members may have snapshots at different indexes. [`sweep`] handles the one exception.
+//!   the members may have snapshots at different indexes. [`mod@sweep`] handles the one exception.
 //! - The old files are never changed or deleted.
 //!
 //! # Caveats
