@@ -3,7 +3,7 @@
 use std::fs;
 
 use common::{
-    transport::{Hello, HelloReply, LATEST_PROTOCOL, PROTOCOL_VERSION, Service},
+    transport::{Hello, HelloReply, LATEST_PROTOCOL, Service},
     types::{FeatureLevel, Put},
 };
 use serde_json::Value;
@@ -189,11 +189,9 @@ async fn an_interrupted_finish_is_reported_and_resumes() {
 #[tokio::test]
 async fn a_connection_has_the_lower_version_of_both_sides() {
     let cluster = Cluster::single(&[]).await;
-    for (protocol, expected) in [
-        (PROTOCOL_VERSION, PROTOCOL_VERSION),
-        (LATEST_PROTOCOL + 1, LATEST_PROTOCOL),
-    ] {
+    for (protocol, expected) in [(8, 8), (LATEST_PROTOCOL + 1, LATEST_PROTOCOL)] {
         let hello = Hello {
+            magic: u32::from_be_bytes(*b"RNC1"),
             protocol,
             ..Hello::new(Service::Data, true)
         };

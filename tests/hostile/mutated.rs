@@ -81,7 +81,7 @@ fn send(address: &str, stream: &[u8], mutator: &mut Mutator) {
 /// purpose, cluster, sender, incarnation, receiver and channel.
 fn snapshot_greeting(cluster_id: &str) -> Vec<u8> {
     let cluster_id = u128::from_str_radix(cluster_id, 16).expect("cluster id");
-    let (magic, protocol, purpose, channel) = (0x524e_5031_u32, 2_u32, 0_u32, 2_u32);
+    let (magic, protocol, purpose, channel) = (0x524e_5031_u32, 5_u32, 0_u32, 2_u32);
     let (from, incarnation, to) = (9_u64, 7_u64, 1_u64);
     let mut bytes = BytesMut::new();
     let greeting = (

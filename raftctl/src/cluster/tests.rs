@@ -84,7 +84,7 @@ pub(crate) fn survey(statuses: Vec<MemberStatus>, down: &[u64]) -> Survey {
     assemble(replies).unwrap()
 }
 
-fn all_well() -> Vec<MemberStatus> {
+pub(super) fn all_well() -> Vec<MemberStatus> {
     vec![
         status(2, Role::Leader, Some(2)),
         status(1, Role::Follower, Some(2)),

@@ -350,6 +350,23 @@ fn namespaces() -> Vec<NamespaceInfo> {
 }
 
 #[test]
+fn an_upgrade_shows_its_level_and_next_step() {
+    test(|it| {
+        let mut details = common::types::MemberDetails::default();
+        details.supported_level = 1;
+        for status in statuses() {
+            let monitor = &mut it.dashboard.context.monitor;
+            monitor.set_details(&status.client_address, details.clone());
+        }
+        it.work();
+        it.shows("upgrading");
+        it.press("2");
+        it.shows("run `raftctl upgrade finish`");
+        it.shows("0, supports 1");
+    });
+}
+
+#[test]
 fn the_cluster_under_load() {
     test(|it| {
         it.snapshot("connecting");

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use common::{BloomFilter, HyperLogLog, snapshot::SnapshotEncoder, types::*};
+use common::{BloomFilter, HyperLogLog, protocol::Command, snapshot::SnapshotEncoder, types::*};
 use fuzzing::Answer;
 
 use super::*;

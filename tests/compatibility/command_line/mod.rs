@@ -10,7 +10,7 @@
 //! To add a release, copy the folder of the last one, add the new commands to its scripts, and run:
 //!
 //! ```text
-//! RAFTNODE_RELEASE=NAME RAFTNODE_PROGRAMS=/folder/of/its/programs \
+//! RECORD_RELEASE=NAME RECORD_PROGRAMS=/folder/of/its/programs \
 //!     cargo test --workspace --test tests -- --ignored command_line::record
 //! ```
 
@@ -62,8 +62,8 @@ async fn fields_columns_and_exit_codes_remain() {
 #[tokio::test]
 #[ignore = "writes fixtures, and needs the programs of a release"]
 async fn record() {
-    let release = env::var("RAFTNODE_RELEASE").expect("RAFTNODE_RELEASE names the release");
-    let programs = env::var("RAFTNODE_PROGRAMS").expect("RAFTNODE_PROGRAMS names a folder");
+    let release = env::var("RECORD_RELEASE").expect("RECORD_RELEASE names the release");
+    let programs = env::var("RECORD_PROGRAMS").expect("RECORD_PROGRAMS names a folder");
     let programs = fs::canonicalize(programs).expect("folder of the programs");
     let folder = Path::new(FIXTURES).join(release).join("cli");
     let syntax = facts::text(&syntax::observe(&programs));

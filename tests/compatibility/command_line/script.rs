@@ -69,7 +69,7 @@ impl Shell {
         let mut variables = Vec::new();
         for (number, member) in (1..).zip(cluster.members_mut()) {
             member.forget_settings();
-            member.set_program(text(&programs.join("raftnoded")).leak());
+            member.set_program(programs.join("raftnoded"));
             variables.push((format!("N{number}"), member.client().to_owned()));
             variables.push((format!("P{number}"), member.peer().to_owned()));
         }

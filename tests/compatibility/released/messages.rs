@@ -8,6 +8,7 @@ use std::{
 use bytes::BytesMut;
 use common::{
     api::{ControlRequest, ControlResponse, DataRequest, DataResponse},
+    protocol,
     transport::{Hello, HelloReply, MAX_REPLY_BYTES, MessageCodec, Wire},
     types::Latencies,
 };
@@ -17,7 +18,7 @@ use serde_json::json;
 use tarpc::{ClientMessage, Request, Response, ServerError};
 use tokio_util::codec::{Decoder, Encoder};
 
-use crate::cluster::{Cluster, greet, within};
+use crate::cluster::within;
 
 /// The id of all requests.
 const ID: u64 = 300;
@@ -118,12 +119,16 @@ fn handshakes_keep_their_bytes() {
 
 #[test]
 fn requests_keep_their_bytes() {
+    check_requests::<protocol::DataRequest>("data-request");
+    check_requests::<protocol::ControlRequest>("control-request");
     check_requests::<DataRequest>("data-request");
     check_requests::<ControlRequest>("control-request");
 }
 
 #[test]
 fn responses_keep_their_bytes() {
+    check_responses::<protocol::DataResponse>("data-response");
+    check_responses::<protocol::ControlResponse>("control-response");
     check_responses::<DataResponse>("data-response");
     check_responses::<ControlResponse>("control-response");
 }
@@ -137,22 +142,4 @@ fn timeouts_are_in_milliseconds() {
     };
     let read_at = request.context.deadline - Duration::from_millis(100);
     assert!((before..=Instant::now()).contains(&read_at));
-}
-
-#[tokio::test]
-async fn a_member_welcomes_protocol_8() {
-    let cluster = Cluster::single(&[]).await;
-    for hello in variants::<Hello>() {
-        let hello = Hello {
-            magic: u32::from_be_bytes(*b"RNC1"),
-            protocol: 8,
-            member: None,
-            ..hello
-        };
-        let (_, reply) = greet(cluster.address(0), hello).await.expect("reply");
-        assert!(
-            matches!(&reply, HelloReply::Welcome(welcome) if welcome.protocol == 8),
-            "{reply:?}"
-        );
-    }
 }

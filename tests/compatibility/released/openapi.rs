@@ -57,6 +57,15 @@ fn expand(document: &Value, name: &str, value: &Value) -> Value {
         Value::Array(items) => items
             .iter()
             .map(|item| expand(document, "", item))
+            .flat_map(|item| match item["allOf"].as_array() {
+                // Nesting does not change what the parts require.
+                Some(parts)
+                    if name == "allOf" && item.as_object().is_some_and(|it| it.len() == 1) =>
+                {
+                    parts.clone()
+                }
+                _ => vec![item],
+            })
             .collect(),
         _ => value.clone(),
     }

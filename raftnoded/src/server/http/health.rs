@@ -17,7 +17,9 @@ use crate::{metrics::CONTENT_TYPE, service::Identity};
 
 /// A member, its state and its feature levels.
 #[derive(Serialize, ToSchema)]
+#[schema(as = Member)]
 struct Status<'a> {
+    #[schema(inline)]
     #[serde(flatten)]
     member: json::Member<'a>,
     #[serde(flatten)]

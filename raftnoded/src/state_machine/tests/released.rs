@@ -43,7 +43,12 @@ impl Input {
             max_value_bytes: 10_000,
         });
         let mut entry = match self.command {
-            Some(command) => encode(&command, self.tag, policy, self.author.unwrap_or_default()),
+            Some(command) => encode(
+                &command.into(),
+                self.tag,
+                policy,
+                self.author.unwrap_or_default(),
+            ),
             None => self.upkeep.expect("a command or upkeep").encode(),
         };
         stamp(&mut entry, self.now, EPOCH + self.now);
@@ -61,6 +66,7 @@ fn apply(
     let reply = applier
         .apply(index, Proposal::decode(entry).unwrap())
         .unwrap();
+    let reply = reply.map(|outcome| outcome.into_public().unwrap());
     (reply, applier.finish(None))
 }
 
