@@ -4,7 +4,7 @@
 //! are no prohibitions: a request needs one grant that covers it.
 //!
 //! Released clients reject unknown kinds of grants. So a new right is a known grant for a reserved scope,
-//! such as `write:.name`: no namespace starts with a dot.
+//! such as `write:.name`: no namespace starts with a dot, and `*` does not cover such a name.
 
 use std::{
     fmt::{self, Display},
@@ -36,6 +36,7 @@ impl Scope {
     /// Returns whether the scope has all keys with this prefix.
     pub fn covers(&self, namespace: &str, prefix: &[u8]) -> bool {
         let is_inside = match self.namespace.strip_suffix('*') {
+            Some("") => !namespace.starts_with('.'),
             Some(start) => namespace.starts_with(start),
             None => namespace == self.namespace,
         };

@@ -2,7 +2,7 @@ use super::*;
 use crate::{
     Error,
     transport::{LATEST_PROTOCOL, PROTOCOL_VERSION},
-    types::{Grant, MemberDetails},
+    types::{Grant, MemberDetails, Scope},
 };
 
 #[test]
@@ -34,4 +34,6 @@ fn a_grant_can_name_a_reserved_scope() {
     let text = "write:.channels/news";
     let grant: Grant = postcard::from_bytes(&postcard::to_stdvec(text).unwrap()).unwrap();
     assert_eq!(grant.to_string(), text);
+    assert!(matches!(grant, Grant::Write(scope) if scope.covers(".channels", b"news")));
+    assert!(!Scope::from("*").covers(".channels", b"news"));
 }

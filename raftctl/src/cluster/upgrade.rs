@@ -26,6 +26,10 @@ pub(crate) struct Upgrade {
 }
 
 impl Upgrade {
+    pub(crate) fn is_in_progress(&self) -> bool {
+        self.level < self.target
+    }
+
     pub(crate) fn advice(&self) -> Option<String> {
         Some(match &self.next {
             NextStep::None => return None,
@@ -41,18 +45,18 @@ impl Upgrade {
 
     /// Returns "feature level 0 of 1", or "feature level 1" without an upgrade.
     pub(crate) fn words(&self) -> String {
-        match self.next {
-            NextStep::None => format!("feature level {}", self.level),
-            _ => format!("feature level {} of {}", self.level, self.target),
+        match self.is_in_progress() {
+            false => format!("feature level {}", self.level),
+            true => format!("feature level {} of {}", self.level, self.target),
         }
     }
 
     pub(crate) fn finding(&self) -> Option<Finding> {
-        Some(Finding {
+        self.is_in_progress().then(|| Finding {
             weight: Weight::Notice,
             member: None,
             what: format!("an upgrade is in progress, at {}", self.words()),
-            help: Some(self.advice()?),
+            help: self.advice(),
         })
     }
 
@@ -83,11 +87,11 @@ impl Survey {
             (!names.is_empty()).then(|| names.join(", "))
         };
         let is_old = |it: &MemberDetails| it.supported_level < target;
-        let next = if level >= target {
-            NextStep::None
-        } else if let Some(down) = names(&|seen| !seen.is_up()) {
+        let next = if let Some(down) = names(&|seen| !seen.is_up()) {
             // To stop a second member could cost the quorum.
             NextStep::StartMembers(down)
+        } else if level >= target {
+            NextStep::None
         } else if let Some(old) = names(&|seen| seen.details.as_ref().is_none_or(is_old)) {
             NextStep::UpgradeMembers(old)
         } else {
@@ -130,6 +134,7 @@ mod tests {
         );
         assert_eq!(next(0, &[0, 1]), NextStep::StartMembers("n3".into()));
         assert_eq!(next(0, &[1, 1, 1]), NextStep::Finish);
-        assert_eq!(next(1, &[1, 1]), NextStep::None);
+        assert_eq!(next(1, &[1, 1, 1]), NextStep::None);
+        assert_eq!(next(0, &[0, 0]), NextStep::StartMembers("n3".into()));
     }
 }

@@ -161,7 +161,7 @@ fn summary(cluster: &Survey) -> Record {
         .json("term", Value::Id(cluster.term))
         .json("commit", Value::Id(cluster.commit))
         .json("quorum", quorum)
-        .extend(cluster.upgrade().record())
+        .json("upgrade", json!(cluster.upgrade().record()))
         .json("findings", findings)
 }
 

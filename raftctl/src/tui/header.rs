@@ -128,7 +128,7 @@ fn facts(context: &Context) -> Vec<HeaderPart> {
         ));
         facts.extend(problems(context, survey));
         let upgrade = survey.upgrade();
-        if upgrade.level < upgrade.target {
+        if upgrade.is_in_progress() {
             let long = format!("upgrading, level {} of {}", upgrade.level, upgrade.target);
             facts.push(fact(4, theme::WARNING, long, "upgrading"));
         }

@@ -61,7 +61,7 @@ pub(super) struct Levels {
     step: Mutex<Option<UpgradeStep>>,
     /// Why this member last failed to resume an upgrade.
     failure: Mutex<Option<String>>,
-    /// Cancelled when the first attempt to resume has ended.
+    /// Cancelled when the first attempt to resume has ended, or when this member need not make one.
     attempted: CancellationToken,
 }
 
@@ -115,6 +115,12 @@ impl Consensus {
             let waited = tokio::time::timeout_at(until.into(), attempted).await;
             waited.map_err(|_| ProposeError::NoQuorum)?;
         }
+        if state_machine::level_of(&entry) > self.level() {
+            // A new leader may not have applied the level yet.
+            self.confirm_leadership()
+                .await
+                .map_err(ProposeError::Rejected)?;
+        }
         let _turn = match check_entry(&entry, self.level()).map_err(ProposeError::Rejected)? {
             Some(level) => Some(
                 self.prepare_members(level)
@@ -132,9 +138,14 @@ impl Consensus {
         let turn = self.turn(what.clone()).await?;
         self.confirm_leadership().await?;
         let others = self.other_members();
-        nodes::require(self.keys(), &others, level).await?;
+        nodes::probe(self.keys(), &others, level).await?;
+        // This directory comes first, so that the leader reports a failure and resumes.
         let required = nodes::require_here(&self.levels.required, level).await;
         required.map_err(|reason| Error::StorageFailed { reason })?;
+        let required = nodes::require(self.keys(), &others, level).await;
+        required.map_err(|obstacle| Error::UpgradeBlocked {
+            reason: format!("some members can no longer go back, and {obstacle}"),
+        })?;
         // Another leader may have added a node. From now on, every leader checks new nodes.
         self.confirm_leadership().await?;
         match self.other_members() == others {
@@ -171,6 +182,9 @@ impl Consensus {
         let _attempted = levels.attempted.drop_guard_ref();
         while self.is_running() {
             let (leader, level) = (self.leadership.leader(), self.level());
+            if self.is_at_level(0) || leader.is_some_and(|id| id != self.id.node) {
+                levels.attempted.cancel();
+            }
             // A founder that restarts before it has noted its cluster has lost the requirement.
             let mut result = nodes::require_here(&levels.required, level).await;
             let mut step = None;

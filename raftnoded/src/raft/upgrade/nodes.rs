@@ -68,7 +68,10 @@ pub(super) async fn probe(
     level: FeatureLevel,
 ) -> Result<(), Obstacle> {
     let asking = nodes.iter().map(|node| ask(keys, node, level, false));
-    join_all(asking).await.into_iter().collect()
+    let obstacles = join_all(asking).await.into_iter().filter_map(Result::err);
+    // An operator must start a missing node before stopping an outdated one.
+    let first = obstacles.min_by_key(|it| matches!(it, Obstacle::Outdated { .. }));
+    first.map_or(Ok(()), Err)
 }
 
 /// Makes the data directories of all nodes require a level, if all support it.
