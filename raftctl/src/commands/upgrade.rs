@@ -1,6 +1,6 @@
 //! `raftctl upgrade`: shows and finishes a rolling upgrade.
 
-use common::{ErrorCode, types::FeatureLevel};
+use common::{Error, ErrorCode, types::FeatureLevel};
 use serde_json::json;
 
 use super::Session;
@@ -89,12 +89,15 @@ async fn finish(cluster: &Survey, session: &Session) -> Result<(), Failure> {
         NextStep::UpgradeMembers(_) => "not all members run the new release",
         NextStep::Finish => {
             let effect = format!(
-                "this raises the feature level from {} to {}, and no member can go back to the previous release",
+                "this raises the feature level from {} to {} and locks out the previous release",
                 upgrade.level, upgrade.target
             );
             session.prompt.confirm(effect).await?;
             let client = session.connect().await?;
-            let level = client.finish_upgrade(upgrade.target).await?;
+            let level = client
+                .finish_upgrade(upgrade.target)
+                .await
+                .map_err(failure)?;
             return output.done_as(&record(level), format!("feature level {level}"));
         }
     };
@@ -104,4 +107,14 @@ async fn finish(cluster: &Survey, session: &Session) -> Result<(), Failure> {
         .unwrap_or_else(|| "upgrade the members first, one at a time".to_owned());
     let code = ErrorCode::UpgradeBlocked.as_str();
     Err(Failure::new(Exit::PRECONDITION, code, message).with_hint(hint))
+}
+
+/// Replaces the usual advice for an unknown outcome, which warns against a retry.
+fn failure(error: Error) -> Failure {
+    let Error::OutcomeUnknown { reason } = &error else {
+        return error.into();
+    };
+    let message = format!("the upgrade may not have finished: {reason}");
+    Failure::new(Exit::TIMEOUT, error.code().as_str(), message)
+        .with_hint("`raftctl upgrade status` shows the next step; this command is safe to repeat")
 }
