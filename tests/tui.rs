@@ -20,11 +20,14 @@ fn quit(mut screen: Screen) {
 /// Closes a dialog or the help. The next key must not follow at once: after an Esc it would be read as
 /// that key with Alt.
 fn close(screen: &mut Screen) {
-    screen.press("\x1b");
-    screen.wait("nothing is open", |screen| {
+    let is_open = |screen: &Screen| {
         let text = screen.text();
-        !text.contains("Esc close") && !text.contains("Cancel")
-    });
+        text.contains("Esc close") || text.contains("Cancel")
+    };
+    // A frame arrives in parts, and its first lines alone look closed.
+    screen.wait("a dialog or the help is open", is_open);
+    screen.press("\x1b");
+    screen.wait("nothing is open", |screen| !is_open(screen));
 }
 
 /// Returns the name of a member.
