@@ -6,7 +6,7 @@ use strum::IntoStaticStr;
 use super::{Finding, MemberReport, Survey, Weight, label};
 use crate::output::Record;
 
-/// What an operator does next. Members are given by their names.
+/// The next step of an upgrade. Members are given by their names.
 #[derive(Clone, Debug, PartialEq, Eq, IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
 pub(crate) enum NextStep {

@@ -29,7 +29,7 @@ use crate::{
 /// The most records in one write to the engine.
 const BATCH_RECORDS: usize = 4096;
 
-/// What a conversion does with client sessions.
+/// Whether a conversion keeps client sessions.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sessions {
     Keep,

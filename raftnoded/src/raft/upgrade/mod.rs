@@ -42,7 +42,7 @@ const PROBE_EVERY: Duration = Duration::from_secs(1);
 /// How long the entry of a resumed upgrade may take to be committed.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What an operator does next.
+/// The next step of an upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantArray)]
 #[strum(serialize_all = "snake_case")]
 pub enum UpgradeStep {
@@ -52,7 +52,7 @@ pub enum UpgradeStep {
     Finish,
 }
 
-/// What a member knows about feature levels.
+/// The upgrade state of this member.
 pub(super) struct Levels {
     required: Arc<dyn RequiredLevel>,
     /// The level of the state when it was last read. It never falls.
