@@ -2,11 +2,12 @@
 
 use std::{fmt, time::Duration};
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
     protocol::WITH_LEVELS,
-    types::{Grant, Leader, NodeId, Rejection, Revision},
+    types::{Grant, Leader, Moment, NodeId, Rejection, Revision},
 };
 
 /// Why a request failed.
@@ -215,6 +216,58 @@ pub enum Error {
         /// Which node, and what to do next.
         reason: String,
     },
+    /// The history of the namespace is off.
+    #[error("namespace {namespace:?} keeps no history")]
+    NoHistory {
+        /// The namespace.
+        namespace: String,
+    },
+    /// The history does not reach back that far, or the requested state is in the future.
+    #[error("{} {}; namespace {namespace:?} has revisions {oldest} to {newest}", moment(*.wanted), if *.is_future { "is in the future" } else { "is before the history" })]
+    RevisionUnavailable {
+        /// The namespace.
+        namespace: String,
+        /// The requested state. An undo needs the one before its revision.
+        wanted: Moment,
+        /// Whether that state is in the future.
+        is_future: bool,
+        /// The oldest revision that can be read.
+        oldest: Revision,
+        /// The oldest date that can be read, in milliseconds since 1970.
+        since_ms: u64,
+        /// The current revision.
+        newest: Revision,
+    },
+    /// A past value was purged, or belongs to a sketch.
+    #[error("the value that revision {revision} gave to {} in namespace {namespace:?} is not kept: it was purged, or is a sketch", .key.escape_ascii())]
+    ValueNotKept {
+        /// The namespace.
+        namespace: String,
+        /// The key.
+        key: Bytes,
+        /// The revision that wrote the value.
+        revision: Revision,
+    },
+    /// An undo would overwrite a later change. Nothing was changed.
+    #[error("revision {undone} cannot be undone, because revision {later} changed {} in namespace {namespace:?} again; nothing was changed", .key.escape_ascii())]
+    UndoConflict {
+        /// The namespace.
+        namespace: String,
+        /// The first key that was changed again.
+        key: Bytes,
+        /// The revision to undo.
+        undone: Revision,
+        /// The revision of the later change.
+        later: Revision,
+    },
+    /// The history has no change to undo.
+    #[error("the history of namespace {namespace:?} has no such change{}; nothing was changed", .revision.map_or_else(String::new, |it| format!(" in revision {it}")))]
+    ChangeNotFound {
+        /// The namespace.
+        namespace: String,
+        /// The revision, if the request named one.
+        revision: Option<Revision>,
+    },
 }
 
 macro_rules! codes {
@@ -284,6 +337,10 @@ codes! {
     Internal "internal",
     UpgradeRequired "upgrade_required",
     UpgradeBlocked "upgrade_blocked",
+    NoHistory "no_history",
+    FutureRevision "future_revision",
+    UndoConflict "undo_conflict",
+    ChangeNotFound "change_not_found",
 }
 
 impl fmt::Display for ErrorCode {
@@ -334,6 +391,13 @@ impl Error {
             Self::Internal { .. } => ErrorCode::Internal,
             Self::UpgradeRequired { .. } => ErrorCode::UpgradeRequired,
             Self::UpgradeBlocked { .. } => ErrorCode::UpgradeBlocked,
+            Self::NoHistory { .. } => ErrorCode::NoHistory,
+            Self::RevisionUnavailable {
+                is_future: true, ..
+            } => ErrorCode::FutureRevision,
+            Self::RevisionUnavailable { .. } | Self::ValueNotKept { .. } => ErrorCode::Compacted,
+            Self::UndoConflict { .. } => ErrorCode::UndoConflict,
+            Self::ChangeNotFound { .. } => ErrorCode::ChangeNotFound,
         }
     }
 
@@ -341,7 +405,13 @@ impl Error {
     /// There is no wildcard, so a new error cannot be forgotten.
     pub(crate) fn downgrade(self, protocol: u32) -> Self {
         match self {
-            Self::UpgradeRequired { .. } | Self::UpgradeBlocked { .. } => match protocol {
+            Self::UpgradeRequired { .. }
+            | Self::UpgradeBlocked { .. }
+            | Self::NoHistory { .. }
+            | Self::RevisionUnavailable { .. }
+            | Self::ValueNotKept { .. }
+            | Self::UndoConflict { .. }
+            | Self::ChangeNotFound { .. } => match protocol {
                 WITH_LEVELS.. => self,
                 _ => Self::Invalid {
                     message: self.to_string(),
@@ -381,6 +451,12 @@ impl Error {
     pub(crate) fn is_attempt_error(&self) -> bool {
         match self {
             Self::Rejected(rejection) => rejection.is_tag_error(),
+            // The state machine returns these, too.
+            Self::NoHistory { .. }
+            | Self::RevisionUnavailable { .. }
+            | Self::ValueNotKept { .. }
+            | Self::UndoConflict { .. }
+            | Self::ChangeNotFound { .. } => false,
             error => !error.is_retryable(),
         }
     }
@@ -419,6 +495,13 @@ fn quoted(grant: &Grant) -> String {
     match text.chars().all(is_plain) {
         true => text,
         false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}
+
+fn moment(moment: Moment) -> String {
+    match moment {
+        Moment::Revision(revision) => format!("revision {revision}"),
+        Moment::Date(_) => "the requested time".to_owned(),
     }
 }
 

@@ -29,7 +29,7 @@
 //!
 //! - [`Client`] finds the members, follows the leader and retries. It manages namespaces, leases and
 //!   transactions.
-//! - [`Namespace`](client::Namespace) has the methods for keys, watches, locks and elections.
+//! - [`Namespace`](client::Namespace) has the methods for keys, their history, watches, locks and elections.
 //! - [`Command`] and [`Query`](types::Query) are writes and reads as values. Send them with
 //!   [`Client::write`] and [`Client::read`].
 //! - [`HyperLogLog`] counts distinct elements, and [`BloomFilter`] describes filters.
@@ -39,26 +39,26 @@
 //! [`snapshot`] reads and writes backups, [`token`] has the secrets of closed clusters, and `json` has
 //! the types of the HTTP API (feature `json`).
 
-mod access;
 pub mod api;
-mod bloom;
 pub mod client;
-mod command;
 mod error;
-mod hyperloglog;
 #[cfg(feature = "json")]
 pub mod json;
 #[doc(hidden)]
 pub mod protocol;
-mod query;
-mod rejection;
+mod sketch;
 pub mod snapshot;
+#[cfg(feature = "text")]
+#[doc(hidden)]
+pub mod text;
 pub mod token;
 pub mod transport;
 pub mod types;
 
-pub use bloom::{BloomFilter, BloomLayer, MAX_BLOOM_BYTES};
 pub use client::{Client, ClientConfig, connect};
 pub use error::{Error, ErrorCode};
-pub use hyperloglog::HyperLogLog;
+pub use sketch::{
+    bloom::{BloomFilter, BloomLayer, MAX_BLOOM_BYTES},
+    hyperloglog::HyperLogLog,
+};
 pub use types::{Command, Outcome, Rejection};

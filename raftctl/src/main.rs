@@ -2,18 +2,19 @@
 //!
 //! `main` parses the command line, runs one command, and turns its result into an exit code.
 //!
-//! One thread is enough: even `bench` spends its time waiting for the cluster. Whatever blocks, such
+//! One thread is enough: even `bench` spends its time waiting for the cluster. Blocking work, such
 //! as a prompt or a pipe on stdin, runs on a separate thread, so that Ctrl-C always works.
+//!
+//! A module imports only from those after it: [`cli`] and [`commands`], which know each other, then [`tui`],
+//! [`cluster`], [`formats`], [`connection`], [`system`] and [`output`].
 
-mod access;
 mod cli;
 mod cluster;
 mod commands;
-mod contexts;
-mod editor;
+mod connection;
+mod formats;
 mod output;
-mod prompt;
-mod signals;
+mod system;
 mod tui;
 
 use std::{env, ffi::OsString, process::ExitCode};
@@ -30,13 +31,13 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let arguments: Vec<OsString> = env::args_os().collect();
-    if let Some(exit) = commands::child::run_guard(&arguments) {
+    if let Some(exit) = system::child::run_guard(&arguments) {
         return exit;
     }
     if let Some(exit) = commands::completion::answer::<Cli>(&arguments) {
         return exit;
     }
-    let cli = match Cli::from_arguments(&arguments) {
+    let cli = match connection::local::parse_with_directory(&arguments, Cli::from_arguments) {
         Ok(cli) => cli,
         Err(error) => return not_parsed(&error, &arguments),
     };
@@ -54,19 +55,19 @@ fn run(cli: &Cli) -> Result<(), Failure> {
         .enable_all()
         .build()
         .map_err(|error| Failure::io("cannot start", &error))?;
-    let session = cli.session()?;
+    let invocation = cli.invocation()?;
     let result = runtime.block_on(async {
         tokio::select! {
-            result = cli.run(&session) => result,
-            () = signals::interrupted() => {
-                prompt::restore_terminal();
+            result = cli.run(&invocation) => result,
+            () = system::signals::interrupted() => {
+                system::prompt::restore_terminal();
                 Err(Signal::INT.into())
             }
         }
     });
     // A prompt or a read of stdin may still block a thread.
     runtime.shutdown_background();
-    let flushed = session.output.flush();
+    let flushed = invocation.output.flush();
     match result {
         Ok(()) | Err(Failure::Silent(_)) => flushed.and(result),
         // If stdout is broken, the failure at hand is still the one to report.

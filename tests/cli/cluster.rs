@@ -8,14 +8,14 @@ use std::{
 use common::{transport::LATEST_PROTOCOL, types::MemberStatus};
 
 use super::{put, single};
-use crate::cluster::{Cluster, Raftctl, Slots, finish, free_port};
+use crate::harness::cluster::{Cluster, Raftctl, finish, free_port};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 #[tokio::test]
 async fn namespaces_are_created_described_and_deleted() {
     let (_cluster, raftctl, direct) = single().await;
-    let run = raftctl.run(&["ns", "create", "orders", "-o", "json"]);
+    let run = raftctl.run(&["ns", "create", "orders", "--history", "off", "-o", "json"]);
     assert_eq!((run.code, run.stderr.as_str()), (0, ""));
     let object = &run.objects()[0];
     let id = object["id"].as_str().expect("id").to_owned();
@@ -46,7 +46,8 @@ async fn namespaces_are_created_described_and_deleted() {
              id               {id}\n\
              keys             {keys}\n\
              size             {size}\n\
-             create revision  {at}\n"
+             create revision  {at}\n\
+             history          off\n"
         )
     };
     raftctl
@@ -58,7 +59,9 @@ async fn namespaces_are_created_described_and_deleted() {
         .prints(facts(1, "1.5 KiB"));
     raftctl
         .run(&["ns", "describe", "orders", "-o", "plain"])
-        .prints(format!("orders\t{id}\t1\t1536\t{at}\t-\t-\t-\t-\n"));
+        .prints(format!(
+            "orders\t{id}\t1\t1536\t{at}\t-\t-\t-\t-\t-\t-\t-\t-\t-\n"
+        ));
     let lines = raftctl.run(&["ns", "ls", "-o", "plain"]).text();
     let names: Vec<_> = lines
         .lines()
@@ -67,14 +70,15 @@ async fn namespaces_are_created_described_and_deleted() {
     assert_eq!(names, ["default", "orders"]);
     let table = raftctl.run(&["ns", "ls"]).text();
     assert!(
-        table.starts_with("NAME     ID  KEYS     SIZE  CREATE REVISION\n"),
+        table.starts_with("NAME     ID  KEYS     SIZE  CREATE REVISION  HISTORY\n"),
         "{table}"
     );
 
     raftctl.run(&["ns", "delete", "orders"]).is(
         10,
         "",
-        "error: this deletes namespace \"orders\" and the 1 key in it, which needs confirmation\n\
+        "error: this deletes namespace \"orders\" and the 1 key in it (there is no undo), which \
+         needs confirmation\n\
          hint: add --yes to confirm\n",
     );
     let run = raftctl.run(&["ns", "delete", "orders", "--yes"]);
@@ -308,22 +312,15 @@ fn version_and_completion_work_without_a_cluster() {
 
 #[tokio::test]
 async fn bench_prints_throughput_and_percentiles() {
-    let _alone = Slots::alone();
     let cluster = Cluster::start(&[]).await;
     let raftctl = cluster.raftctl(0);
     for work in ["put", "get", "mixed"] {
-        let run = raftctl.run(&[
-            "bench",
-            work,
-            "--clients",
-            "8",
-            "--connections",
-            "2",
-            "--duration",
-            "1s",
-            "-o",
-            "json",
-        ]);
+        let bench = |options: &str| {
+            let line =
+                format!("bench {work} --keys 1000 --warmup 100ms --duration 500ms {options}");
+            raftctl.run(&line.split(' ').collect::<Vec<_>>())
+        };
+        let run = bench("--clients 8 --connections 2 -o json");
         assert_eq!(
             (run.code, run.stderr.as_str()),
             (0, ""),
@@ -334,7 +331,7 @@ async fn bench_prints_throughput_and_percentiles() {
         for word in ["p50", "p99", "p999"] {
             assert!(text.contains(word), "{work}: {word} is not in {text}");
         }
-        let run = raftctl.run(&["bench", work, "--clients", "2", "--duration", "500ms"]);
+        let run = bench("--clients 2");
         assert_eq!(run.code, 0, "{work}: {}", run.stderr);
         assert!(run.text().contains(" P99"), "{work}: {}", run.text());
     }

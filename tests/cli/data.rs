@@ -3,7 +3,7 @@
 use std::{os::unix::fs::PermissionsExt, path::Path};
 
 use super::{put, revision, single};
-use crate::cluster::{Run, finish, program, wait_for};
+use crate::harness::cluster::{Run, finish, program, wait_for};
 
 /// Parses the JSON error on stderr.
 fn error(run: &Run) -> serde_json::Value {
@@ -204,7 +204,7 @@ async fn quotas_are_enforced_and_can_be_raised() {
     );
     raftctl.run(&["ns", "set", "small", "--max-keys", "1"]).is(
         0,
-        "OK  small  max-keys 1  max-bytes none  max-value none  default-ttl 1h\n",
+        "OK  small  max-keys 1  max-bytes none  max-value none  default-ttl 1h  history off\n",
         "note: small exceeds its limits: only deletes are accepted\n",
     );
     raftctl
@@ -217,7 +217,10 @@ async fn quotas_are_enforced_and_can_be_raised() {
             "--max-bytes",
             "1MiB",
         ])
-        .prints("OK  small  max-keys none  max-bytes 1.0 MiB  max-value none  default-ttl 1h\n");
+        .prints(
+            "OK  small  max-keys none  max-bytes 1.0 MiB  max-value none  \
+             default-ttl 1h  history off\n",
+        );
     raftctl.run(&["-q", "put", "small", "c", "v"]).prints("");
     let nothing = raftctl.run(&["ns", "set", "small"]);
     assert_eq!((nothing.code, nothing.text().as_str()), (2, ""));

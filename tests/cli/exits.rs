@@ -3,7 +3,7 @@
 use common::ErrorCode;
 
 use super::{put, single};
-use crate::cluster::{Cluster, Raftctl, finish, free_port, wait_for};
+use crate::harness::cluster::{Cluster, Raftctl, finish, free_port, wait_for};
 
 #[tokio::test]
 async fn missing_keys_and_namespaces_are_exit_code_3() {
@@ -123,20 +123,16 @@ async fn without_a_majority_only_stale_reads_succeed() {
         status.text()
     );
     assert_eq!(raftctl.run(&["leader", "show"]).code, 6);
-    // A put is rejected (6), or has an unknown outcome (7) if the member still leads. A rejected put
-    // is not applied later.
+    // A member that no longer leads rejects a put, and never applies it.
+    wait_for("the leader steps down", async || {
+        cluster.status(last).await?.leader.is_none().then_some(())
+    })
+    .await;
     let put = raftctl.run(&["--timeout", "2s", "put", "default", "lost", "v"]);
-    assert!(
-        put.code == 6 || put.code == 7,
-        "{}: {}",
-        put.code,
-        put.stderr
-    );
+    assert_eq!(put.code, 6, "{}", put.stderr);
     cluster.start_all();
     cluster.settled().await;
-    if put.code == 6 {
-        assert_eq!(raftctl.run(&["get", "default", "lost"]).code, 3);
-    }
+    assert_eq!(raftctl.run(&["get", "default", "lost"]).code, 3);
 }
 
 #[tokio::test]

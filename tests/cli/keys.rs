@@ -45,9 +45,20 @@ async fn values_come_from_arguments_pipes_and_files() {
         raftctl.run_with_input(&every, &arguments).prints("");
         raftctl.run(&["get", "default", "piped"]).prints(&every);
     }
+    let empty = raftctl.run_with_input(b"", &["put", "default", "nothing"]);
+    let note = "note: standard input is empty, so the value is empty\n";
+    assert_eq!((empty.code, empty.stderr.as_str()), (0, note));
     raftctl
-        .run_with_input(b"", &["-q", "put", "default", "nothing"])
-        .prints("");
+        .run(&[
+            "ls",
+            "default",
+            "--prefix",
+            "noth",
+            "--keys-only",
+            "-o",
+            "plain",
+        ])
+        .prints("nothing\n");
     raftctl.run(&["get", "default", "nothing"]).prints("");
     raftctl
         .run_with_input(b"unread", &["-q", "put", "default", "given", "v"])
@@ -127,9 +138,13 @@ async fn del_prints_a_count_and_needs_confirmation_for_a_prefix() {
     }
     // Each write is one log entry.
     let at = revision(&direct, "d").await;
+    let deleted = |at| format!("OK  deleted 2  revision {at}\n");
+    let offer = |prefix, at| {
+        format!("note: to revert this: raftctl undo default{prefix} --revision {at}\n")
+    };
     raftctl
         .run(&["del", "default", "b", "none", "c"])
-        .prints(format!("OK  deleted 2  revision {}\n", at + 1));
+        .is(0, deleted(at + 1), &offer("", at + 1));
     raftctl
         .run(&["del", "default", "b", "-o", "plain"])
         .prints(format!("0\t{}\n", at + 2));
@@ -152,7 +167,7 @@ async fn del_prints_a_count_and_needs_confirmation_for_a_prefix() {
     raftctl.run(&["count", "default"]).prints("2\n");
     raftctl
         .run(&["del", "default", "--prefix", "a/", "--yes"])
-        .prints(format!("OK  deleted 2  revision {}\n", at + 4));
+        .is(0, deleted(at + 4), &offer(" --prefix a/", at + 4));
     let none = raftctl.run(&["del", "default", "--prefix", "a/"]);
     assert_eq!((none.code, none.stderr.as_str()), (0, ""));
     assert!(

@@ -1,6 +1,9 @@
 //! Adding, removing and replacing members, and transferring leadership.
 
-use crate::cluster::{Cluster, Raftctl, Run, Terminal, wait_for};
+use crate::{
+    harness::cluster::{Cluster, Raftctl, Run, Terminal, free_port, wait_for},
+    security::closed,
+};
 
 /// Starts a node that waits to be added, and returns its index.
 async fn waiting(cluster: &mut Cluster) -> usize {
@@ -137,7 +140,7 @@ async fn a_dead_member_is_replaced_in_one_command() {
 async fn adding_an_unreachable_node_is_exit_code_5() {
     let cluster = Cluster::single(&[]).await;
     let raftctl = cluster.raftctl(0);
-    let nobody = format!("127.0.0.1:{}", crate::cluster::free_port());
+    let nobody = format!("127.0.0.1:{}", crate::harness::cluster::free_port());
     let refused = raftctl.run(&["members", "add", &nobody]);
     assert_eq!((refused.code, refused.text().as_str()), (5, ""));
     let says = format!("error: the node at {nobody} cannot become a member: ");
@@ -242,6 +245,64 @@ async fn leadership_can_be_transferred() {
     assert_ne!(object["to"], *name);
     let status = cluster.status(cluster.leader().await).await;
     assert_eq!(object["term"], status.expect("status").term.to_string());
+}
+
+/// Returns two free addresses with consecutive ports.
+fn consecutive_addresses() -> [String; 2] {
+    let mut ports = std::collections::BTreeSet::new();
+    loop {
+        ports.insert(free_port());
+        if let Some(port) = ports.iter().find(|port| ports.contains(&(*port + 1))) {
+            return [*port, port + 1].map(|port| format!("127.0.0.1:{port}"));
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_closed_cluster_adds_a_node_by_its_port_for_clients() {
+    let mut cluster = closed::start(1, &[]).await;
+    let new = cluster.add(&["--wait"]);
+    let [client, peer] = consecutive_addresses();
+    cluster.move_to(new, &client, &peer);
+    cluster.member(new).start();
+    let added = wait_for("the node is added", async || {
+        // The port for members must be open before the other one is tried.
+        std::net::TcpStream::connect(&peer).ok()?;
+        let run = cluster
+            .raftctl(0)
+            .run(&["members", "add", &client, "-o", "json"]);
+        (run.code == 0).then_some(run)
+    })
+    .await;
+    assert_eq!(added.objects()[0]["peer_address"], peer);
+}
+
+#[tokio::test]
+async fn the_printed_invitation_replaces_a_lost_member() {
+    let mut cluster = closed::start(3, &[]).await;
+    cluster.settled().await;
+    let (leader, lost) = (cluster.leader().await, cluster.follower().await);
+    let name = cluster.members()[lost].name().to_owned();
+    cluster.member(lost).kill();
+    let raftctl = cluster.raftctl(leader);
+    let printed = raftctl
+        .run(&["members", "invite", "--replace", &name])
+        .text();
+    let mut words: Vec<&str> = printed.split_whitespace().collect();
+    // The harness gives the program and the name.
+    let given: Vec<&str> = words.drain(3..5).collect();
+    assert_eq!((words[0], given), ("raftnoded", vec!["--name", &name]));
+    let new = cluster.add(&words[1..]);
+    cluster.member(new).rename(&name);
+    cluster.member(new).start();
+    wait_for("the new node has the place of the old one", async || {
+        let members = cluster.status(leader).await?.members;
+        let has_new = members
+            .iter()
+            .any(|it| it.client_address == cluster.address(new) && it.voter);
+        (has_new && members.len() == 3).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Membership changes that are rejected or need confirmation.
 
 use super::single;
-use crate::cluster::{Cluster, free_port, wait_for};
+use crate::harness::cluster::{Cluster, free_port, wait_for};
 
 #[tokio::test]
 async fn without_a_terminal_a_destructive_change_needs_yes() {
@@ -156,4 +156,5 @@ async fn without_a_quorum_the_membership_does_not_change() {
         assert_eq!((run.code, run.text().as_str()), (6, ""), "{}", run.stderr);
         assert!(run.stderr.contains("error: no leader: "), "{}", run.stderr);
     }
+    assert_eq!(cluster.status(last).await.expect("status").members.len(), 3);
 }

@@ -3,13 +3,13 @@
 use std::fs;
 
 use common::{
-    protocol::{Command, DataClient, Outcome},
-    transport::{Hello, HelloReply, LATEST_PROTOCOL, MAX_REPLY_BYTES, Service, reframe},
+    protocol::{Command, Outcome},
+    transport::{Hello, HelloReply, LATEST_PROTOCOL, Service},
     types::{FeatureLevel, Put},
 };
 use serde_json::Value;
 
-use crate::cluster::{
+use crate::harness::cluster::{
     Cluster, DEFAULT_TIMEOUT, Member, Raftctl, daemon, finish, greet, wait_for, within,
 };
 
@@ -192,12 +192,7 @@ async fn an_interrupted_finish_is_reported_and_resumes() {
 #[tokio::test]
 async fn a_follower_forwards_the_finish() {
     let cluster = at_level_0(false).await;
-    let hello = Hello {
-        protocol: LATEST_PROTOCOL,
-        ..Hello::new(Service::Data, false)
-    };
-    let (connection, _) = greet(cluster.address(1), hello).await.expect("reply");
-    let data = DataClient::new(Default::default(), reframe(connection, MAX_REPLY_BYTES)).spawn();
+    let data = cluster.latest(1).await;
     let reply = data.write(within(DEFAULT_TIMEOUT), None, None, Command::RaiseLevel(1));
     assert_eq!(reply.await.expect("reply"), Ok(Outcome::Level(1)));
     wait_for_level(&cluster, 1).await;

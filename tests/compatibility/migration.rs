@@ -8,9 +8,9 @@ use std::{
 
 use common::types::{Consistency, List, ListLeases, ListNamespaces};
 
-use crate::{
+use crate::harness::{
     cluster::{Cluster, DEFAULT_TIMEOUT, Run, daemon, finish, wait_for},
-    scenario::state,
+    run::state,
 };
 
 /// Prepares members with their recorded directories. Also returns the folder with the other files.

@@ -8,9 +8,9 @@ use common::{
 };
 
 use super::levels::{wait_for_level, wait_for_step};
-use crate::{
+use crate::harness::{
     cluster::{Cluster, Raftctl, program, wait_for},
-    scenario::{Plan, Run},
+    run::{Plan, Run},
 };
 
 /// Acknowledged calls between two steps.

@@ -9,10 +9,11 @@ use common::{
 };
 
 use super::failpoints::promote;
-use crate::{
+use crate::harness::{
     cluster::wait_at_most,
     faults::clocks::WallClock,
-    scenario::{Plan, Run},
+    run::{Plan, Run},
+    skip,
 };
 
 /// The wall clock of a member is changed.
@@ -88,7 +89,7 @@ async fn s13_clock_is_changed(store: &'static str) {
     let mut clock = match WallClock::of(&mut cluster, shifted) {
         Ok(clock) => clock,
         Err(why) => {
-            eprintln!("SKIPPED: scenario 13, changed clocks: {why}");
+            skip(format!("scenario 13, changed clocks: {why}"));
             return;
         }
     };
@@ -112,4 +113,4 @@ async fn s13_clock_is_changed(store: &'static str) {
     run.finish(300).await;
 }
 
-on_both_stores!(s13_clock_is_changed);
+scenario!(s13_clock_is_changed);

@@ -24,13 +24,13 @@ use common::{
 };
 use rand::RngExt;
 
-use crate::{
+use crate::harness::{
     cluster::{client_of, copy_directory, wait_for},
     faults::disks::{
         log::Segment,
         sections::{self, flip},
     },
-    scenario::{Plan, Run},
+    run::{Plan, Run},
 };
 
 /// Number of acknowledged calls between two faults.
@@ -360,4 +360,4 @@ async fn s10_files_are_damaged(store: &'static str) {
     member.run.finish(10 * CALLS).await;
 }
 
-on_both_stores!(s10_files_are_damaged);
+scenario!(s10_files_are_damaged);

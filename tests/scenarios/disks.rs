@@ -5,10 +5,10 @@ use std::time::Duration;
 use common::{Error, types::Put};
 use rand::seq::SliceRandom;
 
-use crate::{
+use crate::harness::{
     cluster::wait_for,
     faults::disks::Disks,
-    scenario::{Plan, Run},
+    run::{Plan, Run},
 };
 
 /// Number of acknowledged calls between two faults.
@@ -130,6 +130,6 @@ async fn refused(run: &Run) {
     .await;
 }
 
-on_both_stores!(s06_power_is_cut);
+scenario!(s06_power_is_cut);
 
-on_both_stores!(s09_disks_are_full);
+scenario!(s09_disks_are_full);

@@ -11,10 +11,10 @@ use common::{
 use rand::RngExt;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::{
+use crate::harness::{
     cluster::wait_for,
     faults::failpoints::{UNSYNCED, is_killed, set_all},
-    scenario::{Plan, Run},
+    run::{Plan, Run},
 };
 
 const SYNC_FAILS: &str = "EIO from fdatasync";
@@ -213,6 +213,6 @@ async fn s08_log_sync_fails(store: &'static str) {
     run.finish(500).await;
 }
 
-on_both_stores!(s08_log_sync_fails);
+scenario!(s08_log_sync_fails);
 
-on_both_stores!(s14_killed_at_failpoints);
+scenario!(s14_killed_at_failpoints);

@@ -3,9 +3,9 @@
 
 use common::types::Put;
 
-use crate::{
+use crate::harness::{
     cluster::{DEFAULT_TIMEOUT, wait_at_most, wait_for},
-    scenario::{Plan, Run},
+    run::{Plan, Run},
 };
 
 /// Number of acknowledged calls before the cut.
@@ -96,4 +96,4 @@ async fn s11_killed_while_installing_a_snapshot(store: &'static str) {
     run.finish(300).await;
 }
 
-on_both_stores!(s11_killed_while_installing_a_snapshot);
+scenario!(s11_killed_while_installing_a_snapshot);

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use rand::RngExt;
 
-use crate::{
+use crate::harness::{
     cluster::wait_at_most,
     faults::links::Delay,
-    scenario::{Plan, Run},
+    run::{Plan, Run},
 };
 
 /// Number of acknowledged calls between two resets.
@@ -74,4 +74,4 @@ async fn s05_slow_links_and_broken_connections(store: &'static str) {
     run.finish(400).await;
 }
 
-on_both_stores!(s05_slow_links_and_broken_connections);
+scenario!(s05_slow_links_and_broken_connections);

@@ -8,9 +8,11 @@ use common::{
 };
 
 use crate::{
-    cluster::{DEFAULT_TIMEOUT, client_config, wait_at_most, wait_for},
-    membership::{add, members, operator, wait_for_members},
-    scenario::{Plan, Run},
+    cluster::membership::{add, members, operator, wait_for_members},
+    harness::{
+        cluster::{DEFAULT_TIMEOUT, client_config, wait_at_most, wait_for},
+        run::{Plan, Run},
+    },
 };
 
 /// Number of acknowledged calls between two faults.
@@ -91,7 +93,7 @@ async fn s12_leader_killed_during_replacement(store: &'static str) {
     run.finish(200).await;
 }
 
-on_both_stores!(s12_leader_killed_during_replacement);
+scenario!(s12_leader_killed_during_replacement);
 
 /// The old voters have a majority and the new ones do not, so the change stops in the joint
 /// configuration. Then all members are killed.
@@ -127,7 +129,7 @@ async fn s12_killed_in_joint_configuration(store: &'static str) {
     run.finish(200).await;
 }
 
-on_both_stores!(s12_killed_in_joint_configuration);
+scenario!(s12_killed_in_joint_configuration);
 
 /// A wiped member has forgotten its votes, so it must rejoin with a new id.
 async fn s12_wiped_member_is_rejected(store: &'static str) {
@@ -159,7 +161,7 @@ async fn s12_wiped_member_is_rejected(store: &'static str) {
     run.finish(300).await;
 }
 
-on_both_stores!(s12_wiped_member_is_rejected);
+scenario!(s12_wiped_member_is_rejected);
 
 /// At most one of two processes with the same votes and log may run.
 async fn s12_copied_member_is_rejected(store: &'static str) {
@@ -201,4 +203,4 @@ async fn s12_copied_member_is_rejected(store: &'static str) {
     run.finish(300).await;
 }
 
-on_both_stores!(s12_copied_member_is_rejected);
+scenario!(s12_copied_member_is_rejected);

@@ -22,10 +22,10 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{
+use crate::harness::{
     cluster::{Direct, greet, within},
-    hostile::wire::{connect, hello, is_closed},
-    scenario::{Plan, Run},
+    run::{Plan, Run},
+    wire::{connect, hello, is_closed},
 };
 
 /// Number of acknowledged calls before and during the flood.
@@ -175,6 +175,7 @@ async fn s15_leader_is_overloaded(store: &'static str) {
         false => hello(),
     };
     let mut run = Run::start(plan).await;
+    run.cluster.turn_off_history(NAMESPACE).await;
     run.wait_for_calls(CALLS).await;
     let leader = run.leader().await;
     let term = run.cluster.status(leader).await.expect("status").term;
@@ -228,4 +229,4 @@ async fn s15_leader_is_overloaded(store: &'static str) {
     run.finish(300).await;
 }
 
-on_both_stores!(s15_leader_is_overloaded);
+scenario!(s15_leader_is_overloaded);

@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 
 use common::types::{Consistency, TransferLeaderRequest};
 
-use crate::{
+use crate::harness::{
     cluster::{Direct, wait_at_most},
     faults::links::Links,
-    scenario::{LEADER_WITHIN, Plan, Run},
+    run::{LEADER_WITHIN, Plan, Run},
 };
 
 /// Number of acknowledged calls before and during a cut.
@@ -89,7 +89,7 @@ async fn s03_leader_is_cut_off(store: &'static str) {
     run.finish(500).await;
 }
 
-on_both_stores!(s03_leader_is_cut_off);
+scenario!(s03_leader_is_cut_off);
 
 /// Scenario 4: first a follower receives nothing from the leader, which must stay leader. Then the leader
 /// receives nothing from the followers, and must step down.
@@ -146,7 +146,7 @@ async fn s04_one_way_cuts(store: &'static str) {
     run.finish(500).await;
 }
 
-on_both_stores!(s04_one_way_cuts);
+scenario!(s04_one_way_cuts);
 
 /// Scenario 4 with five members: two halves that only one member connects, first the leader, then a
 /// follower.
@@ -197,4 +197,4 @@ async fn s04_bridge_between_two_halves(store: &'static str) {
     run.finish(500).await;
 }
 
-on_both_stores!(s04_bridge_between_two_halves);
+scenario!(s04_bridge_between_two_halves);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rand::{RngExt, seq::SliceRandom};
 
-use crate::scenario::{Plan, Run};
+use crate::harness::run::{Plan, Run};
 
 /// Number of acknowledged calls between two faults.
 const CALLS: usize = 250;
@@ -23,7 +23,7 @@ async fn s01_leader_is_killed(store: &'static str) {
     run.finish(10 * CALLS).await;
 }
 
-on_both_stores!(s01_leader_is_killed);
+scenario!(s01_leader_is_killed);
 
 /// Scenario 2: pauses the leader for 2 to 4 s, long enough for an election. Clients keep sending reads to
 /// all members. When the old leader resumes, it must not serve them from its own state.
@@ -45,7 +45,7 @@ async fn s02_leader_is_paused(store: &'static str) {
     run.finish(6 * CALLS).await;
 }
 
-on_both_stores!(s02_leader_is_paused);
+scenario!(s02_leader_is_paused);
 
 /// Scenario 7: two members are paused, and the third is cut off or killed. Then they return in random
 /// order.
@@ -83,4 +83,4 @@ async fn s07_majority_is_unavailable(store: &'static str) {
     run.finish(3 * CALLS).await;
 }
 
-on_both_stores!(s07_majority_is_unavailable);
+scenario!(s07_majority_is_unavailable);

@@ -10,8 +10,8 @@ use tarpc::{client::RpcError, context};
 use super::{Client, Writes, link::Link, local::Line};
 use crate::{
     error::{Error, format_duration},
-    protocol::{Command, DataClient, Outcome},
-    transport::{OversizedMessage, context_until},
+    protocol::{Command, DataClient, HistoryQuery, HistoryReply, Outcome, Retry, WITH_LEVELS},
+    transport::{OversizedMessage, PROTOCOL_VERSION, context_until},
     types::{
         self, Consistency, FeatureLevel, OpenSession, Query, QueryReply, ReadQuery, Rejection, Tag,
         WriteCommand,
@@ -81,24 +81,62 @@ impl Client {
             Query::List(list) if list.view.is_some() => Consistency::Linearizable,
             _ => consistency,
         };
+        self.send_read(PROTOCOL_VERSION, consistency, |data, context| {
+            let query = query.clone();
+            async move {
+                data.read(context, self.on_behalf_of, consistency, query)
+                    .await
+            }
+        })
+        .await
+    }
+
+    /// Runs any query of a history. Only `raftnoded` may use it.
+    #[doc(hidden)]
+    pub async fn run_history(
+        &self,
+        query: &HistoryQuery,
+        consistency: Consistency,
+    ) -> Result<HistoryReply, Error> {
+        self.send_read(WITH_LEVELS, consistency, |data, context| {
+            let query = query.clone();
+            async move {
+                data.history(context, self.on_behalf_of, consistency, query)
+                    .await
+            }
+        })
+        .await
+    }
+
+    /// Sends a read that needs this version of the protocol.
+    async fn send_read<T, F, Fut>(
+        &self,
+        protocol: u32,
+        consistency: Consistency,
+        read: F,
+    ) -> Result<T, Error>
+    where
+        F: Fn(DataClient<Line>, context::Context) -> Fut,
+        Fut: Future<Output = Result<Result<T, Error>, RpcError>>,
+    {
         let deadline = Instant::now() + self.timeout;
         if consistency.is_stale()
             && let Some(member) = &self.router.local
         {
-            let data = DataClient::from(Line::local(member, false));
-            let context = context_until(deadline);
-            let reply = data.read(context, self.on_behalf_of, consistency, query.clone());
+            let reply = read(Line::local(member, false).into(), context_until(deadline));
             return reply.await.map_err(|_| self.not_sent(None))?;
         }
-        self.call(deadline, Kind::Read(consistency), |link, context| {
-            let query = query.clone();
-            async move {
-                let read = link
-                    .data
-                    .read(context, self.on_behalf_of, consistency, query);
-                read.await
-            }
-        })
+        let read = &read;
+        self.call(
+            deadline,
+            Kind::Read(consistency),
+            |link, context| async move {
+                match require(&link, protocol) {
+                    Ok(()) => read(link.data, context).await,
+                    Err(error) => Ok(Err(error)),
+                }
+            },
+        )
         .await
     }
 
@@ -129,12 +167,7 @@ impl Client {
     pub async fn submit(&self, command: &Command) -> Result<Outcome, Error> {
         let deadline = Instant::now() + self.timeout;
         let sessions = match &self.writes {
-            // An unused session expires.
-            _ if matches!(
-                command,
-                Command::KeepAliveLease(_) | Command::OpenSession(_) | Command::RaiseLevel(_)
-            ) =>
-            {
+            _ if command.retry() == Retry::Idempotent => {
                 return self.send(deadline, Kind::Idempotent, None, command).await;
             }
             Writes::Tagged(tag) => {
@@ -196,9 +229,8 @@ impl Client {
             let command = command.clone();
             async move {
                 let (protocol, _) = command.since();
-                if protocol > link.protocol() {
-                    let reason = format!("the member at {} runs an older release", link.address());
-                    return Ok(Err(Error::UpgradeRequired { reason }));
+                if let Err(error) = require(&link, protocol) {
+                    return Ok(Err(error));
                 }
                 let write = link.data.write(context, self.on_behalf_of, tag, command);
                 write.await
@@ -392,10 +424,19 @@ impl Client {
     }
 }
 
-fn mismatch() -> Error {
+pub(super) fn mismatch() -> Error {
     Error::Internal {
         message: "the reply belongs to another request".to_owned(),
     }
+}
+
+/// Fails if a member lacks a version of the protocol.
+fn require(link: &Link, protocol: u32) -> Result<(), Error> {
+    if protocol > link.protocol() {
+        let reason = format!("the member at {} runs an older release", link.address());
+        return Err(Error::UpgradeRequired { reason });
+    }
+    Ok(())
 }
 
 /// Moves a member to the end of those that a read tries.

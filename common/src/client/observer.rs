@@ -15,7 +15,8 @@ use crate::{
     protocol::{FIRST_COMMAND_VERSION, WITH_LEVELS},
     transport::{Credentials, context_until},
     types::{
-        Activity, ActivityRequest, FeatureLevel, MemberDetails, MemberStatus, SetLogLevelRequest,
+        Activity, ActivityRequest, ConnectedClient, FeatureLevel, MemberDetails, MemberStatus,
+        SetLogLevelRequest,
     },
 };
 
@@ -79,6 +80,27 @@ impl Client {
         let deadline = Instant::now() + timeout;
         let control = link::control(&route.into(), self.credentials(), timeout).await?;
         control.report(deadline).await
+    }
+
+    /// Returns the open connections of a member, oldest first. It needs the grant `monitor`.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`] if the member does not respond, [`Error::UpgradeRequired`] if it runs release 0.1.
+    pub async fn clients_of(
+        &self,
+        route: impl Into<Route>,
+        timeout: Duration,
+    ) -> Result<Vec<ConnectedClient>, Error> {
+        let context = context_until(Instant::now() + timeout);
+        let control = link::control(&route.into(), self.credentials(), timeout).await?;
+        if control.protocol < WITH_LEVELS {
+            let reason = "the member runs an older release".to_owned();
+            return Err(Error::UpgradeRequired { reason });
+        }
+        let json = reply(control.client.clients(context).await, timeout)?;
+        serde_json::from_str(&json).map_err(|error| Error::Internal {
+            message: format!("its clients cannot be read: {error}"),
+        })
     }
 
     /// Changes the log level of a member.

@@ -9,9 +9,9 @@ use super::Client;
 use crate::{
     error::Error,
     types::{
-        Comparison, Condition, Consistency, CreateNamespace, Delete, DeleteNamespace, Entry,
-        Increment, LeaseId, Lifetime, List, NamespaceSettings, Operation, Put, ReadQuery, Revision,
-        SetNamespace, Touch, Txn, WriteCommand,
+        Comparison, Condition, Consistency, Count, CreateNamespace, Delete, DeleteNamespace, Entry,
+        Get, Increment, LeaseId, Lifetime, List, Moment, NamespaceSettings, Operation, Put,
+        ReadQuery, Revision, SetNamespace, Touch, Txn, WriteCommand,
     },
 };
 
@@ -187,6 +187,7 @@ pub struct ReadRequest<Q: ReadQuery, T = <Q as ReadQuery>::Reply> {
     client: Client,
     query: Q,
     consistency: Consistency,
+    moment: Option<Moment>,
     select: fn(Q::Reply) -> T,
 }
 
@@ -206,6 +207,7 @@ impl<Q: ReadQuery, T> ReadRequest<Q, T> {
             client: client.clone(),
             query,
             consistency: Consistency::Linearizable,
+            moment: None,
             select,
         }
     }
@@ -226,7 +228,29 @@ impl<Q: ReadQuery, T> ReadRequest<Q, T> {
     /// # Errors
     /// See [`Error`].
     pub async fn reply(self) -> Result<Q::Reply, Error> {
-        self.client.read(self.query, self.consistency).await
+        match self.moment {
+            None => self.client.read(self.query, self.consistency).await,
+            Some(moment) => {
+                self.client
+                    .read_at(self.query, moment, self.consistency)
+                    .await
+            }
+        }
+    }
+}
+
+/// Queries that can read a past state.
+pub trait Historical: ReadQuery {}
+
+impl Historical for Get {}
+impl Historical for List {}
+impl Historical for Count {}
+
+impl<Q: Historical, T> ReadRequest<Q, T> {
+    /// Reads the state after a revision, or at a [`SystemTime`](std::time::SystemTime). See [`Client::read_at`].
+    pub fn at(mut self, moment: impl Into<Moment>) -> Self {
+        self.moment = Some(moment.into());
+        self
     }
 }
 
@@ -266,20 +290,25 @@ impl<T> ReadRequest<List, T> {
         self.with(|list| list.keys_only = true)
     }
 
-    /// Returns the entries of all pages. Each page shows the state at the time when it is read.
+    /// Returns the entries of all pages. Each page shows the state at the time when it is read, unless
+    /// [`at`](Self::at) names one state for all.
     pub fn entries(self) -> impl Stream<Item = Result<Entry, Error>> + Send {
-        let (client, consistency) = (self.client, self.consistency);
-        let pages = stream::try_unfold(Some(self.query), move |list| {
-            let client = client.clone();
-            async move {
-                let Some(list) = list else { return Ok(None) };
-                let reply = client.read(list.clone(), consistency).await?;
-                let next = reply.next.map(|next| List {
-                    page: Some(next),
-                    ..list
-                });
-                Ok::<_, Error>(Some((reply.entries, next)))
-            }
+        let first = ReadRequest {
+            client: self.client,
+            query: self.query,
+            consistency: self.consistency,
+            moment: self.moment,
+            select: |reply| reply,
+        };
+        let pages = stream::try_unfold(Some(first), |request| async {
+            let Some(mut request) = request else {
+                return Ok(None);
+            };
+            let reply = request.clone().reply().await?;
+            // More changes may still get a recent date.
+            request.moment = request.moment.and(Some(reply.revision.into()));
+            let next = reply.next.map(|next| request.page(next));
+            Ok::<_, Error>(Some((reply.entries, next)))
         });
         pages
             .map_ok(|entries| stream::iter(entries).map(Ok))

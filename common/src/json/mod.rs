@@ -9,6 +9,8 @@
 
 mod bloom;
 mod entry;
+pub mod export;
+mod history;
 mod lease;
 mod member;
 mod namespace;
@@ -29,6 +31,7 @@ use crate::types::{self, Rejection};
 
 pub use bloom::Bloom;
 pub use entry::{Entry, EntryState, Staleness};
+pub use history::{Available, History, HistoryFailure, PastChange, Undone, UndoneKey};
 pub use lease::{AttachedKey, Lease, LeaseWithKeys};
 pub use member::{Member, MemberState, Transfer};
 pub use namespace::Namespace;

@@ -1,8 +1,8 @@
 //! Durations and dates as text.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::types::MAX_TTL;
+use crate::types::{MAX_TTL, Moment};
 
 /// The shortest TTL: the clock of the cluster counts milliseconds.
 const MIN_TTL: Duration = Duration::from_millis(1);
@@ -26,6 +26,46 @@ const LAST_DATE: u64 = 253_402_300_799_999;
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text)
         .map_err(|_| "not a duration, such as 500ms, 5s or 1h 30m".to_owned())
+}
+
+/// Parses a past time: a duration before now, such as `10m`, or a date in UTC, such as `2026-11-24`,
+/// `2026-11-24 17:32` or `2026-11-24T17:32:08Z`. The date may end in an offset, such as `+01:00`.
+///
+/// # Errors
+/// A message for the user.
+pub fn parse_moment(text: &str) -> Result<Moment, String> {
+    let ago = |duration| {
+        SystemTime::now()
+            .checked_sub(duration)
+            .unwrap_or(UNIX_EPOCH)
+    };
+    let time = parse_duration(text)
+        .ok()
+        .map(ago)
+        .or_else(|| parse_date(text));
+    let expected = "not a duration or a date, such as 10m or 2026-11-24T17:32:08Z";
+    time.map(Moment::from).ok_or_else(|| expected.to_owned())
+}
+
+fn parse_date(text: &str) -> Option<SystemTime> {
+    let (day, time) = text.split_once(['T', ' ']).unwrap_or((text, "00:00"));
+    let (time, zone) = time.split_at(time.find(['Z', '+', '-']).unwrap_or(time.len()));
+    let parse = |day: &str, time: &str| {
+        let seconds = if time.len() == "00:00".len() {
+            ":00"
+        } else {
+            ""
+        };
+        humantime::parse_rfc3339(&format!("{day}T{time}{seconds}Z")).ok()
+    };
+    let offset = |time| parse("1970-01-01", time)?.duration_since(UNIX_EPOCH).ok();
+    let local = parse(day, time)?;
+    match zone.split_at_checked(1) {
+        None | Some(("Z", "")) => Some(local),
+        Some(("+", ahead)) => local.checked_sub(offset(ahead)?),
+        Some(("-", behind)) => local.checked_add(offset(behind)?),
+        Some(_) => None,
+    }
 }
 
 /// Parses the TTL of a key: a duration from 1 ms to [`MAX_TTL`].
@@ -89,6 +129,28 @@ pub fn date_in_seconds(millis: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_moment_is_a_date_or_a_duration_before_now() {
+        for (text, expected) in [
+            ("1970-01-02", Some(86_400_000)),
+            ("1970-01-01 00:01", Some(60_000)),
+            ("1970-01-01T00:00:01.250Z", Some(1250)),
+            ("1970-01-01T02:00:00+01:30", Some(1_800_000)),
+            ("1970-01-01T00:00-01:00", Some(3_600_000)),
+            ("10000y", Some(0)),
+            ("1970-01-01T00:00:00+1", None),
+            ("1970-13-01", None),
+            ("1200", None),
+            ("é", None),
+        ] {
+            assert_eq!(
+                parse_moment(text).ok(),
+                expected.map(Moment::Date),
+                "{text}"
+            );
+        }
+    }
 
     #[test]
     fn a_ttl_has_a_minimum_and_a_maximum() {

@@ -18,13 +18,17 @@ pub fn change_type(item: &WatchItem) -> &'static str {
         WatchItem::Entry(_) => "entry",
         WatchItem::Ready => "ready",
         WatchItem::Resync => "resync",
-        WatchItem::Event(event) => match event.kind {
-            EventKind::Put => "put",
-            EventKind::Delete => "delete",
-            EventKind::Expire => "expire",
-            EventKind::NamespaceDeleted => "namespace_deleted",
-            EventKind::Change => "change",
-        },
+        WatchItem::Event(event) => event_type(event.kind),
+    }
+}
+
+fn event_type(kind: EventKind) -> &'static str {
+    match kind {
+        EventKind::Put => "put",
+        EventKind::Delete => "delete",
+        EventKind::Expire => "expire",
+        EventKind::NamespaceDeleted => "namespace_deleted",
+        EventKind::Change => "change",
     }
 }
 
@@ -61,8 +65,42 @@ pub struct Change<'a> {
 impl<'a> Change<'a> {
     /// Creates the JSON form of a watch item.
     pub fn new(namespace: &'a str, item: &'a WatchItem) -> Self {
-        let mut change = Self {
-            r#type: change_type(item),
+        let bare = Self::bare(change_type(item), namespace);
+        match item {
+            WatchItem::Ready | WatchItem::Resync => bare,
+            WatchItem::Entry(entry) => Self {
+                key: Some(Key::new(&entry.key)),
+                value: entry.bloom.is_none().then(|| EntryValue::new(&entry.value)),
+                revision: Some(Id(entry.revision)),
+                version: Some(entry.version),
+                create_revision: Some(Id(entry.create_revision)),
+                ..bare
+            },
+            WatchItem::Event(event) => Self::of_event(namespace, event),
+        }
+    }
+
+    pub(super) fn of_event(namespace: &'a str, event: &'a types::Event) -> Self {
+        let mut change = Self::bare(event_type(event.kind), namespace);
+        if event.kind != EventKind::NamespaceDeleted {
+            change.key = Some(Key::new(&event.key));
+        }
+        change.revision = Some(Id(event.revision));
+        change.time = Some(date(event.at_ms));
+        if event.kind == EventKind::Put {
+            change.value = Some(EntryValue::new(&event.value));
+        }
+        if matches!(event.kind, EventKind::Put | EventKind::Change) {
+            change.version = Some(event.version);
+            change.create_revision = Some(Id(event.create_revision));
+        }
+        change.previous = event.previous.as_ref().map(PreviousValue::from);
+        change
+    }
+
+    fn bare(r#type: &'static str, namespace: &'a str) -> Self {
+        Self {
+            r#type,
             namespace,
             key: None,
             value: None,
@@ -71,33 +109,7 @@ impl<'a> Change<'a> {
             create_revision: None,
             time: None,
             previous: None,
-        };
-        match item {
-            WatchItem::Ready | WatchItem::Resync => {}
-            WatchItem::Entry(entry) => {
-                change.key = Some(Key::new(&entry.key));
-                change.value = entry.bloom.is_none().then(|| EntryValue::new(&entry.value));
-                change.revision = Some(Id(entry.revision));
-                change.version = Some(entry.version);
-                change.create_revision = Some(Id(entry.create_revision));
-            }
-            WatchItem::Event(event) => {
-                if event.kind != EventKind::NamespaceDeleted {
-                    change.key = Some(Key::new(&event.key));
-                }
-                change.revision = Some(Id(event.revision));
-                change.time = Some(date(event.at_ms));
-                if event.kind == EventKind::Put {
-                    change.value = Some(EntryValue::new(&event.value));
-                }
-                if matches!(event.kind, EventKind::Put | EventKind::Change) {
-                    change.version = Some(event.version);
-                    change.create_revision = Some(Id(event.create_revision));
-                }
-                change.previous = event.previous.as_ref().map(PreviousValue::from);
-            }
         }
-        change
     }
 }
 

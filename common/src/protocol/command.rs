@@ -2,8 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::WITH_LEVELS;
+use super::{PurgeHistory, SetHistory, Undo, WITH_LEVELS};
 use crate::{
+    error::Error,
     transport::PROTOCOL_VERSION,
     types::{self, *},
 };
@@ -33,6 +34,21 @@ pub enum Command {
     ChangeAccess(ChangeAccess),
     /// Raises the feature level of the cluster. A lower level changes nothing.
     RaiseLevel(FeatureLevel),
+    Undo(Undo),
+    SetHistory(SetHistory),
+    PurgeHistory(PurgeHistory),
+}
+
+/// The effect of applying a command twice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Retry {
+    /// It may change the state twice, so it needs a [`Tag`].
+    NeedsTag,
+    /// The second time does no harm, so the client sends no tag.
+    Idempotent,
+    /// It changes nothing, so the cluster keeps no reply. This is part of `apply`: the answer for a released
+    /// command never changes.
+    OnlyReads,
 }
 
 impl Command {
@@ -60,7 +76,66 @@ impl Command {
             | Self::LoadFilter(_)
             | Self::ChangeAccess(_) => (PROTOCOL_VERSION, 0),
             Self::RaiseLevel(level) => (WITH_LEVELS, (*level).max(1)),
+            Self::Undo(_) | Self::SetHistory(_) | Self::PurgeHistory(_) => (WITH_LEVELS, 1),
         }
+    }
+
+    /// Returns what a retry of this command does.
+    pub fn retry(&self) -> Retry {
+        match self {
+            Self::Txn(txn) if txn.operations().all(operation_only_reads) => Retry::OnlyReads,
+            Self::Run(run) if run.steps.iter().all(step_only_reads) => Retry::OnlyReads,
+            // An unused session expires.
+            Self::OpenSession(_) | Self::KeepAliveLease(_) | Self::RaiseLevel(_) => {
+                Retry::Idempotent
+            }
+            Self::Put(_)
+            | Self::Delete(_)
+            | Self::DeletePrefix(_)
+            | Self::Touch(_)
+            | Self::Increment(_)
+            | Self::Edit(_)
+            | Self::Rename(_)
+            | Self::Txn(_)
+            | Self::Run(_)
+            | Self::CreateNamespace(_)
+            | Self::SetNamespace(_)
+            | Self::DeleteNamespace(_)
+            | Self::GrantLease(_)
+            | Self::RevokeLease(_)
+            | Self::ChangeSchedule(_)
+            | Self::AddItems(_)
+            | Self::LoadFilter(_)
+            | Self::ChangeAccess(_)
+            | Self::Undo(_)
+            | Self::SetHistory(_)
+            | Self::PurgeHistory(_) => Retry::NeedsTag,
+        }
+    }
+
+    /// Returns whether this command is [`Retry::OnlyReads`].
+    pub fn only_reads(&self) -> bool {
+        self.retry() == Retry::OnlyReads
+    }
+}
+
+fn operation_only_reads(operation: &Operation) -> bool {
+    match operation {
+        Operation::Get(_) => true,
+        Operation::Put(_) | Operation::Delete(_) | Operation::DeletePrefix(_) => false,
+    }
+}
+
+fn step_only_reads(step: &Step) -> bool {
+    match step {
+        Step::Get(_) => true,
+        Step::Put(_)
+        | Step::Delete(_)
+        | Step::Touch(_)
+        | Step::Increment(_)
+        | Step::Edit(_)
+        | Step::Rename(_)
+        | Step::AddItems(_) => false,
     }
 }
 
@@ -111,6 +186,11 @@ pub enum Outcome {
     ItemsAdded(AddItemsReply),
     /// The feature level of the cluster after the command.
     Level(FeatureLevel),
+    /// The command changed nothing, for a reason that [`Rejection`] lacks. The member sends it as an error.
+    Refused(Box<Error>),
+    Undone(Box<UndoReply>),
+    History(Option<HistoryInfo>),
+    Purged(Revision),
 }
 
 impl Outcome {
@@ -132,7 +212,11 @@ impl Outcome {
             Self::Access(it) => types::Outcome::Access(it),
             Self::Done => types::Outcome::Done,
             Self::ItemsAdded(it) => types::Outcome::ItemsAdded(it),
-            Self::Level(_) => return None,
+            Self::Level(_)
+            | Self::Refused(_)
+            | Self::Undone(_)
+            | Self::History(_)
+            | Self::Purged(_) => return None,
         })
     }
 }

@@ -16,9 +16,19 @@
 //! | version | release | additions |
 //! | --- | --- | --- |
 //! | 8 | 0.1 | |
-//! | 9 | 0.2 | [`Command::RaiseLevel`], [`Control::details`], the errors of upgrades |
+//! | 9 | 0.2 | [`Command::RaiseLevel`], [`Control::details`], [`Control::clients`], histories, and their errors |
+
+// A wildcard would decide for a variant that is added later.
+#![cfg_attr(
+    not(test),
+    deny(
+        clippy::wildcard_enum_match_arm,
+        clippy::match_wildcard_for_single_variants
+    )
+)]
 
 mod command;
+mod history;
 mod services;
 #[cfg(test)]
 mod tests;
@@ -27,7 +37,8 @@ use futures::future::BoxFuture;
 use tarpc::{client::RpcError, context::Context};
 
 use crate::transport::Welcome;
-pub use command::{Command, Outcome};
+pub use command::*;
+pub use history::*;
 pub use services::*;
 
 /// The first version with feature levels.

@@ -1,6 +1,6 @@
 //! All requests. Append new methods at the end.
 
-use super::{Command, Outcome};
+use super::{Command, HistoryQuery, HistoryReply, Outcome};
 use crate::{
     error::Error,
     token::TokenId,
@@ -26,6 +26,11 @@ pub trait Data {
         request: WatchRequest,
     ) -> Result<WatchReply, Error>;
     async fn greet(await_leader: Option<AwaitLeader>) -> Result<Welcome, Error>;
+    async fn history(
+        on_behalf_of: Option<TokenId>,
+        consistency: Consistency,
+        query: HistoryQuery,
+    ) -> Result<HistoryReply, Error>;
 }
 
 /// The methods of [`api::Control`](crate::api::Control), then newer ones.
@@ -47,11 +52,30 @@ pub trait Control {
     async fn set_log_level(request: SetLogLevelRequest) -> Result<(), Error>;
     /// Returns [`MemberDetails`] as JSON, so that fields can be added.
     async fn details() -> Result<String, Error>;
+    /// Returns a list of [`ConnectedClient`] as JSON.
+    async fn clients() -> Result<String, Error>;
 }
 
-macro_rules! downgrade {
-    ($response:ident: $($method:ident),*) => {
+/// Implements what all methods of a service share: each returns a `Result`.
+macro_rules! methods {
+    ($request:ident -> $response:ident: $($method:ident),*) => {
+        impl $request {
+            /// Returns the response that rejects this request.
+            pub fn reject(&self, error: Error) -> $response {
+                match self {
+                    $(Self::$method { .. } => $response::$method(Err(error)),)*
+                }
+            }
+        }
+
         impl $response {
+            /// Returns the error, if the request failed.
+            pub fn error(&self) -> Option<&Error> {
+                match self {
+                    $(Self::$method(result) => result.as_ref().err(),)*
+                }
+            }
+
             /// Returns the response in a form that a client with this protocol version can decode.
             #[must_use]
             pub fn downgrade(self, protocol: u32) -> Self {
@@ -65,9 +89,9 @@ macro_rules! downgrade {
     };
 }
 
-downgrade!(DataResponse: Write, Read, Watch, Greet);
-downgrade!(
-    ControlResponse: Status, AddMember, SetMember, RemoveMember, TransferLeader, OpenBackup,
-    ReadBackup, CloseBackup, TestStorage, ListBackups, VerifyBackup, TriggerSnapshot, Activity,
-    SetLogLevel, Details
+methods!(DataRequest -> DataResponse: Write, Read, Watch, Greet, History);
+methods!(
+    ControlRequest -> ControlResponse: Status, AddMember, SetMember, RemoveMember, TransferLeader,
+    OpenBackup, ReadBackup, CloseBackup, TestStorage, ListBackups, VerifyBackup, TriggerSnapshot,
+    Activity, SetLogLevel, Details, Clients
 );

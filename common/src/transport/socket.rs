@@ -36,6 +36,7 @@ use rustls::{
 use tokio::{
     io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf},
     net::TcpStream,
+    task::coop,
 };
 use tokio_rustls::{TlsConnector, TlsStream};
 use tokio_util::io::poll_read_buf;
@@ -48,6 +49,9 @@ pub const MEMBER_NAME: &str = "raftnode.internal";
 
 /// How many bytes of a large message to read at once.
 const READ_AHEAD: usize = 64 * 1024;
+
+/// How many bytes of a read count as one of the 128 operations after which tokio lets other tasks run.
+const OPERATION_BYTES: usize = 16 * 1024;
 
 static PROVIDER: LazyLock<Arc<CryptoProvider>> =
     LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
@@ -108,10 +112,19 @@ impl AsyncRead for Socket {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        match self.get_mut() {
+        let room = buffer.remaining();
+        ready!(match self.get_mut() {
             Self::Plain(socket) => Pin::new(socket).poll_read(cx, buffer),
             Self::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
+        })?;
+        // Otherwise a task reads a hundred large messages before the tasks run that use and free them.
+        for _ in 0..(room - buffer.remaining()) / OPERATION_BYTES {
+            match coop::poll_proceed(cx) {
+                Poll::Ready(operation) => operation.made_progress(),
+                Poll::Pending => break,
+            }
         }
+        Poll::Ready(Ok(()))
     }
 }
 

@@ -1,5 +1,4 @@
 use bytes::{BufMut, BytesMut};
-use proptest::prelude::*;
 use std::time::Instant;
 use tarpc::{ClientMessage, Request, Response};
 use tokio_util::codec::{Decoder, Encoder};
@@ -107,16 +106,46 @@ fn a_message_beyond_the_limit_does_not_affect_others() {
     assert_eq!(bytes, before);
 }
 
-proptest! {
-    #[test]
-    fn garbage_is_an_error_and_never_a_panic(bytes in proptest::collection::vec(any::<u8>(), 0..256)) {
-        let mut framed = BytesMut::new();
-        framed.put_u32(bytes.len() as u32);
-        framed.extend_from_slice(&bytes);
-        let _ = ServerEnd::new(1024).decode(&mut framed);
-        let _ = Hello::read(&bytes);
-        let _ = HelloReply::read(&bytes);
+fn bytes_of(message: &impl Wire) -> Vec<u8> {
+    let mut bytes = BytesMut::new();
+    message.write(&mut bytes).unwrap();
+    bytes.to_vec()
+}
+
+/// Asserts that a frame with `garbage` is an error, and that the next frame is still decoded.
+fn assert_is_rejected<T: Wire>(garbage: &[u8], next: &[u8]) {
+    let mut stream = BytesMut::new();
+    for frame in [garbage, next] {
+        stream.put_u32(frame.len() as u32);
+        stream.extend_from_slice(frame);
     }
+    let mut codec = MessageCodec::<T, ()>::new(1024);
+    let error = codec.decode(&mut stream).err().map(|error| error.kind());
+    assert_eq!(error, Some(io::ErrorKind::InvalidData), "{garbage:?}");
+    assert!(codec.decode(&mut stream).unwrap().is_some());
+    assert!(stream.is_empty());
+}
+
+/// Random bytes can be a valid message, so this uses damage that never is. The module `fuzz` covers the rest.
+fn assert_damage_is_rejected<T: Wire>(message: &T) {
+    let valid = bytes_of(message);
+    for cut in 0..valid.len() {
+        assert_is_rejected::<T>(&valid[..cut], &valid);
+    }
+    for byte in 0..=u8::MAX {
+        assert_is_rejected::<T>(&[&valid[..], &[byte]].concat(), &valid);
+    }
+    // Every message starts with a number, and this one never ends.
+    assert_is_rejected::<T>(&[0xff; 64], &valid);
+}
+
+#[test]
+fn garbage_is_an_error_and_does_not_affect_the_next_frame() {
+    assert_damage_is_rejected(&put(Duration::from_secs(5)));
+    assert_damage_is_rejected(&Hello::new(Service::Control, true));
+    assert_damage_is_rejected(&HelloReply::Refused {
+        message: "reason".to_owned(),
+    });
 }
 
 #[test]
@@ -131,5 +160,32 @@ fn a_longer_greeting_of_a_later_version_can_be_read() {
     // A greeting of this version has no unknown bytes.
     let mut bytes = BytesMut::new();
     write_postcard(&(Hello::new(Service::Control, true), 1_u8), &mut bytes).unwrap();
-    assert!(Hello::read(&bytes).is_err());
+    let error = Hello::read(&bytes).unwrap_err().to_string();
+    assert!(error.contains("after the end of a message"), "{error}");
+}
+
+#[tokio::test]
+async fn a_large_read_counts_as_many_operations() {
+    use tokio::{io::AsyncReadExt, net::TcpListener, task::coop};
+
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut sender = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+    let mut socket = Socket::Plain(listener.accept().await.unwrap().0);
+    let mut message = vec![0; 32 << 10];
+    std::io::Write::write_all(&mut sender, &message).unwrap();
+    while socket.peek(&mut message).await.unwrap() < message.len() {}
+
+    let operations_left = async || {
+        let mut left = 0;
+        while coop::has_budget_remaining() {
+            coop::consume_budget().await;
+            left += 1;
+        }
+        tokio::task::yield_now().await;
+        left
+    };
+    operations_left().await;
+    let all = operations_left().await;
+    socket.read_exact(&mut message).await.unwrap();
+    assert_eq!(all - operations_left().await, 1 + 2);
 }

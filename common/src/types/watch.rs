@@ -1,8 +1,8 @@
 //! Watches: changes in the order of the log.
 //!
 //! A watch is a sequence of requests. Each continues at the position where the last reply ended. A
-//! member replies with recent changes from its memory, and keeps nothing for a watcher between two
-//! requests. A watcher that is too slow gets [`Error::Compacted`](crate::Error).
+//! member replies from its memory or from the history of the namespace, and keeps nothing for a watcher between
+//! two requests. A watcher that is too far behind gets [`Error::Compacted`](crate::Error).
 
 use std::{
     fmt::{self, Display, Formatter},
@@ -29,6 +29,12 @@ pub enum WatchTarget {
 }
 
 impl WatchTarget {
+    /// Returns the key or the prefix.
+    pub fn prefix(&self) -> &Bytes {
+        let (Self::Key(prefix) | Self::Prefix(prefix)) = self;
+        prefix
+    }
+
     /// Whether a key is watched.
     pub fn includes(&self, key: &[u8]) -> bool {
         match self {

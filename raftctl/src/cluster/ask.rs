@@ -1,6 +1,6 @@
 //! Asks the members, and combines their reports.
 
-use std::{net::Ipv6Addr, time::Duration};
+use std::time::Duration;
 
 use common::{
     Client, Error,
@@ -16,9 +16,6 @@ use super::{CatchUp, Health, Kind, MemberReport, Survey, label};
 /// not use up the time of a request.
 pub(crate) const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The port of addresses without one.
-const DEFAULT_PORT: u16 = 7420;
-
 /// A member with a larger lag is catching up, if the leader does not report how long it has been
 /// behind. With a smaller one, it only reported a moment later.
 const ENTRIES_BEHIND: u64 = 1000;
@@ -30,7 +27,7 @@ const ENTRIES_FAR_BEHIND: u64 = 200_000;
 /// intervals.
 const QUORUM_LOST: Duration = Duration::from_secs(3);
 
-/// An address and what it returned.
+/// An address and its reply.
 pub(crate) type Reply = (String, Result<MemberStatus, Error>);
 
 /// Asks the endpoints and every member that they name, with the credentials of a client. Each has
@@ -296,7 +293,7 @@ fn unreachable_reason(
     }
 }
 
-/// Combines what is known about a member. `leader` is the report of the leader.
+/// Combines all reports about a member. `leader` is the report of the leader.
 fn seen(
     member: Member,
     answer: Result<MemberStatus, String>,
@@ -420,45 +417,4 @@ fn reason(error: &Error) -> String {
 pub(crate) async fn peer_address(client: &Client, address: &str) -> String {
     let status = client.status_of(address, MEMBER_TIMEOUT).await;
     status.map_or_else(|_| address.to_owned(), |status| status.peer_address)
-}
-
-/// Parses an address, and adds the default port if there is none.
-pub(crate) fn parse_endpoint(text: &str) -> Result<String, String> {
-    let text = text.trim();
-    if text.is_empty() || text.contains('/') {
-        return Err("an address is HOST:PORT, without a scheme or path".to_owned());
-    }
-    if text.parse::<Ipv6Addr>().is_ok() {
-        return Ok(format!("[{text}]:{DEFAULT_PORT}"));
-    }
-    match text.rsplit_once(':') {
-        Some(("", _)) => Err("the host is missing; an address is HOST:PORT".to_owned()),
-        Some((_, port)) if !text.ends_with(']') => match port.parse::<u16>() {
-            Ok(port) if port > 0 => Ok(text.to_owned()),
-            _ => Err(format!("{port:?} is not a port")),
-        },
-        _ => Ok(format!("{text}:{DEFAULT_PORT}")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_address_gets_the_default_port() {
-        let table = [
-            ("10.0.0.1", "10.0.0.1:7420"),
-            (" node-1:99 ", "node-1:99"),
-            ("::1", "[::1]:7420"),
-            ("[::1]", "[::1]:7420"),
-            ("[::1]:99", "[::1]:99"),
-        ];
-        for (text, endpoint) in table {
-            assert_eq!(parse_endpoint(text).unwrap(), endpoint);
-        }
-        for wrong in ["", "http://a:1", "a:", "a:0", "a:70000", ":7420", "a:b"] {
-            assert!(parse_endpoint(wrong).is_err(), "{wrong}");
-        }
-    }
 }

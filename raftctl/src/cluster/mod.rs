@@ -17,6 +17,7 @@ mod ask;
 pub(crate) mod effect;
 mod findings;
 mod record;
+pub(crate) mod schedule;
 mod upgrade;
 
 use std::time::Duration;
@@ -29,7 +30,7 @@ use common::{
 use strum::IntoStaticStr;
 
 use crate::output::{Exit, Failure, text::counted_as};
-pub(crate) use ask::{MEMBER_TIMEOUT, Reply, ask, assemble, parse_endpoint, peer_address};
+pub(crate) use ask::{MEMBER_TIMEOUT, Reply, ask, assemble, peer_address};
 use effect::Counts;
 pub(crate) use findings::{Finding, Weight};
 pub(crate) use upgrade::NextStep;

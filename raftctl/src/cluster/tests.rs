@@ -154,7 +154,9 @@ fn no_hint_destroys_data() {
     }
     removed[2].term = 6;
     for survey in [lost, survey(removed, &[])] {
-        for help in survey.findings().into_iter().filter_map(|it| it.help) {
+        let hints = Vec::from_iter(survey.findings().into_iter().filter_map(|it| it.help));
+        assert!(!hints.is_empty());
+        for help in hints {
             for harm in ["recover", "delete", "--force", "--yes"] {
                 assert!(!help.contains(harm), "{help}");
             }

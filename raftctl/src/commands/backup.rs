@@ -16,17 +16,17 @@ use common::{
     },
 };
 
-use super::Session;
+use super::Invocation;
 use crate::{
-    cluster::{Survey, label},
+    cluster::{
+        Survey, label,
+        schedule::{STORAGE_TIMEOUT, message, retention, state, timing},
+    },
     output::{
         self, Exit, Failure, Record, Tone, Value,
-        text::{escape, exact, size},
+        text::{escape, size},
     },
 };
-
-/// How long a member may take to test the storage or to list the backups.
-const STORAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The interval between two looks at a backup that is being made.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -166,19 +166,19 @@ impl SetArgs {
     }
 }
 
-pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Failure> {
-    let output = &session.output;
+pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
     match command {
-        Command::Schedule(command) => schedule(command, session).await,
-        Command::Run(NameArg { name }) => make(name, session).await,
+        Command::Schedule(command) => schedule(command, invocation).await,
+        Command::Run(NameArg { name }) => make(name, invocation).await,
         Command::Ls(NameArg { name }) => {
             let list = async |client: &Client, route| {
                 client.list_backups_from(route, name, STORAGE_TIMEOUT).await
             };
-            output.table(ask(session, list).await?.iter().map(file))
+            output.table(ask(invocation, list).await?.iter().map(file))
         }
         Command::Verify { name, file: wanted } => {
-            let verified = ask(session, async |client, route| {
+            let verified = ask(invocation, async |client, route| {
                 let request = VerifyBackupRequest {
                     schedule: name.clone(),
                     file: wanted.clone(),
@@ -197,12 +197,12 @@ pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Fail
 
 /// Asks the members one after the other, followers first, until one replies.
 async fn ask<T>(
-    session: &Session,
+    invocation: &Invocation,
     question: impl AsyncFn(&Client, Route) -> Result<T, Error>,
 ) -> Result<T, Failure> {
-    let output = &session.output;
-    let client = session.client();
-    let mut members = session.routes(&[]).await?.into_iter().peekable();
+    let output = &invocation.output;
+    let client = invocation.client();
+    let mut members = invocation.routes(&[]).await?.into_iter().peekable();
     while let Some((name, route)) = members.next() {
         match question(&client, route).await {
             Err(error @ (Error::Unreachable { .. } | Error::ShuttingDown))
@@ -222,15 +222,15 @@ async fn change(client: &Client, name: &str, change: ScheduleChange) -> Result<S
     Ok(*client.write(ChangeSchedule { name, change }).await?)
 }
 
-async fn schedule(command: &ScheduleCommand, session: &Session) -> Result<(), Failure> {
-    let output = &session.output;
-    let client = session.connect().await?;
+async fn schedule(command: &ScheduleCommand, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
+    let client = invocation.connect().await?;
     let (name, done, wanted) = match command {
         ScheduleCommand::Ls => {
             let schedules = client.read(ListSchedules, Consistency::default()).await?;
             let is_running = |it: &ScheduleInfo| it.schedule.running.is_some();
             let cluster = match schedules.iter().any(is_running) {
-                true => Some(session.survey().await?),
+                true => Some(invocation.survey().await?),
                 false => None,
             };
             let describe = |info| describe(info, cluster.as_ref());
@@ -238,7 +238,7 @@ async fn schedule(command: &ScheduleCommand, session: &Session) -> Result<(), Fa
         }
         ScheduleCommand::Set(args) => {
             if !args.no_test {
-                test(&args.url, session).await?;
+                test(&args.url, invocation).await?;
             }
             (&args.name, "set", ScheduleChange::Set(args.settings()))
         }
@@ -264,14 +264,14 @@ async fn schedule(command: &ScheduleCommand, session: &Session) -> Result<(), Fa
 }
 
 /// Makes each member write and read a file.
-async fn test(url: &str, session: &Session) -> Result<(), Failure> {
-    let output = &session.output;
+async fn test(url: &str, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
     output.verbose("each member tests the storage");
     let test =
         async |client: &Client, route| client.test_storage_from(route, url, STORAGE_TIMEOUT).await;
     // Members usually fail for the same reason.
     let mut failures: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for (name, tested) in session.ask(&[], test).await? {
+    for (name, tested) in invocation.ask(&[], test).await? {
         match tested {
             Ok(()) => {}
             Err(Error::StorageFailed { reason }) => failures.entry(reason).or_default().push(name),
@@ -292,9 +292,9 @@ async fn test(url: &str, session: &Session) -> Result<(), Failure> {
 }
 
 /// Requests a backup, and waits for it.
-async fn make(name: &str, session: &Session) -> Result<(), Failure> {
-    let output = &session.output;
-    let client = session.connect().await?;
+async fn make(name: &str, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
+    let client = invocation.connect().await?;
     let before = change(&client, name, ScheduleChange::Run).await?;
     let due = before.requested.unwrap_or_default();
     let bar = output.progress(None, "{spinner} {binary_bytes} sent  {elapsed}");
@@ -356,52 +356,17 @@ fn file(file: &BackupFile) -> Record {
 fn describe(info: &ScheduleInfo, cluster: Option<&Survey>) -> Record {
     let schedule = &info.schedule;
     let last = schedule.last.as_ref();
-    let warning = last.and_then(|last| last.warning.as_ref());
-    let (state, tone) = match schedule {
-        _ if info.overdue => ("overdue", Tone::Bad),
-        Schedule {
-            running: Some(_), ..
-        } => ("running", Tone::Good),
-        _ if schedule.paused => ("paused", Tone::Warning),
-        _ if !schedule.failures.is_empty() || warning.is_some() => ("failing", Tone::Bad),
-        _ => ("ok", Tone::Good),
-    };
-    let failures = schedule.failures.iter();
-    let mut messages: Vec<String> = failures.map(|failure| failure.reason.clone()).collect();
-    if let Some(running) = &schedule.running {
-        let member = cluster.and_then(|cluster| cluster.member(running.member));
-        let member = member.map_or("a member", |seen| label(&seen.member));
-        messages.push(format!("{member} has sent {}", size(running.bytes)));
-    }
-    if let Some(warning) = warning {
-        messages.push(format!("old backups were not deleted: {warning}"));
-    }
+    let (state, tone) = state(info);
+    let running = schedule.running.as_ref();
+    let member = running.and_then(|running| cluster?.member(running.member));
+    let member = member.map(|seen| label(&seen.member));
     let settings = &schedule.settings;
-    let timing = match &settings.timing {
-        Timing::Every(interval) => format!("every {}", exact(*interval)),
-        Timing::Cron(expression) => expression.clone(),
-    };
-    let keep = settings.keep;
-    let rules = [
-        (keep.last, "last"),
-        (keep.daily, "daily"),
-        (keep.weekly, "weekly"),
-        (keep.monthly, "monthly"),
-    ];
-    let rules = rules.iter().filter(|(count, _)| *count > 0);
-    let rules: Vec<String> = rules
-        .map(|(count, name)| format!("{count} {name}"))
-        .collect();
-    let rules = match rules.is_empty() {
-        true => "all".to_owned(),
-        false => rules.join(", "),
-    };
     Record::new()
         .field("name", &schedule.name)
         .tone(Tone::Accent)
         .field("url", &settings.url)
-        .field("when", timing)
-        .field("keep", rules)
+        .field("when", timing(&settings.timing))
+        .field("keep", retention(settings.keep))
         .rank(1)
         .field("state", state)
         .tone(tone)
@@ -410,10 +375,7 @@ fn describe(info: &ScheduleInfo, cluster: Option<&Survey>) -> Record {
         .title("size")
         .field("next", info.next.map(date_in_seconds))
         .rank(2)
-        .field(
-            "message",
-            Some(messages.join("; ")).filter(|it| !it.is_empty()),
-        )
+        .field("message", message(schedule, member))
         .last()
         .json("file", last.map(|last| &last.file.name))
 }

@@ -27,13 +27,13 @@ use futures::{StreamExt, TryStreamExt, future::join_all, stream};
 use hdrhistogram::Histogram;
 use serde_json::json;
 
-use super::{
-    Session,
-    args::{ReadArgs, duration, parse_duration},
-};
-use crate::output::{
-    Failure, Output, PROGRESS, Record, Tone, Value,
-    text::{counted, grouped, size},
+use super::Invocation;
+use crate::{
+    cli::args::{ReadArgs, duration, parse_duration},
+    output::{
+        Failure, Output, PROGRESS, Record, Tone, Value,
+        text::{counted, grouped, size},
+    },
 };
 
 /// The first byte of every key.
@@ -201,15 +201,15 @@ struct Plan {
     watch: Option<WatchArgs>,
 }
 
-pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Failure> {
-    let output = &session.output;
+pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
     let plan = Plan::new(command)?;
     let (load, exactly_once) = (&plan.load, plan.exactly_once);
     let connections = load.connections.unwrap_or(load.clients).min(load.clients);
     // Each starts with another endpoint: stale reads stay with the member that was reached first.
     let clients: Vec<Client> = stream::iter(0..connections as usize)
         .map(|first| {
-            session.connect_with(move |config| {
+            invocation.connect_with(move |config| {
                 let count = config.endpoints.len();
                 config.endpoints.rotate_left(first % count);
                 config.exactly_once = exactly_once;
@@ -287,7 +287,7 @@ async fn has_keys(load: &LoadArgs, client: &Client) -> Result<bool, Error> {
     if space.count(KEY_PREFIX).await? < load.keys {
         return Ok(false);
     }
-    // The count includes what an earlier run with more keys has written.
+    // The count includes the keys of an earlier, larger run.
     for index in (0..load.keys).step_by(load.keys.div_ceil(SAMPLE) as usize) {
         if space.get(key(index)).await?.is_none() {
             return Ok(false);
@@ -326,7 +326,7 @@ async fn watch(
     watches.buffered(CONNECTING).try_collect().await
 }
 
-/// Runs the clients until the time is over.
+/// Runs the clients for the warmup and the measurement.
 async fn measure(
     plan: &Plan,
     clients: &[Client],

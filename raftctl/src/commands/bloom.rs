@@ -3,14 +3,14 @@
 use bytes::Bytes;
 use common::BloomFilter;
 
-use super::{
-    Session,
-    args::{KeyArgs, bytes},
-    input,
-};
-use crate::output::{
-    Exit, Failure, Record, Table, Tone, Value,
-    text::{counted, grouped, percent},
+use super::Invocation;
+use crate::{
+    cli::args::{KeyArgs, bytes},
+    output::{
+        Exit, Failure, Record, Table, Tone, Value,
+        text::{counted, grouped, percent},
+    },
+    system::input,
 };
 
 const CREATE: &str = "\
@@ -84,6 +84,9 @@ pub(crate) struct ItemsArgs {
     /// Items; by default, read the lines of a pipe
     #[arg(value_name = "ITEM", allow_negative_numbers = true, value_parser = bytes())]
     items: Vec<Bytes>,
+    /// Keep the exact bytes of each line, also blank lines and carriage returns
+    #[arg(long)]
+    raw: bool,
 }
 
 /// Parses `1%` or `0.01`.
@@ -120,10 +123,10 @@ fn describe(at: &KeyArgs, filter: &BloomFilter) -> Record {
         .title("size")
 }
 
-pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Failure> {
-    let output = &session.output;
+pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
     let space = async |at: &KeyArgs| {
-        let client = session.connect().await?;
+        let client = invocation.connect().await?;
         Ok::<_, Failure>(client.namespace(&at.namespace))
     };
     match command {
@@ -142,8 +145,8 @@ pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Fail
             create.await?;
             output.done(&describe(at, &filter))
         }
-        Command::Add(ItemsArgs { at, items }) => {
-            let mut parts = input::items(items)?;
+        Command::Add(ItemsArgs { at, items, raw }) => {
+            let mut parts = input::items(items, *raw)?;
             let space = space(at).await?;
             let (mut added, mut given) = (0, 0);
             while let Some(part) = parts.recv().await {
@@ -158,8 +161,8 @@ pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Fail
             let text = format!("added {} of {}", added, counted(given, "item"));
             output.done_as(&record, text)
         }
-        Command::Check(ItemsArgs { at, items }) => {
-            let mut parts = input::items(items)?;
+        Command::Check(ItemsArgs { at, items, raw }) => {
+            let mut parts = input::items(items, *raw)?;
             let space = space(at).await?;
             let (mut table, mut exit) = (Table::default(), Exit::OK);
             while let Some(part) = parts.recv().await {

@@ -3,7 +3,7 @@
 use common::{token::TokenKind, transport};
 use tokio::time::timeout;
 
-use super::{Session, token::authority};
+use super::{Invocation, token::authority};
 use crate::output::{Exit, Failure, Format, Record};
 
 const EXAMPLES: &str = "\
@@ -23,18 +23,18 @@ pub(crate) enum Command {
     Show,
 }
 
-pub(crate) async fn show(session: &Session) -> Result<(), Failure> {
-    let ca = authority(TokenKind::Client, session).await?;
-    let config = session.config();
+pub(crate) async fn show(invocation: &Invocation) -> Result<(), Failure> {
+    let ca = authority(TokenKind::Client, invocation).await?;
+    let config = invocation.config();
     for address in &config.endpoints {
         let connecting = transport::connect(address, config.credentials.as_ref());
         if let Ok(Ok(socket)) = timeout(config.connect_timeout, connecting).await
             && let Some(pem) = socket.peer().and_then(|peer| peer.ca_certificate(ca))
         {
             let record = Record::new().field("certificate", &pem);
-            return match session.output.format() {
-                Format::Json => session.output.print(&record),
-                _ => session.output.raw(pem),
+            return match invocation.output.format() {
+                Format::Json => invocation.output.print(&record),
+                _ => invocation.output.raw(pem),
             };
         }
     }

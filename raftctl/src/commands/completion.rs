@@ -26,11 +26,11 @@ use common::{
     types::{Consistency, ListNamespaces, ListSchedules},
 };
 
-use super::Session;
+use super::Invocation;
 use crate::{
-    access::AccessArgs,
+    connection::credentials::AccessArgs,
     output::{Failure, Format, Output},
-    prompt::Prompt,
+    system::prompt::Prompt,
 };
 
 /// Set by the scripts to the name of the shell.
@@ -60,7 +60,7 @@ pub(crate) struct Args {
     shell: Shell,
 }
 
-pub(crate) fn run(args: &Args, session: &Session) -> Result<(), Failure> {
+pub(crate) fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let shells = Shells::builtins();
     let shell = shells.completer(&args.shell.to_string());
     let shell = shell.expect("both lists have the same shells");
@@ -71,7 +71,7 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<(), Failure> {
     if args.shell == Shell::Zsh {
         script.extend_from_slice(ZSH_FILE.as_bytes());
     }
-    session.output.raw(script)
+    invocation.output.raw(script)
 }
 
 /// Prints completions if a shell requests them. Otherwise, returns `None`.
@@ -148,13 +148,13 @@ fn with_names(command: clap::Command, typed: &Arc<ArgMatches>) -> clap::Command 
 
 /// Asks the cluster for all names of a kind.
 fn names(kind: &str, typed: &ArgMatches) -> Option<Vec<String>> {
-    let session = session(typed)?;
+    let invocation = invocation(typed)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .ok()?;
     let request = async {
-        let client = session.client();
+        let client = invocation.client();
         Ok::<_, Error>(match kind {
             "NS" => {
                 let all = client.read(ListNamespaces, Consistency::STALE).await?;
@@ -165,7 +165,7 @@ fn names(kind: &str, typed: &ArgMatches) -> Option<Vec<String>> {
                 all.into_iter().map(|info| info.schedule.name).collect()
             }
             _ => {
-                let survey = session.look(&[]).await?;
+                let survey = invocation.look(&[]).await?;
                 let members = survey.membership();
                 members.map(|seen| seen.member.name.clone()).collect()
             }
@@ -178,13 +178,13 @@ fn names(kind: &str, typed: &ArgMatches) -> Option<Vec<String>> {
 }
 
 /// Returns how to reach the cluster, with the options that were typed before the Tab.
-fn session(typed: &ArgMatches) -> Option<Session> {
+fn invocation(typed: &ArgMatches) -> Option<Invocation> {
     let access = AccessArgs::from_arg_matches(typed).ok()?;
     let access = access.resolve().ok()?;
     // A member that is down must leave time for the others.
     let output = Output::new(Format::Table, ColorChoice::Never, true, false);
     let timeout = Some(TIMEOUT / 2);
-    Some(Session::new(
+    Some(Invocation::new(
         access,
         timeout,
         Prompt::new(false, true),

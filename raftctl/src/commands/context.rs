@@ -1,25 +1,10 @@
-//! `raftctl login` and `raftctl context`: clusters that commands use without options.
+//! `raftctl context`: the clusters that `raftctl login` has saved.
 
-use common::{token::Token, transport::Credentials};
-
-use super::{Session, user};
+use super::Invocation;
 use crate::{
-    access::parse_token,
-    cluster::parse_endpoint,
-    contexts::{Context, Contexts},
-    output::{Failure, Record, Tone},
+    connection::{contexts::Contexts, credentials::warn_if_overridden},
+    output::{self, Failure, Record, Tone, text::escape},
 };
-
-/// Arguments of `raftctl login`.
-#[derive(clap::Args, Debug)]
-pub(crate) struct LoginArgs {
-    /// Address of a member
-    #[arg(value_name = "HOST:PORT", value_parser = parse_endpoint)]
-    pub(crate) endpoint: String,
-    /// Name for the cluster [default: the address]
-    #[arg(long)]
-    name: Option<String>,
-}
 
 /// The subcommands of `raftctl context`.
 #[derive(clap::Subcommand, Debug)]
@@ -44,48 +29,16 @@ pub(crate) enum Command {
     },
 }
 
-/// Checks a token and stores it with the addresses of the members.
-pub(crate) async fn login(args: &LoginArgs, session: &Session) -> Result<(), Failure> {
-    let output = &session.output;
-    let contexts = Contexts::load()?;
-    let given = session.credentials.as_ref().and_then(Credentials::token);
-    let token = match given {
-        Some(token) => Some(token.clone()),
-        None => ask(&args.endpoint, session).await?,
-    };
-    let credentials = token.clone().map(Credentials::new);
-    let client = session
-        .connect_with(|config| config.credentials = credentials)
-        .await?;
-    let sender = user::sender(&client).await?;
-    let mut endpoints = client.addresses();
-    // The given address may be the only one that works from here.
-    endpoints.retain(|address| *address != args.endpoint);
-    endpoints.insert(0, args.endpoint.clone());
-    let name = args.name.as_ref().unwrap_or(&args.endpoint);
-    let context = Context {
-        endpoints,
-        token: token.map(|token| token.reveal()),
-    };
-    contexts.add(name, context)?;
-    output.done_as(&sender, format!("{name} is now the default cluster"))
-}
-
-/// Asks for the token. An open cluster needs none.
-async fn ask(endpoint: &str, session: &Session) -> Result<Option<Token>, Failure> {
-    let question = format!("Token for {endpoint} (empty for an open cluster)");
-    let typed = session.prompt.secret(question).await?;
-    let Some(typed) = typed.filter(|typed| !typed.trim().is_empty()) else {
-        return Ok(None);
-    };
-    parse_token(typed.trim(), "the token").map(Some)
-}
-
-pub(crate) fn run(command: &Command, session: &Session) -> Result<(), Failure> {
-    let output = &session.output;
+pub(crate) fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
     let contexts = Contexts::load()?;
     match command {
         Command::Ls => {
+            if let Err(failure) = contexts.find(None) {
+                output::warning(&format!(
+                    "{failure}; `raftctl context use NAME` selects one"
+                ));
+            }
             let records = contexts.list().map(|(name, context, is_current)| {
                 Record::new()
                     .field("name", name)
@@ -96,14 +49,24 @@ pub(crate) fn run(command: &Command, session: &Session) -> Result<(), Failure> {
             output.table(records)
         }
         Command::Use { name } => {
-            contexts.select(name)?;
+            Contexts::select(name)?;
+            if let Some(context) = contexts.find(Some(name))? {
+                warn_if_overridden(name, context);
+            }
             let record = Record::new().field("name", name);
-            output.done_as(&record, format!("{name} is now the default cluster"))
+            output.done_as(
+                &record,
+                format!("{} is now the default cluster", escape(name)),
+            )
         }
         Command::Rm { name } => {
-            contexts.remove(name)?;
+            Contexts::remove(name)?;
+            if contexts.current() == Some(name.as_str()) {
+                output
+                    .note("no context is current now, so commands use the member on this machine");
+            }
             let record = Record::new().field("name", name);
-            output.done_as(&record, format!("forgot {name}"))
+            output.done_as(&record, format!("forgot {}", escape(name)))
         }
     }
 }

@@ -2,12 +2,11 @@
 
 use bytes::Bytes;
 
-use super::{
-    Session,
-    args::{ReadArgs, bytes},
-    get::staleness,
+use super::{Invocation, get::staleness};
+use crate::{
+    cli::args::{PastArgs, ReadArgs, bytes},
+    output::{Failure, Record, Value},
 };
-use crate::output::{Failure, Record, Value};
 
 /// The arguments of `raftctl count`.
 #[derive(clap::Args, Debug)]
@@ -19,15 +18,20 @@ pub(crate) struct Args {
     #[arg(value_parser = bytes())]
     prefix: Option<Bytes>,
     #[command(flatten)]
+    past: PastArgs,
+    #[command(flatten)]
     read: ReadArgs,
 }
 
-pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
+pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let consistency = args.read.consistency()?;
-    let space = session.connect().await?.namespace(&args.namespace);
-    let count = space
+    let space = invocation.connect().await?.namespace(&args.namespace);
+    let mut count = space
         .count(args.prefix.clone().unwrap_or_default())
         .consistency(consistency);
+    if let Some(moment) = args.past.moment() {
+        count = count.at(moment);
+    }
     let reply = count.reply().await?;
     let record = Record::new()
         .json("namespace", &args.namespace)
@@ -35,6 +39,6 @@ pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
         .json("revision", Value::Id(reply.revision))
         .extend(staleness(reply.staleness));
     // A bare number, for `$(raftctl count ...)`.
-    let output = &session.output;
+    let output = &invocation.output;
     output.print_as(&record, || format!("{}\n", reply.count))
 }

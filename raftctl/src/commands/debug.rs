@@ -12,10 +12,15 @@ use common::{
 };
 use flate2::{Compression, write::GzEncoder};
 
-use super::{Replies, Session, args::parse_duration, file::Destination};
-use crate::output::{
-    Failure, PROGRESS, Record, Value,
-    text::{counted, size},
+use super::Invocation;
+use crate::{
+    cli::Replies,
+    cli::args::parse_duration,
+    output::{
+        Failure, PROGRESS, Record, Value,
+        text::{counted, size},
+    },
+    system::file::Destination,
 };
 
 const BUNDLE: &str = "\
@@ -49,8 +54,8 @@ pub(crate) enum Command {
     },
 }
 
-pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Failure> {
-    let output = &session.output;
+pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
     let Command::Bundle { file, interval } = command;
     let now = SystemTime::now();
     let file = file.clone().unwrap_or_else(|| {
@@ -66,9 +71,9 @@ pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Fail
     let mut destination = Destination::open(Some(&file))?;
     let bar = output.progress(None, "{spinner} reading the metrics twice  {elapsed}");
     bar.enable_steady_tick(PROGRESS);
-    let first = session.activity(request).await?;
+    let first = invocation.activity(request).await?;
     tokio::time::sleep(*interval).await;
-    let second = session.activity(request).await?;
+    let second = invocation.activity(request).await?;
     bar.finish_and_clear();
     let members = second.iter().filter(|(_, reply)| reply.is_ok()).count();
     let seconds = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();

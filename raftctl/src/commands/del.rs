@@ -2,23 +2,25 @@
 
 use bytes::Bytes;
 use common::{
-    Client,
+    Client, Error,
     types::{Delete, DeleteReply},
 };
 
-use super::{
-    Session,
-    args::{ConditionArgs, bytes},
-    get::previous,
-};
-use crate::output::{
-    Failure, Record, Value,
-    text::{counted, quote},
+use super::{Invocation, get::previous, undo::offer};
+use crate::{
+    cli::args::{ConditionArgs, bytes},
+    output::{
+        Failure, Record, Value,
+        text::{counted, quote},
+    },
 };
 
 const DETAILS: &str = "\
 Deletes all named keys or none. Missing keys are not an error. With a condition, every key must \
 exist and meet it.
+
+If the namespace keeps a history, the values stay there for a while. A delete of several keys or \
+by prefix then prints the command that reverts it on stderr. `raftctl history purge` erases them.
 
 Plain output: DELETED, REVISION. With --prev, the deleted entries follow as in `raftctl ls`.
 
@@ -48,11 +50,14 @@ pub(crate) struct Args {
     prev: bool,
 }
 
-pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
-    let client = session.connect().await?;
+pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
+    let mut client = invocation.connect().await?;
     let namespace = &args.namespace;
     let reply = match &args.prefix {
-        Some(prefix) => delete_prefix(args, prefix, &client, session).await?,
+        Some(prefix) => {
+            client = invocation.for_many_keys(&client).await?;
+            delete_prefix(args, prefix, &client, invocation).await?
+        }
         None => {
             let delete = Delete {
                 condition: args.condition.condition(),
@@ -67,17 +72,25 @@ pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
         .field("deleted", Value::Count(reply.deleted))
         .field("revision", Value::Id(reply.revision))
         .extend(previous(namespace, &reply.previous, args.prev));
-    session.output.done(&record)
+    invocation.output.done(&record)?;
+    let keys = match &args.prefix {
+        Some(prefix) if reply.deleted > 0 => std::slice::from_ref(prefix),
+        None if reply.deleted > 1 => &args.keys[..],
+        _ => return Ok(()),
+    };
+    invocation.output.flush()?;
+    offer::revert_keys(namespace, keys, reply.revision, &client, invocation).await;
+    Ok(())
 }
 
 async fn delete_prefix(
     args: &Args,
     prefix: &Bytes,
     client: &Client,
-    session: &Session,
+    invocation: &Invocation,
 ) -> Result<DeleteReply, Failure> {
     let space = client.namespace(&args.namespace);
-    if !session.prompt.assumes_yes() {
+    if !invocation.prompt.assumes_yes() {
         let found = space.count(prefix.clone()).reply().await?;
         if found.count == 0 {
             // Keys that appear from now on were not part of a question.
@@ -92,8 +105,19 @@ async fn delete_prefix(
             false => format!("every key that begins with {}", quote(prefix)),
         };
         let (keys, namespace) = (counted(found.count, "key"), &args.namespace);
-        let effect = format!("this deletes {keys} ({which}) in namespace {namespace:?}");
-        session.prompt.confirm(effect).await?;
+        // Describing the history would need rights beyond the prefix.
+        let latest = space
+            .history(prefix.clone())
+            .revision(found.revision)
+            .limit(1);
+        let remark = match latest.await {
+            Err(Error::NoHistory { .. } | Error::UpgradeRequired { .. }) => {
+                " (it keeps no history, so there is no undo)"
+            }
+            _ => "",
+        };
+        let effect = format!("this deletes {keys} ({which}) in namespace {namespace:?}{remark}");
+        invocation.prompt.confirm(effect).await?;
     }
     Ok(space.delete_prefix(prefix.clone()).await?)
 }

@@ -11,14 +11,16 @@ use common::{
 use serde_json::json;
 use similar::TextDiff;
 
-use super::{Session, args::KeyArgs, typo};
+use super::Invocation;
 use crate::{
-    editor::{Draft, not_text},
+    cli::args::KeyArgs,
+    connection::typo,
     output::{
         Exit, Failure, Record, Value,
         error::arguments,
         text::{escape, quote},
     },
+    system::editor::{Draft, not_text},
 };
 
 /// A longer search for differences is cut short.
@@ -46,10 +48,10 @@ pub(crate) struct Args {
     at: KeyArgs,
 }
 
-pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
-    let output = &session.output;
+pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
     let KeyArgs { namespace, key } = &args.at;
-    let client = session.connect().await?;
+    let client = invocation.connect().await?;
     let read = async || {
         let get = Get::new(namespace, key.clone());
         match client.read(get, Default::default()).await {
@@ -101,7 +103,7 @@ pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
         output.difference(&difference);
         let kept = draft.keep();
         let question = "Someone else changed the key. Edit the new value?".to_owned();
-        if !session.prompt.agrees(question).await? {
+        if !invocation.prompt.agrees(question).await? {
             let message = format!(
                 "someone else changed key {}; nothing was written",
                 quote(key)

@@ -9,15 +9,12 @@ use common::{
     types::{Entry, WatchTarget},
 };
 
-use super::{
-    Session,
-    args::{bytes, parse_lease_ttl},
-    follow::Follow,
-    hold::Claim,
-};
+use super::Invocation;
 use crate::{
+    cli::args::{bytes, parse_lease_ttl},
+    connection::{follow::Follow, hold::Claim},
     output::{Failure, Output, Table},
-    signals::Signals,
+    system::signals::Signals,
 };
 
 /// The pause before a failed request is repeated.
@@ -57,11 +54,11 @@ pub(crate) struct Args {
     observe: bool,
 }
 
-pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
-    let client = session.connect().await?;
+pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
+    let client = invocation.connect().await?;
     let mut signals = Signals::listen()?;
     let claim = Claim {
-        output: &session.output,
+        output: &invocation.output,
         what: "election",
         namespace: &args.namespace,
         name: &args.name,

@@ -3,19 +3,19 @@
 use std::io::{self, IsTerminal};
 
 use common::{
+    Client, Error,
     json::Bloom,
-    types::{Entry, Get, Staleness},
+    types::{Consistency, Entry, Get, Moment, ReadQuery, Staleness},
 };
 use serde_json::json;
 
-use super::{
-    Session,
-    args::{KeyArgs, ReadArgs},
-    bloom, hll,
-};
-use crate::output::{
-    Failure, Format, Record, Tone, Value,
-    text::{base64, escape_for_terminal, hex},
+use super::{Invocation, bloom, hll};
+use crate::{
+    cli::args::{KeyArgs, PastArgs, ReadArgs},
+    output::{
+        Exit, Failure, Format, Record, Tone, Value,
+        text::{base64, escape_for_terminal, hex},
+    },
 };
 
 const DETAILS: &str = "\
@@ -28,6 +28,7 @@ heard from a leader.
 
 Examples:
   raftctl get default greeting
+  raftctl get default greeting --at 10m
   raftctl get default logo > logo.png
   raftctl get default greeting -o json | jq -r .value
   raftctl get default greeting --consistency stale --max-age 2s";
@@ -48,18 +49,25 @@ pub(crate) struct Args {
     #[arg(long)]
     base64: bool,
     #[command(flatten)]
+    past: PastArgs,
+    #[command(flatten)]
     read: ReadArgs,
 }
 
-pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
-    let output = &session.output;
+pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
     let KeyArgs { namespace, key } = &args.at;
     let consistency = args.read.consistency()?;
-    let client = session.connect().await?;
-    let reply = client.read(Get::new(namespace, key.clone()), consistency);
-    let reply = reply.await?;
+    let client = invocation.connect().await?;
+    let (get, moment) = (Get::new(namespace, key.clone()), args.past.moment());
+    let reply = read(&client, get, moment, consistency).await?;
     let Some(entry) = reply.entry else {
-        return Err(Failure::key_not_found(namespace, key));
+        let failure = Failure::key_not_found(namespace, key);
+        if moment.is_none() {
+            return Err(failure);
+        }
+        let message = format!("{failure} at revision {}", reply.revision);
+        return Err(Failure::new(Exit::NOT_FOUND, failure.code(), message));
     };
     let (name, value) = match (args.hex, args.base64) {
         (true, _) => ("value_hex", Value::Text(hex(&entry.value))),
@@ -74,6 +82,19 @@ pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
         Value::Text(text) => output.raw(text + "\n"),
         _ if io::stdout().is_terminal() => output.raw(escape_for_terminal(&entry.value) + "\n"),
         _ => output.raw(&entry.value),
+    }
+}
+
+/// Reads a past state, or the current one.
+pub(super) async fn read<Q: ReadQuery>(
+    client: &Client,
+    query: Q,
+    moment: Option<Moment>,
+    consistency: Consistency,
+) -> Result<Q::Reply, Error> {
+    match moment {
+        Some(moment) => client.read_at(query, moment, consistency).await,
+        None => client.read(query, consistency).await,
     }
 }
 

@@ -7,12 +7,12 @@ use common::{
 };
 use serde_json::json;
 
-use super::{
-    Session,
-    args::{KeyArgs, bytes},
-    input,
+use super::Invocation;
+use crate::{
+    cli::args::{KeyArgs, bytes},
+    output::{Failure, Record, Value, text::counted},
+    system::input,
 };
-use crate::output::{Failure, Record, Value, text::counted};
 
 const ADD: &str = "\
 The key is created if it does not exist. It needs at most 12 KiB, however many elements it has. \
@@ -50,6 +50,9 @@ pub(crate) enum Command {
         /// Elements; by default, read the lines of a pipe
         #[arg(value_name = "ELEMENT", allow_negative_numbers = true, value_parser = bytes())]
         elements: Vec<Bytes>,
+        /// Keep the exact bytes of each line, also blank lines and carriage returns
+        #[arg(long)]
+        raw: bool,
     },
     /// Count the distinct elements of one or more keys
     #[command(after_help = COUNT)]
@@ -76,11 +79,11 @@ pub(crate) enum Command {
     },
 }
 
-pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Failure> {
-    let output = &session.output;
+pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
     match command {
-        Command::Add { at, elements } => {
-            let mut parts = input::items(elements)?;
+        Command::Add { at, elements, raw } => {
+            let mut parts = input::items(elements, *raw)?;
             let (mut all, mut given) = (HyperLogLog::new(), 0);
             while let Some(part) = parts.recv().await {
                 let part = part?;
@@ -92,7 +95,7 @@ pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Fail
                 key: at.key.clone(),
                 change: ValueChange::Merge(all.to_bytes().into()),
             };
-            let reply = session.connect().await?.write(edit).await?;
+            let reply = invocation.connect().await?.write(edit).await?;
             let record = at.record();
             let record = record
                 .field("elements", Value::Count(given))
@@ -102,7 +105,7 @@ pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Fail
             output.done_as(&record, text)
         }
         Command::Count { namespace, keys } => {
-            let space = session.connect().await?.namespace(namespace);
+            let space = invocation.connect().await?.namespace(namespace);
             let count = space.hll_count(keys.iter().cloned()).await?;
             let record = Record::new()
                 .json("namespace", namespace)
@@ -115,7 +118,7 @@ pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Fail
             to,
             from,
         } => {
-            let space = session.connect().await?.namespace(namespace);
+            let space = invocation.connect().await?.namespace(namespace);
             let reply = space.hll_merge(to.clone(), from.iter().cloned()).await?;
             let record = Record::new()
                 .json("namespace", namespace)

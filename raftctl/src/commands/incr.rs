@@ -2,12 +2,12 @@
 
 use common::types::Lifetime;
 
-use super::{
-    Session,
-    args::{KeyArgs, LifetimeArgs},
-    typo,
+use super::Invocation;
+use crate::{
+    cli::args::{KeyArgs, LifetimeArgs},
+    connection::typo,
+    output::{Failure, Value},
 };
-use crate::output::{Failure, Value};
 
 const DETAILS: &str = "\
 The value is a decimal number between -2^63 and 2^63-1. Whitespace around it is ignored, so a \
@@ -38,9 +38,9 @@ pub(crate) struct Args {
     lifetime: LifetimeArgs,
 }
 
-pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
+pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let KeyArgs { namespace, key } = &args.at;
-    let client = session.connect().await?;
+    let client = invocation.connect().await?;
     let lifetime = match args.lifetime.lifetime() {
         None => Lifetime::Keep,
         Some(Lifetime::Ttl(ttl)) => Lifetime::Initial(ttl),
@@ -49,7 +49,7 @@ pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
     let increment = client.namespace(namespace).increment(key.clone(), args.by);
     let reply = increment.lifetime(lifetime).await?;
     if reply.namespace_created {
-        typo::note_created(namespace, &client, &session.output).await;
+        typo::note_created(namespace, &client, &invocation.output).await;
     }
     let record = args.at.record();
     let record = record
@@ -57,6 +57,6 @@ pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
         .field("revision", Value::Id(reply.revision))
         .field("version", reply.version);
     // The value is data: --quiet does not hide it.
-    let output = &session.output;
+    let output = &invocation.output;
     output.print_as(&record, || format!("OK  {}\n", record.summary()))
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use common::types::TransferLeaderRequest;
 use serde_json::json;
 
-use super::Session;
+use super::Invocation;
 use crate::{
     cluster::label,
     output::{
@@ -33,9 +33,9 @@ pub(crate) enum Command {
     },
 }
 
-pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Failure> {
-    let output = &session.output;
-    let cluster = session.survey().await?;
+pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
+    let cluster = invocation.survey().await?;
     let leader = cluster.leader()?;
     let Command::Transfer { member } = command else {
         let record = Record::new()
@@ -65,8 +65,8 @@ pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Fail
     cluster.can_lead(to)?;
     let name = to.map_or("the most up-to-date voter", |to| label(&to.member));
     let clause = format!("this transfers leadership from {from} to {name}");
-    session.prompt.confirm(clause).await?;
-    let client = session.connect().await?;
+    invocation.prompt.confirm(clause).await?;
+    let client = invocation.connect().await?;
     let request = TransferLeaderRequest {
         to: to.map(|to| to.member.id),
     };
@@ -80,7 +80,7 @@ pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Fail
     );
     // Only JSON has the term. The transfer is done, even if no member responds now.
     let after = match output.format() {
-        Format::Json => session.look(&cluster.addresses()).await.ok(),
+        Format::Json => invocation.look(&cluster.addresses()).await.ok(),
         Format::Table | Format::Plain => None,
     };
     let term = after.map(|after| after.term);

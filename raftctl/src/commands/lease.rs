@@ -9,13 +9,13 @@ use common::{
     },
 };
 
-use super::{
-    Session,
-    args::{ReadArgs, parse_lease, parse_lease_ttl},
-};
-use crate::output::{
-    Failure, Format, Output, Record, Table, Tone, Value,
-    text::{counted, exact, grouped},
+use super::Invocation;
+use crate::{
+    cli::args::{ReadArgs, parse_lease, parse_lease_ttl},
+    output::{
+        Failure, Format, Output, Record, Table, Tone, Value,
+        text::{counted, exact, grouped},
+    },
 };
 
 /// The shortest time between two attempts to keep a lease alive.
@@ -87,9 +87,9 @@ pub(crate) enum Command {
     },
 }
 
-pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Failure> {
-    let output = &session.output;
-    let client = session.connect().await?;
+pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
+    let client = invocation.connect().await?;
     match command {
         Command::Grant { ttl } => {
             let info = client.write(GrantLease { ttl: *ttl }).await?;

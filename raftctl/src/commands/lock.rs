@@ -8,15 +8,15 @@ use std::{ffi::OsString, io, process::Command, time::Duration};
 use bytes::Bytes;
 use common::client::Contender;
 
-use super::{
-    Session,
-    args::{parse_duration, parse_lease_ttl},
-    child::{Child, exit_code},
-    hold::Claim,
-};
+use super::Invocation;
 use crate::{
+    cli::args::{parse_duration, parse_lease_ttl},
+    connection::hold::Claim,
     output::{self, Exit, Failure, error::reason, text::quote},
-    signals::Signals,
+    system::{
+        child::{Child, exit_code},
+        signals::Signals,
+    },
 };
 
 /// How long a command may take to exit after SIGTERM.
@@ -68,8 +68,8 @@ pub(crate) struct Args {
     command: Vec<OsString>,
 }
 
-pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
-    let output = &session.output;
+pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
     let claim = Claim {
         output,
         what: "lock",
@@ -77,7 +77,7 @@ pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
         name: &args.name,
         ttl: args.ttl,
     };
-    let client = session.connect().await?;
+    let client = invocation.connect().await?;
     if args.show {
         let holder = client
             .namespace(&args.namespace)

@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use common::{Client, types::SetLogLevelRequest};
 
-use super::{Session, args::parse_duration};
-use crate::output::{Failure, Record};
+use super::Invocation;
+use crate::{
+    cli::args::parse_duration,
+    output::{Failure, Record},
+};
 
 /// The arguments of `raftctl log-level`.
 #[derive(clap::Args, Debug)]
@@ -22,17 +25,17 @@ pub(crate) struct Args {
     members: Vec<String>,
 }
 
-pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
+pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let request = SetLogLevelRequest {
         level: args.level.clone(),
         duration: args.duration,
     };
     let set = async |client: &Client, route| {
-        let reply = client.set_log_level_of(route, request.clone(), session.timeout);
+        let reply = client.set_log_level_of(route, request.clone(), invocation.timeout);
         reply.await
     };
-    let replies = session.ask(&args.members, set).await?;
+    let replies = invocation.ask(&args.members, set).await?;
     let level = args.level.as_deref().unwrap_or("as in the settings");
     let fields = |reply: Result<(), _>| Record::new().field("level", reply.ok().map(|()| level));
-    session.print_replies(replies, fields)
+    invocation.print_replies(replies, fields)
 }

@@ -1,21 +1,20 @@
 //! `raftctl ls`.
 
 use bytes::Bytes;
-use common::types::List;
+use common::types::{List, Moment, Revision};
 
 use super::{
-    Session,
-    args::{ReadArgs, bytes},
-    get::{entry, staleness},
+    Invocation,
+    get::{entry, read, staleness},
 };
-use crate::output::{
-    Failure, Format, Record, Table, Tone, Value,
-    text::{base64, from_base64},
+use crate::{
+    cli::args::{PastArgs, ReadArgs, bytes, parse_page},
+    output::{Failure, Format, Record, Table, Tone, Value, text::base64},
 };
 
 const DETAILS: &str = "\
-Lists keys in order. Keys written while a long list is printed may be missing. On a terminal, long \
-lines are cut.
+Lists keys in order. Keys written while a long list is printed may be missing, unless \
+--revision or --at names one state for the whole list. On a terminal, long lines are cut.
 
 If --limit leaves more keys, the token for --page is printed on stderr.
 
@@ -25,6 +24,7 @@ Examples:
   raftctl ls default
   raftctl ls default user/ --keys-only
   raftctl ls default --start 2026-01 --end 2026-02 -o json
+  raftctl ls default --revision 1200
   raftctl ls default --reverse --limit 1";
 
 /// The arguments of `raftctl ls`.
@@ -37,6 +37,9 @@ pub(crate) struct Args {
     /// List only keys with this prefix
     #[arg(value_parser = bytes())]
     prefix: Option<Bytes>,
+    /// The same as PREFIX
+    #[arg(long = "prefix", value_name = "PREFIX", hide = true, conflicts_with = "prefix", allow_hyphen_values = true, value_parser = bytes())]
+    prefix_option: Option<Bytes>,
     /// Start at this key
     #[arg(long, value_name = "KEY", allow_hyphen_values = true, value_parser = bytes())]
     start: Option<Bytes>,
@@ -47,8 +50,8 @@ pub(crate) struct Args {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
     /// Continue a list that ended at --limit
-    #[arg(long, value_name = "TOKEN", value_parser = parse_page)]
-    page: Option<Bytes>,
+    #[arg(long, value_name = "TOKEN", value_parser = parse_token)]
+    page: Option<(Option<Revision>, Bytes)>,
     /// Print only the keys
     #[arg(long)]
     keys_only: bool,
@@ -56,24 +59,40 @@ pub(crate) struct Args {
     #[arg(long)]
     reverse: bool,
     #[command(flatten)]
+    past: PastArgs,
+    #[command(flatten)]
     read: ReadArgs,
 }
 
-fn parse_page(text: &str) -> Result<Bytes, String> {
-    let page = from_base64(text).map(Bytes::from);
-    page.ok_or_else(|| "use the token that a list printed".to_owned())
+/// Parses `POSITION`, or `REVISION.POSITION` in a list of a past state.
+fn parse_token(text: &str) -> Result<(Option<Revision>, Bytes), String> {
+    let past = text.split_once('.');
+    match past.and_then(|(revision, position)| Some((revision.parse().ok()?, position))) {
+        Some((revision, position)) => Ok((Some(revision), parse_page(position)?)),
+        None => Ok((None, parse_page(text)?)),
+    }
 }
 
-pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
-    let output = &session.output;
+pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
     let consistency = args.read.consistency()?;
-    let client = session.connect().await?;
+    let (first, page) = args.page.clone().unzip();
+    let mut moment = match (first.flatten(), args.past.moment()) {
+        (Some(first), Some(Moment::Revision(other))) if first != other => {
+            let message = format!("the page belongs to a list at revision {first}");
+            return Err(Failure::usage(message, "omit --revision"));
+        }
+        // The state of the first page replaces a time, because `--at 10m` moves.
+        (first, requested) => first.map(Moment::Revision).or(requested),
+    };
+    let client = invocation.connect().await?;
+    let prefix = args.prefix.as_ref().or(args.prefix_option.as_ref());
     let mut list = List {
         namespace: args.namespace.clone(),
-        prefix: args.prefix.clone().unwrap_or_default(),
+        prefix: prefix.cloned().unwrap_or_default(),
         start: args.start.clone(),
         end: args.end.clone(),
-        page: args.page.clone(),
+        page,
         reverse: args.reverse,
         keys_only: args.keys_only,
         ..List::default()
@@ -83,7 +102,9 @@ pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
     loop {
         let left = args.limit.map_or(0, |limit| limit - printed);
         list.limit = u32::try_from(left).unwrap_or(u32::MAX);
-        let reply = client.read(list.clone(), consistency).await?;
+        let reply = read(&client, list.clone(), moment, consistency).await?;
+        // More changes may still get a recent date.
+        moment = moment.and(Some(Moment::Revision(reply.revision)));
         let records = reply.entries.iter().map(|listed| match args.keys_only {
             true => Record::new()
                 .json("namespace", &args.namespace)
@@ -102,7 +123,10 @@ pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
         let is_last = reply.next.is_none() || args.limit == Some(printed);
         if is_last {
             if let Some(next) = reply.next {
-                output.next_page(&base64(&next));
+                output.next_page(&match moment {
+                    Some(_) => format!("{}.{}", reply.revision, base64(&next)),
+                    None => base64(&next),
+                });
             }
             if printed == 0 && output.format() == Format::Table {
                 output.note("no keys");

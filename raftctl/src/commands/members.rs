@@ -13,15 +13,18 @@ use common::{
 };
 use serde_json::json;
 
-use super::{Session, args::parse_duration, token};
+use super::{Invocation, token};
 use crate::{
+    cli::args::parse_duration,
     cluster::{
         CatchUp, Health, Kind, MEMBER_TIMEOUT, MemberReport, Survey,
         effect::{Change, Counts, Effect},
-        label, parse_endpoint, peer_address,
+        label, peer_address,
     },
+    connection::{endpoint::parse_endpoint, handshake::find_peer_address},
     output::{
         self, Exit, Failure, PROGRESS, Record, Tone, Value,
+        shell::option,
         text::{escape, exact},
     },
 };
@@ -64,11 +67,16 @@ pub(crate) enum Command {
     /// several nodes.
     ///
     /// Plain output: COMMAND.
-    Invite,
+    Invite {
+        /// Let the node take the name and the place of a member that is lost
+        #[arg(long, value_name = "MEMBER")]
+        replace: Option<String>,
+    },
     /// Remove a member
     ///
     /// Removing a working voter needs confirmation. A leader transfers its leadership first. A
     /// change that breaks the quorum also needs --force. The removed node exits with code 6.
+    #[command(visible_alias = "rm")]
     Remove {
         /// The member: its name, or its id as id:2
         #[arg(value_name = "MEMBER")]
@@ -142,16 +150,19 @@ impl WaitArgs {
     }
 }
 
-pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Failure> {
-    let cluster = &session.survey().await?;
+pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
+    let cluster = &invocation.survey().await?;
     if !matches!(command, Command::Ls) {
         cluster.leader()?;
     }
-    let changes = Changes { cluster, session };
+    let changes = Changes {
+        cluster,
+        invocation,
+    };
     match command {
         Command::Ls => {
             let members = cluster.membership().map(|seen| member(seen, cluster));
-            session.output.table(members)
+            invocation.output.table(members)
         }
         Command::Add {
             address,
@@ -166,7 +177,10 @@ pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Fail
             let old = cluster.find(member)?;
             changes.add(address, false, Some(old), wait.time()).await
         }
-        Command::Invite => changes.invite().await,
+        Command::Invite { replace } => {
+            let old = replace.as_ref().map(|name| cluster.find(name));
+            changes.invite(old.transpose()?).await
+        }
         Command::Remove { member, force } => changes.remove(cluster.find(member)?, *force).await,
         Command::Promote { member, wait } => {
             changes.promote(cluster.find(member)?, wait.time()).await
@@ -204,7 +218,7 @@ impl Action<'_> {
 /// Changes the membership.
 struct Changes<'a> {
     cluster: &'a Survey,
-    session: &'a Session,
+    invocation: &'a Invocation,
 }
 
 impl Changes<'_> {
@@ -222,20 +236,18 @@ impl Changes<'_> {
         });
         if let Some(old) = old.filter(|old| old.is_up()) {
             let clause = format!("this replaces {}, which is up", described(old));
-            self.session.prompt.confirm(clause).await?;
+            self.invocation.prompt.confirm(clause).await?;
         }
         let action = Action {
             replaced: old.map(|old| &old.member),
             ..Action::begin(if old.is_some() { "replaced" } else { "added" })
         };
         let request = AddMemberRequest {
-            address: peer_address(&self.session.client(), address).await,
+            address: peer_address(&self.invocation.client(), address).await,
             learner,
             replaces,
         };
-        let id = self
-            .send(async |client| client.add_member(request.clone()).await)
-            .await?;
+        let id = self.send_addition(request).await?;
         let is_done = |cluster: &Survey| {
             let is_gone = replaces.is_none_or(|old| cluster.member(old).is_none());
             cluster.member(id).is_some_and(|new| match learner {
@@ -246,13 +258,66 @@ impl Changes<'_> {
         self.finish(&action, id, wait, is_done).await
     }
 
-    async fn invite(&self) -> Result<(), Failure> {
-        let ca = token::authority(TokenKind::Join, self.session).await?;
-        let token = token::create(ca, None, "", Some(INVITATION), self.session).await?;
-        let address = &self.cluster.leader()?.peer_address;
-        let command = format!("raftnoded --join {address} --token {}", token.reveal());
+    /// Adds a node by either of its addresses, and returns its id.
+    async fn send_addition(&self, mut request: AddMemberRequest) -> Result<u64, Failure> {
+        let reply = self
+            .send(async |client| client.add_member(request.clone()).await)
+            .await;
+        if let Err(Failure::Api(Error::NodeUnavailable { reason, .. })) = &reply
+            && reason.contains("port for clients")
+            && let Some(credentials) = &self.invocation.credentials
+            && let Some(address) = find_peer_address(&request.address, credentials).await
+        {
+            request.address = address;
+            return self
+                .send(async |client| client.add_member(request.clone()).await)
+                .await;
+        }
+        reply
+    }
+
+    async fn invite(&self, old: Option<&MemberReport>) -> Result<(), Failure> {
+        let output = &self.invocation.output;
+        let mut contact = self.cluster.leader()?;
+        let mut replacement = String::new();
+        if let Some(old) = old {
+            let name = label(&old.member);
+            if contact.id == old.member.id {
+                let mut others = self.cluster.membership();
+                let other = others
+                    .find(|it| it.member.id != old.member.id && it.member.voter && it.is_up());
+                contact = other.map(|it| &it.member).ok_or_else(|| {
+                    let message = format!("{name} is the only voter");
+                    Failure::new(Exit::PRECONDITION, "only_voter", message)
+                        .with_hint("add another member first: `raftctl members invite`")
+                })?;
+            }
+            replacement = format!("{} --rejoin", option("name", name));
+            if old.member.stays_learner {
+                replacement += " --learner";
+            }
+            if old.is_up() {
+                output.note(&format!(
+                    "{name} is up; stop it before you start the new node"
+                ));
+            }
+        }
+        let mut command = format!(
+            "raftnoded{}{replacement}",
+            option("join", &contact.peer_address)
+        );
+        if old.is_some() && self.invocation.credentials.is_none() {
+            let message = "this cluster is open, and needs no tokens";
+            return Err(
+                Failure::new(Exit::PRECONDITION, "open_cluster", message).with_hint(format!(
+                    "start the new node with its addresses and `{command}`"
+                )),
+            );
+        }
+        let ca = token::authority(TokenKind::Join, self.invocation).await?;
+        let token = token::create(ca, None, "", Some(INVITATION), self.invocation).await?;
+        command += &option("token", token.reveal());
         let record = Record::new().field("command", &command);
-        let output = &self.session.output;
         output.note("run this on the machine of the new member within 1 h");
         output.print_as(&record, || format!("{command}\n"))
     }
@@ -264,13 +329,17 @@ impl Changes<'_> {
         let request = RemoveMemberRequest { id, force };
         self.send(async |client| client.remove_member(request).await)
             .await?;
-        let local = self.session.credentials.as_ref().and_then(|it| it.only());
+        let local = self
+            .invocation
+            .credentials
+            .as_ref()
+            .and_then(|it| it.only());
         if local == Some(&seen.member.client_address) {
             // The removed member stops, and no other one accepts its local token.
             let effect = Effect::of(Change::Remove(seen), self.cluster);
             return self.report(&action, &seen.member, effect.after);
         }
-        let wait = Some(self.session.timeout);
+        let wait = Some(self.invocation.timeout);
         self.finish(&action, id, wait, |cluster| cluster.member(id).is_none())
             .await
     }
@@ -305,7 +374,7 @@ impl Changes<'_> {
         };
         let id = self.set(request).await?;
         let is_learner = |cluster: &Survey| cluster.member(id).is_some_and(is_learner);
-        let wait = Some(self.session.timeout);
+        let wait = Some(self.invocation.timeout);
         self.finish(&action, id, wait, is_learner).await
     }
 
@@ -319,7 +388,7 @@ impl Changes<'_> {
         if let Some(address) = client_address {
             // The leader only checks the address for members.
             match self
-                .session
+                .invocation
                 .client()
                 .status_of(address, MEMBER_TIMEOUT)
                 .await
@@ -357,14 +426,14 @@ impl Changes<'_> {
                     && is_set(&seen.member.peer_address, peer_address)
             })
         };
-        let wait = Some(self.session.timeout);
+        let wait = Some(self.invocation.timeout);
         self.finish(&action, id, wait, is_done).await
     }
 
     /// Shows the effect of a change on the quorum.
     fn show_effect(&self, change: Change<'_>) {
         let effect = Effect::of(change, self.cluster);
-        self.session.output.note(&effect.to_string());
+        self.invocation.output.note(&effect.to_string());
     }
 
     /// Asks for confirmation before a member is removed or loses its vote.
@@ -381,14 +450,14 @@ impl Changes<'_> {
             return Err(Failure::new(Exit::PRECONDITION, "only_voter", message)
                 .with_hint("add another member first: `raftctl members add HOST:PORT`"));
         }
-        self.session.output.note(&effect.to_string());
+        self.invocation.output.note(&effect.to_string());
         let clause = format!("this {verb} {}", described(seen));
         if force {
             let clause = format!("{clause}, even if the cluster loses its quorum");
-            return self.session.prompt.confirm_by_name(clause, name).await;
+            return self.invocation.prompt.confirm_by_name(clause, name).await;
         }
         match seen.member.voter && seen.is_up() {
-            true => self.session.prompt.confirm(clause).await,
+            true => self.invocation.prompt.confirm(clause).await,
             false => Ok(()),
         }
     }
@@ -403,7 +472,7 @@ impl Changes<'_> {
         &self,
         request: impl AsyncFn(&Client) -> Result<Member, Error>,
     ) -> Result<u64, Failure> {
-        let client = self.session.connect().await?;
+        let client = self.invocation.connect().await?;
         let mut reply = request(&client).await;
         if let Err(Error::OutcomeUnknown { .. }) = reply {
             // A change can be repeated.
@@ -428,13 +497,13 @@ impl Changes<'_> {
         is_done: impl Fn(&Survey) -> bool,
     ) -> Result<(), Failure> {
         let bar = self
-            .session
+            .invocation
             .output
             .progress(None, "{spinner} {msg}  {elapsed}");
-        let deadline = Instant::now() + wait.unwrap_or(self.session.timeout);
+        let deadline = Instant::now() + wait.unwrap_or(self.invocation.timeout);
         let known = self.cluster.addresses();
         let after = loop {
-            let progress = match self.session.look(&known).await {
+            let progress = match self.invocation.look(&known).await {
                 Ok(cluster) if wait.is_none() || is_done(&cluster) => break cluster,
                 Ok(cluster) => {
                     let findings = cluster.findings().into_iter();
@@ -500,7 +569,7 @@ impl Changes<'_> {
         let text = format!(
             "{verb} {name} (id {id})  voters {voters}  quorum {quorum}  tolerates {tolerates}"
         );
-        self.session.output.done_as(&record, text)
+        self.invocation.output.done_as(&record, text)
     }
 }
 

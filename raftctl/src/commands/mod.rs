@@ -1,11 +1,10 @@
 //! The commands, one file each: its arguments and `run`.
 
-pub(crate) mod args;
 pub(crate) mod backup;
 pub(crate) mod bench;
 pub(crate) mod bloom;
 pub(crate) mod ca;
-pub(crate) mod child;
+pub(crate) mod clients;
 pub(crate) mod completion;
 pub(crate) mod context;
 pub(crate) mod count;
@@ -13,24 +12,25 @@ pub(crate) mod debug;
 pub(crate) mod del;
 pub(crate) mod edit;
 pub(crate) mod elect;
+pub(crate) mod exec;
 pub(crate) mod export;
-mod file;
-mod follow;
 pub(crate) mod get;
+pub(crate) mod health;
+pub(crate) mod history;
 pub(crate) mod hll;
-mod hold;
 pub(crate) mod import;
 pub(crate) mod incr;
-mod input;
 pub(crate) mod leader;
 pub(crate) mod lease;
 pub(crate) mod lock;
 pub(crate) mod log_level;
+pub(crate) mod login;
 pub(crate) mod ls;
 pub(crate) mod man;
 pub(crate) mod members;
 pub(crate) mod ns;
 pub(crate) mod put;
+pub(crate) mod role;
 pub(crate) mod slow;
 pub(crate) mod snapshot;
 pub(crate) mod status;
@@ -38,197 +38,11 @@ pub(crate) mod token;
 pub(crate) mod touch;
 pub(crate) mod tui;
 pub(crate) mod txn;
-mod typo;
+pub(crate) mod undo;
 pub(crate) mod upgrade;
 pub(crate) mod user;
 pub(crate) mod version;
 pub(crate) mod watch;
+pub(crate) mod whoami;
 
-use std::time::Duration;
-
-use common::{
-    Client, ClientConfig, Error, Rejection,
-    client::{Observer, Route},
-    transport::Credentials,
-    types::{Activity, ActivityRequest, MemberStatus},
-};
-use futures::future::join_all;
-
-use crate::{
-    access::Access,
-    cluster::{self, Health, MEMBER_TIMEOUT, MemberReport, Survey, label, parse_endpoint},
-    output::{Exit, Failure, Output, Record, Tone},
-    prompt::Prompt,
-};
-
-/// The default time limit for a request.
-const TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The names of members, and their replies.
-type Replies<T> = Vec<(String, Result<T, Error>)>;
-
-/// How a command reaches the cluster and the user.
-pub(crate) struct Session {
-    pub(crate) output: Output,
-    endpoints: Vec<String>,
-    credentials: Option<Credentials>,
-    timeout: Duration,
-    /// Whether the user set the timeout.
-    chosen: bool,
-    prompt: Prompt,
-}
-
-impl Session {
-    /// `timeout` is the one that the user set.
-    pub(crate) fn new(
-        access: Access,
-        timeout: Option<Duration>,
-        prompt: Prompt,
-        output: Output,
-    ) -> Self {
-        Self {
-            output,
-            endpoints: access.endpoints,
-            credentials: access.credentials,
-            timeout: timeout.unwrap_or(TIMEOUT),
-            chosen: timeout.is_some(),
-            prompt,
-        }
-    }
-
-    fn config(&self) -> ClientConfig {
-        let mut config = ClientConfig::new(self.endpoints.clone());
-        config.credentials = self.credentials.clone();
-        config.timeout = self.timeout;
-        config.connect_timeout = self.timeout.min(MEMBER_TIMEOUT);
-        config
-    }
-
-    /// Returns a client that connects with its first request.
-    pub(crate) fn client(&self) -> Client {
-        Client::new(self.config())
-    }
-
-    /// Connects to the cluster.
-    pub(crate) async fn connect(&self) -> Result<Client, Failure> {
-        self.connect_with(|_| {}).await
-    }
-
-    /// Connects to the cluster with other settings.
-    async fn connect_with(
-        &self,
-        change: impl FnOnce(&mut ClientConfig),
-    ) -> Result<Client, Failure> {
-        let mut config = self.config();
-        change(&mut config);
-        let endpoints = config.endpoints.join(", ");
-        self.output.verbose(&format!("connecting to {endpoints}"));
-        Ok(Client::connect(config).await?)
-    }
-
-    /// Creates the failure of a command in a missing namespace, and searches for a similar name. This
-    /// takes a second at most.
-    pub(crate) async fn namespace_not_found(&self, namespace: String) -> Failure {
-        let search = async {
-            let client = self.connect().await.ok()?;
-            typo::similar_namespace(&namespace, &client).await
-        };
-        let similar = tokio::time::timeout(MEMBER_TIMEOUT, search).await;
-        let error = Error::from(Rejection::NamespaceNotFound { namespace });
-        match similar.ok().flatten() {
-            Some(similar) => {
-                Failure::new(Exit::NOT_FOUND, error.code().as_str(), error.to_string())
-                    .with_hint(format!("did you mean {similar:?}?"))
-            }
-            None => error.into(),
-        }
-    }
-
-    /// Asks the endpoints, further addresses and all members for their status.
-    pub(crate) async fn look(&self, also: &[String]) -> Result<Survey, Error> {
-        let mut addresses = self.endpoints.clone();
-        addresses.extend_from_slice(also);
-        cluster::ask(&self.client(), &addresses, self.timeout.min(MEMBER_TIMEOUT)).await
-    }
-
-    /// Returns the name and route of members. Without names, these are all members, followers first:
-    /// the leader has the most work.
-    async fn routes(&self, names: &[String]) -> Result<Vec<(String, Route)>, Failure> {
-        let is_address = |name: &String| name.contains(':') && !name.starts_with("id:");
-        let by_address = |name: &String| match parse_endpoint(name) {
-            Ok(address) => Ok((address.clone(), Route::from(address))),
-            Err(message) => Err(Failure::usage(message, "use HOST:PORT")),
-        };
-        if !names.is_empty() && names.iter().all(is_address) {
-            return names.iter().map(by_address).collect();
-        }
-        let cluster = self.survey().await?;
-        let route = |seen: &MemberReport| {
-            let member = &seen.member;
-            (label(member).to_owned(), cluster.route_to(member))
-        };
-        if names.is_empty() {
-            let mut members: Vec<&MemberReport> = cluster.membership().collect();
-            members
-                .sort_by_key(|seen| (seen.health != Health::Ok, seen.leads(), seen.entries_behind));
-            return Ok(members.into_iter().map(route).collect());
-        }
-        let named = names.iter().map(|name| match is_address(name) {
-            true => by_address(name),
-            false => cluster.find(name).map(route),
-        });
-        named.collect()
-    }
-
-    /// Sends a request to members in parallel; without names, to all.
-    async fn ask<T>(
-        &self,
-        names: &[String],
-        request: impl AsyncFn(&Client, Route) -> Result<T, Error>,
-    ) -> Result<Replies<T>, Failure> {
-        let client = self.client();
-        let members = self.routes(names).await?;
-        let ask = async |(name, route)| (name, request(&client, route).await);
-        Ok(join_all(members.into_iter().map(ask)).await)
-    }
-
-    /// Prints the fields of each reply, or its error.
-    fn print_replies<T>(
-        &self,
-        replies: Replies<T>,
-        fields: impl Fn(Result<T, Error>) -> Record,
-    ) -> Result<(), Failure> {
-        let failed = replies.iter().any(|(_, reply)| reply.is_err());
-        let records = replies.into_iter().map(|(name, reply)| {
-            let error = reply.as_ref().err().map(ToString::to_string);
-            let record = Record::new().field("name", name).tone(Tone::Accent);
-            let record = record.extend(fields(reply));
-            record.field("error", error).tone(Tone::Bad)
-        });
-        self.output.table(records)?;
-        if failed { Exit::ERROR } else { Exit::OK }.result()
-    }
-
-    /// Asks all members about themselves.
-    async fn activity(
-        &self,
-        request: ActivityRequest,
-    ) -> Result<Replies<(MemberStatus, Activity)>, Failure> {
-        let look = async |client: &Client, route| {
-            let mut observer = Observer::new(client, route);
-            observer.look(request, self.timeout).await
-        };
-        self.ask(&[], look).await
-    }
-
-    /// Asks all members for their status, and prints what the user should know about the endpoints.
-    pub(crate) async fn survey(&self) -> Result<Survey, Failure> {
-        self.output
-            .verbose(&format!("asking {}", self.endpoints.join(", ")));
-        let cluster = self.look(&[]).await?;
-        for remark in &cluster.remarks {
-            self.output.note(remark);
-        }
-        Ok(cluster)
-    }
-}
+use crate::cli::Invocation;

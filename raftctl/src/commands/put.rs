@@ -8,13 +8,13 @@ use std::{
 use bytes::Bytes;
 use common::types::{Condition, Lifetime, Put};
 
-use super::{
-    Session,
-    args::{ConditionArgs, KeyArgs, LifetimeArgs, bytes},
-    get::previous,
-    input, typo,
+use super::{Invocation, get::previous};
+use crate::{
+    cli::args::{ConditionArgs, KeyArgs, LifetimeArgs, bytes},
+    connection::typo,
+    output::{Failure, Value, text::quote},
+    system::input,
 };
-use crate::output::{Failure, Value, text::quote};
 
 const DETAILS: &str = "\
 A value is stored exactly as given; a pipe's last newline is part of it. It may begin with a \
@@ -62,10 +62,10 @@ pub(crate) struct Args {
     prev: bool,
 }
 
-pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
+pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let KeyArgs { namespace, key } = &args.at;
-    let value = read_value(args, session).await?;
-    let client = session.connect().await?;
+    let value = read_value(args, invocation).await?;
+    let client = invocation.connect().await?;
     let keep = args.keep_ttl.then_some(Lifetime::Keep);
     let absent = args.if_absent.then_some(Condition::Absent);
     let put = Put {
@@ -76,32 +76,42 @@ pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
     };
     let reply = client.write(put).await?;
     if reply.namespace_created {
-        typo::note_created(namespace, &client, &session.output).await;
+        typo::note_created(namespace, &client, &invocation.output).await;
     }
     let record = args.at.record();
     let record = record
         .field("revision", Value::Id(reply.revision))
         .field("version", reply.version)
         .extend(previous(namespace, &reply.previous, args.prev));
-    session.output.done(&record)
+    invocation.output.done(&record)
 }
 
-async fn read_value(args: &Args, session: &Session) -> Result<Bytes, Failure> {
+async fn read_stdin(invocation: &Invocation) -> Result<Bytes, Failure> {
+    let value = input::open(None)?.read("value").await?;
+    if value.is_empty() {
+        // The command before the pipe may have failed.
+        let note = "standard input is empty, so the value is empty";
+        invocation.output.note(note);
+    }
+    Ok(value)
+}
+
+async fn read_value(args: &Args, invocation: &Invocation) -> Result<Bytes, Failure> {
     if args.file.is_some() {
         return input::open(args.file.as_deref())?.read("value").await;
     }
     match &args.value {
         Some(value) if value != "-" => return Ok(value.clone()),
-        Some(_) => return input::open(None)?.read("value").await,
+        Some(_) => return read_stdin(invocation).await,
         None => {}
     }
     if io::stdin().is_terminal() {
         let prompt = format!("Value of {}", quote(&args.at.key));
-        if let Some(typed) = session.prompt.value(prompt).await? {
+        if let Some(typed) = invocation.prompt.value(prompt).await? {
             return Ok(typed.into());
         }
     } else if input::is_offered() {
-        return input::open(None)?.read("value").await;
+        return read_stdin(invocation).await;
     }
     Err(Failure::usage(
         "the value is missing",

@@ -4,17 +4,17 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use common::types::{ActivityRequest, SlowRequest};
 
-use super::Session;
+use super::Invocation;
 use crate::output::{Failure, Record, Tone, Value};
 
-pub(crate) async fn run(session: &Session) -> Result<(), Failure> {
-    let output = &session.output;
+pub(crate) async fn run(invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
     let request = ActivityRequest {
         slow: true,
         ..ActivityRequest::default()
     };
     let mut all: Vec<(String, SlowRequest)> = Vec::new();
-    for (name, reply) in session.activity(request).await? {
+    for (name, reply) in invocation.activity(request).await? {
         match reply {
             Ok((_, activity)) => all.extend(activity.slow.into_iter().map(|it| (name.clone(), it))),
             Err(error) => output.note(&format!("{name} did not respond: {error}")),

@@ -16,15 +16,17 @@ use common::{
 use tokio::{io::AsyncWriteExt, task};
 use tokio_util::io::SyncIoBridge;
 
-use super::{
-    Session,
-    args::ReadArgs,
-    file::Destination,
-    input::{self, Input},
-};
-use crate::output::{
-    Exit, Failure, PROGRESS, Record, Value,
-    text::{counted, escape, size},
+use super::Invocation;
+use crate::{
+    cli::args::ReadArgs,
+    output::{
+        Exit, Failure, PROGRESS, Record, Value,
+        text::{counted, escape, size},
+    },
+    system::{
+        file::Destination,
+        input::{self, Source},
+    },
 };
 
 /// How long a member may take for a snapshot of a large state on a slow disk.
@@ -98,16 +100,16 @@ pub(crate) struct SaveArgs {
     read: ReadArgs,
 }
 
-pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Failure> {
+pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
     match command {
-        Command::Save(args) => save(args, session).await,
-        Command::Verify { file } => verify(file, session).await,
-        Command::Trigger { members } => trigger(members, session).await,
+        Command::Save(args) => save(args, invocation).await,
+        Command::Verify { file } => verify(file, invocation).await,
+        Command::Trigger { members } => trigger(members, invocation).await,
     }
 }
 
-async fn save(args: &SaveArgs, session: &Session) -> Result<(), Failure> {
-    let output = &session.output;
+async fn save(args: &SaveArgs, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
     let exists = fs::metadata(&args.file).is_ok_and(|found| found.is_file());
     if exists && !args.force && args.file != Path::new("-") {
         let message = format!("{} exists; nothing was written", args.file.display());
@@ -116,7 +118,7 @@ async fn save(args: &SaveArgs, session: &Session) -> Result<(), Failure> {
         );
     }
     let from: Vec<String> = args.from.iter().cloned().collect();
-    let mut members = session.routes(&from).await?.into_iter().peekable();
+    let mut members = invocation.routes(&from).await?.into_iter().peekable();
     let mut file = Destination::open(Some(&args.file))?;
     let (about, summary) = loop {
         let Some((name, route)) = members.next() else {
@@ -125,7 +127,7 @@ async fn save(args: &SaveArgs, session: &Session) -> Result<(), Failure> {
         };
         output.verbose(&format!("reading a backup from {name}"));
         let mut begun = false;
-        match copy(args, route, session, &mut file, &mut begun).await {
+        match copy(args, route, invocation, &mut file, &mut begun).await {
             Err(Failure::Api(error))
                 if members.peek().is_some()
                     && !matches!(
@@ -171,13 +173,14 @@ async fn save(args: &SaveArgs, session: &Session) -> Result<(), Failure> {
 async fn copy(
     args: &SaveArgs,
     route: Route,
-    session: &Session,
+    invocation: &Invocation,
     file: &mut Destination,
     begun: &mut bool,
 ) -> Result<(OpenBackupReply, Summary), Failure> {
-    let output = &session.output;
+    let output = &invocation.output;
     let consistency = args.read.consistency()?;
-    let mut backup = Backup::open(&session.client(), route, consistency, session.timeout).await?;
+    let mut backup =
+        Backup::open(&invocation.client(), route, consistency, invocation.timeout).await?;
     let about = backup.about().clone();
     let template = "saving {wide_bar} {binary_bytes}/{binary_total_bytes} {binary_bytes_per_sec}";
     let bar = output.progress(Some(about.estimated_bytes), template);
@@ -207,10 +210,10 @@ async fn copy(
     Ok((about, summary))
 }
 
-async fn verify(path: &Path, session: &Session) -> Result<(), Failure> {
-    let Input { name, size, reader } = input::open(Some(path))?;
+async fn verify(path: &Path, invocation: &Invocation) -> Result<(), Failure> {
+    let Source { name, size, reader } = input::open(Some(path))?;
     let template = "verifying {wide_bar} {binary_bytes}/{binary_total_bytes}";
-    let bar = session.output.progress(size, template);
+    let bar = invocation.output.progress(size, template);
     let file = BufReader::with_capacity(1 << 20, bar.wrap_read(reader));
     let read = move || snapshot::verify(file);
     let verified = task::spawn_blocking(read).await;
@@ -229,18 +232,18 @@ async fn verify(path: &Path, session: &Session) -> Result<(), Failure> {
         .field("format", Value::Number(SNAPSHOT_VERSION.into()))
         .field("layout", Value::Number(header.layout.into()))
         .field("checksum", format!("{:08x}", summary.checksum));
-    session.output.print(&record)
+    invocation.output.print(&record)
 }
 
-async fn trigger(names: &[String], session: &Session) -> Result<(), Failure> {
+async fn trigger(names: &[String], invocation: &Invocation) -> Result<(), Failure> {
     let template = "{spinner} taking snapshots  {elapsed}";
-    let bar = session.output.progress(None, template);
+    let bar = invocation.output.progress(None, template);
     bar.enable_steady_tick(PROGRESS);
     let trigger =
         async |client: &Client, route| client.trigger_snapshot_of(route, SNAPSHOT_TIMEOUT).await;
-    let replies = session.ask(names, trigger).await;
+    let replies = invocation.ask(names, trigger).await;
     bar.finish_and_clear();
-    session.print_replies(replies?, |reply| {
+    invocation.print_replies(replies?, |reply| {
         let reason = reply.as_ref().err().map(ToString::to_string);
         let reply = reply.ok();
         let bytes =

@@ -1,4 +1,4 @@
-//! `raftctl status` and `raftctl health`.
+//! `raftctl status`.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -7,17 +7,18 @@ use serde_json::json;
 use tokio::time::MissedTickBehavior;
 
 use super::{
-    Session,
-    args::{INTERVALS, duration},
-    follow::Outage,
+    Invocation,
+    health::{finding_text, summary, verdict, verdict_text},
 };
 use crate::{
-    cluster::{Finding, Survey, Weight, label, tolerance},
+    cli::args::{INTERVALS, duration},
+    cluster::{Survey, Weight, label},
+    connection::follow::Outage,
     output::{
-        Exit, Failure, Format, Output, Record, Style, Table, Tone, Value,
+        Failure, Format, Output, Record, Style, Table, Tone,
         text::{escape, exact, rounded},
     },
-    signals::Signals,
+    system::signals::Signals,
 };
 
 /// The first digits of a cluster id tell clusters apart.
@@ -40,130 +41,17 @@ pub(crate) struct Args {
     interval: Duration,
 }
 
-pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
-    let output = &session.output;
+pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
     if args.watch {
-        return watch(args, session).await;
+        return watch(args, invocation).await;
     }
-    let cluster = session.survey().await?;
+    let cluster = invocation.survey().await?;
     print(&cluster, args.details, output)?;
     match args.exit_code {
         true => verdict(&cluster).2.result(),
         false => Ok(()),
     }
-}
-
-pub(crate) async fn health(session: &Session) -> Result<(), Failure> {
-    let output = &session.output;
-    let cluster = session.survey().await?;
-    let reasons = cluster.reasons().join("; ");
-    let record = Record::new()
-        .field("health", verdict(&cluster).0)
-        .field(
-            "reasons",
-            Some(reasons).filter(|reasons| !reasons.is_empty()),
-        )
-        .extend(summary(&cluster))
-        .json("problems", problems(&cluster));
-    let color = output.style().color;
-    output.print_as(&record, || health_text(&cluster, color))?;
-    verdict(&cluster).2.result()
-}
-
-/// Returns the findings that are not notices, as programs for f312b31 read them.
-fn problems(cluster: &Survey) -> Vec<Record> {
-    let findings = cluster.findings().into_iter();
-    let problems = findings.filter(|finding| finding.weight > Weight::Notice);
-    let record = |problem: Finding| {
-        Record::new()
-            .json("severity", <&str>::from(problem.weight))
-            .nullable("member", problem.member.map(Value::Id))
-            .json("message", problem.what)
-            .nullable("hint", problem.help)
-    };
-    problems.map(record).collect()
-}
-
-/// Returns the health of the cluster: its name, its color, and the exit code.
-fn verdict(cluster: &Survey) -> (&'static str, Tone, Exit) {
-    match cluster.worst() {
-        Weight::Notice => ("healthy", Tone::Good, Exit::OK),
-        Weight::Problem => ("degraded", Tone::Warning, Exit::ERROR),
-        Weight::Outage => ("no_quorum", Tone::Bad, Exit::NO_QUORUM),
-    }
-}
-
-/// Returns the health of the cluster for people.
-fn verdict_text(cluster: &Survey, color: bool) -> String {
-    let (name, tone, _) = verdict(cluster);
-    tone.paint(&name.replace('_', " "), color)
-}
-
-fn health_text(cluster: &Survey, color: bool) -> String {
-    let leader = cluster.leader.as_ref().map_or("none", label);
-    let leader = format!("leader {}, term {}", escape(leader), cluster.term);
-    let summary = match cluster.worst() {
-        Weight::Notice => {
-            let members = cluster.membership().count();
-            format!("{leader}, {members} of {members} members up")
-        }
-        Weight::Problem => {
-            let (up, voters) = (cluster.voters_up, cluster.voters);
-            format!(
-                "{leader}, {up} of {voters} voters up, {}",
-                tolerance(cluster.counts().tolerates)
-            )
-        }
-        Weight::Outage => "writes fail".to_owned(),
-    };
-    let mut text = format!("{}: {summary}\n", verdict_text(cluster, color));
-    let findings = cluster.findings().into_iter();
-    let problems = findings.filter(|finding| finding.weight > Weight::Notice);
-    text.extend(problems.map(|problem| finding_text(&problem, color)));
-    text
-}
-
-fn finding_text(finding: &Finding, color: bool) -> String {
-    let word = match finding.weight {
-        Weight::Notice => Tone::Accent.paint("note:", color),
-        Weight::Problem => Tone::Warning.paint("problem:", color),
-        Weight::Outage => Tone::Bad.paint("outage:", color),
-    };
-    let help = finding.help.as_ref();
-    let help = help.map_or_else(String::new, |help| format!("; {help}"));
-    format!("{word} {}{}\n", escape(&finding.what), escape(help))
-}
-
-/// Returns what JSON says about the cluster as a whole.
-fn summary(cluster: &Survey) -> Record {
-    let leader = cluster.leader.as_ref().map(|leader| {
-        let (id, name, address) = (leader.id.to_string(), &leader.name, &leader.client_address);
-        json!({ "id": id, "name": name, "address": address })
-    });
-    let quorum = json!({
-        "voters": cluster.voters,
-        "up": cluster.voters_up,
-        "acknowledging": cluster.counts().acknowledging,
-        "needed": cluster.quorum(),
-        "ok": cluster.has_quorum(),
-        "tolerates": cluster.counts().tolerates,
-    });
-    let finding = |finding: Finding| {
-        Record::new()
-            .json("severity", <&str>::from(finding.weight))
-            .json("member", finding.member.map(Value::Id))
-            .json("message", finding.what)
-            .json("hint", finding.help)
-    };
-    let findings: Vec<Record> = cluster.findings().into_iter().map(finding).collect();
-    Record::new()
-        .json("cluster_id", &cluster.cluster_id)
-        .json("leader", leader)
-        .json("term", Value::Id(cluster.term))
-        .json("commit", Value::Id(cluster.commit))
-        .json("quorum", quorum)
-        .json("upgrade", json!(cluster.upgrade().record()))
-        .json("findings", findings)
 }
 
 fn print(cluster: &Survey, details: bool, output: &Output) -> Result<(), Failure> {
@@ -226,8 +114,8 @@ fn heading(cluster: &Survey, style: Style) -> String {
 
 /// Prints the status again and again. On a terminal, it stays in place. If the cluster stops
 /// responding, the last status stays, with its age.
-async fn watch(args: &Args, session: &Session) -> Result<(), Failure> {
-    let output = &session.output;
+async fn watch(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
     let mut signals = Signals::listen()?;
     let mut ticks = tokio::time::interval(args.interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -244,7 +132,7 @@ async fn watch(args: &Args, session: &Session) -> Result<(), Failure> {
         let asked = tokio::select! {
             asked = async {
                 ticks.tick().await;
-                session.look(&known).await
+                invocation.look(&known).await
             } => asked,
             caught = signals.next() => return Err(caught.into()),
             () = &mut gone => return Ok(()),
@@ -408,25 +296,6 @@ note: n4 receives a snapshot, 12 MiB of 29 MiB (41 %); it becomes a voter once i
         };
         let text = text(&in_trouble(), true, style);
         assert!(text.is_ascii(), "{text}");
-    }
-
-    #[test]
-    fn health_has_an_exit_code_and_names_the_problems() {
-        let leader = || status(2, Role::Leader, Some(2));
-        let follower = |id| status(id, Role::Follower, Some(2));
-        let show = |cluster: &Survey| (verdict(cluster).2.0, health_text(cluster, false));
-        let healthy = survey(vec![leader(), follower(1), follower(3)], &[]);
-        let text = "healthy: leader n2, term 7, 3 of 3 members up\n";
-        assert_eq!(show(&healthy), (0, text.to_owned()));
-        let degraded = survey(vec![leader(), follower(1)], &[3]);
-        let (code, text) = show(&degraded);
-        let begins =
-            "degraded: leader n2, term 7, 2 of 3 voters up, tolerates 0 failures\nproblem: n3 ";
-        assert!(code == 1 && text.starts_with(begins), "{text}");
-        let lost = survey(vec![status(1, Role::Candidate, None)], &[2, 3]);
-        let (code, text) = show(&lost);
-        let begins = "no quorum: writes fail\noutage: 1 of 3 voters up, 2 needed; start ";
-        assert!(code == 6 && text.starts_with(begins), "{text}");
     }
 
     #[test]

@@ -8,7 +8,7 @@ use common::{
     types::{ChangeAccess, CreateToken, ListAccess, TokenInfo},
 };
 
-use super::Session;
+use super::Invocation;
 use crate::output::{Exit, Failure, Output, Record, Tone, Value};
 
 /// The subcommands of `raftctl token`.
@@ -43,17 +43,17 @@ pub(crate) enum Command {
     },
 }
 
-pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Failure> {
-    let output = &session.output;
-    let client = session.connect().await?;
+pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
+    let client = invocation.connect().await?;
     match command {
         Command::New {
             user,
             expires,
             label,
         } => {
-            let ca = authority(TokenKind::Client, session).await?;
-            let token = create(ca, Some(user), label, *expires, session).await?;
+            let ca = authority(TokenKind::Client, invocation).await?;
+            let token = create(ca, Some(user), label, *expires, invocation).await?;
             print(&token, output)
         }
         Command::Ls => {
@@ -90,8 +90,11 @@ pub(super) fn print(token: &Token, output: &Output) -> Result<(), Failure> {
 }
 
 /// Returns the CA key of a closed cluster, which is part of each token.
-pub(super) async fn authority(kind: TokenKind, session: &Session) -> Result<KeyHash, Failure> {
-    let client = session.connect().await?;
+pub(super) async fn authority(
+    kind: TokenKind,
+    invocation: &Invocation,
+) -> Result<KeyHash, Failure> {
+    let client = invocation.connect().await?;
     if let Some(credentials) = client.credentials() {
         return Ok(credentials.ca());
     }
@@ -109,7 +112,7 @@ pub(super) async fn create(
     user: Option<&String>,
     label: &str,
     ttl: Option<Duration>,
-    session: &Session,
+    invocation: &Invocation,
 ) -> Result<Token, Failure> {
     let kind = match user {
         Some(_) => TokenKind::Client,
@@ -122,6 +125,6 @@ pub(super) async fn create(
         label: label.to_owned(),
         ttl,
     });
-    session.connect().await?.write(create).await?;
+    invocation.connect().await?.write(create).await?;
     Ok(token)
 }

@@ -1,17 +1,17 @@
 //! `raftctl touch`.
 
-use super::{
-    Session,
-    args::{KeyArgs, LifetimeArgs},
+use super::Invocation;
+use crate::{
+    cli::args::{KeyArgs, LifetimeArgs},
+    output::{Failure, Value},
 };
-use crate::output::{Failure, Value};
 
 const DETAILS: &str = "\
 Changes neither the value nor the version or revision of the key. If the key does not exist, the \
 exit code is 3. Plain output: REVISION.
 
 Examples:
-  raftctl touch default session/4711 --ttl 30m
+  raftctl touch default invocation/4711 --ttl 30m
   raftctl touch default owner --lease 1150
   raftctl touch default code --no-ttl";
 
@@ -28,15 +28,15 @@ pub(crate) struct Args {
     lifetime: LifetimeArgs,
 }
 
-pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
+pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let KeyArgs { namespace, key } = &args.at;
-    let space = session.connect().await?.namespace(namespace);
+    let space = invocation.connect().await?.namespace(namespace);
     let lifetime = args.lifetime.lifetime().unwrap_or_default();
     let reply = space.touch(key.clone(), lifetime).await?;
     if !reply.found {
         return Err(Failure::key_not_found(namespace, key));
     }
     let record = args.at.record();
-    let output = &session.output;
+    let output = &invocation.output;
     output.done(&record.field("revision", Value::Id(reply.revision)))
 }

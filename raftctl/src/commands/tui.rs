@@ -6,11 +6,9 @@ use std::{
     time::Duration,
 };
 
-use super::{
-    Session,
-    args::{INTERVALS, duration},
-};
+use super::Invocation;
 use crate::{
+    cli::args::{INTERVALS, duration},
     output::Failure,
     tui::{self, Screen, Settings, Theme},
 };
@@ -19,6 +17,9 @@ const DETAILS: &str = "\
 Shows members, load, elections, the log, namespaces and keys as they change. Every change to the \
 cluster shows its effect and asks for confirmation. Press `?` for all keys, `:` for commands and \
 `q` to quit.
+
+`:leases`, `:locks`, `:users`, `:tokens`, `:backups`, `:slow`, `:clients` and `:contexts` open more \
+views.
 
 It also opens without a cluster, and connects when a member replies. The terminal should have 120 \
 columns and 35 lines; a smaller one shows less.
@@ -47,20 +48,20 @@ pub(crate) struct Args {
     screen: Screen,
 }
 
-pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
+pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     if !(io::stdin().is_terminal() && io::stdout().is_terminal()) {
         return Err(Failure::usage(
             "the dashboard needs a terminal",
             "`raftctl status --watch` works without one",
         ));
     }
-    let style = session.output.style();
+    let style = invocation.output.style();
     let settings = Settings {
-        endpoints: session.endpoints.clone(),
+        cluster: invocation.cluster.clone(),
+        endpoints: invocation.endpoints.clone(),
         read_only: args.read_only,
         interval: args.interval,
         theme: Theme::new(style.color, style.unicode, env::var_os("COLORTERM")),
     };
-    // The client connects with its first request, so the dashboard opens at once.
-    tui::run(settings, args.screen, session.client()).await
+    tui::run(settings, args.screen, invocation.config()).await
 }

@@ -1,6 +1,7 @@
 //! `raftctl txn`: runs a transaction, written as a JSON document.
 
 use std::{
+    collections::BTreeMap,
     io::{self, IsTerminal, Read},
     path::PathBuf,
 };
@@ -8,11 +9,15 @@ use std::{
 use bytes::Bytes;
 use common::{
     json::{self, Transaction},
-    types::{Operation, TxnResult},
+    types::{Operation, Txn, TxnReply, TxnResult},
 };
 
-use super::{Session, input, typo};
-use crate::output::{Exit, Failure, Record, Tone, Value, text::counted};
+use super::{Invocation, undo::offer};
+use crate::{
+    connection::typo,
+    output::{Exit, Failure, Record, Tone, Value, text::counted},
+    system::input,
+};
 
 const DETAILS: &str = r#"A transaction is a JSON object. All of its changes are applied, or none:
   compare    conditions that must all hold; optional
@@ -63,8 +68,8 @@ pub(crate) struct Args {
     file: Option<PathBuf>,
 }
 
-pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
-    let output = &session.output;
+pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
     if args.file.is_none() && (io::stdin().is_terminal() || !input::is_offered()) {
         return Err(Failure::usage(
             "the transaction is missing",
@@ -75,7 +80,7 @@ pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
     let source = input.name.clone();
     let document = input.read("transaction").await?;
     let mut text = Vec::new();
-    let decoded = input::utf8(&document[..]).read_to_end(&mut text);
+    let decoded = common::text::decode(&document[..]).read_to_end(&mut text);
     decoded.map_err(|error| Failure::io(format!("cannot read {source}"), &error))?;
     let transaction = Transaction::parse(&text).map_err(|error| {
         let place = error
@@ -84,7 +89,7 @@ pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
         let message = format!("{source}{}: {error}", place.unwrap_or_default());
         Failure::usage(message, "`raftctl txn --help` describes the document")
     })?;
-    let client = session.connect().await?;
+    let client = invocation.connect().await?;
     let txn = &transaction.txn;
     let reply = client.write(txn.clone()).await?;
     for (operation, result) in txn.ran(&reply) {
@@ -106,13 +111,39 @@ pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
         .field("results", results)
         .with_json(&json::TxnReply::new(txn, &reply));
     if ran != "none" {
-        return output.done_as(&record, format!("{ran}  revision {}", reply.revision));
+        output.done_as(&record, format!("{ran}  revision {}", reply.revision))?;
+        output.flush()?;
+        for (namespace, keys) in mass_deletes(txn, &reply) {
+            offer::revert_keys(namespace, &keys, reply.revision, &client, invocation).await;
+        }
+        return Ok(());
     }
     let no = Tone::Warning.paint("NO", output.style().color);
     output.print_as(&record, || {
         format!("{no}  the conditions do not hold; nothing was changed\n")
     })?;
     Exit::PRECONDITION.result()
+}
+
+/// Returns the namespaces that lost several keys, with all keys and prefixes that were written in them.
+fn mass_deletes<'a>(txn: &'a Txn, reply: &'a TxnReply) -> Vec<(&'a str, Vec<Bytes>)> {
+    let mut written: BTreeMap<&str, (u64, Vec<Bytes>)> = BTreeMap::new();
+    for (operation, result) in txn.ran(reply) {
+        let (namespace, keys) = match operation {
+            Operation::Get(_) => continue,
+            Operation::Put(put) => (&put.namespace, vec![put.key.clone()]),
+            Operation::Delete(delete) => (&delete.namespace, delete.keys.clone()),
+            Operation::DeletePrefix(delete) => (&delete.namespace, vec![delete.prefix.clone()]),
+        };
+        let (deleted, all) = written.entry(namespace).or_default();
+        all.extend(keys);
+        if let TxnResult::Deleted(reply) = result {
+            *deleted += reply.deleted;
+        }
+    }
+    let many = written.into_iter().filter(|(_, (deleted, _))| *deleted > 1);
+    many.map(|(namespace, (_, keys))| (namespace, keys))
+        .collect()
 }
 
 fn result((operation, result): (&Operation, &TxnResult)) -> Record {

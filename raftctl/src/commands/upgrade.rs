@@ -3,7 +3,7 @@
 use common::{Error, ErrorCode, types::FeatureLevel};
 use serde_json::json;
 
-use super::Session;
+use super::Invocation;
 use crate::{
     cluster::{MemberReport, NextStep, Survey},
     output::{Exit, Failure, Record, Table, Value, text::escape},
@@ -25,16 +25,16 @@ pub(crate) enum Command {
     Finish,
 }
 
-pub(crate) async fn run(command: &Command, session: &Session) -> Result<(), Failure> {
-    let cluster = session.survey().await?;
+pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
+    let cluster = invocation.survey().await?;
     match command {
-        Command::Status => status(&cluster, session),
-        Command::Finish => finish(&cluster, session).await,
+        Command::Status => status(&cluster, invocation),
+        Command::Finish => finish(&cluster, invocation).await,
     }
 }
 
-fn status(cluster: &Survey, session: &Session) -> Result<(), Failure> {
-    let (output, upgrade) = (&session.output, cluster.upgrade());
+fn status(cluster: &Survey, invocation: &Invocation) -> Result<(), Failure> {
+    let (output, upgrade) = (&invocation.output, cluster.upgrade());
     let members = || cluster.membership().map(member).collect::<Vec<_>>();
     let record = upgrade
         .record()
@@ -73,8 +73,8 @@ fn member(seen: &MemberReport) -> Record {
         .tone(seen.health.tone())
 }
 
-async fn finish(cluster: &Survey, session: &Session) -> Result<(), Failure> {
-    let (output, upgrade) = (&session.output, cluster.upgrade());
+async fn finish(cluster: &Survey, invocation: &Invocation) -> Result<(), Failure> {
+    let (output, upgrade) = (&invocation.output, cluster.upgrade());
     let record = |level: FeatureLevel| {
         let record = Record::new().field("level", u64::from(level));
         record.json("changed", json!(level > upgrade.level))
@@ -92,8 +92,8 @@ async fn finish(cluster: &Survey, session: &Session) -> Result<(), Failure> {
                 "this raises the feature level from {} to {} and locks out the previous release",
                 upgrade.level, upgrade.target
             );
-            session.prompt.confirm(effect).await?;
-            let client = session.connect().await?;
+            invocation.prompt.confirm(effect).await?;
+            let client = invocation.connect().await?;
             let level = client
                 .finish_upgrade(upgrade.target)
                 .await

@@ -1,34 +1,23 @@
-//! `raftctl user`, `raftctl role` and `raftctl whoami`: who may do what in a closed cluster.
+//! `raftctl user`: the users of a closed cluster, and their grants.
 
 use std::time::Duration;
 
 use common::{
-    Client,
     json::time::parse_ttl,
     token::TokenKind,
-    types::{ChangeAccess, Grant, GrantMode, Grantee, ListAccess, SetGrants, WhoAmI},
+    types::{ChangeAccess, Grant, GrantMode, Grantee, ListAccess, SetGrants},
 };
 use serde_json::json;
 
-use super::{Session, token};
-use crate::output::{Failure, Record, Tone};
-
-const GRANTS: &str = "\
-Grants:
-  read:NS[/PREFIX]   read keys
-  write:NS[/PREFIX]  read and write keys
-  manage:NS          create, change and delete namespaces
-  monitor            see the state of the members
-  operate            manage the members, and monitor
-  backup             save and schedule backups of everything, and monitor
-  admin              everything
-  role:NAME          the grants of a role
-
-NS may end in *, which stands for any text.";
+use super::{Invocation, token};
+use crate::{
+    cli::args::{GRANTS, GrantsArgs},
+    output::{Failure, Record, Tone},
+};
 
 /// The subcommands of `raftctl user`.
 #[derive(clap::Subcommand, Debug)]
-pub(crate) enum UserCommand {
+pub(crate) enum Command {
     /// Create a user, and print a token for it
     ///
     /// The cluster does not store the token itself, so it cannot be shown again. Programs need the token and
@@ -67,115 +56,45 @@ pub(crate) enum UserCommand {
     },
 }
 
-/// The subcommands of `raftctl role`.
-#[derive(clap::Subcommand, Debug)]
-pub(crate) enum RoleCommand {
-    /// Create or change a role
-    ///
-    /// `raftctl user set NAME --add role:ROLE` gives its grants to a user. A later change of the role applies
-    /// to all its users.
-    #[command(after_help = GRANTS)]
-    Set {
-        /// Name: 1 to 64 of A-Z a-z 0-9 . _ - and @, starting with a letter or digit
-        name: String,
-        #[command(flatten)]
-        grants: GrantsArgs,
-    },
-    /// List roles
-    ///
-    /// Plain output: NAME, USERS, GRANTS.
-    #[command(visible_alias = "list")]
-    Ls,
-    /// Remove a role
-    #[command(visible_aliases = ["del", "delete"])]
-    Rm {
-        /// Role
-        name: String,
-    },
-}
-
-/// New grants.
-#[derive(clap::Args, Clone, Debug)]
-pub(crate) struct GrantsArgs {
-    /// Grants, which replace all others
-    #[arg(required = true, value_name = "GRANT")]
-    grants: Vec<Grant>,
-    /// Keep the other grants
-    #[arg(long)]
-    add: bool,
-}
-
-pub(crate) async fn run_user(command: &UserCommand, session: &Session) -> Result<(), Failure> {
+pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
     match command {
-        UserCommand::Add {
+        Command::Add {
             name,
             grants,
             expires,
         } => {
-            let ca = token::authority(TokenKind::Client, session).await?;
+            let ca = token::authority(TokenKind::Client, invocation).await?;
             let set = SetGrants {
                 to: Grantee::User(name.clone()),
                 grants: grants.clone(),
                 mode: GrantMode::Create,
             };
-            session
+            invocation
                 .connect()
                 .await?
                 .write(ChangeAccess::SetGrants(set))
                 .await?;
-            let token = token::create(ca, Some(name), "", *expires, session).await?;
+            let token = token::create(ca, Some(name), "", *expires, invocation).await?;
             let text = format!("user {name} was created; this token cannot be shown again");
-            session.output.note(&text);
-            token::print(&token, &session.output)
+            invocation.output.note(&text);
+            token::print(&token, &invocation.output)
         }
-        UserCommand::Set { name, grants } => {
-            set(Grantee::User(name.clone()), grants, session).await
-        }
-        UserCommand::Ls => list(true, session).await,
-        UserCommand::Rm { name } => {
+        Command::Set { name, grants } => set(Grantee::User(name.clone()), grants, invocation).await,
+        Command::Ls => list(true, invocation).await,
+        Command::Rm { name } => {
             let user = Grantee::User(name.clone());
-            remove(user, " and revokes its tokens", session).await
+            remove(user, " and revokes its tokens", invocation).await
         }
     }
 }
 
-pub(crate) async fn run_role(command: &RoleCommand, session: &Session) -> Result<(), Failure> {
-    match command {
-        RoleCommand::Set { name, grants } => {
-            set(Grantee::Role(name.clone()), grants, session).await
-        }
-        RoleCommand::Ls => list(false, session).await,
-        RoleCommand::Rm { name } => {
-            let role = Grantee::Role(name.clone());
-            remove(role, ", and its users lose its grants", session).await
-        }
-    }
-}
-
-/// Prints the sender of the requests, and its grants.
-pub(crate) async fn whoami(session: &Session) -> Result<(), Failure> {
-    let client = session.connect().await?;
-    session.output.print(&sender(&client).await?)
-}
-
-/// Asks the cluster for the sender of the requests, and its grants.
-pub(super) async fn sender(client: &Client) -> Result<Record, Failure> {
-    let sender = client.read(WhoAmI, Default::default()).await?;
-    let (name, token) = sender.user.unzip();
-    let no_user = match client.credentials() {
-        Some(_) => "the operator of this machine",
-        None => "everybody: this cluster is open",
-    };
-    Ok(Record::new()
-        .field("user", name)
-        .tone(Tone::Accent)
-        .shown(token.is_none().then(|| no_user.to_owned()))
-        .field("token", token.map(|token| token.to_string()))
-        .field("grants", words(&sender.grants)))
-}
-
-async fn set(to: Grantee, args: &GrantsArgs, session: &Session) -> Result<(), Failure> {
-    let client = session.connect().await?;
+/// Changes the grants of a user or a role.
+pub(super) async fn set(
+    to: Grantee,
+    args: &GrantsArgs,
+    invocation: &Invocation,
+) -> Result<(), Failure> {
+    let client = invocation.connect().await?;
     let set = SetGrants {
         to: to.clone(),
         grants: args.grants.clone(),
@@ -191,12 +110,14 @@ async fn set(to: Grantee, args: &GrantsArgs, session: &Session) -> Result<(), Fa
     let record = Record::new()
         .field("name", to.name())
         .field("grants", &grants);
-    session.output.done_as(&record, format!("{to}  {grants}"))
+    invocation
+        .output
+        .done_as(&record, format!("{to}  {grants}"))
 }
 
 /// Prints all users, or all roles.
-async fn list(users: bool, session: &Session) -> Result<(), Failure> {
-    let client = session.connect().await?;
+pub(super) async fn list(users: bool, invocation: &Invocation) -> Result<(), Failure> {
+    let client = invocation.connect().await?;
     let list = client.read(ListAccess, Default::default()).await?;
     let grantees = list.grantees.iter().filter_map(|one| {
         let (related, count) = match &one.grantee {
@@ -222,22 +143,26 @@ async fn list(users: bool, session: &Session) -> Result<(), Failure> {
             .last();
         Some(record.with_json(&json!({ "name": name, related: count, "grants": one.grants })))
     });
-    session.output.table(grantees)
+    invocation.output.table(grantees)
 }
 
 /// Removes a user or a role. `effect` continues "this removes user NAME".
-async fn remove(grantee: Grantee, effect: &str, session: &Session) -> Result<(), Failure> {
+pub(super) async fn remove(
+    grantee: Grantee,
+    effect: &str,
+    invocation: &Invocation,
+) -> Result<(), Failure> {
     let question = format!("this removes {grantee}{effect}");
-    session.prompt.confirm(question).await?;
+    invocation.prompt.confirm(question).await?;
     let text = format!("removed {grantee}");
     let record = Record::new().field("name", grantee.name());
-    let client = session.connect().await?;
+    let client = invocation.connect().await?;
     client.write(ChangeAccess::Remove(grantee)).await?;
-    session.output.done_as(&record, text)
+    invocation.output.done_as(&record, text)
 }
 
 /// Returns grants as they are typed.
-fn words(grants: &[Grant]) -> String {
+pub(super) fn words(grants: &[Grant]) -> String {
     let grants: Vec<String> = grants.iter().map(Grant::to_string).collect();
     grants.join(" ")
 }

@@ -15,19 +15,18 @@ use common::{
 };
 use rustix::process::Signal;
 
-use super::{
-    Session,
-    args::bytes,
-    child::{Child, exit_code},
-    follow::Follow,
-    typo,
-};
+use super::Invocation;
 use crate::{
+    cli::args::bytes,
+    connection::{follow::Follow, typo},
     output::{
         self, Exit, Failure, Output, Record, Table, Tone, Value,
         text::{base64, counted, quote},
     },
-    signals::Signals,
+    system::{
+        child::{Child, exit_code},
+        signals::Signals,
+    },
 };
 
 /// Linux does not run a command with a longer variable than 128 KiB.
@@ -115,9 +114,9 @@ impl Args {
     }
 }
 
-pub(crate) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
-    let output = &session.output;
-    let client = session.connect().await?;
+pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
+    let client = invocation.connect().await?;
     note_missing(&args.namespace, &client, output).await;
     let mut signals = Signals::listen()?;
     let mut follow = Follow::new(client.watch(args.options()), output);

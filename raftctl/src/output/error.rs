@@ -2,13 +2,17 @@
 
 use std::io;
 
-use common::{Error, ErrorCode, Rejection, json::Current};
+use common::{
+    Error, ErrorCode, Rejection,
+    json::{Current, HistoryFailure},
+    types::Revision,
+};
 use serde_json::json;
 use tokio::task::JoinError;
 
 use super::{
     Record,
-    text::{exact, quote},
+    text::{exact, quote, since},
 };
 
 /// Longer arguments are replaced by a placeholder in hints.
@@ -125,8 +129,49 @@ impl Failure {
         Self::new(Exit::NOT_FOUND, "key_not_found", message)
     }
 
+    /// Replaces the hint, if the command knows a better one than the error.
+    pub(crate) fn with_other_hint(self, hint: &str) -> Self {
+        let Self::Api(error) = &self else {
+            return self.with_hint(hint);
+        };
+        Self::new(self.exit(), error.code().as_str(), self.to_string())
+            .with_hint(hint)
+            .with_details(details(error))
+    }
+
+    /// Converts the error of a request for the changes of a revision. If they are too old, the error would
+    /// name the state before that revision.
+    pub(crate) fn of_change(error: Error, revision: Option<Revision>) -> Self {
+        let Some(revision) = revision else {
+            return error.into();
+        };
+        let Error::RevisionUnavailable {
+            is_future: false,
+            namespace,
+            oldest,
+            newest,
+            since_ms,
+            ..
+        } = &error
+        else {
+            return error.into();
+        };
+        let message = format!(
+            "the changes of revision {revision} are not kept; namespace {namespace:?} has those \
+             after revision {oldest} up to {newest}, since {}",
+            since(*since_ms)
+        );
+        Self::new(Exit::PRECONDITION, error.code().as_str(), message)
+            .with_hint("only a backup has older values")
+            .with_details(details(&error))
+    }
+
     pub(crate) fn exit(&self) -> Exit {
         match self {
+            // Not `NOT_FOUND`, which would say that the key did not exist.
+            Self::Api(Error::RevisionUnavailable { .. } | Error::ValueNotKept { .. }) => {
+                Exit::PRECONDITION
+            }
             Self::Api(error) => exit(error.code()),
             Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => Exit::OK,
             Self::Output(_) => Exit::ERROR,
@@ -179,13 +224,22 @@ impl Failure {
             .json("hint", self.hint())
             .json("retryable", json!(retryable));
         match self {
-            Self::Api(Error::Rejected(Rejection::ConditionFailed { key, current, .. })) => {
-                let current = current.map(|current| json!(Current::from(current)));
-                record.json("key", key).json("current", current)
-            }
+            Self::Api(error) => record.extend(details(error)),
             Self::Other { details, .. } => record.extend(Record::clone(details)),
             _ => record,
         }
+    }
+}
+
+/// Returns the further fields of an error in JSON.
+fn details(error: &Error) -> Record {
+    let record = Record::new();
+    match error {
+        Error::Rejected(Rejection::ConditionFailed { key, current, .. }) => {
+            let current = current.map(|current| json!(Current::from(current)));
+            record.json("key", key).json("current", current)
+        }
+        error => record.flatten(&HistoryFailure::of(error)),
     }
 }
 
@@ -203,16 +257,14 @@ fn exit(code: ErrorCode) -> Exit {
     match code {
         NotLeader | NoLeader | ShuttingDown => Exit::NO_QUORUM,
         OutcomeUnknown | DeadlineExceeded | SessionExpired => Exit::TIMEOUT,
-        NamespaceNotFound | LeaseNotFound | MemberNotFound | ScheduleNotFound | AccessNotFound => {
-            Exit::NOT_FOUND
-        }
+        NamespaceNotFound | LeaseNotFound | MemberNotFound | ScheduleNotFound | AccessNotFound
+        | ChangeNotFound => Exit::NOT_FOUND,
         Overloaded | TooLarge | QuotaExceeded | ReadOnly | IntegerOverflow | FilterFull => {
             Exit::LIMIT
         }
         NamespaceExists | NamespaceNotEmpty | ConditionFailed | MemberExists | AccessExists
-        | QuorumAtRisk | ChangeInProgress | TooStale | UpgradeRequired | UpgradeBlocked => {
-            Exit::PRECONDITION
-        }
+        | QuorumAtRisk | ChangeInProgress | TooStale | UpgradeRequired | UpgradeBlocked
+        | NoHistory | UndoConflict => Exit::PRECONDITION,
         Invalid => Exit::USAGE,
         Unauthenticated | Forbidden => Exit::NOT_PERMITTED,
         Unreachable | NodeUnavailable => Exit::UNREACHABLE,
@@ -263,6 +315,30 @@ fn message(error: &Error) -> String {
                 }
             };
             format!("the data {age}; --max-age is {}", exact(*max_age))
+        }
+        Error::RevisionUnavailable { since_ms, .. } => {
+            format!("{error}, since {}", since(*since_ms))
+        }
+        Error::ValueNotKept {
+            namespace,
+            key,
+            revision,
+        } => {
+            let key = quote(key);
+            format!(
+                "the value that revision {revision} gave to key {key} in namespace {namespace:?} is not kept: it was purged, or is a sketch"
+            )
+        }
+        Error::UndoConflict {
+            namespace,
+            key,
+            undone,
+            later,
+        } => {
+            let key = quote(key);
+            format!(
+                "revision {undone} cannot be undone, because revision {later} changed key {key} in namespace {namespace:?} again; nothing was changed"
+            )
         }
         error => error.to_string(),
     }
@@ -369,10 +445,45 @@ fn hint(error: &Error) -> Option<String> {
         Error::UpgradeRequired { .. } | Error::UpgradeBlocked { .. } => {
             "`raftctl upgrade status` shows the versions of the members"
         }
+        Error::NoHistory { namespace } => &format!(
+            "`raftctl ns set {} --history 24h` keeps the changes from now on",
+            name(namespace)
+        ),
+        Error::RevisionUnavailable {
+            is_future: true, ..
+        } => "choose a revision or time within this range",
+        Error::RevisionUnavailable { oldest, .. } => {
+            &format!("--revision {oldest} reads the oldest state; only a backup has older values")
+        }
+        Error::ValueNotKept { .. } => {
+            "read a later revision, or only other keys; `raftctl ls --keys-only` needs no values"
+        }
+        Error::UndoConflict {
+            namespace,
+            key,
+            undone,
+            ..
+        } => {
+            let (history, key) = (history_command(namespace, " --diff"), argument(key, "KEY"));
+            let (name, before) = (name(namespace), undone.saturating_sub(1));
+            &format!(
+                "`{history} {key}` shows the changes, `raftctl get {name} {key} --revision {before}` the old value"
+            )
+        }
+        Error::ChangeNotFound { namespace, .. } => {
+            &format!("`{}` lists the changes", history_command(namespace, ""))
+        }
         Error::Internal { .. } => "the log of the member has details",
         _ => return None,
     };
     Some(hint.to_owned())
+}
+
+/// Returns the command that lists the history of a namespace, even if a subcommand has its name.
+fn history_command(namespace: &str, options: &str) -> String {
+    let separator = if namespace == "purge" { " --" } else { "" };
+    let name = argument(namespace, "NS");
+    format!("raftctl history{options}{separator} {name}")
 }
 
 /// Returns a namespace and a key as arguments of a command.

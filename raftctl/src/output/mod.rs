@@ -2,8 +2,10 @@
 //!
 //! Data goes to stdout, as [`Record`]s in one of three formats. Everything else goes to stderr.
 
+pub(crate) mod diff;
 pub(crate) mod error;
 mod record;
+pub(crate) mod shell;
 pub(crate) mod text;
 
 use std::{
@@ -120,7 +122,7 @@ impl Output {
         self.format
     }
 
-    /// Returns what stdout can show now: its terminal may change its size.
+    /// Returns the current style of stdout: its terminal may be resized.
     pub(crate) fn style(&self) -> Style {
         let size = io::stdout().is_terminal().then(|| Term::stdout().size());
         Style {
@@ -175,12 +177,12 @@ impl Output {
         self.list(&mut Table::default(), &records)
     }
 
-    /// Confirms what was done: `OK  revision 1200  version 1`.
+    /// Confirms a change: `OK  revision 1200  version 1`.
     pub(crate) fn done(&self, record: &Record) -> Result<(), Failure> {
         self.done_as(record, record.summary())
     }
 
-    /// Confirms what was done: `OK  ` and a text. `--quiet` hides it for people, but not the records
+    /// Confirms a change: `OK  ` and a text. `--quiet` hides it for people, but not the records
     /// inside the record.
     pub(crate) fn done_as(&self, record: &Record, text: String) -> Result<(), Failure> {
         let tables = record.tables(self.style());
@@ -240,6 +242,14 @@ impl Output {
         if self.verbose {
             to_stderr(&format!("{}\n", escape_for_terminal(text)));
         }
+    }
+
+    /// Prints what a question is about on stderr, even with `--quiet`.
+    pub(crate) fn preview(&self, text: impl FnOnce(Style) -> String) {
+        to_stderr(&text(Style {
+            color: self.stderr_color,
+            ..Style::PLAIN
+        }));
     }
 
     /// Prints a unified diff on stderr.

@@ -62,6 +62,11 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
+/// Formats the start of a history. It rounds up, so that `--at` accepts the result.
+pub(crate) fn since(millis: u64) -> String {
+    common::json::time::date_in_seconds(millis.saturating_add(999))
+}
+
 /// Returns base64 with padding (RFC 4648, section 4).
 pub(crate) fn base64(bytes: &[u8]) -> String {
     BASE64_STANDARD.encode(bytes)

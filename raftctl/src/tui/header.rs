@@ -1,8 +1,9 @@
 //! The header and the footer. They are on every screen and at every size.
 //!
-//! Where room is short, the header leaves out the least important facts, then shortens words. Leader, term
+//! On a narrow terminal, the header omits the least important facts, then shortens words. Leader, term
 //! and commit index always stay.
 
+use common::types::Grant;
 use ratatui::{
     buffer::Buffer,
     layout::Rect,
@@ -11,15 +12,15 @@ use ratatui::{
 };
 
 use super::{
-    Context,
+    Shared,
     monitor::{Survey, Weight, label},
     screens::Screen,
-    text::{cut, rounded, span},
+    text::{cut, escape, rounded, span},
     theme,
     widgets::put,
 };
 
-/// The least width for whole words.
+/// The minimum width for whole words.
 const WORDS: u16 = 100;
 
 /// A part of the header.
@@ -41,9 +42,9 @@ fn fact(spare: u8, style: Style, long: impl Into<String>, short: impl Into<Strin
 }
 
 /// Draws the state of the cluster.
-pub(super) fn cluster(buffer: &mut Buffer, row: Rect, context: &Context) {
-    let facts = facts(context);
-    let state = state(context);
+pub(super) fn cluster(buffer: &mut Buffer, row: Rect, shared: &Shared) {
+    let facts = facts(shared);
+    let state = state(shared);
     let levels = [(true, 9), (true, 8), (true, 7)]
         .into_iter()
         .filter(|_| row.width >= WORDS);
@@ -78,9 +79,14 @@ fn joined(facts: &[HeaderPart], long: bool, spare: u8) -> Line<'static> {
     line
 }
 
-fn facts(context: &Context) -> Vec<HeaderPart> {
-    let monitor = &context.monitor;
-    let mut facts = vec![fact(9, theme::BOLD, "raftnode", "")];
+fn facts(shared: &Shared) -> Vec<HeaderPart> {
+    let monitor = &shared.monitor;
+    let name = escape(&shared.settings.cluster);
+    let mut facts = vec![fact(1, theme::BOLD, cut(&name, 32), cut(&name, 21))];
+    if let Some(access) = restriction(shared) {
+        facts.extend(access);
+        return facts;
+    }
     let silent = monitor.silent.is_some();
     let Some(survey) = &monitor.survey else {
         let endpoints = monitor.endpoints.join(", ");
@@ -90,10 +96,12 @@ fn facts(context: &Context) -> Vec<HeaderPart> {
             "connecting to"
         };
         let text = format!("{words} {endpoints}");
-        return vec![fact(0, theme::PLAIN, &*text, &*text)];
+        facts.retain(|_| !monitor.endpoints.contains(&name));
+        facts.push(fact(0, theme::PLAIN, &*text, &*text));
+        return facts;
     };
     let cluster = survey.cluster_id.get(..8).unwrap_or("forming");
-    facts.push(fact(6, theme::BOLD, cluster, cluster));
+    facts.push(fact(9, theme::DIM, cluster, ""));
     if silent {
         facts.push(fact(0, theme::BAD, "no member replies", "no reply"));
     } else {
@@ -103,7 +111,7 @@ fn facts(context: &Context) -> Vec<HeaderPart> {
         facts.push(fact(8, theme::warn_if(up < members), text, ""));
     }
     let old = |style| if silent { theme::DIM } else { style };
-    let (long, short, style) = leader(context, survey);
+    let (long, short, style) = leader(shared, survey);
     facts.push(fact(0, old(style), long, short));
     let mut index = |name: &str, index: u64| {
         let short = format!("{}{index}", &name[..1]);
@@ -125,7 +133,7 @@ fn facts(context: &Context) -> Vec<HeaderPart> {
             format!("quorum {up}/{voters}"),
             format!("{up}/{voters}"),
         ));
-        facts.extend(problems(context, survey));
+        facts.extend(problems(shared, survey));
         let upgrade = survey.upgrade();
         if upgrade.is_in_progress() {
             let long = format!("upgrading, level {} of {}", upgrade.level, upgrade.target);
@@ -135,9 +143,24 @@ fn facts(context: &Context) -> Vec<HeaderPart> {
     facts
 }
 
+/// Returns the user in place of the state of the members, if it may not see them.
+fn restriction(shared: &Shared) -> Option<Vec<HeaderPart>> {
+    let rights = &shared.rights;
+    if rights.rejection().is_some() {
+        let text = "the token is not accepted";
+        return Some(vec![fact(0, theme::BAD, text, text)]);
+    }
+    let (user, grants) = rights.user().filter(|_| rights.lacks(&Grant::Monitor))?;
+    let (user, grants) = (format!("user {user}"), escape(grants));
+    Some(vec![
+        fact(0, theme::PLAIN, &*user, &*user),
+        fact(2, theme::DIM, cut(&grants, 48), cut(&grants, 32)),
+    ])
+}
+
 /// Returns the leader, or how long there has been none.
-fn leader(context: &Context, survey: &Survey) -> (String, String, Style) {
-    let monitor = &context.monitor;
+fn leader(shared: &Shared, survey: &Survey) -> (String, String, Style) {
+    let monitor = &shared.monitor;
     if let Some(since) = monitor.electing {
         let statuses = survey.members.iter().filter_map(|seen| seen.status());
         let term = statuses
@@ -162,8 +185,8 @@ fn leader(context: &Context, survey: &Survey) -> (String, String, Style) {
     }
 }
 
-/// Returns how many problems there are. An election is shown on its own.
-fn problems(context: &Context, survey: &Survey) -> Option<HeaderPart> {
+/// Returns how many problems there are. An election is shown separately.
+fn problems(shared: &Shared, survey: &Survey) -> Option<HeaderPart> {
     let findings = survey.findings();
     let problems = findings.iter().filter(|it| it.weight > Weight::Notice);
     let count = problems.count();
@@ -175,19 +198,19 @@ fn problems(context: &Context, survey: &Survey) -> Option<HeaderPart> {
         1 => "! 1 problem".to_owned(),
         _ => format!("! {count} problems"),
     };
-    let shown = count > 0 && context.monitor.electing.is_none();
+    let shown = count > 0 && shared.monitor.electing.is_none();
     shown.then(|| fact(2, style, long, format!("!{count}")))
 }
 
 /// Returns the age of the data and the modes that are on.
-fn state(context: &Context) -> Vec<Span<'static>> {
-    let monitor = &context.monitor;
+fn state(shared: &Shared) -> Vec<Span<'static>> {
+    let monitor = &shared.monitor;
     let mut parts = Vec::new();
-    if context.settings.read_only {
+    if shared.settings.read_only {
         parts.push(Span::styled("read-only  ", theme::DIM));
     }
     let age_of = |at| rounded(monitor.since(at));
-    if let Some(frozen) = &context.frozen {
+    if let Some(frozen) = &shared.frozen {
         let text = format!("frozen {}", age_of(frozen.now));
         parts.push(Span::styled(text, theme::LEADER));
     } else if let Some(heard) = monitor.heard {

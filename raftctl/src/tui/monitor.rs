@@ -1,6 +1,6 @@
 //! The cluster as the dashboard knows it: the last status of each member, and the history.
 //!
-//! Each member replies on its own. After every reply, the last replies of all members are assembled into
+//! Each member replies independently. After every reply, the last replies of all members are assembled into
 //! one picture. A member that stops replying keeps its last status. A member that replies at two
 //! endpoints counts once.
 
@@ -193,6 +193,22 @@ impl Monitor {
             }
         }
         routes
+    }
+
+    /// Returns the name of each member and the route on which it is polled, healthy followers first.
+    pub(crate) fn member_routes(&self) -> Vec<(String, Route)> {
+        let routes = self.routes();
+        let mut members: Vec<_> = self.survey.iter().flat_map(Survey::membership).collect();
+        members.sort_by_key(|seen| (seen.health != Health::Ok, seen.leads()));
+        let route = |seen: &MemberReport| {
+            let member = &seen.member;
+            let polled = self.members().find(|(.., status)| status.id == member.id);
+            let address = polled.map_or(&member.client_address, |(address, ..)| address);
+            let route = routes.iter().find(|route| route.address() == address);
+            let route = route.cloned().unwrap_or_else(|| Route::from(address));
+            (label(member).to_owned(), route)
+        };
+        members.into_iter().map(route).collect()
     }
 
     /// Returns one probe for each member that has replied.

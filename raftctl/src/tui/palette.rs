@@ -11,7 +11,7 @@ use ratatui::{
 };
 
 use super::{
-    Dashboard, keys,
+    Dashboard, bindings,
     text::pad,
     theme,
     widgets::{Panel, input::Input, put},
@@ -39,14 +39,14 @@ impl Palette {
         let selected = suggestions.get(self.selected).map(|(line, _)| line.clone());
         match event.code {
             KeyCode::Esc => return Outcome::Close,
-            KeyCode::Backspace if self.input.text.is_empty() => return Outcome::Close,
+            KeyCode::Backspace if self.input.text().is_empty() => return Outcome::Close,
             KeyCode::Down => self.selected = (self.selected + 1) % count,
             KeyCode::Up => self.selected = (self.selected + count - 1) % count,
             KeyCode::Enter => match selected {
                 // The command needs a name.
                 Some(line) if line.ends_with(' ') => self.set(line),
                 Some(line) => return Outcome::Run(line),
-                None => return Outcome::Run(self.input.text.clone()),
+                None => return Outcome::Run(self.input.text().to_owned()),
             },
             KeyCode::Tab => self.set(selected.unwrap_or_default()),
             _ => {
@@ -121,7 +121,7 @@ impl Dashboard {
             let line = |(name, about)| (format!("{verb} {name}"), about);
             return names.into_iter().map(line).collect();
         }
-        let keys = keys::all(self.screen, self.context.settings.read_only);
+        let keys = bindings::all(self);
         let commands = keys.filter(|key| !key.command.is_empty());
         let commands = commands.map(|key| (key.command, key.about));
         let more = [
@@ -143,11 +143,11 @@ impl Dashboard {
                 self.watch_keys(name.to_owned(), prefix.unwrap_or_default());
             }
             _ => {
-                let mut keys = keys::all(self.screen, self.context.settings.read_only);
+                let mut keys = bindings::all(self);
                 match keys.find(|key| !line.is_empty() && key.command == line) {
                     Some(key) => key.run(self),
                     None => self
-                        .context
+                        .shared
                         .show_error(format!("unknown command {line:?}; press ? for help")),
                 }
             }

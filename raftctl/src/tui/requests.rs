@@ -11,25 +11,35 @@ use std::{
 use bytes::Bytes;
 use common::{
     Client, Error,
-    client::{Observer, Route, Start, Watch, WatchItem, WatchOptions},
+    client::{Observer, Route, Start, UndoRequest, Watch, WatchItem, WatchOptions},
     types::{
-        ActivityRequest, Consistency, Cursor, Entry, Event, List, ListReply, ReadQuery, Revision,
-        WatchTarget,
+        ActivityRequest, Consistency, Cursor, Entry, Event, HistoryInfo, List, ListReply,
+        ReadQuery, Revision, WatchTarget, WhoAmI,
     },
 };
+use futures::{StreamExt, TryStreamExt};
 use tokio::{
     sync::{mpsc::Sender, watch},
     task::JoinHandle,
 };
 
-use super::Dashboard;
-use crate::{cluster::MEMBER_TIMEOUT, editor::not_text, output::Failure};
+use super::{
+    Dashboard,
+    dialogs::undo::{self, Subject},
+};
+use crate::{
+    cluster::MEMBER_TIMEOUT, connection::patience::for_many_keys, output::Failure,
+    system::editor::not_text,
+};
 
 /// How long the leader may take to reply to a read before any member is asked.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The number of keys that are read before and after the cursor.
 const PAGE: u32 = 200;
+
+/// The number of changes in a page of a history.
+const HISTORY_PAGE: u32 = 500;
 
 /// The entries of the log that are read.
 const LOG: u32 = 100;
@@ -40,7 +50,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause of a watch between two replies: a busy namespace reports many changes at once.
 const WATCH_PAUSE: Duration = Duration::from_millis(100);
 
-/// The most changes in one reply.
+/// The maximum number of changes in a reply.
 const CHANGES: usize = 1000;
 
 /// Applies the result of a request to the dashboard.
@@ -112,7 +122,7 @@ impl Drop for Task {
 
 /// Starts requests.
 pub(crate) struct Requests {
-    client: Client,
+    pub(crate) client: Client,
     replies: Sender<Reply>,
     polling: watch::Sender<PollSettings>,
     pollers: BTreeMap<Route, Task>,
@@ -158,6 +168,18 @@ impl Requests {
         });
     }
 
+    /// Runs a request like [`Requests::run`]. Returns an id, which comes with the result.
+    pub(crate) fn run_with_id<T: Send + 'static>(
+        &mut self,
+        request: impl Future<Output = T> + Send + 'static,
+        apply: impl FnOnce(&mut Dashboard, u64, T) + Send + 'static,
+    ) -> u64 {
+        self.last_id += 1;
+        let id = self.last_id;
+        self.run(request, move |it, result| apply(it, id, result));
+        id
+    }
+
     /// Reads from the leader, or from any member if there is none.
     pub(crate) fn read<Q: ReadQuery + Clone>(
         &self,
@@ -167,7 +189,21 @@ impl Requests {
         Q::Reply: 'static,
     {
         let client = self.client.clone();
-        self.run(async move { read(&client, query).await }, apply);
+        self.run(
+            async move { read_query(&client, query).await },
+            |it, reply| {
+                apply(it, reply.map_err(|error| reason(&error)));
+            },
+        );
+    }
+
+    /// Asks for the user of the token, and its grants.
+    pub(crate) fn who_am_i(&self) {
+        let client = self.client.clone();
+        self.run(
+            async move { read_query(&client, WhoAmI).await },
+            Dashboard::on_sender,
+        );
     }
 
     /// Polls these members, and no others.
@@ -215,8 +251,12 @@ impl Requests {
         };
         let halves = async move { futures::try_join!(list(&client, before), list(&client, after)) };
         self.run(halves, move |it, halves| {
-            let now = it.context.monitor.now;
+            let now = it.shared.monitor.now;
             let page = halves.map(|(before, after)| Page::new(before, after));
+            let page = page.map_err(|error| {
+                it.shared.rights.on_error(&error);
+                reason(&error)
+            });
             it.browser.on_page(id, page, now);
         });
     }
@@ -258,16 +298,88 @@ impl Requests {
         self.task(follow(watch, self.last_id + 1, self.replies.clone()))
     }
 
+    /// Describes the histories of all namespaces.
+    pub(crate) fn histories(
+        &self,
+        apply: impl FnOnce(&mut Dashboard, Result<Vec<HistoryInfo>, Error>) + Send + 'static,
+    ) {
+        let describe = |client: Client, consistency| async move {
+            client.describe_histories(None, consistency).await
+        };
+        self.run(read_anywhere(self.client.clone(), describe), apply);
+    }
+
+    /// Reads a page of a history, without values. Returns the id of the request.
+    pub(crate) fn history(
+        &mut self,
+        namespace: &str,
+        target: WatchTarget,
+        only_deleted: bool,
+        start: Option<Bytes>,
+    ) -> u64 {
+        let namespace = namespace.to_owned();
+        let page = move |client: Client, consistency| {
+            let mut request = client.namespace(&namespace).history_of(target.clone());
+            if only_deleted {
+                request = request.only_deleted();
+            }
+            if let Some(start) = &start {
+                request = request.page(start.clone());
+            }
+            request
+                .limit(HISTORY_PAGE)
+                .consistency(consistency)
+                .into_future()
+        };
+        self.run_with_id(read_anywhere(self.client.clone(), page), |it, id, page| {
+            it.history.on_page(id, page, it.shared.monitor.now);
+        })
+    }
+
+    /// Reads the values before and after a change. A transaction may change a key several times, so this skips
+    /// `later` changes of the same kind and version. Returns the id of the request.
+    pub(crate) fn past_values(&mut self, namespace: &str, event: &Event, later: usize) -> u64 {
+        let (namespace, key) = (namespace.to_owned(), event.key.clone());
+        let (revision, wanted) = (event.revision, (event.kind, event.version));
+        let find = move |client: Client, consistency| {
+            let request = client.namespace(&namespace).key_history(key.clone());
+            let request = request.revision(revision).with_values();
+            let changes = request.consistency(consistency).changes();
+            let found = changes.try_filter(move |it| {
+                std::future::ready((it.event.kind, it.event.version) == wanted)
+            });
+            async move {
+                let found: Vec<_> = found.take(later + 1).try_collect().await?;
+                Ok(found.into_iter().nth(later))
+            }
+        };
+        self.run_with_id(read_anywhere(self.client.clone(), find), |it, id, found| {
+            let found = found.map_err(|error| reason(&error));
+            it.history.on_values(id, found, it.shared.monitor.now);
+        })
+    }
+
+    /// Asks what an undo of a revision, or of the latest one, would do. Returns the id of the request.
+    pub(crate) fn plan_undo(&mut self, subject: Subject, revision: Option<Revision>) -> u64 {
+        let (client, planned) = (self.client.clone(), subject.clone());
+        let plan = async move {
+            let request = undo_request(&client, &planned).await?.dry_run();
+            match revision {
+                Some(revision) => request.revision(revision).await,
+                None => request.await,
+            }
+        };
+        self.run_with_id(plan, move |it, id, plan| {
+            undo::on_plan(it, id, subject, plan);
+        })
+    }
+
     /// Sends a change, which returns a text about its result. Returns the id of the request.
     pub(crate) fn change<F>(&mut self, change: impl FnOnce(Client) -> F) -> u64
     where
         F: Future<Output = Result<String, Error>> + Send + 'static,
     {
-        self.last_id += 1;
-        let id = self.last_id;
-        let change = change(self.client.clone());
-        self.run(change, move |it, result| it.on_changed(id, result));
-        id
+        self.run_with_id(change(self.client.clone()), Dashboard::on_changed)
     }
 }
 
@@ -309,14 +421,17 @@ async fn poll(
             ..ActivityRequest::default()
         };
         let result = observer.report(request, MEMBER_TIMEOUT).await;
-        let result = result.map_err(|error| reason(&error));
         let (address, took) = (route.address().to_owned(), began.elapsed());
         let reply: Reply = Box::new(move |it| {
             let result = result.map(|(report, activity)| {
-                it.context.monitor.set_details(&address, report.details);
+                it.shared.monitor.set_details(&address, report.details);
                 (report.status, activity)
             });
-            it.on_status(&address, took, result);
+            match result.inspect_err(|error| it.shared.rights.on_error(error)) {
+                // The member is not down.
+                Err(Error::Forbidden { .. }) => {}
+                result => it.on_status(&address, took, result.map_err(|error| reason(&error))),
+            }
         });
         if replies.send(reply).await.is_err() {
             return;
@@ -327,20 +442,48 @@ async fn poll(
     }
 }
 
-async fn read<Q: ReadQuery + Clone>(client: &Client, query: Q) -> Result<Q::Reply, String> {
-    let patient = client.with_timeout(LEADER_TIMEOUT);
-    let reply = match patient.read(query.clone(), Consistency::Linearizable).await {
-        Err(error) if error.is_retryable() => client.read(query, Consistency::STALE).await,
+/// Reads from the leader, or from any member if there is none.
+async fn read_anywhere<T, F>(
+    client: Client,
+    read: impl Fn(Client, Consistency) -> F,
+) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    match read(
+        client.with_timeout(LEADER_TIMEOUT),
+        Consistency::Linearizable,
+    )
+    .await
+    {
+        Err(error) if error.is_retryable() => read(client, Consistency::STALE).await,
         reply => reply,
-    };
-    reply.map_err(|error| reason(&error))
+    }
 }
 
-async fn list(client: &Client, query: Option<List>) -> Result<Option<ListReply>, String> {
+/// Reads like [`read_anywhere`].
+pub(crate) async fn read_query<Q: ReadQuery + Clone>(
+    client: &Client,
+    query: Q,
+) -> Result<Q::Reply, Error> {
+    let read = move |client: Client, consistency| {
+        let query = query.clone();
+        async move { client.read(query, consistency).await }
+    };
+    read_anywhere(client.clone(), read).await
+}
+
+async fn list(client: &Client, query: Option<List>) -> Result<Option<ListReply>, Error> {
     match query {
-        Some(query) => read(client, query).await.map(Some),
+        Some(query) => read_query(client, query).await.map(Some),
         None => Ok(None),
     }
+}
+
+/// Returns the request that undoes the latest change of some keys.
+pub(crate) async fn undo_request(client: &Client, subject: &Subject) -> Result<UndoRequest, Error> {
+    let namespace = for_many_keys(client).await?.namespace(&subject.namespace);
+    Ok(namespace.undo_of(subject.target.clone()))
 }
 
 /// Reports the changes of a watch.
@@ -367,6 +510,11 @@ async fn follow(mut watch: Watch, id: u64, replies: Sender<Reply>) {
             }
             Err(Error::Compacted { .. }) => WatchReport::Lost,
             Err(error) => {
+                if matches!(error, Error::Forbidden { .. }) {
+                    let refused = error.clone();
+                    let reply: Reply = Box::new(move |it| it.shared.rights.on_error(&refused));
+                    replies.send(reply).await.ok();
+                }
                 tokio::time::sleep(WATCH_PAUSE).await;
                 let reason = reason(&error);
                 if down.replace(reason.clone()).as_ref() == Some(&reason) {
@@ -388,7 +536,7 @@ async fn follow(mut watch: Watch, id: u64, replies: Sender<Reply>) {
 }
 
 /// Returns why there is no reply, without advice for writes.
-fn reason(error: &Error) -> String {
+pub(crate) fn reason(error: &Error) -> String {
     match error {
         Error::Unreachable { reason } => reason.clone(),
         Error::NoLeader { reason } => format!("no leader: {reason}"),

@@ -1,4 +1,7 @@
 //! Text for a grid of cells: widths, line breaks, short numbers.
+//!
+//! The crate `textwrap` does not fit, because it measures and breaks by code points while the grid holds
+//! graphemes: it counts one cell for an emoji with a variation selector, and splits joined emoji.
 
 use std::time::Duration;
 
@@ -171,6 +174,11 @@ pub(crate) fn parse_key(text: &str) -> Result<bytes::Bytes, String> {
     Ok(bytes.into())
 }
 
+/// Reads a prefix like [`parse_key`]. A wrong escape is taken literally, because it may be incomplete.
+pub(crate) fn parse_prefix(text: &str) -> bytes::Bytes {
+    parse_key(text).unwrap_or_else(|_| bytes::Bytes::copy_from_slice(text.as_bytes()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -194,6 +202,15 @@ mod tests {
         assert_eq!(wrap("a abcdefgh b", 4), ["a", "abcd", "efgh", "b"]);
         assert_eq!(wrap("", 4), [""]);
         assert_eq!(wrap("   7  9", 8), ["   7  9"]);
+    }
+
+    #[test]
+    fn lines_are_measured_and_broken_by_graphemes() {
+        // One cell without the variation selector, and two with it.
+        let heart = "\u{2764}\u{fe0f}";
+        assert_eq!(wrap(&format!("{heart} {heart}"), 4), [heart, heart]);
+        let family = "\u{1f468}\u{200d}\u{1f469}\u{200d}\u{1f467}";
+        assert_eq!(wrap(&family.repeat(2), 3), [family, family]);
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! The configuration file with mutated bytes.
 
+use std::fs;
+
 use fuzzing::{Answer, Target};
 
 use super::*;
@@ -51,7 +53,7 @@ fn config() {
                 .find(|(name, _)| Some(name) == given.name.as_ref());
             own.map(|(_, address)| address.clone())
         });
-        if ![&given.listen, &given.peer_listen, &own]
+        if ![&given.listen, &given.ip, &given.peer_listen, &own]
             .into_iter()
             .all(is_numeric)
         {

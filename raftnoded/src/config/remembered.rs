@@ -6,7 +6,7 @@
 use std::path::{self, Path, PathBuf};
 
 use super::Options;
-use crate::{failure::Failure, keys};
+use crate::{process::failure::Failure, tls};
 
 pub(crate) const FILE: &str = "settings.toml";
 
@@ -16,7 +16,7 @@ const HEADER: &str = "# The settings of the last start. A start without settings
 pub(super) fn read(data_dir: &Path) -> Result<Options, Failure> {
     let path = data_dir.join(FILE);
     match path.exists() {
-        true => Options::read(&path).map(|stored| lasting(&stored)),
+        true => Ok(lasting(&Options::read(&path)?.with_home()?)),
         false => Ok(Options::default()),
     }
 }
@@ -26,6 +26,7 @@ pub(super) fn is_bare(given: &Options) -> bool {
     let rest = Options {
         name: None,
         data_dir: None,
+        database: None,
         log_format: None,
         log_level: None,
         ..given.clone()
@@ -40,7 +41,9 @@ pub(super) fn lasting(given: &Options) -> Options {
         // The identity has these.
         name: None,
         data_dir: None,
+        database: None,
         store: None,
+        ip: None,
         listen: None,
         advertise: None,
         peer_listen: None,
@@ -76,7 +79,7 @@ pub(crate) fn replace(data_dir: &Path, now: &Options) -> Result<Vec<String>, Fai
     let table =
         |options: &Options| toml::Table::try_from(options).map_err(|error| Failure::new(1, error));
     let (last, now) = (table(&last.unwrap_or_default())?, table(now)?);
-    keys::write(&data_dir.join(FILE), &format!("{HEADER}{now}"))?;
+    tls::write(&data_dir.join(FILE), &format!("{HEADER}{now}"))?;
     let dropped = last.keys().filter(|name| !now.contains_key(*name));
     Ok(dropped.map(|name| format!("--{name}")).collect())
 }

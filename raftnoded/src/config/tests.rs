@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use super::*;
 
 fn options(toml: &str) -> Options {
@@ -22,7 +24,7 @@ fn a_new_host_name_changes_neither_name_nor_data_directory() {
         ..Options::default()
     };
     let host = Config::new(&given).unwrap().default_name;
-    let data = crate::identity::DataDirectory::open(directory.path()).unwrap();
+    let data = crate::data_dir::identity::DataDirectory::open(directory.path()).unwrap();
     data.identity(Some("old-name"), &host, None).unwrap();
     assert_eq!(Config::new(&given).unwrap().default_name, "old-name");
     let unnamed = Config::new(&Options::default()).unwrap();

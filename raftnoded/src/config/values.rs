@@ -1,11 +1,12 @@
-//! The types of the settings. Each has the same text on the command line and in the file.
+//! The types of the settings. Each has the same text on the command line and in the file. There, a list
+//! may also be an array.
 
 use std::{convert::Infallible, fmt, str::FromStr, time::Duration};
 
 use axum::http::{HeaderValue, uri::Authority};
 use bytesize::ByteSize;
 use clap::ValueEnum;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de};
 
 /// Whether writes are synced before they are acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
@@ -14,14 +15,6 @@ pub enum Fsync {
     #[default]
     Always,
     Never,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum LogFormat {
-    Text,
-    /// One JSON object per line.
-    Json,
 }
 
 /// A version of TLS.
@@ -95,6 +88,8 @@ impl<'de> Deserialize<'de> for Size {
 }
 
 /// The founding members: `n1=host:port,n2=host:port`, ordered by name.
+///
+/// In `host:port,host:port`, all names are empty until [`super::original`] derives them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peers(pub Vec<(String, String)>);
 
@@ -104,17 +99,35 @@ impl FromStr for Peers {
     fn from_str(text: &str) -> Result<Self, String> {
         let mut list = Vec::new();
         for item in text.split(',').map(str::trim) {
-            let Some((name, address)) = item.split_once('=') else {
-                return Err(format!("{item:?} is not of the form NAME=HOST:PORT"));
+            let (name, address) = match item.split_once('=') {
+                Some((name, address)) => check_name(name).map(|()| (name, address))?,
+                None => ("", item),
             };
-            check_address(address).map_err(|reason| format!("{item:?}: {reason}"))?;
-            check_name(name)?;
+            if check_address(address).is_err() {
+                return Err(format!(
+                    "{item:?} is not of the form NAME=HOST:PORT or HOST:PORT"
+                ));
+            }
             list.push((name.to_owned(), address.to_owned()));
         }
+        Self::new(list)
+    }
+}
+
+impl Peers {
+    pub(super) fn has_names(&self) -> bool {
+        self.0.iter().all(|(name, _)| !name.is_empty())
+    }
+
+    /// Orders and checks a list.
+    pub(super) fn new(mut list: Vec<(String, String)>) -> Result<Self, String> {
         list.sort();
         for pair in list.windows(2) {
-            if pair[0].0 == pair[1].0 {
-                return Err(format!("{} is named twice", pair[0].0));
+            match (pair[0].0.as_str(), pair[1].0.as_str()) {
+                ("", "") => {}
+                ("", _) => return Err("name either all members or none".to_owned()),
+                (name, next) if name == next => return Err(format!("{name} is named twice")),
+                _ => {}
             }
         }
         let mut addresses: Vec<_> = list.iter().map(|(_, address)| address).collect();
@@ -130,7 +143,8 @@ impl fmt::Display for Peers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (i, (name, address)) in self.0.iter().enumerate() {
             let comma = if i == 0 { "" } else { "," };
-            write!(f, "{comma}{name}={address}")?;
+            let equals = if name.is_empty() { "" } else { "=" };
+            write!(f, "{comma}{name}{equals}{address}")?;
         }
         Ok(())
     }
@@ -217,9 +231,26 @@ impl fmt::Display for Origins {
     }
 }
 
-/// Serializes values as on the command line.
+/// Reads a string, or an array as the string with commas.
+fn list<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected a string or a list of strings")]
+    enum List {
+        Text(String),
+        Items(Vec<String>),
+    }
+    match List::deserialize(deserializer)? {
+        List::Text(text) => Ok(text),
+        List::Items(items) if items.is_empty() => {
+            Err(de::Error::custom("the list is empty; remove the setting"))
+        }
+        List::Items(items) => Ok(items.join(",")),
+    }
+}
+
+/// Serializes values as on the command line. `$read` deserializes their text.
 macro_rules! as_text {
-    ($($value:ty),+) => {$(
+    ($read:expr => $($value:ty),+) => {$(
         impl Serialize for $value {
             fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 serializer.collect_str(self)
@@ -228,14 +259,13 @@ macro_rules! as_text {
 
         impl<'de> Deserialize<'de> for $value {
             fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                String::deserialize(deserializer)?
-                    .parse()
-                    .map_err(serde::de::Error::custom)
+                $read(deserializer)?.parse().map_err(de::Error::custom)
             }
         }
     )+};
 }
-as_text!(Addresses, Names, Origins, Peers, Span);
+as_text!(list => Addresses, Names, Origins, Peers);
+as_text!(String::deserialize => Span);
 
 pub(super) fn check_name(name: &str) -> Result<(), String> {
     let fine = !name.is_empty()

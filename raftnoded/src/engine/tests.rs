@@ -51,8 +51,15 @@ impl TestEngine {
     }
 }
 
-/// Returns an empty engine of each kind.
+/// Returns an empty engine of each kind in this build.
 pub(crate) fn engines() -> Vec<TestEngine> {
+    let thread = std::thread::current();
+    assert!(
+        thread
+            .name()
+            .is_some_and(|test| test.contains("every_engine")),
+        "end the name of this test with `_on_every_engine`, so that `make test-all` runs it with RocksDB"
+    );
     vec![
         TestEngine::memory(),
         #[cfg(feature = "rocksdb")]
@@ -422,7 +429,7 @@ proptest! {
 
 /// Uses more records than one chunk of a live scan, and changes them during the scan.
 #[test]
-fn a_live_scan_shows_no_later_write() {
+fn a_live_scan_shows_no_later_write_on_every_engine() {
     for engine in engines() {
         let engine = engine.get();
         let mut writes = Writes::default();

@@ -12,16 +12,16 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use super::Node;
+use super::{Node, systemd};
 use crate::{
     config::{Addresses, Fsync, Peers},
-    failure::{DATA, Failure, REMOVED},
-    identity::Membership,
-    notify,
+    data_dir::identity::Membership,
+    process::failure::{DATA, Failure, REMOVED},
     raft::{
-        Admission, Consensus, JoinRequest, RequiredLevel, StopReason, discovery,
-        formation::{self, FormationError},
+        Admission, Consensus, JoinRequest, RequiredLevel, StopReason,
         log::LogStore,
+        membership::formation::{self, FormationError},
+        peer::discovery,
         types::{MemberInfo, TargetRole},
     },
     state_machine::{Position, SUPPORTED_LEVEL},
@@ -46,11 +46,11 @@ impl Node {
         let mut membership = if let Some(Addresses(members)) = &self.config.join {
             self.join(members).await?
         } else if self.config.wait {
-            notify::status("waits to be added to a cluster");
+            systemd::status("waits to be added to a cluster");
             self.service.set_joining();
             self.admitted(formation::wait(&self.peers).await)?
         } else if let Some(Peers(list)) = &self.config.peers {
-            notify::status("waits for the other members of --peers");
+            systemd::status("waits for the other members of --peers");
             match formation::form(&self.peers, list).await {
                 Ok(formed) => Membership {
                     keys: formed.keys,
@@ -77,7 +77,7 @@ impl Node {
     }
 
     async fn join(&self, members: &[String]) -> Result<Membership, Failure> {
-        notify::status("asks to become a member");
+        systemd::status("asks to become a member");
         self.service.set_joining();
         let request = JoinRequest {
             name: self.identity.name.clone(),
@@ -122,8 +122,9 @@ impl Node {
         let message = format!(
             "this data directory holds the new cluster {cluster_id:032x}, but {stranger}, and clients \
              must not find two clusters. To add this node to that cluster, start it with a new --data-dir \
-             and --join {}. To start the new cluster anyway, omit --peers and --join",
-            stranger.address
+             and --join {}{}. To start the new cluster anyway, omit --peers and --join",
+            stranger.address,
+            self.token_advice()
         );
         Err(Failure::new(DATA, message))
     }
@@ -239,13 +240,14 @@ impl Node {
         let path = self.directory.path().display().to_string();
         let membership = self.identity.membership.clone().unwrap_or_default();
         let (id, cluster_id) = (membership.node_id, membership.cluster_id);
+        let token = self.token_advice();
         match reason {
             StopReason::Removed { by } => {
                 self.note(|membership| membership.removed = true);
                 let message = format!(
                     "member {id} was removed from the cluster {cluster_id:032x}{}; it can no longer \
                      take part. To make this node a new member, start it with a new --data-dir and \
-                     --join",
+                     --join{token}",
                     says(by.as_deref())
                 );
                 Failure::new(REMOVED, message)
@@ -263,7 +265,7 @@ impl Node {
                     "the data directory {path} is a copy of one in use: member {id} is already running, with \
                      clients on {client_address} and members on {peer_address}. Two processes must not \
                      be the same member: stop one of them permanently, or start this one with a new \
-                     --data-dir and --join to make it a new member"
+                     --data-dir and --join to make it a new member{token}"
                 ),
             ),
             StopReason::Replaced {
@@ -275,9 +277,17 @@ impl Node {
                 format!(
                     "this member belongs to cluster {cluster_id:032x}, which was replaced: {name} at \
                      {address} continues it as cluster {successor:032x}. To add this node to that \
-                     cluster, start it with a new --data-dir and --join {address}"
+                     cluster, start it with a new --data-dir and --join {address}{token}"
                 ),
             ),
+        }
+    }
+
+    /// Returns the end of a sentence that recommends `--join`.
+    fn token_advice(&self) -> &'static str {
+        match self.config.closed {
+            true => ", with the --token that `raftctl members invite` prints",
+            false => "",
         }
     }
 

@@ -16,16 +16,21 @@ use clap::Args;
 use common::json::time::date_in_seconds;
 use tokio::runtime::Builder;
 
-use super::print;
-use crate::{
-    ca::AuthorityFile,
-    config::{Config, Options, invalid},
-    failure::{Failure, SETTINGS},
-    keys,
+use super::{
     offline::{
         Choice, DEFAULT_BUMP, Folder, Recovery, Source, extract, init, restore, resume_recovery,
     },
+    print,
+};
+use crate::{
+    config::{Config, Options, invalid},
+    data_dir::identity::OwnAddresses,
+    process::{
+        failure::{Failure, SETTINGS},
+        shell,
+    },
     state_machine::Position,
+    tls::{self, ca::AuthorityFile},
 };
 
 // Each paragraph is one line, so that clap can wrap it.
@@ -44,7 +49,8 @@ create a cluster on each. The command that starts the member gets the other sett
 The backup is verified before anything is written. The new cluster has a new id, and members of the old one \
 cannot take part. Its revisions are higher than those of the old cluster, so watchers that resume from an old \
 revision must read again. Leases keep their remaining time, which starts with the first start. \
-Backup schedules are paused; `raftctl backup schedule resume` continues them.
+Backup schedules are paused; `raftctl backup schedule resume` continues them. Old tokens no longer work, \
+unless you give --ca with the old tls/ca.key.
 
 With a URL, give the credentials in the environment, as for `raftctl backup schedule`.
 
@@ -157,10 +163,12 @@ pub(super) fn create_authority(path: &Path) -> Result<(), Failure> {
         return Err(Failure::new(SETTINGS, message));
     }
     let authority = AuthorityFile::generate().map_err(|error| Failure::new(1, error))?;
-    keys::write(path, &authority.0)?;
-    let file = quoted(&path.display().to_string());
+    tls::write(path, &authority.0)?;
+    let file = path.to_string_lossy();
     print(&format!(
-        "created {file}\ncopy it to each member, and start each with --ca {file}\n"
+        "created {}\ncopy it to each member, and start each with {}\n",
+        shell::quoted(&file),
+        shell::flag("ca", &file),
     ));
     Ok(())
 }
@@ -184,27 +192,41 @@ pub(super) fn check(config: &Config) -> Result<(), Failure> {
 
 /// Returns the given settings as flags for the shell.
 fn settings(given: &Options, directory: &Path, name: &str) -> String {
-    let directory = quoted(&directory.display().to_string());
-    let mut flags = format!("--data-dir {directory} --name {name}");
-    for (setting, value) in toml::Table::try_from(given).unwrap_or_default() {
-        let value = match value {
-            _ if ["data-dir", "name"].contains(&setting.as_str()) => continue,
-            toml::Value::Boolean(true) => String::new(),
-            toml::Value::String(text) => format!(" {}", quoted(&text)),
-            other => format!(" {other}"),
-        };
-        flags.push_str(&format!(" --{setting}{value}"));
+    let mut flags = vec![shell::data_dir(directory), shell::flag("name", name)];
+    let others = Options {
+        data_dir: None,
+        database: None,
+        name: None,
+        // A cluster of one needs no token, and it is secret.
+        token: None,
+        ..given.clone()
+    };
+    for (setting, value) in toml::Table::try_from(others).unwrap_or_default() {
+        flags.push(match value {
+            toml::Value::Boolean(true) => format!("--{setting}"),
+            toml::Value::String(text) => shell::flag(&setting, &text),
+            other => format!("--{setting} {other}"),
+        });
     }
-    flags
+    flags.join(" ")
 }
 
-fn quoted(word: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-:,=+@%".contains(&byte);
-    if !word.is_empty() && word.bytes().all(plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
+/// Adds the addresses and settings that a start of the survivor would have used. Its new identity has no
+/// addresses, and a start with flags uses no stored settings.
+fn of_survivor(given: &Options, config: &Config, last: Option<OwnAddresses>) -> Options {
+    let mut all = given.clone().or(config.lasting.clone());
+    let addresses = [
+        &all.ip,
+        &all.listen,
+        &all.advertise,
+        &all.peer_listen,
+        &all.peer_advertise,
+    ];
+    if let Some(last) = last.filter(|_| addresses.iter().all(|address| address.is_none())) {
+        (all.listen, all.advertise) = (Some(last.listen), last.advertise);
+        (all.peer_listen, all.peer_advertise) = (Some(last.peer_listen), last.peer_advertise);
     }
+    all
 }
 
 pub(super) fn run_init(given: &Options, config: &Config) -> Result<(), Failure> {
@@ -250,6 +272,11 @@ pub(super) fn run_restore(
         config.store.unwrap_or_default(),
         arguments.bump_revision,
     )?;
+    // A closed cluster stays closed.
+    let given = &Options {
+        insecure: given.insecure.filter(|_| !restored.closed),
+        ..given.clone()
+    };
     print(&format!(
         "restored {} records ({} bytes) of cluster {:032x} at revision {} into {}\n\
          new cluster {:032x}, its revisions are beyond {}; its one member is {name}, id 1\n\
@@ -263,6 +290,17 @@ pub(super) fn run_restore(
         restored.beyond,
         settings(given, &config.data_dir, name),
     ));
+    if restored.closed {
+        let unless = match given.ca {
+            Some(_) => "unless --ca has the CA of the old cluster",
+            None => "unless the first start has --ca with tls/ca.key of an old member",
+        };
+        print(&format!(
+            "old tokens no longer work, {unless}\n\
+             users keep their rights; create a token for each user: raftctl {} token new USER\n",
+            shell::local(&config.data_dir),
+        ));
+    }
     Ok(())
 }
 
@@ -308,13 +346,15 @@ pub(super) fn run_recover(
         None => {
             print(&format!(
                 "nothing was changed; to create the new cluster: raftnoded recover {} --bump-revision \
-                 {} --confirm {name}\n",
+                 {} {}\n",
                 settings(given, &config.data_dir, &name),
                 arguments.bump_revision,
+                shell::flag("confirm", &name),
             ));
             return Ok(());
         }
     }
+    let given = &of_survivor(given, config, recovery.identity.addresses.clone());
     let (cluster_id, beyond, kept) = recovery.create_cluster(arguments.bump_revision)?;
     print(&format!(
         "recovered: new cluster {cluster_id:032x} in {}, its revisions are beyond {beyond}\n\

@@ -31,13 +31,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use super::{
     ProposeError, RaftHandle, ReadError,
     clock::Clock,
-    disk_space::DiskSpace,
-    leader::Leadership,
+    election::leader::Leadership,
+    space::free::FreeSpace,
     types::{Proposal, TypeConfig},
 };
 use crate::{
+    process::tasks,
     state_machine::{self, Outcome, Rejection},
-    tasks,
 };
 
 /// The most writes in one batch.
@@ -80,7 +80,7 @@ pub(super) struct Batcher {
 
 impl Batcher {
     /// Starts the task that proposes the writes. It ends when the last handle is dropped.
-    pub(super) fn start(raft: RaftHandle, clock: Clock, space: Arc<DiskSpace>) -> Self {
+    pub(super) fn start(raft: RaftHandle, clock: Clock, space: Arc<FreeSpace>) -> Self {
         let (queue, waiting) = mpsc::unbounded_channel();
         tasks::essential("writes", propose_batches(raft, clock, space, waiting));
         Self {
@@ -132,7 +132,7 @@ fn stopped() -> ProposeError {
 async fn propose_batches(
     raft: RaftHandle,
     clock: Clock,
-    space: Arc<DiskSpace>,
+    space: Arc<FreeSpace>,
     mut waiting: mpsc::UnboundedReceiver<Waiting>,
 ) {
     let mut batch = Vec::new();

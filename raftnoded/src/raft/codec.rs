@@ -24,7 +24,7 @@ use super::types::{
     AppliedMembers, Entry, LogId, MemberInfo, Membership, Payload, Proposal, StoredMembership,
     TypeConfig, Vote, log_id,
 };
-use crate::disk::Level;
+use crate::process::disk::Level;
 
 /// The kinds of entries.
 pub(super) mod kind {

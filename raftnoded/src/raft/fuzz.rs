@@ -9,7 +9,7 @@ use openraft::raft::AppendEntriesRequest;
 
 use super::{
     codec::{self, Append, AppendReply, AppendResult},
-    protocol::{
+    peer::protocol::{
         AddressUpdate, Admission, Channel, ControlReply, ControlRequest, Hello, JoinRequest,
         NodeInfo, NodeState, Reply, Request, SnapshotFrame, SnapshotReply,
     },
@@ -18,7 +18,7 @@ use super::{
         StoredMembership, Vote, log_id,
     },
 };
-use crate::disk::Level;
+use crate::process::disk::Level;
 
 fn target(name: &'static str) -> Target {
     Target::new(name, env!("CARGO_MANIFEST_DIR"))

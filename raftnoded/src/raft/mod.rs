@@ -5,7 +5,7 @@
 //! # Writes
 //!
 //! [`Consensus::propose`] queues a command. [`batching`] gives all waiting commands to openraft as
-//! one batch. [`log`] appends it to the write-ahead log while [`network`] sends it to the other
+//! one batch. [`log`] appends it to the write-ahead log while [`peer::network`] sends it to the other
 //! members. After a majority has synced it, [`machine`] applies it, and the caller gets the reply.
 //!
 //! # Reads
@@ -21,7 +21,7 @@
 //! ```
 //!
 //! - The state that survives a restart is never behind `purged` ([`machine`]).
-//! - A node id belongs to one data directory ([`formation`]) and one process ([`discovery`]), and
+//! - A node id belongs to one data directory ([`membership::formation`]) and one process ([`peer::discovery`]), and
 //!   is never reused.
 //! - A member votes only after it has caught up ([`membership`]).
 //! - The log has only entries that every member can apply ([`upgrade`]).
@@ -35,31 +35,21 @@
 mod batching;
 pub mod clock;
 mod codec;
-mod compaction;
-pub mod discovery;
-mod disk_space;
-mod failover;
-pub mod formation;
+mod election;
 #[cfg(test)]
 mod fuzz;
-mod leader;
 pub mod log;
 pub mod machine;
-mod membership;
-mod memory_space;
-mod network;
-mod peers;
-mod protocol;
+pub mod membership;
+pub mod peer;
 #[cfg(test)]
 mod released;
-mod replay;
 #[cfg(not(test))]
 mod runtime;
 pub mod salvage;
-mod server;
 #[cfg(test)]
 mod simulation;
-mod standby;
+mod space;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -85,34 +75,34 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::{
     engine::Engine,
-    failure::Failure,
-    keys::Keys,
+    process::{failure::Failure, tasks::essential},
     state_machine::{self, Outcome, Rejection},
-    tasks::essential,
+    tls::Keys,
 };
 use batching::{Batcher, ReadIndex};
 use clock::Clock;
-use discovery::StopSender;
-use failover::VoteRequests;
-use leader::Leadership;
+use election::{failover::VoteRequests, leader::Leadership};
 use log::LogStore;
 use machine::{Machine, Progress, files::SnapshotFiles};
 use membership::Changes;
-use network::{Context, Factory};
-use peers::{LogSamples, Peers};
-use server::Phase;
-use standby::Standby;
+use peer::{
+    discovery::StopSender,
+    network::{Context, Factory},
+    server::Phase,
+    standby::Standby,
+    table::{LogSamples, Peers},
+};
 use types::{MemberId, MemberInfo, TypeConfig};
 use upgrade::Levels;
 
 pub use codec::is_closed;
-pub use compaction::Compaction;
-pub use discovery::StopReason;
-pub use disk_space::DiskSpace;
-pub use log::{Content, EntryInfo};
-pub use memory_space::MemorySpace;
-pub use protocol::{Admission, JoinRequest, NodeInfo, NodeState, PEER_PROTOCOL};
-pub use server::PeerServer;
+pub use log::{Content, EntryInfo, compaction::Compaction};
+pub use peer::{
+    discovery::StopReason,
+    protocol::{Admission, JoinRequest, NodeInfo, NodeState, PEER_PROTOCOL},
+    server::PeerServer,
+};
+pub use space::{free::FreeSpace, memory::MemorySpace};
 pub use upgrade::{RequiredLevel, UpgradeStep};
 
 type RaftHandle = Raft<TypeConfig, Machine>;
@@ -211,7 +201,7 @@ pub struct Consensus {
     raft: RaftHandle,
     log: LogStore,
     files: SnapshotFiles,
-    space: Arc<DiskSpace>,
+    space: Arc<FreeSpace>,
     progress: Arc<Progress>,
     clock: Clock,
     batcher: Batcher,
@@ -226,7 +216,7 @@ pub struct Consensus {
     /// The keys of members that this one does not have in its membership yet. Other members named them.
     new_keys: Arc<Mutex<BTreeMap<u64, KeyHash>>>,
     /// A node of another cluster at an address in the settings.
-    stranger: Arc<Mutex<Option<discovery::Stranger>>>,
+    stranger: Arc<Mutex<Option<peer::discovery::Stranger>>>,
     engine: Arc<dyn Engine>,
     stop: StopSender,
 }
@@ -239,7 +229,7 @@ impl Consensus {
         log: LogStore,
         mut machine: Machine,
         files: SnapshotFiles,
-        space: Arc<DiskSpace>,
+        space: Arc<FreeSpace>,
         server: &PeerServer,
     ) -> Result<Self, Failure> {
         let id = settings.member;
@@ -261,7 +251,7 @@ impl Consensus {
         });
         let config = Arc::new(settings.to_config()?);
         let engine = machine.engine();
-        let replayed = replay::replay(log.clone(), &mut machine).await;
+        let replayed = machine::replay::replay(log.clone(), &mut machine).await;
         replayed.map_err(start_failure)?;
         let raft = Raft::new(id.node, config, factory, log.clone(), machine).await;
         let raft = raft.map_err(start_failure)?;
@@ -312,7 +302,7 @@ impl Consensus {
             "standby connections",
             self.clone().keep_standby_connections(),
         );
-        essential("disk space and memory", self.clone().watch_disk_space());
+        essential("disk space and memory", self.clone().watch_free_space());
         essential("membership", self.clone().watch_membership());
         essential("other clusters", self.clone().watch_strangers());
         essential("membership changes", self.clone().reconcile_membership());
@@ -432,7 +422,7 @@ impl Consensus {
         &self.log
     }
 
-    pub fn disk_space(&self) -> &DiskSpace {
+    pub fn free_space(&self) -> &FreeSpace {
         &self.space
     }
 

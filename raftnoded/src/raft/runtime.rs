@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use openraft::{AsyncRuntime, OptionalSend, impls::TokioRuntime as Tokio};
 
-use crate::tasks;
+use crate::process::tasks;
 
 #[derive(Debug)]
 pub struct Runtime(Tokio);

@@ -7,7 +7,7 @@ use openraft::storage::RaftLogStorage;
 
 use super::{
     log::LogStore,
-    machine::{self, Step},
+    machine::{self, DecodedEntry},
     types::{LogId, position},
 };
 use crate::{engine::Engine, state_machine::Position};
@@ -52,7 +52,7 @@ pub async fn salvage(log: &mut LogStore, engine: &dyn Engine) -> io::Result<Salv
             ));
         }
         from += run.len() as u64;
-        let steps = run.into_iter().map(Step::new);
+        let steps = run.into_iter().map(DecodedEntry::new);
         let steps = steps.collect::<io::Result<_>>()?;
         machine::apply(engine, steps, &AtomicU64::default())?;
     }

@@ -11,11 +11,11 @@ use openraft::{ServerState, async_runtime::WatchReceiver};
 
 use super::{
     Consensus,
-    leader::{ElectionTotals, quorum_age},
+    election::leader::{ElectionTotals, quorum_age},
     membership::quorum,
     types::{AppliedMembers, LogId},
 };
-use crate::disk::Level;
+use crate::process::disk::Level;
 
 /// The state of consensus on this member.
 #[derive(Clone, Debug)]

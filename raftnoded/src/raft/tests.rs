@@ -1,20 +1,22 @@
-//! openraft's own conformance suite, on both stores.
+//! The storage that openraft uses: its own conformance suite on both stores, and the memory of an install.
 
-use std::path::Path;
+use std::{path::Path, pin::pin, sync::Arc};
 
 use openraft::{
     StorageError,
+    storage::RaftStateMachine,
     testing::log::{StoreBuilder, Suite},
 };
 use tempfile::TempDir;
 
 use super::{
     log::LogStore,
-    machine::{Machine, files::SnapshotFiles},
-    types::TypeConfig,
+    machine::{Machine, SnapshotData, files::SnapshotFiles},
+    types::{SnapshotMeta, TypeConfig},
 };
 use crate::{
-    engine::{Engine, Memory},
+    engine::{Batch, Engine, Memory},
+    state_machine,
     wal::Options,
     watch::Hub,
 };
@@ -26,7 +28,7 @@ struct Stores<F> {
 
 impl<F> StoreBuilder<TypeConfig, LogStore, Machine, TempDir> for Stores<F>
 where
-    F: Fn(&Path) -> std::sync::Arc<dyn Engine> + Send + Sync,
+    F: Fn(&Path) -> Arc<dyn Engine> + Send + Sync,
 {
     async fn build(&self) -> Result<(TempDir, LogStore, Machine), StorageError<TypeConfig>> {
         let directory = TempDir::new().unwrap();
@@ -60,18 +62,39 @@ where
 #[tokio::test]
 async fn the_suite_passes_on_the_memory_store() {
     Suite::test_all(Stores {
-        engine: |_: &Path| std::sync::Arc::new(Memory::default()) as _,
+        engine: |_: &Path| Arc::new(Memory::default()) as _,
         volatile: true,
     })
     .await
     .unwrap();
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_install_waits_until_no_build_has_the_old_state() {
+    let engine = |_: &Path| {
+        let engine = Memory::default();
+        let mut batch = Batch::new(&engine);
+        state_machine::initialize(&mut batch).unwrap();
+        engine.write(batch.into_writes()).unwrap();
+        Arc::new(engine) as _
+    };
+    let volatile = true;
+    let (_directory, _log, mut machine) = Stores { engine, volatile }.build().await.unwrap();
+    let (meta, view) = (SnapshotMeta::default(), machine.engine().snapshot());
+    let builder = machine.get_snapshot_builder().await;
+    let mut install = pin!(machine.install_snapshot(&meta, SnapshotData::View(view)));
+    // The paused clock advances only when no blocking task runs.
+    let early = tokio::time::timeout(std::time::Duration::from_secs(1), &mut install);
+    assert!(early.await.is_err());
+    drop(builder);
+    install.await.unwrap();
+}
+
 #[cfg(feature = "rocksdb")]
 #[tokio::test]
 async fn the_suite_passes_on_the_rocksdb_store() {
     Suite::test_all(Stores {
-        engine: |path: &Path| std::sync::Arc::new(crate::engine::RocksDb::open(path).unwrap()) as _,
+        engine: |path: &Path| Arc::new(crate::engine::RocksDb::open(path).unwrap()) as _,
         volatile: false,
     })
     .await

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Gateway;
 use crate::{
-    connections::Capacity,
+    process::connections::Capacity,
     service::{Caller, Identity, Protocol},
 };
 

@@ -17,10 +17,12 @@ use tokio_util::sync::CancellationToken;
 use super::{Gateway, classic, detection::recognize, http, redis, rpc};
 use crate::{
     config::{Config, TlsVersion},
-    connections::{Capacity, Connections, LogLimit, PendingLogin},
-    failure::Failure,
-    keys::Handshakes,
+    process::{
+        connections::{Capacity, Connections, LogLimit, PendingLogin},
+        failure::Failure,
+    },
     service::{Protocol, Service},
+    tls::Handshakes,
 };
 
 /// The maximum number of connections that have not identified themselves.
@@ -174,7 +176,9 @@ impl Server {
         if (only, found) == (Some(Protocol::Health), Protocol::Http) {
             found = Protocol::Health;
         }
-        let _open = self.gateway.service.enter_connection(found);
+        let address = socket.tcp().peer_addr().ok();
+        let listed = self.gateway.service.enter_connection(found, address);
+        let visit = &listed.visit;
         match Some(found).filter(|found| only.is_none_or(|only| only == *found)) {
             Some(Protocol::Rpc) => {
                 let service = Arc::clone(&self.gateway.service);
@@ -184,6 +188,7 @@ impl Server {
                     capacity,
                     pending_login,
                     service,
+                    visit,
                     &self.relays,
                     stopping,
                 ))
@@ -191,16 +196,20 @@ impl Server {
             }
             Some(Protocol::Http) => {
                 self.http
-                    .serve(socket, capacity, pending_login, stopping)
+                    .serve(socket, capacity, pending_login, visit, stopping)
                     .await
             }
             Some(Protocol::Health) => {
                 self.health
-                    .serve(socket, capacity, pending_login, stopping)
+                    .serve(socket, capacity, pending_login, visit, stopping)
                     .await
             }
             Some(Protocol::Redis) => {
-                Box::pin(self.redis.serve(socket, capacity, pending_login, stopping)).await
+                Box::pin(
+                    self.redis
+                        .serve(socket, capacity, pending_login, visit, stopping),
+                )
+                .await
             }
             Some(Protocol::Classic) => {
                 classic::serve(socket, capacity, &self.gateway, stopping).await

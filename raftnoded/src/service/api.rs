@@ -8,37 +8,41 @@ use std::{
 use bytes::Bytes;
 use common::{
     Error,
-    protocol::{Control, WITH_LEVELS},
+    protocol::{Control, ControlRequest, ControlResponse, WITH_LEVELS},
     token::TokenId,
     transport::Welcome,
     types::{
         Activity, ActivityRequest, AddMemberRequest, BackupFile, CloseBackupRequest, Consistency,
-        GetRevision, Grant, Leader, Member, MemberStatus, OpenBackupReply, OpenBackupRequest,
-        QueryReply, ReadBackupReply, ReadBackupRequest, RemoveMemberRequest, SetLogLevelRequest,
+        GetRevision, Leader, Member, MemberStatus, OpenBackupReply, OpenBackupRequest, QueryReply,
+        ReadBackupReply, ReadBackupRequest, RemoveMemberRequest, SetLogLevelRequest,
         SetMemberRequest, TransferLeaderRequest, TriggerSnapshotReply, VerifyBackupReply,
         VerifyBackupRequest,
     },
 };
 use parking_lot::Mutex;
-use tarpc::context::Context;
+use tarpc::{ServerError, context::Context, server::Serve};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::{
-    Call, Identity, Replica, Service,
-    access::Need,
-    backup::{Pinned, Stream, pin},
+    Call, Identity, Service,
+    access::{
+        Need,
+        audit::{Audit, Line},
+    },
+    backup::{Pinned, Stream, pin, schedules::verify},
     budget::Share,
+    commands::control::{self, ControlRules},
     internal,
-    schedules::verify,
+    limits::invalid,
 };
-use crate::{config::check_address, logging};
+use crate::process::logging;
 
 /// The maximum duration of a transfer of leadership.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A connection.
+/// A connection of the Rust client. Other protocols have one inside the process.
 #[derive(Clone)]
-pub(crate) struct Session {
+pub(crate) struct RpcConnection {
     pub(crate) service: Arc<Service>,
     /// The memory for its replies, unless the client is in this process.
     pub(crate) share: Option<Share>,
@@ -50,7 +54,7 @@ pub(crate) struct Session {
     pub(crate) protocol: u32,
 }
 
-impl Session {
+impl RpcConnection {
     /// Returns the greeting for the client.
     pub(crate) fn welcome(&self) -> Welcome {
         Welcome {
@@ -70,75 +74,74 @@ impl Session {
         }
     }
 
-    /// Starts a request to the cluster that needs a grant.
-    async fn begin(&self, grant: Grant) -> Result<(TaskTrackerToken, &Arc<Replica>), Error> {
-        let admitted = self.service.admit()?;
-        self.service.permit(self.sender, Need::Grant(grant)).await?;
-        Ok((admitted, self.service.replica()?))
+    /// Runs a control request, with its rules.
+    pub(crate) async fn answer_control(
+        self,
+        context: Context,
+        request: ControlRequest,
+    ) -> Result<ControlResponse, ServerError> {
+        let (_admitted, line) = match self.begin(control::rules(&request)).await {
+            Ok(begun) => begun,
+            Err(error) => return Ok(request.reject(error)),
+        };
+        let service = Arc::clone(&self.service);
+        let response = Control::serve(Allowed(self))
+            .serve(context, request)
+            .await?;
+        service.audit_result(line, response.error());
+        Ok(response)
     }
 
-    /// Audits a finished request. Unlike [`Session::audited`], it does not fail on a full disk.
-    fn audit_afterwards<T>(
+    /// Applies the rules of a request. Returns what keeps the member from stopping, and the audit line.
+    async fn begin(
         &self,
-        action: &'static str,
-        subject: &str,
-        result: Result<T, Error>,
-    ) -> Result<T, Error> {
-        let line = self.service.audit_line(self.sender, action, subject);
-        self.service.audit_result(line, &result);
-        result
-    }
-
-    /// Makes a change that only operators make, with its audit lines.
-    async fn audited<T>(
-        &self,
-        action: &'static str,
-        subject: &str,
-        change: impl Future<Output = Result<T, Error>>,
-    ) -> Result<T, Error> {
-        let line = self.service.audit(self.sender, action, subject).await?;
-        let result = change.await;
-        self.service.audit_result(line, &result);
-        result
+        rules: ControlRules,
+    ) -> Result<(Option<TaskTrackerToken>, Option<Box<Line>>), Error> {
+        let service = &self.service;
+        let admitted = rules.needs_cluster.then(|| service.admit()).transpose()?;
+        service
+            .permit(self.sender, Need::Grant(rules.grant))
+            .await?;
+        if rules.needs_cluster {
+            service.replica()?;
+        }
+        rules.limits?;
+        let line = match rules.audit {
+            Some(audit) => service.audit(self.sender, audit).await?,
+            None => None,
+        };
+        Ok((admitted, line))
     }
 }
 
-impl Control for Session {
+/// The connection of a control request that has passed its rules.
+struct Allowed(RpcConnection);
+
+impl Control for Allowed {
     async fn status(self, _: Context) -> Result<MemberStatus, Error> {
-        let mut status = self.service.show_status(self.sender).await?;
-        if self.protocol < WITH_LEVELS {
-            status.notices.extend(self.service.upgrade_notice());
+        let mut status = self.0.service.status();
+        if self.0.protocol < WITH_LEVELS {
+            status.notices.extend(self.0.service.upgrade_notice());
         }
         Ok(status)
     }
 
     async fn details(self, _: Context) -> Result<String, Error> {
-        let need = Need::Grant(Grant::Monitor);
-        self.service.permit(self.sender, need).await?;
-        serde_json::to_string(&self.service.details()).map_err(internal)
+        serde_json::to_string(&self.0.service.details()).map_err(internal)
+    }
+
+    async fn clients(self, _: Context) -> Result<String, Error> {
+        serde_json::to_string(&self.0.service.clients(self.0.sender)).map_err(internal)
     }
 
     async fn add_member(self, _: Context, request: AddMemberRequest) -> Result<Member, Error> {
-        let (_admitted, replica) = self.begin(Grant::Operate).await?;
-        let address = &request.address;
-        check_address(address).map_err(invalid)?;
-        let adding = replica.consensus.add_member(&request);
-        self.audited("add member", address, adding).await
+        let replica = self.0.service.replica()?;
+        replica.consensus.add_member(&request).await
     }
 
     async fn set_member(self, _: Context, request: SetMemberRequest) -> Result<Member, Error> {
-        let (_admitted, replica) = self.begin(Grant::Operate).await?;
-        for address in [&request.client_address, &request.peer_address] {
-            address
-                .as_deref()
-                .map_or(Ok(()), check_address)
-                .map_err(invalid)?;
-        }
-        let (member, changing) = (
-            request.id.to_string(),
-            replica.consensus.set_member(&request),
-        );
-        self.audited("change member", &member, changing).await
+        let replica = self.0.service.replica()?;
+        replica.consensus.set_member(&request).await
     }
 
     async fn remove_member(
@@ -146,10 +149,8 @@ impl Control for Session {
         _: Context,
         RemoveMemberRequest { id, force }: RemoveMemberRequest,
     ) -> Result<Member, Error> {
-        let (_admitted, replica) = self.begin(Grant::Operate).await?;
-        let removing = replica.consensus.remove_member(id, force);
-        self.audited("remove member", &id.to_string(), removing)
-            .await
+        let replica = self.0.service.replica()?;
+        replica.consensus.remove_member(id, force).await
     }
 
     async fn transfer_leader(
@@ -157,14 +158,11 @@ impl Control for Session {
         context: Context,
         TransferLeaderRequest { to }: TransferLeaderRequest,
     ) -> Result<Leader, Error> {
-        let (_admitted, replica) = self.begin(Grant::Operate).await?;
-        let reply_deadline = self.call(None, &context).reply_deadline();
+        let replica = self.0.service.replica()?;
+        let reply_deadline = self.0.call(None, &context).reply_deadline();
         let left = reply_deadline.saturating_duration_since(Instant::now());
-        let transferring = replica
-            .consensus
-            .transfer_leader(to, left.min(TRANSFER_TIMEOUT));
-        let to = to.map_or("any member".to_owned(), |to| to.to_string());
-        self.audited("transfer leadership", &to, transferring).await
+        let timeout = left.min(TRANSFER_TIMEOUT);
+        replica.consensus.transfer_leader(to, timeout).await
     }
 
     /// Each member can serve a backup. It first asks the leader for the current revision, and waits until
@@ -174,17 +172,17 @@ impl Control for Session {
         context: Context,
         request: OpenBackupRequest,
     ) -> Result<OpenBackupReply, Error> {
-        let (_admitted, replica) = self.begin(Grant::Backup).await?;
-        let backups = &self.service.backups;
+        let replica = self.0.service.replica()?;
+        let backups = &self.0.service.backups;
         backups.check()?;
         if request.consistency == Consistency::Linearizable {
             // The leader knows the revision, but the backup is taken here.
             let call = Call {
                 follow_leader: false,
-                ..self.call(None, &context)
+                ..self.0.call(None, &context)
             };
             let query = GetRevision.into();
-            let latest = self.service.read(&call, request.consistency, &query);
+            let latest = self.0.service.read(&call, request.consistency, &query);
             let QueryReply::Revision(revision) = latest.await? else {
                 return Err(internal("the leader replied to another query"));
             };
@@ -197,19 +195,23 @@ impl Control for Session {
                 return Err(Error::DeadlineExceeded { timeout });
             }
         }
+        let audit = Audit::after("read backup", "");
+        let line = self.0.service.audit(self.0.sender, audit).await?;
+        let pinned = pin(replica).await;
+        self.0.service.audit_result(line, pinned.as_ref().err());
         let Pinned {
             writer,
             revision,
             keys,
             estimated_bytes,
-        } = self.audit_afterwards("read backup", "", pin(replica).await)?;
+        } = pinned?;
         let backup = backups.open(Arc::new(Mutex::new(Stream::new(writer))))?;
         tracing::info!(revision, keys, "backup started");
         Ok(OpenBackupReply {
             backup,
             cluster_id: format!("{:032x}", replica.cluster_id),
             node_id: replica.consensus.node_id(),
-            name: self.service.node.name.clone(),
+            name: self.0.service.node.name.clone(),
             revision,
             keys,
             estimated_bytes,
@@ -221,10 +223,10 @@ impl Control for Session {
         _: Context,
         request: ReadBackupRequest,
     ) -> Result<ReadBackupReply, Error> {
-        let _begun = self.begin(Grant::Backup).await?;
-        let stream = self.service.backups.get(request.backup);
+        let stream = self.0.service.backups.get(request.backup);
         let stream = stream.ok_or(Error::BackupNotFound)?;
         let reading = self
+            .0
             .service
             .budget
             .lookups
@@ -234,19 +236,18 @@ impl Control for Session {
     }
 
     async fn close_backup(self, _: Context, request: CloseBackupRequest) -> Result<(), Error> {
-        let _begun = self.begin(Grant::Backup).await?;
-        self.service.backups.remove(request.backup);
+        self.0.service.backups.remove(request.backup);
         Ok(())
     }
 
     async fn test_storage(self, _: Context, url: String) -> Result<(), Error> {
-        let (_admitted, replica) = self.begin(Grant::Backup).await?;
-        self.service.test_storage(replica, &url).await
+        let replica = self.0.service.replica()?;
+        self.0.service.test_storage(replica, &url).await
     }
 
     async fn list_backups(self, _: Context, schedule: String) -> Result<Vec<BackupFile>, Error> {
-        let (_admitted, replica) = self.begin(Grant::Backup).await?;
-        let (_, files) = self.service.stored_backups(replica, &schedule).await?;
+        let replica = self.0.service.replica()?;
+        let (_, files) = self.0.service.stored_backups(replica, &schedule).await?;
         Ok(files)
     }
 
@@ -255,8 +256,8 @@ impl Control for Session {
         _: Context,
         VerifyBackupRequest { schedule, file }: VerifyBackupRequest,
     ) -> Result<VerifyBackupReply, Error> {
-        let (_admitted, replica) = self.begin(Grant::Backup).await?;
-        let (storage, files) = self.service.stored_backups(replica, &schedule).await?;
+        let replica = self.0.service.replica()?;
+        let (storage, files) = self.0.service.stored_backups(replica, &schedule).await?;
         let is_wanted = |found: &BackupFile| file.as_ref().is_none_or(|name| found.name == *name);
         let found = files.into_iter().find(is_wanted);
         let failed = |reason| Error::StorageFailed { reason };
@@ -274,9 +275,9 @@ impl Control for Session {
     }
 
     async fn trigger_snapshot(self, context: Context) -> Result<TriggerSnapshotReply, Error> {
-        let (_admitted, replica) = self.begin(Grant::Operate).await?;
+        let replica = self.0.service.replica()?;
         let consensus = &replica.consensus;
-        let until = self.call(None, &context).reply_deadline();
+        let until = self.0.call(None, &context).reply_deadline();
         let (index, purged) = consensus.compact(until).await?;
         Ok(TriggerSnapshotReply {
             index,
@@ -287,18 +288,10 @@ impl Control for Session {
     }
 
     async fn activity(self, _: Context, request: ActivityRequest) -> Result<Activity, Error> {
-        self.service.activity(self.sender, &request).await
+        self.0.service.activity(self.0.sender, &request).await
     }
 
     async fn set_log_level(self, _: Context, request: SetLogLevelRequest) -> Result<(), Error> {
-        let need = Need::Grant(Grant::Operate);
-        self.service.permit(self.sender, need).await?;
-        let level = request.level.as_deref();
-        let result = logging::set_level(level, request.duration).map_err(invalid);
-        self.audit_afterwards("set log level", level.unwrap_or("default"), result)
+        logging::set_level(request.level.as_deref(), request.duration).map_err(invalid)
     }
-}
-
-fn invalid(message: String) -> Error {
-    Error::Invalid { message }
 }

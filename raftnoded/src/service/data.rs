@@ -12,17 +12,27 @@ use futures::future::{Either, ready};
 use tarpc::context::Context;
 
 use super::{
-    Call, Session,
+    Call, RpcConnection,
     access::Need,
-    budget::{RETRY_AFTER, Reserved},
-    size,
+    budget::{RETRY_AFTER, Reserved, size},
+    commands::{self, QueryRules},
 };
-use crate::state_machine::estimate;
+use crate::state_machine::cost::estimate;
 
 /// The maximum number of values whose size is looked up on the runtime.
 const FEW_VALUES: usize = 16;
 
-impl Session {
+/// A request that has its memory.
+#[derive(Default)]
+struct Admitted {
+    _memory: Reserved,
+    /// The number of results in the reply to a write.
+    results: usize,
+    /// The maximum number of values in that reply.
+    values: usize,
+}
+
+impl RpcConnection {
     /// Runs a request. Returns the response, and the memory to keep until it is sent.
     ///
     /// A request without memory is dropped before this returns.
@@ -33,7 +43,7 @@ impl Session {
     ) -> impl Future<Output = (DataResponse, Reserved)> + Send {
         let admitted = match self.admit(&request) {
             Ok(admitted) => admitted,
-            Err(response) => return Either::Left(ready((*response, Reserved::default()))),
+            Err(error) => return Either::Left(ready((request.reject(error), Reserved::default()))),
         };
         Either::Right(async move {
             let service = &self.service;
@@ -48,7 +58,7 @@ impl Session {
                         tag: *tag,
                         ..self.call(*on_behalf_of, &context)
                     };
-                    let result = self.write(&call, command, &mut reserved).await;
+                    let result = self.write(&call, command, &admitted, &mut reserved).await;
                     service.count_error(&result);
                     DataResponse::Write(result)
                 }
@@ -76,6 +86,20 @@ impl Session {
                     service.count_error(&result);
                     DataResponse::Watch(result)
                 }
+                DataRequest::History {
+                    on_behalf_of,
+                    consistency,
+                    query,
+                } => {
+                    let call = self.call(*on_behalf_of, &context);
+                    // Boxed, because the future of each request has room for it.
+                    let read = || Box::pin(service.history(&call, *consistency, query));
+                    let result = self
+                        .read(&call, read, size::of_history, &mut reserved)
+                        .await;
+                    service.count_error(&result);
+                    DataResponse::History(result)
+                }
                 DataRequest::Greet { await_leader } => {
                     DataResponse::Greet(self.greet(await_leader.as_ref()).await)
                 }
@@ -85,31 +109,40 @@ impl Session {
         })
     }
 
-    /// Reserves memory for a request, or returns the response that rejects it.
-    fn admit(&self, request: &DataRequest) -> Result<Reserved, Box<DataResponse>> {
-        let (bytes, reject): (_, fn(Error) -> DataResponse) = match request {
-            DataRequest::Write { command, .. } => (size::of_command(command), |error| {
-                DataResponse::Write(Err(error))
-            }),
-            DataRequest::Read { query, .. } => (size::of_query(query), |error| {
-                DataResponse::Read(Err(error))
-            }),
-            DataRequest::Watch { .. } | DataRequest::Greet { .. } => return Ok(Reserved::default()),
+    /// Reserves memory for a request.
+    fn admit(&self, request: &DataRequest) -> Result<Admitted, Error> {
+        let (bytes, results, values) = match request {
+            DataRequest::Write { command, .. } => {
+                let (cost, uses) = commands::cost_of(command);
+                let bytes = size::of_request(command, cost.parts);
+                (bytes, cost.parts, uses.returned)
+            }
+            DataRequest::Read { query, .. } => {
+                let parts = commands::of_query(query).parts();
+                (size::of_request(query, parts), 0, 0)
+            }
+            DataRequest::History { query, .. } => (size::of_request(query, query.parts()), 0, 0),
+            DataRequest::Watch { .. } | DataRequest::Greet { .. } => return Ok(Admitted::default()),
         };
-        let admitted = bytes.and_then(|bytes| self.service.budget.reserve_request(bytes));
-        self.service.count_error(&admitted);
-        admitted.map_err(|error| Box::new(reject(error)))
+        let memory = bytes.and_then(|bytes| self.service.budget.reserve_request(bytes));
+        self.service.count_error(&memory);
+        Ok(Admitted {
+            _memory: memory?,
+            results,
+            values,
+        })
     }
 
     async fn write(
         &self,
         call: &Call,
         command: &Command,
+        admitted: &Admitted,
         reserved: &mut Reserved,
     ) -> Result<Outcome, Error> {
         let service = &self.service;
-        let results = size::command_parts(command) * size::PART_BYTES;
-        let values = estimate::returned_values(command);
+        let results = admitted.results * size::PART_BYTES;
+        let values = admitted.values;
         let most = estimate::largest_reply(values, service.bounds().max_value_bytes);
         *reserved = match service
             .budget
@@ -134,13 +167,13 @@ impl Session {
         let (budget, engine) = (&self.service.budget, &self.service.replica()?.engine);
         if values <= FEW_VALUES {
             budget.take_turn().await;
-            let bytes = estimate::reply_bytes(&**engine, command)?;
+            let bytes = estimate::reply_bytes(&**engine, &commands::uses_of(command))?;
             budget.spend(bytes);
             return Ok(bytes);
         }
         let estimating = budget.lookups.run(|| {
             let (view, command) = (engine.snapshot(), command.clone());
-            move || estimate::reply_bytes(&*view, &command)
+            move || estimate::reply_bytes(&*view, &commands::uses_of(&command))
         });
         Ok(estimating.await??)
     }
@@ -207,10 +240,10 @@ mod tests {
     /// quarter of the work of a busy member.
     #[test]
     fn the_future_of_a_request_is_small() {
-        fn size<F: Future>(_: fn(Session, Context, DataRequest) -> F) -> usize {
+        fn size<F: Future>(_: fn(RpcConnection, Context, DataRequest) -> F) -> usize {
             std::mem::size_of::<F>()
         }
-        let size = size(Session::answer);
+        let size = size(RpcConnection::answer);
         assert!(size <= 2048, "{size}");
     }
 }

@@ -1,26 +1,28 @@
 //! The operations of a member, for all transports: check, run, reply.
 //!
-//! All limits are checked before a command is proposed, so a request that exceeds one certainly had no
-//! effect. [`route`] runs what needs the leader: here, or at the leader.
+//! [`commands`] has the rules of each request. All limits are checked before a command is proposed, so a request
+//! that exceeds one certainly had no effect. [`route`] runs what needs the leader: here, or at the leader.
+
+// A wildcard would decide for a variant that is added later.
+#![cfg_attr(
+    not(test),
+    deny(
+        clippy::wildcard_enum_match_arm,
+        clippy::match_wildcard_for_single_variants
+    )
+)]
 
 mod access;
-mod activity;
 mod api;
-mod audit;
 mod backup;
 mod budget;
+mod commands;
 mod data;
+mod history;
 mod limits;
-mod metrics;
-mod pool;
-mod quota;
+mod observe;
 mod read;
 mod route;
-mod schedules;
-mod size;
-mod status;
-mod support;
-mod threads;
 mod watch;
 mod write;
 
@@ -38,7 +40,6 @@ use common::{
     types::{Leader, Role, Tag},
 };
 use parking_lot::Mutex;
-use strum::VariantArray;
 use tokio_util::{
     sync::CancellationToken,
     task::{TaskTracker, task_tracker::TaskTrackerToken},
@@ -46,29 +47,28 @@ use tokio_util::{
 
 use crate::{
     config::{Config, Store},
-    disk::Disk,
     engine::{Engine, EngineError, View},
-    keys::{GivenCertificate, Keys},
+    process::disk::Disk,
     raft::{Consensus, RequiredLevel},
     state_machine::StoreError,
+    tls::{GivenCertificate, Keys},
     watch::Hub,
 };
-use access::Accounts;
-use activity::Counts;
-use audit::Audit;
+use access::{Accounts, audit::AuditLog};
 use backup::{Stream, backups};
-use metrics::Errors;
-use pool::Pool;
-use quota::LatestUsage;
+use budget::pool::Pool;
+use observe::{
+    activity::Counts, clients::Clients, metrics::Errors, quota::LatestUsage, support::SlowRequests,
+};
 use read::views;
 use route::Forwarder;
-use support::SlowRequests;
 
-pub(crate) use access::{Caller, Identity, Protocol};
-pub(crate) use api::Session;
-pub(crate) use audit::open as open_audit_log;
+pub(crate) use access::{Caller, Identity, Protocol, audit::open as open_audit_log};
+pub(crate) use api::RpcConnection;
 pub(crate) use budget::{Budget, Reserved, Share};
+pub(crate) use commands::adds_data;
 pub use limits::{Bounds, check_name};
+pub(crate) use observe::clients::Visit;
 
 /// The longest time that a greeting waits for a leader.
 const MAX_LEADER_WAIT: Duration = Duration::from_secs(1);
@@ -160,7 +160,7 @@ pub struct Service {
     replica: OnceLock<Arc<Replica>>,
     forwarder: Forwarder,
     accounts: Accounts,
-    audit: Audit,
+    audit: AuditLog,
     budget: Budget,
     views: Pool<(View, u64)>,
     backups: Pool<Arc<Mutex<Stream>>>,
@@ -168,7 +168,7 @@ pub struct Service {
     counts: Counts,
     slow: SlowRequests,
     errors: Errors,
-    connections: [TaskTracker; Protocol::VARIANTS.len()],
+    clients: Clients,
     watches: TaskTracker,
     /// Running requests. It is closed when the member starts to drain.
     requests: TaskTracker,
@@ -189,7 +189,7 @@ impl Service {
             replica: OnceLock::new(),
             forwarder: Forwarder::new(node.keys.as_deref()),
             accounts: Accounts::default(),
-            audit: Audit::new(node.name.clone(), node.config.audit_log.clone()),
+            audit: AuditLog::new(node.name.clone(), node.config.audit_log.clone()),
             budget: Budget::default(),
             views: views(),
             backups: backups(),
@@ -197,7 +197,7 @@ impl Service {
             counts: Counts::default(),
             slow: SlowRequests::default(),
             errors: Errors::default(),
-            connections: Default::default(),
+            clients: Clients::default(),
             watches: TaskTracker::new(),
             requests: TaskTracker::new(),
             stopping: CancellationToken::new(),
@@ -249,11 +249,6 @@ impl Service {
         self.requests.close();
         self.stopping.cancel();
         let _ = tokio::time::timeout(timeout, self.requests.wait()).await;
-    }
-
-    /// Counts an open client connection until the result is dropped.
-    pub(crate) fn enter_connection(&self, protocol: Protocol) -> TaskTrackerToken {
-        self.connections[protocol as usize].token()
     }
 
     /// Returns the greeting for a client.
@@ -339,6 +334,7 @@ impl From<StoreError> for Error {
     fn from(error: StoreError) -> Self {
         match error {
             StoreError::Rejected(rejection) => rejection.into(),
+            StoreError::Refused(error) => *error,
             StoreError::Engine(error) => error.into(),
         }
     }
@@ -346,12 +342,12 @@ impl From<StoreError> for Error {
 
 impl From<EngineError> for Error {
     fn from(error: EngineError) -> Self {
-        match error {
-            EngineError::Released => Self::Overloaded {
+        if let EngineError::Released = error {
+            return Self::Overloaded {
                 reason: error.to_string(),
                 retry_after: LOADING,
-            },
-            error => internal(error),
+            };
         }
+        internal(error)
     }
 }

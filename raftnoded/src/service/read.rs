@@ -7,21 +7,20 @@ use common::{
     Error,
     types::{
         Consistency, CountReply, Entry, Get, GetManyReply, GetReply, OpenViewReply, Query,
-        QueryReply, Staleness, VIEW_IDLE, ViewId,
+        QueryReply, Staleness, VIEW_IDLE,
     },
 };
 
 use super::{
     Call, Replica, Service,
     access::{Need, Permit},
-    activity::Work,
-    budget::Budget,
-    limits::{check_access, check_namespaces, check_query},
-    pool::Pool,
-    size,
+    budget::{Budget, pool::Pool},
+    commands::{Plan, of_query},
+    limits::{check_access, check_namespaces},
+    observe::activity::Work,
 };
 #[cfg(feature = "failpoints")]
-use crate::failpoint::{self, Switch};
+use crate::process::failpoint::{self, Switch};
 use crate::{
     backup,
     engine::{Reader, View},
@@ -30,7 +29,7 @@ use crate::{
 };
 
 /// The maximum size of the entries in a page. A page has at least one entry.
-const PAGE_BYTES: usize = 1 << 20;
+pub(super) const PAGE_BYTES: usize = 1 << 20;
 
 /// The maximum number of leases in a page.
 const PAGE_LEASES: usize = 10_000;
@@ -45,7 +44,7 @@ const FEW_KEYS: usize = 1000;
 const MAX_VIEWS: usize = 64;
 
 /// The time since a member last heard from a leader, if it ever did.
-type Age = Option<Duration>;
+pub(super) type Age = Option<Duration>;
 
 /// Returns the pool of open views, each with the time of the cluster when it was opened.
 pub(super) fn views() -> Pool<(View, u64)> {
@@ -64,33 +63,37 @@ impl Service {
         query: &Query,
     ) -> Result<QueryReply, Error> {
         let _admitted = self.admit()?;
-        check_query(query)?;
+        of_query(query).limits()?;
         let stale = match consistency {
             Consistency::Stale { max_age } if !needs_view(query) => Some(max_age),
-            _ => None,
+            Consistency::Stale { .. } | Consistency::Linearizable => None,
         };
         if let Some(max_age) = stale {
             let replica = self.replica()?;
             let result = self.read_stale(replica, call, query, max_age).await;
-            self.count(replica, call, Work::Read(query));
+            self.count(replica, call, Work::Read(of_query(query)));
             return result;
         }
         #[cfg(feature = "failpoints")]
         if let Query::Get(get) = query
             && failpoint::is_on(Switch::LocalReads)
         {
-            let permit = self.permit(call.sender, Need::Read(query)).await?;
+            let permit = self
+                .permit(call.sender, Need::Read(of_query(query)))
+                .await?;
             return get_here(self.replica()?, &permit, get, None).map(QueryReply::Entry);
         }
         self.route(
             call,
-            Work::Read(query),
+            Work::Read(of_query(query)),
             || async {
                 let replica = self.replica()?;
                 loop {
-                    let permit = self.permit(call.sender, Need::Read(query)).await?;
+                    let permit = self
+                        .permit(call.sender, Need::Read(of_query(query)))
+                        .await?;
                     let mut reply = None;
-                    if matches!(query, Query::Get(_) | Query::GetMany(_)) {
+                    if shows_ttls(query) {
                         barrier(replica, call).await?;
                         reply = Some(look_up(&self.budget, replica, &permit, query, None).await?);
                     }
@@ -116,7 +119,9 @@ impl Service {
         max_age: Option<Duration>,
     ) -> Result<QueryReply, Error> {
         loop {
-            let permit = self.permit(call.sender, Need::Read(query)).await?;
+            let permit = self
+                .permit(call.sender, Need::Read(of_query(query)))
+                .await?;
             let age = age(replica, max_age)?;
             let reply = look_up(&self.budget, replica, &permit, query, Some(age)).await?;
             if permit.is_current(replica).await {
@@ -136,27 +141,27 @@ impl Service {
         query: &'a Query,
     ) -> futures::future::BoxFuture<'a, Result<QueryReply, Error>> {
         Box::pin(async move {
-            if let Some(id) = view_of(query) {
-                let (view, now) = self.views.get(id).ok_or(Error::ViewNotFound)?;
-                return run(&self.budget, || (view, now), permit, query, None).await;
-            }
-            match query {
-                Query::GetRevision(_) => {
+            match plan(query) {
+                Plan::InView(id) => {
+                    let (view, now) = self.views.get(id).ok_or(Error::ViewNotFound)?;
+                    run(&self.budget, || (view, now), permit, query, None).await
+                }
+                Plan::Revision => {
                     barrier(replica, call).await?;
                     Ok(QueryReply::Revision(replica.consensus.applied()))
                 }
-                Query::CloseView(close) => {
-                    self.views.remove(close.view);
+                Plan::CloseView(id) => {
+                    self.views.remove(id);
                     Ok(QueryReply::Closed(()))
                 }
-                Query::OpenView(_) => {
+                Plan::OpenView => {
                     self.settle(replica, permit, call).await?;
                     let view = replica.engine.snapshot();
                     let revision = applied(&*view)?;
                     let view = self.views.open((view, replica.consensus.clock()))?;
                     Ok(QueryReply::View(OpenViewReply { view, revision }))
                 }
-                _ => {
+                Plan::Key(_) | Plan::Keys | Plan::Lookup | Plan::Scan => {
                     self.settle(replica, permit, call).await?;
                     look_up(&self.budget, replica, permit, query, None).await
                 }
@@ -184,20 +189,28 @@ impl Service {
     }
 }
 
+fn plan(query: &Query) -> Plan<'_> {
+    of_query(query).plan()
+}
+
 /// Whether only the leader can reply, because it has the views.
 fn needs_view(query: &Query) -> bool {
-    match query {
-        Query::OpenView(_) | Query::CloseView(_) => true,
-        _ => view_of(query).is_some(),
+    match plan(query) {
+        Plan::InView(_) | Plan::OpenView | Plan::CloseView(_) => true,
+        Plan::Key(_) | Plan::Keys | Plan::Lookup | Plan::Scan | Plan::Revision => false,
     }
 }
 
-/// Returns the view that a query reads from.
-fn view_of(query: &Query) -> Option<ViewId> {
-    match query {
-        Query::List(list) => list.view,
-        Query::ReadBlocks(read) => read.view,
-        _ => None,
+/// Whether [`shows_expired`] can check the reply, so that the query can run without [`Service::settle`].
+fn shows_ttls(query: &Query) -> bool {
+    match plan(query) {
+        Plan::Key(_) | Plan::Keys => true,
+        Plan::Lookup
+        | Plan::Scan
+        | Plan::InView(_)
+        | Plan::Revision
+        | Plan::OpenView
+        | Plan::CloseView(_) => false,
     }
 }
 
@@ -207,7 +220,19 @@ fn shows_expired(reply: &QueryReply) -> bool {
     match reply {
         QueryReply::Entry(reply) => reply.entry.as_ref().is_some_and(expired),
         QueryReply::Found(reply) => reply.entries.iter().flatten().any(expired),
-        _ => false,
+        QueryReply::Entries(_)
+        | QueryReply::Count(_)
+        | QueryReply::Namespace(_)
+        | QueryReply::Namespaces(_)
+        | QueryReply::Leases(_)
+        | QueryReply::Lease(_)
+        | QueryReply::Revision(_)
+        | QueryReply::View(_)
+        | QueryReply::Closed(())
+        | QueryReply::Schedules(_)
+        | QueryReply::Blocks(_)
+        | QueryReply::Access(_)
+        | QueryReply::Sender(_) => false,
     }
 }
 
@@ -220,23 +245,29 @@ async fn look_up(
     age: Option<Age>,
 ) -> Result<QueryReply, Error> {
     let state = || (replica.engine.snapshot(), replica.consensus.clock());
-    let runs_here = match query {
-        Query::Get(_) => true,
-        Query::GetMany(_) => !replica.engine.may_block() && size::query_parts(query) <= FEW_KEYS,
-        _ => false,
+    let parts = || of_query(query).parts();
+    let runs_here = match plan(query) {
+        Plan::Key(_) => true,
+        Plan::Keys => !replica.engine.may_block() && parts() <= FEW_KEYS,
+        Plan::Lookup
+        | Plan::Scan
+        | Plan::InView(_)
+        | Plan::Revision
+        | Plan::OpenView
+        | Plan::CloseView(_) => false,
     };
     if !runs_here {
         // Boxed, because the future of each request has room for it.
         return Box::pin(run(budget, state, permit, query, age)).await;
     }
     budget.take_turn().await;
-    if let Query::Get(get) = query {
+    if let Plan::Key(get) = plan(query) {
         let found = get_here(replica, permit, get, age)?;
         budget.spend(found.entry.as_ref().map_or(0, |entry| entry.value.len()));
         return Ok(QueryReply::Entry(found));
     }
     // A lookup takes as long as copying about this many bytes.
-    budget.spend(size::query_parts(query) * 1024);
+    budget.spend(parts() * 1024);
     let (view, now) = state();
     reply(&*view, permit, query, now, age)
 }
@@ -264,12 +295,7 @@ async fn run(
     query: &Query,
     age: Option<Age>,
 ) -> Result<QueryReply, Error> {
-    let threads = match query {
-        Query::Count(count) if !count.prefix.is_empty() => &budget.scans,
-        Query::ListNamespaces(_) | Query::ListLeases(_) | Query::ListAccess(_) => &budget.scans,
-        _ => &budget.lookups,
-    };
-    let reading = threads.run(|| {
+    let reading = budget.threads_for(plan(query)).run(|| {
         let ((view, now), permit, query) = (state(), permit.clone(), query.clone());
         move || reply(&*view, &permit, &query, now, age)
     });
@@ -351,7 +377,7 @@ fn reply(
 }
 
 /// Returns how old the state may be. It must be measured before the read.
-fn age(replica: &Replica, max_age: Option<Duration>) -> Result<Age, Error> {
+pub(super) fn age(replica: &Replica, max_age: Option<Duration>) -> Result<Age, Error> {
     let age = replica.consensus.since_leader();
     match max_age {
         Some(max_age) if age.is_none_or(|age| age > max_age) => {
@@ -361,11 +387,11 @@ fn age(replica: &Replica, max_age: Option<Duration>) -> Result<Age, Error> {
     }
 }
 
-fn staleness(applied: u64, age: Option<Age>) -> Option<Staleness> {
+pub(super) fn staleness(applied: u64, age: Option<Age>) -> Option<Staleness> {
     age.map(|age| Staleness { applied, age })
 }
 
-async fn barrier(replica: &Replica, call: &Call) -> Result<(), Error> {
+pub(super) async fn barrier(replica: &Replica, call: &Call) -> Result<(), Error> {
     let waited = tokio::time::timeout_at(
         call.reply_deadline().into(),
         replica.consensus.read_barrier(),

@@ -13,8 +13,8 @@ use common::{Client, ClientConfig, Error, transport::Credentials, types::Leader}
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
-use super::{Call, Identity, Replica, Service, activity::Work};
-use crate::keys::Keys;
+use super::{Call, Identity, Replica, Service, observe::activity::Work};
+use crate::tls::Keys;
 
 /// A forwarded request has this much less time, so that its caller still gets an error.
 const MARGIN: Duration = Duration::from_millis(20);

@@ -1,19 +1,22 @@
-//! Watches. Each member can serve them.
+//! Watches. Each member can serve them: from its memory, or else from the history of the namespace.
 
 use std::time::{Duration, Instant};
 
 use common::{
     Error,
-    types::{MAX_WATCH_WAIT, WatchReply, WatchRequest, WatchTarget},
+    types::{Cursor, MAX_WATCH_WAIT, WatchReply, WatchRequest, WatchTarget},
 };
 
 use super::{
-    Call, Service,
+    Call, Replica, Service,
     access::Need,
     internal,
     limits::{check_key, check_prefix},
 };
-use crate::watch::{Bounds, Compacted, Hub, Keys, Selection};
+use crate::{
+    state_machine::{self, Event},
+    watch::{Bounds, Compacted, Found, Hub, Keys, Selection},
+};
 
 /// The limits of a reply.
 const BOUNDS: Bounds = Bounds {
@@ -45,7 +48,7 @@ impl Service {
     pub async fn watch(&self, call: &Call, request: WatchRequest) -> Result<WatchReply, Error> {
         // A member that stops ends the watch, and does not wait for it.
         drop(self.admit()?);
-        let keys = match request.target {
+        let keys = match request.target.clone() {
             WatchTarget::Key(key) => {
                 check_key(&request.namespace, &key)?;
                 Keys::One(key)
@@ -56,13 +59,10 @@ impl Service {
             }
         };
         let selection = Selection {
-            namespace: request.namespace,
+            namespace: request.namespace.clone(),
             keys,
         };
-        let prefix = match &selection.keys {
-            Keys::One(key) | Keys::Prefix(key) => key.clone(),
-        };
-        let need = || Need::Keys(&selection.namespace, &prefix);
+        let need = || Need::Keys(&request.namespace, request.target.prefix());
         let mut permit = self.permit(call.sender, need()).await?;
         let wait = request.max_wait.min(MAX_WATCH_WAIT);
         let until = call.reply_deadline().min(Instant::now() + wait);
@@ -75,7 +75,21 @@ impl Service {
                 found = replica.hub.poll(&selection, from, BOUNDS, slice) => found,
                 () = self.stopping.cancelled() => return Err(Error::ShuttingDown),
             };
-            let found = found.map_err(|Compacted { oldest }| Error::Compacted { oldest })?;
+            let lacks = |event: &Event| lacks_values(&request, event);
+            let found = match found {
+                Ok(found) if !found.events.iter().any(lacks) => found,
+                unusable => {
+                    let oldest = match unusable {
+                        Ok(found) => found
+                            .events
+                            .into_iter()
+                            .rfind(lacks)
+                            .map_or(0, |it| it.revision + 1),
+                        Err(Compacted { oldest }) => oldest,
+                    };
+                    self.read_events(replica, &request, from, oldest).await?
+                }
+            };
             from = found.next;
             while !permit.is_current(replica).await {
                 permit = self.permit(call.sender, need()).await?;
@@ -94,4 +108,53 @@ impl Service {
             }
         }
     }
+
+    /// Reads events from the history of the namespace, because the hub has only those from `oldest` on.
+    async fn read_events(
+        &self,
+        replica: &Replica,
+        request: &WatchRequest,
+        from: Cursor,
+        oldest: u64,
+    ) -> Result<Found, Error> {
+        let reading = self.budget.scans.run(|| {
+            let (view, request) = (replica.engine.snapshot(), request.clone());
+            move || {
+                state_machine::events(
+                    &*view,
+                    &request.namespace,
+                    &request.target,
+                    from,
+                    BOUNDS.bytes,
+                )
+            }
+        });
+        let compacted = |other: u64| Error::Compacted {
+            oldest: oldest.min(other),
+        };
+        let (mut events, mut next) = match reading.await?.map_err(Error::from) {
+            Ok(found) => found,
+            Err(Error::RevisionUnavailable { oldest, .. }) => return Err(compacted(oldest + 1)),
+            Err(Error::NoHistory { .. } | Error::Rejected(_)) => return Err(compacted(oldest)),
+            Err(error) => return Err(error),
+        };
+        if let Some(gap) = events
+            .iter()
+            .position(|(event, _)| lacks_values(request, event))
+        {
+            let Some((_, before)) = events[..gap].last() else {
+                let oldest = events[gap].0.revision + 1;
+                return Err(Error::Compacted { oldest });
+            };
+            next = *before;
+            events.truncate(gap);
+        }
+        let events = events.into_iter().map(|(event, _)| event).collect();
+        Ok(Found { events, next })
+    }
+}
+
+/// Whether an event no longer has a value that a watcher wants.
+fn lacks_values(request: &WatchRequest, event: &Event) -> bool {
+    !request.keys_only && (event.lacks_value() || (request.previous && event.lacks_previous()))
 }

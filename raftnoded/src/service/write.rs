@@ -10,13 +10,13 @@ use sha2::{Digest, Sha256};
 use super::{
     Call, Replica, Service,
     access::{Need, Permit},
-    activity::Work,
-    audit,
     budget::RETRY_AFTER,
+    commands::{self, Cost},
+    observe::activity::Work,
 };
 use crate::{
     raft::ProposeError,
-    state_machine::{self, Policy, estimate},
+    state_machine::{self, Policy, cost::estimate},
 };
 
 /// The bytes of a log file that cannot hold an entry, rounded up.
@@ -29,32 +29,45 @@ impl Service {
     /// [`Error`]
     pub async fn write(&self, call: &Call, command: &Command) -> Result<Outcome, Error> {
         let _admitted = self.admit()?;
-        self.node.bounds.check_command(command)?;
+        commands::of_command(command).limits(&self.node.bounds)?;
         self.route(
             call,
             Work::Write(command),
             || async {
                 let replica = self.replica()?;
-                let space = replica.consensus.disk_space();
-                let growth = state_machine::growth(command);
+                let space = replica.consensus.free_space();
+                let (
+                    Cost {
+                        growth,
+                        is_exclusive,
+                        ..
+                    },
+                    uses,
+                ) = commands::cost_of(command);
+                let _turn = match is_exclusive {
+                    // Boxed, because the future of each request has room for it.
+                    true => Some(Box::pin(self.budget.exclude(call.reply_deadline())).await?),
+                    false => None,
+                };
                 let _reserved = growth.map(|it| space.memory().reserve(it)).transpose()?;
                 space.accepts(growth.is_none())?;
                 let policy = Policy {
                     create_namespaces: self.node.config.auto_create_namespaces,
                     max_value_bytes: self.node.bounds.max_value_bytes as u64,
+                    room: replica.consensus.has_level(1).then(|| space.room()),
                 };
                 let mut line = None;
                 loop {
                     let permit = self.permit(call.sender, Need::Write(command)).await?;
                     let level = || replica.consensus.level();
-                    if estimate::may_need_much_memory(command, policy.max_value_bytes, level) {
+                    if uses.may_need_much_memory(policy.max_value_bytes, level) {
                         // Boxed, because the future of each request has room for it.
                         Box::pin(self.check_memory(replica, command, policy)).await?;
                     }
                     if line.is_none()
-                        && let Some((action, subject)) = audit::change(command)
+                        && let Some(audit) = commands::of_command(command).audit()
                     {
-                        line = self.audit(call.sender, action, &subject).await?;
+                        line = self.audit(call.sender, audit).await?;
                     }
                     let author = permit.author();
                     let tag = tag_of(author.user, call.tag, command);
@@ -67,7 +80,7 @@ impl Service {
                         Err(Error::Rejected(Rejection::AccessChanged)) => continue,
                         // The next leader audits it.
                         Err(Error::NotLeader { .. }) => {}
-                        _ => self.audit_result(line, &result),
+                        _ => self.audit_result(line, result.as_ref().err()),
                     }
                     return result;
                 }
@@ -75,6 +88,22 @@ impl Service {
             |leader| async move { leader.submit(command).await },
         )
         .await
+    }
+
+    /// Checks the limits and the feature level of a command, without proposing it.
+    pub(crate) async fn check_command(&self, command: &Command) -> Result<(), Error> {
+        commands::of_command(command).limits(&self.node.bounds)?;
+        let (needed, consensus) = (command.since().1, &self.replica()?.consensus);
+        if !consensus.has_level(needed) {
+            self.catch_up().await?;
+        }
+        let level = consensus.level();
+        if needed > level {
+            let reason =
+                format!("the request needs feature level {needed}, and the cluster has {level}");
+            return Err(Error::UpgradeRequired { reason });
+        }
+        Ok(())
     }
 
     /// Rejects a command that would take too much memory with the stored data.
@@ -86,7 +115,10 @@ impl Service {
     ) -> Result<(), Error> {
         let checking = self.budget.scans.run(|| {
             let (view, command) = (replica.engine.snapshot(), command.clone());
-            move || estimate::check_memory(&*view, &command, policy.max_value_bytes)
+            move || {
+                let uses = commands::uses_of(&command);
+                estimate::check_memory(&*view, &uses, policy.max_value_bytes)
+            }
         });
         checking.await??.map_or(Ok(()), Err)
     }
@@ -120,6 +152,7 @@ impl Service {
         let until = call.reply_deadline();
         Err(
             match self.replica()?.consensus.propose(entry, until).await {
+                Ok(Ok(Outcome::Refused(error))) => *error,
                 Ok(Ok(outcome)) => return Ok(outcome),
                 Ok(Err(rejection)) => rejection.into(),
                 Err(ProposeError::NotLeader) => Error::NotLeader { leader: None },
@@ -142,7 +175,7 @@ impl Service {
 /// to each other's writes if the id did not depend on the user. A command that only reads needs no id,
 /// and its reply would take the room of others.
 fn tag_of(user: u64, tag: Option<Tag>, command: &Command) -> Option<Tag> {
-    if matches!(tag, Some(Tag::Once(_))) && state_machine::only_reads(command) {
+    if matches!(tag, Some(Tag::Once(_))) && command.only_reads() {
         return None;
     }
     let Some(Tag::Once(id)) = tag.filter(|_| user != 0) else {

@@ -7,18 +7,24 @@ use common::{
     types::{FeatureLevel, Rejection, Tag},
 };
 
-use super::access::Author;
-use super::cost::Cost;
-use super::event::{Event, Names};
-use super::keys::Key;
-use super::proposal::{Action, Policy, Proposal, Upkeep};
 use super::{
-    Position, StoreError, access, bloom, delete, edit, expiry, lease, level, namespace, put,
-    record, retry, run, schedule, txn,
+    Position, StoreError,
+    commands::{
+        self,
+        access::{self, Author},
+        expiry, namespace,
+    },
+    cost::Spent,
+    event::{Event, Names},
+    history::{self, limits::Purge, recorder::Recorder},
+    layout::{keys::Key, record},
+    level,
+    proposal::{Action, Policy, Proposal, Upkeep},
+    retry,
 };
 use crate::engine::{Batch, EngineError, Reader, Writes};
 #[cfg(feature = "failpoints")]
-use crate::failpoint::{self, Switch};
+use crate::process::failpoint::{self, Switch};
 
 /// The reply to a command. Every member comes to the same one.
 pub type Reply = Result<Outcome, Rejection>;
@@ -41,14 +47,16 @@ pub struct Applier<'a> {
     pub(super) access: Option<u64>,
     /// The feature level.
     pub(super) level: FeatureLevel,
-    pub(super) cost: Cost,
+    pub(super) cost: Spent,
     pub(super) events: Vec<Event>,
     /// The size of the events of the current entry, including those that were not kept.
     pub(super) event_bytes: usize,
     pub(super) max_event_bytes: usize,
     skipped: Option<u64>,
     pub(super) touched: Vec<Event>,
+    pub(super) purges: Vec<Purge>,
     pub(super) names: Names,
+    pub(super) recorder: Recorder,
 }
 
 /// The effect of a run of log entries.
@@ -61,6 +69,8 @@ pub struct Applied {
     pub skipped: Option<u64>,
     /// The keys whose expiry may have changed. Watchers get no event for that.
     pub touched: Vec<Event>,
+    /// The purges to apply to earlier events. `events` is already purged.
+    pub purges: Vec<Purge>,
     /// The access revision, if it may have changed.
     pub access: Option<u64>,
 }
@@ -82,13 +92,15 @@ impl<'a> Applier<'a> {
             author: Author::default(),
             access: None,
             level: level::level(base)?,
-            cost: Cost::default(),
+            cost: Spent::default(),
             events: Vec::new(),
             event_bytes: 0,
             max_event_bytes: usize::MAX - 1,
             skipped: None,
             touched: Vec::new(),
+            purges: Vec::new(),
             names: Names::default(),
+            recorder: Recorder::default(),
         })
     }
 
@@ -116,8 +128,9 @@ impl<'a> Applier<'a> {
         index: u64,
         proposal: impl Borrow<Proposal>,
     ) -> Result<Reply, EngineError> {
-        (self.index, self.cost, self.event_bytes) = (index, Cost::default(), 0);
+        (self.index, self.cost, self.event_bytes) = (index, Spent::default(), 0);
         let reply = self.perform(proposal.borrow())?;
+        self.append_changes()?;
         if self.event_bytes > self.max_event_bytes {
             self.events.clear();
             self.skipped = Some(index);
@@ -141,16 +154,25 @@ impl<'a> Applier<'a> {
                     return Ok(Err(Rejection::AccessChanged));
                 }
                 (self.policy, self.author) = (policy, author);
+                self.recorder.begin(author.user, policy.room);
                 (tag, fingerprint, command)
             }
             Action::Upkeep(upkeep) => {
+                self.recorder.begin(0, None);
                 match upkeep {
                     Upkeep::Reclaim { limit } => namespace::reclaim(self, limit)?,
                     Upkeep::Expire { limit } => expiry::expire(self, limit)?,
+                    Upkeep::Trim { namespace, bytes } => {
+                        history::limits::trim(self, namespace, bytes)?
+                    }
                 }
                 return Ok(Ok(Outcome::Done));
             }
         };
+        // They read histories from the batch. This precedes each savepoint, because it writes earlier changes.
+        if let Command::Undo(_) | Command::SetHistory(_) | Command::PurgeHistory(_) = command {
+            self.recorder.flush(&mut self.batch);
+        }
         #[cfg(feature = "failpoints")]
         let tag = tag.filter(|_| !failpoint::is_on(Switch::NoSessions));
         match tag {
@@ -174,39 +196,12 @@ impl<'a> Applier<'a> {
     }
 
     pub(super) fn execute(&mut self, command: &Command) -> Result<Reply, EngineError> {
-        match self.run(command) {
+        match commands::run(self, command) {
             Ok(outcome) => Ok(Ok(outcome)),
             Err(StoreError::Rejected(rejection)) => Ok(Err(rejection)),
+            Err(StoreError::Refused(error)) => Ok(Ok(Outcome::Refused(error))),
             Err(StoreError::Engine(error)) => Err(error),
         }
-    }
-
-    fn run(&mut self, command: &Command) -> Result<Outcome, StoreError> {
-        Ok(match command {
-            Command::Put(put) => Outcome::Put(put::put(self, put)?),
-            Command::Delete(delete) => Outcome::Deleted(delete::delete(self, delete)?),
-            Command::DeletePrefix(delete) => Outcome::Deleted(delete::delete_prefix(self, delete)?),
-            Command::Touch(touch) => Outcome::Touched(put::touch(self, touch)?),
-            Command::Increment(add) => Outcome::Incremented(put::increment(self, add)?),
-            Command::Edit(edit) => Outcome::Edited(edit::edit(self, edit)?),
-            Command::Rename(rename) => Outcome::Renamed(edit::rename(self, rename)?),
-            Command::Txn(txn) => Outcome::Txn(txn::run(self, txn)?),
-            Command::Run(run) => Outcome::Ran(run::run(self, run)?),
-            Command::CreateNamespace(create) => {
-                Outcome::Namespace(namespace::create(self, create)?)
-            }
-            Command::SetNamespace(set) => Outcome::Namespace(namespace::set(self, set)?),
-            Command::DeleteNamespace(delete) => Outcome::Deleted(namespace::delete(self, delete)?),
-            Command::GrantLease(grant) => Outcome::Lease(lease::grant(self, grant.ttl)),
-            Command::KeepAliveLease(lease) => Outcome::Lease(lease::keep_alive(self, lease.id)?),
-            Command::RevokeLease(lease) => Outcome::Deleted(lease::revoke(self, lease.id)?),
-            Command::OpenSession(open) => Outcome::Session(retry::open_session(self, open.ttl)),
-            Command::AddItems(add) => Outcome::ItemsAdded(bloom::add(self, add)?),
-            Command::LoadFilter(load) => Outcome::Put(bloom::load(self, load)?),
-            Command::ChangeSchedule(change) => Outcome::Schedule(schedule::change(self, change)?),
-            Command::ChangeAccess(change) => Outcome::Access(access::change(self, change)?),
-            Command::RaiseLevel(to) => Outcome::Level(level::raise(self, *to)),
-        })
     }
 
     /// Undoes the changes and events of `change` if it fails.
@@ -215,12 +210,14 @@ impl<'a> Applier<'a> {
         change: impl FnOnce(&mut Self) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         let (events, event_bytes) = (self.events.len(), self.event_bytes);
+        let recorded = self.recorder.savepoint();
         self.batch.set_savepoint();
         let result = change(self);
         if result.is_ok() {
             self.batch.release_savepoint();
         } else {
             self.batch.roll_back();
+            self.recorder.roll_back(recorded);
             self.events.truncate(events);
             self.event_bytes = event_bytes;
         }
@@ -239,6 +236,7 @@ impl<'a> Applier<'a> {
 
     /// Returns the changes, with the position of the last entry.
     pub fn finish(mut self, last: Option<Position>) -> Applied {
+        self.recorder.flush(&mut self.batch);
         if self.clock > self.stored_clock {
             let clock = record::encode(&self.clock);
             self.batch.put(Key::Clock.encode(), clock);
@@ -251,6 +249,7 @@ impl<'a> Applier<'a> {
             events: self.events,
             skipped: self.skipped,
             touched: self.touched,
+            purges: self.purges,
             access: self.access,
         }
     }

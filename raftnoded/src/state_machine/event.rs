@@ -19,9 +19,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use common::types::{self, EventKind, PreviousValue};
 
-use super::apply::Applier;
-use super::keys::Key;
-use super::record::{self, EntryHead};
+use super::{
+    apply::Applier,
+    history::limits::Purge,
+    layout::{
+        keys::Key,
+        record::{self, EntryHead},
+    },
+};
 use crate::engine::{EngineError, Slice};
 
 /// A change of an entry, or the deletion of a namespace.
@@ -36,9 +41,9 @@ pub struct Event {
     /// The name of the namespace.
     pub namespace: Arc<str>,
     /// The engine's key of the entry; empty for a namespace.
-    place: Slice,
-    new: Option<Slice>,
-    old: Option<Slice>,
+    pub(super) place: Slice,
+    pub(super) new: Option<Slice>,
+    pub(super) old: Option<Slice>,
 }
 
 impl Event {
@@ -53,6 +58,27 @@ impl Event {
         let allocated = |slice: &Slice| (slice.len() + 16).next_multiple_of(16);
         let optional = |slice: &Option<Slice>| slice.as_ref().map_or(0, allocated);
         size_of::<Self>() + allocated(&self.place) + optional(&self.new) + optional(&self.old)
+    }
+
+    /// Whether the new value of a put is no longer known.
+    pub fn lacks_value(&self) -> bool {
+        self.kind == EventKind::Put && self.new.as_deref().is_some_and(record::is_brief)
+    }
+
+    /// Whether the previous value is no longer known.
+    pub fn lacks_previous(&self) -> bool {
+        self.old.as_deref().is_some_and(record::is_brief)
+    }
+
+    /// Drops the values if a purge covers the key.
+    pub fn purge(&mut self, purge: &Purge) {
+        let is_covered = purge.key.as_ref().is_none_or(|key| key == self.key());
+        if is_covered && *self.namespace == *purge.namespace {
+            // A damaged record has no value that a watcher could get.
+            let brief =
+                |stored: Slice| record::brief(Key::Entry(0, &[]), &stored).unwrap_or(stored);
+            (self.new, self.old) = (self.new.take().map(brief), self.old.take().map(brief));
+        }
     }
 
     /// Returns the event as a watcher sees it.
@@ -153,6 +179,12 @@ impl Applier<'_> {
         if self.event_bytes <= self.max_event_bytes {
             self.events.push(event);
         }
+    }
+
+    /// Purges the events of this batch, and notes the purge for earlier ones.
+    pub(super) fn purge_events(&mut self, purge: Purge) {
+        self.events.iter_mut().for_each(|event| event.purge(&purge));
+        self.purges.push(purge);
     }
 
     /// Notes that the current entry has too many events, without creating them.

@@ -13,6 +13,7 @@ const CLUSTER: u128 = 0xdead_beef;
 const POLICY: Policy = Policy {
     create_namespaces: true,
     max_value_bytes: 100,
+    room: None,
 };
 
 fn target(name: &'static str) -> fuzzing::Target {
@@ -255,7 +256,7 @@ fn records(input: &[u8]) -> BTreeMap<&[u8], &[u8]> {
 /// The records of a state, those that stand in the header of a snapshot left out.
 fn written(engine: &Memory) -> Vec<u8> {
     let mut input = Vec::new();
-    for record in scan(engine, keys::data(), false) {
+    for record in scan(engine, layout::keys::data(), false) {
         let (key, value) = record.expect("readable");
         let lengths = [key.len(), value.len()].map(|it| u8::try_from(it).expect("a short record"));
         input.extend(lengths);

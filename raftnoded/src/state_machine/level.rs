@@ -6,7 +6,12 @@
 
 use common::types::FeatureLevel;
 
-use super::{Applier, FormatError, keys::Key, record};
+use super::{
+    Applier, FormatError,
+    commands::namespace,
+    history,
+    layout::{keys::Key, record},
+};
 use crate::engine::{EngineError, Reader};
 
 /// The highest level of this program.
@@ -20,12 +25,20 @@ pub fn level(reader: &dyn Reader) -> Result<FeatureLevel, EngineError> {
     }
 }
 
-pub(super) fn raise(applier: &mut Applier<'_>, to: FeatureLevel) -> FeatureLevel {
+pub(super) fn raise(
+    applier: &mut Applier<'_>,
+    to: FeatureLevel,
+) -> Result<FeatureLevel, EngineError> {
     if to > applier.level {
+        let had_histories = applier.level >= 1;
         applier.level = to;
         applier.batch.put(Key::Level.encode(), record::encode(&to));
+        // A new cluster starts at level 0, too.
+        if !had_histories && let Some(space) = namespace::of_new_cluster(&applier.batch)? {
+            history::limits::start(applier, &space);
+        }
     }
-    applier.level
+    Ok(applier.level)
 }
 
 /// Rejects the record of a snapshot that names a later level. The header cannot have the level, because

@@ -17,8 +17,8 @@
 //! - A rejected command changes nothing except the reply that is stored for its retries, and has no
 //!   events.
 //! - The cost of a log entry is limited by its size, its `limit`, or [`cost`]. Exceptions are deletes by prefix,
-//!   which [`estimate`] limits, and commands for namespaces, which grow with the expired keys that are not
-//!   removed yet.
+//!   which [`cost::estimate`] limits, commands for namespaces, which grow with the expired keys that are not
+//!   removed yet, and commands for a [`history`], which grow with its size.
 //!
 //! # Caveats
 //!
@@ -27,66 +27,65 @@
 //!   what depends on the state.
 
 #![deny(clippy::disallowed_methods)]
+// A wildcard would decide for a variant that is added later.
+#![cfg_attr(
+    not(test),
+    deny(
+        clippy::wildcard_enum_match_arm,
+        clippy::match_wildcard_for_single_variants
+    )
+)]
 
-mod access;
 mod apply;
-mod bloom;
-mod cost;
-mod delete;
-mod edit;
-mod entry;
-pub mod estimate;
+mod commands;
+pub(crate) mod cost;
 mod event;
-mod expiry;
-mod fields;
 #[cfg(test)]
 mod fuzz;
-mod growth;
-pub(crate) mod keys;
-mod kv;
-mod lease;
+mod history;
+pub(crate) mod layout;
 mod level;
-mod namespace;
-mod pieces;
 mod proposal;
-mod put;
 mod quota;
-mod recent;
-pub(crate) mod record;
 mod retry;
-mod run;
-mod schedule;
 mod snapshot;
 #[cfg(test)]
 mod tests;
-mod txn;
 
-pub use access::{Account, Author, access_list, access_revision, account, has_token};
 pub use apply::{Applied, Applier};
-pub use bloom::read_blocks;
+pub use commands::{
+    access::{Account, Author, access_list, access_revision, account, has_token},
+    bloom::read_blocks,
+    expiry::{next_deadline, next_end},
+    kv::{count, get, get_live, get_many, list},
+    lease::{describe_lease, leases},
+    namespace::{describe, exists, has_dropped, namespaces},
+    schedule::{is_free, is_wanted, schedule, schedules},
+};
 pub use common::{
     protocol::Outcome,
     snapshot::{LAYOUT_VERSION, Position},
     types::{EventKind, Rejection},
 };
+pub use cost::MAX_REPLY;
 pub use event::Event;
-pub use expiry::{next_deadline, next_end};
-pub use fields::Fields;
-pub use growth::growth;
-pub use kv::{count, get, get_live, get_many, list};
-pub use lease::{describe_lease, leases};
+pub use history::{
+    changes::{events, list_changes},
+    describe_histories,
+    limits::{Purge, due_trims},
+    past::Past,
+    undo::plan_undo,
+};
+pub use layout::fields::Fields;
 pub use level::{SUPPORTED_LEVEL, level};
-pub use namespace::{describe, exists, has_dropped, namespaces};
 pub use proposal::{Action, COMMAND_VERSION, Policy, Proposal, Upkeep, encode, level_of, stamp};
-pub use retry::only_reads;
-pub use schedule::{is_free, is_wanted, schedule, schedules};
 pub use snapshot::{
     CopyError, FormatError, Header, SnapshotError, SnapshotWriter, Summary, copy_as, records_of,
     restore, restore_as, verify,
 };
 
 use crate::engine::{Batch, EngineError, Reader, Slice};
-use keys::Key;
+use layout::keys::Key;
 
 /// The namespace that exists from the start.
 pub const DEFAULT_NAMESPACE: &str = "default";
@@ -97,9 +96,18 @@ pub enum StoreError {
     /// The state does not allow it. This is a reply for the client.
     #[error(transparent)]
     Rejected(#[from] Rejection),
+    /// The same, for a reason that [`Rejection`] lacks. Released programs know all its variants.
+    #[error(transparent)]
+    Refused(Box<common::Error>),
     /// The engine failed. The node must stop.
     #[error(transparent)]
     Engine(#[from] EngineError),
+}
+
+impl From<common::Error> for StoreError {
+    fn from(error: common::Error) -> Self {
+        Self::Refused(Box::new(error))
+    }
 }
 
 /// Why the data of a node cannot be opened.
@@ -126,20 +134,23 @@ pub enum OpenError {
 /// [`OpenError::OtherLayout`]. Nothing was changed.
 pub fn initialize(batch: &mut Batch<'_>) -> Result<(), OpenError> {
     if let Some(bytes) = batch.get(&Key::Layout.encode())? {
-        return match record::decode_number(Key::Layout, &bytes)? {
+        return match layout::record::decode_number(Key::Layout, &bytes)? {
             LAYOUT_VERSION => Ok(()),
             found => Err(OpenError::OtherLayout { found }),
         };
     }
-    batch.put(Key::Layout.encode(), record::encode_number(LAYOUT_VERSION));
-    namespace::initialize(batch);
+    batch.put(
+        Key::Layout.encode(),
+        layout::record::encode_number(LAYOUT_VERSION),
+    );
+    commands::namespace::initialize(batch);
     Ok(())
 }
 
 /// Returns the position of the last applied log entry.
 pub fn applied(reader: &dyn Reader) -> Result<Option<Position>, EngineError> {
     match reader.get(&Key::Applied.encode())? {
-        Some(bytes) => record::decode(Key::Applied, &bytes).map(Some),
+        Some(bytes) => layout::record::decode(Key::Applied, &bytes).map(Some),
         None => Ok(None),
     }
 }
@@ -147,7 +158,7 @@ pub fn applied(reader: &dyn Reader) -> Result<Option<Position>, EngineError> {
 /// Returns the clock of the cluster in milliseconds: the latest time in an applied log entry.
 pub fn clock(reader: &dyn Reader) -> Result<u64, EngineError> {
     match reader.get(&Key::Clock.encode())? {
-        Some(bytes) => record::decode(Key::Clock, &bytes),
+        Some(bytes) => layout::record::decode(Key::Clock, &bytes),
         None => Ok(0),
     }
 }
@@ -159,7 +170,7 @@ pub fn membership(reader: &dyn Reader) -> Result<Option<Slice>, EngineError> {
 
 /// Returns the number of leases and the number of sessions. It reads all of them.
 pub fn count_leases_and_sessions(reader: &dyn Reader) -> [usize; 2] {
-    [keys::leases(None), keys::sessions()]
+    [layout::keys::leases(None), layout::keys::sessions()]
         .map(|range| scan(reader, range, false).map_while(Result::ok).count())
 }
 
@@ -178,7 +189,7 @@ pub fn hash(reader: &dyn Reader) -> Result<u64, EngineError> {
         })
     }
     let mut hash = OFFSET_BASIS;
-    for record in scan(reader, keys::data(), false) {
+    for record in scan(reader, layout::keys::data(), false) {
         let (key, value) = record?;
         for part in [&key, &value] {
             hash = feed(hash, &(part.len() as u64).to_le_bytes());
@@ -188,7 +199,11 @@ pub fn hash(reader: &dyn Reader) -> Result<u64, EngineError> {
     Ok(hash)
 }
 
-fn scan(reader: &dyn Reader, (start, end): keys::Range, reverse: bool) -> crate::engine::Scan<'_> {
+fn scan(
+    reader: &dyn Reader,
+    (start, end): layout::keys::Range,
+    reverse: bool,
+) -> crate::engine::Scan<'_> {
     reader.scan(
         start.as_ref().map(AsRef::as_ref),
         end.as_ref().map(AsRef::as_ref),

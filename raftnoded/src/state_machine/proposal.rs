@@ -4,8 +4,8 @@
 //! version: u8, time: u64, date: u64 (little-endian), then in postcard: Head, and for a write Command
 //! ```
 //!
-//! The version names the lowest feature level that has the command. So a command of an earlier release keeps
-//! its bytes at every level.
+//! The version names the lowest feature level that has the head and the command. So an entry of an earlier
+//! release keeps its bytes at every level.
 //!
 //! The leader stamps time and date when it proposes the entry. The time is the clock of the cluster
 //! in milliseconds; the state machine knows no other. The date is the wall clock in milliseconds since
@@ -18,7 +18,7 @@ use common::{
 use postcard::ser_flavors::Size;
 use serde::{Deserialize, Serialize};
 
-use super::{SUPPORTED_LEVEL, access::Author};
+use super::{SUPPORTED_LEVEL, commands::access::Author};
 
 /// The highest version of this format.
 pub const COMMAND_VERSION: u8 = FIRST_COMMAND_VERSION + SUPPORTED_LEVEL;
@@ -35,6 +35,13 @@ enum Head {
         author: Author,
     },
     Upkeep(Upkeep),
+    /// A write with [`Policy::room`], from feature level 1 on.
+    WriteWithRoom {
+        tag: Option<Tag>,
+        policy: Policy,
+        author: Author,
+        room: u64,
+    },
 }
 
 /// The leader's policy for a command. It is part of the entry, so that all members apply it equally.
@@ -44,6 +51,9 @@ pub struct Policy {
     pub create_namespaces: bool,
     /// The maximum size of a value that an [`Edit`](common::types::Edit) makes.
     pub max_value_bytes: u64,
+    /// The free memory that a history or an undo may take. It needs feature level 1.
+    #[serde(skip)]
+    pub room: Option<u64>,
 }
 
 /// Work that the leader proposes in small steps.
@@ -59,6 +69,13 @@ pub enum Upkeep {
         /// The limit.
         limit: u32,
     },
+    /// Removes the oldest changes of a history: some that are beyond its limits, and others to free space.
+    Trim {
+        /// The id of the namespace.
+        namespace: u32,
+        /// The space to free.
+        bytes: u64,
+    },
 }
 
 impl Upkeep {
@@ -66,6 +83,7 @@ impl Upkeep {
     pub fn encode(self) -> Vec<u8> {
         let level = match self {
             Self::Reclaim { .. } | Self::Expire { .. } => 0,
+            Self::Trim { .. } => 1,
         };
         encode_head(level, &Head::Upkeep(self), 0)
     }
@@ -74,12 +92,26 @@ impl Upkeep {
 /// Returns the log entry of a command, without time and date. See [`stamp`].
 pub fn encode(command: &Command, tag: Option<Tag>, policy: Policy, author: Author) -> Vec<u8> {
     let size = postcard::serialize_with_flavor(command, Size::default()).unwrap_or_default();
-    let head = Head::Write {
-        tag,
-        policy,
-        author,
-    };
     let (_, level) = command.since();
+    let (head, level) = match policy.room {
+        None => (
+            Head::Write {
+                tag,
+                policy,
+                author,
+            },
+            level,
+        ),
+        Some(room) => (
+            Head::WriteWithRoom {
+                tag,
+                policy,
+                author,
+                room,
+            },
+            level.max(1),
+        ),
+    };
     extend(encode_head(level, &head, size), command)
 }
 
@@ -163,12 +195,22 @@ impl Proposal {
         };
         let unreadable = |error: postcard::Error| malformed(error.to_string());
         let (head, body) = postcard::take_from_bytes(body).map_err(unreadable)?;
+        let room = match head {
+            Head::WriteWithRoom { room, .. } => Some(room),
+            Head::Write { .. } | Head::Upkeep(_) => None,
+        };
         let (author, action, rest) = match head {
             Head::Upkeep(upkeep) => (Author::default(), Action::Upkeep(upkeep), body),
             Head::Write {
                 tag,
                 policy,
                 author,
+            }
+            | Head::WriteWithRoom {
+                tag,
+                policy,
+                author,
+                ..
             } => {
                 let (command, rest) = postcard::take_from_bytes(body).map_err(unreadable)?;
                 let fingerprint = match tag {
@@ -178,7 +220,7 @@ impl Proposal {
                 let write = Action::Write {
                     tag,
                     fingerprint,
-                    policy,
+                    policy: Policy { room, ..policy },
                     command,
                 };
                 (author, write, rest)

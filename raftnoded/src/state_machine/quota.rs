@@ -13,11 +13,17 @@ use std::collections::BTreeMap;
 
 use common::types::{NamespaceSettings, Quota, Rejection};
 
-use super::apply::Applier;
-use super::entry::{Found, size};
-use super::keys::{Due, Key, NamespaceId};
-use super::record::{self, NamespaceRecord};
-use super::{StoreError, cost, expiry, lease};
+use super::{
+    StoreError,
+    apply::Applier,
+    commands::{expiry, lease},
+    cost,
+    layout::{
+        entry::{Found, size},
+        keys::{Due, Key, NamespaceId},
+        record::{self, NamespaceRecord},
+    },
+};
 use crate::engine::{EngineError, Reader};
 
 /// The maximum number of expired entries that a put reads.

@@ -6,7 +6,8 @@ use std::path::PathBuf;
 /// The advice for a member that cannot continue with its data.
 pub(crate) const REPLACE: &str = "replace the member: keep this data directory, and start the member \
                                   with a new --data-dir, --join and --rejoin, so that it gets its \
-                                  data from the others";
+                                  data from the others; a closed cluster also needs the --token \
+                                  of `raftctl members invite`";
 
 /// Why a log cannot be opened. Only [`Io`](Self::Io) may leave changes.
 #[derive(Debug, thiserror::Error)]

@@ -80,7 +80,7 @@ fn repair(input: &mut Vec<u8>) {
 }
 
 /// Opens a log of this one segment, and closes it again.
-fn open(dir: &std::path::Path) -> Result<(Wal, Vec<(Position, Record)>), OpenError> {
+fn open(dir: &std::path::Path) -> Result<(Wal, Vec<(RecordPosition, Record)>), OpenError> {
     let mut seen = Vec::new();
     let visit: &mut Visit<'_> = &mut |position, found| {
         let record = Record {

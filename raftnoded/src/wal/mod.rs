@@ -87,7 +87,7 @@ use writer::{Shared, Writer};
 
 pub(crate) use error::REPLACE;
 pub use error::{OpenError, RecordTooLarge};
-pub use record::{Position, Record, RecordRef, encoded_size};
+pub use record::{Record, RecordPosition, RecordRef, encoded_size};
 pub use recovery::inspect;
 
 /// The longest payload of a record. It does not depend on settings, so each member can store what a leader sends.
@@ -110,7 +110,7 @@ pub struct Options {
 }
 
 /// Sees each record when the log is opened. `Break` stops the opening, and the log is unchanged.
-pub type Visit<'a> = dyn FnMut(Position, RecordRef<'_>) -> ControlFlow<()> + 'a;
+pub type Visit<'a> = dyn FnMut(RecordPosition, RecordRef<'_>) -> ControlFlow<()> + 'a;
 
 /// The functions of a log that the simulation replaces.
 pub trait Journal: Send + Sync {
@@ -122,17 +122,21 @@ pub trait Journal: Send + Sync {
         &self,
         records: &[RecordRef<'_>],
         done: Option<Done>,
-    ) -> Result<Vec<Position>, RecordTooLarge>;
+    ) -> Result<Vec<RecordPosition>, RecordTooLarge>;
 
     /// Reads records from a position on, up to `max_bytes` and at least one. Queued records are
     /// read from memory. The payloads share buffers.
-    fn read_range(&self, from: Position, max_bytes: usize) -> io::Result<Vec<(Position, Record)>>;
+    fn read_range(
+        &self,
+        from: RecordPosition,
+        max_bytes: usize,
+    ) -> io::Result<Vec<(RecordPosition, Record)>>;
 
     /// Releases the segments before a sequence number, once everything appended so far is durable.
     fn release(&self, before_segment: u32);
 
     /// Returns the position of the next record, if it fits into the active segment.
-    fn end(&self) -> Position;
+    fn end(&self) -> RecordPosition;
 
     /// Writes and syncs what is queued, and ends the threads. Reads still work.
     fn close(&self) -> io::Result<()>;
@@ -271,7 +275,7 @@ impl Journal for Wal {
         &self,
         records: &[RecordRef<'_>],
         done: Option<Done>,
-    ) -> Result<Vec<Position>, RecordTooLarge> {
+    ) -> Result<Vec<RecordPosition>, RecordTooLarge> {
         let segment_bytes = self.shared.space.segment_bytes;
         let limit = MAX_PAYLOAD;
         if let Some(record) = records.iter().find(|r| r.payload.len() > limit) {
@@ -294,7 +298,11 @@ impl Journal for Wal {
         Ok(positions)
     }
 
-    fn read_range(&self, from: Position, max_bytes: usize) -> io::Result<Vec<(Position, Record)>> {
+    fn read_range(
+        &self,
+        from: RecordPosition,
+        max_bytes: usize,
+    ) -> io::Result<Vec<(RecordPosition, Record)>> {
         self.read_records(from, max_bytes)
     }
 
@@ -302,7 +310,7 @@ impl Journal for Wal {
         self.shared.release(before_segment);
     }
 
-    fn end(&self) -> Position {
+    fn end(&self) -> RecordPosition {
         self.shared.lock().end
     }
 

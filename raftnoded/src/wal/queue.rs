@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use super::Done;
-use super::record::{self, HEADER, Position, RecordRef, Role};
+use super::record::{self, HEADER, RecordPosition, RecordRef, Role};
 use super::segment::PAGE;
 
 /// The capacity that a buffer keeps after a burst.
@@ -30,7 +30,7 @@ pub(super) struct Batch {
 impl Batch {
     /// Returns up to `limit` bytes of records from `position`, and at least one record. Empty at
     /// the end of a run.
-    pub fn read(&self, position: Position, limit: usize) -> Option<Vec<u8>> {
+    pub fn read(&self, position: RecordPosition, limit: usize) -> Option<Vec<u8>> {
         self.runs.iter().find_map(|run| {
             let same = run.sequence == position.segment();
             let skip = position.offset().checked_sub(run.offset).filter(|_| same)?;
@@ -55,7 +55,7 @@ impl Batch {
 pub(super) struct Queue {
     pub batch: Batch,
     /// The position of the next record.
-    pub end: Position,
+    pub end: RecordPosition,
     pub callbacks: Vec<Done>,
     /// Segments before this one are removed once the batch is durable.
     pub release_before: u32,
@@ -65,7 +65,7 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    pub fn new(end: Position) -> Self {
+    pub fn new(end: RecordPosition) -> Self {
         Self {
             batch: Batch::default(),
             end,
@@ -77,13 +77,18 @@ impl Queue {
     }
 
     /// Encodes a record at the next position, and returns that. An empty segment takes a record of any size.
-    pub fn push(&mut self, role: Role, record: &RecordRef<'_>, segment_bytes: u32) -> Position {
+    pub fn push(
+        &mut self,
+        role: Role,
+        record: &RecordRef<'_>,
+        segment_bytes: u32,
+    ) -> RecordPosition {
         let size = record::encoded_size(record.payload.len()) as u32;
         if self.end.offset() == PAGE {
             self.link(0);
         } else if self.end.offset() + size > segment_bytes {
             let ended = u64::from(self.end.offset());
-            self.end = Position::new(self.end.segment() + 1, PAGE);
+            self.end = RecordPosition::new(self.end.segment() + 1, PAGE);
             self.link(ended);
         }
         self.encode(role, record, size)
@@ -99,7 +104,7 @@ impl Queue {
         self.encode(Role::Link, &link, HEADER as u32);
     }
 
-    fn encode(&mut self, role: Role, record: &RecordRef<'_>, size: u32) -> Position {
+    fn encode(&mut self, role: Role, record: &RecordRef<'_>, size: u32) -> RecordPosition {
         let at = self.end;
         let Batch { bytes, runs } = &mut self.batch;
         let start = bytes.len();
@@ -112,7 +117,7 @@ impl Queue {
                 bytes: start..bytes.len(),
             }),
         }
-        self.end = Position::new(at.segment(), at.offset() + size);
+        self.end = RecordPosition::new(at.segment(), at.offset() + size);
         at
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::record::{HEADER, Header, Position, Record, Role};
+use super::record::{HEADER, Header, Record, RecordPosition, Role};
 use super::segment::{PAGE, Segment};
 use super::{Journal, Wal};
 
@@ -21,7 +21,7 @@ struct Chunk {
 
 impl Chunk {
     /// The header at `at`, whose place in the log is `position`; an error if it does not verify.
-    fn header(&self, at: usize, position: Position) -> io::Result<Header> {
+    fn header(&self, at: usize, position: RecordPosition) -> io::Result<Header> {
         let rest = &self.bytes[at..];
         match &self.source {
             None => Header::decode_trusted(rest),
@@ -30,7 +30,7 @@ impl Chunk {
         .ok_or_else(|| self.unreadable(position))
     }
 
-    fn verify(&self, header: &Header, at: usize, position: Position) -> io::Result<()> {
+    fn verify(&self, header: &Header, at: usize, position: RecordPosition) -> io::Result<()> {
         if self.source.is_none() || header.payload_matches(&self.bytes[at..]) {
             Ok(())
         } else {
@@ -38,7 +38,7 @@ impl Chunk {
         }
     }
 
-    fn unreadable(&self, position: Position) -> io::Error {
+    fn unreadable(&self, position: RecordPosition) -> io::Error {
         let place = match &self.source {
             Some(segment) => format!("{}, offset {}", segment.path.display(), position.offset()),
             None => format!("the queue, position {position}"),
@@ -57,9 +57,9 @@ impl Wal {
     /// See [`Journal::read_range`].
     pub(super) fn read_records(
         &self,
-        from: Position,
+        from: RecordPosition,
         max_bytes: usize,
-    ) -> io::Result<Vec<(Position, Record)>> {
+    ) -> io::Result<Vec<(RecordPosition, Record)>> {
         let mut records = Vec::new();
         let mut at = from;
         let mut left = max_bytes;
@@ -71,7 +71,7 @@ impl Wal {
                 if at.segment() >= active {
                     return Ok(records);
                 }
-                at = Position::new(at.segment() + 1, PAGE);
+                at = RecordPosition::new(at.segment() + 1, PAGE);
                 continue;
             };
             let mut used = 0;
@@ -92,7 +92,7 @@ impl Wal {
                     left = left.saturating_sub(size);
                 }
                 used += size;
-                at = Position::new(at.segment(), at.offset() + size as u32);
+                at = RecordPosition::new(at.segment(), at.offset() + size as u32);
             }
             if left == 0 && !records.is_empty() {
                 return Ok(records);
@@ -102,7 +102,7 @@ impl Wal {
 
     /// Reads up to `limit` bytes, from memory at least one record. Returns `None` at the end of a
     /// segment.
-    fn chunk(&self, position: Position, limit: usize) -> io::Result<Option<Chunk>> {
+    fn chunk(&self, position: RecordPosition, limit: usize) -> io::Result<Option<Chunk>> {
         let shared = &self.shared;
         if position.to_u64() >= shared.written.load(Ordering::Acquire) {
             // Records move from the queue to the flight to the file, so this order misses none.
@@ -133,7 +133,7 @@ impl Wal {
     }
 }
 
-fn not_found(position: Position) -> io::Error {
+fn not_found(position: RecordPosition) -> io::Error {
     io::Error::new(
         io::ErrorKind::NotFound,
         format!(

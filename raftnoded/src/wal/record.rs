@@ -25,12 +25,12 @@ const MAGIC: u16 = 0xA15E;
 
 /// The position of a record: segment and offset, in the order of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Position {
+pub struct RecordPosition {
     segment: u32,
     offset: u32,
 }
 
-impl Position {
+impl RecordPosition {
     pub(super) const fn new(segment: u32, offset: u32) -> Self {
         Self { segment, offset }
     }
@@ -56,7 +56,7 @@ impl Position {
     }
 }
 
-impl std::fmt::Display for Position {
+impl std::fmt::Display for RecordPosition {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}:{}", self.segment, self.offset)
     }

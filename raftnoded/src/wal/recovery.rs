@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::Visit;
 use super::error::OpenError;
-use super::record::{Header, Position, Role};
+use super::record::{Header, RecordPosition, Role};
 use super::segment::{IoHook, Name, NoHook, PAGE, Segment, segment_path, spare_path, sync_dir};
 use super::space::SPARES;
 
@@ -16,7 +16,7 @@ pub(super) struct Recovered {
     pub active: Arc<Segment>,
     pub spares: Vec<PathBuf>,
     /// The position of the next record.
-    pub end: Position,
+    pub end: RecordPosition,
 }
 
 pub(super) fn recover(
@@ -65,7 +65,7 @@ pub(super) fn recover(
         .map_err(OpenError::io("truncate", &last.path))?;
     sync_dir(dir).map_err(OpenError::io("sync", dir))?;
 
-    let end = Position::new(last.sequence, last.end());
+    let end = RecordPosition::new(last.sequence, last.end());
     let segments: Vec<_> = segments.into_iter().map(Arc::new).collect();
     Ok(Recovered {
         active: Arc::clone(&segments[active]),
@@ -158,7 +158,7 @@ fn scan_segment(segment: &Segment, bytes: &[u8], visit: &mut Visit<'_>) -> Resul
         }
         if header.role == Role::Data {
             let record = header.view(&rest[..header.size()]);
-            if visit(Position::new(segment.sequence, offset), record).is_break() {
+            if visit(RecordPosition::new(segment.sequence, offset), record).is_break() {
                 return Err(OpenError::Unwanted {
                     path: segment.path.clone(),
                     offset,

@@ -21,7 +21,7 @@ use rustix::fs::FallocateFlags;
 use super::error::OpenError;
 use super::record::{HEADER, Header, Role};
 #[cfg(feature = "failpoints")]
-use crate::failpoint::{self, Switch};
+use crate::process::failpoint::{self, Switch};
 
 /// Bytes of the header, before the first record.
 pub(super) const PAGE: u32 = 4096;

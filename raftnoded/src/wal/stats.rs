@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use common::types::Latencies;
 use parking_lot::Mutex;
 
-use crate::metrics::Durations;
+use crate::process::metrics::Durations;
 
 /// Recent syncs are those of the last one or two of these intervals.
 const INTERVAL: Duration = Duration::from_secs(30);
@@ -109,7 +109,7 @@ mod tests {
         assert!(p99_after(0.5) >= Some(100));
         assert!(p99_after(1.1) >= Some(100));
         assert!(p99_after(1.5) >= Some(100));
-        assert!(p99_after(2.2) <= Some(2));
+        assert!(p99_after(2.2).unwrap() <= 2);
     }
 
     #[test]

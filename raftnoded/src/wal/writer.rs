@@ -15,14 +15,16 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard, RwLock};
 
-use super::error::copy_of;
-use super::queue::{Batch, Queue, Run};
-use super::record::{self, HEADER, Position, RecordRef, Role};
-use super::segment::{PAGE, Segment};
-use super::space::Space;
-use super::stats::Stats;
-use super::{Done, OnFailure};
-use crate::disk::is_disk_full;
+use super::{
+    Done, OnFailure,
+    error::copy_of,
+    queue::{Batch, Queue, Run},
+    record::{self, HEADER, RecordPosition, RecordRef, Role},
+    segment::{PAGE, Segment},
+    space::Space,
+    stats::Stats,
+};
+use crate::process::disk::is_disk_full;
 
 /// Records without a callback are written, unsynced, when there are this many bytes.
 const LAZY_BYTES: usize = 1 << 20;
@@ -46,7 +48,7 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub fn new(space: Space, end: Position, on_failure: OnFailure) -> Self {
+    pub fn new(space: Space, end: RecordPosition, on_failure: OnFailure) -> Self {
         let durable = if space.fsync { end.to_u64() } else { 0 };
         Self {
             queue: Mutex::new(Queue::new(end)),
@@ -305,7 +307,7 @@ impl Writer {
         failpoint!(WalWriteAfter);
         self.dirty = true;
         self.active.set_end(end);
-        let position = Position::new(self.active.sequence, end);
+        let position = RecordPosition::new(self.active.sequence, end);
         self.shared
             .written
             .store(position.to_u64(), Ordering::Release);
@@ -323,7 +325,7 @@ impl Writer {
         self.shared.stats.synced(began.elapsed());
         self.dirty = false;
         self.synced_upto = self.active.end();
-        let position = Position::new(self.active.sequence, self.synced_upto);
+        let position = RecordPosition::new(self.active.sequence, self.synced_upto);
         self.shared
             .durable
             .store(position.to_u64(), Ordering::Release);

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::{Bounds, Compacted, Cursor, Found, Selection};
-use crate::state_machine::Event;
+use crate::state_machine::{Event, Purge};
 
 /// Events in the order of the log, oldest first.
 pub(super) struct History {
@@ -80,6 +80,14 @@ impl History {
             self.bytes -= oldest.size();
             self.first += 1;
             self.events.pop_front();
+        }
+    }
+
+    pub(super) fn purge(&mut self, purge: &Purge) {
+        for event in &mut self.events {
+            self.bytes -= event.size();
+            event.purge(purge);
+            self.bytes += event.size();
         }
     }
 

@@ -16,9 +16,9 @@
 //!
 //! # Caveats
 //!
-//! - The history is in memory. After a restart, it has only what the log replays.
-//! - A revision with more events than the history can hold is not kept. Its watchers get
-//!   `Compacted`.
+//! - The events are in memory. After a restart, there are only those that the log replays.
+//! - A revision with more events than fit is not kept. Its watchers get `Compacted`.
+//! - The service then reads the history of the namespace, if it has one.
 
 mod guard;
 mod history;
@@ -33,7 +33,7 @@ use common::types::Cursor;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::timeout_at;
 
-use crate::state_machine::{Event, EventKind};
+use crate::state_machine::{Event, EventKind, Purge};
 pub use guard::Guard;
 use history::{History, Progress, Search};
 use waiters::{Ticket, Waiters};
@@ -125,6 +125,11 @@ impl Hub {
         state.waiters.wake_each(&events);
         state.guards.wake_each(&events);
         state.history.push(events);
+    }
+
+    /// Drops purged values. The events stay, and tell that they lack them.
+    pub fn purge(&self, purge: &Purge) {
+        self.state().history.purge(purge);
     }
 
     /// Continues after the index `applied`, when the events up to it are unknown or too many.

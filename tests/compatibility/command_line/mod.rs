@@ -24,7 +24,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::cluster::program;
+use crate::harness::cluster::program;
 use facts::Section;
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/compatibility/fixtures");

@@ -21,7 +21,7 @@ use super::{
     facts::{self, Section},
     shape,
 };
-use crate::cluster::{Cluster, DEFAULT_TIMEOUT, Run, finish, wait_for};
+use crate::harness::cluster::{Cluster, DEFAULT_TIMEOUT, Run, finish, wait_for};
 
 const NODES: usize = 4;
 

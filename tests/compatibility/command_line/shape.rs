@@ -15,7 +15,7 @@
 use serde_json::Value;
 
 use super::facts::Section;
-use crate::cluster::Run;
+use crate::harness::cluster::Run;
 
 /// Adds the facts of a run to its step.
 pub(super) fn add(step: &mut Section, format: &str, run: &Run, variables: &[(String, String)]) {

@@ -13,7 +13,7 @@
 use std::{fs, path::Path, process::Command};
 
 use super::facts::Section;
-use crate::cluster::{Run, finish};
+use crate::harness::cluster::{Run, finish};
 
 /// Lines of the help with this indentation continue an entry.
 const CONTINUATION: &str = "        ";

@@ -6,7 +6,7 @@ use common::{BloomFilter, HyperLogLog, types::*};
 use serde_json::{Value, json};
 
 use super::setup::token;
-use crate::cluster::Direct;
+use crate::harness::cluster::Direct;
 
 /// The cluster is filled twice: before its snapshot and after it. Each part has a namespace and a user.
 pub(super) const PARTS: [&str; 2] = ["snapshot", "tail"];

@@ -3,12 +3,13 @@
 use std::{
     collections::BTreeSet,
     fs::{self, File},
+    net::TcpListener,
 };
 
 use common::{
     Error,
     transport::Credentials,
-    types::{Consistency, IncrementReply, Tag},
+    types::{Change, Consistency, IncrementReply, Tag},
 };
 use flate2::read::GzDecoder;
 use fuzzing::released::{self, RELEASES};
@@ -17,7 +18,7 @@ use super::{
     content::{self, PARTS},
     setup::{Setup, connect, install_keys, token},
 };
-use crate::cluster::{Cluster, Direct, Member, daemon, finish, wait_for};
+use crate::harness::cluster::{Cluster, Direct, Member, daemon, finish, wait_for};
 
 /// Checks each replica, the stored replies, and that the cluster takes new writes.
 async fn check_content(cluster: &Cluster, release: &str, setup: Setup<'_>) {
@@ -80,17 +81,23 @@ fn identity(member: &Member) -> BTreeSet<String> {
     names.map(str::to_owned).collect()
 }
 
+/// Prepares members with their recorded directories. The lock must outlive them.
+async fn unpack(release: &str, setup: Setup<'_>) -> (TcpListener, Cluster) {
+    let (lock, cluster) = setup.prepare().await;
+    let file = File::open(released::path(release, &setup.fixture("killed.tar.gz")));
+    let mut archive = tar::Archive::new(GzDecoder::new(file.expect("fixture")));
+    archive.unpack(cluster.directory()).expect("directories");
+    if setup.closed {
+        install_keys(&cluster);
+    }
+    (lock, cluster)
+}
+
 async fn killed_directories_open(store: &str) {
     for release in RELEASES {
         for closed in [false, true] {
             let setup = Setup { store, closed };
-            let (_lock, mut cluster) = setup.prepare().await;
-            let file = File::open(released::path(release, &setup.fixture("killed.tar.gz")));
-            let mut archive = tar::Archive::new(GzDecoder::new(file.expect("fixture")));
-            archive.unpack(cluster.directory()).expect("directories");
-            if closed {
-                install_keys(&cluster);
-            }
+            let (_lock, mut cluster) = unpack(release, setup).await;
             let mut known = identity(cluster.member(0));
             cluster.start_all();
             check_content(&cluster, release, setup).await;
@@ -108,6 +115,49 @@ async fn killed_directories_open(store: &str) {
     }
 }
 on_both_stores!(killed_directories_open);
+
+async fn upgraded_namespaces_have_no_history_until_it_is_turned_on(store: &str) {
+    let closed = false;
+    let (_lock, mut cluster) = unpack("3b6a2a9", Setup { store, closed }).await;
+    cluster.start_all();
+    cluster.settled().await;
+    let client = cluster.client().await;
+    let space = client.namespace("default");
+    let turn_on = async || space.set_history(Change::Keep, Change::Keep).await;
+    let assert_no_history = async || {
+        let put = space.put("overwritten", "unrecorded").await.expect("put");
+        let past = space.get("overwritten").at(put.revision - 1).await;
+        assert!(matches!(past, Err(Error::NoHistory { .. })), "{past:?}");
+        let all = client.describe_histories(None, Consistency::Linearizable);
+        assert_eq!(all.await, Ok(Vec::new()));
+    };
+    client.create_namespace("before").await.expect("namespace");
+    assert_no_history().await;
+    let early = turn_on().await;
+    assert!(
+        matches!(early, Err(Error::UpgradeRequired { .. })),
+        "{early:?}"
+    );
+
+    wait_for("the upgrade is finished", async || {
+        client.finish_upgrade(1).await.ok()
+    })
+    .await;
+    assert_no_history().await;
+    client.create_namespace("after").await.expect("namespace");
+    let new = client.namespace("after").describe_history().await;
+    assert!(matches!(new, Ok(Some(_))), "{new:?}");
+
+    turn_on().await.expect("history");
+    // An entry that the release wrote comes back.
+    let recorded = space.get("tail").await.expect("get").expect("key");
+    space.delete_prefix("").await.expect("delete");
+    space.undo_prefix("").await.expect("undo");
+    let restored = space.get("tail").await.expect("get").expect("key");
+    assert_eq!(restored.value, recorded.value);
+    cluster.assert_replicas_equal("default").await;
+}
+on_both_stores!(upgraded_namespaces_have_no_history_until_it_is_turned_on);
 
 /// Each backup is restored once: that of an open cluster to the other store.
 async fn backups_are_restored(store: &str) {

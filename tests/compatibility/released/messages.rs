@@ -18,7 +18,7 @@ use serde_json::json;
 use tarpc::{ClientMessage, Request, Response, ServerError};
 use tokio_util::codec::{Decoder, Encoder};
 
-use crate::cluster::within;
+use crate::harness::cluster::within;
 
 /// The id of all requests.
 const ID: u64 = 300;

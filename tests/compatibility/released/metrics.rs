@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use fuzzing::released::{self, RELEASES};
 
 use super::{content, get, setup::connect};
-use crate::cluster::{Cluster, wait_for};
+use crate::harness::cluster::{Cluster, wait_for};
 
 pub(super) const FIXTURE: &str = "metrics.txt";
 

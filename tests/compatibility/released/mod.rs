@@ -12,7 +12,7 @@ mod setup;
 
 use hyper::Method;
 
-use crate::cluster::Http;
+use crate::harness::cluster::Http;
 
 /// Returns the body of a successful HTTP request.
 async fn get(address: &str, path: &str) -> String {

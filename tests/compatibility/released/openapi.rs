@@ -4,7 +4,7 @@ use fuzzing::released::{self, RELEASES};
 use serde_json::{Value, json};
 
 use super::get;
-use crate::cluster::Cluster;
+use crate::harness::cluster::Cluster;
 
 pub(super) const FIXTURE: &str = "openapi.json";
 

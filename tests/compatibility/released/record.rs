@@ -12,7 +12,7 @@ use super::{
     metrics, openapi,
     setup::{Setup, connect, install_keys, token},
 };
-use crate::cluster::{Cluster, DEFAULT_TIMEOUT, finish, wait_for};
+use crate::harness::cluster::{Cluster, DEFAULT_TIMEOUT, finish, wait_for};
 
 fn program(name: &str) -> &'static str {
     env::var("RECORD_RELEASE").expect("RECORD_RELEASE names the release");

@@ -15,7 +15,7 @@ use rcgen::{
     PublicKeyData,
 };
 
-use crate::cluster::{Cluster, Direct, Member, wait_for};
+use crate::harness::cluster::{Cluster, Direct, Member, wait_for};
 
 /// The port that locks an address. The six ports of the members follow it.
 const LOCK_PORT: u16 = 21_990;

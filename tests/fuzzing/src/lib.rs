@@ -21,6 +21,10 @@
 //! instrumentation. Instead, an input is kept and mutated further if the parser returns a new kind of result
 //! for it.
 //!
+//! `bolero` cannot replace this crate: under `cargo test`, it replays a corpus and then generates random bytes,
+//! but mutates nothing. The snapshot parser accepted none of 20,000 inputs from bolero 0.13, and 765 of as many
+//! mutations.
+//!
 //! # Limitations
 //!
 //! - Only allocations on the thread of the parser are counted.

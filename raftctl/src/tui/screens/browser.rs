@@ -10,16 +10,17 @@ use bytes::Bytes;
 use common::types::{Count, Entry, Event, Get, Revision};
 use ratatui::{
     buffer::Buffer,
-    layout::{Constraint, Layout, Rect},
+    layout::Rect,
     text::{Line, Span},
 };
 
-use super::View;
+use super::{View, history::Scope};
 use crate::tui::{
-    Context, dialogs,
-    keys::{Key, Run, keys},
+    Shared,
+    bindings::{Binding, Run, keys},
+    dialogs,
     requests::{Edit, Page, PageStart, Task, WatchReport},
-    text::{self, counted, escape, grouped, parse_key, percent, rounded, rows, size},
+    text::{self, counted, escape, grouped, parse_prefix, percent, rounded, rows, size},
     theme,
     widgets::{
         Pane, Panel, message,
@@ -28,12 +29,17 @@ use crate::tui::{
     },
 };
 
-pub(super) const KEYS: &[Key] = keys! {
+pub(super) const KEYS: &[Binding] = keys! {
     "Enter"  "value"    ""            "scroll the value"                        Run::View(|it| it.next_pane(1));
     "/"      "prefix"   "prefix"      "list the keys with a prefix"             Run::View(|it| it.filter());
     "e"      "edit"     "edit"        "edit in $EDITOR with compare-and-swap"   Run::Change(|it| it.edit());
     "a"      "put"      "put"         "put a key"                               Run::Change(dialogs::put);
     "Ctrl-d" "delete"   "delete key"  "delete the key"                          Run::Change(dialogs::delete_key);
+    "h"      "history"  "history"     "show the history of the key"             Run::View(|it| it.open_key_history());
+    "D"      "deleted"  "deleted keys" "list the deleted keys"                  Run::View(|it| it.open_history(Scope::Deleted));
+    "H"      ""         "changes"     "list the changes of all keys"            Run::View(|it| it.open_history(Scope::Changes));
+    "u"      ""         "undo"        "undo the last change of the key"         Run::Change(dialogs::undo::key);
+    "U"      ""         "undo revision" "undo the last revision of the prefix"  Run::Change(dialogs::undo::revision);
     "w"      "watch"    "watch keys"  "watch the keys with the prefix"          Run::View(|it| it.watch_selected());
     "v"      "form"     "form"        "show the value as text, JSON or hex"     Run::View(|it| it.browser.next_form());
     "Y"      ""         "copy value"  "copy the value"                          Run::View(|it| it.copy_value());
@@ -52,10 +58,10 @@ const COLUMNS: &[Column] = &[
 /// The next page is read when the cursor is this near to the end of the page.
 const MARGIN: usize = 100;
 
-/// The least time between two reads of a page because of changes.
+/// The minimum time between two reads of a page because of changes.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// The least time before a failed read is repeated.
+/// The minimum time before a failed read is repeated.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// The page is read again after this time, as no watch reports changes of a TTL.
@@ -93,7 +99,7 @@ pub(crate) struct Browser {
     goal: Option<PageStart>,
     pub(crate) pane: Pane,
     form: Form,
-    value: Option<Value>,
+    value: Option<LoadedValue>,
     /// The key and the revision whose value is being read.
     requested: Option<(Bytes, Revision)>,
     /// A text that was edited and not written: the next edit of the key continues with it. With the id
@@ -102,7 +108,7 @@ pub(crate) struct Browser {
 }
 
 /// A value that was read.
-struct Value {
+struct LoadedValue {
     key: Bytes,
     /// The revision in the list when the value was requested.
     revision: Revision,
@@ -165,7 +171,7 @@ impl Browser {
     pub(crate) fn next_form(&mut self) {
         self.form = self.form.next();
         self.pane.rewind();
-        if let Some(Value {
+        if let Some(LoadedValue {
             result: Ok(Some(bytes)),
             lines,
             ..
@@ -259,7 +265,7 @@ impl Browser {
             Ok(Some(bytes)) => self.form.lines(bytes),
             _ => Vec::new(),
         };
-        self.value = Some(Value {
+        self.value = Some(LoadedValue {
             key,
             revision,
             at: now,
@@ -325,7 +331,7 @@ impl View for Browser {
         self.namespace.is_some().then_some(&mut self.pane)
     }
 
-    fn rows(&self, _context: &Context) -> Vec<Row> {
+    fn rows(&self, _shared: &Shared) -> Vec<Row> {
         self.list()
     }
 
@@ -337,22 +343,21 @@ impl View for Browser {
         self.count_at = None;
     }
 
-    fn update(&mut self, context: &mut Context) {
+    fn update(&mut self, shared: &mut Shared) {
         let Some(namespace) = self.namespace.clone() else {
             return;
         };
-        let now = context.monitor.now;
+        let now = shared.monitor.now;
         if self.filter != self.table.filter {
             self.filter.clone_from(&self.table.filter);
-            let typed = parse_key(&self.filter);
-            self.prefix = typed.unwrap_or_else(|_| Bytes::copy_from_slice(self.filter.as_bytes()));
+            self.prefix = parse_prefix(&self.filter);
             self.leave();
             self.total = None;
         }
         let id = match &self.watch {
             Some(watch) => watch.id,
             None => {
-                let watch = context.requests.watch(&namespace, &self.prefix, None);
+                let watch = shared.requests.watch(&namespace, &self.prefix, None);
                 self.reading = false;
                 self.reads.clear();
                 self.watch.insert(watch).id
@@ -361,7 +366,7 @@ impl View for Browser {
         if let Some(around) = self.next_page(now) {
             self.around = Some((around.clone(), now));
             (self.reading, self.stale) = (true, false);
-            context.requests.page(id, &namespace, &self.prefix, around);
+            shared.requests.page(id, &namespace, &self.prefix, around);
         }
         if self.count_at.is_none_or(|at| at <= now) {
             // The reply sets the next time.
@@ -371,8 +376,8 @@ impl View for Browser {
                 prefix: self.prefix.clone(),
             };
             let began = Instant::now();
-            context.requests.read(count, move |it, reply| {
-                let (now, took) = (it.context.monitor.now, began.elapsed());
+            shared.requests.read(count, move |it, reply| {
+                let (now, took) = (it.shared.monitor.now, began.elapsed());
                 let count = reply.map(|reply| reply.count);
                 it.browser.on_count(id, count, took, now);
             });
@@ -383,15 +388,15 @@ impl View for Browser {
         let Some(selected) = selected.filter(|_| self.requested.is_none()) else {
             return;
         };
-        let is_shown = |value: &Value| {
+        let is_shown = |value: &LoadedValue| {
             let rests = value.result.is_ok() || now.saturating_duration_since(value.at) < RETRY;
             value.key == selected.0 && value.revision == selected.1 && rests
         };
         if !self.value.as_ref().is_some_and(is_shown) {
             let key = selected.0.clone();
             let get = Get::new(namespace, key.clone());
-            context.requests.read(get, move |it, reply| {
-                let now = it.context.monitor.now;
+            shared.requests.read(get, move |it, reply| {
+                let now = it.shared.monitor.now;
                 let entry = reply.map(|reply| reply.entry);
                 it.browser.on_value(id, key, entry, now);
             });
@@ -399,31 +404,22 @@ impl View for Browser {
         }
     }
 
-    fn draw(&mut self, buffer: &mut Buffer, area: Rect, context: &Context) {
-        let split = match (area.width, area.height) {
-            _ if self.namespace.is_none() => None,
-            (100.., _) => Some(Layout::horizontal([57, 43].map(Constraint::Fill))),
-            (_, 16..) if self.pane.focused => Some(Layout::vertical([
-                Constraint::Length(8),
-                Constraint::Fill(1),
-            ])),
-            (_, 16..) => Some(Layout::vertical([55, 45].map(Constraint::Fill))),
-            _ => None,
+    fn draw(&mut self, buffer: &mut Buffer, area: Rect, shared: &Shared) {
+        let (keys, value) = match self.namespace {
+            Some(_) => self.pane.split(area),
+            None => (Some(area), None),
         };
-        if let Some(split) = split {
-            let [keys, value] = split.areas(area);
-            self.draw_keys(buffer, keys, context);
-            self.draw_value(buffer, value, context);
-        } else if self.pane.focused {
-            self.draw_value(buffer, area, context);
-        } else {
-            self.draw_keys(buffer, area, context);
+        if let Some(area) = keys {
+            self.draw_keys(buffer, area, shared);
+        }
+        if let Some(area) = value {
+            self.draw_value(buffer, area, shared);
         }
     }
 }
 
 impl Browser {
-    fn draw_keys(&mut self, buffer: &mut Buffer, area: Rect, context: &Context) {
+    fn draw_keys(&mut self, buffer: &mut Buffer, area: Rect, shared: &Shared) {
         let Some(namespace) = &self.namespace else {
             let inner = Panel::new("Browser").draw(buffer, area);
             let help = "Press 4 and open a namespace with Enter, or type :ns NAME.";
@@ -438,7 +434,7 @@ impl Browser {
             panel = panel.about(format!("prefix \"{}\"", self.table.filter));
         }
         let (state, style) = match (&self.error, &self.live) {
-            _ if context.frozen.is_some() => ("frozen", theme::WARNING),
+            _ if shared.frozen.is_some() => ("frozen", theme::WARNING),
             (Some(reason), _) | (_, Some(Err(reason))) => (&**reason, theme::WARNING),
             (_, Some(Ok(()))) => ("live", theme::GOOD),
             _ => ("…", theme::DIM),
@@ -467,7 +463,7 @@ impl Browser {
             };
             return message(buffer, inner, text, details);
         }
-        let now = context.shown().now;
+        let now = shared.shown().now;
         let marked = self.marked_after(now);
         let read_at = self.reads.last().map_or(now, |read| read.0);
         let (entries, width) = (&self.page.entries, usize::from(inner.width));
@@ -498,9 +494,9 @@ impl Browser {
             .draw(buffer, inner, COLUMNS, &rows, !self.pane.focused, cells);
     }
 
-    fn draw_value(&mut self, buffer: &mut Buffer, area: Rect, context: &Context) {
+    fn draw_value(&mut self, buffer: &mut Buffer, area: Rect, shared: &Shared) {
         let form = self.form;
-        let now = context.shown().now;
+        let now = shared.shown().now;
         let read_at = self.reads.last().map_or(now, |read| read.0);
         let Some(entry) = self.entry().cloned() else {
             Panel::new("Value").draw(buffer, area);
@@ -508,12 +504,7 @@ impl Browser {
         };
         let width = usize::from(area.width.saturating_sub(4));
         let mut forms = vec![Span::raw(format!("{:<12}", size(entry.size)))];
-        for (each, name) in Form::ALL {
-            forms.push(match each == form {
-                true => Span::styled(format!("[{name}] "), theme::BOLD),
-                false => Span::styled(format!(" {name}  "), theme::DIM),
-            });
-        }
+        forms.extend(form.tabs());
         let lease = entry
             .lease
             .map_or(String::new(), |lease| format!("   lease {lease}"));

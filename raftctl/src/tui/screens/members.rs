@@ -13,8 +13,9 @@ use super::View;
 use crate::{
     output,
     tui::{
-        Context, dialogs,
-        keys::{Key, Run, keys},
+        Shared,
+        bindings::{Binding, Run, keys},
+        dialogs,
         monitor::{Health, Kind, MemberReport, Monitor, Survey, Weight, label},
         text::{self, grouped, latency, rounded, size},
         theme,
@@ -25,7 +26,7 @@ use crate::{
     },
 };
 
-pub(super) const KEYS: &[Key] = keys! {
+pub(super) const KEYS: &[Binding] = keys! {
     "Enter"  "details"    ""                "scroll the details"            Run::View(|it| it.next_pane(1));
     "T"      "transfer"   ""                "transfer leadership"           Run::Change(dialogs::transfer);
     "a"      "add member" ""                "add a member"                  Run::Change(dialogs::add_member);
@@ -63,13 +64,13 @@ impl View for Members {
         Some(&mut self.details)
     }
 
-    fn rows(&self, context: &Context) -> Vec<Row> {
-        rows(&self.table, context.shown())
+    fn rows(&self, shared: &Shared) -> Vec<Row> {
+        rows(&self.table, shared.shown())
     }
 
-    fn draw(&mut self, buffer: &mut Buffer, area: Rect, context: &Context) {
-        let monitor = context.shown();
-        let rows = self.rows(context);
+    fn draw(&mut self, buffer: &mut Buffer, area: Rect, shared: &Shared) {
+        let monitor = shared.shown();
+        let rows = self.rows(shared);
         let count = u16::try_from(rows.len()).unwrap_or(u16::MAX).clamp(1, 50);
         let layout = if area.width >= 80 {
             let width = (area.width / 4).clamp(28, 36);

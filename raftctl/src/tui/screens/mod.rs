@@ -1,10 +1,12 @@
 //! The screens, one file each: its state, its keys, its drawing.
 
 pub(crate) mod browser;
+pub(crate) mod history;
 pub(crate) mod members;
 pub(crate) mod namespaces;
 pub(crate) mod overview;
 pub(crate) mod raft;
+pub(crate) mod tables;
 pub(crate) mod watch;
 
 use clap::ValueEnum;
@@ -12,8 +14,8 @@ use ratatui::{buffer::Buffer, layout::Rect};
 use strum::{IntoStaticStr, VariantArray};
 
 use super::{
-    Context,
-    keys::Key,
+    Shared,
+    bindings::Binding,
     widgets::{
         Pane,
         table::{Row, Table},
@@ -29,36 +31,55 @@ pub(crate) enum Screen {
     Namespaces,
     Browser,
     Watch,
+    /// A part of the browser. It has no number key.
+    #[value(skip)]
+    History,
+    /// One of the [`tables`]. It has no number key.
+    #[value(skip)]
+    Table,
 }
 
 impl Screen {
-    pub(crate) const ALL: &'static [Self] = Self::VARIANTS;
+    /// The screens with a number key.
+    pub(crate) const ALL: &'static [Self] = Self::VARIANTS.split_at(Self::History as usize).0;
 
-    /// Returns the keys that only this screen has. The first one opens the selected row.
-    pub(crate) fn keys(self) -> &'static [Key] {
+    /// Returns the screen that the header marks.
+    pub(crate) fn tab(self) -> Self {
         match self {
+            Self::History => Self::Browser,
+            screen => screen,
+        }
+    }
+
+    /// Returns the title in the help, and the keys that only this screen has. The first one opens the selected
+    /// row. `view` is the table view that was opened last.
+    pub(crate) fn keys(self, view: &'static tables::Kind) -> (&'static str, &'static [Binding]) {
+        let keys = match self {
             Self::Overview => overview::KEYS,
             Self::Members => members::KEYS,
             Self::Raft => raft::KEYS,
             Self::Namespaces => namespaces::KEYS,
             Self::Browser => browser::KEYS,
             Self::Watch => watch::KEYS,
-        }
+            Self::History => history::KEYS,
+            Self::Table => return (view.title, view.keys),
+        };
+        (self.into(), keys)
     }
 }
 
 /// The interface between the loop and a screen.
 pub(crate) trait View {
-    fn draw(&mut self, buffer: &mut Buffer, area: Rect, context: &Context);
+    fn draw(&mut self, buffer: &mut Buffer, area: Rect, shared: &Shared);
 
     /// Lists the rows of the table, filtered and sorted.
-    fn rows(&self, context: &Context) -> Vec<Row>;
+    fn rows(&self, shared: &Shared) -> Vec<Row>;
 
     fn table(&mut self) -> &mut Table;
 
     /// Returns the selected row.
-    fn selected(&mut self, context: &Context) -> Option<Row> {
-        let rows = self.rows(context);
+    fn selected(&mut self, shared: &Shared) -> Option<Row> {
+        let rows = self.rows(shared);
         self.table().selected(&rows).cloned()
     }
 
@@ -73,7 +94,7 @@ pub(crate) trait View {
     }
 
     /// Starts the requests that the screen needs now. Called after every event, unless frozen.
-    fn update(&mut self, _context: &mut Context) {}
+    fn update(&mut self, _shared: &mut Shared) {}
 
     /// Stops everything that runs in the background.
     fn leave(&mut self) {}

@@ -1,17 +1,24 @@
-//! Screen 4: the namespaces, their quotas and their load.
+//! Screen 4: the namespaces, their quotas, their load and their histories.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
-use common::types::{ListNamespaces, NamespaceInfo};
+use common::types::{
+    Grant, HistoryInfo, ListNamespaces, NamespaceInfo, NamespaceSettings, Revision, Scope,
+};
 use ratatui::{buffer::Buffer, layout::Rect};
 
 use super::View;
 use crate::{
     cluster::quota,
     tui::{
-        Context, dialogs,
-        keys::{Key, Run, keys},
+        Shared,
+        bindings::{Binding, Run, keys},
+        dialogs,
+        rights::Rights,
         text::{self, grouped, rounded, size},
         theme,
         widgets::{
@@ -21,7 +28,7 @@ use crate::{
     },
 };
 
-pub(super) const KEYS: &[Key] = keys! {
+pub(super) const KEYS: &[Binding] = keys! {
     "Enter"  "browse"  ""                  "open the namespace in the browser"    Run::View(|it| it.browse_selected());
     "a"      "create"  ""                  "create a namespace"                   Run::Change(dialogs::create_namespace);
     "Ctrl-d" "delete"  "delete namespace"  "delete the namespace and its keys"    Run::Change(dialogs::delete_namespace);
@@ -36,12 +43,15 @@ const COLUMNS: &[Column] = &[
     Column::number("writes/s", 8).spare(2).sorts(),
     Column::number("reads/s", 7).spare(3).sorts(),
     Column::number("default ttl", 11).spare(4).sorts(),
+    Column::number("history", 9).spare(5).sorts(),
 ];
 
 /// The width of the quota bar.
 const BAR: usize = 10;
 
 const INTERVAL: Duration = Duration::from_secs(1);
+
+const HISTORY_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(crate) struct Namespaces {
@@ -50,6 +60,11 @@ pub(crate) struct Namespaces {
     pub(crate) listed: Option<Vec<NamespaceInfo>>,
     error: Option<String>,
     requested: Option<Instant>,
+    /// The oldest date of each history, by namespace.
+    histories: BTreeMap<String, u64>,
+    /// Namespaces that were created up to this revision have no history unless it is in `histories`.
+    described: Option<Revision>,
+    histories_requested: Option<Instant>,
 }
 
 impl Namespaces {
@@ -64,6 +79,47 @@ impl Namespaces {
         }
     }
 
+    /// Reads the namespaces, unless it has just done so.
+    pub(crate) fn read_list(&mut self, shared: &mut Shared) {
+        let monitor = &shared.monitor;
+        if self
+            .requested
+            .is_none_or(|at| monitor.since(at) >= INTERVAL)
+        {
+            self.requested = Some(monitor.now);
+            shared.requests.read(ListNamespaces, |it, result| {
+                let listed = result.map(|listed| with_granted(listed, &it.shared.rights));
+                it.namespaces.on_list(listed);
+            });
+        }
+    }
+
+    /// Records the histories, or that they are unknown. Namespaces after the revision `newest` may be missing.
+    pub(crate) fn on_histories(&mut self, all: Option<Vec<HistoryInfo>>, newest: Revision) {
+        self.described = all.is_some().then_some(newest);
+        let all = all.into_iter().flatten();
+        self.histories = all.map(|it| (it.namespace, it.since_ms)).collect();
+    }
+
+    /// Returns how far back the history of a namespace reaches, in seconds.
+    fn reach(&self, shared: &Shared, it: &NamespaceInfo) -> Option<u64> {
+        let since_ms = self.histories.get(&it.name)?;
+        Some(shared.shown().clock().saturating_sub(*since_ms) / 1000)
+    }
+
+    fn history(&self, shared: &Shared, it: &NamespaceInfo) -> Cell {
+        match self.reach(shared, it) {
+            Some(seconds) => (rounded(Duration::from_secs(seconds)), theme::PLAIN),
+            None if self
+                .described
+                .is_some_and(|newest| it.create_revision <= newest) =>
+            {
+                ("off".to_owned(), theme::DIM)
+            }
+            None => ("-".to_owned(), theme::DIM),
+        }
+    }
+
     pub(crate) fn find(&self, name: &str) -> Option<&NamespaceInfo> {
         self.listed.iter().flatten().find(|it| it.name == name)
     }
@@ -74,21 +130,21 @@ impl View for Namespaces {
         &mut self.table
     }
 
-    fn update(&mut self, context: &mut Context) {
-        let monitor = &context.monitor;
-        if self
-            .requested
-            .is_none_or(|at| monitor.since(at) >= INTERVAL)
-        {
-            self.requested = Some(monitor.now);
-            context
-                .requests
-                .read(ListNamespaces, |it, result| it.namespaces.on_list(result));
+    fn update(&mut self, shared: &mut Shared) {
+        self.read_list(shared);
+        let (monitor, requested) = (&shared.monitor, self.histories_requested);
+        let is_due = requested.is_none_or(|at| monitor.since(at) >= HISTORY_INTERVAL);
+        if let Some(listed) = self.listed.as_ref().filter(|_| is_due) {
+            self.histories_requested = Some(monitor.now);
+            let newest = listed.iter().map(|it| it.create_revision).max();
+            shared.requests.histories(move |it, all| {
+                it.namespaces.on_histories(all.ok(), newest.unwrap_or(0));
+            });
         }
     }
 
-    fn rows(&self, context: &Context) -> Vec<Row> {
-        let traffic = |it: &NamespaceInfo| context.shown().traffic(&it.name);
+    fn rows(&self, shared: &Shared) -> Vec<Row> {
+        let traffic = |it: &NamespaceInfo| shared.shown().traffic(&it.name);
         // Rates are compared by thousandths.
         let rate = |value: f64| (value * 1e3) as u64;
         let listed = self.listed.iter().flatten().enumerate();
@@ -109,6 +165,7 @@ impl View for Namespaces {
                             .map_or(u64::MAX, |ttl| ttl.as_secs()),
                         String::new(),
                     ),
+                    7 => (self.reach(shared, it).unwrap_or(0), String::new()),
                     _ => (0, it.name.clone()),
                 },
                 ..Row::default()
@@ -116,8 +173,8 @@ impl View for Namespaces {
         }))
     }
 
-    fn draw(&mut self, buffer: &mut Buffer, area: Rect, context: &Context) {
-        let rows = self.rows(context);
+    fn draw(&mut self, buffer: &mut Buffer, area: Rect, shared: &Shared) {
+        let rows = self.rows(shared);
         let mut panel = Panel::new("Namespaces");
         if let Some(listed) = &self.listed {
             panel = panel.about(listed.len().to_string());
@@ -142,18 +199,43 @@ impl View for Namespaces {
             return message(buffer, inner, text, details);
         }
         let listed = self.listed.iter().flatten().collect::<Vec<_>>();
-        let cells = |row: &Row| cells(context, listed[row.item]);
+        let histories: Vec<Cell> = listed.iter().map(|it| self.history(shared, it)).collect();
+        let cells = |row: &Row| cells(shared, listed[row.item], histories[row.item].clone());
         self.table.draw(buffer, inner, COLUMNS, &rows, true, cells);
     }
 }
 
-fn cells(context: &Context, it: &NamespaceInfo) -> Vec<Cell> {
+/// Adds the namespaces in which the user may read only a prefix. The cluster does not list them.
+pub(crate) fn with_granted(mut listed: Vec<NamespaceInfo>, rights: &Rights) -> Vec<NamespaceInfo> {
+    for name in rights.scopes().filter_map(Scope::namespace) {
+        if rights.cannot_describe(name) && listed.iter().all(|it| it.name != name) {
+            listed.push(NamespaceInfo {
+                name: name.to_owned(),
+                id: 0,
+                create_revision: 0,
+                keys: 0,
+                bytes: 0,
+                settings: NamespaceSettings::default(),
+            });
+        }
+    }
+    listed
+}
+
+fn cells(shared: &Shared, it: &NamespaceInfo, history: Cell) -> Vec<Cell> {
     let none = || ("-".to_owned(), theme::DIM);
+    if shared.rights.cannot_describe(&it.name) {
+        let prefix = text::escape(shared.rights.prefix(&it.name));
+        let mut cells = vec![none(); COLUMNS.len()];
+        cells[0] = (format!("{}/{prefix}", it.name), theme::PLAIN);
+        return cells;
+    }
     let rate = |value: f64| match text::rate(value) {
+        _ if shared.rights.lacks(&Grant::Monitor) => none(),
         zero if zero == "0" => (zero, theme::DIM),
         rate => (rate, theme::PLAIN),
     };
-    let (writes, reads) = context.shown().traffic(&it.name);
+    let (writes, reads) = shared.shown().traffic(&it.name);
     vec![
         (it.name.clone(), theme::PLAIN),
         (grouped(it.keys), theme::PLAIN),
@@ -164,6 +246,7 @@ fn cells(context: &Context, it: &NamespaceInfo) -> Vec<Cell> {
         it.settings
             .default_ttl
             .map_or_else(none, |ttl| (rounded(ttl), theme::PLAIN)),
+        history,
     ]
 }
 
@@ -187,7 +270,6 @@ fn bar(percent: u64, of: &str) -> Cell {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::types::NamespaceSettings;
 
     #[test]
     fn the_bar_shows_the_quota_that_is_nearest_to_its_limit() {

@@ -1,4 +1,4 @@
-//! Screen 1: members, load, leaders, events. Where lines are few, the events stay longest.
+//! Screen 1: members, load, leaders, events. On a short terminal, the events are hidden last.
 
 use common::types::{NodeId, OperationKind};
 use ratatui::{
@@ -10,9 +10,10 @@ use ratatui::{
 
 use super::{View, members};
 use crate::tui::{
-    Context, dialogs,
+    Shared,
+    bindings::{Binding, Run, keys},
+    dialogs,
     events::{self, Event},
-    keys::{Key, Run, keys},
     monitor::{Monitor, Sample, Survey},
     text::{self, latency},
     theme,
@@ -22,7 +23,7 @@ use crate::tui::{
     },
 };
 
-pub(super) const KEYS: &[Key] = keys! {
+pub(super) const KEYS: &[Binding] = keys! {
     "Enter"  "open"       ""                "show the member in full"       Run::View(|it| it.open_member());
     "T"      "transfer"   ""                "transfer leadership"           Run::Change(dialogs::transfer);
     "a"      "add member" ""                "add a member"                  Run::Change(dialogs::add_member);
@@ -30,7 +31,7 @@ pub(super) const KEYS: &[Key] = keys! {
     "Ctrl-d" "remove"     "remove member"   "remove the member"             Run::Change(dialogs::remove_member);
 };
 
-/// The least width for three charts.
+/// The minimum width for three charts.
 const WIDE: u16 = 100;
 
 #[derive(Default)]
@@ -43,12 +44,12 @@ impl View for Overview {
         &mut self.table
     }
 
-    fn rows(&self, context: &Context) -> Vec<Row> {
-        members::rows(&self.table, context.shown())
+    fn rows(&self, shared: &Shared) -> Vec<Row> {
+        members::rows(&self.table, shared.shown())
     }
 
-    fn draw(&mut self, buffer: &mut Buffer, area: Rect, context: &Context) {
-        let monitor = context.shown();
+    fn draw(&mut self, buffer: &mut Buffer, area: Rect, shared: &Shared) {
+        let monitor = shared.shown();
         let count = monitor
             .survey
             .as_ref()

@@ -10,8 +10,9 @@ use ratatui::{
 
 use super::{View, overview::draw_history};
 use crate::tui::{
-    Context, dialogs,
-    keys::{Key, Run, keys},
+    Shared,
+    bindings::{Binding, Run, keys},
+    dialogs,
     monitor::Monitor,
     text::{self, escape, grouped, pad, size},
     theme,
@@ -21,7 +22,7 @@ use crate::tui::{
     },
 };
 
-pub(super) const KEYS: &[Key] = keys! {
+pub(super) const KEYS: &[Binding] = keys! {
     "Enter" "open key"   ""  "open the key in the browser"   Run::View(|it| it.open_entry());
     "T"     "transfer"   ""  "transfer leadership"           Run::Change(dialogs::transfer);
 };
@@ -55,8 +56,8 @@ impl Raft {
     }
 
     /// Returns namespace and key of the selected entry.
-    pub(crate) fn key(&mut self, context: &Context) -> Option<(String, Bytes)> {
-        let item = self.selected(context)?.item;
+    pub(crate) fn key(&mut self, shared: &Shared) -> Option<(String, Bytes)> {
+        let item = self.selected(shared)?.item;
         let entry = &self.log[item];
         let key = entry.key.clone().unwrap_or_default();
         Some((entry.namespace.clone()?, key))
@@ -72,7 +73,7 @@ impl View for Raft {
         Some(&mut self.elections)
     }
 
-    fn rows(&self, _context: &Context) -> Vec<Row> {
+    fn rows(&self, _shared: &Shared) -> Vec<Row> {
         self.table
             .arrange(self.log.iter().enumerate().map(|(item, entry)| Row {
                 item,
@@ -87,8 +88,8 @@ impl View for Raft {
             }))
     }
 
-    fn draw(&mut self, buffer: &mut Buffer, area: Rect, context: &Context) {
-        let monitor = context.shown();
+    fn draw(&mut self, buffer: &mut Buffer, area: Rect, shared: &Shared) {
+        let monitor = shared.shown();
         let elections = u16::try_from(monitor.elections.len()).unwrap_or(50).min(50) + 3;
         let upper = elections.clamp(7, (area.height / 3).max(7));
         let upper = if area.height < 14 { 0 } else { upper };
@@ -109,7 +110,7 @@ impl View for Raft {
                 draw_history(buffer, right, monitor, panel, |it| it.entries, " entries/s");
             }
         }
-        let rows = self.rows(context);
+        let rows = self.rows(shared);
         let mut panel = Panel::new("Log").about(self.table.filter_text());
         if !self.of.is_empty() {
             panel = panel.about(format!("of {}", self.of));

@@ -8,10 +8,10 @@ use ratatui::{buffer::Buffer, layout::Rect};
 
 use super::View;
 use crate::tui::{
-    Context,
-    keys::{Key, Run, keys},
+    Shared,
+    bindings::{Binding, Run, keys},
     requests::{Task, WatchReport},
-    text::{self, counted, escape, parse_key, size},
+    text::{self, counted, escape, parse_prefix, size},
     theme,
     widgets::{
         Panel, message,
@@ -19,7 +19,7 @@ use crate::tui::{
     },
 };
 
-pub(super) const KEYS: &[Key] = keys! {
+pub(super) const KEYS: &[Binding] = keys! {
     "Enter"  "open key"  ""            "open the key in the browser"   Run::View(|it| it.open_change());
     "Y"      ""          "copy value"  "copy the value"                Run::View(|it| it.copy_value());
 };
@@ -39,7 +39,7 @@ const KEPT: usize = 1000;
 #[derive(Default)]
 pub(crate) struct Watch {
     pub(crate) namespace: Option<String>,
-    prefix: Bytes,
+    pub(crate) prefix: Bytes,
     table: Table,
     /// The newest first.
     changes: VecDeque<Event>,
@@ -54,16 +54,15 @@ pub(crate) struct Watch {
 impl Watch {
     /// Watches the keys of a namespace from now on. The prefix is written with escapes.
     pub(crate) fn open(&mut self, namespace: String, prefix: &str) {
-        let typed = || Bytes::copy_from_slice(prefix.as_bytes());
         *self = Self {
             namespace: Some(namespace),
-            prefix: parse_key(prefix).unwrap_or_else(|_| typed()),
+            prefix: parse_prefix(prefix),
             ..Self::default()
         };
         self.table.follows = true;
     }
 
-    pub(crate) fn on_report(&mut self, id: u64, report: WatchReport, context: &mut Context) {
+    pub(crate) fn on_report(&mut self, id: u64, report: WatchReport, shared: &mut Shared) {
         if self.watch.as_ref().is_none_or(|watch| watch.id != id) {
             return;
         }
@@ -83,14 +82,14 @@ impl Watch {
             }
             WatchReport::Lost => {
                 (self.watch, self.next) = (None, None);
-                context.show_error("some changes were compacted; the watch continues from now");
+                shared.show_error("some changes were compacted; the watch continues from now");
             }
         }
     }
 
     /// Returns the key of the selected change.
-    pub(crate) fn key(&mut self, context: &Context) -> Option<Bytes> {
-        let item = self.selected(context)?.item;
+    pub(crate) fn key(&mut self, shared: &Shared) -> Option<Bytes> {
+        let item = self.selected(shared)?.item;
         Some(self.changes[item].key.clone())
     }
 }
@@ -104,13 +103,13 @@ impl View for Watch {
         (self.watch, self.state) = (None, None);
     }
 
-    fn update(&mut self, context: &mut Context) {
+    fn update(&mut self, shared: &mut Shared) {
         if let (Some(namespace), None) = (&self.namespace, &self.watch) {
-            self.watch = Some(context.requests.watch(namespace, &self.prefix, self.next));
+            self.watch = Some(shared.requests.watch(namespace, &self.prefix, self.next));
         }
     }
 
-    fn rows(&self, _context: &Context) -> Vec<Row> {
+    fn rows(&self, _shared: &Shared) -> Vec<Row> {
         self.table
             .arrange(self.changes.iter().enumerate().map(|(item, event)| {
                 Row {
@@ -125,7 +124,7 @@ impl View for Watch {
             }))
     }
 
-    fn draw(&mut self, buffer: &mut Buffer, area: Rect, context: &Context) {
+    fn draw(&mut self, buffer: &mut Buffer, area: Rect, shared: &Shared) {
         let mut panel = Panel::new("Watch").about(self.namespace.clone().unwrap_or_default());
         if !self.prefix.is_empty() {
             panel = panel.about(format!("prefix \"{}\"", text::key(&self.prefix, 40)));
@@ -133,14 +132,14 @@ impl View for Watch {
         panel = panel.about(self.table.filter_text());
         let live = format!("live, {}", counted(self.count, "change"));
         let (state, style) = match &self.state {
-            _ if context.frozen.is_some() => ("frozen", theme::WARNING),
+            _ if shared.frozen.is_some() => ("frozen", theme::WARNING),
             Some(Ok(())) => (&*live, theme::GOOD),
             Some(Err(reason)) => (&**reason, theme::WARNING),
             None => ("", theme::PLAIN),
         };
         let panel = panel.right(text::cut(state, usize::from(area.width / 2)), style);
         let inner = panel.draw(buffer, area);
-        let rows = self.rows(context);
+        let rows = self.rows(shared);
         if rows.is_empty() {
             let (text, details) = match &self.namespace {
                 _ if !self.changes.is_empty() => ("No change matches.", "Esc removes the filter."),
@@ -158,7 +157,8 @@ impl View for Watch {
     }
 }
 
-fn cells(event: &Event, width: usize) -> Vec<Cell> {
+/// Returns the kind of a change, with a sign.
+pub(super) fn kind(event: &Event) -> Cell {
     let (kind, style) = match event.kind {
         EventKind::Put if event.version == 1 => ("+ put", theme::GOOD),
         EventKind::Put => ("~ put", theme::PLAIN),
@@ -168,6 +168,10 @@ fn cells(event: &Event, width: usize) -> Vec<Cell> {
         EventKind::Expire => ("- expire", theme::DIM),
         EventKind::NamespaceDeleted => ("✗ deleted", theme::BAD),
     };
+    (kind.to_owned(), style)
+}
+
+fn cells(event: &Event, width: usize) -> Vec<Cell> {
     let put = |text: String| match event.kind {
         EventKind::Put | EventKind::Change => (text, theme::PLAIN),
         _ => ("-".to_owned(), theme::DIM),
@@ -178,7 +182,7 @@ fn cells(event: &Event, width: usize) -> Vec<Cell> {
     };
     vec![
         (text::clock(event.at_ms, event.at_ms), theme::DIM),
-        (kind.to_owned(), style),
+        kind(event),
         (event.revision.to_string(), theme::PLAIN),
         put(event.version.to_string()),
         put(size(event.size)),

@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use common::{
     transport::{read_postcard, write_postcard},
-    types::MAX_TTL,
+    types::{HistoryInfo, HistoryPage, MAX_TTL, PastChange, UndoReply},
 };
 use fuzzing::{Answer, Target};
 use serde::{Deserialize, Serialize};
@@ -42,6 +42,13 @@ fn typed(input: &[u8]) -> Answer {
         it.browse(entries(1039..1060), b"{\"uid\": 1}");
         for (number, character) in String::from_utf8_lossy(input).chars().take(300).enumerate() {
             it.dashboard.event(Event::Key(key(character)));
+            // Replies fill the history and the dialog for an undo, if they are open.
+            if "hHDuU".contains(character) {
+                it.wait(0);
+                it.changes(Ok(history::page((990..999).map(history::change).collect())));
+                it.past_values(Some(history::with_values(history::change(990), "a", "b")));
+                it.planned(Ok(history::plan()));
+            }
             if number % 32 == 31 {
                 it.wait(100);
                 it.frame((80, 24));
@@ -70,12 +77,14 @@ fn keys() {
         ":ns sess\r/user:\rnN",
         ":put user:1 x\r\x1b?jjk\x1b123456\tjkG",
         "5\tvvv\x1d\x1dy\x1bs\x1fs",
+        "hjv\rjj\x1bYu\t\r\x1b\x1bU",
+        "DGh/user:\rHjU\x1b ",
     ];
     let samples = samples.map(|text| text.as_bytes().to_vec());
     target("keys").samples(samples).rounds(1_000).run(typed);
 }
 
-/// What members may reply.
+/// A reply of a member.
 #[derive(Serialize, Deserialize)]
 enum Reported {
     Looked(Box<(MemberStatus, Activity)>),
@@ -89,6 +98,9 @@ enum Reported {
     Counted(u64, u64),
     Value(Option<Entry>),
     Changes(bool, Vec<common::types::Event>),
+    Histories(Vec<HistoryInfo>),
+    History(HistoryPage, Option<PastChange>),
+    Plan(UndoReply),
 }
 
 fn told(input: &[u8]) -> Answer {
@@ -118,6 +130,20 @@ fn told(input: &[u8]) -> Answer {
                 Reported::Changes(_, events) => it.reply(|it, id| {
                     it.on_report(id, WatchReport::Changes(events.clone(), None));
                 }),
+                Reported::Histories(all) => it.dashboard.namespaces.on_histories(Some(all), 12),
+                Reported::History(page, values) => {
+                    it.press("5H");
+                    it.changes(Ok(page));
+                    it.past_values(values);
+                    it.frame((120, 35));
+                    it.press("5");
+                }
+                Reported::Plan(plan) => {
+                    it.press("5U");
+                    it.planned(Ok(plan));
+                    it.frame((50, 12));
+                    it.press("<Esc>");
+                }
             }
             it.wait(700);
         }
@@ -131,7 +157,7 @@ fn told(input: &[u8]) -> Answer {
         }
         Ok(format!(
             "{:?}",
-            it.dashboard.context.monitor.survey.is_some()
+            it.dashboard.shared.monitor.survey.is_some()
         ))
     })
 }
@@ -159,7 +185,15 @@ fn answers() {
         ],
         vec![
             Reported::Namespaces(namespaces()),
+            Reported::Histories(history::histories()),
             looked(statuses().remove(0)),
+        ],
+        vec![
+            Reported::History(
+                history::page(vec![history::change(9)]),
+                Some(history::with_values(history::change(9), "[1]", "[2]")),
+            ),
+            Reported::Plan(history::plan()),
         ],
     ];
     let encoded = samples.map(|told| {

@@ -14,7 +14,7 @@ use crate::tui::{
     theme,
 };
 
-/// The least and the greatest width.
+/// The minimum and maximum width.
 const WIDTH: (usize, usize) = (60, 78);
 
 /// A field to fill in.
@@ -39,7 +39,7 @@ pub(crate) enum Decision {
 pub(crate) struct Dialog {
     pub(crate) title: String,
     pub(crate) fields: Vec<Field>,
-    /// The label of the button that confirms.
+    /// The label of the button that confirms. Empty if there is none.
     pub(crate) confirm: &'static str,
     /// The message after a cancellation.
     pub(crate) cancelled: &'static str,
@@ -65,9 +65,21 @@ impl Dialog {
         }
     }
 
+    /// Returns a dialog that can only be closed.
+    pub(crate) fn informing(title: String) -> Self {
+        Self::new(title, "", Vec::new())
+    }
+
+    /// Returns whether the dialog can only be closed.
+    pub(crate) fn only_informs(&self) -> bool {
+        self.confirm.is_empty()
+    }
+
     /// Returns the text of a field.
     pub(crate) fn text(&self, field: usize) -> &str {
-        self.fields.get(field).map_or("", |field| &field.input.text)
+        self.fields
+            .get(field)
+            .map_or("", |field| field.input.text())
     }
 
     /// Applies a key.
@@ -75,7 +87,8 @@ impl Dialog {
         let (fields, count) = (self.fields.len(), self.fields.len() + 2);
         match key.code {
             KeyCode::Esc => return Some(Decision::Cancel),
-            _ if self.working => {}
+            KeyCode::Enter if self.only_informs() => return Some(Decision::Cancel),
+            _ if self.working || self.only_informs() => {}
             KeyCode::Tab | KeyCode::Down => self.focus = (self.focus + 1) % count,
             KeyCode::BackTab | KeyCode::Up => self.focus = (self.focus + count - 1) % count,
             KeyCode::Left | KeyCode::Right if self.focus >= fields => {
@@ -122,7 +135,7 @@ impl Dialog {
             field
                 .expected
                 .as_ref()
-                .is_some_and(|it| *it != field.input.text)
+                .is_some_and(|it| it != field.input.text())
         };
         if let Some(at) = self.fields.iter().position(wrong) {
             let expected = self.fields[at].expected.as_deref().unwrap_or_default();
@@ -222,7 +235,13 @@ impl Dialog {
             put(buffer, row, 0, Span::styled("working…", theme::DIM));
         }
         let mut right = row.right();
-        for (at, label) in [self.confirm, "Cancel"].into_iter().enumerate() {
+        let cancel = if self.only_informs() {
+            "Close"
+        } else {
+            "Cancel"
+        };
+        let labels = [self.confirm, cancel].into_iter().enumerate();
+        for (at, label) in labels.filter(|(_, label)| !label.is_empty()) {
             let focused = self.focus == self.fields.len() + 1 - at && !self.working;
             let (text, style) = match focused {
                 true => (format!("[ {label} ]"), theme::CURSOR.patch(theme::BOLD)),

@@ -1,4 +1,7 @@
 //! A line of text that is being typed.
+//!
+//! `tui-input` keeps the text, and moves, deletes and scrolls by graphemes. This module chooses the keys,
+//! keeps control characters out, and draws.
 
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use ratatui::{
@@ -8,86 +11,83 @@ use ratatui::{
     text::Span,
     widgets::{Clear, Widget},
 };
+use tui_input::InputRequest;
 use unicode_segmentation::UnicodeSegmentation;
 
 use super::put;
 use crate::tui::{text::width, theme};
 
 /// The text and the cursor.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Input {
-    pub(crate) text: String,
-    /// In bytes, at the boundary of a character.
-    cursor: usize,
-}
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Input(tui_input::Input);
 
 impl Input {
-    /// Returns this text with the cursor behind it.
+    /// Creates an input with the cursor at the end of the text.
     pub(crate) fn new(text: impl Into<String>) -> Self {
-        let text = text.into();
-        Self {
-            cursor: text.len(),
-            text,
-        }
+        Self(tui_input::Input::new(text.into()))
     }
 
-    /// Applies a key, as shells do. Returns whether the key has a meaning.
-    pub(crate) fn key(&mut self, key: &KeyEvent) -> bool {
-        let (text, cursor) = (self.text.len(), self.cursor);
+    pub(crate) fn text(&self) -> &str {
+        self.0.value()
+    }
+
+    /// Applies a key, as shells do.
+    pub(crate) fn key(&mut self, key: &KeyEvent) {
         let control = key.modifiers == KeyModifiers::CONTROL;
-        match key.code {
-            KeyCode::Char('a') if control => self.cursor = 0,
-            KeyCode::Char('e') if control => self.cursor = text,
-            KeyCode::Char('u') if control => self.cut(0, cursor),
-            KeyCode::Char('k') if control => self.cut(cursor, text),
-            KeyCode::Char('w') if control => self.cut(self.word(), cursor),
-            KeyCode::Char('h') if control => self.cut(self.previous(), cursor),
+        let request = match key.code {
+            KeyCode::Char('a') if control => InputRequest::GoToStart,
+            KeyCode::Char('e') if control => InputRequest::GoToEnd,
+            KeyCode::Char('u') if control => InputRequest::DeleteFromStart,
+            KeyCode::Char('k') if control => InputRequest::DeleteTillEnd,
+            KeyCode::Char('h') if control => InputRequest::DeletePrevChar,
+            KeyCode::Char('w') if control => return self.delete_word(),
             KeyCode::Char(character) if KeyModifiers::SHIFT.contains(key.modifiers) => {
-                self.insert(character.encode_utf8(&mut [0; 4]));
+                return self.insert(character.encode_utf8(&mut [0; 4]));
             }
-            KeyCode::Left => self.cursor = self.previous(),
-            KeyCode::Right => self.cursor = self.next(),
-            KeyCode::Home => self.cursor = 0,
-            KeyCode::End => self.cursor = text,
-            KeyCode::Backspace => self.cut(self.previous(), cursor),
-            KeyCode::Delete => self.cut(cursor, self.next()),
-            _ => return false,
-        }
-        true
+            KeyCode::Left => InputRequest::GoToPrevChar,
+            KeyCode::Right => InputRequest::GoToNextChar,
+            KeyCode::Home => InputRequest::GoToStart,
+            KeyCode::End => InputRequest::GoToEnd,
+            KeyCode::Backspace => InputRequest::DeletePrevChar,
+            KeyCode::Delete => InputRequest::DeleteNextChar,
+            _ => return,
+        };
+        self.0.handle(request);
     }
 
     /// Inserts text as one line: control characters become spaces.
     pub(crate) fn insert(&mut self, text: &str) {
         let text = text.trim_end_matches(['\r', '\n']);
-        let text = text.replace(char::is_control, " ");
-        self.text.insert_str(self.cursor, &text);
-        self.cursor += text.len();
-        // The text may have joined the character behind it, as an accent does.
-        let mut starts = self.text.grapheme_indices(true).map(|(at, _)| at);
-        let next = starts.find(|at| *at >= self.cursor);
-        self.cursor = next.unwrap_or(self.text.len());
+        let (before, after) = self.halves();
+        // `InsertChar` scans the whole line, which is too slow for each character of a large paste.
+        *self = Self::joined(
+            before.to_owned() + &text.replace(char::is_control, " "),
+            after,
+        );
     }
 
-    fn cut(&mut self, from: usize, to: usize) {
-        self.text.replace_range(from..to, "");
-        self.cursor = from;
+    /// Deletes back to a space. `DeletePrevWord` would stop at the punctuation in a key.
+    fn delete_word(&mut self) {
+        let (before, after) = self.halves();
+        let kept = before
+            .trim_end()
+            .trim_end_matches(|it: char| !it.is_whitespace());
+        *self = Self::joined(kept.to_owned(), after);
     }
 
-    fn previous(&self) -> usize {
-        let last = self.text[..self.cursor].graphemes(true).next_back();
-        self.cursor - last.map_or(0, str::len)
+    /// Returns the text before and after the cursor.
+    fn halves(&self) -> (&str, &str) {
+        let before = self.text().chars().take(self.0.cursor());
+        self.text().split_at(before.map(char::len_utf8).sum())
     }
 
-    fn next(&self) -> usize {
-        let next = self.text[self.cursor..].graphemes(true).next();
-        self.cursor + next.map_or(0, str::len)
-    }
-
-    /// Returns where the word before the cursor begins.
-    fn word(&self) -> usize {
-        let head = self.text[..self.cursor].trim_end();
-        let space = head.char_indices().rfind(|(_, it)| it.is_whitespace());
-        space.map_or(0, |(at, space)| at + space.len_utf8())
+    /// Joins two texts, with the cursor between them. If a grapheme spans both, the cursor follows it.
+    fn joined(before: String, after: &str) -> Self {
+        let seam = before.len();
+        let text = before + after;
+        let graphemes = text.grapheme_indices(true).take_while(|(at, _)| *at < seam);
+        let cursor = graphemes.map(|(_, it)| it.chars().count()).sum();
+        Self(tui_input::Input::new(text).with_cursor(cursor))
     }
 
     /// Draws a mark and the text in the last row of an area.
@@ -105,14 +105,15 @@ impl Input {
     /// Draws the part around the cursor that fits. The terminal's own cursor stays hidden.
     pub(crate) fn draw(&self, buffer: &mut Buffer, area: Rect, focused: bool, style: Style) {
         buffer.set_style(area, style);
-        let (before, after) = self.text.split_at(self.cursor);
-        let mut start = 0;
-        let mut characters = before.graphemes(true);
-        while width(&before[start..]) >= usize::from(area.width.max(1)) {
-            start += characters.next().map_or(1, str::len);
-        }
         let cells = usize::from(area.width);
-        let (x, _) = buffer.set_stringn(area.x, area.y, &before[start..], cells, style);
+        let (mut before, after) = self.halves();
+        // The cursor needs the last cell.
+        let mut hidden = self.0.visual_scroll(cells.saturating_sub(1));
+        while let Some(first) = before.graphemes(true).next().filter(|_| hidden > 0) {
+            hidden = hidden.saturating_sub(width(first));
+            before = &before[first.len()..];
+        }
+        let (x, _) = buffer.set_stringn(area.x, area.y, before, cells, style);
         buffer.set_stringn(x, area.y, after, usize::from(area.right() - x), style);
         if focused && x < area.right() {
             buffer.set_style(Rect::new(x, area.y, 1, 1), theme::CURSOR);
@@ -125,12 +126,12 @@ mod tests {
     use super::*;
 
     fn press(input: &mut Input, code: KeyCode) {
-        assert!(input.key(&KeyEvent::new(code, KeyModifiers::NONE)));
+        input.key(&KeyEvent::new(code, KeyModifiers::NONE));
     }
 
     fn control(input: &mut Input, character: char) {
         let key = KeyEvent::new(KeyCode::Char(character), KeyModifiers::CONTROL);
-        assert!(input.key(&key));
+        input.key(&key);
     }
 
     #[test]
@@ -140,27 +141,31 @@ mod tests {
         let mut input = Input::new(format!("e\u{301}日{family}"));
         press(&mut input, KeyCode::Left);
         press(&mut input, KeyCode::Backspace);
-        assert_eq!(input.text, format!("e\u{301}{family}"));
+        assert_eq!(input.text(), format!("e\u{301}{family}"));
         press(&mut input, KeyCode::Delete);
-        assert_eq!(input, Input::new("e\u{301}"));
+        assert_eq!(input.halves(), ("e\u{301}", ""));
         let mut joined = Input::new("ex");
         press(&mut joined, KeyCode::Left);
         press(&mut joined, KeyCode::Char('\u{301}'));
-        assert_eq!((joined.text.as_str(), joined.cursor), ("e\u{301}x", 3));
+        assert_eq!(joined.halves(), ("e\u{301}", "x"));
+        let mut accent = Input::new("\u{301}x");
+        press(&mut accent, KeyCode::Home);
+        press(&mut accent, KeyCode::Char('e'));
+        assert_eq!(accent.halves(), ("e\u{301}", "x"));
     }
 
     #[test]
     fn words_and_halves_are_cut_as_in_a_shell() {
-        let mut input = Input::new("watch default  user:");
+        let mut input = Input::new("watch default  user/1");
         control(&mut input, 'w');
         control(&mut input, 'w');
-        assert_eq!(input.text, "watch ");
+        assert_eq!(input.text(), "watch ");
         input = Input::new("abcd");
         press(&mut input, KeyCode::Left);
         control(&mut input, 'k');
         press(&mut input, KeyCode::Left);
         control(&mut input, 'u');
-        assert_eq!(input.text, "c");
+        assert_eq!(input.text(), "c");
     }
 
     #[test]
@@ -168,7 +173,7 @@ mod tests {
         let mut input = Input::new("[]");
         press(&mut input, KeyCode::Left);
         input.insert("a\r\n2\x1b[0m\n");
-        assert_eq!(input.text, "[a  2 [0m]");
+        assert_eq!(input.text(), "[a  2 [0m]");
     }
 
     #[test]

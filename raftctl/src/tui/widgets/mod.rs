@@ -8,7 +8,7 @@ pub(crate) mod value;
 
 use ratatui::{
     buffer::Buffer,
-    layout::{Margin, Position, Rect},
+    layout::{Constraint, Layout, Margin, Position, Rect},
     style::Style,
     text::{Line, Span},
     widgets::{Block, Clear, Widget},
@@ -204,6 +204,21 @@ impl Pane {
     /// Returns whether this position of the terminal is inside.
     pub(crate) fn contains(&self, position: Position) -> bool {
         self.area.contains(position)
+    }
+
+    /// Divides an area between a table and the pane. A small area shows only the one with the focus.
+    pub(crate) fn split(&self, area: Rect) -> (Option<Rect>, Option<Rect>) {
+        let layout = match (area.width, area.height) {
+            (100.., _) => Layout::horizontal([57, 43].map(Constraint::Fill)),
+            (_, 16..) if self.focused => {
+                Layout::vertical([Constraint::Length(8), Constraint::Fill(1)])
+            }
+            (_, 16..) => Layout::vertical([55, 45].map(Constraint::Fill)),
+            _ if self.focused => return (None, Some(area)),
+            _ => return (Some(area), None),
+        };
+        let [table, pane] = layout.areas(area);
+        (Some(table), Some(pane))
     }
 
     /// Draws the lines in a panel.

@@ -14,13 +14,13 @@ use ratatui::{
 use super::put;
 use crate::tui::{text::width, theme};
 
-/// The least space between two columns. It may double.
+/// The minimum space between two columns. It may double.
 const GAP: u16 = 2;
 
 /// A column of a table.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Column {
-    title: &'static str,
+    pub(crate) title: &'static str,
     width: u16,
     right: bool,
     grows: bool,
@@ -49,13 +49,13 @@ impl Column {
         column
     }
 
-    /// Lets the column be left out where room is short.
+    /// Allows omitting the column on a narrow terminal.
     pub(crate) const fn spare(mut self, spare: u8) -> Self {
         self.spare = spare;
         self
     }
 
-    /// Gives the column the room that others leave.
+    /// Gives the column the remaining width.
     pub(crate) const fn grows(mut self) -> Self {
         self.grows = true;
         self
@@ -134,6 +134,11 @@ impl Table {
         if !text.is_empty() {
             text.clone_into(&mut self.searched);
         }
+    }
+
+    /// Returns whether a filter or a search needs the texts of the rows.
+    pub(crate) fn is_searched(&self) -> bool {
+        !self.searched.is_empty()
     }
 
     /// Returns the filter for the title of the panel.

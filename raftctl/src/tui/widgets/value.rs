@@ -3,12 +3,19 @@
 use std::fmt::Write as _;
 
 use common::HyperLogLog;
+use ratatui::text::Span;
 use serde::de::IgnoredAny;
 
-use crate::tui::text::{escape_for_terminal, grouped, width};
+use crate::tui::{
+    text::{escape_for_terminal, grouped, width},
+    theme,
+};
 
 /// JSON that is nested deeper is shown as text.
 const MAX_DEPTH: usize = 64;
+
+/// Larger values are compared as they are, because formatting them would delay a frame.
+const MAX_FORMATTED: usize = 256 * 1024;
 
 /// The distance of tab stops.
 const TAB: usize = 4;
@@ -24,7 +31,7 @@ pub(crate) enum Form {
 }
 
 impl Form {
-    pub(crate) const ALL: [(Self, &'static str); 3] = [
+    const ALL: [(Self, &'static str); 3] = [
         (Self::Text, "text"),
         (Self::Json, "JSON"),
         (Self::Hex, "hex"),
@@ -36,6 +43,25 @@ impl Form {
             Self::Text => Self::Json,
             Self::Json => Self::Hex,
             Self::Hex => Self::Text,
+        }
+    }
+
+    /// Returns the names of all forms, with this one marked.
+    pub(crate) fn tabs(self) -> Vec<Span<'static>> {
+        let tab = |(form, name)| match form == self {
+            true => Span::styled(format!("[{name}] "), theme::BOLD),
+            false => Span::styled(format!(" {name}  "), theme::DIM),
+        };
+        Self::ALL.map(tab).into()
+    }
+
+    /// Returns a value in this form for a comparison, or `None` if it stays as it is.
+    pub(crate) fn format(self, value: &[u8]) -> Option<Vec<u8>> {
+        match self {
+            _ if value.len() > MAX_FORMATTED => None,
+            Self::Text => None,
+            Self::Json => json(value),
+            Self::Hex => Some(hex(value).join("\n").into_bytes()),
         }
     }
 
@@ -65,7 +91,7 @@ fn text(value: &[u8]) -> Vec<String> {
     lines.map(expand_tabs).collect()
 }
 
-fn expand_tabs(line: &str) -> String {
+pub(crate) fn expand_tabs(line: &str) -> String {
     let mut parts = line.split('\t');
     let mut text = parts.next().unwrap_or_default().to_owned();
     for part in parts {

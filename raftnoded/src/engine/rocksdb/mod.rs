@@ -47,7 +47,7 @@ use super::{
     Aborted, Engine, EngineError, Reader, Record, ReplaceError, Scan, Slice, View, Writes,
     is_empty_range,
 };
-use crate::files::Files;
+use crate::process::open_files::Files;
 use directory::Directory;
 use handle::{Handle, Pinned, Rows};
 

@@ -9,7 +9,7 @@ use super::{
 use crate::{
     raft::types::{MemberId, Vote},
     state_machine::Upkeep,
-    wal::{Position, RecordRef},
+    wal::{RecordPosition, RecordRef},
 };
 
 /// The size of a record before its payload: kind, length of the payload, term and index.
@@ -81,7 +81,7 @@ fn replay(input: &[u8]) -> Answer {
     let mut index = Index::default();
     let mut number = 0;
     for (at, found) in (1..).zip(records(input)) {
-        let position = Position::from_u64(((at / 4) << 32) | (4096 + at % 4 * 64));
+        let position = RecordPosition::from_u64(((at / 4) << 32) | (4096 + at % 4 * 64));
         index.replay(position, &found)?;
         number += 1;
     }

@@ -11,7 +11,7 @@ use super::super::{
     codec::{self, kind},
     types::{LogId, MemberId, Vote, log_id},
 };
-use crate::wal::{Position, RecordRef};
+use crate::wal::{RecordPosition, RecordRef};
 
 /// The kinds of records that are no entries; see [`kind`] for those.
 pub(in crate::raft) mod record {
@@ -33,7 +33,7 @@ pub(super) struct Index {
     pub(super) purged: Option<LogId>,
     /// The index of the first entry, or of the next one if there is none.
     first: u64,
-    /// The packed [`Position`]s of the entries: 8 bytes each, because there are millions.
+    /// The packed [`RecordPosition`]s of the entries: 8 bytes each, because there are millions.
     positions: VecDeque<u64>,
     /// The first index of each term. The first term covers `first`.
     terms: VecDeque<(u64, u64)>,
@@ -69,22 +69,22 @@ impl Index {
             .map(|(_, term)| log_id(*term, index))
     }
 
-    pub(super) fn position(&self, index: u64) -> Option<Position> {
+    pub(super) fn position(&self, index: u64) -> Option<RecordPosition> {
         let offset = index.checked_sub(self.first)?;
         self.positions
             .get(usize::try_from(offset).ok()?)
-            .map(|packed| Position::from_u64(*packed))
+            .map(|packed| RecordPosition::from_u64(*packed))
     }
 
     /// Returns the first index at or after a position.
-    pub(super) fn index_at(&self, position: Position) -> u64 {
+    pub(super) fn index_at(&self, position: RecordPosition) -> u64 {
         let before = self
             .positions
             .partition_point(|packed| *packed < position.to_u64());
         self.first + before as u64
     }
 
-    pub(super) fn push(&mut self, id: LogId, position: Position) {
+    pub(super) fn push(&mut self, id: LogId, position: RecordPosition) {
         let index = id.index();
         let term = id.committed_leader_id().term;
         if self.positions.is_empty() {
@@ -148,7 +148,7 @@ impl Index {
     /// ones.
     pub(super) fn replay(
         &mut self,
-        position: Position,
+        position: RecordPosition,
         found: &RecordRef<'_>,
     ) -> Result<(), String> {
         let payload = found.payload;
@@ -208,8 +208,8 @@ impl Index {
 mod tests {
     use super::*;
 
-    fn at(segment: u32, offset: u32) -> Position {
-        Position::from_u64(u64::from(segment) << 32 | u64::from(offset))
+    fn at(segment: u32, offset: u32) -> RecordPosition {
+        RecordPosition::from_u64(u64::from(segment) << 32 | u64::from(offset))
     }
 
     fn filled(terms: &[u64]) -> Index {

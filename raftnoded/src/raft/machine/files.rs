@@ -15,7 +15,7 @@ use tempfile::{NamedTempFile, TempPath};
 
 use crate::{
     engine::{Engine, View},
-    failure::{DATA, Failure},
+    process::failure::{DATA, Failure},
     state_machine::{self, FormatError, SnapshotError, SnapshotWriter},
     wal::REPLACE,
 };
@@ -28,8 +28,7 @@ pub(super) const READ_BUFFER: usize = 1 << 20;
 #[derive(Clone, Debug)]
 pub struct SnapshotFiles {
     directory: PathBuf,
-    /// The first index after the current file. A snapshot may be written while a newer one is
-    /// installed, and must not replace it.
+    /// The first index after the current file. An older snapshot must not replace it.
     current: Arc<Mutex<u64>>,
 }
 
@@ -175,7 +174,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let files = SnapshotFiles::open(directory.path().to_owned()).unwrap();
         files.save(applied(20).snapshot(), 7, 21).unwrap();
-        assert!(files.load(&Memory::new(), 8).is_err());
+        let error = files.load(&Memory::new(), 8).unwrap_err().to_string();
+        assert!(error.contains("belongs to cluster"), "{error}");
         let path = directory.path().join(CURRENT);
         let mut bytes = fs::read(&path).unwrap();
         let middle = bytes.len() / 2;

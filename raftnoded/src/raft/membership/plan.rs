@@ -32,7 +32,7 @@ pub(super) struct ClusterView {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum MembershipStep {
     /// Leaves the joint configuration. Members that lose their vote stay as learners if `stay`.
     Finish { stay: bool },
     /// Makes a learner a voter.
@@ -74,7 +74,7 @@ impl ClusterView {
     }
 
     /// Returns the next step, unless there is none or it must wait.
-    pub(super) fn next(&self) -> Option<Step> {
+    pub(super) fn next(&self) -> Option<MembershipStep> {
         if self.configs.len() > 1 {
             let leaving = self.leaving();
             let is_learner = |id| {
@@ -83,7 +83,7 @@ impl ClusterView {
                     .is_some_and(|it| it.target == TargetRole::Learner)
             };
             let stay = !leaving.is_empty() && leaving.iter().all(is_learner);
-            return Some(Step::Finish { stay });
+            return Some(MembershipStep::Finish { stay });
         }
         let voters = self.voters();
         self.members.iter().find_map(|(&id, info)| {
@@ -94,13 +94,13 @@ impl ClusterView {
                         return None;
                     }
                     after.insert(id);
-                    Step::Promote { id }
+                    MembershipStep::Promote { id }
                 }
                 TargetRole::Replacement { of } if self.members.contains_key(&of) => {
                     after.remove(&of);
                     match of == self.me {
-                        true => Step::HandOver,
-                        false => Step::Replace { of, by: id },
+                        true => MembershipStep::HandOver,
+                        false => MembershipStep::Replace { of, by: id },
                     }
                 }
                 _ => return None,
@@ -117,11 +117,11 @@ mod tests {
     use super::*;
 
     /// Applies a step. If the leader dies in the middle, a joint configuration remains.
-    fn apply(situation: &mut ClusterView, step: &Step, die_in_the_middle: bool) {
+    fn apply(situation: &mut ClusterView, step: &MembershipStep, die_in_the_middle: bool) {
         let before = situation.voters();
         let mut after = before.clone();
         match step {
-            Step::Finish { stay } => {
+            MembershipStep::Finish { stay } => {
                 for id in situation.leaving() {
                     if !stay {
                         situation.members.remove(&id);
@@ -130,10 +130,10 @@ mod tests {
                 situation.configs = vec![after];
                 return;
             }
-            Step::Promote { id } => {
+            MembershipStep::Promote { id } => {
                 after.insert(*id);
             }
-            Step::Replace { of, by } => {
+            MembershipStep::Replace { of, by } => {
                 after.remove(of);
                 situation.members.get_mut(by).unwrap().target = TargetRole::Voter;
                 if !before.contains(of) {
@@ -141,7 +141,7 @@ mod tests {
                     return;
                 }
             }
-            Step::HandOver => {
+            MembershipStep::HandOver => {
                 let mut others = before.intersection(&situation.alive);
                 let other = others.find(|id| **id != situation.me);
                 situation.me = *other.expect("another member can lead");
@@ -257,7 +257,7 @@ mod tests {
     }
 
     /// The steps until there is nothing left to do.
-    fn steps(mut situation: ClusterView) -> Vec<Step> {
+    fn steps(mut situation: ClusterView) -> Vec<MembershipStep> {
         let mut steps = Vec::new();
         while let Some(step) = situation.next() {
             apply(&mut situation, &step, false);
@@ -269,7 +269,7 @@ mod tests {
     #[test]
     fn a_learner_is_promoted_when_it_has_caught_up_and_a_majority_acknowledges() {
         let mut situation = three(TargetRole::Voter);
-        let promote = Some(Step::Promote { id: 4 });
+        let promote = Some(MembershipStep::Promote { id: 4 });
         assert_eq!(situation.next(), promote);
         situation.acknowledging.remove(&3);
         assert_eq!(situation.next(), promote, "three of four");
@@ -286,16 +286,22 @@ mod tests {
         let mut situation = three(TargetRole::Replacement { of: 3 });
         situation.alive.remove(&3);
         situation.acknowledging.remove(&3);
-        let expected = [Step::Promote { id: 4 }, Step::Replace { of: 3, by: 4 }];
+        let expected = [
+            MembershipStep::Promote { id: 4 },
+            MembershipStep::Replace { of: 3, by: 4 },
+        ];
         assert_eq!(steps(situation), expected);
     }
 
     #[test]
     fn a_leader_hands_over_before_it_is_replaced() {
-        let promote = |id| Step::Promote { id };
-        let replace = |by| Step::Replace { of: 1, by };
+        let promote = |id| MembershipStep::Promote { id };
+        let replace = |by| MembershipStep::Replace { of: 1, by };
         let situation = three(TargetRole::Replacement { of: 1 });
-        assert_eq!(steps(situation), [promote(4), Step::HandOver, replace(4)]);
+        assert_eq!(
+            steps(situation),
+            [promote(4), MembershipStep::HandOver, replace(4)]
+        );
         let alone = ClusterView {
             version: None,
             me: 1,
@@ -308,6 +314,9 @@ mod tests {
             caught_up: BTreeSet::from([2]),
             acknowledging: BTreeSet::from([1, 2]),
         };
-        assert_eq!(steps(alone), [promote(2), Step::HandOver, replace(2)]);
+        assert_eq!(
+            steps(alone),
+            [promote(2), MembershipStep::HandOver, replace(2)]
+        );
     }
 }

@@ -14,12 +14,14 @@ use openraft::ChangeMembers;
 
 use super::{ANSWER_TIMEOUT, invalid, removal, set, unknown};
 use crate::{
-    keys::Keys,
     raft::{
         Consensus, ReadError,
-        protocol::{AddressUpdate, Expected, JoinRequest, NodeInfo, NodeState, Reply, identify},
+        peer::protocol::{
+            AddressUpdate, Expected, JoinRequest, NodeInfo, NodeState, Reply, identify,
+        },
         types::{MemberInfo, TargetRole},
     },
+    tls::Keys,
 };
 
 /// How long a majority may take to confirm that this member leads.
@@ -463,7 +465,7 @@ impl Consensus {
         });
         voters.max_by_key(|id| {
             // One with a full disk would hand leadership over at once.
-            let has_space = self.peers.disk(*id) < crate::disk::Level::Full;
+            let has_space = self.peers.disk(*id) < crate::process::disk::Level::Full;
             (has_space, self.peers.matched(*id, term))
         })
     }

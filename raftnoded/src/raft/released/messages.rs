@@ -9,7 +9,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{entries, membership};
 use crate::raft::{
     codec::{self, Append, AppendReply},
-    protocol::{ControlReply, ControlRequest, Hello, Reply, SnapshotFrame, SnapshotReply},
+    peer::protocol::{ControlReply, ControlRequest, Hello, Reply, SnapshotFrame, SnapshotReply},
     types::{AppliedMembers, StoredMembership, Vote, log_id},
 };
 

@@ -15,10 +15,11 @@ use super::{
     world::{Event, World},
 };
 use crate::{
-    failure::Failure,
+    process::failure::Failure,
     raft::log::{LogStore, index::record},
     wal::{
-        Done, Journal, OpenError, Position, Record, RecordRef, RecordTooLarge, Visit, encoded_size,
+        Done, Journal, OpenError, Record, RecordPosition, RecordRef, RecordTooLarge, Visit,
+        encoded_size,
     },
 };
 
@@ -70,7 +71,7 @@ impl Content {
         self.records.iter().skip(skip).take(take)
     }
 
-    fn place(&mut self, payload: usize) -> Position {
+    fn place(&mut self, payload: usize) -> RecordPosition {
         let size = encoded_size(payload) as u64;
         if self.end % SEGMENT_BYTES + size > SEGMENT_BYTES {
             self.end = self.end.next_multiple_of(SEGMENT_BYTES);
@@ -97,11 +98,11 @@ impl Content {
     }
 }
 
-fn position(linear: u64) -> Position {
-    Position::from_u64(((linear / SEGMENT_BYTES) << 32) | (linear % SEGMENT_BYTES))
+fn position(linear: u64) -> RecordPosition {
+    RecordPosition::from_u64(((linear / SEGMENT_BYTES) << 32) | (linear % SEGMENT_BYTES))
 }
 
-fn linear(position: Position) -> u64 {
+fn linear(position: RecordPosition) -> u64 {
     u64::from(position.segment()) * SEGMENT_BYTES + u64::from(position.offset())
 }
 
@@ -252,7 +253,12 @@ impl Disk {
         });
     }
 
-    fn append(&self, opened: u64, records: &[RecordRef<'_>], done: Option<Done>) -> Vec<Position> {
+    fn append(
+        &self,
+        opened: u64,
+        records: &[RecordRef<'_>],
+        done: Option<Done>,
+    ) -> Vec<RecordPosition> {
         let mut content = self.content();
         if content.opened != opened {
             // The callback is dropped with the process.
@@ -317,11 +323,15 @@ impl Journal for File {
         &self,
         records: &[RecordRef<'_>],
         done: Option<Done>,
-    ) -> Result<Vec<Position>, RecordTooLarge> {
+    ) -> Result<Vec<RecordPosition>, RecordTooLarge> {
         Ok(self.disk.append(self.opened, records, done))
     }
 
-    fn read_range(&self, from: Position, max_bytes: usize) -> io::Result<Vec<(Position, Record)>> {
+    fn read_range(
+        &self,
+        from: RecordPosition,
+        max_bytes: usize,
+    ) -> io::Result<Vec<(RecordPosition, Record)>> {
         let content = self.disk.content();
         let from = linear(from);
         let first = content
@@ -350,7 +360,7 @@ impl Journal for File {
         }
     }
 
-    fn end(&self) -> Position {
+    fn end(&self) -> RecordPosition {
         position(self.disk.content().end)
     }
 

@@ -23,13 +23,13 @@ use super::{
     world::World,
 };
 use crate::{
-    disk,
     engine::{Batch, Engine, View},
+    process::disk,
     raft::{
-        Compaction, DiskSpace, RaftHandle, Settings,
+        Compaction, FreeSpace, RaftHandle, Settings,
         batching::{Batcher, ReadIndex},
         clock::{self, Clock},
-        leader::Leadership,
+        election::leader::Leadership,
         machine::{Machine, Progress, files::SnapshotFiles},
         types::{MemberId, MemberInfo, TypeConfig},
     },
@@ -119,10 +119,11 @@ impl Member {
         let machine =
             Machine::new(Arc::clone(&engine), CLUSTER, files, true, source, hub).map_err(words)?;
         let (progress, clock) = (machine.progress(), machine.clock());
-        let space = DiskSpace::new(
+        let space = FreeSpace::new(
             disk::Disk::new(directory, Some(0)).map_err(words)?,
             log.clone(),
             crate::raft::MemorySpace::new(Arc::clone(&engine), u64::MAX, u64::MAX),
+            |_| true,
         );
         let pristine = log.is_pristine();
         let raft = RaftHandle::new(
@@ -150,7 +151,7 @@ impl Member {
         })
     }
 
-    /// Writes the ticks of the clock while this member leads, as [`crate::upkeep`] does.
+    /// Writes the ticks of the clock while this member leads, as [`crate::node::upkeep`] does.
     pub(super) async fn tick(self, world: Arc<World>) {
         let pause = match world.with(|inner| inner.plan.sabotage) {
             Some(Sabotage::TicksAreRare) => Duration::from_secs(10),

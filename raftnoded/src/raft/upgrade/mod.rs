@@ -85,10 +85,14 @@ impl Consensus {
         level.max(self.levels.known.fetch_max(level, Ordering::Relaxed))
     }
 
+    /// Returns whether the state has a feature level. It reads the state only until it does.
+    pub fn has_level(&self, level: FeatureLevel) -> bool {
+        level <= self.levels.known.load(Ordering::Relaxed) || level <= self.level()
+    }
+
     /// Returns whether the cluster has a level, and no upgrade waits to be resumed.
     pub(super) fn is_at_level(&self, level: FeatureLevel) -> bool {
-        let level = level.max(self.levels.required.get());
-        level <= self.levels.known.load(Ordering::Relaxed) || level <= self.level()
+        self.has_level(level.max(self.levels.required.get()))
     }
 
     /// Returns the next step, if this member leads and knows it.

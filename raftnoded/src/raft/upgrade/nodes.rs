@@ -6,15 +6,15 @@ use common::{Error, transport::describe_io_error, types::FeatureLevel};
 use futures::future::join_all;
 
 use crate::{
-    failure::Failure,
-    keys::Keys,
+    process::failure::Failure,
     raft::{
         PeerServer,
-        protocol::{self, Expected, LevelRequest, Reply, Request},
+        peer::protocol::{self, Expected, LevelRequest, Reply, Request},
         run_blocking,
         types::MemberInfo,
     },
     state_machine::SUPPORTED_LEVEL,
+    tls::Keys,
 };
 
 /// How long a node may take to answer, with a sync of its identity file.

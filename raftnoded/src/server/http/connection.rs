@@ -41,8 +41,8 @@ use super::{
 };
 use crate::{
     config::{Config, host_name},
-    connections::{Capacity, PendingLogin},
-    service::{Caller, Identity, Protocol},
+    process::connections::{Capacity, PendingLogin},
+    service::{Caller, Identity, Protocol, Visit},
 };
 
 /// How long the head of a request may take.
@@ -102,6 +102,7 @@ impl Server {
         socket: Socket,
         capacity: Capacity,
         pending_login: PendingLogin,
+        visit: &Arc<Visit>,
         stopping: CancellationToken,
     ) -> io::Result<()> {
         let caller = Caller::new(&socket, Protocol::Http);
@@ -117,6 +118,7 @@ impl Server {
                 capacity,
                 caller,
                 Arc::clone(&pending_login),
+                Arc::clone(visit),
             )
         });
         let received = Arc::new(AtomicBool::new(true));
@@ -164,7 +166,14 @@ impl Server {
         capacity: Capacity,
         caller: Caller,
         pending_login: Arc<Mutex<Option<PendingLogin>>>,
+        visit: Arc<Visit>,
     ) -> Pin<Box<dyn Future<Output = Result<Response, std::convert::Infallible>> + Send>> {
+        let agent = request.headers().get(axum::http::header::USER_AGENT);
+        visit.set_names(
+            agent.and_then(|it| it.to_str().ok()).unwrap_or_default(),
+            "",
+        );
+        visit.count(1);
         let allowed = self.guard.check(&request, is_local);
         // Browsers ask without credentials what a website may do, and so do health checks.
         let is_options = request.method() == Method::OPTIONS;
@@ -194,6 +203,7 @@ impl Server {
             };
             let is_public =
                 is_options || HEALTH.contains(&request.uri().path()) && caller.is_encrypted();
+            visit.set_sender(authenticated.as_ref().ok().copied());
             let is_anonymous = authenticated.is_err();
             if let Ok(sender) = &authenticated {
                 pending_login.lock().take();

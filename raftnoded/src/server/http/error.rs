@@ -1,19 +1,19 @@
 //! Errors as `application/problem+json` (RFC 9457).
 
-use std::{fmt::Display, time::Duration};
+use std::fmt::Display;
 
 use axum::{
     http::{HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use common::{Error, ErrorCode, json::Conflict};
+use common::{
+    Error, ErrorCode,
+    json::{Conflict, HistoryFailure},
+};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::service::Bounds;
-
-/// When a client should try again if the error does not say it.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
+use crate::{server::RETRY_AFTER, service::Bounds};
 
 /// The maximum number of characters in the reason why a request is invalid. It may quote the request.
 const MAX_REASON: usize = 1000;
@@ -37,7 +37,7 @@ pub(super) struct ProblemBody<'a> {
     title: &'a str,
     /// The status of the response.
     status: u16,
-    /// What happened, why, and what to do next.
+    /// The error, its cause, and the next step.
     detail: &'a str,
     /// The stable name of the error, the same as in `raftctl`.
     code: &'a str,
@@ -46,6 +46,9 @@ pub(super) struct ProblemBody<'a> {
     /// For `condition_failed`: the key and what it is.
     #[serde(flatten)]
     conflict: Option<Conflict<'a>>,
+    /// For errors of a history: the available revisions, or the key.
+    #[serde(flatten)]
+    history: Option<HistoryFailure<'a>>,
 }
 
 impl Problem {
@@ -131,6 +134,10 @@ impl From<Error> for Problem {
                 "idempotency_key_reused",
                 "another request used this Idempotency-Key; use a new one".to_owned(),
             ),
+            ErrorCode::NoHistory => (
+                code.as_str(),
+                format!("{error}; PATCH /v1/ns/NAMESPACE?history=24h records later changes"),
+            ),
             code => (code.as_str(), error.to_string()),
         };
         Self {
@@ -150,6 +157,7 @@ fn status_of(code: ErrorCode) -> StatusCode {
         | ErrorCode::ViewNotFound
         | ErrorCode::BackupNotFound
         | ErrorCode::ScheduleNotFound
+        | ErrorCode::ChangeNotFound
         | ErrorCode::MemberNotFound => StatusCode::NOT_FOUND,
         ErrorCode::NamespaceExists
         | ErrorCode::NamespaceNotEmpty
@@ -159,6 +167,9 @@ fn status_of(code: ErrorCode) -> StatusCode {
         | ErrorCode::QuorumAtRisk
         | ErrorCode::UpgradeRequired
         | ErrorCode::UpgradeBlocked
+        | ErrorCode::NoHistory
+        | ErrorCode::FutureRevision
+        | ErrorCode::UndoConflict
         | ErrorCode::ChangeInProgress => StatusCode::CONFLICT,
         ErrorCode::Unauthenticated => StatusCode::UNAUTHORIZED,
         ErrorCode::Forbidden => StatusCode::FORBIDDEN,
@@ -195,6 +206,7 @@ impl IntoResponse for Problem {
             code: self.code,
             retryable: cause.is_some_and(Error::is_retryable),
             conflict: cause.and_then(Conflict::of),
+            history: cause.and_then(HistoryFailure::of),
         };
         // Strings and numbers can always be encoded.
         let json = serde_json::to_vec(&body).unwrap_or_default();

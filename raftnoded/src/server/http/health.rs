@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::{Gateway, error::Problem, memory::Account, request::query};
-use crate::{metrics::CONTENT_TYPE, service::Identity};
+use crate::{process::metrics::CONTENT_TYPE, service::Identity};
 
 /// Turns a health check with `OPTIONS` into the `GET` that answers it. Returns whether it is one.
 ///

@@ -8,11 +8,12 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{self, MethodRouter},
 };
-use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use bytes::Bytes;
 use common::{
     json,
-    types::{self, DeleteReply, Entry, GetReply, LeaseId, Lifetime, List, ListReply, Staleness},
+    types::{
+        self, DeleteReply, Entry, GetReply, LeaseId, Lifetime, List, ListReply, Moment, Revision,
+    },
 };
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -21,11 +22,12 @@ use super::{
     Gateway,
     conditions::etag,
     error::Problem,
+    memory::JSON_GROWTH,
     openapi::{ConditionParameters, IdempotencyKey, ReadConditions},
     operations,
     request::{
-        AGE, CommonOptions, ConditionalWrite, KeyPath, Namespace, NoBody, NoOptions, Read,
-        ReadOptions, Ttl, Value, Write,
+        CommonOptions, ConditionalWrite, KeyPath, Namespace, NoBody, NoOptions, PageToken, Read,
+        ReadOptions, Time, Ttl, Value, Write, moment, with_age,
     },
 };
 
@@ -38,15 +40,6 @@ pub(super) fn methods() -> MethodRouter<Arc<Gateway>> {
         .post(operations::run)
 }
 
-/// Adds the age of a stale read to its response.
-fn with_age(mut response: Response, staleness: Option<Staleness>) -> Response {
-    if let Some(age) = staleness.and_then(|staleness| staleness.age) {
-        let headers = response.headers_mut();
-        headers.insert(AGE, json::millis(age).into());
-    }
-    response
-}
-
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -54,6 +47,12 @@ pub(super) struct GetOptions {
     /// Return the entry as JSON, with revision, version and TTL.
     #[serde(default)]
     meta: bool,
+    /// Read the state after this revision.
+    #[param(value_type = Option<json::Id>)]
+    revision: Option<Revision>,
+    /// Read the state at this date, or this long ago: `2026-11-24T17:32:08Z` or `10m`.
+    #[param(value_type = Option<String>)]
+    at: Option<Time>,
 }
 
 /// Read a key
@@ -74,8 +73,9 @@ pub(super) struct GetOptions {
 )]
 pub(super) async fn get(place: KeyPath, read: Read<GetOptions>) -> Result<Response, Problem> {
     let get = types::Get::new(&place.namespace, place.key.clone());
+    let moment = moment(read.options.revision, read.options.at)?;
     if !read.options.meta {
-        let (reply, reservation) = read.run(get, 1).await?;
+        let (reply, reservation) = read.run_at(get, moment, 1).await?;
         let entry = existing(&place, reply.entry)?;
         let response = (etag(entry.revision), entry.value).into_response();
         return Ok(reservation.attach(with_age(response, reply.staleness)));
@@ -89,7 +89,8 @@ pub(super) async fn get(place: KeyPath, read: Read<GetOptions>) -> Result<Respon
         let response = (etag(entry.revision), uncached, Json(object)).into_response();
         Ok(with_age(response, reply.staleness))
     };
-    read.respond(get, encode).await
+    read.encode(read.run_at(get, moment, JSON_GROWTH).await?, encode)
+        .await
 }
 
 fn existing(place: &KeyPath, entry: Option<Entry>) -> Result<Entry, Problem> {
@@ -268,9 +269,9 @@ pub(super) struct ListOptions {
     #[serde(default)]
     #[param(value_type = Option<u64>)]
     limit: u64,
-    /// Continue a list: `next` of the previous page.
-    #[param(value_type = Option<String>, pattern = "^[A-Za-z0-9_-]*$")]
-    page: Option<String>,
+    /// Continue a list: `next` of the previous page. A list of a past state stays at its revision.
+    #[param(value_type = Option<String>)]
+    page: Option<PageToken>,
     /// List in descending order.
     #[serde(default)]
     reverse: bool,
@@ -280,6 +281,12 @@ pub(super) struct ListOptions {
     /// Return only the number of keys with the prefix.
     #[serde(default)]
     count: bool,
+    /// Read the state after this revision.
+    #[param(value_type = Option<json::Id>)]
+    revision: Option<Revision>,
+    /// Read the state at this date, or this long ago: `2026-11-24T17:32:08Z` or `10m`.
+    #[param(value_type = Option<String>)]
+    at: Option<Time>,
 }
 
 /// A page of keys, in order.
@@ -329,20 +336,17 @@ pub(super) async fn list(
     read: Read<ListOptions>,
 ) -> Result<Response, Problem> {
     let options = &read.options;
-    let page = options
-        .page
-        .as_ref()
-        .map(|page| BASE64_URL_SAFE_NO_PAD.decode(page));
-    let page = page
-        .transpose()
-        .map_err(|_| Problem::invalid("page: use `next` of the previous page"))?;
+    let (page, mut moment) = (options.page.as_ref(), moment(options.revision, options.at)?);
     if options.count {
         if options.start.is_some() || options.end.is_some() || page.is_some() {
             return Err(Problem::invalid(
                 "count takes no start, end or page; it counts all keys with the prefix",
             ));
         }
-        return count(namespace, &read).await;
+        return count(namespace, moment, &read).await;
+    }
+    if let Some(page) = page {
+        moment = page.moment(moment)?;
     }
     let list = List {
         namespace: namespace.clone(),
@@ -350,7 +354,7 @@ pub(super) async fn list(
         start: options.start.clone(),
         end: options.end.clone(),
         limit: u32::try_from(options.limit).unwrap_or(u32::MAX),
-        page: page.map(Bytes::from),
+        page: page.map(|page| page.position.clone()),
         reverse: options.reverse,
         keys_only: options.keys_only,
         view: None,
@@ -364,21 +368,27 @@ pub(super) async fn list(
             }
             object
         };
+        let past = moment.and(Some(reply.revision));
         let page = Page {
             entries: reply.entries.iter().map(object).collect(),
-            next: reply.next.map(|next| BASE64_URL_SAFE_NO_PAD.encode(next)),
+            next: reply.next.map(|next| PageToken::encode(past, &next)),
             revision: reply.revision.into(),
         };
         let response = Json(PageOrCount::Page(page)).into_response();
         Ok(with_age(response, reply.staleness))
     };
-    read.respond(list, encode).await
+    read.encode(read.run_at(list, moment, JSON_GROWTH).await?, encode)
+        .await
 }
 
-async fn count(namespace: String, read: &Read<ListOptions>) -> Result<Response, Problem> {
+async fn count(
+    namespace: String,
+    moment: Option<Moment>,
+    read: &Read<ListOptions>,
+) -> Result<Response, Problem> {
     let prefix = read.options.prefix.clone();
     let count = types::Count { namespace, prefix };
-    let (reply, _) = read.run(count, 1).await?;
+    let (reply, _) = read.run_at(count, moment, 1).await?;
     let count = Count {
         count: reply.count,
         revision: reply.revision.into(),

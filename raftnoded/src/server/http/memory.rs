@@ -51,13 +51,13 @@ const MAX_TRANSFER: Duration = Duration::from_secs(10);
 /// How often to check whether others wait.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// What memory is for. Each has its own limit, and a request reserves them in this order, so there is no
+/// The purpose of memory. Each has its own limit, and a request reserves them in this order, so there is no
 /// deadlock.
 #[derive(Clone, Copy)]
 pub(super) enum Pool {
     /// Bodies of requests.
     Uploads,
-    /// Values that transactions may return. Most reserve far more than they use.
+    /// Values that transactions may return, and the keys of undos. Most reserve far more than they use.
     Results,
     /// Bodies of responses.
     Replies,

@@ -15,6 +15,7 @@ mod connection;
 mod error;
 mod guard;
 mod health;
+mod history;
 mod keys;
 mod leases;
 mod locks;
@@ -24,6 +25,7 @@ mod openapi;
 mod operations;
 mod request;
 mod transactions;
+mod undo;
 mod watch;
 
 use std::sync::Arc;
@@ -54,6 +56,11 @@ fn router(gateway: Arc<Gateway>, origins: &[HeaderValue]) -> Router {
         .route("/v1/kv/{namespace}/", keys::methods())
         .route("/v1/txn", post(transactions::run))
         .route("/v1/watch/{namespace}", get(watch::watch))
+        .route(
+            "/v1/history/{namespace}",
+            get(history::list).delete(history::purge),
+        )
+        .route("/v1/undo/{namespace}", post(undo::undo))
         .route("/v1/ns", get(namespaces::list))
         .route(
             "/v1/ns/{namespace}",

@@ -7,13 +7,13 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use bytes::Bytes;
-use common::json::Id;
+use common::json::{History, Id};
 use serde_json::{Value, json};
 use utoipa::{IntoParams, OpenApi, ToSchema};
 
 use super::{
-    error::ProblemBody, health, keys, leases, locks, namespaces, operations, request, transactions,
-    watch,
+    error::ProblemBody, health, history, keys, leases, locks, namespaces, operations, request,
+    transactions, undo, watch,
 };
 
 #[derive(OpenApi)]
@@ -32,6 +32,9 @@ use super::{
         keys::delete_prefix,
         transactions::run,
         watch::watch,
+        history::list,
+        history::purge,
+        undo::undo,
         namespaces::list,
         namespaces::describe,
         namespaces::create,
@@ -50,9 +53,12 @@ use super::{
         health::namespace_metrics,
     ),
     components(schemas(
+        History,
         Id,
         NamespaceName,
         namespaces::DefaultTtl,
+        namespaces::HistoryAge,
+        namespaces::HistoryBytes,
         namespaces::Limit,
         request::LeaseTtl,
         request::Span,
@@ -99,6 +105,11 @@ fn describe() -> serde_json::Result<Value> {
         operation["responses"]["431"] = oversized;
     }
     document["components"]["schemas"]["Transaction"] = serde_json::from_str(TRANSACTION)?;
+    // A schema of `namespaces::Described` would rename and nest the released one.
+    document["components"]["schemas"]["Namespace"]["properties"]["history"] = json!({
+        "$ref": "#/components/schemas/History",
+        "description": "The history; absent if it is off.",
+    });
     document["components"]["securitySchemes"]["token"] = json!({
         "type": "http",
         "scheme": "bearer",

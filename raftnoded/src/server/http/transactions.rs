@@ -19,9 +19,7 @@ use super::{
     openapi::{IdempotencyKey, TransactionDocument},
     request::{CommonOptions, Document, NoOptions, Write},
 };
-
-/// The cluster rejects a transaction that returns more bytes.
-const MAX_RESULTS: usize = 8 << 20;
+use crate::state_machine::MAX_REPLY;
 
 /// Run a transaction
 ///
@@ -49,7 +47,7 @@ pub(super) async fn run(
         0 => Reservation::default(),
         most => {
             account
-                .reserve(Pool::Results, most.min(MAX_RESULTS))
+                .reserve(Pool::Results, most.min(MAX_REPLY as usize))
                 .await?
         }
     };

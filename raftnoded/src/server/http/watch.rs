@@ -21,7 +21,7 @@ use common::{
     Error,
     client::{Start, Watch, WatchItem, WatchOptions},
     json::{self, as_string, change_type},
-    types::{Cursor, WatchTarget},
+    types::Cursor,
 };
 use futures::stream;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -31,7 +31,7 @@ use utoipa::{IntoParams, ToSchema};
 use super::{
     error::Problem,
     memory::{Account, Reservation, size_of},
-    request::{Namespace, Sender, Span, TIMEOUT, headers, query},
+    request::{Namespace, Sender, Span, TIMEOUT, headers, query, target},
 };
 use crate::server::MAX_TIMEOUT;
 
@@ -94,11 +94,6 @@ pub(super) struct Options {
 
 impl Options {
     fn watch(&self, namespace: &str, last_id: Option<Cursor>) -> Result<WatchOptions, Problem> {
-        let target = match (&self.prefix, &self.key) {
-            (Some(_), Some(_)) => return Err(Problem::invalid("give prefix or key, not both")),
-            (None, Some(key)) => WatchTarget::Key(key.clone()),
-            (prefix, None) => WatchTarget::Prefix(prefix.clone().unwrap_or_default()),
-        };
         let start = match (last_id, self.from, self.initial) {
             (Some(cursor), ..) => Start::At(cursor),
             (_, Some(_), true) => return Err(Problem::invalid("give from or initial, not both")),
@@ -108,7 +103,7 @@ impl Options {
         };
         Ok(WatchOptions {
             namespace: namespace.to_owned(),
-            target,
+            target: target(&self.prefix, &self.key)?,
             start,
             previous: self.previous,
             keys_only: self.keys_only,

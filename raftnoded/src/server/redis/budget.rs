@@ -33,7 +33,7 @@ const THREADS: usize = 2;
 /// How long a connection works before it pauses.
 const TIME_SLICE: Duration = Duration::from_millis(2);
 
-/// What all connections share.
+/// The memory and time that all connections share.
 pub(super) struct Budget {
     limit: usize,
     used: AtomicUsize,
@@ -80,7 +80,7 @@ impl Budget {
     }
 }
 
-/// What a connection holds memory for.
+/// The purpose of a connection's memory.
 #[derive(Clone, Copy)]
 pub(super) enum Use {
     /// Bytes from and for the client.
@@ -96,7 +96,7 @@ pub(super) enum Use {
 pub(super) struct Share {
     budget: Arc<Budget>,
     held: [usize; Use::Reply as usize + 1],
-    /// What it holds beyond the allowance.
+    /// The bytes that exceed the allowance.
     charged: usize,
     overdraft: Option<OwnedSemaphorePermit>,
     resumed: Instant,

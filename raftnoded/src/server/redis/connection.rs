@@ -7,6 +7,7 @@ use common::{
     Error,
     token::{InvalidToken, Token},
     transport::{MAX_HANDSHAKE_BYTES, Socket},
+    types::MAX_LISTED_CLIENTS,
 };
 use tokio::{
     sync::OwnedSemaphorePermit,
@@ -26,10 +27,13 @@ use super::{
     session::Session,
 };
 use crate::{
-    connections::PendingLogin,
+    process::connections::PendingLogin,
     server::rpc::HELLO_TIMEOUT,
-    service::{Caller, Identity, Protocol},
+    service::{Caller, Identity, Protocol, Visit},
 };
+
+/// The size of the longest reply to CLIENT LIST.
+const CLIENT_LIST_BYTES: usize = MAX_LISTED_CLIENTS * 512;
 
 pub(super) struct Connection<'a> {
     pub(super) server: &'a Server,
@@ -38,6 +42,7 @@ pub(super) struct Connection<'a> {
     pub(super) link: Link,
     pub(super) session: Session,
     caller: Caller,
+    visit: &'a Visit,
     is_closed: bool,
     needs_login: bool,
     /// Present until the client of a closed cluster has sent its first valid token.
@@ -70,21 +75,27 @@ fn take_token(request: &mut Request) -> Option<Result<Token, InvalidToken>> {
 }
 
 impl<'a> Connection<'a> {
-    pub(super) fn new(server: &'a Server, socket: Socket, pending_login: PendingLogin) -> Self {
+    pub(super) fn new(
+        server: &'a Server,
+        socket: Socket,
+        pending_login: PendingLogin,
+        visit: &'a Visit,
+    ) -> Self {
         let is_closed = server.gateway.service.keys().is_some();
         let (caller, session) = (
             Caller::new(&socket, Protocol::Redis),
-            server.session(&socket),
+            server.session(visit.id as i64, &socket),
         );
         let mut link = Link::new(socket, Share::new(&server.budget));
         link.reads_ahead = !is_closed;
         Self {
             server,
             sender: Identity::Cluster,
-            backend: server.gateway.backend(Identity::Cluster),
+            backend: Arc::clone(&server.backends.cluster),
             link,
             session,
             caller,
+            visit,
             is_closed,
             needs_login: is_closed,
             pending_login: is_closed.then_some(pending_login),
@@ -113,7 +124,10 @@ impl<'a> Connection<'a> {
             }
             let has_more = is_full(requests.len(), bytes);
             if !requests.is_empty() && malformed != Some(Malformed::http()) {
+                self.visit.count(requests.len());
                 self.execute(requests, bytes).await?;
+                let settings = &self.session.settings;
+                self.visit.set_names(&settings.name, &settings.namespace);
             }
             if let Some(Malformed(reason)) = malformed {
                 let error = Reply::error(format!("Protocol error: {reason}"));
@@ -226,6 +240,7 @@ impl<'a> Connection<'a> {
         }
         if is_reset {
             (self.needs_login, self.link.reads_ahead) = (true, false);
+            self.visit.set_sender(None);
         }
         let code = match token {
             Some(_) => "WRONGPASS",
@@ -238,7 +253,9 @@ impl<'a> Connection<'a> {
                 (self.needs_login, self.link.reads_ahead) = (false, true);
                 self.pending_login = None;
                 self.sender = sender;
-                self.backend = self.server.gateway.backend(sender);
+                self.visit.set_sender(Some(sender));
+                let client = self.server.gateway.client(sender);
+                self.backend = self.server.backends.get(sender, &client);
                 self.session.log_in(service.account(sender).as_deref());
                 Ok(is_named(request, "auth").then_some(Reply::OK))
             }
@@ -296,6 +313,11 @@ impl<'a> Connection<'a> {
             Unbatched::Scan(scan) => self.scan(scan).await,
             Unbatched::Keys(pattern) => self.keys(pattern).await,
             Unbatched::Info(sections) => self.info(sections).await,
+            Unbatched::Clients(selection) => {
+                let _reserved = self.expect(CLIENT_LIST_BYTES).await?;
+                let clients = self.server.gateway.service.clients(self.sender);
+                Ok(Reply::text(selection.lines(&self.session, &clients)))
+            }
         }
     }
 

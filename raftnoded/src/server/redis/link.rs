@@ -79,7 +79,7 @@ impl Chunks {
     }
 }
 
-/// What a link waits for.
+/// The condition that a link waits for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Goal {
     /// More input, or its end.

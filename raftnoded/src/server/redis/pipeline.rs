@@ -24,7 +24,7 @@ use common::{
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 use super::{TIMEOUT, budget::Budget};
-use crate::tasks;
+use crate::process::tasks;
 
 /// The maximum number of steps in a request, unless one command has more.
 pub(super) const MAX_STEPS: usize = 1000;

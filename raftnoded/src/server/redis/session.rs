@@ -28,6 +28,7 @@ pub(super) struct Session {
     pub(super) closing: bool,
     /// The conditions of the next transaction.
     pub(super) watched: Watched,
+    pub(super) user: Option<String>,
     /// The database 0 of the user.
     home: Option<String>,
     /// Namespaces with their own number.
@@ -35,7 +36,7 @@ pub(super) struct Session {
     transaction: Option<Transaction>,
 }
 
-/// What never changes about a connection.
+/// The properties of a connection that never change.
 #[derive(Clone, Copy)]
 pub(super) struct Origin {
     pub(super) id: i64,
@@ -55,7 +56,7 @@ impl Origin {
     }
 }
 
-/// What the client has chosen.
+/// The settings that the client can change.
 #[derive(Clone)]
 pub(super) struct Settings {
     pub(super) version: Version,
@@ -88,6 +89,7 @@ impl Session {
                 namespace: String::new(),
             },
             closing: false,
+            user: None,
             home: None,
             numbered: Arc::clone(numbered),
             watched: Watched::default(),
@@ -106,6 +108,7 @@ impl Session {
         });
         let is_first = self.settings.namespace == self.database(0);
         self.home = home;
+        self.user = account.map(|account| account.name.clone());
         if is_first {
             self.settings.namespace = self.database(0);
         }
@@ -125,11 +128,10 @@ impl Session {
         (0..DATABASES).map(|number| self.database(number)).collect()
     }
 
-    /// Returns the number of the selected database, if it has one.
-    pub(super) fn database_number(&self) -> Option<usize> {
-        let selected = &self.settings.namespace;
-        let mut numbers = (0..self.numbered.len().max(1)).chain(selected.parse().ok());
-        numbers.find(|number| self.database(*number) == *selected)
+    /// Returns the number of a namespace, if it has one.
+    pub(super) fn number_of(&self, namespace: &str) -> Option<usize> {
+        let mut numbers = (0..self.numbered.len().max(1)).chain(namespace.parse().ok());
+        numbers.find(|number| self.database(*number) == namespace)
     }
 
     /// Returns the memory that the watched keys and the transaction need, in bytes.

@@ -33,7 +33,7 @@ use super::{
     reply::Reply,
     session::Transaction,
 };
-use crate::{service::Identity, watch::Guard};
+use crate::{state_machine::MAX_REPLY, watch::Guard};
 
 /// The maximum number of keys that a connection watches. A transaction has room for no more.
 pub(super) const MAX_WATCHED: usize = 16 * 1024;
@@ -43,9 +43,6 @@ const COMPARISON_BYTES: usize = 64;
 
 /// The memory of a watched key without its names.
 const WATCH_BYTES: usize = 512;
-
-/// The maximum size of the values in the results of a run.
-const MAX_RESULT_BYTES: usize = 8 << 20;
 
 /// The number of keys to look up at once. They fit in a request of the pipeline.
 const LOOKUPS: usize = 60;
@@ -180,7 +177,7 @@ impl Connection<'_> {
                     script.replies.push(Pending::Ready(error));
                 }
             }
-            if bytes > MAX_RESULT_BYTES {
+            if bytes > MAX_REPLY as usize {
                 return Err(Reply::too_large().into());
             }
             self.link.share.pace().await;
@@ -337,13 +334,13 @@ impl Connection<'_> {
         let bytes = values
             .count()
             .saturating_mul(self.session.bounds.max_value_bytes);
-        bytes.min(MAX_RESULT_BYTES)
+        bytes.min(MAX_REPLY as usize)
     }
 
     /// Fails unless the quotas of a namespace have room for what the steps store in it.
     async fn check_quota(&mut self, namespace: &str, steps: &Steps) -> Outcome<()> {
         // A user with rights for some keys may not see the namespace.
-        let backend = self.server.gateway.backend(Identity::Cluster);
+        let backend = &self.server.backends.cluster;
         let name = namespace.to_owned();
         let described = backend
             .client
@@ -363,7 +360,7 @@ impl Connection<'_> {
             return Ok(());
         }
         let keys: Vec<_> = writes.keys().cloned().collect();
-        let found = self.look_up(&backend, namespace, &keys).await?;
+        let found = self.look_up(backend, namespace, &keys).await?;
         check_growth(&space, &writes, &found).map_err(|rejection| Reply::from(&rejection).into())
     }
 }
@@ -375,7 +372,7 @@ struct Found {
     size: u64,
 }
 
-/// What steps write to a key.
+/// The effect of the steps on one key.
 #[derive(Default)]
 struct Write {
     /// The size of the largest value.

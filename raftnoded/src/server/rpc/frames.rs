@@ -12,7 +12,7 @@ const LARGE: usize = 64 << 10;
 /// The size of the length before a frame.
 const HEAD: usize = 4;
 
-/// What a connection has received.
+/// A decoded message, or a large frame that is not decoded yet.
 pub(super) enum Received<In> {
     Message(In),
     /// The start of a large frame of this size. Reading on takes that much memory.

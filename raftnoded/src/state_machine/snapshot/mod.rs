@@ -19,8 +19,13 @@ use common::snapshot::{SnapshotEncoder, SnapshotReader};
 
 pub use writer::SnapshotWriter;
 
-use super::keys::Key;
-use super::{LAYOUT_VERSION, applied, level, membership, record, schedule};
+use super::{
+    LAYOUT_VERSION, applied,
+    commands::schedule,
+    history,
+    layout::{keys::Key, record},
+    level, membership,
+};
 use crate::engine::{Aborted, Engine, EngineError, Reader, Record, ReplaceError};
 
 /// Returns the header for the state in `view`.
@@ -118,8 +123,8 @@ pub fn restore(
     fill(reader, engine, &header, |record| record)
 }
 
-/// Replaces the content of `engine` with a snapshot, but with another header and paused schedules. The
-/// result is the first state of another cluster. See [`restore`].
+/// Replaces the content of `engine` with a snapshot, as the first state of another cluster: with another
+/// header, paused schedules and no past. See [`restore`].
 ///
 /// # Errors
 /// The engine keeps its old content on all errors.
@@ -128,21 +133,30 @@ pub fn restore_as(
     engine: &dyn Engine,
     header: &Header,
 ) -> Result<Summary, SnapshotError> {
-    fill(read(stream)?, engine, header, schedule::paused).map(|(_, summary)| summary)
+    fill(read(stream)?, engine, header, |record| {
+        for_new_cluster(record, header)
+    })
+    .map(|(_, summary)| summary)
+}
+
+/// Pauses a schedule, and raises the floor of a history.
+fn for_new_cluster(record: Record, header: &Header) -> Record {
+    let revision = header.applied.map_or(0, |position| position.index);
+    history::for_new_cluster(schedule::paused(record), revision)
 }
 
 fn fill(
     mut reader: SnapshotReader<impl Read>,
     engine: &dyn Engine,
     header: &Header,
-    change: fn(Record) -> Record,
+    change: impl Fn(Record) -> Record,
 ) -> Result<(Header, Summary), SnapshotError> {
     let mut invalid = None;
     let mut records = records_of(header)
         .into_iter()
         .map(Ok)
         .chain((&mut reader).map(|record| {
-            record.map(change).map_err(|error| {
+            record.map(&change).map_err(|error| {
                 invalid = Some(error);
                 Aborted
             })
@@ -172,7 +186,7 @@ pub enum CopyError {
     Write(#[from] io::Error),
 }
 
-/// Copies a snapshot, but with another header and paused schedules.
+/// Copies a snapshot, with the changes of [`restore_as`].
 ///
 /// # Errors
 /// [`CopyError`]. The output is then useless.
@@ -186,7 +200,7 @@ pub fn copy_as(
     let (mut encoder, first) = SnapshotEncoder::new(header).map_err(format)?;
     output.write_all(&first)?;
     for record in &mut reader {
-        let (key, value) = schedule::paused(record.map_err(format)?);
+        let (key, value) = for_new_cluster(record.map_err(format)?, header);
         if let Some(block) = encoder.push(&key, &value).map_err(format)? {
             output.write_all(&block)?;
         }

@@ -4,8 +4,10 @@ use std::ops::Bound;
 
 use common::snapshot::{Header, SnapshotEncoder};
 
-use super::super::{keys, scan};
-use super::{SnapshotError, header_of};
+use super::{
+    super::{history, layout::keys, scan},
+    SnapshotError, header_of,
+};
 use crate::engine::{Slice, View};
 
 /// Encodes a view as a snapshot stream. It works only as fast as the receiver reads, and needs the
@@ -14,6 +16,7 @@ pub struct SnapshotWriter {
     view: View,
     header: Header,
     next: Next,
+    is_backup: bool,
 }
 
 /// The next chunk.
@@ -36,7 +39,16 @@ impl SnapshotWriter {
             view,
             header,
             next: Next::Header,
+            is_backup: false,
         })
+    }
+
+    /// Omits the changes in histories, so that a backup has no value that was deleted before it.
+    pub fn for_backup(self) -> Self {
+        Self {
+            is_backup: true,
+            ..self
+        }
     }
 
     /// Returns the next chunk, or `None` at the end.
@@ -65,8 +77,20 @@ impl SnapshotWriter {
         if let Some(after) = after {
             start = Bound::Excluded(after);
         }
-        for record in scan(&*self.view, (start, end), false) {
-            let (key, value) = record?;
+        let revision = self.header.applied.map_or(0, |position| position.index);
+        let mut records = scan(&*self.view, (start, end), false);
+        while let Some((key, mut value)) = records.next().transpose()? {
+            if self.is_backup {
+                if let Some(after) = keys::after_chunks(&key) {
+                    records = scan(
+                        &*self.view,
+                        (Bound::Included(after), Bound::Unbounded),
+                        false,
+                    );
+                    continue;
+                }
+                value = history::for_backup(&key, value, revision)?;
+            }
             if let Some(block) = encoder.push(&key, &value)? {
                 self.next = Next::Block(encoder, Some(key));
                 return Ok(block);

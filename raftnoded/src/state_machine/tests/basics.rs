@@ -7,7 +7,7 @@ fn proposal(work: Work) -> Proposal {
 }
 
 #[test]
-fn initializing_twice_changes_nothing() {
+fn initializing_twice_changes_nothing_on_every_engine() {
     for mut store in Store::on_every_engine() {
         store.apply(&[put("default", b"a", b"1"), put("other", b"b", b"2")]);
         let before = store.save();
@@ -19,7 +19,7 @@ fn initializing_twice_changes_nothing() {
 }
 
 #[test]
-fn another_layout_is_refused() {
+fn another_layout_is_refused_on_every_engine() {
     for store in Store::on_every_engine() {
         let with_layout = |version| {
             let mut batch = Batch::new(&**store.engine());
@@ -37,7 +37,7 @@ fn another_layout_is_refused() {
 }
 
 #[test]
-fn damage_in_a_record_is_a_fault_and_not_a_reply() {
+fn damage_in_a_record_is_a_fault_and_not_a_reply_on_every_engine() {
     for mut store in Store::on_every_engine() {
         store.apply(&[put("default", b"a", b"1")]);
         let id = describe(&**store.engine(), "default").unwrap().id;
@@ -64,7 +64,7 @@ fn damage_in_a_record_is_a_fault_and_not_a_reply() {
 }
 
 #[test]
-fn an_uninitialized_engine_is_a_fault() {
+fn an_uninitialized_engine_is_a_fault_on_every_engine() {
     for engine in engines() {
         let mut applier = Applier::new(&**engine.get()).unwrap();
         let result = applier.apply(1, proposal(put("default", b"a", b"1")));
@@ -76,7 +76,7 @@ fn an_uninitialized_engine_is_a_fault() {
 }
 
 #[test]
-fn numbers_of_namespaces_run_out_without_reuse() {
+fn numbers_of_namespaces_run_out_without_reuse_on_every_engine() {
     for mut store in Store::on_every_engine() {
         let mut batch = Batch::new(&**store.engine());
         let last = record::encode_number(u32::MAX);
@@ -90,7 +90,7 @@ fn numbers_of_namespaces_run_out_without_reuse() {
 }
 
 #[test]
-fn membership_and_position_are_kept() {
+fn membership_and_position_are_kept_on_every_engine() {
     for mut store in Store::on_every_engine() {
         assert_eq!(applied(&**store.engine()).unwrap(), None);
         assert_eq!(membership(&**store.engine()).unwrap(), None);
@@ -112,7 +112,7 @@ fn membership_and_position_are_kept() {
 }
 
 #[test]
-fn hashes_tell_data_apart_and_ignore_the_position() {
+fn hashes_tell_data_apart_and_ignore_the_position_on_every_engine() {
     let mut hashes = Vec::new();
     for mut store in Store::on_every_engine() {
         store.apply(&[put("default", b"a", b"1")]);
@@ -176,7 +176,7 @@ fn a_page_token_belongs_to_one_direction() {
 }
 
 #[test]
-fn a_retry_of_a_run_gets_small_values_only() {
+fn a_retry_of_a_run_gets_small_values_only_on_every_engine() {
     for mut store in Store::on_every_engine() {
         let put = |key, size| Step::Put(Put::new("default", key, vec![b'x'; size]));
         let get = |key| Step::Get(Get::new("default", key));
@@ -215,7 +215,7 @@ fn a_retry_of_a_run_gets_small_values_only() {
 }
 
 #[test]
-fn a_run_with_all_steps_or_none_changes_nothing_if_its_reply_is_too_large() {
+fn a_run_with_all_steps_or_none_changes_nothing_if_its_reply_is_too_large_on_every_engine() {
     for mut store in Store::on_every_engine() {
         let get = || Step::Get(Get::new("default", "large"));
         let rename = |from: &'static str, to: &'static str| {

@@ -76,7 +76,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_filter_never_denies_an_item_that_it_has(acts in vec(act(), 1..40)) {
+    fn a_filter_never_denies_an_item_that_it_has_on_every_engine(acts in vec(act(), 1..40)) {
         let mut stores = Store::on_every_engine();
         let mut known: BTreeMap<&str, BTreeSet<u32>> = BTreeMap::new();
         for act in acts {

@@ -1,8 +1,14 @@
 //! Commands that cost much more than their size.
 
 use super::*;
-use crate::engine::EngineError;
-use crate::state_machine::{delete::MANY_KEYS, estimate, keys::Key};
+use crate::{
+    engine::EngineError,
+    state_machine::{
+        commands::delete::MANY_KEYS,
+        cost::estimate::{self, DataUse, UseCounts},
+        layout::keys::Key,
+    },
+};
 
 const MIB: usize = 1 << 20;
 
@@ -37,6 +43,7 @@ fn entry(command: &Command) -> Proposal {
     let policy = Policy {
         create_namespaces: true,
         max_value_bytes: MIB as u64,
+        room: None,
     };
     Proposal::decode(&encode(command, None, policy, Author::default())).unwrap()
 }
@@ -139,7 +146,7 @@ fn long_work_can_be_interrupted() {
 }
 
 #[test]
-fn a_delete_of_more_than_a_reply_holds_is_complete() {
+fn a_delete_of_more_than_a_reply_holds_is_complete_on_every_engine() {
     for mut store in Store::on_every_engine() {
         let keys: Vec<Bytes> = (0..24).map(|key| format!("k{key:02}").into()).collect();
         for key in &keys {
@@ -163,23 +170,24 @@ fn a_delete_of_more_than_a_reply_holds_is_complete() {
 
 #[test]
 fn level_0_rejects_many_large_changes_before_the_log() {
-    let check = |level, steps: Vec<Step>| {
-        let command = run(steps, false);
-        let may = estimate::may_need_much_memory(&command, MIB as u64, || level);
+    let check = |level, keys: &[Bytes], size: usize| {
+        let uses: Vec<_> = keys
+            .iter()
+            .map(|key| DataUse::Rewrites("default", key, size as u64))
+            .collect();
+        let mut counts = UseCounts::default();
+        uses.iter().for_each(|used| counts.add(*used));
+        let may = counts.may_need_much_memory(MIB as u64, || level);
         let view = at_level(level).engine().snapshot();
-        let error = estimate::check_memory(&*view, &command, MIB as u64).unwrap();
+        let error = estimate::check_memory(&*view, &uses, MIB as u64).unwrap();
         assert!(may || error.is_none());
         error.map(|error| error.code().as_str())
     };
-    let create = |size| {
-        (0..100)
-            .map(|key| overwrite(key.to_string(), size))
-            .collect()
-    };
-    assert_eq!(check(0, create(MIB - 1)), Some("too_large"));
-    assert_eq!(check(1, create(MIB - 1)), None);
-    assert_eq!(check(0, create(100)), None);
-    assert_eq!(check(0, vec![overwrite("large", 0); 100]), None);
+    let new: Vec<Bytes> = (0..100).map(|key| key.to_string().into()).collect();
+    assert_eq!(check(0, &new, MIB - 1), Some("too_large"));
+    assert_eq!(check(1, &new, MIB - 1), None);
+    assert_eq!(check(0, &new, 100), None);
+    assert_eq!(check(0, &vec!["large".into(); 100], 0), None);
 }
 
 #[test]
@@ -193,11 +201,8 @@ fn deletes_by_prefix_count_each_key_that_they_visit() {
             namespace: "default".to_owned(),
             prefix: "0".into(),
         };
-        let txn = Command::Txn(Txn {
-            then: vec![Operation::DeletePrefix(delete); times],
-            ..Txn::default()
-        });
-        estimate::check_memory(&**store.engine(), &txn, MIB as u64).unwrap()
+        let uses = vec![DataUse::DeletesPrefix(&delete); times];
+        estimate::check_memory(&**store.engine(), &uses, MIB as u64).unwrap()
     };
     assert_eq!(check(300), None);
     assert!(check(400).unwrap().to_string().contains("longer prefixes"));
@@ -212,6 +217,8 @@ fn very_many_keys_are_all_deleted_in_constant_time() {
     let mut batch = Batch::new(&*engine);
     let mut space = namespace::require(&batch, "default").unwrap();
     space.keys += MANY_KEYS;
+    // The history cannot keep them.
+    space.bytes += 1 << 30;
     namespace::store(&mut batch, "default", &space);
     engine.write(batch.into_writes()).unwrap();
 

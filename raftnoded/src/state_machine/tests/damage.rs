@@ -1,7 +1,7 @@
 //! Tests that inconsistent records stop the node, and never cause a wrong reply.
 
 use super::*;
-use keys::{Due, Key};
+use layout::keys::{Due, Key};
 
 const LEASE: u64 = 1;
 const SESSION: u64 = 2;

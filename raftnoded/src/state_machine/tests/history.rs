@@ -1,303 +1,365 @@
-//! Random histories on every engine and on the model. Replies, events, reads and the invariants must
-//! agree after each move, whatever the batches are, and across snapshots and restarts.
+//! The limits of histories. `random::past` compares their contents with the model.
 
-pub(super) mod drafts;
+use common::{
+    Error,
+    protocol::{ListChanges, PurgeHistory, SetHistory, Undo},
+};
 
-use std::collections::BTreeMap;
+use super::{
+    super::{commands::delete::MANY_KEYS, history::limits::RESERVED_HISTORY_BYTES},
+    *,
+};
 
-use proptest::prelude::*;
+const DEFAULT: &str = DEFAULT_NAMESPACE;
+const HOUR: u64 = 3_600_000;
+const LIMIT: u64 = 64 << 10;
 
-use super::model::{Model, Told};
-use super::*;
-use drafts::{Draft, DraftTag, Move, NAMES};
+/// Returns a new cluster.
+fn store() -> Store {
+    let mut store = Store::new(TestEngine::memory());
+    store.apply(&[raise(1)]);
+    store
+}
 
-/// The entries that a watcher of all namespaces knows.
-#[derive(Debug, Clone, Default, PartialEq)]
-struct Watcher(BTreeMap<(String, Bytes), Entry>);
+fn limit(name: &str, bytes: u64) -> Work {
+    work(Command::SetHistory(SetHistory {
+        namespace: name.to_owned(),
+        max_age: Change::Keep,
+        max_bytes: Change::Set(bytes),
+    }))
+}
 
-impl Watcher {
-    fn hear(&mut self, (namespace, event): &Told) {
-        let place = (namespace.clone(), event.key.clone());
-        let before = match event.kind {
-            EventKind::NamespaceDeleted => {
-                self.0.retain(|(name, _), _| name != namespace);
+fn delete_all() -> Work {
+    work(DeletePrefix {
+        namespace: DEFAULT.to_owned(),
+        prefix: Bytes::new(),
+    })
+}
+
+fn undo(revision: u64) -> Work {
+    work(Command::Undo(Undo {
+        namespace: DEFAULT.to_owned(),
+        target: WatchTarget::Prefix(Bytes::new()),
+        revision: Some(revision),
+    }))
+}
+
+fn puts(name: &str, keys: std::ops::Range<u64>, size: usize) -> Vec<Work> {
+    keys.map(|key| put(name, &key.to_be_bytes(), &vec![b'v'; size]))
+        .collect()
+}
+
+impl Store {
+    fn history(&self, name: &str) -> Option<HistoryInfo> {
+        describe_histories(&**self.engine(), Some(name))
+            .unwrap()
+            .pop()
+    }
+
+    fn keys(&self) -> u64 {
+        describe(&**self.engine(), DEFAULT).unwrap().keys
+    }
+
+    fn one(&mut self, work: Work) -> Outcome {
+        self.apply(&[work]).remove(0).unwrap()
+    }
+
+    /// Applies the steps that a leader would propose.
+    fn trim(&mut self, needed: u64) {
+        for _ in 0..1000 {
+            let due = due_trims(&**self.engine(), self.now, needed).unwrap();
+            if due.is_empty() {
                 return;
             }
-            EventKind::Put | EventKind::Change => {
-                let entry = Entry {
-                    key: event.key.clone(),
-                    value: invariants::told(&event.value),
-                    size: event.size,
-                    create_revision: event.create_revision,
-                    revision: event.revision,
-                    version: event.version,
-                    ttl: None,
-                    lease: None,
-                    bloom: None,
-                };
-                self.0.insert(place, entry)
-            }
-            EventKind::Delete | EventKind::Expire => self.0.remove(&place),
-        };
-        if event.kind == EventKind::Change {
-            return;
+            self.apply(&due.into_iter().map(Work::Upkeep).collect::<Vec<_>>());
         }
-        let before = before.map(|entry| PreviousValue {
-            value: entry.value,
-            revision: entry.revision,
-            version: entry.version,
-        });
-        let previous = event.previous.clone().map(|previous| PreviousValue {
-            value: invariants::told(&previous.value),
-            ..previous
-        });
-        assert_eq!(before, previous, "what {event:?} replaced");
+        panic!("trimming does not end");
     }
 }
 
-/// A history, played so far.
-struct Play {
-    /// Makes empty stores to play it on.
-    make: fn() -> Vec<Store>,
-    stores: Vec<Store>,
-    model: Model,
-    watcher: Watcher,
-    now: u64,
-    /// The tagged writes so far, for retries.
-    sent: Vec<Request>,
-    saved: (Vec<u8>, Model, Watcher),
+fn contains(stream: &[u8], text: &[u8]) -> bool {
+    stream.windows(text.len()).any(|window| window == text)
 }
 
-impl Play {
-    fn new(make: fn() -> Vec<Store>) -> Self {
-        let stores = make();
-        let saved = (stores[0].save(), Model::new(), Watcher::default());
-        Self {
-            make,
-            stores,
-            model: Model::new(),
-            watcher: Watcher::default(),
-            now: 0,
-            sent: Vec::new(),
-            saved,
-        }
-    }
-
-    /// The request that a draft stands for, as things are now.
-    fn request(&mut self, draft: &Draft) -> Request {
-        self.now = self.now.saturating_add_signed(draft.passes);
-        if let Some(again) = &draft.again
-            && !self.sent.is_empty()
-        {
-            let again = again.get(&self.sent).clone();
-            // The rights were checked again.
-            let author = Author {
-                access: self.model.access,
-                ..again.author
-            };
-            let now = self.now;
-            return Request {
-                now,
-                author,
-                ..again
-            };
-        }
-        let (leases, sessions) = (self.model.leases(), self.model.sessions());
-        let mut work = draft.work.clone();
-        if let Work::Command(command) = &mut work {
-            resolve(command, &leases);
-        }
-        let tag = draft.tag.as_ref().and_then(|tag| match tag {
-            DraftTag::Once(id) => Some(Tag::Once(*id)),
-            DraftTag::Session {
-                session,
-                ahead,
-                acknowledged,
-            } => {
-                let (session, low) = *sessions.get(*session as usize)?;
-                Some(Tag::Session {
-                    session,
-                    seq: low.wrapping_add(*ahead),
-                    first_unacked: low + acknowledged,
-                })
-            }
-        });
-        let request = Request {
-            now: self.now,
-            tag,
-            create_namespaces: draft.create_namespaces,
-            author: Author {
-                user: draft.author.0,
-                is_admin: draft.author.1,
-                access: self.model.access.saturating_sub(draft.outdated.into()),
-            },
-            work,
-        };
-        if tag.is_some() {
-            self.sent.push(request.clone());
-        }
-        request
-    }
-
-    fn apply(&mut self, drafts: &[Draft]) {
-        let told = self.model.told.len();
-        let mut requests = Vec::new();
-        let mut expected = Vec::new();
-        for draft in drafts {
-            let request = self.request(draft);
-            expected.push(self.model.apply(&request));
-            requests.push(request);
-        }
-        let told = &self.model.told[told..];
-        for store in &mut self.stores {
-            assert_eq!(store.run(&requests), expected);
-            let events = std::mem::take(&mut store.events);
-            let read = |event: &Event| {
-                let name = event.namespace.to_string();
-                (name, event.read(true, false).unwrap())
-            };
-            assert_eq!(events.iter().map(read).collect::<Vec<_>>(), told);
-        }
-        for event in told {
-            self.watcher.hear(event);
-        }
-    }
-
-    fn step(&mut self, step: &Move) {
-        match step {
-            Move::Apply(drafts) => self.apply(drafts),
-            Move::Save => {
-                let stream = self.stores[0].save();
-                self.saved = (stream, self.model.clone(), self.watcher.clone());
-            }
-            Move::Restore => {
-                for store in &mut self.stores {
-                    store.restore(&self.saved.0).unwrap();
-                }
-                self.model = self.saved.1.clone();
-                self.watcher = self.saved.2.clone();
-            }
-            Move::Migrate => {
-                let stream = self.stores[0].save();
-                self.stores = (self.make)();
-                for store in &mut self.stores {
-                    store.restore(&stream).unwrap();
-                }
-            }
-            Move::Reopen => self.stores.iter_mut().for_each(|s| s.engine.reopen()),
-            Move::List(list, max_bytes) => {
-                for store in &self.stores {
-                    check_list(store, &self.model, list.clone(), *max_bytes);
-                }
-            }
-        }
-    }
-
-    fn check(&self) {
-        let stream = self.stores[0].save();
-        let sum = hash(&**self.stores[0].engine()).unwrap();
-        for store in &self.stores {
-            let engine = &**store.engine();
-            self.model.check(store, &NAMES);
-            invariants::check(engine);
-            assert_eq!(self.watcher.0, invariants::contents(engine));
-            assert_eq!(store.save(), stream, "snapshots of equal states differ");
-            assert_eq!(hash(engine).unwrap(), sum);
-        }
-    }
-}
-
-/// Replaces the positions of leases by their ids.
-fn resolve(command: &mut Command, leases: &[u64]) {
-    let lease = |id: &mut u64| *id = leases.get(*id as usize).copied().unwrap_or(u64::MAX);
-    let life = |lifetime: &mut Lifetime| {
-        if let Lifetime::Lease(id) = lifetime {
-            lease(id);
-        }
+#[test]
+fn only_new_namespaces_for_lasting_keys_start_with_a_history() {
+    let mut new = store();
+    let settings = NamespaceSettings {
+        default_ttl: Some(ms(5)),
+        ..NamespaceSettings::default()
     };
-    match command {
-        Command::Put(put) => life(&mut put.lifetime),
-        Command::Touch(touch) => life(&mut touch.lifetime),
-        Command::Increment(increment) => life(&mut increment.lifetime),
-        Command::Txn(txn) => {
-            for operation in txn.then.iter_mut().chain(&mut txn.otherwise) {
-                if let Operation::Put(put) = operation {
-                    life(&mut put.lifetime);
-                }
-            }
-        }
-        Command::KeepAliveLease(KeepAliveLease { id })
-        | Command::RevokeLease(RevokeLease { id }) => {
-            lease(id);
-        }
-        _ => {}
-    }
-}
-
-/// Reads all pages of a listing and compares them with the model.
-fn check_list(store: &Store, model: &Model, mut request: List, max_bytes: usize) {
-    let engine = &**store.engine();
-    let now = clock(engine).unwrap();
-    let Some(mut expected) = model.entries(&request.namespace) else {
-        let missing = list(engine, &request, max_bytes, now);
-        assert!(matches!(missing, Err(StoreError::Rejected(_))));
-        return;
-    };
-    expected.retain(|entry| {
-        entry.key.starts_with(&request.prefix)
-            && request
-                .start
-                .as_ref()
-                .is_none_or(|start| entry.key >= start)
-            && request.end.as_ref().is_none_or(|end| entry.key < end)
+    let sessions = work(CreateNamespace {
+        name: "sessions".into(),
+        settings,
     });
-    if request.reverse {
-        expected.reverse();
+    new.apply(&[sessions, create("created"), put("written", b"k", b"v")]);
+    let all = describe_histories(&**new.engine(), None).unwrap();
+    let names: Vec<_> = all.iter().map(|it| &it.namespace).collect();
+    assert_eq!(names, ["created", DEFAULT, "written"]);
+
+    let mut upgraded = Store::new(TestEngine::memory());
+    upgraded.apply(&[put(DEFAULT, b"k", b"v"), raise(1), put(DEFAULT, b"k", b"w")]);
+    assert_eq!(upgraded.history(DEFAULT), None);
+}
+
+#[test]
+fn overwrites_keep_the_size_level() {
+    let mut store = store();
+    store.one(limit(DEFAULT, LIMIT));
+    for _ in 0..50 {
+        store.apply(&puts(DEFAULT, 0..100, 200));
+        assert!(store.history(DEFAULT).unwrap().bytes <= LIMIT);
+        assert!(store.engine().memory_bytes() < 2 * LIMIT);
     }
-    let mut found = Vec::new();
-    loop {
-        let page = list(engine, &request, max_bytes, now).unwrap();
-        let sizes = page.entries.iter();
-        let size: usize = sizes.map(|entry| entry.key.len() + entry.value.len()).sum();
-        assert!(page.entries.len() <= request.limit as usize);
-        assert!(size <= max_bytes || page.entries.len() == 1);
-        assert!(page.next.is_none() || !page.entries.is_empty());
-        found.extend(page.entries);
-        request.page = page.next;
-        if request.page.is_none() {
-            break;
+    let kept = store.index - store.history(DEFAULT).unwrap().oldest;
+    assert!((200..300).contains(&kept), "{kept}");
+}
+
+#[test]
+fn a_delete_and_its_undo_may_exceed_the_limit() {
+    let mut store = store();
+    store.apply(&puts(DEFAULT, 0..5000, 200));
+    store.one(limit(DEFAULT, LIMIT));
+    store.one(delete_all());
+    let deleted = store.index;
+    store.apply(&puts(DEFAULT, 9000..9100, 200));
+    store.trim(0);
+    assert!(matches!(store.one(undo(deleted)), Outcome::Undone(reply) if reply.restored == 5000));
+    let undone = store.index;
+    store.trim(0);
+    assert!(matches!(store.one(undo(undone)), Outcome::Undone(reply) if reply.deleted == 5000));
+    assert_eq!(store.keys(), 100);
+}
+
+#[test]
+fn changes_are_trimmed_by_age_and_found_by_date() {
+    let mut store = store();
+    for hour in [1, 3, 5] {
+        store.now = hour * HOUR;
+        store.apply(&puts(DEFAULT, 0..1, 1));
+    }
+    let at = |store: &Store, hour: u64| {
+        let past = Past::new(
+            &**store.engine(),
+            DEFAULT,
+            Moment::Date(hour * HOUR),
+            store.now,
+        );
+        past.map(|past| past.revision())
+            .map_err(|error| Error::from(error).code().as_str())
+    };
+    assert_eq!(
+        [0, 1, 2, 5, 6].map(|hour| at(&store, hour)),
+        [Ok(1), Ok(2), Ok(2), Ok(4), Err("future_revision")]
+    );
+    store.now = 28 * HOUR;
+    store.trim(0);
+    assert_eq!(
+        [2, 3].map(|hour| at(&store, hour)),
+        [Err("compacted"), Ok(3)]
+    );
+    store.now = 30 * HOUR;
+    store.trim(0);
+    assert_eq!(store.history(DEFAULT).unwrap().bytes, 0);
+}
+
+#[test]
+fn default_histories_share_a_limit_and_all_give_way() {
+    let mut store = store();
+    let names = ["a", "b", "c", "d", "e", "own"];
+    store.apply(&[create("own"), limit("own", DEFAULT_HISTORY_BYTES)]);
+    for name in names {
+        for _ in 0..60 {
+            store.apply(&puts(name, 0..1, 1 << 20));
+            store.events.clear();
         }
     }
-    assert_eq!(found, expected);
+    let size = |store: &Store, name| store.history(name).unwrap().bytes;
+    let own = size(&store, "own");
+    store.trim(0);
+    let shared: u64 = names[..5].iter().map(|name| size(&store, name)).sum();
+    assert!(shared.abs_diff(SHARED_HISTORY_BYTES) < 3 << 20, "{shared}");
+    assert_eq!(size(&store, "own"), own);
+    store.trim(u64::MAX);
+    let total: u64 = names.iter().map(|name| size(&store, name)).sum();
+    assert!(total <= 2 * RESERVED_HISTORY_BYTES, "{total}");
 }
 
-fn play(history: &[Move], make: fn() -> Vec<Store>) {
-    let mut play = Play::new(make);
-    for step in history {
-        play.step(step);
-        play.check();
+#[test]
+fn without_room_only_a_few_small_revisions_are_kept() {
+    let mut store = store();
+    store.apply(&puts(DEFAULT, 0..100, 5000));
+    store.room = Some(0);
+    store.apply(&puts(DEFAULT, 0..100, 5000));
+    let kept = store.history(DEFAULT).unwrap().bytes;
+    assert!((RESERVED_HISTORY_BYTES / 2..=RESERVED_HISTORY_BYTES).contains(&kept));
+    store.one(delete_all());
+    let history = store.history(DEFAULT).unwrap();
+    assert_eq!(
+        (store.keys(), history.oldest, history.bytes),
+        (0, store.index, 0)
+    );
+    let refused = store.one(undo(store.index));
+    assert!(matches!(refused, Outcome::Refused(error) if error.code().as_str() == "compacted"));
+}
+
+#[test]
+fn many_large_values_expire_in_steps_that_the_history_can_keep() {
+    for lifetime in [Lifetime::Ttl(ms(5)), Lifetime::Lease(2)] {
+        let mut store = store();
+        store.one(work(GrantLease { ttl: ms(5) }));
+        for key in 0..40 {
+            store.one(work(Put {
+                lifetime,
+                ..Put::new(DEFAULT, vec![key], vec![0; 1 << 20])
+            }));
+        }
+        store.now = 10;
+        store.apply(&[expire(500), expire(500), expire(500)]);
+        assert_eq!(next_deadline(&**store.engine()).unwrap(), None);
+        assert_eq!(store.history(DEFAULT).unwrap().oldest, 0);
+        invariants::check(&**store.engine());
     }
 }
 
-proptest! {
-    // Opening RocksDB takes its time.
-    #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
+#[test]
+fn deleting_all_of_very_many_keys_is_recorded_if_there_is_room() {
+    let mut store = store();
+    store.room = Some(1 << 30);
+    let all = (0..=MANY_KEYS).map(|key| Step::Put(Put::new(DEFAULT, key.to_string(), "")));
+    let (compare, steps) = (Vec::new(), all.collect());
+    store.one(work(Run {
+        compare,
+        steps,
+        all_or_none: true,
+    }));
+    store.apply(&[limit(DEFAULT, LIMIT), delete_all()]);
+    let deleted = store.index;
 
-    #[test]
-    fn random_histories_agree_with_the_model_on_every_engine(
-        history in prop::collection::vec(drafts::any_move(), 1..30),
-    ) {
-        play(&history, Store::on_every_engine);
+    store.room = Some(0);
+    let refused = store.one(undo(deleted));
+    assert!(matches!(refused, Outcome::Refused(error) if error.code().as_str() == "too_large"));
+    store.room = Some(1 << 30);
+    store.one(undo(deleted));
+    assert_eq!(store.keys(), MANY_KEYS + 1);
+
+    store.room = Some(1 << 20);
+    store.one(delete_all());
+    let history = store.history(DEFAULT).unwrap();
+    assert_eq!(
+        (history.oldest, history.max_bytes),
+        (store.index, Some(LIMIT))
+    );
+    invariants::check(&**store.engine());
+}
+
+#[test]
+fn purged_values_and_backups_have_no_past_bytes() {
+    let mut store = store();
+    store.apply(&[
+        put(DEFAULT, b"a", b"secret"),
+        put(DEFAULT, b"b", b"public"),
+        delete_all(),
+    ]);
+    let mut backup = SnapshotWriter::new(store.engine().snapshot(), CLUSTER)
+        .unwrap()
+        .for_backup();
+    let backup: Vec<u8> = std::iter::from_fn(|| backup.next_chunk().unwrap())
+        .flatten()
+        .collect();
+    assert!(contains(&store.save(), b"secret") && !contains(&backup, b"secret"));
+
+    let (namespace, key) = (DEFAULT.to_owned(), Some("a".into()));
+    store.one(work(Command::PurgeHistory(PurgeHistory { namespace, key })));
+    assert!(contains(&store.save(), b"public") && !contains(&store.save(), b"secret"));
+
+    let (mut header, _) = verify(&backup[..]).unwrap();
+    header.applied = Some(Position {
+        term: 1,
+        index: 900,
+    });
+    for stream in [store.save(), backup] {
+        restore_as(&stream[..], &**store.engine(), &header).unwrap();
+        assert_eq!(store.history(DEFAULT).unwrap().oldest, 900);
+        invariants::check(&**store.engine());
     }
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 1000, ..ProptestConfig::default() })]
+#[test]
+fn changes_are_filtered_by_revision_and_by_deletion() {
+    let mut store = store();
+    store.apply(&puts(DEFAULT, 0..300, 200));
+    store.one(delete_all());
+    let deleted = store.index;
+    store.apply(&puts(DEFAULT, 0..100, 200));
+    let count = |revision, only_deleted| {
+        let list = ListChanges {
+            namespace: DEFAULT.to_owned(),
+            target: WatchTarget::Prefix(Bytes::new()),
+            revision,
+            only_deleted,
+            with_values: false,
+            limit: 0,
+            page: None,
+        };
+        list_changes(&**store.engine(), &list, 1 << 20)
+            .unwrap()
+            .changes
+            .len()
+    };
+    assert_eq!(
+        [
+            count(None, false),
+            count(Some(deleted), false),
+            count(None, true)
+        ],
+        [700, 300, 200]
+    );
+}
 
-    #[test]
-    fn random_histories_agree_with_the_model(
-        history in prop::collection::vec(drafts::any_move(), 1..40),
-    ) {
-        play(&history, || vec![Store::new(TestEngine::memory())]);
-    }
+#[test]
+fn a_bloom_filter_has_a_past_but_no_past_blocks() {
+    let mut store = store();
+    let add = |item: &'static str| {
+        work(AddItems {
+            namespace: DEFAULT.to_owned(),
+            key: "filter".into(),
+            items: vec![item.into()],
+            filter: Box::new(BloomFilter::small()),
+            condition: None,
+        })
+    };
+    store.apply(&[add("a"), add("b")]);
+    let read = ReadBlocks {
+        namespace: DEFAULT.to_owned(),
+        key: "filter".into(),
+        ..ReadBlocks::default()
+    };
+    let at = |revision: u64| Past::new(&**store.engine(), DEFAULT, revision.into(), 0).unwrap();
+    assert!(!at(3).read_blocks(&read, 1 << 20).unwrap().is_empty());
+    let error = Error::from(at(2).read_blocks(&read, 1 << 20).unwrap_err());
+    assert!(matches!(error, Error::ValueNotKept { revision: 2, .. }));
+    assert!(
+        at(2).list(&List::default(), 1 << 20, 0).unwrap().entries[0]
+            .bloom
+            .is_some()
+    );
+
+    let (namespace, from, to) = (DEFAULT.to_owned(), "filter".into(), "moved".into());
+    store.one(work(Rename {
+        namespace,
+        from,
+        to,
+        condition: None,
+    }));
+    let refused = store.one(undo(store.index));
+    assert!(
+        matches!(refused, Outcome::Refused(error) if matches!(*error, Error::ValueNotKept { .. }))
+    );
+
+    store.one(delete_all());
+    let Outcome::Undone(reply) = store.one(undo(store.index)) else {
+        panic!("no undo")
+    };
+    assert_eq!(reply.keys, [("moved".into(), UndoEffect::SkipNotKept)]);
 }

@@ -3,13 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use super::super::bloom;
-use super::super::keys::{Due, Key};
-use super::super::record::{
-    self, DroppedRecord, EntryHead, GranteeRecord, LeaseRecord, Life, NamespaceRecord,
-    SessionRecord, TokenRecord,
+use super::{
+    super::{
+        commands::bloom,
+        history::HistoryRecord,
+        layout::{
+            keys::{Due, Key},
+            record::{
+                self, DroppedRecord, EntryHead, GranteeRecord, LeaseRecord, Life, NamespaceRecord,
+                SessionRecord, TokenRecord,
+            },
+        },
+    },
+    *,
 };
-use super::*;
 use crate::engine::Reader;
 
 /// An entry, by namespace and key.
@@ -45,6 +52,9 @@ struct Walk {
     dropped_filters: BTreeSet<u64>,
     /// The Bloom filters that have blocks.
     with_blocks: BTreeSet<u64>,
+    histories: BTreeMap<u32, HistoryRecord>,
+    /// The number and size of each record of the chunks of a history.
+    chunks: BTreeMap<u32, Vec<(u64, u64)>>,
 }
 
 /// Checks all records, and panics if an invariant is broken.
@@ -70,6 +80,7 @@ pub(super) fn check(reader: &dyn Reader) {
     check_lives(&walk);
     check_sessions(&walk);
     check_filters(&walk);
+    check_histories(&walk);
     check_counts(&walk, reader);
 }
 
@@ -174,6 +185,16 @@ fn read(reader: &dyn Reader) -> Walk {
                     walk.users.insert(name.to_owned());
                 }
             }
+            Key::History(id) => {
+                walk.histories
+                    .insert(id, record::decode(key, &value).unwrap());
+            }
+            Key::Changes(id, chunk) | Key::Replaced(id, chunk) => {
+                walk.chunks
+                    .entry(id)
+                    .or_default()
+                    .push((chunk, value.len() as u64));
+            }
             Key::Schedule(_)
             | Key::Recent(..)
             | Key::RecentReclaimed
@@ -211,6 +232,30 @@ fn read(reader: &dyn Reader) -> Walk {
 
 fn number(key: Key<'_>, value: &[u8]) -> u32 {
     record::decode_number(key, value).unwrap()
+}
+
+fn check_histories(walk: &Walk) {
+    assert!(walk.chunks.keys().all(|id| walk.histories.contains_key(id)));
+    for (id, history) in &walk.histories {
+        assert!(walk.names.contains_key(id), "history {id} has no namespace");
+        let chunks = walk.chunks.get(id).cloned().unwrap_or_default();
+        let numbers = history.first..history.end;
+        assert!(
+            chunks
+                .iter()
+                .map(|it| it.0)
+                .eq(numbers.clone().chain(numbers)),
+            "{history:?}"
+        );
+        assert_eq!(
+            chunks.iter().map(|it| it.1 + 128).sum::<u64>(),
+            history.bytes
+        );
+        assert!(
+            history.large.is_sorted_by(|a, b| a.0 < b.0 && a.1 > b.1),
+            "{history:?}"
+        );
+    }
 }
 
 fn check_names(walk: &Walk) {

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn the_level_never_falls_and_survives_a_snapshot() {
+fn the_level_never_falls_and_survives_a_snapshot_on_every_engine() {
     for (mut store, mut other) in Store::on_every_engine()
         .into_iter()
         .zip(Store::on_every_engine())
@@ -29,7 +29,7 @@ fn an_entry_names_the_level_that_it_needs() {
 }
 
 #[test]
-fn a_snapshot_of_a_later_level_is_rejected() {
+fn a_snapshot_of_a_later_level_is_rejected_on_every_engine() {
     for store in Store::on_every_engine() {
         let mut batch = Batch::new(&**store.engine());
         batch.put(
@@ -43,4 +43,22 @@ fn a_snapshot_of_a_later_level_is_rejected() {
             "{error}"
         );
     }
+}
+
+#[test]
+fn the_room_of_an_entry_needs_level_1() {
+    let room = Some(7);
+    let policy = Policy {
+        room,
+        ..Policy::default()
+    };
+    let entry = encode(
+        &Put::new("n", "k", "v").into(),
+        None,
+        policy,
+        Author::default(),
+    );
+    assert_eq!(level_of(&entry), 1);
+    let decoded = Proposal::decode(&entry).unwrap().action;
+    assert!(matches!(decoded, Action::Write { policy: found, .. } if found == policy));
 }

@@ -107,13 +107,13 @@ fn read_beside(lifetime: Lifetime, time: u64, end: &Work) {
 }
 
 #[test]
-fn a_key_that_gets_more_time_is_never_missed() {
+fn a_key_that_gets_more_time_is_never_missed_on_every_engine() {
     let other = put("default", b"other", b"v");
     read_beside(Lifetime::Ttl(ms(1000)), 5000, &other);
 }
 
 #[test]
-fn a_key_that_leaves_its_lease_is_never_missed() {
+fn a_key_that_leaves_its_lease_is_never_missed_on_every_engine() {
     // The id of a lease is the index of its grant.
     read_beside(Lifetime::Lease(1), 600, &work(RevokeLease { id: 1 }));
 }

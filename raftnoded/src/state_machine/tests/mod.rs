@@ -1,16 +1,18 @@
-//! Random histories against a plain model, and damage of every kind, on every engine.
+//! Random commands against a plain model, and damage of every kind, on every engine.
 
 mod basics;
 mod bloom;
 mod budget;
 mod cost;
 mod damage;
+
 mod history;
 mod invariants;
 mod level;
 mod live;
 mod model;
 mod proposal;
+mod random;
 mod recent;
 mod released;
 mod schedule;
@@ -28,7 +30,13 @@ use common::{
     types::*,
 };
 
-use super::{Event, apply::Reply, *};
+use super::{
+    Event,
+    apply::Reply,
+    commands::{expiry, namespace},
+    layout::{keys, record},
+    *,
+};
 use crate::engine::tests::{TestEngine, engines};
 use crate::engine::{Engine, Writes};
 
@@ -68,6 +76,7 @@ impl Request {
         Policy {
             create_namespaces: self.create_namespaces,
             max_value_bytes: MAX_VALUE_BYTES,
+            room: None,
         }
     }
 
@@ -76,7 +85,7 @@ impl Request {
             Work::Command(command) => encode(command, self.tag, self.policy(), self.author),
             Work::Upkeep(upkeep) => upkeep.encode(),
         };
-        stamp(&mut bytes, self.now, 0);
+        stamp(&mut bytes, self.now, self.now);
         Proposal::decode(&bytes).unwrap()
     }
 }
@@ -88,6 +97,8 @@ struct Store {
     index: u64,
     /// The time stamped on the next command.
     now: u64,
+    /// The room that the leader gives each command.
+    room: Option<u64>,
     /// The events since the last time they were taken.
     events: Vec<Event>,
 }
@@ -98,6 +109,7 @@ impl Store {
             engine,
             index: 0,
             now: 0,
+            room: None,
             events: Vec::new(),
         };
         let mut batch = Batch::new(&**store.engine());
@@ -128,7 +140,10 @@ impl Store {
         let mut replies = Vec::new();
         for request in requests {
             self.index += 1;
-            let proposal = request.decoded();
+            let mut proposal = request.decoded();
+            if let Action::Write { policy, .. } = &mut proposal.action {
+                policy.room = self.room;
+            }
             let (before, told) = (applier.writes().clone(), applier.events.len());
             let reply = applier.apply(self.index, proposal).unwrap();
             if reply.is_err() {
@@ -165,7 +180,7 @@ impl Store {
     }
 }
 
-/// A rejected command may write only the reply that is kept for its retries.
+/// A rejected command may write only the reply that is kept for its retries, and the changes of earlier commands.
 fn check_untouched(before: &Writes, after: &Writes) {
     let changed = after.iter().filter(|(key, value)| {
         let mut earlier = before.iter();
@@ -177,6 +192,9 @@ fn check_untouched(before: &Writes, after: &Writes) {
             matches!(
                 key,
                 keys::Key::Session(_)
+                    | keys::Key::History(_)
+                    | keys::Key::Changes(..)
+                    | keys::Key::Replaced(..)
                     | keys::Key::Reply(..)
                     | keys::Key::Outcome(_)
                     | keys::Key::Outcomes

@@ -63,6 +63,7 @@ enum Due {
 #[derive(Debug, Clone)]
 pub(super) struct Model {
     pub index: u64,
+    date: u64,
     clock: u64,
     create_namespaces: bool,
     next_id: u32,
@@ -88,6 +89,7 @@ impl Model {
     pub(super) fn new() -> Self {
         let mut model = Self {
             index: 0,
+            date: 0,
             clock: 0,
             create_namespaces: false,
             next_id: 1,
@@ -118,6 +120,7 @@ impl Model {
 
     pub(super) fn apply(&mut self, request: &Request) -> Reply {
         self.index += 1;
+        self.date = request.now;
         self.clock = self.clock.max(request.now);
         self.create_namespaces = request.create_namespaces;
         let command = match &request.work {
@@ -126,6 +129,7 @@ impl Model {
                 match upkeep {
                     Upkeep::Reclaim { limit } => self.reclaim(*limit),
                     Upkeep::Expire { limit } => self.expire(*limit),
+                    Upkeep::Trim { .. } => {}
                 }
                 return Ok(Outcome::Done);
             }
@@ -209,6 +213,9 @@ impl Model {
             previous: Vec::new(),
         };
         Ok(match command {
+            Command::Undo(_) | Command::SetHistory(_) | Command::PurgeHistory(_) => {
+                unreachable!("the tests of histories have their own model")
+            }
             Command::Put(put) => Outcome::Put(self.put(put)?),
             Command::Delete(delete) => Outcome::Deleted(self.delete(delete)?),
             Command::DeletePrefix(delete) => Outcome::Deleted(self.delete_prefix(delete)?),
@@ -892,7 +899,7 @@ impl Model {
             key: key.clone(),
             size: new.map_or(0, |new| new.size),
             revision: self.index,
-            at_ms: 0,
+            at_ms: self.date,
             value: new.map_or(Bytes::new(), |new| new.value.clone()),
             version: new.map_or(0, |new| new.version),
             create_revision: new.map_or(0, |new| new.create_revision),

@@ -2,12 +2,13 @@
 
 use proptest::prelude::*;
 
-use super::history::drafts::any_command;
+use super::random::drafts::any_command;
 use super::*;
 
 const POLICY: Policy = Policy {
     create_namespaces: true,
     max_value_bytes: 300,
+    room: None,
 };
 
 const AUTHOR: Author = Author {

@@ -3,7 +3,7 @@
 use std::ops::Bound;
 
 use super::*;
-use crate::state_machine::keys::{Key, Slot};
+use crate::state_machine::layout::keys::{Key, Slot};
 
 const MINUTE: u64 = 60_000;
 
@@ -52,8 +52,12 @@ fn records(store: &Store) -> Vec<(Slice, Slice)> {
 }
 
 #[test]
-fn a_reply_is_kept_for_its_retention_and_then_reclaimed() {
-    for (engine, start) in engines().into_iter().zip([MINUTE - 1, 7 * MINUTE]) {
+fn a_reply_is_kept_for_its_retention_and_then_reclaimed_on_every_engine() {
+    let on_every_engine = |start| engines().into_iter().map(move |engine| (engine, start));
+    for (engine, start) in [MINUTE - 1, 7 * MINUTE]
+        .into_iter()
+        .flat_map(on_every_engine)
+    {
         let mut store = upgraded(engine);
         let requests = |now| {
             [

@@ -41,6 +41,7 @@ impl Input {
         let policy = self.policy.unwrap_or(Policy {
             create_namespaces: true,
             max_value_bytes: 10_000,
+            room: None,
         });
         let mut entry = match self.command {
             Some(command) => encode(
@@ -140,7 +141,7 @@ fn replay(store: &Store, fixture: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_released_log_gives_the_same_bytes() {
+fn a_released_log_gives_the_same_bytes_on_every_engine() {
     // A new release starts with the inputs of the first one.
     released::record(FIXTURE, || {
         let store = Store::new(TestEngine::memory());

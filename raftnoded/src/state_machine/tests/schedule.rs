@@ -44,7 +44,7 @@ fn finish(claim: u64) -> ScheduleChange {
 }
 
 #[test]
-fn one_member_makes_a_backup_until_it_is_silent() {
+fn one_member_makes_a_backup_until_it_is_silent_on_every_engine() {
     for mut store in Store::on_every_engine() {
         let store = &mut store;
         let missing = Err(Rejection::ScheduleNotFound {

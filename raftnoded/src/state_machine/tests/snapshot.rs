@@ -87,7 +87,7 @@ fn check_refused(store: &Store, stream: &[u8], what: &str) -> SnapshotError {
 }
 
 #[test]
-fn a_snapshot_carries_everything_and_equals_its_copy() {
+fn a_snapshot_carries_everything_and_equals_its_copy_on_every_engine() {
     let mut streams = Vec::new();
     for store in Store::on_every_engine() {
         let store = large(store);
@@ -121,7 +121,7 @@ fn a_snapshot_carries_everything_and_equals_its_copy() {
 }
 
 #[test]
-fn a_stream_shows_the_moment_of_its_view() {
+fn a_stream_shows_the_moment_of_its_view_on_every_engine() {
     for store in Store::on_every_engine() {
         let mut store = large(store);
         let expected = store.save();
@@ -157,7 +157,7 @@ fn every_flipped_bit_of_a_small_snapshot_is_refused() {
 }
 
 #[test]
-fn every_cut_of_a_small_snapshot_is_refused() {
+fn every_cut_of_a_small_snapshot_is_refused_on_every_engine() {
     let source = small(Store::new(TestEngine::memory()));
     let stream = source.save();
     for store in Store::on_every_engine() {
@@ -179,7 +179,7 @@ fn every_cut_of_a_small_snapshot_is_refused() {
 }
 
 #[test]
-fn damage_is_named_by_part_and_place() {
+fn damage_is_named_by_part_and_place_on_every_engine() {
     for store in Store::on_every_engine() {
         let mut writer = SnapshotWriter::new(large(store).engine().snapshot(), CLUSTER).unwrap();
         let mut chunks = Vec::new();
@@ -239,7 +239,7 @@ fn with_layout(stream: &[u8], layout: u32) -> Vec<u8> {
 }
 
 #[test]
-fn streams_of_other_kinds_are_told_apart() {
+fn streams_of_other_kinds_are_told_apart_on_every_engine() {
     for store in Store::on_every_engine() {
         let store = small(store);
         let stream = store.save();
@@ -307,7 +307,7 @@ impl Read for Breaking<'_> {
 }
 
 #[test]
-fn a_source_that_breaks_off_changes_nothing() {
+fn a_source_that_breaks_off_changes_nothing_on_every_engine() {
     for store in Store::on_every_engine() {
         let store = small(store);
         let before = store.save();

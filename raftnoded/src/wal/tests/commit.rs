@@ -65,7 +65,11 @@ impl IoHook for Disk {
 }
 
 /// Appends one record, to be answered with its index and how far the log was durable then.
-fn submit(wal: &Arc<Wal>, sender: &mpsc::Sender<(u64, Position)>, index: u64) -> (u64, Position) {
+fn submit(
+    wal: &Arc<Wal>,
+    sender: &mpsc::Sender<(u64, RecordPosition)>,
+    index: u64,
+) -> (u64, RecordPosition) {
     let (sender, log) = (sender.clone(), Arc::clone(wal));
     let done: Done = Box::new(move |result| {
         result.expect("durable");
@@ -107,7 +111,7 @@ fn threads_share_a_sync_and_are_answered_in_order_after_it() {
     assert!(wal.queued_bytes() > 0);
     disk.set_shut(false);
 
-    let mut previous = Position::from_u64(0);
+    let mut previous = RecordPosition::from_u64(0);
     for _ in 0..401 {
         let (index, durable) = receiver.recv_timeout(DEADLINE).expect("answered");
         let position = positions[&index];

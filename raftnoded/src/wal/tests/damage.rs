@@ -11,7 +11,7 @@ struct Sample {
     records: Placed,
     /// How many records come before the last batch.
     before_last_batch: usize,
-    end: Position,
+    end: RecordPosition,
 }
 
 fn sample() -> Sample {
@@ -22,7 +22,7 @@ fn sample() -> Sample {
     // Until the last segment holds its link and three whole batches.
     for batch in 0.. {
         let segment = wal.end().segment();
-        let of_segment = |r: &&(Position, Owned)| r.0.segment() == segment;
+        let of_segment = |r: &&(RecordPosition, Owned)| r.0.segment() == segment;
         if segment >= 3 && records.iter().filter(of_segment).count() >= 9 {
             break;
         }
@@ -44,7 +44,7 @@ fn sample() -> Sample {
     };
     let last = end.segment();
     assert!(last >= 3, "several segments");
-    let in_last = |p: &&(Position, Owned)| p.0.segment() == last;
+    let in_last = |p: &&(RecordPosition, Owned)| p.0.segment() == last;
     let batches_in_last = sample.records[..before_last_batch].iter().filter(in_last);
     assert!(batches_in_last.count() > 0, "evidence in the last segment");
     assert_eq!(sample.records[before_last_batch].0.segment(), last);
@@ -67,7 +67,7 @@ fn boundaries(sample: &Sample, sequence: u32) -> Vec<u32> {
 
 /// Opens an image that must be repaired to exactly `expected`, and goes on from there: what was
 /// cut must not come back.
-fn assert_repaired(damaged: &Image, expected: &[(Position, Owned)], what: &str) {
+fn assert_repaired(damaged: &Image, expected: &[(RecordPosition, Owned)], what: &str) {
     let dir = materialize(damaged);
     let (wal, seen) = open(dir.path(), SMALL);
     assert_eq!(seen, expected, "{what}");
@@ -81,7 +81,7 @@ fn assert_repaired(damaged: &Image, expected: &[(Position, Owned)], what: &str) 
 }
 
 /// Opens an image that must be refused, naming this place, and left as it is.
-fn assert_refused(damaged: &Image, at: Position, what: &str) {
+fn assert_refused(damaged: &Image, at: RecordPosition, what: &str) {
     let dir = materialize(damaged);
     match try_open(dir.path(), SMALL, Arc::new(NoHook)) {
         Err(error @ OpenError::Damaged { .. }) => {
@@ -112,7 +112,7 @@ fn a_cut_of_the_last_segment_keeps_the_exact_prefix() {
                 let mut image = image.clone();
                 let file = image.get_mut(&name_of(last)).expect("there");
                 file.truncate(cut as usize);
-                let kept = Position::new(last, pair[0]);
+                let kept = RecordPosition::new(last, pair[0]);
                 let expected = sample.records.iter().filter(|r| r.0 < kept);
                 let expected: Vec<_> = expected.cloned().collect();
                 assert_repaired(&image, &expected, &format!("cut at {cut}"));
@@ -137,7 +137,7 @@ fn a_cut_of_an_earlier_segment_is_refused() {
                 let mut image = sample.killed.clone();
                 let file = image.get_mut(&name_of(sequence)).expect("there");
                 file.truncate(cut as usize);
-                let at = Position::new(sequence, pair[0]);
+                let at = RecordPosition::new(sequence, pair[0]);
                 assert_refused(&image, at, &format!("segment {sequence} cut at {cut}"));
             }
         }
@@ -163,7 +163,7 @@ fn a_flipped_byte_is_refused_wherever_later_records_prove_that_it_was_durable() 
     let provable = sample.records[sample.before_last_batch].0;
     for sequence in 1..=last {
         for pair in boundaries(&sample, sequence).windows(2) {
-            let at = Position::new(sequence, pair[0]);
+            let at = RecordPosition::new(sequence, pair[0]);
             for flip in flips(pair[0], pair[1]) {
                 let what = format!("byte {flip} of segment {sequence}");
                 let mut killed = sample.killed.clone();
@@ -274,7 +274,7 @@ fn the_oldest_segment_may_not_lose_its_beginning_after_a_release() {
     let dir = materialize(&image);
     let (_, seen) = open(dir.path(), SMALL);
     assert!(
-        seen.iter().all(|(p, _)| p.segment() > 1),
+        !seen.is_empty() && seen.iter().all(|(p, _)| p.segment() > 1),
         "as after a release"
     );
     let last = sample().end.segment();
@@ -289,7 +289,7 @@ fn the_oldest_segment_may_not_lose_its_beginning_after_a_release() {
 fn assert_refused_unproven(image: &Image, sequence: u32) {
     let mut image = image.clone();
     image.retain(|name, _| *name == name_of(sequence));
-    assert_refused(&image, Position::new(sequence, PAGE), "no link");
+    assert_refused(&image, RecordPosition::new(sequence, PAGE), "no link");
 }
 
 #[test]
@@ -320,7 +320,7 @@ fn without_fsync_the_log_ends_at_its_first_bad_record() {
 }
 
 /// Flips a byte in the payload of the record at this place.
-fn spoil(image: &mut Image, at: Position) {
+fn spoil(image: &mut Image, at: RecordPosition) {
     let file = image.get_mut(&name_of(at.segment())).expect("there");
     file[at.offset() as usize + HEADER] ^= 1;
 }
@@ -354,7 +354,7 @@ fn a_sequence_number_used_twice_does_not_bring_back_records() {
     let (wal, _) = open(dir.path(), never);
     let mut model = Vec::new();
     // Three records in the second segment, and no third one prepared.
-    while wal.end() < Position::new(2, 7000) {
+    while wal.end() < RecordPosition::new(2, 7000) {
         let record = Owned::sample(model.len() as u64, 984);
         model.extend(append_placed(&wal, &[record]));
     }
@@ -391,7 +391,7 @@ fn the_first_batch_of_a_segment_proves_its_link() {
         index += 1;
         append_placed(&wal, &[Owned::sample(index, 1000)]);
     }
-    let link = Position::new(2, PAGE);
+    let link = RecordPosition::new(2, PAGE);
     let mut killed = image(dir.path());
     killed.get_mut(&name_of(2)).expect("there")[PAGE as usize + 25] ^= 1;
     assert_refused(&killed, link, "link");

@@ -85,7 +85,7 @@ mod tests {
     fn a_request_has_one_key_with_optional_quotes() {
         let id = |keys: &[&str]| {
             let lines = keys.iter().map(|it| (IDEMPOTENCY_KEY, it.parse().unwrap()));
-            key(&lines.collect()).ok().flatten()
+            key(&lines.collect()).ok().map(Option::unwrap)
         };
         assert_eq!(id(&["\"order-1\""]).unwrap(), id(&["order-1"]).unwrap());
         assert_ne!(id(&["order-1"]), id(&["order-2"]));

@@ -6,6 +6,7 @@
 mod body;
 pub(super) mod headers;
 mod idempotency;
+mod position;
 pub(super) mod query;
 
 use std::{sync::Arc, time::Duration};
@@ -24,7 +25,7 @@ use common::{
         time::{parse_duration, parse_ttl},
     },
     token::{InvalidToken, Token},
-    types::{Consistency, LeaseId, ReadQuery},
+    types::{Consistency, LeaseId, Moment, ReadQuery, Staleness, WatchTarget},
 };
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
@@ -41,12 +42,22 @@ use crate::{server::MAX_TIMEOUT, service::Identity};
 
 pub(super) use body::{Document, NoBody, Value};
 pub(super) use idempotency::{IDEMPOTENCY_KEY, Steps};
+pub(super) use position::{PageToken, Time, moment};
 
 /// The age of a stale read, in milliseconds.
 pub(super) const AGE: HeaderName = HeaderName::from_static("raftnode-age-ms");
 
 /// How long a request takes at most, unless it has a `timeout`.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Adds the age of a stale read to its response.
+pub(super) fn with_age(mut response: Response, staleness: Option<Staleness>) -> Response {
+    if let Some(age) = staleness.and_then(|staleness| staleness.age) {
+        let headers = response.headers_mut();
+        headers.insert(AGE, json::millis(age).into());
+    }
+    response
+}
 
 /// Returns the token in the header `Authorization`: as a bearer, or as the password of any user.
 pub(super) fn token(headers: &HeaderMap) -> Option<Result<Token, InvalidToken>> {
@@ -139,6 +150,15 @@ impl<S: Sync> FromRequestParts<S> for KeyPath {
             namespace: namespace(name)?,
             key: percent_decode_str(key).collect(),
         })
+    }
+}
+
+/// Returns the keys that the options `prefix` and `key` name: by default, all.
+pub(super) fn target(prefix: &Option<Bytes>, key: &Option<Bytes>) -> Result<WatchTarget, Problem> {
+    match (prefix, key) {
+        (Some(_), Some(_)) => Err(Problem::invalid("give prefix or key, not both")),
+        (None, Some(key)) => Ok(WatchTarget::Key(key.clone())),
+        (prefix, None) => Ok(WatchTarget::Prefix(prefix.clone().unwrap_or_default())),
     }
 }
 
@@ -261,8 +281,8 @@ enum ConsistencyName {
 /// A read with its own options `T`, and a client that sends it.
 pub(super) struct Read<T> {
     pub(super) options: T,
-    consistency: Consistency,
-    client: Client,
+    pub(super) consistency: Consistency,
+    pub(super) client: Client,
     account: Account,
 }
 
@@ -276,8 +296,45 @@ impl<T> Read<T> {
     where
         Q: ReadQuery<Reply: Serialize> + Clone,
     {
-        let read = || self.client.read(query.clone(), self.consistency);
-        self.account.read(growth, read).await
+        self.run_at(query, None, growth).await
+    }
+
+    /// Like [`run`](Self::run), but on a past state if there is a `moment`.
+    pub(super) async fn run_at<Q>(
+        &self,
+        query: Q,
+        moment: Option<Moment>,
+        growth: usize,
+    ) -> Result<(Q::Reply, Reservation), Problem>
+    where
+        Q: ReadQuery<Reply: Serialize> + Clone,
+    {
+        let (client, consistency) = (&self.client, self.consistency);
+        match moment {
+            None => {
+                self.fetch(growth, || client.read(query.clone(), consistency))
+                    .await
+            }
+            Some(moment) => {
+                self.fetch(growth, || {
+                    client.read_at(query.clone(), moment, consistency)
+                })
+                .await
+            }
+        }
+    }
+
+    /// Like [`run`](Self::run), but for any read. It may run twice.
+    pub(super) fn fetch<R, F>(
+        &self,
+        growth: usize,
+        read: impl Fn() -> F,
+    ) -> impl Future<Output = Result<(R, Reservation), Problem>>
+    where
+        R: Serialize,
+        F: Future<Output = Result<R, Error>>,
+    {
+        self.account.read(growth, read)
     }
 
     /// Runs a query, and responds with the JSON that `encode` makes of its reply.
@@ -289,7 +346,16 @@ impl<T> Read<T> {
     where
         Q: ReadQuery<Reply: Serialize> + Clone,
     {
-        let (reply, reservation) = self.run(query, JSON_GROWTH).await?;
+        self.encode(self.run(query, JSON_GROWTH).await?, encode)
+            .await
+    }
+
+    /// Responds with the JSON that `encode` makes of a reply that was read with [`JSON_GROWTH`].
+    pub(super) async fn encode<R: Serialize + Send + 'static>(
+        &self,
+        (reply, reservation): (R, Reservation),
+        encode: impl FnOnce(R) -> Result<Response, Problem> + Send + 'static,
+    ) -> Result<Response, Problem> {
         let encoded = self.account.compute(size_of(&reply), || encode(reply));
         Ok(reservation.attach(encoded.await??))
     }

@@ -1,10 +1,8 @@
 //! Commands about the connection.
 
-use std::net::SocketAddr;
-
 use super::{
-    Plan, Reply, Request, Session, integer, option, server::REDIS_VERSION, syntax_error,
-    unsupported, wrong_number,
+    Plan, Reply, Request, Session, clients::own_line, integer, option, server::REDIS_VERSION,
+    syntax_error, unsupported, wrong_number,
 };
 use crate::{server::redis::reply::Version, service::check_name};
 
@@ -103,7 +101,8 @@ pub(super) fn client(session: &mut Session, request: Request) -> Plan<Reply> {
             session.settings.name = client_name(name)?;
             Reply::OK
         }
-        ("info" | "list", []) => Reply::text(describe(session)),
+        // A list gets here only in a transaction, which has no room for all connections.
+        ("info" | "list", []) => Reply::text(own_line(session)),
         // The name of the library, and hints that do not apply here.
         ("setinfo", [attribute, _]) => is_one_of(attribute, ["lib-name", "lib-ver"])?,
         ("no-evict" | "no-touch", [mode]) => is_one_of(mode, ["on", "off"])?,
@@ -119,25 +118,4 @@ fn client_name(name: &[u8]) -> Plan<String> {
             "Client names cannot contain spaces, newlines or special characters.",
         )),
     }
-}
-
-/// Returns the line of CLIENT INFO. Libraries expect numbers for what does not apply, too.
-fn describe(session: &Session) -> String {
-    let (origin, settings) = (session.origin, &session.settings);
-    let address =
-        |address: Option<SocketAddr>| address.map(|it| it.to_string()).unwrap_or_default();
-    let number = session.database_number();
-    format!(
-        "id={} addr={} laddr={} name={} age={} idle=0 flags=N db={} sub=0 psub=0 ssub=0 multi=-1 \
-         qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 obl=0 oll=0 omem=0 tot-mem=0 resp={} \
-         namespace={}\n",
-        origin.id,
-        address(origin.client),
-        address(origin.member),
-        settings.name,
-        origin.opened.elapsed().as_secs(),
-        number.map_or("-1".to_owned(), |number| number.to_string()),
-        settings.version as i64,
-        settings.namespace.replace(' ', "%20"),
-    )
 }

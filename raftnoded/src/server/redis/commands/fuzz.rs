@@ -41,20 +41,24 @@ fn redis() {
     let samples = samples.chain([pipeline, b"SET \"a b\" 'c'\r\nGET a\n".to_vec()]);
     let run = |bytes: &[u8]| {
         let (mut parser, mut input) = (Parser::new(1000), BytesMut::from(bytes));
-        let mut seen = String::new();
+        let (mut seen, mut rejected) = (String::new(), false);
         loop {
             let request = match parser.next(&mut input) {
                 Ok(Some(request)) => request,
+                // Otherwise, a sample could pass without reaching its command.
+                Ok(None) if rejected || seen.is_empty() => return Err(format!("rejected: {seen}")),
                 Ok(None) => return Ok(seen),
                 Err(malformed) => return Err(format!("{malformed:?}")),
             };
             let last = request.last().cloned().unwrap_or_default();
             let Ok((name, S(add) | I(add) | P(add))) = find(&request) else {
+                rejected = true;
                 continue;
             };
             seen += name;
             let mut steps = Vec::new();
             let Ok(answer) = add("default", request, &mut steps) else {
+                rejected = true;
                 continue;
             };
             let entry = Entry {

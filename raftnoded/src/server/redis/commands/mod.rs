@@ -4,6 +4,7 @@
 //! results. So the commands of a pipeline share log entries. The others run alone, between two runs.
 
 mod bloom;
+mod clients;
 mod connection;
 #[cfg(test)]
 mod fuzz;
@@ -47,7 +48,7 @@ type Plan<T> = Result<T, Reply>;
 /// Adds the steps of a command in a namespace.
 type AddSteps = fn(&str, Request, &mut Vec<Step>) -> Plan<Answer>;
 
-/// What a command with steps does. See [`Handler`].
+/// The effect of a command with steps. See [`Handler`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Plain,
@@ -182,6 +183,7 @@ pub(super) enum Unbatched {
     Scan(Scan),
     Keys(Pattern),
     Info(Sections),
+    Clients(clients::Selection),
 }
 
 /// Plans a command.
@@ -200,6 +202,13 @@ pub(super) fn plan(session: &mut Session, request: Request) -> Planned {
             return Planned::Reply(Reply::error(format!("{name} does not work in MULTI")));
         }
         return Planned::Reply(session.queue(request));
+    }
+    if name == "client"
+        && let Some(selection) = clients::Selection::of(&request)
+    {
+        return selection.map_or_else(Planned::Reply, |it| {
+            Planned::Unbatched(Unbatched::Clients(it))
+        });
     }
     run(session, handler, request)
 }

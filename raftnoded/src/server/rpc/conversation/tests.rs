@@ -25,7 +25,7 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 type Far = Connection<Response<DataResponse>, ClientMessage<DataRequest>>;
 
-/// What the server has received.
+/// The requests that the server has received.
 #[derive(Default)]
 struct Seen {
     started: AtomicUsize,

@@ -1,0 +1,299 @@
+//! The methods for histories: past changes, undo, limits and purges.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt, TryStreamExt, future::BoxFuture, stream};
+
+use super::{Client, Namespace, call::mismatch};
+use crate::{
+    error::Error,
+    protocol::{
+        Command, HistoryQuery, HistoryReply, ListChanges, Outcome, PurgeHistory, SetHistory, Undo,
+    },
+    types::{
+        Change, Consistency, HistoryInfo, HistoryPage, Moment, PastChange, ReadQuery, Revision,
+        UndoReply, WatchTarget,
+    },
+};
+
+impl Namespace {
+    /// Lists the changes of the keys with a prefix, newest first. Await it for one page, or call
+    /// [`changes`](HistoryRequest::changes) for a stream over all pages.
+    pub fn history(&self, prefix: impl Into<Bytes>) -> HistoryRequest {
+        HistoryRequest::new(self, WatchTarget::Prefix(prefix.into()))
+    }
+
+    /// Lists the changes of a key or a prefix. See [`history`](Self::history).
+    pub fn history_of(&self, target: WatchTarget) -> HistoryRequest {
+        HistoryRequest::new(self, target)
+    }
+
+    /// Lists the changes of one key. See [`history`](Self::history).
+    pub fn key_history(&self, key: impl Into<Bytes>) -> HistoryRequest {
+        HistoryRequest::new(self, WatchTarget::Key(key.into()))
+    }
+
+    /// Reverts the latest change of a key.
+    pub fn undo(&self, key: impl Into<Bytes>) -> UndoRequest {
+        UndoRequest::new(self, WatchTarget::Key(key.into()))
+    }
+
+    /// Reverts what the latest revision did to the keys with a prefix, atomically.
+    pub fn undo_prefix(&self, prefix: impl Into<Bytes>) -> UndoRequest {
+        UndoRequest::new(self, WatchTarget::Prefix(prefix.into()))
+    }
+
+    /// Reverts the latest change of a key or a prefix. See [`undo`](Self::undo).
+    pub fn undo_of(&self, target: WatchTarget) -> UndoRequest {
+        UndoRequest::new(self, target)
+    }
+
+    /// Describes the history. Returns `None` if it is off.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn describe_history(&self) -> Result<Option<HistoryInfo>, Error> {
+        let (name, consistency) = (Some(self.name.clone()), Consistency::Linearizable);
+        Ok(self
+            .client
+            .describe_histories(name, consistency)
+            .await?
+            .pop())
+    }
+
+    /// Changes the limits of the history, and turns it on. Returns it, unless it is off then.
+    ///
+    /// [`Change::Clear`] turns the history off for `max_age`, and restores the default for `max_bytes`.
+    ///
+    /// # Errors
+    /// See [`Client::write`].
+    pub async fn set_history(
+        &self,
+        max_age: Change<Duration>,
+        max_bytes: Change<u64>,
+    ) -> Result<Option<HistoryInfo>, Error> {
+        let set = Command::SetHistory(SetHistory {
+            namespace: self.name.clone(),
+            max_age,
+            max_bytes,
+        });
+        match self.client.submit(&set).await? {
+            Outcome::History(info) => Ok(info),
+            _ => Err(mismatch()),
+        }
+    }
+
+    /// Erases the whole history. Returns the revision of the purge. Current values stay.
+    ///
+    /// # Errors
+    /// See [`Client::write`].
+    pub async fn purge_history(&self) -> Result<Revision, Error> {
+        self.purge(None).await
+    }
+
+    /// Erases the past values of a key. Returns the revision of the purge. Its current value stays.
+    ///
+    /// # Errors
+    /// See [`Client::write`].
+    pub async fn purge_key_history(&self, key: impl Into<Bytes>) -> Result<Revision, Error> {
+        self.purge(Some(key.into())).await
+    }
+
+    async fn purge(&self, key: Option<Bytes>) -> Result<Revision, Error> {
+        let namespace = self.name.clone();
+        let purge = Command::PurgeHistory(PurgeHistory { namespace, key });
+        match self.client.submit(&purge).await? {
+            Outcome::Purged(revision) => Ok(revision),
+            _ => Err(mismatch()),
+        }
+    }
+}
+
+impl Client {
+    /// Runs a [`Get`](crate::types::Get), [`List`](crate::types::List), [`Count`](crate::types::Count) or
+    /// [`ReadBlocks`](crate::types::ReadBlocks) on a past state. The reply has the revision of that state.
+    ///
+    /// # Errors
+    /// [`Error::RevisionUnavailable`], [`Error::NoHistory`], [`Error::ValueNotKept`], and others; see [`Error`].
+    pub async fn read_at<Q: ReadQuery>(
+        &self,
+        query: Q,
+        moment: impl Into<Moment>,
+        consistency: Consistency,
+    ) -> Result<Q::Reply, Error> {
+        let query = HistoryQuery::At(moment.into(), query.into());
+        match self.run_history(&query, consistency).await? {
+            HistoryReply::At(reply) => Q::reply(reply).ok_or_else(mismatch),
+            _ => Err(mismatch()),
+        }
+    }
+
+    /// Describes the history of one namespace, or of all, ordered by name. Those that are off are omitted.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn describe_histories(
+        &self,
+        namespace: Option<String>,
+        consistency: Consistency,
+    ) -> Result<Vec<HistoryInfo>, Error> {
+        let query = HistoryQuery::Describe(namespace);
+        match self.run_history(&query, consistency).await? {
+            HistoryReply::Histories(all) => Ok(all),
+            _ => Err(mismatch()),
+        }
+    }
+}
+
+/// A read of a history that is sent when it is awaited.
+#[must_use = "a read is sent when it is awaited"]
+#[derive(Clone)]
+pub struct HistoryRequest {
+    client: Client,
+    query: ListChanges,
+    consistency: Consistency,
+}
+
+impl HistoryRequest {
+    fn new(space: &Namespace, target: WatchTarget) -> Self {
+        Self {
+            client: space.client.clone(),
+            query: ListChanges {
+                namespace: space.name.clone(),
+                target,
+                revision: None,
+                only_deleted: false,
+                with_values: false,
+                limit: 0,
+                page: None,
+            },
+            consistency: Consistency::Linearizable,
+        }
+    }
+
+    /// Includes the new and the previous values.
+    pub fn with_values(mut self) -> Self {
+        self.query.with_values = true;
+        self
+    }
+
+    /// Lists only the changes of this revision.
+    pub fn revision(mut self, revision: Revision) -> Self {
+        self.query.revision = Some(revision);
+        self
+    }
+
+    /// Lists only deletes and expiries of keys that do not exist now.
+    pub fn only_deleted(mut self) -> Self {
+        self.query.only_deleted = true;
+        self
+    }
+
+    /// Limits the number of changes in a page.
+    pub fn limit(mut self, limit: u32) -> Self {
+        self.query.limit = limit;
+        self
+    }
+
+    /// Continues after the page with this [`next`](HistoryPage::next).
+    pub fn page(mut self, next: impl Into<Bytes>) -> Self {
+        self.query.page = Some(next.into());
+        self
+    }
+
+    /// Sets which state the read may show.
+    pub fn consistency(mut self, consistency: Consistency) -> Self {
+        self.consistency = consistency;
+        self
+    }
+
+    /// Returns the changes of all pages.
+    pub fn changes(self) -> impl Stream<Item = Result<PastChange, Error>> + Send {
+        let pages = stream::try_unfold(Some(self), |request| async {
+            let Some(request) = request else {
+                return Ok(None);
+            };
+            let page = request.clone().await?;
+            let next = page.next.map(|next| request.page(next));
+            Ok::<_, Error>(Some((page.changes, next)))
+        });
+        pages
+            .map_ok(|changes| stream::iter(changes).map(Ok))
+            .try_flatten()
+    }
+}
+
+impl IntoFuture for HistoryRequest {
+    type Output = Result<HistoryPage, Error>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move {
+            let query = HistoryQuery::Changes(self.query);
+            match self.client.run_history(&query, self.consistency).await? {
+                HistoryReply::Changes(page) => Ok(page),
+                _ => Err(mismatch()),
+            }
+        })
+    }
+}
+
+/// An undo that is sent when it is awaited. It is a new revision, so it can be undone.
+///
+/// It fails with [`Error::UndoConflict`], and changes nothing, if one of its keys has a later change.
+#[must_use = "an undo is sent when it is awaited"]
+#[derive(Clone)]
+pub struct UndoRequest {
+    client: Client,
+    undo: Undo,
+    is_dry_run: bool,
+}
+
+impl UndoRequest {
+    fn new(space: &Namespace, target: WatchTarget) -> Self {
+        Self {
+            client: space.client.clone(),
+            undo: Undo {
+                namespace: space.name.clone(),
+                target,
+                revision: None,
+            },
+            is_dry_run: false,
+        }
+    }
+
+    /// Reverts this revision instead of the latest one.
+    pub fn revision(mut self, revision: Revision) -> Self {
+        self.undo.revision = Some(revision);
+        self
+    }
+
+    /// Changes nothing, and returns what the undo would do. It does not check quotas.
+    pub fn dry_run(mut self) -> Self {
+        self.is_dry_run = true;
+        self
+    }
+}
+
+impl IntoFuture for UndoRequest {
+    type Output = Result<UndoReply, Error>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move {
+            let client = self.client;
+            if self.is_dry_run {
+                let plan = HistoryQuery::PlanUndo(self.undo);
+                return match client.run_history(&plan, Consistency::Linearizable).await? {
+                    HistoryReply::Plan(reply) => Ok(reply),
+                    _ => Err(mismatch()),
+                };
+            }
+            match client.submit(&Command::Undo(self.undo)).await? {
+                Outcome::Undone(reply) => Ok(*reply),
+                _ => Err(mismatch()),
+            }
+        })
+    }
+}

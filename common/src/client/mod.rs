@@ -1,0 +1,248 @@
+//! A client that needs one address and finds the rest.
+//!
+//! It connects to any member, learns the others and the leader from the handshake, and sends its
+//! requests to the leader over one connection, which all clones of the [`Client`] share. If the
+//! connection breaks or the member no longer leads, the next request searches for the leader. If the
+//! leader cannot be reached from here, another member forwards to it. With TLS, the client also keeps an
+//! idle connection to each other voter, so that a change of leader needs no handshake.
+//!
+//! **Retries.** The client retries until its timeout. Each write has a [`Tag`], so the cluster applies
+//! it once, however often the client sends it. Only if the time is up, or the session of the write
+//! has expired, a write without a reply ends in [`Error::OutcomeUnknown`].
+
+mod backup;
+mod call;
+mod coordination;
+mod history;
+mod link;
+mod local;
+mod members;
+mod namespace;
+mod observer;
+mod request;
+mod route;
+mod search;
+mod session;
+#[cfg(test)]
+mod tests;
+mod watch;
+
+use std::{sync::Arc, time::Duration};
+
+use crate::{
+    error::{Error, format_duration},
+    protocol::EmbeddedMember,
+    token::TokenId,
+    transport::Credentials,
+    types::{Member, MemberStatus, Tag},
+};
+use route::Router;
+use session::Sessions;
+
+pub use backup::{Backup, BackupError};
+pub use coordination::{Contender, LockRequest};
+pub use history::{HistoryRequest, UndoRequest};
+pub use link::Route;
+pub use local::LocalMember;
+pub use namespace::Namespace;
+pub use observer::{Observer, Report};
+pub use request::{ReadRequest, WriteRequest};
+pub use watch::{Changes, Start, Watch, WatchItem, WatchOptions};
+
+/// How a [`Client`] finds the cluster and how long it waits.
+#[derive(Clone, Debug)]
+pub struct ClientConfig {
+    /// Addresses (`host:port`) of members; one that responds is enough.
+    pub endpoints: Vec<String>,
+    /// For a closed cluster: how the client identifies itself.
+    pub credentials: Option<Credentials>,
+    /// How long a request may take, with all attempts.
+    pub timeout: Duration,
+    /// How long one connection attempt may take, with the handshake.
+    pub connect_timeout: Duration,
+    /// For a member that forwards requests: make one attempt, and never ask another member to
+    /// forward. The writes have the tags of [`Client::with_tag`].
+    pub relay: bool,
+    /// Give each write a tag. Without it, a write whose reply was lost is not retried and ends in
+    /// [`Error::OutcomeUnknown`].
+    pub exactly_once: bool,
+}
+
+impl ClientConfig {
+    /// Creates a configuration with 5 s for a request and 1 s for a connection attempt.
+    pub fn new<I>(endpoints: I) -> Self
+    where
+        I: IntoIterator,
+        I::Item: Into<String>,
+    {
+        Self {
+            endpoints: endpoints.into_iter().map(Into::into).collect(),
+            credentials: None,
+            timeout: Duration::from_secs(5),
+            connect_timeout: Duration::from_secs(1),
+            relay: false,
+            exactly_once: true,
+        }
+    }
+}
+
+/// Connects to a cluster. The address (`host:port`) of one member is enough.
+///
+/// # Errors
+/// See [`Client::connect`].
+pub async fn connect(endpoint: impl Into<String>) -> Result<Client, Error> {
+    Client::connect(ClientConfig::new([endpoint])).await
+}
+
+/// A connection to a cluster. It is cheap to clone; clones share the connection.
+#[derive(Clone)]
+pub struct Client {
+    router: Arc<Router>,
+    timeout: Duration,
+    writes: Writes,
+    /// The client that this member serves.
+    on_behalf_of: Option<TokenId>,
+}
+
+/// Where the tags of writes come from.
+#[derive(Clone)]
+enum Writes {
+    /// The sessions of this client.
+    Sessions(Arc<Sessions>),
+    /// The caller, or nowhere.
+    Tagged(Option<Tag>),
+}
+
+impl Client {
+    /// Connects to one of the endpoints within [`ClientConfig::timeout`].
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`] if no endpoint responds, [`Error::Overloaded`] if all have too many
+    /// connections, [`Error::Incompatible`] or [`Error::Unauthenticated`] if they reject this client.
+    pub async fn connect(config: ClientConfig) -> Result<Self, Error> {
+        let client = Self::new(config);
+        let timeout = client.timeout;
+        match tokio::time::timeout(timeout, client.router.start()).await {
+            Ok(started) => started.map(|()| client),
+            Err(_) => Err(Error::Unreachable {
+                reason: format!("no endpoint answered within {}", format_duration(timeout)),
+            }),
+        }
+    }
+
+    /// Creates a client that connects with its first request.
+    pub fn new(config: ClientConfig) -> Self {
+        Self::build(config, None)
+    }
+
+    /// Creates a client of a member in the same process. It calls this member without a connection,
+    /// and connects to the others with `credentials`. `timeout` is the longest for
+    /// [`Client::with_timeout`].
+    pub fn local(
+        member: Arc<dyn LocalMember>,
+        timeout: Duration,
+        credentials: Option<Credentials>,
+    ) -> Self {
+        Self::embedded(Arc::new(local::Adapter(member)), timeout, credentials)
+    }
+
+    /// See [`Client::local`]. Only `raftnoded` may use it.
+    #[doc(hidden)]
+    pub fn embedded(
+        member: Arc<dyn EmbeddedMember>,
+        timeout: Duration,
+        credentials: Option<Credentials>,
+    ) -> Self {
+        let mut config = ClientConfig::new([member.address()]);
+        config.timeout = timeout;
+        config.credentials = credentials;
+        Self::build(config, Some(member))
+    }
+
+    fn build(config: ClientConfig, local: Option<Arc<dyn EmbeddedMember>>) -> Self {
+        Self {
+            timeout: config.timeout,
+            writes: if config.exactly_once && !config.relay {
+                Writes::Sessions(Arc::new(Sessions::new(config.timeout)))
+            } else {
+                Writes::Tagged(None)
+            },
+            on_behalf_of: None,
+            router: Arc::new(Router::new(config, local)),
+        }
+    }
+
+    /// Returns a client with another timeout on the same connection.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self {
+            timeout,
+            ..self.clone()
+        }
+    }
+
+    /// Returns a client on the same connection whose write has this tag.
+    #[must_use]
+    pub fn with_tag(&self, tag: Option<Tag>) -> Self {
+        Self {
+            writes: Writes::Tagged(tag),
+            ..self.clone()
+        }
+    }
+
+    /// Returns a client on the same connection whose requests have the rights of a token. Only members of a
+    /// closed cluster can use it.
+    #[must_use]
+    pub fn on_behalf_of(&self, token: TokenId) -> Self {
+        Self {
+            // A session belongs to its user.
+            writes: match &self.writes {
+                Writes::Sessions(_) => Writes::Sessions(Arc::new(Sessions::new(self.timeout))),
+                Writes::Tagged(tag) => Writes::Tagged(*tag),
+            },
+            on_behalf_of: Some(token),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the members of the cluster, as the last member contacted knew them.
+    pub fn members(&self) -> Vec<Member> {
+        self.router.members()
+    }
+
+    /// Returns the configured endpoints and the client addresses of all known members.
+    pub fn addresses(&self) -> Vec<String> {
+        self.router.addresses()
+    }
+
+    /// Returns the status of a member, over a separate connection. `timeout` includes connecting.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`] if it does not respond in time.
+    pub async fn status_of(
+        &self,
+        route: impl Into<Route>,
+        timeout: Duration,
+    ) -> Result<MemberStatus, Error> {
+        let (status, _) = self.relayed_status_of(route, timeout).await?;
+        Ok(status)
+    }
+
+    /// Returns the same, and whether another member relayed the connection.
+    ///
+    /// # Errors
+    /// See [`Client::status_of`].
+    pub async fn relayed_status_of(
+        &self,
+        route: impl Into<Route>,
+        timeout: Duration,
+    ) -> Result<(MemberStatus, bool), Error> {
+        let report = self.report_of(route, timeout).await?;
+        Ok((report.status, report.relayed))
+    }
+
+    /// Returns how the client identifies itself to a closed cluster.
+    pub fn credentials(&self) -> Option<&Credentials> {
+        self.router.config.credentials.as_ref()
+    }
+}

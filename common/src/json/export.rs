@@ -1,0 +1,149 @@
+//! The format that `raftctl export` and `raftnoded extract` write, and `raftctl import` reads.
+//!
+//! An export has one JSON object per line:
+//!
+//! ```text
+//! {"raftnode_export":1,"namespace":"default","prefix":"user/","revision":"1204"}
+//! {"key":"user/1042","value":"{\"uid\":1042}"}
+//! {"key_b64":"dXNlci//","value_b64":"gA==","ttl_ms":59000}
+//! {"key":"user/seen","bloom_b64":"..."}
+//! {"layer":0,"block":7,"bits_b64":"..."}
+//! {"end":true,"keys":"3"}
+//! ```
+//!
+//! The first line describes the export, and the last one shows that it is complete. The line of a Bloom
+//! filter has its shape, and its blocks follow.
+
+use std::borrow::Cow;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde::{Deserialize, Deserializer, Serialize};
+
+use super::{Id, millis, text_or_base64};
+use crate::types::{BloomBlock, Entry, Revision};
+
+/// The version of the format. It changes if an older program would misread a newer file.
+pub const VERSION: u64 = 1;
+
+/// A line of an export. Each kind of line sets only its own fields.
+///
+/// Reading checks only the types of the fields. It ignores unknown fields, so the output of
+/// `raftctl ls -o json` is valid, too.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Line<'a> {
+    /// The version of the format. It marks the first line.
+    #[serde(rename = "raftnode_export", skip_serializing_if = "Option::is_none")]
+    pub version: Option<u64>,
+    // The rest of the first line only informs people. Lines from other sources may use their names freely.
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    namespace: Option<&'a str>,
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    prefix: Option<&'a str>,
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    prefix_b64: Option<String>,
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    revision: Option<Id>,
+
+    /// The key, if it is UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<Cow<'a, str>>,
+    /// Any other key, in base64.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_b64: Option<String>,
+    /// The value, if it is UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value: Option<Cow<'a, str>>,
+    /// Any other value, in base64.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value_b64: Option<String>,
+    /// The shape of a Bloom filter, which has no value: [`BloomFilter::to_bytes`] in base64.
+    ///
+    /// [`BloomFilter::to_bytes`]: crate::BloomFilter::to_bytes
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bloom_b64: Option<String>,
+    /// The time until the key expires, at least 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ttl_ms: Option<u64>,
+
+    /// The layer of a block. Readers assume 0 if it is missing.
+    #[serde(deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    pub layer: Option<u8>,
+    /// The number of a block in its layer. Readers assume 0 if it is missing.
+    #[serde(deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    pub block: Option<u32>,
+    /// The bits of a block, in base64. They mark the line of a block.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bits_b64: Option<String>,
+
+    /// Whether this is the last line.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub end: bool,
+    /// The number of keys in the export, in the last line.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keys: Option<String>,
+}
+
+impl<'a> Line<'a> {
+    /// Creates the first line.
+    pub fn header(namespace: &'a str, prefix: Option<&'a [u8]>, revision: Revision) -> Self {
+        let (prefix, prefix_b64) = prefix.map(text_or_base64).unwrap_or_default();
+        Self {
+            version: Some(VERSION),
+            namespace: Some(namespace),
+            prefix,
+            prefix_b64,
+            revision: Some(Id(revision)),
+            ..Self::default()
+        }
+    }
+
+    /// Creates the line of a key.
+    pub fn entry(entry: &'a Entry) -> Self {
+        let (key, key_b64) = text_or_base64(&entry.key);
+        let filter = entry.bloom.as_ref();
+        let (value, value_b64) = match filter {
+            Some(_) => (None, None),
+            None => text_or_base64(&entry.value),
+        };
+        Self {
+            key: key.map(Cow::Borrowed),
+            key_b64,
+            value: value.map(Cow::Borrowed),
+            value_b64,
+            bloom_b64: filter.map(|filter| BASE64_STANDARD.encode(filter.to_bytes())),
+            // A TTL of zero would be invalid.
+            ttl_ms: entry.ttl.map(|ttl| millis(ttl).max(1)),
+            ..Self::default()
+        }
+    }
+
+    /// Creates the line of a block. It belongs to the last Bloom filter before it.
+    pub fn block(block: &BloomBlock) -> Self {
+        Self {
+            layer: Some(block.layer),
+            block: Some(block.block),
+            bits_b64: Some(BASE64_STANDARD.encode(&block.bits)),
+            ..Self::default()
+        }
+    }
+
+    /// Creates the last line.
+    pub fn end(keys: u64) -> Self {
+        Self {
+            end: true,
+            keys: Some(keys.to_string()),
+            ..Self::default()
+        }
+    }
+}
+
+/// Reads a field that may be missing, but not null.
+fn not_null<'de, T, D>(deserializer: D) -> Result<Option<T>, D::Error>
+where
+    T: Deserialize<'de>,
+    D: Deserializer<'de>,
+{
+    T::deserialize(deserializer).map(Some)
+}

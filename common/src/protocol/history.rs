@@ -1,0 +1,71 @@
+//! The requests for histories. Append new variants at the end.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::types::*;
+
+/// A read of a history.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HistoryQuery {
+    /// Runs a [`Get`], [`List`], [`Count`] or [`ReadBlocks`] on a past state.
+    At(Moment, Query),
+    Changes(ListChanges),
+    /// Returns what an undo would do.
+    PlanUndo(Undo),
+    /// Describes the history of one namespace, or all that the sender may see.
+    Describe(Option<String>),
+}
+
+/// The reply to a [`HistoryQuery`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HistoryReply {
+    At(QueryReply),
+    Changes(HistoryPage),
+    Plan(UndoReply),
+    /// Namespaces without a history are omitted.
+    Histories(Vec<HistoryInfo>),
+}
+
+/// Lists changes, newest first.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListChanges {
+    pub namespace: String,
+    pub target: WatchTarget,
+    /// List only the changes of this revision.
+    pub revision: Option<Revision>,
+    /// List only deletes and expiries of keys that do not exist now.
+    pub only_deleted: bool,
+    pub with_values: bool,
+    /// The maximum number of changes in the page; 0 for as many as fit.
+    pub limit: u32,
+    pub page: Option<Bytes>,
+}
+
+/// Reverts what a revision did to some keys.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Undo {
+    pub namespace: String,
+    pub target: WatchTarget,
+    /// `None` for the latest revision that changed one of the keys.
+    pub revision: Option<Revision>,
+}
+
+/// Changes the limits of a history. Each change except [`Change::Clear`] of the age turns it on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetHistory {
+    pub namespace: String,
+    /// Clearing it turns the history off, and erases it.
+    pub max_age: Change<Duration>,
+    /// Clearing it restores the default.
+    pub max_bytes: Change<u64>,
+}
+
+/// Erases the past values of one key, or a whole history.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PurgeHistory {
+    pub namespace: String,
+    pub key: Option<Bytes>,
+}

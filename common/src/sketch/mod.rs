@@ -1,0 +1,4 @@
+//! Probabilistic summaries of many items.
+
+pub(crate) mod bloom;
+pub(crate) mod hyperloglog;

@@ -1,0 +1,341 @@
+//! Reads: a [`Query`] has a [`QueryReply`].
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Entry, LeaseId, LeaseInfo, ListSchedules, NamespaceInfo, Revision, ScheduleInfo,
+    access::{AccessList, ListAccess, Sender, WhoAmI},
+    command::{BloomBlock, payloads},
+};
+
+/// A read.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Query {
+    /// Reads one key.
+    Get(Get),
+    /// Reads several keys from one state.
+    GetMany(GetMany),
+    /// Lists keys in order, a page at a time.
+    List(List),
+    /// Counts keys.
+    Count(Count),
+    /// Describes a namespace.
+    DescribeNamespace(DescribeNamespace),
+    /// Lists all namespaces, ordered by name. The reply has at most 32 MiB, which is enough for
+    /// about 300,000 namespaces.
+    ListNamespaces(ListNamespaces),
+    /// Lists leases, ordered by id, a page at a time.
+    ListLeases(ListLeases),
+    /// Describes a lease and its keys.
+    DescribeLease(DescribeLease),
+    /// Returns the current revision.
+    GetRevision(GetRevision),
+    /// Pins the current state, so that all pages of a listing show one revision. The leader keeps
+    /// the view while it leads, until it is unused for [`VIEW_IDLE`].
+    OpenView(OpenView),
+    /// Closes a view.
+    CloseView(CloseView),
+    /// Lists the schedules of backups.
+    ListSchedules(ListSchedules),
+    /// Reads the bits of a Bloom filter, to export it.
+    ReadBlocks(ReadBlocks),
+    /// Lists all users, roles and tokens. The reply has at most 32 MiB.
+    ListAccess(ListAccess),
+    /// Returns the sender of the request.
+    WhoAmI(WhoAmI),
+}
+
+/// The reply to a [`Query`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum QueryReply {
+    /// See [`Query::Get`].
+    Entry(GetReply),
+    /// See [`Query::GetMany`].
+    Found(GetManyReply),
+    /// See [`Query::List`].
+    Entries(ListReply),
+    /// See [`Query::Count`].
+    Count(CountReply),
+    /// See [`Query::DescribeNamespace`].
+    Namespace(NamespaceInfo),
+    /// See [`Query::ListNamespaces`].
+    Namespaces(Vec<NamespaceInfo>),
+    /// See [`Query::ListLeases`].
+    Leases(ListLeasesReply),
+    /// See [`Query::DescribeLease`].
+    Lease(DescribeLeaseReply),
+    /// See [`Query::GetRevision`].
+    Revision(Revision),
+    /// See [`Query::OpenView`].
+    View(OpenViewReply),
+    /// See [`Query::CloseView`].
+    Closed(()),
+    /// See [`Query::ListSchedules`].
+    Schedules(Vec<ScheduleInfo>),
+    /// See [`Query::ReadBlocks`].
+    Blocks(Vec<BloomBlock>),
+    /// See [`Query::ListAccess`].
+    Access(AccessList),
+    /// See [`Query::WhoAmI`].
+    Sender(Sender),
+}
+
+/// The payload of a [`Query`].
+pub trait ReadQuery: Into<Query> + Send + 'static {
+    /// The result of the query.
+    type Reply: Send;
+
+    /// Returns the reply, or `None` if it belongs to another query.
+    fn reply(reply: QueryReply) -> Option<Self::Reply>;
+}
+
+payloads!(ReadQuery: Query -> QueryReply {
+    Get => Entry(GetReply),
+    GetMany => Found(GetManyReply),
+    List => Entries(ListReply),
+    Count => Count(CountReply),
+    DescribeNamespace => Namespace(NamespaceInfo),
+    ListNamespaces => Namespaces(Vec<NamespaceInfo>),
+    ListLeases => Leases(ListLeasesReply),
+    DescribeLease => Lease(DescribeLeaseReply),
+    GetRevision => Revision(Revision),
+    OpenView => View(OpenViewReply),
+    CloseView => Closed(()),
+    ListSchedules => Schedules(Vec<ScheduleInfo>),
+    ReadBlocks => Blocks(Vec<BloomBlock>),
+});
+
+/// Which state a read may show.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Consistency {
+    /// A state that has every write acknowledged before the request. Costs one round trip to a
+    /// majority, which all waiting reads share.
+    #[default]
+    Linearizable,
+    /// The state of the member that receives the request. It needs no leader. The reply has its
+    /// [`Staleness`].
+    Stale {
+        /// Reject the read with [`Error::TooStale`](crate::Error::TooStale) if the member last heard
+        /// from a leader longer ago than this.
+        max_age: Option<Duration>,
+    },
+}
+
+impl Consistency {
+    /// A stale read of any age.
+    pub const STALE: Self = Self::Stale { max_age: None };
+
+    /// Whether any member may reply without contacting the others.
+    pub fn is_stale(self) -> bool {
+        matches!(self, Self::Stale { .. })
+    }
+}
+
+/// How old the reply to a [stale](Consistency::Stale) read may be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Staleness {
+    /// The reply has every write up to this log index.
+    pub applied: u64,
+    /// The time since the member last heard from a leader; for a leader, from a majority. `None` if
+    /// it never did. Writes acknowledged before that time are missing only if the member lags.
+    pub age: Option<Duration>,
+}
+
+/// See [`Query::Get`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Get {
+    /// The namespace.
+    pub namespace: String,
+    /// The key.
+    pub key: Bytes,
+    /// Items to look up in a Bloom filter: at most [`MAX_ITEMS`](super::MAX_ITEMS). The value of the
+    /// entry then has a byte for each: 1 if the filter may have it, 0 if it does not.
+    pub items: Vec<Bytes>,
+}
+
+impl Get {
+    /// Creates a query for one key.
+    pub fn new(namespace: impl Into<String>, key: impl Into<Bytes>) -> Self {
+        Self {
+            namespace: namespace.into(),
+            key: key.into(),
+            items: Vec::new(),
+        }
+    }
+}
+
+/// The reply to a [`Get`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GetReply {
+    /// The entry, if the key exists.
+    pub entry: Option<Entry>,
+    /// The state that was read has at least this revision.
+    pub revision: Revision,
+    /// The staleness of a stale read.
+    pub staleness: Option<Staleness>,
+}
+
+/// See [`Query::GetMany`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GetMany {
+    /// The keys. In a missing namespace, no key exists.
+    pub keys: Vec<Get>,
+}
+
+/// The reply to a [`GetMany`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GetManyReply {
+    /// The entries of the first keys, in order: as many as fit in 1 MiB, at most
+    /// [`MAX_GET_KEYS`](super::MAX_GET_KEYS), and at least one.
+    pub entries: Vec<Option<Entry>>,
+    /// The revision of the state that was read.
+    pub revision: Revision,
+    /// The staleness of a stale read.
+    pub staleness: Option<Staleness>,
+}
+
+/// See [`Query::List`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct List {
+    /// The namespace.
+    pub namespace: String,
+    /// List only keys with this prefix.
+    pub prefix: Bytes,
+    /// Start at this key.
+    pub start: Option<Bytes>,
+    /// Stop before this key.
+    pub end: Option<Bytes>,
+    /// The maximum number of entries in the page; 0 for as many as fit in 1 MiB.
+    pub limit: u32,
+    /// Continue a listing: [`ListReply::next`] of the previous page.
+    pub page: Option<Bytes>,
+    /// List in descending order.
+    pub reverse: bool,
+    /// Omit the values.
+    pub keys_only: bool,
+    /// Read from this view. The consistency is ignored.
+    pub view: Option<ViewId>,
+}
+
+/// The reply to a [`List`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListReply {
+    /// The entries, in order.
+    pub entries: Vec<Entry>,
+    /// The [`List::page`] of the next page; `None` at the end.
+    pub next: Option<Bytes>,
+    /// The revision of the state that was read.
+    pub revision: Revision,
+    /// The staleness of a stale read.
+    pub staleness: Option<Staleness>,
+}
+
+/// See [`Query::Count`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Count {
+    /// The namespace.
+    pub namespace: String,
+    /// Count only keys with this prefix. Without a prefix, the cost is constant.
+    pub prefix: Bytes,
+}
+
+/// The reply to a [`Count`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CountReply {
+    /// The number of keys.
+    pub count: u64,
+    /// The revision of the state that was read.
+    pub revision: Revision,
+    /// The staleness of a stale read.
+    pub staleness: Option<Staleness>,
+}
+
+/// See [`Query::DescribeNamespace`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DescribeNamespace {
+    /// The name.
+    pub name: String,
+}
+
+/// See [`Query::ListNamespaces`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListNamespaces;
+
+/// See [`Query::ListLeases`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListLeases {
+    /// Continue a listing: [`ListLeasesReply::next`] of the previous page.
+    pub after: Option<LeaseId>,
+}
+
+/// The reply to [`ListLeases`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListLeasesReply {
+    /// The leases.
+    pub leases: Vec<LeaseInfo>,
+    /// The [`ListLeases::after`] of the next page; `None` at the end.
+    pub next: Option<LeaseId>,
+}
+
+/// See [`Query::DescribeLease`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DescribeLease {
+    /// The lease.
+    pub id: LeaseId,
+}
+
+/// The reply to [`DescribeLease`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DescribeLeaseReply {
+    /// The lease.
+    pub lease: LeaseInfo,
+    /// Namespace and key of the first 1,000 keys of the lease.
+    pub keys: Vec<(String, Bytes)>,
+}
+
+/// See [`Query::GetRevision`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GetRevision;
+
+/// See [`Query::OpenView`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenView;
+
+/// The id of a view.
+pub type ViewId = u64;
+
+/// How long the leader keeps an unused view.
+pub const VIEW_IDLE: Duration = Duration::from_secs(60);
+
+/// The reply to [`OpenView`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenViewReply {
+    /// For [`List::view`].
+    pub view: ViewId,
+    /// The revision of the view.
+    pub revision: Revision,
+}
+
+/// See [`Query::CloseView`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CloseView {
+    /// The view. An unknown view is already closed.
+    pub view: ViewId,
+}
+
+/// See [`Query::ReadBlocks`]. The reply has blocks in order, about 1 MiB at most, and none at the end. Blocks
+/// without bits are omitted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadBlocks {
+    /// The namespace.
+    pub namespace: String,
+    /// The key.
+    pub key: Bytes,
+    /// Continue after this layer and block.
+    pub after: Option<(u8, u32)>,
+    /// Read from this view.
+    pub view: Option<ViewId>,
+}

@@ -1,0 +1,217 @@
+//! Arguments that several commands have in common.
+
+use std::{ops::RangeInclusive, os::unix::ffi::OsStringExt, time::Duration};
+
+use bytes::Bytes;
+use clap::{
+    ValueEnum,
+    builder::{OsStringValueParser, TypedValueParser},
+};
+pub(crate) use common::json::time::parse_duration;
+use common::{
+    json::time::{parse_moment, parse_ttl},
+    types::{Condition, Consistency, Grant, LeaseId, Lifetime, MIN_LEASE_TTL, Moment, Revision},
+};
+
+use crate::output::{
+    Failure, Record,
+    text::{exact, from_base64},
+};
+
+/// Parses a key or value, which need not be UTF-8.
+pub(crate) fn bytes() -> impl TypedValueParser<Value = Bytes> {
+    OsStringValueParser::new().map(|text| text.into_vec().into())
+}
+
+/// Returns a parser for durations within limits.
+pub(crate) fn duration(
+    limits: RangeInclusive<Duration>,
+) -> impl Fn(&str) -> Result<Duration, String> + Clone + Send + Sync + 'static {
+    move |text| match (parse_duration(text)?, &limits) {
+        (duration, limits) if duration < *limits.start() => {
+            Err(format!("must be at least {}", exact(*limits.start())))
+        }
+        (duration, limits) if duration > *limits.end() => {
+            Err(format!("must be at most {}", exact(*limits.end())))
+        }
+        (duration, _) => Ok(duration),
+    }
+}
+
+/// The limits of refresh intervals.
+pub(crate) const INTERVALS: RangeInclusive<Duration> =
+    Duration::from_millis(100)..=Duration::from_secs(60);
+
+/// A key in a namespace.
+#[derive(clap::Args, Clone, Debug)]
+pub(crate) struct KeyArgs {
+    /// Namespace
+    #[arg(value_name = "NS")]
+    pub(crate) namespace: String,
+    /// Key
+    #[arg(value_parser = bytes())]
+    pub(crate) key: Bytes,
+}
+
+impl KeyArgs {
+    /// Returns the JSON fields that name the key.
+    pub(crate) fn record(&self) -> Record {
+        Record::new()
+            .json("namespace", &self.namespace)
+            .json("key", &self.key)
+    }
+}
+
+/// The consistency of a read.
+#[derive(clap::Args, Clone, Copy, Debug)]
+pub(crate) struct ReadArgs {
+    /// linearizable: see every acknowledged write; stale: read from any member, even without a
+    /// leader
+    #[arg(
+        long,
+        value_enum,
+        value_name = "LEVEL",
+        default_value = "linearizable",
+        hide_possible_values = true
+    )]
+    consistency: ConsistencyArg,
+
+    /// With --consistency stale: fail if the member last heard from a leader longer ago than this
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    max_age: Option<Duration>,
+}
+
+impl ReadArgs {
+    /// Returns the consistency.
+    ///
+    /// # Errors
+    /// If a linearizable read has a maximum age.
+    pub(crate) fn consistency(&self) -> Result<Consistency, Failure> {
+        match (self.consistency, self.max_age) {
+            (ConsistencyArg::Stale, max_age) => Ok(Consistency::Stale { max_age }),
+            (ConsistencyArg::Linearizable, None) => Ok(Consistency::Linearizable),
+            (ConsistencyArg::Linearizable, Some(_)) => Err(Failure::usage(
+                "--max-age is only for stale reads",
+                "add --consistency stale, or omit --max-age",
+            )),
+        }
+    }
+}
+
+/// [`Consistency`] on the command line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum ConsistencyArg {
+    Linearizable,
+    Stale,
+}
+
+/// The past state that a read shows.
+#[derive(clap::Args, Clone, Copy, Debug)]
+#[group(multiple = false)]
+pub(crate) struct PastArgs {
+    /// Read the state after this revision, from the history
+    #[arg(long, value_name = "N")]
+    revision: Option<Revision>,
+    /// Read the state this long ago or at this date in UTC, such as 10m or '2026-11-24 17:32'
+    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    at: Option<Moment>,
+}
+
+impl PastArgs {
+    /// Returns `None` for the current state.
+    pub(crate) fn moment(self) -> Option<Moment> {
+        self.revision.map(Moment::Revision).or(self.at)
+    }
+}
+
+/// When a key expires. Commands can add options to the group, or require one of them.
+#[derive(clap::Args, Clone, Copy, Debug)]
+#[group(id = "lifetime", multiple = false)]
+pub(crate) struct LifetimeArgs {
+    /// Expire the key after this duration, such as 30s or 7d
+    #[arg(long, value_name = "DURATION", value_parser = parse_ttl)]
+    ttl: Option<Duration>,
+    /// Expire the key together with this lease
+    #[arg(long, value_name = "ID", value_parser = parse_lease)]
+    lease: Option<LeaseId>,
+    /// Never expire the key, even if the namespace has a default TTL
+    #[arg(long)]
+    no_ttl: bool,
+}
+
+impl LifetimeArgs {
+    pub(crate) fn lifetime(self) -> Option<Lifetime> {
+        let forever = self.no_ttl.then_some(Lifetime::Forever);
+        let ttl = self.ttl.map(Lifetime::Ttl);
+        ttl.or(self.lease.map(Lifetime::Lease)).or(forever)
+    }
+}
+
+/// A condition that only an existing key can meet. Commands can add options to the group.
+#[derive(clap::Args, Clone, Copy, Debug)]
+#[group(id = "condition", multiple = false)]
+pub(crate) struct ConditionArgs {
+    /// Change the key only if it has this version
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    if_version: Option<u64>,
+    /// Change the key only if this revision last wrote it
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    if_revision: Option<Revision>,
+    /// Change the key only if it exists
+    #[arg(long)]
+    if_present: bool,
+}
+
+impl ConditionArgs {
+    pub(crate) fn condition(self) -> Option<Condition> {
+        let version = self.if_version.map(Condition::Version);
+        let revision = self.if_revision.map(Condition::Revision);
+        let present = self.if_present.then_some(Condition::Present);
+        version.or(revision).or(present)
+    }
+}
+
+/// The help for commands that take grants.
+pub(crate) const GRANTS: &str = "\
+Grants:
+  read:NS[/PREFIX]   read keys
+  write:NS[/PREFIX]  read and write keys
+  manage:NS          create, change and delete namespaces
+  monitor            see the state of the members
+  operate            manage the members, and monitor
+  backup             save and schedule backups of everything, and monitor
+  admin              everything
+  role:NAME          the grants of a role
+
+NS may end in *, which stands for any text.";
+
+/// New grants.
+#[derive(clap::Args, Clone, Debug)]
+pub(crate) struct GrantsArgs {
+    /// Grants, which replace all others
+    #[arg(required = true, value_name = "GRANT")]
+    pub(crate) grants: Vec<Grant>,
+    /// Keep the other grants
+    #[arg(long)]
+    pub(crate) add: bool,
+}
+
+/// Parses the token for the next page of a list.
+pub(crate) fn parse_page(text: &str) -> Result<Bytes, String> {
+    let page = from_base64(text).map(Bytes::from);
+    page.ok_or_else(|| "use the token that a list printed".to_owned())
+}
+
+/// Parses the id of a lease.
+pub(crate) fn parse_lease(text: &str) -> Result<LeaseId, String> {
+    text.parse()
+        .map_err(|_| "a lease is a number; `raftctl lease ls` shows them".to_owned())
+}
+
+/// Parses the TTL of a lease.
+pub(crate) fn parse_lease_ttl(text: &str) -> Result<Duration, String> {
+    match parse_ttl(text)? {
+        ttl if ttl < MIN_LEASE_TTL => Err(format!("must be at least {}", exact(MIN_LEASE_TTL))),
+        ttl => Ok(ttl),
+    }
+}

@@ -1,0 +1,229 @@
+//! The connection settings, output and prompts that every command receives.
+
+use std::time::Duration;
+
+use common::{
+    Client, ClientConfig, Error, Rejection,
+    client::{Observer, Route},
+    transport::Credentials,
+    types::{Activity, ActivityRequest, MemberStatus},
+};
+use futures::future::join_all;
+
+use crate::{
+    cluster::{self, Health, MEMBER_TIMEOUT, MemberReport, Survey, label},
+    connection::{credentials::Access, endpoint::parse_endpoint, patience, saved::Saved},
+    output::{Exit, Failure, Output, Record, Tone},
+    system::prompt::Prompt,
+};
+
+/// The default time limit for a request.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The names of members, and their replies.
+pub(crate) type Replies<T> = Vec<(String, Result<T, Error>)>;
+
+/// One run of `raftctl`: how its command reaches the cluster and the user.
+pub(crate) struct Invocation {
+    pub(crate) output: Output,
+    /// The name of the context, or else the first endpoint.
+    pub(crate) cluster: String,
+    context: Option<Saved>,
+    pub(crate) endpoints: Vec<String>,
+    pub(crate) credentials: Option<Credentials>,
+    pub(crate) timeout: Duration,
+    /// Whether the user set the timeout.
+    pub(crate) chosen: bool,
+    pub(crate) prompt: Prompt,
+    /// The start of a command that reaches the same cluster as the same user.
+    pub(crate) program: String,
+}
+
+impl Invocation {
+    /// `timeout` is None unless the user set it.
+    pub(crate) fn new(
+        access: Access,
+        timeout: Option<Duration>,
+        prompt: Prompt,
+        output: Output,
+    ) -> Self {
+        let name = access.context.as_ref().map(|context| &context.name);
+        let cluster = name
+            .or(access.endpoints.first())
+            .cloned()
+            .unwrap_or_default();
+        if access.is_by_token {
+            output.note(&format!("using the addresses of the context {cluster:?}"));
+        }
+        Self {
+            output,
+            prompt: prompt.about(&cluster, name.is_some()),
+            cluster,
+            context: access.context,
+            endpoints: access.endpoints,
+            credentials: access.credentials,
+            timeout: timeout.unwrap_or(TIMEOUT),
+            chosen: timeout.is_some(),
+            program: "raftctl".to_owned(),
+        }
+    }
+
+    pub(crate) fn config(&self) -> ClientConfig {
+        let mut config = ClientConfig::new(self.endpoints.clone());
+        config.credentials = self.credentials.clone();
+        config.timeout = self.timeout;
+        config.connect_timeout = self.timeout.min(MEMBER_TIMEOUT);
+        config
+    }
+
+    /// Returns a client that connects with its first request.
+    pub(crate) fn client(&self) -> Client {
+        Client::new(self.config())
+    }
+
+    /// Connects to the cluster.
+    pub(crate) async fn connect(&self) -> Result<Client, Failure> {
+        self.connect_with(|_| {}).await
+    }
+
+    /// Connects to the cluster with other settings.
+    pub(crate) async fn connect_with(
+        &self,
+        change: impl FnOnce(&mut ClientConfig),
+    ) -> Result<Client, Failure> {
+        let mut config = self.config();
+        change(&mut config);
+        let endpoints = config.endpoints.join(", ");
+        self.output.verbose(&format!("connecting to {endpoints}"));
+        let client = Client::connect(config).await?;
+        let members = client.members().into_iter();
+        self.remember(members.map(|member| member.client_address).collect());
+        Ok(client)
+    }
+
+    /// Saves the addresses of the members in the context. A read-only file must not fail the command.
+    fn remember(&self, members: Vec<String>) {
+        if let Some(context) = &self.context
+            && let Err(failure) = context.follow(members)
+        {
+            self.output.verbose(&failure.to_string());
+        }
+    }
+
+    /// Returns a client that may wait for millions of keys, unless the user has set the timeout.
+    pub(crate) async fn for_many_keys(&self, client: &Client) -> Result<Client, Error> {
+        match self.chosen {
+            true => Ok(client.clone()),
+            false => patience::for_many_keys(client).await,
+        }
+    }
+
+    /// Creates the failure of a command in a missing namespace, and searches for a similar name. This
+    /// takes a second at most.
+    pub(crate) async fn namespace_not_found(&self, namespace: String) -> Failure {
+        let search = async {
+            let client = self.connect().await.ok()?;
+            crate::connection::typo::similar_namespace(&namespace, &client).await
+        };
+        let similar = tokio::time::timeout(MEMBER_TIMEOUT, search).await;
+        let error = Error::from(Rejection::NamespaceNotFound { namespace });
+        match similar.ok().flatten() {
+            Some(similar) => {
+                Failure::new(Exit::NOT_FOUND, error.code().as_str(), error.to_string())
+                    .with_hint(format!("did you mean {similar:?}?"))
+            }
+            None => error.into(),
+        }
+    }
+
+    /// Asks the endpoints, further addresses and all members for their status.
+    pub(crate) async fn look(&self, also: &[String]) -> Result<Survey, Error> {
+        let mut addresses = self.endpoints.clone();
+        addresses.extend_from_slice(also);
+        let timeout = self.timeout.min(MEMBER_TIMEOUT);
+        let survey = cluster::ask(&self.client(), &addresses, timeout).await?;
+        self.remember(survey.addresses());
+        Ok(survey)
+    }
+
+    /// Returns the name and route of members. Without names, these are all members, followers first:
+    /// the leader has the most work.
+    pub(crate) async fn routes(&self, names: &[String]) -> Result<Vec<(String, Route)>, Failure> {
+        let is_address = |name: &String| name.contains(':') && !name.starts_with("id:");
+        let by_address = |name: &String| match parse_endpoint(name) {
+            Ok(address) => Ok((address.clone(), Route::from(address))),
+            Err(message) => Err(Failure::usage(message, "use HOST:PORT")),
+        };
+        if !names.is_empty() && names.iter().all(is_address) {
+            return names.iter().map(by_address).collect();
+        }
+        let cluster = self.survey().await?;
+        let route = |seen: &MemberReport| {
+            let member = &seen.member;
+            (label(member).to_owned(), cluster.route_to(member))
+        };
+        if names.is_empty() {
+            let mut members: Vec<&MemberReport> = cluster.membership().collect();
+            members
+                .sort_by_key(|seen| (seen.health != Health::Ok, seen.leads(), seen.entries_behind));
+            return Ok(members.into_iter().map(route).collect());
+        }
+        let named = names.iter().map(|name| match is_address(name) {
+            true => by_address(name),
+            false => cluster.find(name).map(route),
+        });
+        named.collect()
+    }
+
+    /// Sends a request to members in parallel; without names, to all.
+    pub(crate) async fn ask<T>(
+        &self,
+        names: &[String],
+        request: impl AsyncFn(&Client, Route) -> Result<T, Error>,
+    ) -> Result<Replies<T>, Failure> {
+        let client = self.client();
+        let members = self.routes(names).await?;
+        let ask = async |(name, route)| (name, request(&client, route).await);
+        Ok(join_all(members.into_iter().map(ask)).await)
+    }
+
+    /// Prints the fields of each reply, or its error.
+    pub(crate) fn print_replies<T>(
+        &self,
+        replies: Replies<T>,
+        fields: impl Fn(Result<T, Error>) -> Record,
+    ) -> Result<(), Failure> {
+        let failed = replies.iter().any(|(_, reply)| reply.is_err());
+        let records = replies.into_iter().map(|(name, reply)| {
+            let error = reply.as_ref().err().map(ToString::to_string);
+            let record = Record::new().field("name", name).tone(Tone::Accent);
+            let record = record.extend(fields(reply));
+            record.field("error", error).tone(Tone::Bad)
+        });
+        self.output.table(records)?;
+        if failed { Exit::ERROR } else { Exit::OK }.result()
+    }
+
+    /// Asks all members about themselves.
+    pub(crate) async fn activity(
+        &self,
+        request: ActivityRequest,
+    ) -> Result<Replies<(MemberStatus, Activity)>, Failure> {
+        let look = async |client: &Client, route| {
+            let mut observer = Observer::new(client, route);
+            observer.look(request, self.timeout).await
+        };
+        self.ask(&[], look).await
+    }
+
+    /// Asks all members for their status, and prints any remarks about the endpoints.
+    pub(crate) async fn survey(&self) -> Result<Survey, Failure> {
+        self.output
+            .verbose(&format!("asking {}", self.endpoints.join(", ")));
+        let cluster = self.look(&[]).await?;
+        for remark in &cluster.remarks {
+            self.output.note(remark);
+        }
+        Ok(cluster)
+    }
+}

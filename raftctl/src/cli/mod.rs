@@ -1,0 +1,455 @@
+//! The command line: global options, and a variant for each command.
+
+pub(crate) mod args;
+mod invocation;
+
+use std::{
+    ffi::OsString,
+    os::unix::ffi::OsStrExt,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use clap::{ColorChoice, CommandFactory, FromArgMatches, Parser, Subcommand};
+use common::{Error, Rejection, transport::MAX_TIMEOUT};
+
+use crate::{
+    commands::{
+        backup, bench, bloom, ca, clients, completion, context, count, debug, del, edit, elect,
+        exec, export, get, health, history, hll, import, incr, leader, lease, lock, log_level,
+        login, ls, man, members, ns, put, role, slow, snapshot, status, token, touch, tui, txn,
+        undo, upgrade, user, version, watch, whoami,
+    },
+    connection::credentials::{Access, AccessArgs},
+    output::{Failure, Format, Output, text::milliseconds},
+    system::prompt::Prompt,
+};
+use args::duration;
+pub(crate) use invocation::{Invocation, Replies};
+
+const SHORTEST_TIMEOUT: Duration = Duration::from_millis(1);
+
+const EXIT_CODES: &str = "\
+Exit codes:
+  0  success                        6    no leader or no quorum; not applied
+  1  error                          7    timeout; a write may have been applied
+  2  usage                          8    not permitted
+  3  not found                      9    quota or limit exceeded, or disk full
+  4  condition failed, or exists    10   confirmation missing or declined
+  5  no member reachable            130  interrupted";
+
+const FORMATS: &str = "\
+Output formats:
+  table  for people
+  plain  for scripts: one record per line, fields separated by tabs, no header
+  json   for programs: one object per line
+
+Data goes to stdout, everything else to stderr.
+
+In plain output, a missing field is `-`. Keys and values escape a backslash as \\\\, a tab as \
+\\t, a newline as \\n, a carriage return as \\r, and other control characters and invalid UTF-8 \
+as \\xNN.
+
+In JSON, 64-bit ids, terms, log indexes and revisions are strings. Keys and values that are not \
+UTF-8 are base64, in `key_b64` and `value_b64`. Errors are {code, message, hint, retryable} on \
+stderr; a failed condition adds `key` and `current`.
+
+If --limit ends a list early, stderr has the token for --page: {\"next_page\": TOKEN} in JSON.";
+
+const HEALTH: &str = "\
+Exit codes:
+  0  healthy
+  1  degraded: writes work, but something needs attention
+  5  no member responds
+  6  no quorum: writes fail
+
+A cluster is degraded if a member is down, starting, read-only, more than 5 s behind or reports \
+an alarm, or if a disk has less than 5 % and less than 10 GiB free.";
+
+/// Reads, writes and manages a raftnode cluster
+#[derive(Debug, Parser)]
+#[command(
+    name = "raftctl",
+    version,
+    arg_required_else_help = true,
+    subcommand_required = true,
+    after_help = EXIT_CODES,
+    after_long_help = format!("{FORMATS}\n\n{EXIT_CODES}"),
+    max_term_width = 100
+)]
+pub(crate) struct Cli {
+    #[command(flatten)]
+    globals: Globals,
+    #[command(subcommand)]
+    command: Command,
+}
+
+/// Options that every command takes, before it or after it.
+#[derive(clap::Args, Debug)]
+#[command(next_help_heading = "Global options")]
+struct Globals {
+    #[command(flatten)]
+    access: AccessArgs,
+
+    /// Output format
+    #[arg(
+        short,
+        long,
+        global = true,
+        value_enum,
+        value_name = "FORMAT",
+        default_value = "table"
+    )]
+    output: Format,
+
+    /// Time limit for a request, retries included [default: 5s]
+    #[arg(long, global = true, value_name = "DURATION", value_parser = duration(SHORTEST_TIMEOUT..=MAX_TIMEOUT))]
+    timeout: Option<Duration>,
+
+    /// Confirm destructive changes without asking
+    #[arg(short, long, global = true)]
+    yes: bool,
+
+    /// Never prompt; fail instead
+    #[arg(long, global = true)]
+    no_input: bool,
+
+    /// When to use color; auto respects NO_COLOR, CLICOLOR_FORCE and TERM
+    #[arg(
+        long,
+        global = true,
+        value_enum,
+        value_name = "WHEN",
+        default_value = "auto"
+    )]
+    color: ColorChoice,
+
+    /// Hide confirmations, notes and progress
+    #[arg(short, long, global = true)]
+    quiet: bool,
+
+    /// Print each step to stderr
+    #[arg(short, long, global = true, conflicts_with = "quiet")]
+    verbose: bool,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Store a value
+    #[command(visible_alias = "set")]
+    Put(put::Args),
+    /// Print a value
+    Get(get::Args),
+    /// Delete keys
+    #[command(visible_aliases = ["delete", "rm"])]
+    Del(del::Args),
+    /// List keys and values
+    #[command(visible_alias = "list")]
+    Ls(ls::Args),
+    /// Count keys
+    Count(count::Args),
+    /// Change when a key expires
+    Touch(touch::Args),
+    /// Add to a counter
+    Incr(incr::Args),
+    /// Count distinct elements, approximately
+    #[command(subcommand)]
+    Hll(hll::Command),
+    /// Check whether items were added before, approximately
+    #[command(subcommand)]
+    Bloom(bloom::Command),
+    /// Edit a value in your editor
+    Edit(edit::Args),
+    /// List past changes, or erase them
+    History(history::Args),
+    /// Revert a change
+    Undo(undo::Args),
+    /// Print changes as they happen
+    Watch(watch::Args),
+    /// Run a transaction
+    Txn(txn::Args),
+    /// Write the keys of a namespace to a file
+    Export(export::Args),
+    /// Read keys from a file into a namespace
+    Import(import::Args),
+    /// Run a program with keys as environment variables
+    Exec(exec::Args),
+    /// Manage leases
+    #[command(subcommand)]
+    Lease(lease::Command),
+    /// Run a command while holding a lock
+    Lock(lock::Args),
+    /// Run for leader, or observe who leads
+    Elect(elect::Args),
+    /// Manage namespaces
+    #[command(subcommand)]
+    Ns(ns::Command),
+    /// Show the state of every member
+    ///
+    /// Problems and their remedies follow the table. A narrow terminal hides some columns; --details
+    /// and -o json show everything. LAG is the number of log entries a member is behind, and the
+    /// time if it is a second or more. FSYNC P99 is the 99th percentile of log sync times.
+    ///
+    /// Plain output: NAME, ID, KIND (voter, learner or joining), HEALTH, REASON, ROLE, TERM,
+    /// LAST_LOG, COMMIT, APPLIED, LAG, STORE, VERSION, ADDRESS, PEER_ADDRESS, SNAPSHOT, PURGED,
+    /// LOG_BYTES, STATE_BYTES, DISK_BYTES, DISK_FREE_BYTES, FSYNC_P99_US, UPTIME_MS, BEHIND_MS,
+    /// LAST_CONTACT_MS, CAUGHT_UP_PERCENT.
+    Status(status::Args),
+    /// Check whether the cluster is healthy
+    ///
+    /// Plain output: HEALTH (healthy, degraded or no_quorum), REASONS.
+    #[command(after_help = HEALTH)]
+    Health(health::Args),
+    /// Open the dashboard
+    Tui(tui::Args),
+    /// Manage members
+    #[command(subcommand)]
+    Members(members::Command),
+    /// Manage users of a closed cluster
+    #[command(subcommand)]
+    User(user::Command),
+    /// Manage roles, which are grants that users share
+    #[command(subcommand)]
+    Role(role::Command),
+    /// Manage tokens, which identify users
+    #[command(subcommand)]
+    Token(token::Command),
+    /// Show the certificate authority of a closed cluster
+    #[command(subcommand)]
+    Ca(ca::Command),
+    /// Log in to a cluster, and use it by default
+    ///
+    /// Asks for your token, unless --token-file or RAFTCTL_TOKEN has it, and stores it in a file that only you
+    /// can read: `raftnode/contexts.toml` in ~/.config. Plain output: USER, TOKEN (its id), GRANTS.
+    Login(login::Args),
+    /// Switch between saved clusters
+    #[command(subcommand)]
+    Context(context::Command),
+    /// Show the current user, its grants and the cluster
+    ///
+    /// Plain output: USER, TOKEN (its id), GRANTS, CLUSTER.
+    Whoami,
+    /// Show or transfer leadership
+    #[command(subcommand)]
+    Leader(leader::Command),
+    /// Show or finish an upgrade to a new release
+    #[command(subcommand)]
+    Upgrade(upgrade::Command),
+    /// Save and verify backups
+    #[command(subcommand)]
+    Snapshot(snapshot::Command),
+    /// Schedule backups to external storage
+    #[command(subcommand)]
+    Backup(backup::Command),
+    /// Show the latest slow requests of all members
+    ///
+    /// A request is slow if it takes as long as --slow-request of the member that runs it, by default 1s.
+    /// Each member keeps the latest 256.
+    ///
+    /// Plain output: TIME, MEMBER, OPERATION, NAMESPACE, BYTES, TOOK_US.
+    Slow,
+    /// Show the connected clients of all members
+    ///
+    /// Members that forward requests to the leader appear as its clients, too.
+    ///
+    /// Plain output: MEMBER, ID, PROTOCOL, ADDRESS, USER, NAME, NAMESPACE, AGE_MS, IDLE_MS, REQUESTS.
+    Clients,
+    /// Change the log level of running members
+    ///
+    /// Plain output: NAME, LEVEL, ERROR.
+    LogLevel(log_level::Args),
+    /// Collect information for a bug report
+    #[command(subcommand)]
+    Debug(debug::Command),
+    /// Measure throughput and latency
+    #[command(subcommand)]
+    Bench(bench::Command),
+    /// Generate shell completions
+    Completion(completion::Args),
+    /// Write the manual pages, for packages
+    #[command(hide = true)]
+    Man(man::Args),
+    /// Print the version
+    Version,
+}
+
+impl Cli {
+    /// Parses the command line.
+    ///
+    /// # Errors
+    /// A message from clap, help and version included.
+    pub(crate) fn from_arguments(arguments: &[OsString]) -> Result<Self, clap::Error> {
+        let parsed = Self::try_parse_from(arguments);
+        // A value may begin with a dash, but clap takes it for an option: `put NS KEY -h` must store
+        // "-h", not print help.
+        if parsed.is_err()
+            && let Some((last, before)) = arguments.split_last()
+            && let Some(rest) = last.as_encoded_bytes().strip_prefix(b"-")
+            && !rest.starts_with(b"-")
+            && let Ok(cli) = Self::try_parse_from(before.iter().chain([&"--".into(), last]))
+            && cli
+                .command
+                .value()
+                .is_some_and(|value| value == last.as_bytes())
+        {
+            return Ok(cli);
+        }
+        parsed.or_else(|error| Self::with_dashed_value(arguments).ok_or(error))
+    }
+
+    /// Parses a command line whose value begins with a dash and is no option, such as `-x` or `--- a`.
+    fn with_dashed_value(arguments: &[OsString]) -> Option<Self> {
+        let allow =
+            |command: clap::Command| command.mut_arg("value", |it| it.allow_hyphen_values(true));
+        let command = Self::command()
+            .mut_subcommand("put", allow)
+            .mut_subcommand("elect", allow);
+        let cli = Self::from_arg_matches(&command.try_get_matches_from(arguments).ok()?).ok()?;
+        let is_misspelled_option = matches!(cli.command.value()?[..], [b'-', b'-', next, ..] if next.is_ascii_alphabetic());
+        (!is_misspelled_option).then_some(cli)
+    }
+
+    /// Returns the output of the command.
+    pub(crate) fn output(&self) -> Output {
+        let globals = &self.globals;
+        Output::new(
+            globals.output,
+            globals.color,
+            globals.quiet,
+            globals.verbose,
+        )
+    }
+
+    /// Prepares the command.
+    pub(crate) fn invocation(&self) -> Result<Invocation, Failure> {
+        let globals = &self.globals;
+        let access = match &self.command {
+            // The cluster of the last login has no effect on these.
+            Command::Login(login) => {
+                Access::new(vec![login.endpoint.clone()], globals.access.token()?)
+            }
+            Command::Context(_) | Command::Completion(_) | Command::Man(_) | Command::Version => {
+                Access::new(Vec::new(), None)
+            }
+            _ => globals.access.resolve()?,
+        };
+        let mut invocation = Invocation::new(
+            access,
+            globals.timeout,
+            Prompt::new(globals.yes, globals.no_input),
+            self.output(),
+        );
+        invocation.program += &globals.access.typed();
+        Ok(invocation)
+    }
+
+    /// Runs the command.
+    pub(crate) async fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
+        let began = Instant::now();
+        let result = self.command.run(invocation).await;
+        let took = format!("took {}", milliseconds(began.elapsed()));
+        invocation.output.verbose(&took);
+        match result {
+            Err(Failure::Api(Error::Rejected(Rejection::NamespaceNotFound { namespace }))) => {
+                Err(invocation.namespace_not_found(namespace).await)
+            }
+            result => result,
+        }
+    }
+}
+
+impl Command {
+    async fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
+        match self {
+            Self::Put(args) => put::run(args, invocation).await,
+            Self::Get(args) => get::run(args, invocation).await,
+            Self::Del(args) => del::run(args, invocation).await,
+            Self::Ls(args) => ls::run(args, invocation).await,
+            Self::Count(args) => count::run(args, invocation).await,
+            Self::Touch(args) => touch::run(args, invocation).await,
+            Self::Incr(args) => incr::run(args, invocation).await,
+            Self::Hll(command) => hll::run(command, invocation).await,
+            Self::Bloom(command) => bloom::run(command, invocation).await,
+            Self::Edit(args) => edit::run(args, invocation).await,
+            Self::History(args) => history::run(args, invocation).await,
+            Self::Undo(args) => undo::run(args, invocation).await,
+            Self::Watch(args) => watch::run(args, invocation).await,
+            Self::Txn(args) => txn::run(args, invocation).await,
+            Self::Export(args) => export::run(args, invocation).await,
+            Self::Import(args) => import::run(args, invocation).await,
+            Self::Exec(args) => exec::run(args, invocation).await,
+            Self::Lease(command) => lease::run(command, invocation).await,
+            Self::Lock(args) => lock::run(args, invocation).await,
+            Self::Elect(args) => elect::run(args, invocation).await,
+            Self::Ns(command) => ns::run(command, invocation).await,
+            Self::Status(args) => status::run(args, invocation).await,
+            Self::Health(args) => health::run(args, invocation).await,
+            Self::Tui(args) => tui::run(args, invocation).await,
+            Self::Members(command) => members::run(command, invocation).await,
+            Self::User(command) => user::run(command, invocation).await,
+            Self::Role(command) => role::run(command, invocation).await,
+            Self::Token(command) => token::run(command, invocation).await,
+            Self::Ca(ca::Command::Show) => ca::show(invocation).await,
+            Self::Login(args) => login::run(args, invocation).await,
+            Self::Context(command) => context::run(command, invocation),
+            Self::Whoami => whoami::run(invocation).await,
+            Self::Leader(command) => leader::run(command, invocation).await,
+            Self::Upgrade(command) => upgrade::run(command, invocation).await,
+            Self::Snapshot(command) => snapshot::run(command, invocation).await,
+            Self::Backup(command) => backup::run(command, invocation).await,
+            Self::Clients => clients::run(invocation).await,
+            Self::Slow => slow::run(invocation).await,
+            Self::LogLevel(args) => log_level::run(args, invocation).await,
+            Self::Debug(command) => debug::run(command, invocation).await,
+            Self::Bench(command) => bench::run(command, invocation).await,
+            Self::Completion(args) => completion::run(args, invocation),
+            Self::Man(args) => man::run(args, Cli::command()),
+            Self::Version => version::run(invocation),
+        }
+    }
+
+    /// Returns the value that the command stores, if it is on the command line.
+    fn value(&self) -> Option<&Bytes> {
+        match self {
+            Self::Put(args) => args.value.as_ref(),
+            Self::Elect(args) => args.value.as_ref(),
+            _ => None,
+        }
+    }
+}
+
+/// Whether a command line that cannot be parsed requests JSON.
+pub(crate) fn wants_json(arguments: &[OsString]) -> bool {
+    let arguments = arguments.iter().map(|argument| argument.to_string_lossy());
+    let line = arguments
+        .take_while(|argument| argument != "--")
+        .collect::<Vec<_>>()
+        .join(" ");
+    let options = [
+        " -o json",
+        " -ojson",
+        " -o=json",
+        " --output json",
+        " --output=json",
+    ];
+    options.iter().any(|option| line.contains(option))
+}
+
+/// Converts a usage error for `-o json`: its message in one line, and its tip as the hint.
+pub(crate) fn usage_failure(error: &clap::Error) -> Failure {
+    let text = error.render().to_string();
+    let lines = text.lines().map(str::trim);
+    let lines = lines.take_while(|line| !line.starts_with("Usage:"));
+    let (tips, message): (Vec<&str>, Vec<&str>) = lines
+        .filter(|line| !line.is_empty())
+        .partition(|line| line.starts_with("tip: "));
+    let message = message.join(" ");
+    let hint = tips.first().and_then(|tip| tip.strip_prefix("tip: "));
+    Failure::usage(
+        message.strip_prefix("error: ").unwrap_or(&message),
+        hint.unwrap_or("see `raftctl --help`"),
+    )
+}
+
+#[cfg(test)]
+mod tests;

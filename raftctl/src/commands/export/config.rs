@@ -1,0 +1,239 @@
+//! `raftctl export --format`: writes keys as configuration, and keeps it current.
+
+use std::{
+    ffi::{OsStr, OsString},
+    path::{Path, PathBuf},
+    pin::pin,
+    process::Command,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::StreamExt;
+use rustix::process::Signal;
+
+use super::{
+    Args, Invocation, confirm,
+    select::{SelectArgs, Selection},
+};
+use crate::{
+    connection::prefix::{Prefix, State},
+    formats::write::{Pair, Written, dir, env, json, yaml},
+    output::{self, Exit, Failure, Output},
+    system::{
+        child::{Child, exit_code},
+        file::Destination,
+        folder,
+        signals::Signals,
+    },
+};
+
+/// The pause before a failed update is tried again.
+const RETRY: Duration = Duration::from_secs(2);
+
+/// The format of a configuration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Format {
+    Env,
+    Json,
+    Yaml,
+    Dir,
+}
+
+/// The options of an export as configuration.
+#[derive(clap::Args, Debug)]
+pub(super) struct ConfigArgs {
+    /// Write the values as configuration for other programs
+    #[arg(long, value_enum)]
+    pub(super) format: Option<Format>,
+    /// Keep FILE current until Ctrl-C
+    #[arg(long, requires = "format", conflicts_with_all = ["revision", "at"])]
+    watch: bool,
+    /// Run this shell command after each write of FILE
+    #[arg(long, value_name = "CMD", requires = "format")]
+    exec: Option<OsString>,
+    /// Permissions of the files, such as 640 [default: 600, or those of an existing FILE]
+    #[arg(long, value_name = "OCTAL", requires = "format", value_parser = parse_mode)]
+    mode: Option<u32>,
+    #[command(flatten)]
+    pub(super) select: SelectArgs,
+}
+
+fn parse_mode(text: &str) -> Result<u32, &'static str> {
+    let mode = u32::from_str_radix(text, 8).ok();
+    mode.filter(|mode| *mode <= 0o777)
+        .ok_or("use three octal digits, such as 640")
+}
+
+#[derive(Clone, PartialEq, Eq)]
+enum Content {
+    Text(String),
+    Files(Vec<(PathBuf, Bytes)>),
+}
+
+impl Format {
+    fn write(self, pairs: &[Pair], allowed: &[String]) -> Result<Written<Content>, Failure> {
+        Ok(match self {
+            Self::Env => env::write(pairs, allowed)?.map(Content::Text),
+            Self::Json => json::write(pairs).map(Content::Text),
+            Self::Yaml => yaml::write(pairs).map(Content::Text),
+            Self::Dir => dir::write(pairs).map(Content::Files),
+        })
+    }
+}
+
+pub(super) async fn run(
+    args: &Args,
+    format: Format,
+    invocation: &Invocation,
+) -> Result<(), Failure> {
+    let (output, config) = (&invocation.output, &args.config);
+    let path = args.path().filter(|path| *path != Path::new("-"));
+    if path.is_none() && (format == Format::Dir || config.watch || config.exec.is_some()) {
+        return Err(Failure::usage(
+            "--format dir, --watch and --exec cannot write to stdout",
+            "name the file or folder after the namespace",
+        ));
+    }
+    let source = Prefix {
+        client: invocation.connect().await?,
+        namespace: args.namespace.clone(),
+        prefix: args.prefix.clone().unwrap_or_default(),
+    };
+    let mut target = Target {
+        args,
+        format,
+        path,
+        output,
+        selection: Selection::new(&config.select, &source.prefix),
+        written: None,
+    };
+    let state = source.read(args.past.moment()).await?;
+    if state.entries.is_empty() {
+        output::warning("there are no keys to export");
+        // The prefix may be misspelled.
+        if let Some(path) = path.filter(|path| has_content(path)) {
+            let effect = format!("this empties {path:?}");
+            invocation.prompt.confirm(effect).await?;
+        }
+    }
+    if config.watch {
+        return watch(&source, state, target).await;
+    }
+    target.update(&state).await?;
+    match &config.exec {
+        Some(command) => reload(command, &mut Signals::listen()?).await,
+        None => Ok(()),
+    }
+}
+
+fn has_content(path: &Path) -> bool {
+    match path.read_dir() {
+        Ok(mut entries) => entries.next().is_some(),
+        Err(_) => path.metadata().is_ok_and(|it| it.is_file() && it.len() > 0),
+    }
+}
+
+/// The file or folder of an export.
+struct Target<'a> {
+    args: &'a Args,
+    format: Format,
+    path: Option<&'a Path>,
+    output: &'a Output,
+    selection: Selection<'a>,
+    written: Option<Content>,
+}
+
+impl Target<'_> {
+    /// Writes a state, unless that would change nothing. Returns whether it was written.
+    async fn update(&mut self, state: &State) -> Result<bool, Failure> {
+        let (config, format) = (&self.args.config, self.format);
+        let write = |pairs: &[Pair]| format.write(pairs, &config.select.allow);
+        let (content, keys) = self.selection.convert(&state.entries, write)?;
+        if self.written.as_ref() == Some(&content) {
+            return Ok(false);
+        }
+        let is_file = match content.clone() {
+            Content::Text(text) => {
+                let mut file = Destination::open(self.path)?;
+                let is_file = file.is_file();
+                if let Some(mode) = config.mode {
+                    file.set_mode(mode).await?;
+                }
+                file.write(text).await?;
+                file.finish().await?;
+                is_file
+            }
+            Content::Files(files) => {
+                let path = self.path.map(Path::to_owned).unwrap_or_default();
+                let mode = config.mode;
+                tokio::task::spawn_blocking(move || folder::replace(&path, &files, mode)).await??;
+                true
+            }
+        };
+        self.written = Some(content);
+        // A closed stdout must not keep the reload command from running.
+        let _ = confirm(self.args, keys, state.revision, is_file, self.output)
+            .and_then(|()| self.output.flush());
+        Ok(true)
+    }
+}
+
+/// Writes a state and all later ones, until a signal arrives or the token is refused.
+async fn watch(source: &Prefix, first: State, mut target: Target<'_>) -> Result<(), Failure> {
+    let mut signals = Signals::listen()?;
+    let mut states = pin!(source.states(first.revision, target.output));
+    let mut is_changed = target.update(&first).await?;
+    drop(first);
+    let mut unwritten = None;
+    loop {
+        if let (Some(command), true) = (&target.args.config.exec, is_changed) {
+            match reload(command, &mut signals).await {
+                Err(ended @ Failure::Silent(_)) => return Err(ended),
+                Err(failure) => output::warning(&failure.to_string()),
+                Ok(()) => {}
+            }
+        }
+        let next = tokio::select! {
+            Some(next) = states.next() => next.map(|state| unwritten = Some(state)),
+            () = tokio::time::sleep(RETRY), if unwritten.is_some() => Ok(()),
+            caught = signals.next() => return Err(caught.into()),
+        };
+        let updated = match (next, &unwritten) {
+            (Err(failure), _) if failure.exit() == Exit::NOT_PERMITTED => return Err(failure),
+            (Err(failure), _) => Err(failure),
+            (Ok(()), Some(state)) => target.update(state).await,
+            (Ok(()), None) => Ok(false),
+        };
+        if updated.is_ok() {
+            unwritten = None;
+        }
+        is_changed = target.selection.tolerate(updated).unwrap_or(false);
+    }
+}
+
+/// Runs the command of `--exec`. It receives the first signal, too; the second one kills it.
+async fn reload(command: &OsStr, signals: &mut Signals) -> Result<(), Failure> {
+    let failed = |error| Failure::io("cannot run the command of --exec", &error);
+    let mut shell = Command::new("sh");
+    shell.arg("-c").arg(command);
+    let mut child = Child::start(shell).map_err(failed)?;
+    let mut caught = None;
+    let status = loop {
+        tokio::select! {
+            status = child.wait() => break status.map_err(failed)?,
+            signal = signals.next() => match caught.replace(signal) {
+                None => child.pass_on(signal),
+                Some(_) => child.send(Signal::KILL),
+            },
+        }
+    };
+    match (caught, exit_code(status)) {
+        (Some(caught), _) => Err(caught.into()),
+        (None, Exit::OK) => Ok(()),
+        (None, Exit(code)) => {
+            let message = format!("the command of --exec exited with {code}");
+            Err(Failure::new(Exit::ERROR, "exec_failed", message))
+        }
+    }
+}

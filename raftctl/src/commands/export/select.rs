@@ -1,0 +1,132 @@
+//! Chooses and names the keys that become configuration, for `export` and `exec`.
+
+use std::{collections::HashSet, time::Duration};
+
+use common::{HyperLogLog, types::Entry};
+
+use crate::{
+    formats::write::{Pair, Skipped, Written},
+    output::{
+        self, Exit, Failure,
+        text::{counted, quote},
+    },
+};
+
+/// The options for keys that become configuration.
+#[derive(clap::Args, Debug, Default, PartialEq, Eq)]
+pub(crate) struct SelectArgs {
+    /// Keep the prefix in the names
+    #[arg(long)]
+    keep_prefix: bool,
+    /// Let keys set these protected variables, such as PATH or 'LD_*'
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    pub(crate) allow: Vec<String>,
+    /// Fail instead of skipping a key
+    #[arg(long)]
+    strict: bool,
+}
+
+/// Converts the states of a prefix. It does not repeat a warning while its cause lasts.
+pub(crate) struct Selection<'a> {
+    args: &'a SelectArgs,
+    /// The start of each key that is not part of its name.
+    removed: &'a [u8],
+    skipped: HashSet<String>,
+    problem: Option<String>,
+}
+
+impl<'a> Selection<'a> {
+    pub(crate) fn new(args: &'a SelectArgs, prefix: &'a [u8]) -> Self {
+        Self {
+            args,
+            removed: if args.keep_prefix { &[] } else { stem(prefix) },
+            skipped: HashSet::new(),
+            problem: None,
+        }
+    }
+
+    /// Converts entries with a format, and warns about skipped keys. Also returns the number of the others.
+    ///
+    /// # Errors
+    /// If the format fails, or a key is skipped with `--strict`.
+    pub(crate) fn convert<T>(
+        &mut self,
+        entries: &[Entry],
+        format: impl FnOnce(&[Pair]) -> Result<Written<T>, Failure>,
+    ) -> Result<(T, u64), Failure> {
+        let (mut pairs, mut skipped) = (Vec::new(), Vec::new());
+        for entry in entries {
+            let key = entry.key.slice(self.removed.len().min(entry.key.len())..);
+            let reason = if entry.bloom.is_some() || HyperLogLog::parse(&entry.value).is_some() {
+                "it is a sketch"
+            } else if entry.ttl == Some(Duration::ZERO) {
+                "its TTL has passed"
+            } else if key.is_empty() {
+                "it has no name after the prefix"
+            } else {
+                pairs.push((key, entry.value.clone()));
+                continue;
+            };
+            let reason = reason.to_owned();
+            skipped.push(Skipped { key, reason });
+        }
+        let written = format(&pairs)?;
+        skipped.extend(written.skipped);
+        let describe = |it: &Skipped| {
+            let key = quote([self.removed, &it.key[..]].concat());
+            format!("key {key}: {}", it.reason)
+        };
+        let skipped: Vec<String> = skipped.iter().map(describe).collect();
+        if let (Some(first), true) = (skipped.first(), self.args.strict) {
+            let all = counted(skipped.len() as u64, "key");
+            let hint = format!("omit --strict to skip {all}");
+            let message = format!("cannot use {first}");
+            return Err(Failure::new(Exit::ERROR, "key_skipped", message).with_hint(hint));
+        }
+        for new in skipped.iter().filter(|it| !self.skipped.contains(*it)) {
+            output::warning(&format!("skipped {new}"));
+        }
+        let keys = (entries.len() - skipped.len()) as u64;
+        self.skipped = skipped.into_iter().collect();
+        Ok((written.content, keys))
+    }
+
+    /// Returns the result of an update, or warns that the last good state stays in use.
+    pub(crate) fn tolerate<T>(&mut self, update: Result<T, Failure>) -> Option<T> {
+        let problem = update.as_ref().err().map(Failure::in_full);
+        if let Some(new) = problem.as_ref().filter(|_| problem != self.problem) {
+            output::warning(&format!("the last configuration stays in use: {new}"));
+        }
+        self.problem = problem;
+        update.ok()
+    }
+}
+
+/// Returns the part of a prefix that names lose. A prefix that ends within a word ends at its last `/`, so that
+/// `app` does not turn `apple` into `le`.
+fn stem(prefix: &[u8]) -> &[u8] {
+    if prefix.last().is_some_and(u8::is_ascii_punctuation) {
+        return prefix;
+    }
+    let slash = prefix.iter().rposition(|byte| *byte == b'/');
+    &prefix[..slash.map_or(0, |slash| slash + 1)]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_loses_only_whole_words() {
+        let table = [
+            ("", ""),
+            ("a/", "a/"),
+            ("a:", "a:"),
+            ("a", ""),
+            ("a/b.c", "a/"),
+        ];
+        for (prefix, removed) in table {
+            assert_eq!(stem(prefix.as_bytes()), removed.as_bytes());
+        }
+    }
+}

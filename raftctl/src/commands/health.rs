@@ -1,0 +1,224 @@
+//! `raftctl health`, and the verdict that `raftctl status` shows, too.
+
+use std::time::{Duration, Instant};
+
+use common::Error;
+use serde_json::json;
+
+use super::Invocation;
+use crate::{
+    cli::args::parse_duration,
+    cluster::{Finding, Survey, Weight, label, tolerance},
+    output::{
+        Exit, Failure, Output, Record, Tone, Value,
+        text::{escape, exact},
+    },
+};
+
+/// The pause between two checks of `--wait`.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The arguments of `raftctl health`.
+#[derive(clap::Args, Debug)]
+pub(crate) struct Args {
+    /// Wait until the cluster is healthy. After this long, exit with the code of the last check
+    /// [default: 30s]
+    #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "30s", value_parser = parse_duration)]
+    wait: Option<Duration>,
+}
+
+pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
+    let Some(limit) = args.wait else {
+        return report(&invocation.survey().await?, output)?.result();
+    };
+    let timed_out = |exit, reason: String| {
+        let message = format!(
+            "the cluster is not healthy after {}: {reason}",
+            exact(limit)
+        );
+        Failure::new(exit, "not_healthy", message)
+    };
+    match wait(limit, invocation).await {
+        Ok(cluster) => {
+            for remark in &cluster.remarks {
+                output.note(remark);
+            }
+            match report(&cluster, output)? {
+                Exit::OK => Ok(()),
+                exit => Err(timed_out(exit, cluster.reasons().join("; "))),
+            }
+        }
+        Err(error) if error.is_retryable() => {
+            let last = Failure::from(error);
+            let failure = timed_out(last.exit(), last.to_string());
+            Err(last.hint().into_iter().fold(failure, Failure::with_hint))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Checks the cluster until it is healthy or `limit` has passed, and returns the last result. An
+/// error that a retry cannot fix, such as a wrong token, ends the wait.
+async fn wait(limit: Duration, invocation: &Invocation) -> Result<Survey, Error> {
+    let began = Instant::now();
+    let output = &invocation.output;
+    let bar = output.progress(None, "{spinner} {elapsed}  waiting: {wide_msg}");
+    let last = loop {
+        let checked = invocation.look(&[]).await;
+        let reason = match &checked {
+            Ok(cluster) if cluster.worst() > Weight::Notice => cluster.reasons().join("; "),
+            Err(error) if error.is_retryable() => error.to_string(),
+            _ => break checked,
+        };
+        let left = limit.saturating_sub(began.elapsed());
+        if left.is_zero() {
+            break checked;
+        }
+        bar.suspend(|| output.verbose(&format!("waiting: {reason}")));
+        bar.set_message(escape(reason));
+        tokio::time::sleep(PAUSE.min(left)).await;
+    };
+    bar.finish_and_clear();
+    last
+}
+
+/// Prints the health of the cluster, and returns its exit code.
+fn report(cluster: &Survey, output: &Output) -> Result<Exit, Failure> {
+    let (health, _, exit) = verdict(cluster);
+    let reasons = cluster.reasons().join("; ");
+    let record = Record::new()
+        .field("health", health)
+        .field(
+            "reasons",
+            Some(reasons).filter(|reasons| !reasons.is_empty()),
+        )
+        .extend(summary(cluster))
+        .json("problems", problems(cluster));
+    let color = output.style().color;
+    output.print_as(&record, || health_text(cluster, color))?;
+    Ok(exit)
+}
+
+/// Returns the findings that are not notices, as programs for f312b31 read them.
+fn problems(cluster: &Survey) -> Vec<Record> {
+    let findings = cluster.findings().into_iter();
+    let problems = findings.filter(|finding| finding.weight > Weight::Notice);
+    let record = |problem: Finding| {
+        Record::new()
+            .json("severity", <&str>::from(problem.weight))
+            .nullable("member", problem.member.map(Value::Id))
+            .json("message", problem.what)
+            .nullable("hint", problem.help)
+    };
+    problems.map(record).collect()
+}
+
+/// Returns the health of the cluster: its name, its color, and the exit code.
+pub(super) fn verdict(cluster: &Survey) -> (&'static str, Tone, Exit) {
+    match cluster.worst() {
+        Weight::Notice => ("healthy", Tone::Good, Exit::OK),
+        Weight::Problem => ("degraded", Tone::Warning, Exit::ERROR),
+        Weight::Outage => ("no_quorum", Tone::Bad, Exit::NO_QUORUM),
+    }
+}
+
+/// Returns the health of the cluster for people.
+pub(super) fn verdict_text(cluster: &Survey, color: bool) -> String {
+    let (name, tone, _) = verdict(cluster);
+    tone.paint(&name.replace('_', " "), color)
+}
+
+fn health_text(cluster: &Survey, color: bool) -> String {
+    let leader = cluster.leader.as_ref().map_or("none", label);
+    let leader = format!("leader {}, term {}", escape(leader), cluster.term);
+    let summary = match cluster.worst() {
+        Weight::Notice => {
+            let members = cluster.membership().count();
+            format!("{leader}, {members} of {members} members up")
+        }
+        Weight::Problem => {
+            let (up, voters) = (cluster.voters_up, cluster.voters);
+            format!(
+                "{leader}, {up} of {voters} voters up, {}",
+                tolerance(cluster.counts().tolerates)
+            )
+        }
+        Weight::Outage => "writes fail".to_owned(),
+    };
+    let mut text = format!("{}: {summary}\n", verdict_text(cluster, color));
+    let findings = cluster.findings().into_iter();
+    let problems = findings.filter(|finding| finding.weight > Weight::Notice);
+    text.extend(problems.map(|problem| finding_text(&problem, color)));
+    text
+}
+
+pub(super) fn finding_text(finding: &Finding, color: bool) -> String {
+    let word = match finding.weight {
+        Weight::Notice => Tone::Accent.paint("note:", color),
+        Weight::Problem => Tone::Warning.paint("problem:", color),
+        Weight::Outage => Tone::Bad.paint("outage:", color),
+    };
+    let help = finding.help.as_ref();
+    let help = help.map_or_else(String::new, |help| format!("; {help}"));
+    format!("{word} {}{}\n", escape(&finding.what), escape(help))
+}
+
+/// Returns what JSON says about the cluster as a whole.
+pub(super) fn summary(cluster: &Survey) -> Record {
+    let leader = cluster.leader.as_ref().map(|leader| {
+        let (id, name, address) = (leader.id.to_string(), &leader.name, &leader.client_address);
+        json!({ "id": id, "name": name, "address": address })
+    });
+    let quorum = json!({
+        "voters": cluster.voters,
+        "up": cluster.voters_up,
+        "acknowledging": cluster.counts().acknowledging,
+        "needed": cluster.quorum(),
+        "ok": cluster.has_quorum(),
+        "tolerates": cluster.counts().tolerates,
+    });
+    let finding = |finding: Finding| {
+        Record::new()
+            .json("severity", <&str>::from(finding.weight))
+            .json("member", finding.member.map(Value::Id))
+            .json("message", finding.what)
+            .json("hint", finding.help)
+    };
+    let findings: Vec<Record> = cluster.findings().into_iter().map(finding).collect();
+    Record::new()
+        .json("cluster_id", &cluster.cluster_id)
+        .json("leader", leader)
+        .json("term", Value::Id(cluster.term))
+        .json("commit", Value::Id(cluster.commit))
+        .json("quorum", quorum)
+        .json("upgrade", json!(cluster.upgrade().record()))
+        .json("findings", findings)
+}
+
+#[cfg(test)]
+mod tests {
+    use common::types::Role;
+
+    use super::*;
+    use crate::cluster::tests::{status, survey};
+
+    #[test]
+    fn health_has_an_exit_code_and_names_the_problems() {
+        let leader = || status(2, Role::Leader, Some(2));
+        let follower = |id| status(id, Role::Follower, Some(2));
+        let show = |cluster: &Survey| (verdict(cluster).2.0, health_text(cluster, false));
+        let healthy = survey(vec![leader(), follower(1), follower(3)], &[]);
+        let text = "healthy: leader n2, term 7, 3 of 3 members up\n";
+        assert_eq!(show(&healthy), (0, text.to_owned()));
+        let degraded = survey(vec![leader(), follower(1)], &[3]);
+        let (code, text) = show(&degraded);
+        let begins =
+            "degraded: leader n2, term 7, 2 of 3 voters up, tolerates 0 failures\nproblem: n3 ";
+        assert!(code == 1 && text.starts_with(begins), "{text}");
+        let lost = survey(vec![status(1, Role::Candidate, None)], &[2, 3]);
+        let (code, text) = show(&lost);
+        let begins = "no quorum: writes fail\noutage: 1 of 3 voters up, 2 needed; start ";
+        assert!(code == 6 && text.starts_with(begins), "{text}");
+    }
+}

@@ -1,0 +1,319 @@
+//! `raftctl history`: lists the past changes of a namespace, or erases them.
+
+use bytes::Bytes;
+use common::{
+    Error, Rejection,
+    json::{
+        self,
+        time::{date, date_in_seconds},
+    },
+    types::{EventKind, PastChange, Revision},
+};
+
+use super::Invocation;
+use crate::{
+    cli::args::{ReadArgs, bytes, parse_page},
+    output::{
+        self, Exit, Failure, Format, Record, Table, Tone, Value,
+        diff::{self, Kind, Line},
+        text::{base64, escape, quote, since},
+    },
+};
+
+/// The default limit on a terminal, where a long list would push the newest changes out of sight.
+const TERMINAL_LIMIT: u64 = 50;
+
+const DETAILS: &str = "\
+Lists changes, newest first. KIND is put, delete, expire, or change for a HyperLogLog or Bloom \
+filter. Only a closed cluster knows users. Times are in UTC.
+
+If --limit leaves more changes, the token for --page is printed on stderr. For a namespace with \
+the name purge, write `raftctl history -- purge`.
+
+Plain output: REVISION, TIME, USER, KIND, KEY, VERSION, SIZE. With --diff, VALUE and PREVIOUS \
+follow.
+
+Examples:
+  raftctl history config
+  raftctl history config app.toml --diff
+  raftctl history config --prefix user/ --deleted
+  raftctl history config --revision 1207";
+
+const PURGE: &str = "\
+Current values stay. To remove a secret, delete or overwrite its key first, then purge. Erased \
+bytes remain in the Raft log, in snapshots and in the files of RocksDB until those are replaced, \
+so rotate a secret that has leaked.
+
+Plain output: REVISION.
+
+Examples:
+  raftctl history purge config db/password
+  raftctl history purge config --all";
+
+/// The arguments of `raftctl history`.
+#[derive(clap::Args, Debug)]
+#[command(
+    after_help = DETAILS,
+    args_conflicts_with_subcommands = true,
+    subcommand_negates_reqs = true,
+    disable_help_subcommand = true
+)]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    command: Option<Command>,
+    /// Namespace
+    #[arg(value_name = "NS", required = true)]
+    namespace: Option<String>,
+    /// List only the changes of this key
+    #[arg(value_parser = bytes())]
+    key: Option<Bytes>,
+    /// List only the changes of keys with this prefix
+    #[arg(long, conflicts_with = "key", allow_hyphen_values = true, value_parser = bytes())]
+    prefix: Option<Bytes>,
+    /// List only the changes of this revision
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    revision: Option<Revision>,
+    /// List only deletes and expiries of keys that do not exist now
+    #[arg(long)]
+    deleted: bool,
+    /// Show how each value changed
+    #[arg(long)]
+    diff: bool,
+    /// Print at most this many changes [default: 50 in a table on a terminal, else all]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    limit: Option<u64>,
+    /// Continue a list that ended at --limit
+    #[arg(long, value_name = "TOKEN", value_parser = parse_page)]
+    page: Option<Bytes>,
+    #[command(flatten)]
+    read: ReadArgs,
+}
+
+#[derive(clap::Subcommand, Debug)]
+enum Command {
+    /// Erase the past values of a key, or a whole history
+    #[command(after_help = PURGE)]
+    Purge {
+        /// Namespace
+        #[arg(value_name = "NS")]
+        namespace: String,
+        /// Erase the past values of this key
+        #[arg(value_parser = bytes(), required_unless_present = "all")]
+        key: Option<Bytes>,
+        /// Erase the whole history
+        #[arg(long, conflicts_with = "key")]
+        all: bool,
+    },
+}
+
+pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
+    match (&args.command, &args.namespace) {
+        (Some(Command::Purge { namespace, key, .. }), _) => {
+            purge(namespace, key.as_ref(), invocation).await
+        }
+        (None, namespace) => list(args, namespace.as_deref().unwrap_or_default(), invocation).await,
+    }
+}
+
+async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
+    let consistency = args.read.consistency()?;
+    let space = invocation.connect().await?.namespace(namespace);
+    let mut request = match &args.key {
+        Some(key) => space.key_history(key.clone()),
+        None => space.history(args.prefix.clone().unwrap_or_default()),
+    };
+    request = request.consistency(consistency);
+    if let Some(revision) = args.revision {
+        request = request.revision(revision);
+    }
+    if args.deleted {
+        request = request.only_deleted();
+    }
+    if args.diff {
+        request = request.with_values();
+    }
+    if let Some(page) = &args.page {
+        request = request.page(page.clone());
+    }
+    let is_table = output.format() == Format::Table;
+    let is_terminal = is_table && output.style().height.is_some();
+    let limit = args.limit.or(is_terminal.then_some(TERMINAL_LIMIT));
+    let mut table = Table::default();
+    let mut printed = 0;
+    loop {
+        let left = limit.map_or(0, |limit| limit - printed);
+        request = request.limit(u32::try_from(left).unwrap_or(u32::MAX));
+        let page = request.clone().await;
+        let page = page.map_err(|error| failure(error, args.revision))?;
+        if args.diff && is_table {
+            for (index, change) in (printed..).zip(&page.changes) {
+                let gap = if index == 0 { "" } else { "\n" };
+                output.raw(format!("{gap}{}", patch(change, output.style().color)))?;
+            }
+        } else {
+            let changes = page.changes.iter();
+            let records = changes.map(|change| record(namespace, change, args.diff));
+            output.list(&mut table, &records.collect::<Vec<_>>())?;
+        }
+        output.flush()?;
+        printed += page.changes.len() as u64;
+        match page.next {
+            Some(next) if limit.is_none_or(|limit| printed < limit) => request = request.page(next),
+            Some(next) => {
+                output.next_page(&base64(&next));
+                return Ok(());
+            }
+            None if printed == 0 && is_table => {
+                let (since, oldest) = (since(page.since_ms), page.oldest);
+                output.note(&format!(
+                    "no such changes since {since} (revision {oldest}), where the history begins"
+                ));
+                return Ok(());
+            }
+            None => return Ok(()),
+        }
+    }
+}
+
+fn failure(error: Error, revision: Option<Revision>) -> Failure {
+    match &error {
+        // An option before the subcommand makes it a namespace.
+        Error::Rejected(Rejection::NamespaceNotFound { namespace }) if namespace == "purge" => {
+            Failure::new(Exit::NOT_FOUND, error.code().as_str(), error.to_string())
+                .with_hint("the options of `raftctl history purge` must follow the word purge")
+        }
+        _ => Failure::of_change(error, revision),
+    }
+}
+
+async fn purge(
+    namespace: &str,
+    key: Option<&Bytes>,
+    invocation: &Invocation,
+) -> Result<(), Failure> {
+    let output = &invocation.output;
+    let space = invocation.connect().await?.namespace(namespace);
+    // A misspelled namespace fails before the question.
+    if !invocation.prompt.assumes_yes()
+        && let Err(error @ Error::Rejected(Rejection::NamespaceNotFound { .. })) =
+            space.describe_history().await
+    {
+        return Err(error.into());
+    }
+    // The members may still have recent values for watches, so the purge is sent anyway.
+    if let Some(key) = key
+        && let Ok(page) = space.key_history(key.clone()).limit(1).await
+        && page.changes.is_empty()
+    {
+        let key = quote(key);
+        output::warning(&format!(
+            "the history has no change of key {key}; check its spelling"
+        ));
+    }
+    let (what, kept) = match key {
+        Some(key) => (
+            format!("the past values of key {} in", quote(key)),
+            "the current value stays",
+        ),
+        None => ("the history of".to_owned(), "current values stay"),
+    };
+    let effect = format!("this permanently erases {what} namespace {namespace:?} ({kept})");
+    invocation.prompt.confirm(effect).await?;
+    let revision = match key {
+        Some(key) => space.purge_key_history(key.clone()).await?,
+        None => space.purge_history().await?,
+    };
+    let record = Record::new()
+        .json("namespace", namespace)
+        .json("key", key)
+        .field("revision", Value::Id(revision));
+    output.done_as(&record, format!("purged  revision {revision}"))?;
+    output.flush()?;
+    output.note(&format!(
+        "{kept}; old bytes remain in the members' files for a while, so rotate a leaked secret"
+    ));
+    Ok(())
+}
+
+/// Returns the name of a kind, as `raftctl watch` prints it, and its color.
+fn kind(change: &PastChange) -> (&'static str, Tone) {
+    match change.event.kind {
+        EventKind::Put => ("put", Tone::Good),
+        EventKind::Delete => ("delete", Tone::Bad),
+        EventKind::Expire => ("expire", Tone::Warning),
+        EventKind::NamespaceDeleted => ("namespace_deleted", Tone::Bad),
+        EventKind::Change => ("change", Tone::Normal),
+    }
+}
+
+fn is_write(change: &PastChange) -> bool {
+    matches!(change.event.kind, EventKind::Put | EventKind::Change)
+}
+
+fn record(namespace: &str, change: &PastChange, with_values: bool) -> Record {
+    let event = &change.event;
+    let (kind, tone) = kind(change);
+    let is_put = event.kind == EventKind::Put;
+    let value = (with_values && is_put && !change.lacks_value).then_some(&event.value);
+    let old = event
+        .previous
+        .as_ref()
+        .filter(|_| with_values && !change.lacks_previous)
+        .map(|it| &it.value);
+    let record = Record::new()
+        .field("revision", Value::Id(event.revision))
+        .field("time", date(event.at_ms))
+        .shown(date_in_seconds(event.at_ms))
+        .field("user", change.user.as_ref())
+        .field("type", kind)
+        .title("kind")
+        .tone(tone)
+        .field("key", &event.key)
+        .tone(Tone::Accent)
+        .last()
+        .field("version", is_write(change).then_some(event.version))
+        .rank(1)
+        .field("size", is_put.then_some(Value::Size(event.size)))
+        .rank(2)
+        .with_json(&json::PastChange::new(namespace, change, with_values));
+    match with_values {
+        true => record.field("value", value).detail("previous", old),
+        false => record,
+    }
+}
+
+/// Returns a change as a heading and a diff.
+fn patch(change: &PastChange, color: bool) -> String {
+    let event = &change.event;
+    let (kind, tone) = kind(change);
+    let heading = [
+        Some(Tone::Heading.paint(&format!("revision {}", event.revision), color)),
+        Some(date_in_seconds(event.at_ms)),
+        change.user.as_ref().map(escape),
+        Some(tone.paint(kind, color)),
+        Some(Tone::Accent.paint(&escape(&event.key), color)),
+    ];
+    let heading: Vec<String> = heading.into_iter().flatten().collect();
+    let lines = diff::unified(&difference(change), color);
+    format!("{}\n{lines}", heading.join("  "))
+}
+
+/// Compares the values before and after a change, as far as they are kept.
+fn difference(change: &PastChange) -> Vec<Line> {
+    let event = &change.event;
+    let note = |text: &str| vec![Line::new(Kind::Note, text)];
+    let old = event.previous.as_ref().map(|it| &it.value[..]);
+    let new = is_write(change).then_some(&event.value[..]);
+    let whole = |old: Option<&[u8]>, new: Option<&[u8]>| match old.or(new) {
+        Some(_) => diff::lines(old, new),
+        None => Vec::new(),
+    };
+    match (change.lacks_previous, change.lacks_value) {
+        _ if event.kind == EventKind::Change => note("the contents of a sketch are not kept"),
+        (false, false) => diff::lines(old, new),
+        (true, false) => [note("the previous value is not kept"), whole(None, new)].concat(),
+        (false, true) => [whole(old, None), note("the new value is not kept")].concat(),
+        (true, true) => note("neither value is kept"),
+    }
+}

@@ -1,0 +1,162 @@
+//! `raftctl import`: writes keys from a file, a folder or Redis.
+
+mod preview;
+mod source;
+mod write;
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::ValueEnum;
+use common::ErrorCode;
+
+use self::{source::Source, write::Import};
+use super::Invocation;
+use crate::{
+    connection::typo,
+    formats::read::Format,
+    output::{Exit, Failure, Record, Value},
+    system::signals::Signals,
+};
+
+/// How long to retry while the cluster does not respond, unless the user sets a timeout.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+
+const DETAILS: &str = "\
+Reads the output of `raftctl export`, .env, JSON, YAML, TOML, CSV, TSV, the exports of etcd and \
+Consul, a folder of files, or a running Redis. The format is detected. Nested names are joined \
+with /, and values stay as typed.
+
+JSON lines, JSON arrays and tables have the fields key and value, and optionally ttl (30s) or \
+ttl_ms. In JSON, key_b64 and value_b64 hold any bytes. Without a TTL, keys of an export or of \
+Redis never expire, and other keys get the default TTL of the namespace.
+
+Keys are written in order, in batches. If a line cannot be imported, the error names it and the \
+last line that is stored. Nothing after an invalid line is imported.
+
+If the cluster stops answering, raftctl retries for 5 minutes, or for --timeout. No batch is \
+applied twice.
+
+Plain output: IMPORTED, SKIPPED, REVISION. With --dry-run: ACTION, KEY, VALUE, TTL_MS.
+
+Examples:
+  raftctl import config .env
+  raftctl import config settings.yaml --dry-run
+  raftctl import cache redis://localhost:6379/0
+  etcdctl get --prefix / -w json | raftctl import config
+  gunzip -c users.jsonl.gz | raftctl import default
+  raftctl import default default.jsonl --on-conflict skip";
+
+/// The arguments of `raftctl import`.
+#[derive(clap::Args, Debug)]
+#[command(after_help = DETAILS)]
+pub(crate) struct Args {
+    /// Namespace; created if it does not exist
+    #[arg(value_name = "NS")]
+    namespace: String,
+    /// File, folder or redis:// URL; by default, read stdin
+    source: Option<PathBuf>,
+    /// Format of the source: jsonl, json, env, yaml, toml, csv, tsv, etcd, consul or dir
+    #[arg(long, value_enum, ignore_case = true, hide_possible_values = true)]
+    format: Option<Format>,
+    /// Show what would be added and changed, and write nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// What to do if a key exists: skip, overwrite or fail
+    #[arg(
+        long,
+        value_enum,
+        value_name = "WHAT",
+        default_value = "fail",
+        hide_possible_values = true
+    )]
+    on_conflict: OnConflict,
+    /// Maximum number of keys per transaction
+    #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    batch: u32,
+}
+
+/// What to do if a key exists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum OnConflict {
+    Skip,
+    Overwrite,
+    Fail,
+}
+
+pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
+    let source = Source::open(args)?;
+    let (name, unit) = (source.name(), source.unit());
+    let client = invocation
+        .connect_with(|config| {
+            if !invocation.chosen && !args.dry_run {
+                config.timeout = RETRY_TIMEOUT;
+            }
+        })
+        .await?;
+    let mut reader = source.start(args, output);
+    if args.dry_run {
+        let space = client.namespace(&args.namespace);
+        let shown = preview::run(&mut reader, &space, args.on_conflict, output).await;
+        reader.bar.finish_and_clear();
+        return shown.map_err(|failure| match failure {
+            Failure::Other {
+                exit,
+                code,
+                message,
+                hint,
+                details,
+            } => Failure::Other {
+                message: format!("{name}, {message}"),
+                exit,
+                code,
+                hint,
+                details,
+            },
+            other => other,
+        });
+    }
+    let mut signals = Signals::listen()?;
+    let mut import = Import::new(&client, args, unit);
+    let ended = tokio::select! {
+        ended = import.run(&mut reader, output) => ended.map(|()| None),
+        caught = signals.next() => Ok(Some(caught)),
+    };
+    reader.bar.finish_and_clear();
+    if import.created_namespace {
+        typo::note_created(&args.namespace, &client, output).await;
+    }
+    let resume = match args.on_conflict {
+        OnConflict::Overwrite => "run the same command again to import the rest",
+        OnConflict::Skip | OnConflict::Fail => "import the rest with --on-conflict skip",
+    };
+    match ended {
+        Ok(None) => {}
+        Ok(Some(caught)) => {
+            output.note(&format!("interrupted: {}; {resume}", import.stored()));
+            return Err(caught.into());
+        }
+        Err(failure) => {
+            let (exit, code) = match import.in_doubt {
+                Some(_) => (Exit::TIMEOUT, ErrorCode::OutcomeUnknown.as_str()),
+                None => (failure.exit(), failure.code()),
+            };
+            let message = format!("{name}, {failure}; {}", import.stored());
+            return Err(
+                Failure::new(exit, code, message).with_hint(match failure.hint() {
+                    Some(hint) if code == "invalid_input" && import.imported > 0 => {
+                        format!("{hint}, then {resume}")
+                    }
+                    Some(hint) if import.in_doubt.is_none() => hint,
+                    _ => resume.to_owned(),
+                }),
+            );
+        }
+    }
+    let record = Record::new()
+        .json("namespace", &args.namespace)
+        .field("imported", Value::Count(import.imported))
+        .field("skipped", Value::Count(import.skipped))
+        .field("revision", import.revision.map(Value::Id));
+    output.done(&record)
+}

@@ -1,0 +1,267 @@
+//! Writes the batches of an import.
+//!
+//! Each batch is one transaction, and is written before the next one. So nothing after an error is stored.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use common::{
+    Client, Error, ErrorCode, Rejection,
+    types::{
+        Comparison, Condition, Get, LoadFilter, Operation, Put, Revision, Target, Txn, TxnResult,
+    },
+};
+use tokio::time::timeout;
+
+use super::{Args, OnConflict, source::Reader};
+use crate::{
+    formats::{FilterPart, Item},
+    output::{
+        Exit, Failure, Output,
+        text::{counted, grouped, quote},
+    },
+};
+
+/// After this long without a reply, the user learns why nothing happens.
+const SILENCE: Duration = Duration::from_secs(5);
+
+/// An import and its progress.
+pub(super) struct Import<'a> {
+    client: &'a Client,
+    namespace: &'a str,
+    on_conflict: OnConflict,
+    /// The word for a position in the source.
+    unit: &'static str,
+    pub(super) imported: u64,
+    pub(super) skipped: u64,
+    pub(super) revision: Option<Revision>,
+    /// All lines up to this one are stored or skipped.
+    line: u64,
+    /// The first and last line of a batch that may be stored.
+    pub(super) in_doubt: Option<(u64, u64)>,
+    pub(super) created_namespace: bool,
+    /// A Bloom filter whose blocks are skipped, too.
+    skipped_filter: Option<Bytes>,
+}
+
+impl<'a> Import<'a> {
+    pub(super) fn new(client: &'a Client, args: &'a Args, unit: &'static str) -> Self {
+        Self {
+            client,
+            namespace: &args.namespace,
+            on_conflict: args.on_conflict,
+            unit,
+            imported: 0,
+            skipped: 0,
+            revision: None,
+            line: 0,
+            in_doubt: None,
+            created_namespace: false,
+            skipped_filter: None,
+        }
+    }
+
+    /// Writes all batches.
+    pub(super) async fn run(
+        &mut self,
+        reader: &mut Reader,
+        output: &Output,
+    ) -> Result<(), Failure> {
+        while let Some(batch) = reader.next(output).await? {
+            let write = self.write(batch);
+            tokio::pin!(write);
+            if let Ok(written) = timeout(SILENCE, &mut write).await {
+                written?;
+            } else {
+                let text = "the cluster does not respond; the import retries until Ctrl-C";
+                reader.bar.suspend(|| output.note(text));
+                write.await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes a batch, in halves if it is too large.
+    async fn write(&mut self, batch: Vec<Item>) -> Result<(), Failure> {
+        let mut parts = vec![batch];
+        while let Some(mut part) = parts.pop() {
+            let (Some(first), Some(last)) = (part.first(), part.last()) else {
+                continue;
+            };
+            let lines = (first.line, last.line);
+            self.in_doubt = Some(lines);
+            let written = self.write_part(&mut part).await;
+            if !matches!(written, Err(Error::OutcomeUnknown { .. })) {
+                self.in_doubt = None;
+            }
+            match written {
+                Ok(None) => self.line = lines.1,
+                Ok(Some(existing)) => {
+                    let (line, key) = (existing.line, quote(&existing.key));
+                    let message = format!("{} {line}: key {key} exists", self.unit);
+                    return Err(Failure::new(Exit::PRECONDITION, "exists", message).with_hint(
+                        "--on-conflict skip keeps existing keys, --on-conflict overwrite replaces them",
+                    ));
+                }
+                Err(error) if error.code() == ErrorCode::TooLarge && part.len() > 1 => {
+                    let second = part.split_off(part.len() / 2);
+                    parts.extend([second, part]);
+                }
+                Err(error) => {
+                    let failure = Failure::from(error);
+                    let place = match &part[..] {
+                        // Only lines can be found by their number.
+                        [item] if self.unit != "line" => format!("key {}", quote(&item.key)),
+                        _ => self.named(lines),
+                    };
+                    let message = format!("{place}: {failure}");
+                    let failure = Failure::new(failure.exit(), failure.code(), message)
+                        .with_hint(failure.hint().unwrap_or_default());
+                    return Err(failure);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes keys in one transaction. Returns a key that exists and must not, or removes those that
+    /// are skipped.
+    async fn write_part(&mut self, items: &mut Vec<Item>) -> Result<Option<Item>, Error> {
+        let overwrite = self.on_conflict == OnConflict::Overwrite;
+        let put = |item: &Item| Put {
+            lifetime: item.lifetime,
+            ..Put::new(self.namespace, item.key.clone(), item.value.clone())
+        };
+        if let [item] = &items[..]
+            && let Some(part) = &item.filter
+        {
+            return self.write_filter(item, part).await;
+        }
+        while !items.is_empty() {
+            let exists: Vec<bool> = if let [item] = &items[..] {
+                // The largest value fits into a put, but not into a transaction.
+                let condition = (!overwrite).then_some(Condition::Absent);
+                let put = Put {
+                    condition,
+                    ..put(item)
+                };
+                match self.client.write(put).await {
+                    Ok(reply) => {
+                        self.created_namespace |= reply.namespace_created;
+                        self.revision = Some(reply.revision);
+                        self.imported += 1;
+                        return Ok(None);
+                    }
+                    Err(Error::Rejected(Rejection::ConditionFailed { .. })) => vec![true],
+                    Err(error) => return Err(error),
+                }
+            } else {
+                let absent = |item: &Item| Comparison {
+                    namespace: self.namespace.to_owned(),
+                    key: item.key.clone(),
+                    target: Target::Exists(false),
+                };
+                let get = |item: &Item| Operation::Get(Get::new(self.namespace, item.key.clone()));
+                let compared = items.iter().filter(|_| !overwrite);
+                let txn = Txn {
+                    compare: compared.map(absent).collect(),
+                    then: items.iter().map(|item| Operation::Put(put(item))).collect(),
+                    // Tells which keys exist.
+                    otherwise: items.iter().filter(|_| !overwrite).map(get).collect(),
+                };
+                let reply = self.client.write(txn).await?;
+                if reply.succeeded {
+                    let created = |result: &TxnResult| matches!(result, TxnResult::Put(reply) if reply.namespace_created);
+                    self.created_namespace |= reply.results.iter().any(created);
+                    self.revision = Some(reply.revision);
+                    self.imported += items.len() as u64;
+                    return Ok(None);
+                }
+                let found = |result: &TxnResult| matches!(result, TxnResult::Get(Some(_)));
+                reply.results.iter().map(found).collect()
+            };
+            if self.on_conflict == OnConflict::Fail
+                && let Some(first) = exists.iter().position(|exists| *exists)
+            {
+                return Ok(Some(items.swap_remove(first)));
+            }
+            self.skipped += exists.iter().filter(|exists| **exists).count() as u64;
+            let mut exists = exists.into_iter();
+            items.retain(|_| exists.next() != Some(true));
+        }
+        Ok(None)
+    }
+
+    /// Writes a part of a Bloom filter. A filter from the same export gets the bits that it lacks, so an
+    /// import can continue. Returns the item if another key is in the way.
+    async fn write_filter(
+        &mut self,
+        item: &Item,
+        part: &FilterPart,
+    ) -> Result<Option<Item>, Error> {
+        let is_first = part.blocks.is_empty();
+        if is_first {
+            self.skipped_filter = None;
+        } else if self.skipped_filter.as_ref() == Some(&item.key) {
+            return Ok(None);
+        }
+        if is_first && self.on_conflict == OnConflict::Overwrite {
+            let delete = self
+                .client
+                .namespace(self.namespace)
+                .delete(item.key.clone());
+            match delete.await {
+                Ok(_) | Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let fails = is_first && self.on_conflict == OnConflict::Fail;
+        let load = LoadFilter {
+            namespace: self.namespace.to_owned(),
+            key: item.key.clone(),
+            filter: Box::new(part.filter.clone()),
+            blocks: part.blocks.clone(),
+            lifetime: item.lifetime,
+            condition: fails.then_some(Condition::Absent),
+        };
+        match self.client.write(load).await {
+            Ok(reply) => {
+                self.created_namespace |= reply.namespace_created;
+                self.revision = Some(reply.revision);
+                self.imported += u64::from(is_first);
+                Ok(None)
+            }
+            Err(Error::Rejected(Rejection::ConditionFailed { .. })) => {
+                if self.on_conflict != OnConflict::Skip {
+                    return Ok(Some(item.clone()));
+                }
+                self.skipped += 1;
+                self.skipped_filter = Some(item.key.clone());
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Describes the progress: "imported 12 keys (up to line 12)".
+    pub(super) fn stored(&self) -> String {
+        let mut text = format!("imported {}", counted(self.imported, "key"));
+        if self.skipped > 0 {
+            text.push_str(&format!(", skipped {}", grouped(self.skipped)));
+        }
+        if self.line > 0 {
+            text.push_str(&format!(" (up to {} {})", self.unit, self.line));
+        }
+        if let Some(lines) = self.in_doubt {
+            text.push_str(&format!("; {} may be stored", self.named(lines)));
+        }
+        text
+    }
+
+    fn named(&self, (first, last): (u64, u64)) -> String {
+        match first == last {
+            true => format!("{} {first}", self.unit),
+            false => format!("{}s {first} to {last}", self.unit),
+        }
+    }
+}

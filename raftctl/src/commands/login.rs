@@ -1,0 +1,64 @@
+//! `raftctl login`: saves a cluster and its token, and makes it the default.
+
+use common::{token::Token, transport::Credentials};
+
+use super::{Invocation, whoami};
+use crate::{
+    connection::{
+        contexts::{Context, Contexts},
+        credentials::{parse_token, warn_if_overridden},
+        endpoint::parse_endpoint,
+    },
+    output::{Failure, text::escape},
+};
+
+/// The arguments of `raftctl login`.
+#[derive(clap::Args, Debug)]
+pub(crate) struct Args {
+    /// Address of a member
+    #[arg(value_name = "HOST:PORT", value_parser = parse_endpoint)]
+    pub(crate) endpoint: String,
+    /// Name for the cluster [default: the address]
+    #[arg(long)]
+    name: Option<String>,
+}
+
+/// Checks a token and stores it with the addresses of the members.
+pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
+    // A damaged file must fail before the user types a token.
+    Contexts::load()?;
+    let given = invocation.credentials.as_ref().and_then(Credentials::token);
+    let token = match given {
+        Some(token) => Some(token.clone()),
+        None => ask(&args.endpoint, invocation).await?,
+    };
+    let credentials = token.clone().map(Credentials::new);
+    let client = invocation
+        .connect_with(|config| config.credentials = credentials)
+        .await?;
+    let sender = whoami::sender(&client).await?;
+    let mut endpoints = client.addresses();
+    // The given address may be the only one that works from here.
+    endpoints.retain(|address| *address != args.endpoint);
+    endpoints.insert(0, args.endpoint.clone());
+    let name = args.name.as_ref().unwrap_or(&args.endpoint);
+    let context = Context {
+        endpoints,
+        token: token.map(|token| token.reveal()),
+    };
+    Contexts::add(name, context.clone())?;
+    warn_if_overridden(name, &context);
+    let name = escape(name);
+    output.done_as(&sender, format!("{name} is now the default cluster"))
+}
+
+/// Asks for the token. An open cluster needs none.
+async fn ask(endpoint: &str, invocation: &Invocation) -> Result<Option<Token>, Failure> {
+    let question = format!("Token for {endpoint} (empty for an open cluster)");
+    let typed = invocation.prompt.secret(question).await?;
+    let Some(typed) = typed.filter(|typed| !typed.trim().is_empty()) else {
+        return Ok(None);
+    };
+    parse_token(typed.trim(), "the token").map(Some)
+}

@@ -1,0 +1,330 @@
+//! `raftctl ns`: manages namespaces.
+
+mod history;
+
+use std::time::Duration;
+
+use bytesize::ByteSize;
+use common::{
+    json::time::parse_ttl,
+    types::{
+        Change, CreateNamespace, DeleteNamespace, DescribeNamespace, ListNamespaces, NamespaceInfo,
+        NamespaceSettings, SetNamespace,
+    },
+};
+
+use super::Invocation;
+use crate::{
+    cli::args::ReadArgs,
+    cluster::quota,
+    output::{
+        Failure, Record, Tone, Value,
+        text::{counted, escape, exact, grouped, size},
+        warning,
+    },
+};
+use history::{Histories, HistoryArgs};
+
+/// A namespace that uses more of a limit, in percent, is nearly full.
+const NEARLY_FULL: u64 = 80;
+
+const CREATE: &str = "\
+A new namespace keeps a history of 24 hours and at most 64 MiB, unless it has a default TTL.
+
+Examples:
+  raftctl ns create bank
+  raftctl ns create config --history 30d
+  raftctl ns create cache --max-keys 100000 --max-bytes 64MiB --default-ttl 10m";
+
+const SET: &str = "\
+Settings that are not named stay as they are. Existing keys stay, even beyond a new limit. A new \
+default TTL applies to later writes. --history and --history-bytes turn the history on. Lower \
+limits erase its oldest changes, and --history off erases all.
+
+Examples:
+  raftctl ns set cache --max-keys 200000
+  raftctl ns set config --history 7d --history-bytes 256MiB
+  raftctl ns set cache --max-bytes none --default-ttl none";
+
+/// The subcommands of `raftctl ns`.
+#[derive(clap::Subcommand, Debug)]
+pub(crate) enum Command {
+    /// Create a namespace
+    #[command(after_help = CREATE)]
+    Create {
+        /// Name: 1 to 64 of A-Z a-z 0-9 . _ - and space, starting with a letter or digit
+        name: String,
+        #[command(flatten)]
+        settings: SettingsArgs,
+    },
+    /// List namespaces
+    ///
+    /// The column USED appears if a namespace has a limit. It shows the share of the key or byte
+    /// limit in use, whichever is greater. HISTORY shows how far back the history reaches.
+    ///
+    /// Plain output of all commands for namespaces: NAME, ID, KEYS, BYTES, CREATE_REVISION, MAX_KEYS,
+    /// MAX_BYTES, MAX_VALUE_BYTES, DEFAULT_TTL_MS, HISTORY_SINCE, HISTORY_OLDEST (a revision),
+    /// HISTORY_BYTES, HISTORY_MAX_AGE_MS, HISTORY_MAX_BYTES.
+    #[command(visible_alias = "list")]
+    Ls {
+        #[command(flatten)]
+        read: ReadArgs,
+    },
+    /// Show the size and settings of a namespace
+    Describe {
+        /// Namespace
+        #[arg(value_name = "NS")]
+        name: String,
+        #[command(flatten)]
+        read: ReadArgs,
+    },
+    /// Change the settings of a namespace
+    #[command(
+        after_help = SET,
+        group = clap::ArgGroup::new("change")
+            .required(true)
+            .multiple(true)
+            .args(["max_keys", "max_bytes", "max_value", "default_ttl", "history", "history_bytes"])
+    )]
+    Set {
+        /// Namespace
+        #[arg(value_name = "NS")]
+        name: String,
+        #[command(flatten)]
+        settings: SettingsArgs,
+    },
+    /// Delete a namespace and all its keys
+    ///
+    /// This cannot be undone: the history is deleted, too. If the namespace has keys, you must type its
+    /// name to confirm. Plain output: KEYS, REVISION.
+    #[command(visible_aliases = ["del", "rm"])]
+    Delete {
+        /// Namespace
+        #[arg(value_name = "NS")]
+        name: String,
+    },
+}
+
+/// The settings of a namespace.
+#[derive(clap::Args, Clone, Copy, Debug)]
+#[group(skip)]
+pub(crate) struct SettingsArgs {
+    /// Maximum number of keys, or none
+    #[arg(long, value_name = "N", value_parser = parse_number)]
+    max_keys: Option<Change<u64>>,
+    /// Maximum size of all keys and values, such as 64MiB, or none
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    max_bytes: Option<Change<u64>>,
+    /// Maximum size of a value, such as 4KiB, or none for the members' limit
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    max_value: Option<Change<u64>>,
+    /// TTL of keys that are written without one, such as 10m, or none
+    #[arg(long, value_name = "DURATION", value_parser = parse_default_ttl)]
+    default_ttl: Option<Change<Duration>>,
+    #[command(flatten)]
+    history: HistoryArgs,
+}
+
+fn parse_number(text: &str) -> Result<Change<u64>, String> {
+    parse(text, |text| {
+        text.parse().map_err(|_| "not a whole number".to_owned())
+    })
+}
+
+fn parse_size(text: &str) -> Result<Change<u64>, String> {
+    parse(text, |text| match text.parse::<ByteSize>() {
+        Ok(size) => Ok(size.as_u64()),
+        Err(_) => Err("not a size, such as 64MiB or 65536".to_owned()),
+    })
+}
+
+fn parse_default_ttl(text: &str) -> Result<Change<Duration>, String> {
+    parse(text, parse_ttl)
+}
+
+fn parse<T>(text: &str, limit: impl Fn(&str) -> Result<T, String>) -> Result<Change<T>, String> {
+    match text {
+        "none" => Ok(Change::Clear),
+        text => match limit(text) {
+            Ok(limit) => Ok(Change::Set(limit)),
+            Err(error) => Err(format!("{error}; `none` removes the limit")),
+        },
+    }
+}
+
+pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
+    if let Command::Create { settings, .. } | Command::Set { settings, .. } = command {
+        settings.history.check()?;
+    }
+    let client = invocation.connect().await?;
+    let histories = async |name: Option<&str>, consistency| {
+        Histories::read(name, consistency, &client, output).await
+    };
+    match command {
+        Command::Create {
+            name,
+            settings: args,
+        } => {
+            let mut settings = NamespaceSettings::default();
+            args.max_keys
+                .unwrap_or_default()
+                .apply(&mut settings.max_keys);
+            args.max_bytes
+                .unwrap_or_default()
+                .apply(&mut settings.max_bytes);
+            args.max_value
+                .unwrap_or_default()
+                .apply(&mut settings.max_value_bytes);
+            args.default_ttl
+                .unwrap_or_default()
+                .apply(&mut settings.default_ttl);
+            let name = name.clone();
+            let info = client.write(CreateNamespace { name, settings }).await?;
+            if let Err(error) = args.history.apply(&info.name, &client).await {
+                warning(&format!(
+                    "namespace {:?} was created, but its history is not set; `raftctl ns set` does that",
+                    info.name
+                ));
+                return Err(error.into());
+            }
+            let histories = histories(Some(&info.name), Default::default()).await;
+            let (name, id, revision) = (escape(&info.name), info.id, info.create_revision);
+            output.done_as(
+                &namespace(&info, &histories),
+                format!("created {name}  id {id}  revision {revision}"),
+            )
+        }
+        Command::Ls { read } => {
+            let namespaces = client.read(ListNamespaces, read.consistency()?).await?;
+            let histories = histories(None, read.consistency()?).await;
+            output.table(namespaces.iter().map(|info| namespace(info, &histories)))
+        }
+        Command::Describe { name, read } => {
+            let name = name.clone();
+            let info = client
+                .read(DescribeNamespace { name }, read.consistency()?)
+                .await?;
+            let histories = histories(Some(&info.name), read.consistency()?).await;
+            output.print(&namespace(&info, &histories))
+        }
+        Command::Set {
+            name,
+            settings: args,
+        } => {
+            let set = SetNamespace {
+                name: name.clone(),
+                max_keys: args.max_keys.unwrap_or_default(),
+                max_bytes: args.max_bytes.unwrap_or_default(),
+                max_value_bytes: args.max_value.unwrap_or_default(),
+                default_ttl: args.default_ttl.unwrap_or_default(),
+            };
+            args.history
+                .confirm(name, &client, invocation.prompt)
+                .await?;
+            // This is the write that an unfinished upgrade rejects, so it comes first.
+            args.history.apply(name, &client).await?;
+            let info = client.write(set).await?;
+            let histories = histories(Some(name), Default::default()).await;
+            if quota(&info).is_some_and(|(used, _)| used > 100) {
+                output.note(&format!(
+                    "{name} exceeds its limits: only deletes are accepted"
+                ));
+            }
+            output.done_as(
+                &namespace(&info, &histories),
+                format!(
+                    "{}  {}{}",
+                    escape(name),
+                    limits(&info.settings),
+                    histories.limits(name)
+                ),
+            )
+        }
+        Command::Delete { name } => {
+            let mut only_if_empty = false;
+            if !invocation.prompt.assumes_yes() {
+                let describe = DescribeNamespace { name: name.clone() };
+                let keys = client.read(describe, Default::default()).await?.keys;
+                // Without keys, there is nothing to confirm, unless somebody writes one now.
+                only_if_empty = keys == 0;
+                if keys > 0 {
+                    let keys = counted(keys, "key");
+                    let effect = format!(
+                        "this deletes namespace {name:?} and the {keys} in it (there is no undo)"
+                    );
+                    invocation.prompt.confirm_by_name(effect, name).await?;
+                }
+            }
+            let delete = DeleteNamespace {
+                name: name.clone(),
+                only_if_empty,
+            };
+            let reply = client.write(delete).await?;
+            let record = Record::new()
+                .json("name", name)
+                .field("keys", Value::Count(reply.deleted))
+                .field("revision", Value::Id(reply.revision));
+            let (keys, revision) = (counted(reply.deleted, "key"), reply.revision);
+            let text = format!("deleted {} with {keys}  revision {revision}", escape(name));
+            output.done_as(&record, text)
+        }
+    }
+}
+
+/// Returns the settings as they are typed.
+fn limits(settings: &NamespaceSettings) -> String {
+    let limits = [
+        ("max-keys", settings.max_keys.map(grouped)),
+        ("max-bytes", settings.max_bytes.map(size)),
+        ("max-value", settings.max_value_bytes.map(size)),
+        ("default-ttl", settings.default_ttl.map(exact)),
+    ];
+    let limits = limits.map(|(name, limit)| match limit {
+        Some(limit) => format!("{name} {limit}"),
+        None => format!("{name} none"),
+    });
+    limits.join("  ")
+}
+
+fn namespace(info: &NamespaceInfo, histories: &Histories) -> Record {
+    let settings = &info.settings;
+    let used = quota(info).map(|(used, _)| used);
+    let tone = match used {
+        Some(100..) => Tone::Bad,
+        Some(used) if used > NEARLY_FULL => Tone::Warning,
+        _ => Tone::Normal,
+    };
+    Record::new()
+        .field("name", &info.name)
+        .tone(Tone::Accent)
+        .field("id", Value::Id(info.id.into()))
+        .field("keys", Value::Count(info.keys))
+        .field("bytes", Value::Size(info.bytes))
+        .title("size")
+        .table("used", used.map(|used| format!("{used} %")))
+        .tone(tone)
+        .field("create_revision", Value::Id(info.create_revision))
+        .detail("max_keys", settings.max_keys.map(Value::Count))
+        .detail("max_bytes", settings.max_bytes.map(Value::Size))
+        .detail("max_value_bytes", settings.max_value_bytes.map(Value::Size))
+        .detail("default_ttl_ms", settings.default_ttl.map(Value::Millis))
+        .extend(histories.record(&info.name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_limit_is_a_number_a_size_a_duration_or_none() {
+        assert_eq!(parse_number("100"), Ok(Change::Set(100)));
+        assert_eq!(parse_size("1.5 KiB"), Ok(Change::Set(1536)));
+        assert_eq!(parse_size("65536"), Ok(Change::Set(65536)));
+        assert_eq!(parse_size("none"), Ok(Change::Clear));
+        let ten_minutes = Duration::from_secs(600);
+        assert_eq!(parse_default_ttl("10m"), Ok(Change::Set(ten_minutes)));
+        assert!(parse_size("64 apples").unwrap_err().contains("64MiB"));
+        assert!(parse_default_ttl("0s").unwrap_err().contains("none"));
+    }
+}

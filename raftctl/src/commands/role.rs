@@ -1,0 +1,50 @@
+//! `raftctl role`: grants that several users of a closed cluster share.
+
+use common::types::Grantee;
+
+use super::{
+    Invocation,
+    user::{list, remove, set},
+};
+use crate::{
+    cli::args::{GRANTS, GrantsArgs},
+    output::Failure,
+};
+
+/// The subcommands of `raftctl role`.
+#[derive(clap::Subcommand, Debug)]
+pub(crate) enum Command {
+    /// Create or change a role
+    ///
+    /// `raftctl user set NAME --add role:ROLE` gives its grants to a user. A later change of the role applies
+    /// to all its users.
+    #[command(after_help = GRANTS)]
+    Set {
+        /// Name: 1 to 64 of A-Z a-z 0-9 . _ - and @, starting with a letter or digit
+        name: String,
+        #[command(flatten)]
+        grants: GrantsArgs,
+    },
+    /// List roles
+    ///
+    /// Plain output: NAME, USERS, GRANTS.
+    #[command(visible_alias = "list")]
+    Ls,
+    /// Remove a role
+    #[command(visible_aliases = ["del", "delete"])]
+    Rm {
+        /// Role
+        name: String,
+    },
+}
+
+pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
+    match command {
+        Command::Set { name, grants } => set(Grantee::Role(name.clone()), grants, invocation).await,
+        Command::Ls => list(false, invocation).await,
+        Command::Rm { name } => {
+            let role = Grantee::Role(name.clone());
+            remove(role, ", and its users lose its grants", invocation).await
+        }
+    }
+}

@@ -1,0 +1,314 @@
+//! Chooses the endpoints, and the credentials for a closed cluster.
+//!
+//! Options beat variables, and variables beat the current context. A context supplies the addresses or the token
+//! that they leave out, but only for its own cluster. A token names the CA of its cluster, and the client sends it
+//! to no other server.
+
+use std::{
+    env,
+    os::unix::ffi::OsStrExt,
+    path::{Path, PathBuf},
+};
+
+use common::{
+    text::read_file,
+    token::{Token, TokenKind},
+    transport::Credentials,
+};
+
+use super::{
+    contexts::{Context, Contexts},
+    endpoint::parse_endpoint,
+    handshake, local,
+    saved::Saved,
+};
+use crate::output::{
+    self, Failure,
+    shell::{option, word},
+};
+
+/// The context if the command line has none.
+const CONTEXT_VARIABLE: &str = "RAFTCTL_CONTEXT";
+
+/// The endpoints if the command line has none.
+const ENDPOINTS_VARIABLE: &str = "RAFTCTL_ENDPOINTS";
+
+/// The token if the command line has none.
+const TOKEN_VARIABLE: &str = "RAFTCTL_TOKEN";
+
+/// The endpoint if nothing names another one.
+const DEFAULT_ENDPOINT: &str = "127.0.0.1:7420";
+
+/// A context and its name.
+type Named<'a> = (&'a str, &'a Context);
+
+/// Where and how to connect.
+#[derive(Debug)]
+pub(crate) struct Access {
+    pub(crate) endpoints: Vec<String>,
+    pub(crate) credentials: Option<Credentials>,
+    pub(crate) context: Option<Saved>,
+    /// Whether only a token has selected the context. Without it, the default endpoint would be used.
+    pub(crate) is_by_token: bool,
+}
+
+impl Access {
+    pub(crate) fn new(endpoints: Vec<String>, token: Option<Token>) -> Self {
+        Self {
+            endpoints,
+            credentials: token.map(Credentials::new),
+            context: None,
+            is_by_token: false,
+        }
+    }
+
+    /// Uses a context, with other endpoints or another token if they are given.
+    fn of_context(
+        (name, context): Named<'_>,
+        endpoints: Option<Vec<String>>,
+        token: Option<Token>,
+    ) -> Result<Self, Failure> {
+        let from = format!("the token of the context {name:?}");
+        let stored = context.token.as_ref().map(|it| parse_token(it, &from));
+        let stored = stored.transpose()?;
+        let foreign = |what: &str| {
+            let message = format!("{what} does not belong to the context {name:?}");
+            Failure::usage(message, "omit one of them, or log in to the other cluster")
+        };
+        if token.as_ref().is_some_and(|it| !shares_ca(context, it)) {
+            return Err(foreign("the token"));
+        }
+        let endpoints = endpoints.unwrap_or_else(|| context.endpoints.clone());
+        // In an open cluster, only the address shows that a server is a member.
+        let unknown = endpoints.iter().find(|it| !context.endpoints.contains(it));
+        if let (None, Some(address)) = (&stored, unknown) {
+            return Err(foreign(address));
+        }
+        if endpoints.is_empty() {
+            let message = format!("the context {name:?} has no endpoints");
+            return Err(Failure::usage(message, "log in again"));
+        }
+        Ok(Self {
+            context: Some(Saved::new(name, context.endpoints.clone())),
+            ..Self::new(endpoints, token.or(stored))
+        })
+    }
+}
+
+/// The options that choose the endpoints and credentials.
+#[derive(clap::Args, Debug)]
+pub(crate) struct AccessArgs {
+    /// Addresses of members; one is enough [env: RAFTCTL_ENDPOINTS] [default: 127.0.0.1:7420]
+    // Not clap's `env`: every usage error would show the option.
+    #[arg(short, long, global = true, value_name = "HOST:PORT,...", value_delimiter = ',', value_parser = parse_endpoint)]
+    pub(crate) endpoints: Vec<String>,
+
+    /// File with the token for a closed cluster [env: RAFTCTL_TOKEN has the token itself]
+    #[arg(long, global = true, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+
+    /// Cluster to use, as `raftctl context ls` prints it [env: RAFTCTL_CONTEXT] [default: the last login]
+    #[arg(long, global = true, value_name = "NAME")]
+    context: Option<String>,
+
+    /// Use the member on this machine with all rights, through its data directory
+    #[arg(
+        long,
+        global = true,
+        value_name = "DIR",
+        num_args = 0..=1,
+        require_equals = true,
+        conflicts_with_all = ["endpoints", "token_file", "context"]
+    )]
+    local: Option<Option<PathBuf>>,
+}
+
+impl AccessArgs {
+    /// Returns the options as a shell reads them, each after a space.
+    pub(crate) fn typed(&self) -> String {
+        let endpoints = (!self.endpoints.is_empty()).then(|| self.endpoints.join(","));
+        let token_file = self
+            .token_file
+            .as_ref()
+            .map(|path| path.as_os_str().as_bytes());
+        let options = [
+            endpoints.map(|endpoints| format!(" -e {}", word(endpoints))),
+            token_file.map(|path| option("token-file", path)),
+            self.context.as_ref().map(|name| option("context", name)),
+            self.local.as_ref().map(|directory| match directory {
+                Some(path) => format!(" --local={}", word(path.as_os_str().as_bytes())),
+                None => " --local".to_owned(),
+            }),
+        ];
+        options.into_iter().flatten().collect()
+    }
+
+    /// Returns the token of the option or the environment.
+    pub(crate) fn token(&self) -> Result<Option<Token>, Failure> {
+        match (&self.token_file, variable(TOKEN_VARIABLE)) {
+            (Some(path), _) => read_token(path).map(Some),
+            (None, Some(token)) => parse_token(&token, TOKEN_VARIABLE).map(Some),
+            (None, None) => Ok(None),
+        }
+    }
+
+    /// Combines the options with the environment and the contexts. Without any of them, returns a closed
+    /// member on this machine if its data directory can be read.
+    ///
+    /// It may block for a handshake, so a task must not call it.
+    pub(crate) fn resolve(&self) -> Result<Access, Failure> {
+        if let Some(directory) = &self.local {
+            return local::access(directory.as_deref());
+        }
+        let option = (!self.endpoints.is_empty()).then(|| self.endpoints.clone());
+        if let Some(name) = &self.context {
+            let token = self.token_file.as_deref().map(read_token).transpose()?;
+            return Access::of_context((name, Contexts::load()?.get(name)?), option, token);
+        }
+        let token = self.token()?;
+        let listed = variable(ENDPOINTS_VARIABLE);
+        let selected = variable(CONTEXT_VARIABLE);
+        if let (Some(name), None) = (&selected, &option) {
+            if listed.is_some() {
+                let message = format!("both {CONTEXT_VARIABLE} and {ENDPOINTS_VARIABLE} are set");
+                return Err(Failure::usage(message, "unset one, or give --context"));
+            }
+            return Access::of_context((name, Contexts::load()?.get(name)?), None, token);
+        }
+        let has_endpoints = option.is_some() || listed.is_some();
+        let endpoints = endpoints(&self.endpoints, &listed.unwrap_or_default())?;
+        if !has_endpoints && token.is_none() {
+            let contexts = Contexts::load()?;
+            return match contexts.current().zip(contexts.find(None)?) {
+                Some(current) => Access::of_context(current, None, None),
+                None => Ok(local::access(None).unwrap_or_else(|_| Access::new(endpoints, None))),
+            };
+        }
+        // A script that names its cluster must not depend on the file.
+        let contexts = Contexts::load().unwrap_or_default();
+        let all = contexts.list().map(|(name, context, _)| (name, context));
+        let has_all = |context: &Context| endpoints.iter().all(|it| context.endpoints.contains(it));
+        let mut same: Vec<_> = all
+            .filter(|(_, it)| !has_endpoints || has_all(it))
+            .collect();
+        match &token {
+            Some(token) => same.retain(|(_, it)| shares_ca(it, token)),
+            None => retain_current_owner(&mut same, &endpoints),
+        }
+        let preferred = selected.as_deref().or(contexts.current());
+        let preferred = same.iter().find(|(name, _)| Some(*name) == preferred);
+        // Several contexts of one cluster are different users.
+        let only = same.first().filter(|_| same.len() == 1);
+        match preferred.or(only) {
+            Some(named) => Ok(Access {
+                is_by_token: !has_endpoints,
+                ..Access::of_context(*named, has_endpoints.then_some(endpoints), token)?
+            }),
+            None => Ok(Access::new(endpoints, token)),
+        }
+    }
+}
+
+/// Returns a variable, unless it is empty.
+fn variable(name: &str) -> Option<String> {
+    let value = env::var_os(name).filter(|value| !value.is_empty())?;
+    Some(value.to_string_lossy().into_owned())
+}
+
+/// Warns about each variable that overrides a context that has become the current one.
+pub(crate) fn warn_if_overridden(name: &str, context: &Context) {
+    for (key, harmless) in [
+        (CONTEXT_VARIABLE, Some(name)),
+        (ENDPOINTS_VARIABLE, None),
+        (TOKEN_VARIABLE, context.token.as_deref()),
+    ] {
+        if variable(key).is_some_and(|value| Some(value.as_str()) != harmless) {
+            output::warning(&format!(
+                "{key} is set and overrides the context {name:?}; run `unset {key}`"
+            ));
+        }
+    }
+}
+
+fn stored_token(context: &Context) -> Option<Token> {
+    context.token.as_ref()?.parse().ok()
+}
+
+/// Whether a token is for the cluster of a context.
+fn shares_ca(context: &Context, token: &Token) -> bool {
+    stored_token(context).is_some_and(|stored| stored.ca() == token.ca())
+}
+
+/// Keeps the contexts whose cluster still has these saved addresses. Keeps all if no server responds.
+fn retain_current_owner(contexts: &mut Vec<Named<'_>>, endpoints: &[String]) {
+    let Some(token) = contexts.iter().find_map(|(_, it)| stored_token(it)) else {
+        return;
+    };
+    if let Ok(server) = handshake::identify_any(endpoints, &Credentials::new(token)) {
+        contexts.retain(|(_, context)| match (&server, stored_token(context)) {
+            (Some(server), Some(token)) => server.is_certified_by(token.ca()),
+            (server, token) => server.is_none() && token.is_none(),
+        });
+    }
+}
+
+/// Returns the endpoints: the option, else the variable, else the default.
+fn endpoints(option: &[String], variable: &str) -> Result<Vec<String>, Failure> {
+    if !option.is_empty() {
+        return Ok(option.to_vec());
+    }
+    // A list that a script builds often ends with a comma.
+    let mut listed = variable
+        .split(',')
+        .filter(|it| !it.trim().is_empty())
+        .peekable();
+    if listed.peek().is_none() {
+        return Ok(vec![DEFAULT_ENDPOINT.to_owned()]);
+    }
+    let endpoints = listed.map(parse_endpoint);
+    endpoints.collect::<Result<_, _>>().map_err(|message| {
+        let message = format!("{ENDPOINTS_VARIABLE}: {message}");
+        Failure::usage(message, "set it to HOST:PORT,... or unset it")
+    })
+}
+
+/// Reads a token from the first line of a file that is not blank.
+fn read_token(path: &Path) -> Result<Token, Failure> {
+    let name = path.display();
+    let text =
+        read_file(path).map_err(|error| Failure::io(format!("cannot read {name}"), &error))?;
+    let first = (1..)
+        .zip(text.lines())
+        .find(|(_, it)| !it.trim().is_empty());
+    let (number, line) = first.unwrap_or((1, ""));
+    parse_token(line, &format!("{name}, line {number}"))
+}
+
+pub(crate) fn parse_token(text: &str, from: &str) -> Result<Token, Failure> {
+    let message = match text.parse::<Token>() {
+        Ok(token) if token.kind() == TokenKind::Client => return Ok(token),
+        Ok(_) => {
+            "this token lets a node join, and raftctl needs one that starts with rnt_".to_owned()
+        }
+        Err(error) => error.to_string(),
+    };
+    let hint = "`raftctl --local token new USER` on a machine with a member creates a token";
+    Err(Failure::usage(format!("{from}: {message}"), hint))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_option_beats_the_variable_and_the_variable_the_default() {
+        let option = ["a:1".to_owned()];
+        assert_eq!(endpoints(&option, "b:2").unwrap(), ["a:1"]);
+        assert_eq!(endpoints(&[], "b:2, c,").unwrap(), ["b:2", "c:7420"]);
+        assert_eq!(endpoints(&[], "").unwrap(), [DEFAULT_ENDPOINT]);
+        let failure = endpoints(&[], "b:port").unwrap_err();
+        assert_eq!(failure.exit().0, 2);
+        let message = "RAFTCTL_ENDPOINTS: \"port\" is not a port";
+        assert_eq!(failure.to_string(), message);
+    }
+}

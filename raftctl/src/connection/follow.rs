@@ -1,0 +1,79 @@
+//! Watches that resume after a failover, and tell the user about longer outages.
+
+use common::{
+    Error,
+    client::{Watch, WatchItem},
+};
+
+use crate::output::{Failure, Output};
+
+/// Whether the cluster cannot be reached, and the user knows it.
+pub(crate) struct Outage<'a> {
+    /// The interrupted activity.
+    what: &'static str,
+    output: &'a Output,
+    noted: bool,
+}
+
+impl<'a> Outage<'a> {
+    pub(crate) fn new(what: &'static str, output: &'a Output) -> Self {
+        Self {
+            what,
+            output,
+            noted: false,
+        }
+    }
+
+    /// Notes the first failed attempt.
+    pub(crate) fn note(&mut self, error: &Error) {
+        if !self.noted {
+            self.noted = true;
+            // Errors of writes say that nothing was changed.
+            let reason = error.to_string().replace("; nothing was changed", "");
+            let what = self.what;
+            self.output
+                .note(&format!("{what} is interrupted: {reason}; it will resume"));
+        }
+    }
+
+    /// Notes the first successful attempt after a failed one.
+    pub(crate) fn over(&mut self) {
+        if std::mem::take(&mut self.noted) {
+            self.output.note(&format!("{} has resumed", self.what));
+        }
+    }
+}
+
+/// A watch that resumes.
+pub(crate) struct Follow<'a> {
+    pub(crate) watch: Watch,
+    outage: Outage<'a>,
+}
+
+impl<'a> Follow<'a> {
+    pub(crate) fn new(watch: Watch, output: &'a Output) -> Self {
+        let outage = Outage::new("the watch", output);
+        Self { watch, outage }
+    }
+
+    /// Returns the next item. Cancel safe.
+    ///
+    /// # Errors
+    /// If the watch cannot start, or cannot resume.
+    pub(crate) async fn next(&mut self) -> Result<WatchItem, Failure> {
+        loop {
+            let next = match self.outage.noted {
+                true => self.watch.reach().await.map(|()| None),
+                false => self.watch.next().await.map(Some),
+            };
+            match next {
+                Ok(Some(item)) => return Ok(item),
+                Ok(None) => self.outage.over(),
+                Err(error) if self.watch.has_begun() && error.is_retryable() => {
+                    self.outage.note(&error);
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+}

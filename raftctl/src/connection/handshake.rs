@@ -1,0 +1,75 @@
+//! Finds out who is at an address of a closed cluster, by a TLS handshake alone. No token is sent.
+
+use std::{io, time::Duration};
+
+use common::transport::{Credentials, Peer};
+use futures::{StreamExt, stream::FuturesUnordered};
+use tokio::net::TcpStream;
+
+/// The time limit for connecting and the handshake.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The default port for members.
+const PEER_PORT: u16 = 7421;
+
+/// Returns the identity of a server, or `None` if it does not speak TLS.
+async fn identify(address: &str, credentials: &Credentials) -> io::Result<Option<Peer>> {
+    let handshake = async {
+        let socket = TcpStream::connect(address).await?;
+        match credentials.encrypt(socket).await {
+            Ok(socket) => Ok(socket.peer()),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(None),
+            Err(error) => Err(error),
+        }
+    };
+    tokio::time::timeout(TIMEOUT, handshake).await?
+}
+
+/// Returns the identity of the first endpoint that responds, or `None` if it does not speak TLS. It
+/// blocks, so a task must not call it.
+///
+/// # Errors
+/// If no endpoint responds.
+pub(super) fn identify_any(
+    endpoints: &[String],
+    credentials: &Credentials,
+) -> io::Result<Option<Peer>> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let first = runtime.block_on(async {
+        let attempts = endpoints.iter().map(|it| identify(it, credentials));
+        let mut attempts: FuturesUnordered<_> = attempts.collect();
+        while let Some(attempt) = attempts.next().await {
+            if attempt.is_ok() {
+                return attempt;
+            }
+        }
+        Err(io::ErrorKind::NotConnected.into())
+    });
+    // The search for a host name may still block a thread.
+    runtime.shutdown_background();
+    first
+}
+
+/// Returns the address for members of the node with this address for clients.
+///
+/// A node that waits for a closed cluster cannot check tokens, so it reports nothing. But it has one key
+/// for both ports. This looks for that key at the next port, at the default port, and at that of `--ip`.
+pub(crate) async fn find_peer_address(address: &str, credentials: &Credentials) -> Option<String> {
+    let key = async |address: &str| Some(identify(address, credentials).await.ok()??.key());
+    let wanted = key(address).await?;
+    let (host, port) = address.rsplit_once(':')?;
+    let port: u16 = port.parse().ok()?;
+    for other in [
+        port.saturating_add(1),
+        PEER_PORT,
+        port.saturating_add(10_000),
+    ] {
+        let candidate = format!("{host}:{other}");
+        if other != port && key(&candidate).await == Some(wanted) {
+            return Some(candidate);
+        }
+    }
+    None
+}

@@ -1,0 +1,13 @@
+//! The connection to a cluster: addresses and credentials, and watches and leases that outlive a failover.
+
+pub(crate) mod contexts;
+pub(crate) mod credentials;
+pub(crate) mod endpoint;
+pub(crate) mod follow;
+pub(crate) mod handshake;
+pub(crate) mod hold;
+pub(crate) mod local;
+pub(crate) mod patience;
+pub(crate) mod prefix;
+pub(crate) mod saved;
+pub(crate) mod typo;

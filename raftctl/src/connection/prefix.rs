@@ -1,0 +1,180 @@
+//! Reads all keys with a prefix at one revision, and again after each set of changes.
+//!
+//! A watch only tells when to read. So a reader never sees half of a transaction, and it cannot miss a change
+//! during an outage. The keys are held in memory, up to [`MAX_BYTES`].
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use common::{
+    Client, Error,
+    client::{Start, WatchItem, WatchOptions},
+    types::{
+        CloseView, Cursor, Entry, EventKind, List, Moment, OpenView, Revision, ViewId, WatchTarget,
+    },
+};
+use futures::{Stream, stream};
+use tokio::time::{sleep, timeout};
+
+use super::follow::Outage;
+use crate::output::{Exit, Failure, Output, text::size};
+
+/// The maximum memory for the keys.
+const MAX_BYTES: u64 = 256 << 20;
+
+/// How often a read starts if the leader changes.
+const ATTEMPTS: u32 = 10;
+
+/// A set of changes ends after this time without a change.
+const QUIET: Duration = Duration::from_millis(500);
+
+/// A set of changes ends after this time, even if changes continue.
+const LONGEST_SET: Duration = Duration::from_secs(5);
+
+/// The pause after a failed request.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// The keys with a prefix at one revision.
+pub(crate) struct State {
+    pub(crate) entries: Vec<Entry>,
+    pub(crate) revision: Revision,
+}
+
+/// A prefix in a namespace.
+pub(crate) struct Prefix {
+    pub(crate) client: Client,
+    pub(crate) namespace: String,
+    pub(crate) prefix: Bytes,
+}
+
+impl Prefix {
+    /// Reads the current state, or a past one.
+    ///
+    /// # Errors
+    /// If a request fails, or the keys are too large.
+    pub(crate) async fn read(&self, moment: Option<Moment>) -> Result<State, Failure> {
+        let mut attempt = 1;
+        loop {
+            let read = match moment {
+                Some(_) => self.read_pages(None, moment).await,
+                None => self.read_in_view().await,
+            };
+            match read {
+                Err(Failure::Api(Error::ViewNotFound)) if attempt < ATTEMPTS => attempt += 1,
+                read => return read,
+            }
+        }
+    }
+
+    async fn read_in_view(&self) -> Result<State, Failure> {
+        let opened = self.client.read(OpenView, Default::default()).await?;
+        let (view, revision) = (opened.view, opened.revision);
+        let read = self.read_pages(Some(view), None).await;
+        // The leader also closes a view that nobody uses.
+        let close = self.client.read(CloseView { view }, Default::default());
+        let _ = close.await;
+        read.map(|state| State { revision, ..state })
+    }
+
+    async fn read_pages(
+        &self,
+        view: Option<ViewId>,
+        mut moment: Option<Moment>,
+    ) -> Result<State, Failure> {
+        let mut list = List {
+            namespace: self.namespace.clone(),
+            prefix: self.prefix.clone(),
+            view,
+            ..List::default()
+        };
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        loop {
+            let (query, consistency) = (list.clone(), Default::default());
+            let page = match moment {
+                Some(moment) => self.client.read_at(query, moment, consistency).await?,
+                None => self.client.read(query, consistency).await?,
+            };
+            let revision = page.revision;
+            moment = moment.and(Some(Moment::Revision(revision)));
+            for entry in page.entries {
+                bytes += (size_of::<Entry>() + entry.key.len() + entry.value.len()) as u64;
+                entries.push(entry);
+            }
+            if bytes > MAX_BYTES {
+                let message = format!("the keys need more than {} of memory", size(MAX_BYTES));
+                let hint = "choose a longer prefix; `raftctl export` without --format has no limit";
+                return Err(Failure::new(Exit::LIMIT, "too_large", message).with_hint(hint));
+            }
+            list.page = page.next;
+            if list.page.is_none() {
+                return Ok(State { entries, revision });
+            }
+        }
+    }
+
+    /// Returns the state after each set of changes that follows a revision. A state may equal the one before.
+    ///
+    /// The stream never ends. It waits during an outage, and tries again after it has returned an error.
+    pub(crate) fn states<'a>(
+        &'a self,
+        after: Revision,
+        output: &'a Output,
+    ) -> impl Stream<Item = Result<State, Failure>> + 'a {
+        stream::unfold(Some(after), move |after| async move {
+            let next = self.next_state(after, output).await;
+            let after = next.as_ref().ok().map(|state| state.revision);
+            Some((next, after))
+        })
+    }
+
+    /// `after` is `None` if the last read has failed.
+    async fn next_state(&self, after: Option<Revision>, output: &Output) -> Result<State, Failure> {
+        let mut outage = Outage::new("the watch", output);
+        let mut changed = match after {
+            Some(revision) => self.changed(revision).await.map_err(Failure::from),
+            None => {
+                sleep(PAUSE).await;
+                Ok(())
+            }
+        };
+        loop {
+            let read = match changed {
+                Ok(()) => self.read(None).await,
+                Err(failure) => Err(failure),
+            };
+            match read {
+                Err(Failure::Api(error)) if error.is_retryable() => outage.note(&error),
+                Err(failure) => return Err(failure),
+                Ok(state) => {
+                    outage.over();
+                    return Ok(state);
+                }
+            }
+            sleep(PAUSE).await;
+            changed = Ok(());
+        }
+    }
+
+    /// Waits for the end of the first set of changes after a revision.
+    async fn changed(&self, after: Revision) -> Result<(), Error> {
+        let mut watch = self.client.watch(WatchOptions {
+            namespace: self.namespace.clone(),
+            target: WatchTarget::Prefix(self.prefix.clone()),
+            start: Start::At(Cursor::at(after + 1)),
+            previous: false,
+            keys_only: true,
+            resync: true,
+        });
+        let mut change = async || loop {
+            match watch.next().await {
+                // Sketches change all the time, and are no configuration.
+                Ok(WatchItem::Event(event)) if event.kind == EventKind::Change => {}
+                item => return item.map(drop),
+            }
+        };
+        change().await?;
+        let rest = async { while let Ok(Ok(())) = timeout(QUIET, change()).await {} };
+        let _ = timeout(LONGEST_SET, rest).await;
+        Ok(())
+    }
+}

@@ -1,0 +1,62 @@
+//! Points out misspelled namespaces.
+//!
+//! A write creates a missing namespace, so a typo can go unnoticed. These functions list all
+//! namespaces, but only after one was created or not found.
+
+use common::{
+    Client,
+    types::{Consistency, ListNamespaces},
+};
+use similar::get_close_matches;
+
+use crate::output::Output;
+
+/// How similar two names must be, from 0 to 1.
+const SIMILARITY: f32 = 0.7;
+
+/// Returns the existing namespace whose name is most similar, if any is.
+pub(crate) async fn similar_namespace(name: &str, client: &Client) -> Option<String> {
+    let namespaces = client.read(ListNamespaces, Consistency::STALE).await.ok()?;
+    let names: Vec<&str> = namespaces.iter().map(|it| it.name.as_str()).collect();
+    closest(name, &names).map(str::to_owned)
+}
+
+fn closest<'a>(name: &str, names: &[&'a str]) -> Option<&'a str> {
+    let others: Vec<&str> = names.iter().copied().filter(|it| *it != name).collect();
+    get_close_matches(name, &others, 1, SIMILARITY).pop()
+}
+
+/// Returns `; did you mean "default"?`, or nothing.
+pub(crate) async fn guess(name: &str, client: &Client) -> String {
+    match similar_namespace(name, client).await {
+        Some(similar) => format!("; did you mean {similar:?}?"),
+        None => String::new(),
+    }
+}
+
+/// Notes that a write has created a namespace.
+pub(crate) async fn note_created(name: &str, client: &Client, output: &Output) {
+    if !output.is_quiet() {
+        let guess = guess(name, client).await;
+        output.note(&format!("created namespace {name:?}{guess}"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_typo_is_similar_and_another_word_is_not() {
+        let names = ["bank", "default", "sessions"];
+        for (typed, meant) in [
+            ("defualt", Some("default")),
+            ("session", Some("sessions")),
+            ("bnak", Some("bank")),
+            ("config", None),
+            ("default", None),
+        ] {
+            assert_eq!(closest(typed, &names), meant, "{typed}");
+        }
+    }
+}

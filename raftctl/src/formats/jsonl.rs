@@ -1,0 +1,472 @@
+//! JSON lines, the format that [`common::json::export`] defines.
+//!
+//! The reader also accepts keys without the first and last line of an export, as other programs write them.
+
+use std::{
+    borrow::Cow,
+    io::{BufRead, Read},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use common::{
+    BloomFilter,
+    json::export::{Line, VERSION},
+    types::{BLOOM_BLOCK_BYTES, BloomBlock, Entry, Lifetime, MAX_TTL, Revision},
+};
+
+use super::{
+    FilterPart, Item, MAX_RECORD_BYTES,
+    read::{
+        self, Sink,
+        record::{Dialect, Object, cause},
+    },
+};
+use crate::output::{Failure, error::reason, text::from_base64};
+
+/// Writes an export into a buffer.
+pub(crate) struct Writer {
+    buffer: Vec<u8>,
+    keys: u64,
+}
+
+impl Writer {
+    /// Starts an export with its first line.
+    pub(crate) fn new(namespace: &str, prefix: &[u8], revision: Revision) -> Result<Self, Failure> {
+        let mut writer = Self {
+            buffer: Vec::new(),
+            keys: 0,
+        };
+        writer.line(&Line::header(namespace, Some(prefix), revision))?;
+        Ok(writer)
+    }
+
+    /// Appends a key. If it is a Bloom filter, its blocks must follow.
+    pub(crate) fn entry(&mut self, entry: &Entry) -> Result<(), Failure> {
+        self.keys += 1;
+        self.line(&Line::entry(entry))
+    }
+
+    /// Appends a block of the last Bloom filter.
+    pub(crate) fn block(&mut self, block: &BloomBlock) -> Result<(), Failure> {
+        self.line(&Line::block(block))
+    }
+
+    /// Returns the number of keys so far.
+    pub(crate) fn keys(&self) -> u64 {
+        self.keys
+    }
+
+    /// Empties the buffer and returns its bytes.
+    pub(crate) fn take(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.buffer)
+    }
+
+    /// Appends the last line, and returns the remaining bytes.
+    pub(crate) fn finish(mut self) -> Result<Vec<u8>, Failure> {
+        self.line(&Line::end(self.keys))?;
+        Ok(self.buffer)
+    }
+
+    fn line(&mut self, line: &Line) -> Result<(), Failure> {
+        let written = serde_json::to_writer(&mut self.buffer, line);
+        written.map_err(|error| Failure::Output(error.into()))?;
+        self.buffer.push(b'\n');
+        Ok(())
+    }
+}
+
+/// Reads lines. All keys before an invalid line are passed on, so an import can continue from there.
+pub(super) fn read(
+    input: impl BufRead,
+    dialect: Option<Dialect>,
+    sink: &mut Sink,
+) -> Result<(), Failure> {
+    let ended = Reader::new(input).run(dialect, sink);
+    sink.flush()?;
+    ended
+}
+
+/// Validates the order of lines.
+struct Reader<R> {
+    input: R,
+    /// The number of the last line that was read.
+    line: u64,
+    /// Whether the input is an export, and whether its last line was read.
+    is_export: bool,
+    has_ended: bool,
+    keys: u64,
+    /// The Bloom filter whose blocks follow.
+    filter: Option<Item>,
+}
+
+impl<R: BufRead> Reader<R> {
+    fn new(input: R) -> Self {
+        Self {
+            input,
+            line: 0,
+            is_export: false,
+            has_ended: false,
+            keys: 0,
+            filter: None,
+        }
+    }
+
+    fn run(&mut self, dialect: Option<Dialect>, sink: &mut Sink) -> Result<(), Failure> {
+        loop {
+            let text = self.text()?;
+            if text.is_empty() {
+                let is_complete = !self.is_export || self.has_ended;
+                return match is_complete {
+                    true => Ok(()),
+                    false => {
+                        Err(self.invalid("the export is incomplete: its last line is missing"))
+                    }
+                };
+            }
+            if text.trim_ascii().is_empty() {
+                continue;
+            }
+            if self.has_ended {
+                return Err(self.invalid("there is text after the last line of the export"));
+            }
+            if !self.is_export
+                && let Ok(object) = serde_json::from_slice::<Object>(&text)
+                && object.is_record()
+            {
+                self.keys += 1;
+                self.filter = None;
+                object.read(self.line, dialect, sink)?;
+                continue;
+            }
+            let line = self.parse(&text)?;
+            if let Some(version) = line.version {
+                if version != VERSION {
+                    return Err(self.invalid(format!(
+                        "the export has version {version}, and this raftctl reads version {VERSION}"
+                    )));
+                }
+                if self.is_export || self.keys > 0 {
+                    return Err(self.invalid("another export starts here"));
+                }
+                self.is_export = true;
+            } else if line.end {
+                let keys = self.keys.to_string();
+                if !self.is_export || line.keys.as_ref() != Some(&keys) {
+                    return Err(
+                        self.invalid(format!("the export does not end with its {keys} keys"))
+                    );
+                }
+                self.has_ended = true;
+            } else if let Some(bits) = &line.bits_b64 {
+                sink.item(self.block(&line, bits)?)?;
+            } else {
+                self.keys += 1;
+                let item = self.convert(line)?;
+                self.filter = item.filter.is_some().then(|| item.clone());
+                sink.item(item)?;
+            }
+        }
+    }
+
+    /// Returns the next line, or nothing at the end of the input.
+    fn text(&mut self) -> Result<Vec<u8>, Failure> {
+        let mut text = Vec::new();
+        let mut limited = Read::take(&mut self.input, MAX_RECORD_BYTES as u64 + 1);
+        let read = limited.read_until(b'\n', &mut text);
+        self.line += 1;
+        match read {
+            Err(error) => Err(self.invalid(format!("cannot read: {}", reason(&error)))),
+            Ok(length) if length > MAX_RECORD_BYTES => {
+                Err(self.invalid("the line is longer than 128 MiB"))
+            }
+            Ok(_) => Ok(text),
+        }
+    }
+
+    fn parse(&self, text: &[u8]) -> Result<Line<'static>, Failure> {
+        // serde would accept an array with the fields in order.
+        if !text.trim_ascii_start().starts_with(b"{") {
+            return Err(self.invalid(self.or_encoding(text, "not a JSON object")));
+        }
+        serde_json::from_slice(text).map_err(|error| {
+            if error.is_eof() && !text.ends_with(b"\n") {
+                return self.invalid("the input ends within this line");
+            }
+            let message = format!("{} (column {})", cause(&error), error.column());
+            self.invalid(self.or_encoding(text, &message))
+        })
+    }
+
+    /// Names the encoding as the reason, if it is.
+    fn or_encoding(&self, text: &[u8], message: &str) -> String {
+        match std::str::from_utf8(text).is_err() || text.contains(&0) {
+            true => "the text is not UTF-8; convert it with iconv".to_owned(),
+            false => message.to_owned(),
+        }
+    }
+
+    /// Returns a block of the last Bloom filter.
+    fn block(&self, line: &Line, bits: &str) -> Result<Item, Failure> {
+        let (layer, block) = (line.layer.unwrap_or(0), line.block.unwrap_or(0));
+        let mut item = self.filter.clone();
+        let bits = from_base64(bits).filter(|bits| bits.len() == BLOOM_BLOCK_BYTES);
+        if let (Some(item), Some(bits)) = (&mut item, bits)
+            && let Some(part) = &mut item.filter
+            && let Some(shape) = part.filter.layers.get(usize::from(layer))
+            && block < shape.blocks
+        {
+            item.line = self.line;
+            part.blocks.push(BloomBlock {
+                layer,
+                block,
+                bits: bits.into(),
+            });
+        } else {
+            item = None;
+        }
+        item.ok_or_else(|| self.invalid("the block does not belong to the Bloom filter before it"))
+    }
+
+    fn convert(&self, line: Line) -> Result<Item, Failure> {
+        let bytes =
+            |name: &str, text: Option<Cow<str>>, base64: Option<String>| match (text, base64) {
+                (Some(text), None) => Ok(Bytes::from(text.into_owned())),
+                (None, Some(base64)) => match from_base64(&base64) {
+                    Some(bytes) => Ok(bytes.into()),
+                    None => Err(self.invalid(format!("`{name}_b64` is not base64"))),
+                },
+                _ => Err(self.invalid(format!("either `{name}` or `{name}_b64` is required"))),
+            };
+        let key = bytes("key", line.key, line.key_b64)?;
+        let mut filter = None;
+        let mut value = Bytes::new();
+        if let Some(text) = line.bloom_b64 {
+            let found = from_base64(&text).and_then(|bytes| BloomFilter::from_bytes(&bytes));
+            filter = Some(FilterPart {
+                filter: found.ok_or_else(|| self.invalid("`bloom_b64` is not a Bloom filter"))?,
+                blocks: Vec::new(),
+            });
+        } else {
+            value = bytes("value", line.value, line.value_b64)?;
+        }
+        let lifetime = match line.ttl_ms.map(Duration::from_millis) {
+            Some(ttl) if ttl.is_zero() || ttl > MAX_TTL => {
+                let most = MAX_TTL.as_millis();
+                return Err(self.invalid(format!("`ttl_ms` is not between 1 and {most}")));
+            }
+            Some(ttl) => Lifetime::Ttl(ttl),
+            // In an export, keys without a TTL do not expire.
+            None if self.is_export => Lifetime::Forever,
+            None => Lifetime::Default,
+        };
+        Ok(Item {
+            line: self.line,
+            key,
+            value,
+            lifetime,
+            filter,
+        })
+    }
+
+    fn invalid(&self, message: impl std::fmt::Display) -> Failure {
+        read::invalid(self.line, message)
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use crate::{
+        formats::read::{Format, tests::Outcome},
+        output::text::base64,
+    };
+
+    const HEADER: &str = r#"{"raftnode_export":1,"namespace":"default","revision":"9"}"#;
+
+    pub(crate) fn entry(key: &'static [u8], value: &'static [u8], ttl: Option<Duration>) -> Entry {
+        Entry {
+            key: key.into(),
+            value: value.into(),
+            size: value.len() as u64,
+            create_revision: 1,
+            revision: 2,
+            version: 1,
+            ttl,
+            lease: None,
+            bloom: None,
+        }
+    }
+
+    /// Returns the lines of each batch, and how the input ended.
+    fn read(text: &str, limit: usize) -> (Vec<Vec<u64>>, Result<(), String>) {
+        let outcome = Outcome::of(text.as_bytes(), "", Some(Format::Jsonl), limit);
+        let lines = |batch: &Vec<Item>| batch.iter().map(|item| item.line).collect();
+        (outcome.batches.iter().map(lines).collect(), outcome.ended)
+    }
+
+    /// Returns the keys of valid lines.
+    pub(crate) fn items(text: &[u8]) -> Vec<Item> {
+        let outcome = Outcome::of(text, "", None, 9);
+        outcome.ended.unwrap();
+        outcome.batches.concat()
+    }
+
+    fn lines(keys: &[&str]) -> String {
+        let line = |key| format!("{{\"key\":\"{key}\",\"value\":\"\"}}\n");
+        keys.iter().map(line).collect()
+    }
+
+    #[test]
+    fn lines_become_batches_without_duplicate_keys() {
+        let text = format!("\n{}", lines(&["a", "b", "c"]));
+        assert_eq!(read(&text, 2), (vec![vec![2, 3], vec![4]], Ok(())));
+        let text = lines(&["a", "b", "a"]);
+        assert_eq!(read(&text, 9), (vec![vec![1, 2], vec![3]], Ok(())));
+        assert_eq!(read("", 9), (vec![], Ok(())));
+    }
+
+    #[test]
+    fn everything_before_an_invalid_line_is_read() {
+        let end = |keys: u64| format!("{{\"end\":true,\"keys\":\"{keys}\"}}\n");
+        for (rest, message) in [
+            (
+                format!("{{}}\n{}", lines(&["c"])),
+                "line 4: either `key` or",
+            ),
+            (format!("{HEADER}\n"), "line 4: another export starts here"),
+            (end(3), "line 4: the export does not end with its 2 keys"),
+            (String::new(), "line 4: the export is incomplete"),
+            (
+                "{\"key\":\"c".to_owned(),
+                "line 4: the input ends within this line",
+            ),
+            (
+                end(2) + &lines(&["c"]),
+                "line 5: there is text after the last line",
+            ),
+            ("[]\n".to_owned(), "line 4: not a JSON object"),
+            (
+                "{\"key\":5}\n".to_owned(),
+                "line 4: invalid type: integer `5`, expected a string (column 8)",
+            ),
+        ] {
+            let (batches, ended) = read(&format!("{HEADER}\n{}{rest}", lines(&["a", "b"])), 9);
+            assert_eq!(batches, [[2, 3]], "{rest}");
+            let found = ended.unwrap_err();
+            assert!(found.starts_with(message), "{found}");
+        }
+        let (_, ended) = read(&format!("{HEADER}\n{}{}\n\n", lines(&["a"]), end(1)), 9);
+        assert_eq!(ended, Ok(()));
+        let latin = Outcome::of(
+            &b"{\"key\":\"\xfc\",\"value\":\"\"}\n"[..],
+            "",
+            Some(Format::Jsonl),
+            9,
+        );
+        assert!(latin.ended.unwrap_err().contains("not UTF-8"));
+    }
+
+    #[test]
+    fn keys_of_an_export_expire_only_if_they_have_a_ttl() {
+        let text = "{\"key\":\"a\",\"value\":\"\"}\n{\"key\":\"b\",\"value\":\"\",\"ttl_ms\":5}\n";
+        let lifetimes = |text: &str| {
+            let items = items(text.as_bytes()).into_iter();
+            items.map(|item| item.lifetime).collect::<Vec<_>>()
+        };
+        let five = Lifetime::Ttl(Duration::from_millis(5));
+        assert_eq!(lifetimes(text), [Lifetime::Default, five]);
+        let export = format!("{HEADER}\n{text}{{\"end\":true,\"keys\":\"2\"}}\n");
+        assert_eq!(lifetimes(&export), [Lifetime::Forever, five]);
+    }
+
+    #[test]
+    fn an_export_has_fixed_bytes_and_is_read_back() {
+        let minute = Duration::from_secs(60);
+        let filter = BloomFilter {
+            hash_key: (1, 2),
+            ..BloomFilter::small()
+        };
+        let entries = [
+            entry(b"a\n", b"", None),
+            entry(b"\xff", b"\x80", Some(minute)),
+            entry(b"soon", b"x", Some(Duration::from_micros(10))),
+            Entry {
+                bloom: Some(filter.clone().into()),
+                ..entry(b"seen", b"", Some(minute))
+            },
+        ];
+        let block = BloomBlock {
+            layer: 0,
+            block: 0,
+            bits: vec![7; BLOOM_BLOCK_BYTES].into(),
+        };
+        let mut writer = Writer::new("default", b"\xfe", 9).unwrap();
+        for entry in &entries {
+            writer.entry(entry).unwrap();
+        }
+        let mut export = writer.take();
+        writer.block(&block).unwrap();
+        export.extend(writer.finish().unwrap());
+
+        let expected = r#"{"raftnode_export":1,"namespace":"default","prefix_b64":"/g==","revision":"9"}
+{"key":"a\n","value":""}
+{"key_b64":"/w==","value_b64":"gA==","ttl_ms":60000}
+{"key":"soon","value":"x","ttl_ms":1}
+{"key":"seen","bloom_b64":"<shape>","ttl_ms":60000}
+{"layer":0,"block":0,"bits_b64":"<bits>"}
+{"end":true,"keys":"4"}
+"#;
+        let expected = expected
+            .replace("<shape>", &base64(&filter.to_bytes()))
+            .replace("<bits>", &base64(&block.bits));
+        assert_eq!(str::from_utf8(&export).unwrap(), expected);
+
+        let item = |line, entry: &Entry, lifetime, blocks: Option<_>| Item {
+            line,
+            key: entry.key.clone(),
+            value: entry.value.clone(),
+            lifetime,
+            filter: blocks.map(|blocks| FilterPart {
+                filter: filter.clone(),
+                blocks,
+            }),
+        };
+        assert_eq!(
+            items(&export),
+            [
+                item(2, &entries[0], Lifetime::Forever, None),
+                item(3, &entries[1], Lifetime::Ttl(minute), None),
+                item(
+                    4,
+                    &entries[2],
+                    Lifetime::Ttl(Duration::from_millis(1)),
+                    None
+                ),
+                item(5, &entries[3], Lifetime::Ttl(minute), Some(Vec::new())),
+                item(6, &entries[3], Lifetime::Ttl(minute), Some(vec![block])),
+            ]
+        );
+    }
+
+    #[test]
+    fn only_the_fields_of_the_format_must_have_their_types() {
+        let accepts = |field: &str| {
+            let line = format!(r#"{{"key":"a","value":"",{field}}}"#);
+            read(&line, 9) == (vec![vec![1]], Ok(()))
+        };
+        for field in [
+            r#""namespace":5"#,
+            r#""prefix":[]"#,
+            r#""revision":7"#,
+            r#""version":3"#,
+            r#""ttl_ms":null"#,
+            r#""keys":1"#,
+        ] {
+            assert!(accepts(field), "{field}");
+        }
+        for field in [r#""ttl_ms":0"#, r#""ttl":"soon""#, r#""key_b64":"YQ==""#] {
+            assert!(!accepts(field), "{field}");
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! The formats of `raftctl import` and `raftctl export`, one file each.
+//!
+//! A reader yields [`Item`]s, and [`Batches`] groups them into transactions. A writer collects bytes, and the
+//! command decides where they go.
+
+#[cfg(test)]
+mod fuzz;
+pub(crate) mod jsonl;
+pub(crate) mod read;
+#[cfg(test)]
+mod tests;
+pub(crate) mod write;
+
+use std::collections::HashSet;
+
+use bytes::Bytes;
+use common::{
+    BloomFilter,
+    types::{BloomBlock, Lifetime, MAX_DELETE_BYTES},
+};
+
+/// No server accepts a key and value that need more text.
+const MAX_RECORD_BYTES: usize = 128 * 1024 * 1024;
+
+/// The size of an operation in a transaction, without its key and value.
+const OVERHEAD: usize = 64;
+
+/// The maximum number of blocks of a Bloom filter in a batch.
+const MAX_BLOCKS: usize = 500;
+
+/// A key to write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Item {
+    /// Its line in the input, or its number in a source without lines.
+    pub(crate) line: u64,
+    pub(crate) key: Bytes,
+    pub(crate) value: Bytes,
+    pub(crate) lifetime: Lifetime,
+    /// A part of a Bloom filter, which has no value.
+    pub(crate) filter: Option<FilterPart>,
+}
+
+/// A part of a Bloom filter: the first one has no blocks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct FilterPart {
+    pub(crate) filter: BloomFilter,
+    pub(crate) blocks: Vec<BloomBlock>,
+}
+
+impl Item {
+    /// Creates a key with the default TTL.
+    fn new(line: u64, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Self {
+        Self {
+            line,
+            key: key.into(),
+            value: value.into(),
+            lifetime: Lifetime::Default,
+            filter: None,
+        }
+    }
+
+    /// Returns the size in a transaction that compares, writes or reads each key.
+    fn size(&self) -> usize {
+        3 * (OVERHEAD + self.key.len()) + self.value.len()
+    }
+}
+
+/// Groups items into batches that each fit into a transaction.
+struct Batches {
+    /// The maximum number of keys in a batch.
+    limit: usize,
+    batch: Vec<Item>,
+    keys: HashSet<Bytes>,
+    size: usize,
+}
+
+impl Batches {
+    fn new(limit: usize) -> Self {
+        Self {
+            limit,
+            batch: Vec::new(),
+            keys: HashSet::new(),
+            size: 0,
+        }
+    }
+
+    /// Adds an item. Returns the batch before it if it does not fit. No key comes twice in a batch.
+    fn push(&mut self, item: Item) -> Option<Vec<Item>> {
+        if let ([first], Some(next)) = (&mut self.batch[..], &item.filter)
+            && let Some(part) = &mut first.filter
+            && !part.blocks.is_empty()
+            && !next.blocks.is_empty()
+            && part.blocks.len() < MAX_BLOCKS
+        {
+            part.blocks.extend_from_slice(&next.blocks);
+            first.line = item.line;
+            return None;
+        }
+        let follows_filter = self.batch.first().is_some_and(|it| it.filter.is_some());
+        let fits = item.filter.is_none()
+            && !follows_filter
+            && self.batch.len() < self.limit
+            && self.size + item.size() <= MAX_DELETE_BYTES
+            && !self.keys.contains(&item.key);
+        let full = (!fits && !self.batch.is_empty()).then(|| self.take());
+        self.size += item.size();
+        self.keys.insert(item.key.clone());
+        self.batch.push(item);
+        full
+    }
+
+    /// Ends the current batch.
+    fn take(&mut self) -> Vec<Item> {
+        self.keys.clear();
+        self.size = 0;
+        std::mem::take(&mut self.batch)
+    }
+}

@@ -1,0 +1,204 @@
+//! A JSON object that describes one key, as people, etcd and Consul write it.
+
+use std::{borrow::Cow, fmt, time::Duration};
+
+use bytes::Bytes;
+use common::types::{Lifetime, MAX_TTL};
+use serde::{
+    Deserialize, Deserializer,
+    de::{MapAccess, Visitor},
+};
+use serde_json::value::RawValue;
+
+use super::{Event, Sink, invalid};
+use crate::{
+    formats::Item,
+    output::{
+        Failure,
+        text::{from_base64, quote},
+    },
+};
+
+/// The fields that make a key.
+const FIELDS: [&str; 6] = ["key", "key_b64", "value", "value_b64", "ttl_ms", "ttl"];
+
+/// The fields in the output of `raftctl`, etcd and Consul that only describe the old store.
+const METADATA: [&str; 11] = [
+    "namespace",
+    "revision",
+    "create_revision",
+    "mod_revision",
+    "version",
+    "size",
+    "lease",
+    "bloom",
+    "createindex",
+    "modifyindex",
+    "lockindex",
+];
+
+/// The encoding of `key` and `value`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Dialect {
+    /// Both are text.
+    Plain,
+    /// Both are base64.
+    Etcd,
+    /// The value is base64.
+    Consul,
+}
+
+/// The members of a JSON object in their order, with unparsed values.
+pub(crate) struct Object<'a>(pub(super) Vec<(String, &'a RawValue)>);
+
+impl<'de> Deserialize<'de> for Object<'de> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Object(Vec::new()))
+    }
+}
+
+impl<'de> Visitor<'de> for Object<'de> {
+    type Value = Self;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter) -> fmt::Result {
+        formatter.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
+        while let Some(member) = map.next_entry()? {
+            self.0.push(member);
+        }
+        Ok(self)
+    }
+}
+
+impl Object<'_> {
+    /// Returns a field that is not null. Its exact name comes before another letter case.
+    fn get(&self, wanted: &str) -> Option<&RawValue> {
+        let exact = self.0.iter().find(|(name, _)| name == wanted);
+        let mut all = self.0.iter();
+        let found = exact.or_else(|| all.find(|(name, _)| name.eq_ignore_ascii_case(wanted)));
+        found.map(|it| it.1).filter(|value| value.get() != "null")
+    }
+
+    /// Whether this is a key with a value, unlike the other lines of an export.
+    pub(crate) fn is_record(&self) -> bool {
+        self.get("key").or(self.get("key_b64")).is_some() && self.get("bloom_b64").is_none()
+    }
+
+    fn dialect(&self) -> Dialect {
+        let is_number = |value: &RawValue| value.get().parse::<u64>().is_ok();
+        if self.get("mod_revision").is_some() && self.get("create_revision").is_some() {
+            Dialect::Etcd
+        } else if self.get("flags").is_some_and(is_number) {
+            Dialect::Consul
+        } else {
+            Dialect::Plain
+        }
+    }
+
+    /// Passes on the key. Without a dialect, the fields decide.
+    ///
+    /// # Errors
+    /// If a field is missing or invalid.
+    pub(crate) fn read(
+        &self,
+        line: u64,
+        chosen: Option<Dialect>,
+        sink: &mut Sink,
+    ) -> Result<(), Failure> {
+        let dialect = chosen.unwrap_or_else(|| self.dialect());
+        let item = self.item(line, dialect);
+        let item = item.map_err(|message| invalid(line, message))?;
+        // Many short words are valid base64.
+        if chosen.is_none() && dialect == Dialect::Consul && str::from_utf8(&item.value).is_err() {
+            return Err(
+                invalid(line, "`flags` suggests Consul, but its base64 is not text").with_hint(
+                    "--format consul decodes the values; --format jsonl or json keeps them",
+                ),
+            );
+        }
+        if chosen.is_none() && dialect != Dialect::Plain {
+            let text = "the fields are those of etcd or Consul, so their base64 is decoded";
+            sink.remark(Event::Note, text.to_owned());
+        }
+        let is_set = |name| self.get(name).is_some_and(|value| value.get() != "0");
+        if is_set("lease") && dialect == Dialect::Etcd {
+            let key = quote(&item.key);
+            sink.warn(format!("key {key} loses its lease: etcd exports no TTL"));
+        }
+        for (name, _) in &self.0 {
+            let is = |known: &&str| name.eq_ignore_ascii_case(known);
+            let is_unused = dialect == Dialect::Consul && is(&"flags") && !is_set("flags");
+            if !FIELDS.iter().chain(&METADATA).any(is) && !is_unused {
+                sink.warn(format!("the unknown field {} is ignored", quote(name)));
+            }
+        }
+        sink.item(item)
+    }
+
+    fn item(&self, line: u64, dialect: Dialect) -> Result<Item, String> {
+        let field = |name: &str| self.get(name).map(text).transpose();
+        let decode = |name: &str, text: &str| {
+            let bytes = from_base64(text).map(Bytes::from);
+            bytes.ok_or_else(|| format!("`{name}` is not base64"))
+        };
+        let bytes = |name, other, is_base64| match (field(name)?, field(other)?) {
+            (Some(text), None) if is_base64 => decode(name, &text)
+                .map_err(|message| format!("{message}; --format jsonl or json keeps it as it is")),
+            (Some(text), None) => Ok(Bytes::from(text.into_owned())),
+            (None, Some(text)) => decode(other, &text),
+            // etcd and Consul omit an empty value.
+            (None, None) if is_base64 && name == "value" => Ok(Bytes::new()),
+            _ => Err(format!("either `{name}` or `{other}` is required")),
+        };
+        let key = bytes("key", "key_b64", dialect == Dialect::Etcd)?;
+        let value = bytes("value", "value_b64", dialect != Dialect::Plain)?;
+        Ok(Item {
+            lifetime: lifetime(field("ttl_ms")?.as_deref(), field("ttl")?.as_deref())?,
+            ..Item::new(line, key, value)
+        })
+    }
+}
+
+/// Returns the content of a string, and any other value as it was typed.
+pub(super) fn text(value: &RawValue) -> Result<Cow<'_, str>, String> {
+    match value.get() {
+        string if string.starts_with('"') => match serde_json::from_str::<String>(string) {
+            Ok(text) => Ok(text.into()),
+            Err(error) => Err(cause(&error)),
+        },
+        other => Ok(other.into()),
+    }
+}
+
+/// Returns the message of an error without its position.
+pub(crate) fn cause(error: &serde_json::Error) -> String {
+    let message = error.to_string();
+    let cause = message.split(" at line ").next();
+    cause.unwrap_or_default().to_owned()
+}
+
+/// Parses the fields `ttl_ms` and `ttl`. The second has a unit, or counts seconds.
+pub(crate) fn lifetime(millis: Option<&str>, ttl: Option<&str>) -> Result<Lifetime, String> {
+    let is_valid = |ttl: &Duration| (Duration::from_millis(1)..=MAX_TTL).contains(ttl);
+    let millis = millis.map(str::trim).filter(|text| !text.is_empty());
+    let parsed = match (millis, ttl.map(str::trim)) {
+        (Some(millis), _) => {
+            let ttl = millis.parse().ok().map(Duration::from_millis);
+            let most = MAX_TTL.as_millis();
+            let message = || format!("`ttl_ms` is not between 1 and {most}");
+            ttl.filter(is_valid).ok_or_else(message)
+        }
+        (None, None | Some("")) => return Ok(Lifetime::Default),
+        // Other stores write these for a key that does not expire.
+        (None, Some("0" | "-1")) => return Ok(Lifetime::Forever),
+        (None, Some(text)) => {
+            let seconds = text.parse().ok().map(Duration::from_secs);
+            let ttl = seconds.or_else(|| humantime::parse_duration(text).ok());
+            let message = || "`ttl` is not a duration of up to 10 years, such as 30s".to_owned();
+            ttl.filter(is_valid).ok_or_else(message)
+        }
+    };
+    parsed.map(Lifetime::Ttl)
+}

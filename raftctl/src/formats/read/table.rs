@@ -1,0 +1,135 @@
+//! CSV and TSV. The header names the columns, and shows the delimiter.
+
+use std::io::{self, BufRead, Read};
+
+use csv::{ErrorKind, ReaderBuilder, StringRecord, Trim};
+
+use super::{Sink, invalid, meter::Meter, record::lifetime, unreadable};
+use crate::{
+    formats::Item,
+    output::{Failure, error::reason, text::quote},
+};
+
+/// The number of lines in which the header is expected. A title may come first.
+const MAX_HEADER_LINE: usize = 20;
+
+struct Header {
+    /// The number of bytes up to the end of the header.
+    end: usize,
+    delimiter: u8,
+    /// The names of the columns in lower case.
+    names: Vec<String>,
+    key: usize,
+    value: usize,
+    /// Whether spaces align the columns.
+    is_padded: bool,
+}
+
+impl Header {
+    fn find(head: &[u8]) -> Option<Self> {
+        let mut end = 0;
+        let lines = head.split_inclusive(|byte| matches!(byte, b'\n' | b'\r'));
+        let lines = lines.map(|line| {
+            end += line.len();
+            (line, end)
+        });
+        let lines = lines.filter(|(line, _)| !line.trim_ascii().is_empty());
+        lines.take(MAX_HEADER_LINE).find_map(|(line, end)| {
+            let mut delimiters = b",;\t|".iter();
+            delimiters.find_map(|delimiter| Self::parse(line, *delimiter, end))
+        })
+    }
+
+    fn parse(line: &[u8], delimiter: u8, end: usize) -> Option<Self> {
+        let record = parser(delimiter).from_reader(line).into_records().next()?;
+        let record = record.ok()?;
+        let names: Vec<_> = record.iter().map(|it| it.trim().to_lowercase()).collect();
+        let column = |wanted| names.iter().position(|name| name == wanted);
+        Some(Self {
+            key: column("key").or(column("name"))?,
+            value: column("value")?,
+            is_padded: record.iter().any(|name| name.starts_with(' ')),
+            end,
+            delimiter,
+            names,
+        })
+    }
+}
+
+fn parser(delimiter: u8) -> ReaderBuilder {
+    let mut parser = ReaderBuilder::new();
+    parser
+        .delimiter(delimiter)
+        .has_headers(false)
+        .flexible(true);
+    parser
+}
+
+pub(super) fn has_header(head: &[u8]) -> bool {
+    Header::find(head).is_some()
+}
+
+/// Reads `input`, which starts with `head`.
+pub(super) fn read(head: &[u8], input: impl BufRead, sink: &mut Sink) -> Result<(), Failure> {
+    if head.trim_ascii().is_empty() {
+        return Ok(());
+    }
+    let header = Header::find(head).ok_or_else(|| {
+        invalid(1, "no header names the columns `key` and `value`")
+            .with_hint("add a first line such as: key,value")
+    })?;
+    let column = |wanted| header.names.iter().position(|name| name == wanted);
+    let (millis, ttl) = (column("ttl_ms"), column("ttl"));
+    let used = [Some(header.key), Some(header.value), millis, ttl];
+
+    let meter = Meter::default();
+    // With a final line end, only an open quote makes a row reach the end of the input.
+    let mut input = meter.wrap(input.chain(&b"\n"[..]));
+    let skipped = io::copy(&mut (&mut input).take(header.end as u64), &mut io::sink());
+    skipped.map_err(|error| unreadable(&error))?;
+    let trim = match header.is_padded {
+        true => Trim::All,
+        false => Trim::None,
+    };
+    let mut rows = parser(header.delimiter).trim(trim).from_reader(input);
+    let failure = |error: csv::Error| match error.kind() {
+        ErrorKind::Io(error) => invalid(meter.line(), reason(error)),
+        _ => invalid(meter.line(), "not UTF-8; save the file in that encoding"),
+    };
+    let mut row = StringRecord::new();
+    while rows.read_record(&mut row).map_err(failure)? {
+        meter.start_record();
+        let line_ends = row.as_slice().matches('\n').count() as u64;
+        let line = meter.line() + u64::from(meter.has_ended()) - line_ends;
+        if meter.has_ended() {
+            return Err(invalid(line, "the closing quote is missing"));
+        }
+        if row.iter().all(|cell| cell.trim().is_empty()) {
+            continue;
+        }
+        // A quote after a space does not open a quoted cell.
+        if header.is_padded && row.iter().any(|cell| cell.starts_with('"')) {
+            return Err(invalid(line, "remove the space before the opening quote"));
+        }
+        for (index, cell) in row.iter().enumerate() {
+            match header.names.get(index) {
+                _ if cell.is_empty() || used.contains(&Some(index)) => {}
+                Some(name) => sink.warn(format!("the unknown column {} is ignored", quote(name))),
+                None => {
+                    let message = "the row is longer than the header; put the value in quotes";
+                    return Err(invalid(line, message));
+                }
+            }
+        }
+        let key = row.get(header.key).filter(|key| !key.is_empty());
+        let (Some(key), Some(value)) = (key, row.get(header.value)) else {
+            return Err(invalid(line, "the row lacks a key or a value"));
+        };
+        let cell = |column: Option<usize>| row.get(column?);
+        sink.item(Item {
+            lifetime: lifetime(cell(millis), cell(ttl)).map_err(|it| invalid(line, it))?,
+            ..Item::new(line, key.to_owned(), value.to_owned())
+        })?;
+    }
+    Ok(())
+}

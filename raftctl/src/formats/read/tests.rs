@@ -1,0 +1,220 @@
+//! Each format with clean, untidy and invalid input.
+
+use std::{io, time::Duration};
+
+use common::types::Lifetime;
+
+use super::*;
+
+/// Everything that a reader passed on.
+pub(crate) struct Outcome {
+    pub(crate) batches: Vec<Vec<Item>>,
+    warnings: Vec<String>,
+    pub(crate) ended: Result<(), String>,
+}
+
+impl Outcome {
+    pub(crate) fn of(input: impl Read, name: &str, format: Option<Format>, limit: usize) -> Self {
+        let (mut batches, mut warnings) = (Vec::new(), Vec::new());
+        let mut send = |event| {
+            match event {
+                Event::Batch(batch) => batches.push(batch),
+                Event::Warning(text) => warnings.push(text),
+                Event::Note(_) => {}
+            }
+            true
+        };
+        let ended = Sink::run(limit, &mut send, |sink| {
+            stream(input, Some(Path::new(name)), format, sink)
+        });
+        Self {
+            batches,
+            warnings,
+            ended: ended.map_err(|failure| failure.to_string()),
+        }
+    }
+
+    /// Returns `key=value` for each key of a valid input.
+    fn pairs(self) -> Vec<String> {
+        self.ended.unwrap();
+        let pair = |item: &Item| [&item.key[..], &item.value[..]].join(&b'=');
+        let pairs = self.batches.iter().flatten().map(pair);
+        pairs.map(|pair| String::from_utf8(pair).unwrap()).collect()
+    }
+}
+
+fn read(text: &str) -> Outcome {
+    Outcome::of(text.as_bytes(), "", None, 100)
+}
+
+#[test]
+fn every_format_is_detected_however_it_was_saved() {
+    for text in [
+        "# zip\nexport a/b=007\n\nc = 1.10 # version\nd='no'\n",
+        "{\n \"a\": {\"b\": \"007\"},\n \"c\": 1.10,\n \"d\": \"no\"\n}\n",
+        r#"[{"Key":"a/b","Value":"007"},{"key":"c","value":1.10},{"key":"d","value":"no"}]"#,
+        "\n{\"key\":\"a/b\",\"value\":\"007\"}\n{\"key\":\"c\",\"value\":1.10}\n\n{\"key\":\"d\",\"value\":\"no\"}",
+        "a/b=007\rc=1.10\rd=no\r",
+        "a:\n  b: 007\nc: 1.10\nd: no\n",
+        "a.b = '007'\nc = 1.10\nd = \"no\"\n",
+        "key,value\na/b,007\nc,1.10\nd,\"no\"",
+        "Settings: all\n\nVALUE;Key;\n007;a/b;\n;;\n1.10;c;\nno;d;\n",
+        "name\tvalue\na/b\t007\nc\t1.10\nd\tno\n",
+        "key, value\na/b, 007\nc, 1.10\nd, no\n",
+        r#"{"header":{"cluster_id":1},"kvs":[{"key":"YS9i","value":"MDA3"},{"key":"Yw==","value":"MS4xMA=="},{"key":"ZA==","value":"bm8="}],"count":3}"#,
+        r#"[{"key":"a/b","flags":0,"value":"MDA3"},{"key":"c","flags":0,"value":"MS4xMA=="},{"key":"d","flags":0,"value":"bm8="}]"#,
+    ] {
+        let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+        let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [text.as_bytes(), windows.as_bytes(), &utf16[..]] {
+            let outcome = Outcome::of(bytes, "", None, 100);
+            assert_eq!(outcome.warnings, [""; 0], "{text}");
+            assert_eq!(outcome.ended, Ok(()), "{text}");
+            assert_eq!(outcome.pairs(), ["a/b=007", "c=1.10", "d=no"], "{text}");
+        }
+    }
+}
+
+#[test]
+fn values_stay_as_typed() {
+    let cases: [(&str, &[&str]); 8] = [
+        ("A=1\nB=2\nA=3\n", &["B=2", "A=3"]),
+        (
+            "A='it'\\''s\r\n$HOME'\nB=\"\\\"x\\n\"\nC=a#$B\nD=\n",
+            &["A=it's\r\n$HOME", "B=\"x\n", "C=a#$B", "D="],
+        ),
+        ("A='1\r\n2'\r\n", &["A=1\n2"]),
+        (
+            r#"{"a":[1e3,null],"b":{},"c":12345678901234567890123}"#,
+            &["a/0=1e3", "a/1=null", "b={}", "c=12345678901234567890123"],
+        ),
+        (
+            "[t]\nz = 0x1_F\nat = 1979-05-27 07:32:00Z\n[[t.s]]\nn = [+1]\n",
+            &["t/z=0x1_F", "t/at=1979-05-27 07:32:00Z", "t/s/0/n/0=+1"],
+        ),
+        (
+            "a: &a {x: 1, y: ~}\nb:\n  <<: *a\n  x: 2\n\"<<\":\n",
+            &["a/x=1", "a/y=~", "b/x=2", "b/y=~", "<<="],
+        ),
+        (
+            r#"{"key":"L2E=","create_revision":2,"mod_revision":2}"#,
+            &["/a="],
+        ),
+        ("key,value\na,\" 1,\"\"2\"\"\n\"\n", &["a= 1,\"2\"\n"]),
+    ];
+    for (text, pairs) in cases {
+        assert_eq!(read(text).pairs(), pairs);
+    }
+}
+
+#[test]
+fn the_option_overrides_the_content_and_lines_override_the_name() {
+    let text = br#"{"key":"a","value":"b"}"#;
+    let pairs = |format| Outcome::of(&text[..], "keys.yaml", format, 9).pairs();
+    assert_eq!(pairs(None), ["a=b"]);
+    assert_eq!(pairs(Some(Format::Json)), ["key=a", "value=b"]);
+    let flagged = br#"[{"key":"a","value":"test","flags":0}]"#;
+    assert_eq!(
+        Outcome::of(&flagged[..], "", Some(Format::Json), 9).pairs(),
+        ["a=test"]
+    );
+    let named = Outcome::of(&b"a=1\n[b]\nc=2"[..], "Settings.TOML", None, 9);
+    assert_eq!(named.pairs(), ["a=1", "b/c=2"]);
+}
+
+#[test]
+fn a_ttl_has_several_spellings() {
+    for text in [
+        r#"{"key":"a","value":"","ttl":"30s"}"#,
+        r#"{"key":"a","value":"","ttl":30}"#,
+        r#"[{"key":"a","value":"","ttl_ms":"30000"}]"#,
+        "key,value,TTL\na,,30s",
+    ] {
+        let lifetime = read(text).batches[0][0].lifetime;
+        assert_eq!(lifetime, Lifetime::Ttl(Duration::from_secs(30)), "{text}");
+    }
+    let forever = read(r#"{"key":"a","value":"","ttl":-1}"#);
+    assert_eq!(forever.batches[0][0].lifetime, Lifetime::Forever);
+}
+
+#[test]
+fn an_unknown_field_gets_one_warning() {
+    let lines = "{\"key\":\"a\",\"value\":\"\",\"expires\":1,\"revision\":\"2\"}\n".repeat(2);
+    let warnings = read(&lines).warnings;
+    assert_eq!(warnings, ["the unknown field \"expires\" is ignored"]);
+    let warnings = read("key,value,owner\na,1,x\nb,2,y\n").warnings;
+    assert_eq!(warnings, ["the unknown column \"owner\" is ignored"]);
+}
+
+#[test]
+fn an_invalid_document_names_line_and_cause_and_yields_nothing() {
+    let deep = format!("{}1{}", "[".repeat(100), "]".repeat(100));
+    let mut aliases = "a0: &a0 [x, x]\n".to_owned();
+    for level in 1..40 {
+        aliases += &format!("a{level}: &a{level} [*a{0}, *a{0}]\n", level - 1);
+    }
+    for (text, message) in [
+        ("A=1\nB='x\n", "line 2: the closing quote is missing"),
+        (
+            "key, value\na, \"x\"\n",
+            "line 2: remove the space before the opening quote",
+        ),
+        (
+            r#"{"key":"a","value":"test","flags":0}"#,
+            "line 1: `flags` suggests Consul, but its base64 is not text",
+        ),
+        ("A='1\n2'\nB\n", "line 3: expected NAME=value"),
+        (
+            "key,value\r\n\r\na,1\r\nb,1,5\r\n",
+            "line 4: the row is longer",
+        ),
+        ("key,value\na,\"1\nb,2\n", "line 2: the closing quote"),
+        ("a: 1\na: 2\n", "line 2: the name \"a\" comes twice"),
+        ("a: &a [*a]\n", "line 1: an alias contains itself"),
+        ("[t]\na = 1\nb = \n", "line 3: "),
+        ("{\n\"a\": 1,\n\"b\" 2}", "line 3: expected `:`"),
+        ("[\n{\n\"key\": \"a\"\n}]", "line 2: either `value`"),
+        ("hello", "the format is unknown"),
+        (&format!("{{\"a\":{deep}}}"), "more than 64 levels"),
+        (&format!("a: {deep}"), "more than 64 levels"),
+        (&format!("[t]\na = {deep}"), "line 2: "),
+        (&aliases, "aliases add more than 16 MiB"),
+    ] {
+        let outcome = read(text);
+        assert!(outcome.batches.is_empty(), "{text}");
+        let found = outcome.ended.unwrap_err();
+        assert!(found.contains(message), "{found}");
+    }
+}
+
+#[test]
+fn endless_input_is_an_error() {
+    for (format, message) in [
+        (None, "not text"),
+        (Some(Format::Yaml), "larger than 64 MiB"),
+        (Some(Format::Csv), "no header"),
+    ] {
+        let found = Outcome::of(io::repeat(0), "", format, 9).ended.unwrap_err();
+        assert!(found.contains(message), "{found}");
+    }
+}
+
+#[test]
+fn json_and_tables_yield_keys_before_their_end() {
+    for (start, entry) in [
+        ("[", r#"{"key":"a","value":""},"#),
+        ("{", r#""a":1,"#),
+        (
+            r#"{"header":{"cluster_id":1},"kvs":["#,
+            r#"{"key":"YQ=="},"#,
+        ),
+        ("key,value\n", "a,1\n"),
+    ] {
+        let mut input = Cursor::new(format!("{start}{}", entry.repeat(1 << 18)));
+        let ended = Sink::run(1, &mut |_| false, |sink| {
+            stream(&mut input, None, None, sink)
+        });
+        assert!(matches!(ended, Err(Failure::Silent(_))), "{start}");
+        assert!(input.position() < 1 << 19, "{start}");
+    }
+}

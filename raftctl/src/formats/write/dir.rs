@@ -1,0 +1,45 @@
+//! A folder with one file for each key. A `/` in a key separates folders.
+
+use std::{collections::HashSet, ffi::OsStr, os::unix::ffi::OsStrExt, path::PathBuf};
+
+use bytes::Bytes;
+
+use super::{Pair, Written, each};
+
+/// The longest name that common file systems allow.
+const MAX_NAME: usize = 255;
+
+/// It leaves room for the path of the folder itself.
+const MAX_PATH: usize = 2048;
+
+/// Returns the files with their contents. Each path is relative, and stays inside the folder.
+pub(crate) fn write(pairs: &[Pair]) -> Written<Vec<(PathBuf, Bytes)>> {
+    let keys = pairs.iter().map(|(key, _)| &key[..]);
+    let folders: HashSet<&[u8]> = keys
+        .filter(|key| check(key).is_ok())
+        .flat_map(|key| {
+            let ends = (0..key.len()).filter(move |end| key[*end] == b'/');
+            ends.map(move |end| &key[..end])
+        })
+        .collect();
+    each(pairs, |key, value| {
+        check(key)?;
+        if folders.contains(&key[..]) {
+            return Err("other keys need its name for a folder".to_owned());
+        }
+        Ok((OsStr::from_bytes(key).into(), value.clone()))
+    })
+}
+
+fn check(key: &[u8]) -> Result<(), &'static str> {
+    key.split(|byte| *byte == b'/')
+        .try_for_each(|name| match name {
+            b"" => Err("its name starts or ends with /, or has //"),
+            b"." | b".." => Err("a part of its name is . or .."),
+            _ if name.contains(&0) => Err("its name has a zero byte"),
+            _ if name.len() > MAX_NAME || key.len() > MAX_PATH => {
+                Err("its name is too long for a file")
+            }
+            _ => Ok(()),
+        })
+}

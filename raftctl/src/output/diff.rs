@@ -1,0 +1,187 @@
+//! The differences between two values, line by line.
+
+use std::{str, time::Duration};
+
+use similar::{ChangeTag, TextDiff};
+
+use super::{
+    Tone,
+    text::{counted, escape_for_terminal, size},
+};
+
+/// The number of unchanged lines around each change.
+const CONTEXT: usize = 3;
+
+/// A longer search is cut short. The result is then correct, but not the shortest.
+const SEARCH_TIME: Duration = Duration::from_millis(100);
+
+/// The meaning of a [`Line`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Unchanged,
+    Removed,
+    Added,
+    /// A remark that is no part of either value.
+    Note,
+}
+
+impl Kind {
+    /// Returns the character in front of a line, as in a unified diff.
+    pub(crate) fn sign(self) -> char {
+        match self {
+            Self::Unchanged => ' ',
+            Self::Removed => '-',
+            Self::Added => '+',
+            Self::Note => '\\',
+        }
+    }
+
+    pub(crate) fn tone(self) -> Tone {
+        match self {
+            Self::Unchanged => Tone::Normal,
+            Self::Removed => Tone::Bad,
+            Self::Added => Tone::Good,
+            Self::Note => Tone::Dim,
+        }
+    }
+}
+
+/// A line of a diff.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Line {
+    pub(crate) kind: Kind,
+    /// The text, escaped for terminals. It has no newline, but may have tabs.
+    pub(crate) text: String,
+}
+
+impl Line {
+    pub(crate) fn new(kind: Kind, text: impl Into<String>) -> Self {
+        let text = text.into();
+        Self { kind, text }
+    }
+}
+
+/// Compares two values. `None` stands for a missing key. Binary values are shown by their sizes.
+pub(crate) fn lines(old: Option<&[u8]>, new: Option<&[u8]>) -> Vec<Line> {
+    if old == new {
+        return vec![Line::new(Kind::Note, "the value is the same")];
+    }
+    let (Some(old_text), Some(new_text)) = (as_text(old), as_text(new)) else {
+        return [whole(Kind::Removed, old), whole(Kind::Added, new)].concat();
+    };
+    if old_text.is_empty() || new_text.is_empty() {
+        return [whole(Kind::Removed, old), whole(Kind::Added, new)].concat();
+    }
+    let mut lines = compare(old_text, new_text);
+    match (old_text.ends_with('\n'), new_text.ends_with('\n')) {
+        (true, false) => lines.push(Line::new(Kind::Note, "the final newline was removed")),
+        (false, true) => lines.push(Line::new(Kind::Note, "a final newline was added")),
+        _ => {}
+    }
+    lines
+}
+
+/// Returns the lines with their signs, as in a unified diff.
+pub(crate) fn unified(lines: &[Line], color: bool) -> String {
+    let line = |Line { kind, text }: &Line| {
+        let space = if *kind == Kind::Note { " " } else { "" };
+        let line = format!("{}{space}{text}", kind.sign());
+        kind.tone().paint(&line, color) + "\n"
+    };
+    lines.iter().map(line).collect()
+}
+
+/// Returns a value as text, unless it is binary. That of a missing key is empty.
+fn as_text(value: Option<&[u8]>) -> Option<&str> {
+    let text = str::from_utf8(value.unwrap_or_default()).ok()?;
+    (!text.contains('\0')).then_some(text)
+}
+
+/// Returns all lines of a value.
+fn whole(kind: Kind, value: Option<&[u8]>) -> Vec<Line> {
+    let Some(bytes) = value else {
+        return Vec::new();
+    };
+    match as_text(value) {
+        Some("") => vec![Line::new(kind, "(empty value)")],
+        Some(text) => {
+            let lines = text.split_terminator('\n').map(escape_for_terminal);
+            lines.map(|text| Line::new(kind, text)).collect()
+        }
+        None => {
+            let text = format!("(binary value, {})", size(bytes.len() as u64));
+            vec![Line::new(kind, text)]
+        }
+    }
+}
+
+/// Returns the changed lines with their context.
+fn compare(old: &str, new: &str) -> Vec<Line> {
+    // `str::lines` would hide a change of a carriage return.
+    let old: Vec<&str> = old.split_terminator('\n').collect();
+    let new: Vec<&str> = new.split_terminator('\n').collect();
+    let mut config = TextDiff::configure();
+    let diff = config.timeout(SEARCH_TIME).diff_slices(&old, &new);
+    let gap = |count: usize| {
+        (count > 0).then(|| Line::new(Kind::Note, counted(count as u64, "unchanged line")))
+    };
+    let (mut lines, mut passed) = (Vec::new(), 0);
+    for operation in diff.grouped_ops(CONTEXT).iter().flatten() {
+        for change in diff.iter_changes(operation) {
+            if let Some(index) = change.old_index() {
+                lines.extend(gap(index.saturating_sub(passed)));
+                passed = index + 1;
+            }
+            let kind = match change.tag() {
+                ChangeTag::Equal => Kind::Unchanged,
+                ChangeTag::Delete => Kind::Removed,
+                ChangeTag::Insert => Kind::Added,
+            };
+            lines.push(Line::new(kind, escape_for_terminal(change.value())));
+        }
+    }
+    lines.extend(gap(old.len().saturating_sub(passed)));
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shown(old: Option<&str>, new: Option<&str>) -> String {
+        let lines = lines(old.map(str::as_bytes), new.map(str::as_bytes));
+        let lines = lines.iter().map(|line| (line.kind.sign(), &line.text));
+        let lines: Vec<String> = lines.map(|(sign, text)| format!("{sign}{text}")).collect();
+        lines.join("|")
+    }
+
+    #[test]
+    fn a_change_has_context_and_the_rest_is_counted() {
+        let old = "1\n2\n3\n4\n5\n6\n7\n8\n9\n10\n";
+        assert_eq!(
+            shown(Some(old), Some(&old.replace('6', "six"))),
+            r"\2 unchanged lines| 3| 4| 5|-6|+six| 7| 8| 9|\1 unchanged line"
+        );
+    }
+
+    #[test]
+    fn every_difference_is_visible() {
+        let table = [
+            (None, Some("a\nb"), "+a|+b"),
+            (Some("a"), None, "-a"),
+            (Some("a"), Some(""), "-a|+(empty value)"),
+            (Some("a"), Some("a"), r"\the value is the same"),
+            (Some("a\r\n"), Some("a\n"), r"-a\r|+a"),
+            (Some("a"), Some("\x1b[2J"), r"-a|+\x1b[2J"),
+            (Some("a"), Some("\0\0"), "-a|+(binary value, 2 B)"),
+            (
+                Some("a"),
+                Some("a\n"),
+                r"\1 unchanged line|\a final newline was added",
+            ),
+        ];
+        for (old, new, expected) in table {
+            assert_eq!(shown(old, new), expected);
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! Commands that the user can paste into a shell.
+
+/// Returns the word that a shell reads as exactly these bytes, which must not include zero.
+pub(crate) fn word(bytes: impl AsRef<[u8]>) -> String {
+    let bytes = bytes.as_ref();
+    let is_harmless = |byte: &u8| byte.is_ascii_alphanumeric() || b"._-/:@+,".contains(byte);
+    let text = String::from_utf8_lossy(bytes);
+    if !bytes.is_empty() && bytes.iter().all(is_harmless) {
+        return text.into_owned();
+    }
+    if super::text::escape(bytes) == text {
+        return format!("'{}'", text.replace('\'', r"'\''"));
+    }
+    let escaped = bytes.iter().map(|byte| match is_harmless(byte) {
+        true => char::from(*byte).to_string(),
+        false => format!("\\x{byte:02x}"),
+    });
+    format!("$'{}'", escaped.collect::<String>())
+}
+
+/// Returns a long option with its value, after a space.
+pub(crate) fn option(name: &str, value: impl AsRef<[u8]>) -> String {
+    let value = value.as_ref();
+    let separator = if value.starts_with(b"-") { '=' } else { ' ' };
+    format!(" --{name}{separator}{}", word(value))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn a_shell_reads_a_word_as_its_bytes() {
+        let table: [(&[u8], &str); 7] = [
+            (b"app/a.toml", "app/a.toml"),
+            (b"", "''"),
+            (b"$HOME *!", "'$HOME *!'"),
+            (b"it's", r"'it'\''s'"),
+            ("grün".as_bytes(), "'grün'"),
+            (b"a\\'\n", r"$'a\x5c\x27\x0a'"),
+            (b"\x1b\xffa", r"$'\x1b\xffa'"),
+        ];
+        for (bytes, expected) in table {
+            assert_eq!(word(bytes), expected);
+            let script = format!("printf %s {expected}");
+            let printed = Command::new("bash").args(["-c", &script]).output();
+            assert_eq!(printed.unwrap().stdout, bytes);
+        }
+        assert_eq!(option("prefix", "-a"), " --prefix=-a");
+    }
+}

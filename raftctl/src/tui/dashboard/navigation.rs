@@ -1,0 +1,163 @@
+//! Moves between rows, panes and screens.
+
+use super::{Dashboard, Overlay};
+use crate::tui::{Screen, requests::PageStart, screens::View, text, widgets::input::Input};
+
+impl Dashboard {
+    /// Moves the selection, or scrolls the pane that has the focus.
+    pub(crate) fn step(&mut self, by: isize) {
+        let (view, shared) = self.view();
+        if let Some(pane) = view.focused_pane() {
+            return pane.step(by);
+        }
+        let rows = view.rows(shared);
+        view.table().step(&rows, by);
+    }
+
+    pub(crate) fn page(&mut self, pages: isize) {
+        let (view, _) = self.view();
+        let pane = view.focused_pane().map(|pane| pane.page());
+        let page = pane.unwrap_or_else(|| view.table().page());
+        self.step(pages * page);
+    }
+
+    pub(crate) fn end(&mut self, last: bool) {
+        self.step(if last { isize::MAX } else { isize::MIN });
+    }
+
+    /// Selects the first or the last key of the namespace.
+    pub(crate) fn jump(&mut self, to: PageStart) {
+        if self.browser.pane.focused {
+            self.end(to == PageStart::Last);
+        } else {
+            self.browser.jump(to);
+        }
+    }
+
+    /// Moves the focus to the other pane, or to another screen if there is only one.
+    pub(crate) fn next_pane(&mut self, screens: usize) {
+        let (view, _) = self.view();
+        match view.pane() {
+            Some(pane) => pane.focused = !pane.focused,
+            None => {
+                let screens = self.screen as usize + screens;
+                self.show_screen(Screen::ALL[screens % Screen::ALL.len()]);
+            }
+        }
+    }
+
+    pub(crate) fn back(&mut self) {
+        let widest = match (self.screen, &self.browser.namespace) {
+            (Screen::Browser, Some(namespace)) => self.allowed_prefix(namespace, ""),
+            _ => String::new(),
+        };
+        let (view, _) = self.view();
+        if let Some(pane) = view.focused_pane() {
+            pane.focused = false;
+        } else if view.table().filter != widest {
+            view.table().set_filter(&widest);
+        } else if !(self.screen == Screen::Table && self.tables.ascend()) {
+            self.shared.notice = None;
+        }
+    }
+
+    pub(crate) fn search(&mut self, forward: bool) {
+        let (view, shared) = self.view();
+        let rows = view.rows(shared);
+        view.table().search(&rows, forward);
+    }
+
+    pub(crate) fn filter(&mut self) {
+        let (view, _) = self.view();
+        if let Some(pane) = view.pane() {
+            pane.focused = false;
+        }
+        let filter = view.table().filter.clone();
+        self.overlay = Some(Overlay::Filter(Input::new(filter.clone()), filter));
+    }
+
+    /// Shows a screen. This ends a freeze.
+    pub(crate) fn show_screen(&mut self, screen: Screen) {
+        let (view, _) = self.view();
+        if let Some(pane) = view.pane() {
+            pane.focused = false;
+        }
+        if screen != self.screen {
+            self.view().0.leave();
+        }
+        self.shared.frozen = None;
+        self.screen = screen;
+        let selected = self.namespaces.selected(&self.shared).map(|row| row.name);
+        let (browser, watch) = (&self.browser, &self.watch);
+        match screen {
+            Screen::Browser if browser.namespace.is_none() => {
+                if let Some(namespace) = watch.namespace.clone().or(selected) {
+                    self.browse(namespace, "");
+                }
+            }
+            Screen::Watch if watch.namespace.is_none() => {
+                if let Some(namespace) = browser.namespace.clone().or(selected) {
+                    self.watch_keys(namespace, "");
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Opens a namespace in the browser. The prefix is written with escapes.
+    pub(crate) fn browse(&mut self, namespace: String, prefix: &str) {
+        let prefix = self.allowed_prefix(&namespace, prefix);
+        self.browser.open(namespace, &prefix);
+        self.show_screen(Screen::Browser);
+    }
+
+    pub(crate) fn watch_keys(&mut self, namespace: String, prefix: &str) {
+        let prefix = self.allowed_prefix(&namespace, prefix);
+        self.watch.open(namespace, &prefix);
+        self.show_screen(Screen::Watch);
+    }
+
+    pub(crate) fn browse_selected(&mut self) {
+        if let Some(row) = self.namespaces.selected(&self.shared) {
+            self.browse(row.name, "");
+        }
+    }
+
+    /// Watches the selected namespace, or the prefix of the browser.
+    pub(crate) fn watch_selected(&mut self) {
+        let prefix = match self.screen {
+            Screen::Browser => self.browser.table.filter.clone(),
+            _ => String::new(),
+        };
+        let namespace = match self.screen {
+            Screen::Browser => self.browser.namespace.clone(),
+            _ => self.namespaces.selected(&self.shared).map(|row| row.name),
+        };
+        if let Some(namespace) = namespace {
+            self.watch_keys(namespace, &prefix);
+        }
+    }
+
+    pub(crate) fn open_member(&mut self) {
+        if let Some(row) = self.overview.selected(&self.shared) {
+            self.members.table.select_id(row.id);
+        }
+        self.show_screen(Screen::Members);
+    }
+
+    /// Opens the key of the selected log entry.
+    pub(crate) fn open_entry(&mut self) {
+        match self.raft.key(&self.shared) {
+            Some((namespace, key)) => self.browse(namespace, &text::escape(&key)),
+            None => self.shared.show_error("this entry has no key"),
+        }
+    }
+
+    /// Opens the key of the selected change.
+    pub(crate) fn open_change(&mut self) {
+        let key = self.watch.key(&self.shared);
+        if let Some((namespace, key)) = self.watch.namespace.clone().zip(key) {
+            self.browse(namespace, &text::escape(&key));
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! The values before and after a change, and their differences.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use common::types::{EventKind, PastChange};
+use ratatui::text::Line;
+
+use crate::{
+    output::diff::{self, Kind},
+    tui::{
+        text::{rows, wrap},
+        theme,
+        widgets::value::{Form, expand_tabs},
+    },
+};
+
+/// The part of a diff that is shown, in bytes.
+const PREVIEW: usize = 64 * 1024;
+
+/// The maximum number of lines that are shown.
+const MAX_LINES: usize = 2000;
+
+pub(super) const NOT_READ: &str = "the value has not been read yet";
+
+/// The values of a change.
+pub(super) struct Diff {
+    /// The change as the list has it: without values.
+    pub(super) change: PastChange,
+    pub(super) read_at: Instant,
+    /// The change with its values. `None` if it has left the history.
+    result: Result<Option<PastChange>, String>,
+    /// The differences in the current form.
+    lines: Vec<diff::Line>,
+}
+
+impl Diff {
+    pub(super) fn new(
+        change: PastChange,
+        result: Result<Option<PastChange>, String>,
+        form: Form,
+        read_at: Instant,
+    ) -> Self {
+        let mut diff = Self {
+            change,
+            read_at,
+            result,
+            lines: Vec::new(),
+        };
+        diff.compare(form);
+        diff
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.result.is_err()
+    }
+
+    /// Returns the value that the change wrote or deleted.
+    pub(super) fn value(&self) -> Result<Bytes, &'static str> {
+        let change = self.result.as_ref().map_err(|_| NOT_READ)?.as_ref();
+        let value = change.and_then(|change| match (change.event.kind, values(change)) {
+            (EventKind::Put | EventKind::Change, (_, new)) => new,
+            (_, (old, _)) => old,
+        });
+        value.cloned().ok_or("the value is not kept")
+    }
+
+    /// Compares the values in a form.
+    pub(super) fn compare(&mut self, form: Form) {
+        self.lines = match &self.result {
+            Ok(Some(change)) => shorten(differences(change, form)),
+            Ok(None) => vec![note("The change has left the history.")],
+            Err(reason) => vec![note(format!("The values could not be read: {reason}"))],
+        };
+    }
+
+    /// Returns the differences in rows of this width. Signs mark them, so they need no colour.
+    pub(super) fn rows(&self, width: usize) -> Vec<Line<'static>> {
+        let mut all = Vec::new();
+        for line in &self.lines {
+            let style = match line.kind {
+                Kind::Unchanged => theme::PLAIN,
+                Kind::Removed => theme::BAD,
+                Kind::Added => theme::GOOD,
+                Kind::Note => {
+                    let text = wrap(&line.text, width).into_iter();
+                    all.extend(text.map(|row| Line::styled(row, theme::DIM)));
+                    continue;
+                }
+            };
+            let sign = line.kind.sign();
+            let text = rows(&line.text, width.saturating_sub(2)).into_iter();
+            all.extend(text.map(|row| Line::styled(format!("{sign} {row}"), style)));
+        }
+        all
+    }
+}
+
+fn note(text: impl Into<String>) -> diff::Line {
+    diff::Line {
+        kind: Kind::Note,
+        text: text.into(),
+    }
+}
+
+/// Returns the previous and the new value, if they exist and are kept.
+fn values(change: &PastChange) -> (Option<&Bytes>, Option<&Bytes>) {
+    let event = &change.event;
+    let old = event.previous.as_ref().filter(|_| !change.lacks_previous);
+    let has_new = event.kind == EventKind::Put && !change.lacks_value;
+    (old.map(|it| &it.value), has_new.then_some(&event.value))
+}
+
+fn differences(change: &PastChange, form: Form) -> Vec<diff::Line> {
+    let lacking = match (change.lacks_previous, change.lacks_value) {
+        _ if change.event.kind == EventKind::Change => {
+            return vec![note("The contents of a sketch are not kept.")];
+        }
+        (true, true) => Some("Neither value is kept: they were purged, or belong to a sketch."),
+        (true, false) => Some("The previous value is not kept: it was purged, or is a sketch."),
+        (false, true) => Some("The new value is not kept: it was purged, or is a sketch."),
+        (false, false) => None,
+    };
+    let mut lines = Vec::from_iter(lacking.map(note));
+    let (old, new) = values(change);
+    let (old, new) = (old.map(|it| &it[..]), new.map(|it| &it[..]));
+    let format = |value: Option<&[u8]>| match value {
+        Some(value) => form.format(value).map(Some),
+        None => Some(None),
+    };
+    lines.extend(match format(old).zip(format(new)) {
+        _ if old.is_none() && new.is_none() => Vec::new(),
+        // Indenting must not hide a change of white space.
+        Some((old, new)) if old != new => diff::lines(old.as_deref(), new.as_deref()),
+        _ => diff::lines(old, new),
+    });
+    lines
+}
+
+/// Keeps the start of a long diff, because each frame breaks all of its lines.
+fn shorten(lines: Vec<diff::Line>) -> Vec<diff::Line> {
+    let (mut kept, mut room) = (Vec::new(), PREVIEW);
+    for mut line in lines {
+        let is_last = line.text.len() > room || kept.len() == MAX_LINES;
+        let fits = (0..=room.min(line.text.len())).rfind(|at| line.text.is_char_boundary(*at));
+        line.text.truncate(fits.unwrap_or(0));
+        room -= line.text.len();
+        line.text = expand_tabs(&line.text);
+        kept.push(line);
+        if is_last {
+            kept.push(note("`raftctl history --diff` shows the rest."));
+            break;
+        }
+    }
+    kept
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tui::tests::history::{change, with_values};
+
+    fn diff(change: PastChange, form: Form) -> Diff {
+        Diff::new(change.clone(), Ok(Some(change)), form, Instant::now())
+    }
+
+    fn shown(diff: &Diff) -> String {
+        let rows: Vec<String> = diff.rows(80).iter().map(Line::to_string).collect();
+        rows.join("|")
+    }
+
+    #[test]
+    fn values_are_compared_in_their_form() {
+        for (form, old, new, expected) in [
+            (Form::Text, "[1]", "[2]", "- [1]|+ [2]"),
+            (Form::Json, "[1]", "[2]", "  [|-   1|+   2|  ]"),
+            (Form::Json, "[1]", "[ 1]", "- [1]|+ [ 1]"),
+            (Form::Json, "[1]", "[1", "- [1]|+ [1"),
+            (Form::Text, "a\tb", "\x1b", r"- a   b|+ \x1b"),
+        ] {
+            let change = with_values(change(9), old, new);
+            assert_eq!(shown(&diff(change, form)), expected);
+        }
+        let binary = diff(with_values(change(9), "\0", "\x01"), Form::Hex);
+        assert!(shown(&binary).contains("|+ 00000000  01"));
+    }
+
+    #[test]
+    fn a_value_that_is_not_kept_does_not_look_empty() {
+        let mut purged = with_values(change(9), "", "new");
+        purged.lacks_previous = true;
+        let expected = "The previous value is not kept: it was purged, or is a sketch.";
+        let put = diff(purged.clone(), Form::Json);
+        assert_eq!(shown(&put), format!("{expected}|+ new"));
+        assert_eq!(put.value(), Ok("new".into()));
+        purged.event.kind = EventKind::Delete;
+        let delete = diff(purged, Form::Json);
+        assert_eq!(shown(&delete), expected);
+        assert_eq!(delete.value(), Err("the value is not kept"));
+    }
+
+    #[test]
+    fn a_long_diff_is_cut() {
+        for new in ["日".repeat(PREVIEW), "\n".repeat(PREVIEW)] {
+            let long = diff(with_values(change(9), "", &new), Form::Text);
+            assert!(long.rows(80).len() <= MAX_LINES + 2);
+            assert!(shown(&long).ends_with("shows the rest."));
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Draws the list of changes and the diff.
+
+use std::time::Duration;
+
+use common::{
+    Error,
+    json::time::date_in_seconds,
+    types::{EventKind, PastChange},
+};
+use ratatui::{buffer::Buffer, layout::Rect, text::Line};
+
+use super::{History, Scope};
+use crate::tui::{
+    Shared,
+    requests::reason,
+    screens::watch,
+    text::{self, escape, grouped, rounded, size},
+    theme,
+    widgets::{
+        Panel, message,
+        table::{Cell, Column, Row},
+    },
+};
+
+/// The columns of one key.
+const OF_KEY: &[Column] = &[
+    Column::number("size", 8).spare(2),
+    Column::text("change", 8),
+    Column::number("age", 7),
+    Column::number("revision", 11),
+    Column::text("user", 10).spare(1).grows(),
+];
+
+/// The columns of several keys.
+const OF_PREFIX: &[Column] = &[
+    Column::text("key", 16).grows(),
+    Column::text("change", 8),
+    Column::number("age", 7),
+    Column::number("revision", 11).spare(1),
+    Column::text("user", 10).spare(2),
+];
+
+impl History {
+    pub(super) fn draw_list(&mut self, buffer: &mut Buffer, area: Rect, shared: &Shared) {
+        let rows = self.list();
+        let now = shared.shown().clock();
+        let title = match &self.scope {
+            Scope::Key(key) => format!("History of {}", text::key(key, 40)),
+            Scope::Changes => "Changes".to_owned(),
+            Scope::Deleted => "Deleted keys".to_owned(),
+        };
+        let is_key = matches!(self.scope, Scope::Key(_));
+        let mut panel = Panel::new(title).about(&*self.namespace);
+        if !is_key && !self.prefix().is_empty() {
+            panel = panel.about(format!("prefix \"{}\"", self.prefix()));
+        }
+        let follows = self.follows();
+        let (state, style) = match &self.error {
+            _ if shared.frozen.is_some() => ("frozen".to_owned(), theme::WARNING),
+            _ if rows.is_empty() => (String::new(), theme::PLAIN),
+            Some(error) => (reason(error), theme::WARNING),
+            None if follows => ("following".to_owned(), theme::GOOD),
+            None => ("paused".to_owned(), theme::DIM),
+        };
+        panel = panel.right(text::cut(&state, usize::from(area.width / 2)), style);
+        if rows.is_empty() {
+            let (text, details) = self.explain(now);
+            let inner = panel.bottom("Esc back", "").draw(buffer, area);
+            return message(buffer, inner, text, &details);
+        }
+        let place = grouped(self.table.position(&rows) as u64 + 1);
+        let place = format!("{place} of {}", grouped(rows.len() as u64));
+        let Some(listed) = &self.listed else {
+            return;
+        };
+        panel = match listed.next {
+            Some(_) => panel.bottom(place + "+", "↓ more"),
+            None => panel.bottom(place, since(listed.since_ms, now)),
+        };
+        let inner = panel.draw(buffer, area);
+        let width = usize::from(inner.width);
+        let cells = |row: &Row| -> Vec<Cell> {
+            let PastChange { event, user, .. } = &listed.changes[row.item];
+            let none = || ("-".to_owned(), theme::DIM);
+            let age = Duration::from_secs(now.saturating_sub(event.at_ms) / 1000);
+            vec![
+                match event.kind {
+                    _ if !is_key => (text::key(&event.key, width), theme::PLAIN),
+                    EventKind::Put | EventKind::Change => (size(event.size), theme::PLAIN),
+                    _ => none(),
+                },
+                watch::kind(event),
+                (rounded(age), theme::PLAIN),
+                (event.revision.to_string(), theme::PLAIN),
+                user.as_ref()
+                    .map_or_else(none, |user| (escape(user), theme::PLAIN)),
+            ]
+        };
+        let columns = if is_key { OF_KEY } else { OF_PREFIX };
+        self.table
+            .draw(buffer, inner, columns, &rows, !self.pane.focused, cells);
+    }
+
+    /// Returns why the list is empty, and what to do next.
+    fn explain(&self, now: u64) -> (&'static str, String) {
+        match (&self.error, &self.listed) {
+            (Some(Error::NoHistory { .. }), _) => (
+                "The namespace keeps no history.",
+                "`raftctl ns set NAME --history 24h` turns it on.".to_owned(),
+            ),
+            (Some(error @ Error::UpgradeRequired { .. }), _) => {
+                ("The cluster has no histories yet.", reason(error))
+            }
+            (Some(error @ Error::Forbidden { .. }), _) => (
+                "You may not read this history.",
+                format!("{error}. Press / to type a prefix that you may read."),
+            ),
+            (Some(error), _) => ("The history could not be read.", reason(error)),
+            (None, Some(listed)) if listed.next.is_none() => {
+                let text = match self.scope {
+                    Scope::Key(_) => "The history has no change of this key.",
+                    Scope::Changes => "The history has no changes.",
+                    Scope::Deleted => "The history has no deleted keys.",
+                };
+                let since = since(listed.since_ms, now);
+                (text, format!("It has everything {since}."))
+            }
+            (None, _) => ("Reading the history…", String::new()),
+        }
+    }
+
+    pub(super) fn draw_diff(&mut self, buffer: &mut Buffer, area: Rect) {
+        let Some(change) = self.change().cloned() else {
+            return;
+        };
+        let (event, width) = (&change.event, usize::from(area.width.saturating_sub(4)));
+        let before = match &event.previous {
+            Some(previous) => format!("   after {}", previous.revision),
+            None => String::new(),
+        };
+        let user = change.user.as_ref();
+        let user = user.map_or_else(String::new, |user| format!("   by {}", escape(user)));
+        let mut lines = vec![
+            Line::raw(format!("revision {}{before}", event.revision)),
+            Line::raw(date_in_seconds(event.at_ms) + &user),
+            Line::from(self.form.tabs()),
+            Line::default(),
+        ];
+        match self.diff.as_ref().filter(|diff| diff.change == change) {
+            Some(diff) => lines.extend(diff.rows(width)),
+            None => lines.push(Line::styled("…", theme::DIM)),
+        }
+        let panel = Panel::new(text::key(&event.key, width));
+        self.pane.draw(buffer, area, panel, &lines);
+    }
+}
+
+/// Returns how far back a history reaches: "since 13:43:19 UTC".
+fn since(since_ms: u64, now: u64) -> String {
+    format!("since {} UTC", text::clock(since_ms, now))
+}

@@ -1,0 +1,89 @@
+//! The backups of one schedule, newest first.
+
+use std::time::Duration;
+
+use common::{
+    Error,
+    transport::MAX_TIMEOUT,
+    types::{BackupFile, Grant, VerifyBackupRequest},
+};
+
+use super::{Field, Item, Kind, Listing, Need, Source};
+use crate::{
+    cluster::schedule::STORAGE_TIMEOUT,
+    output::Failure,
+    tui::{
+        Dashboard,
+        bindings::{Run, keys},
+        dialogs::row::{Confirmation, confirm, details},
+        text::{counted, escape, size},
+        widgets::table::Column,
+    },
+};
+
+pub(crate) static VIEW: Kind = Kind {
+    title: "Backups of",
+    need: Need::Grant(Grant::Backup),
+    columns: &[
+        Column::text("file", 20).grows(),
+        Column::number("date", 14).sorts(),
+        Column::number("revision", 12).spare(2).sorts(),
+        Column::number("size", 9).spare(1).sorts(),
+        Column::text("member", 12).spare(3).sorts(),
+    ],
+    keys: keys! {
+        "Enter" "details" ""              "show the whole row"           Run::View(details);
+        "v"     "verify"  "verify backup" "read the backup and check it" Run::View(verify);
+    },
+    empty: ("The schedule has no backups.", ""),
+    // Cloud storage charges for each listing.
+    interval: Duration::from_secs(30),
+    load: |source| Box::pin(load(source)),
+};
+
+async fn load(source: Source) -> Result<Listing, Failure> {
+    let name = &source.argument;
+    let files = source.ask_any(|client, route| async move {
+        client.list_backups_from(route, name, STORAGE_TIMEOUT).await
+    });
+    let files = files.await?;
+    Ok(files.iter().map(|file| item(file, source.now)).collect())
+}
+
+pub(crate) fn item(file: &BackupFile, now: u64) -> Item {
+    let fields = vec![
+        Field::text(&file.name),
+        Field::time(file.date, now),
+        Field::id(file.revision),
+        Field::size(file.bytes),
+        Field::text(&file.member),
+    ];
+    Item::new(&file.name, file.clone(), fields)
+}
+
+fn verify(it: &mut Dashboard) {
+    let Some(file) = it.subject::<BackupFile>() else {
+        return;
+    };
+    let (name, bytes) = (escape(&file.name), size(file.bytes));
+    let texts = Confirmation {
+        title: "Verify a backup".to_owned(),
+        button: "Verify",
+        effect: format!("{name}\nA member reads {bytes} from the storage and checks them."),
+        ..Confirmation::default()
+    };
+    let source = Source::new(&it.shared, it.tables.argument.clone());
+    confirm(it, texts, move |_| check(source.clone(), file.name.clone()));
+}
+
+async fn check(source: Source, file: String) -> Result<String, Error> {
+    let verified = source.ask_any(|client, route| {
+        let request = VerifyBackupRequest {
+            schedule: source.argument.clone(),
+            file: Some(file.clone()),
+        };
+        async move { client.verify_backup_from(route, request, MAX_TIMEOUT).await }
+    });
+    let records = counted(verified.await?.records, "record");
+    Ok(format!("the backup is valid: {records}"))
+}

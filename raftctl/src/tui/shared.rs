@@ -1,0 +1,54 @@
+//! The state that all screens share.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use ratatui::style::Style;
+
+use super::{
+    Settings,
+    monitor::Monitor,
+    requests::{Edit, Requests},
+    rights::Rights,
+    theme,
+};
+
+/// An operation on the terminal. Only the event loop can perform it.
+pub(crate) enum TerminalAction {
+    Copy(Bytes),
+    SetMouse(bool),
+    Redraw,
+    Suspend,
+    Edit(Edit),
+}
+
+/// The state that all screens share.
+pub(crate) struct Shared {
+    pub(crate) settings: Settings,
+    pub(crate) monitor: Monitor,
+    /// The cluster when the screen was frozen.
+    pub(crate) frozen: Option<Monitor>,
+    pub(crate) requests: Requests,
+    pub(crate) rights: Rights,
+    pub(crate) actions: Vec<TerminalAction>,
+    /// The last result or error, and when it was shown.
+    pub(crate) notice: Option<(String, Style, Instant)>,
+}
+
+impl Shared {
+    /// Returns the cluster as the screens show it.
+    pub(crate) fn shown(&self) -> &Monitor {
+        self.frozen.as_ref().unwrap_or(&self.monitor)
+    }
+
+    /// Shows a result in the footer.
+    pub(crate) fn show_message(&mut self, text: impl Into<String>) {
+        self.notice = Some((text.into(), theme::BOLD, self.monitor.now));
+    }
+
+    /// Shows an error in the footer.
+    pub(crate) fn show_error(&mut self, text: impl Into<String>) {
+        let text = format!("! {}", text.into());
+        self.notice = Some((text, theme::BAD, self.monitor.now));
+    }
+}

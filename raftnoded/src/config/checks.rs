@@ -1,0 +1,110 @@
+//! Rejects settings that are out of range or in conflict.
+
+use std::time::Duration;
+
+use super::{Config, Settings, Span, invalid};
+use crate::process::{failure::Failure, memory};
+
+const MAX_ELECTION_TIMEOUT: Duration = Duration::from_secs(3600);
+
+impl Config {
+    pub(super) fn check_certificate(&self) -> Result<(), Failure> {
+        let is_name = |name: &&String| {
+            let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:*".contains(&byte);
+            !name.is_empty() && name.bytes().all(is_allowed)
+        };
+        let names = self.tls_name.iter().flat_map(|names| &names.0);
+        if let Some(wrong) = names.into_iter().find(|name| !is_name(name)) {
+            let reason = format!("{wrong:?} is not a host name or an IP address");
+            return Err(invalid("tls-name", reason));
+        }
+        match (&self.tls_cert, &self.tls_key) {
+            (None, None) => Ok(()),
+            (Some(_), None) => Err(invalid(
+                "tls-cert",
+                "it requires the private key: add --tls-key",
+            )),
+            (None, Some(_)) => Err(invalid(
+                "tls-key",
+                "it requires the certificate: add --tls-cert",
+            )),
+            (Some(_), Some(_)) => Ok(()),
+        }
+    }
+
+    pub(super) fn check_numbers(&self) -> Result<(), Failure> {
+        let (heartbeat, election_timeout) = (self.heartbeat, self.election_timeout);
+        if heartbeat.0 < Duration::from_millis(5) {
+            return Err(invalid("heartbeat", "must be at least 5ms"));
+        }
+        if election_timeout.0 > MAX_ELECTION_TIMEOUT {
+            let reason = format!("must be at most {}", Span(MAX_ELECTION_TIMEOUT));
+            return Err(invalid("election-timeout", reason));
+        }
+        // Twice the heartbeat may overflow.
+        if election_timeout.0 / 2 < heartbeat.0 {
+            let reason =
+                format!("{election_timeout} is not at least twice the heartbeat of {heartbeat}");
+            return Err(invalid("election-timeout", reason));
+        }
+        for (setting, number) in [
+            ("append-in-flight", self.append_in_flight),
+            ("threads", self.threads),
+            ("max-connections", self.max_connections),
+            ("max-in-flight", self.max_in_flight),
+        ] {
+            if number == 0 {
+                return Err(invalid(setting, "must be at least 1"));
+            }
+        }
+        for (setting, size, range) in [
+            ("max-value-bytes", self.max_value_bytes, 1..=32 << 20),
+            ("max-memory", self.max_memory, memory::MIN_LIMIT..=1 << 50),
+            ("watch-history", self.watch_history, 0..=1 << 40),
+            ("snapshot-every", self.snapshot_every, 1 << 20..=1 << 40),
+            ("log-retain", self.log_retain, 0..=1 << 40),
+            ("log-segment", self.log_segment, 1 << 20..=1 << 30),
+        ] {
+            if !range.contains(&size.0) {
+                let (min, max) = (range.start(), range.end());
+                let reason = format!("{} bytes is not between {min} and {max} bytes", size.0);
+                return Err(invalid(setting, reason));
+            }
+        }
+        let max_value = self.max_value_bytes.0;
+        if max_value > self.log_segment.0 / 2 {
+            let reason =
+                format!("half of it must hold a value of --max-value-bytes, {max_value} bytes");
+            return Err(invalid("log-segment", reason));
+        }
+        Ok(())
+    }
+}
+
+/// Checks the settings that name a cluster.
+pub(super) fn check_cluster(given: &Settings) -> Result<(), Failure> {
+    let (peers, join) = (given.peers.is_some(), given.join.is_some());
+    for (setting, other, both) in [
+        ("join", "peers", join && peers),
+        ("wait", "peers", given.wait && peers),
+        ("wait", "join", given.wait && join),
+    ] {
+        if both {
+            let reason = format!("it conflicts with --{other}; use only one of them");
+            return Err(invalid(setting, reason));
+        }
+    }
+    if given.learner && !given.wait && !join {
+        return Err(invalid(
+            "learner",
+            "only a node that joins a cluster can be a learner; add --join or --wait",
+        ));
+    }
+    if given.rejoin && !peers && !join {
+        return Err(invalid(
+            "rejoin",
+            "it needs the address of a member; add --peers or --join",
+        ));
+    }
+    Ok(())
+}

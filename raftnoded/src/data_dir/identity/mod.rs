@@ -1,0 +1,496 @@
+//! The data directory, and the identity of the member that it belongs to.
+//!
+//! ```text
+//! LOCK            locked (flock) by the process that uses the directory
+//! identity.toml   name, store, cluster and ids, with a checksum
+//! settings.toml   the settings of the last start
+//! tls/            the keys of a member of a closed cluster, see [`keys`](crate::tls)
+//! wal/            the Raft log
+//! snapshot/       the state of the memory store, and snapshots being received
+//! db/             the RocksDB store
+//! recovery/       the files that `raftnoded recover` is exchanging
+//! ```
+//!
+//! `identity.toml` is replaced atomically. Its format names the feature level that a program needs to open
+//! the directory; see [`RequiredLevel`].
+
+use std::{
+    ffi::OsStr,
+    fs::{self, DirBuilder, File, OpenOptions},
+    io,
+    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    path::{Path, PathBuf},
+    sync::atomic::{AtomicU8, Ordering},
+    thread,
+    time::{Duration, Instant},
+};
+
+use clap::ValueEnum;
+use common::{token::KeyHash, types::FeatureLevel};
+use parking_lot::Mutex;
+use rustix::fs::{FlockOperation, flock};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    process::failure::{DATA, Failure},
+    raft::{
+        RequiredLevel,
+        types::{MemberId, MemberInfo},
+    },
+    state_machine::{Position, SUPPORTED_LEVEL},
+    tls,
+    wal::REPLACE,
+};
+
+/// The highest version of a directory. It is checked before anything else is opened.
+pub(crate) const FORMAT: u32 = format_of(SUPPORTED_LEVEL);
+
+/// Returns the version of a directory that requires a feature level.
+const fn format_of(level: FeatureLevel) -> u32 {
+    level as u32 + 1
+}
+
+/// How long a process that was killed may take to release its data directory and its ports.
+pub(crate) const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The pause between two attempts to get them.
+pub(crate) const RETRY_EVERY: Duration = Duration::from_millis(50);
+
+/// A directory of root that each ext4 file system has.
+pub(crate) const LOST_AND_FOUND: &str = "lost+found";
+
+/// While this directory exists, a data directory has files of two clusters.
+pub(crate) const RECOVERY_MARK: &str = "recovery/old";
+
+/// The kind of store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Store {
+    /// State in RAM; log and snapshot file on disk.
+    #[default]
+    Memory,
+    /// State in RocksDB.
+    #[value(alias = "database")]
+    #[serde(alias = "database")]
+    Rocksdb,
+}
+
+impl std::fmt::Display for Store {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Memory => "memory",
+            Self::Rocksdb => "rocksdb",
+        })
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Identity {
+    format: u32,
+    pub(crate) name: String,
+    pub(crate) store: Store,
+    /// See [`MemberId::incarnation`]. It has 63 bits, because TOML's integers are signed.
+    pub(crate) incarnation: u64,
+    /// `None` until the first start.
+    pub(crate) addresses: Option<OwnAddresses>,
+    /// `None` until the node belongs to a cluster.
+    pub(crate) membership: Option<Membership>,
+}
+
+/// The addresses of the last start. A member keeps them if it gets no other ones.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct OwnAddresses {
+    pub(crate) listen: String,
+    pub(crate) advertise: Option<String>,
+    pub(crate) peer_listen: String,
+    pub(crate) peer_advertise: Option<String>,
+}
+
+/// The cluster that a member belongs to.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct Membership {
+    #[serde(with = "hex")]
+    pub(crate) cluster_id: u128,
+    pub(crate) node_id: u64,
+    /// Whether the log was created. After that, an empty log is a lost one.
+    pub(crate) log_begun: bool,
+    /// Whether this member created the cluster alone. Its first start writes the first log entry.
+    pub(crate) alone: bool,
+    /// The cluster that `raftnoded recover` replaced by this one; 0 if none.
+    #[serde(with = "hex")]
+    pub(crate) replaces: u128,
+    /// Whether the member was removed from the cluster, and must not start.
+    pub(crate) removed: bool,
+    /// Whether the cluster is closed: it uses TLS and requires tokens.
+    pub(crate) closed: bool,
+    /// The peer addresses of all members, as last known.
+    pub(crate) peers: Vec<String>,
+    /// The keys of all members of a closed cluster, as last known.
+    pub(crate) keys: Vec<(u64, KeyHash)>,
+    /// An entry that the log must contain: the last committed one when the member stopped, or one
+    /// that a leader missed.
+    pub(crate) must_hold: Option<Position>,
+    /// The members in the first log entry, with the ids 1, 2, ...; empty if other members wrote it.
+    pub(crate) founders: Vec<MemberInfo>,
+}
+
+impl Membership {
+    pub(crate) fn new(cluster_id: u128, node_id: u64) -> Self {
+        Self {
+            cluster_id,
+            node_id,
+            ..Self::default()
+        }
+    }
+
+    /// Creates the only member of a new cluster.
+    pub(crate) fn alone(cluster_id: u128) -> Self {
+        Self {
+            alone: true,
+            ..Self::new(cluster_id, 1)
+        }
+    }
+
+    pub(crate) fn member_id(&self, incarnation: u64) -> MemberId {
+        MemberId {
+            cluster: self.cluster_id,
+            node: self.node_id,
+            incarnation,
+        }
+    }
+}
+
+mod hex {
+    use serde::{Deserialize, Deserializer, Serializer, de::Error};
+
+    pub(super) fn serialize<S: Serializer>(number: &u128, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(&format_args!("{number:032x}"))
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<u128, D::Error> {
+        let digits = String::deserialize(from)?;
+        u128::from_str_radix(&digits, 16).map_err(D::Error::custom)
+    }
+}
+
+impl Identity {
+    fn level(&self) -> FeatureLevel {
+        let level = self.format.saturating_sub(format_of(0));
+        level.try_into().unwrap_or(FeatureLevel::MAX)
+    }
+
+    /// Reads the identity in a data directory, which need not be locked. Returns `None` if it has
+    /// none.
+    pub(crate) fn read(directory: &Path) -> Result<Option<Self>, Failure> {
+        let path = directory.join("identity.toml");
+        let text = match fs::read_to_string(&path) {
+            // The log is created after the identity.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                if !directory.join("wal").exists() {
+                    return Ok(None);
+                }
+                let message = format!(
+                    "{} is missing, although the directory contains a log: put it back, or {REPLACE}",
+                    path.display()
+                );
+                return Err(Failure::new(DATA, message));
+            }
+            text => text.map_err(Failure::io("read", &path))?,
+        };
+        let damaged = |reason: &dyn std::fmt::Display| {
+            let path = path.display();
+            let message =
+                format!("{path} is damaged: {reason}. Put a copy of it back, or {REPLACE}");
+            Failure::new(DATA, message)
+        };
+        #[derive(Deserialize)]
+        struct Format {
+            format: u32,
+        }
+        let Format { format } = toml::from_str(&text).map_err(|error| damaged(&error))?;
+        if !(format_of(0)..=FORMAT).contains(&format) {
+            let message = format!(
+                "the data directory {} has format {format}, this program (raftnode {}) reads up to \
+                 {FORMAT}; run the newer program that wrote it",
+                directory.display(),
+                env!("CARGO_PKG_VERSION")
+            );
+            return Err(Failure::new(DATA, message));
+        }
+        let (first, body) = text.split_once('\n').unwrap_or_default();
+        if first != checksum(body) {
+            return Err(damaged(&"its checksum does not match"));
+        }
+        toml::from_str(body).map_err(|error| damaged(&error))
+    }
+}
+
+/// Returns the first line of an identity file.
+pub(crate) fn checksum(body: &str) -> String {
+    format!("# checksum {:08x}", crc32c::crc32c(body.as_bytes()))
+}
+
+/// A data directory. It is locked until this is dropped.
+#[derive(Debug)]
+pub(crate) struct DataDirectory {
+    path: PathBuf,
+    required: AtomicU8,
+    /// Held while the identity file is replaced.
+    writing: Mutex<()>,
+    _lock: File,
+}
+
+impl DataDirectory {
+    /// Creates the directory if it is missing, and locks it. Waits some seconds for another process
+    /// to release it. Blocks.
+    pub(crate) fn open(path: &Path) -> Result<Self, Failure> {
+        let deadline = Instant::now() + RELEASE_TIMEOUT;
+        let mut logged = false;
+        loop {
+            if let Some(opened) = Self::try_open(path)? {
+                return Ok(opened);
+            }
+            if Instant::now() >= deadline {
+                let message = format!(
+                    "the data directory {} is in use by another process; stop that one, or give this \
+                     one a separate --data-dir",
+                    path.display()
+                );
+                return Err(Failure::new(DATA, message));
+            }
+            if !logged {
+                tracing::info!(
+                    data_dir = %path.display(),
+                    "waiting for another process to release the data directory"
+                );
+                logged = true;
+            }
+            thread::sleep(RETRY_EVERY);
+        }
+    }
+
+    /// Returns `None` if another process uses the directory.
+    pub(crate) fn try_open(path: &Path) -> Result<Option<Self>, Failure> {
+        let create = DirBuilder::new().recursive(true).mode(0o700).create(path);
+        create.map_err(Failure::io("create", path))?;
+        let lock_path = path.join("LOCK");
+        let is_known = lock_path.exists() || path.join("identity.toml").exists();
+        if !is_known && !is_vacant(path, |_| false).map_err(Failure::io("read", path))? {
+            let message = format!(
+                "{} is not empty and holds no identity.toml, so it is not a data directory of \
+                 raftnode; give an empty or missing directory",
+                path.display()
+            );
+            return Err(Failure::new(DATA, message));
+        }
+        let lock = OpenOptions::new()
+            .create(true)
+            .truncate(false)
+            .write(true)
+            .mode(0o600)
+            .open(&lock_path)
+            .map_err(Failure::io("open", &lock_path))?;
+        match flock(&lock, FlockOperation::NonBlockingLockExclusive) {
+            Ok(()) => Ok(Some(Self {
+                path: path.to_owned(),
+                required: AtomicU8::new(0),
+                writing: Mutex::new(()),
+                _lock: lock,
+            })),
+            Err(rustix::io::Errno::WOULDBLOCK) => Ok(None),
+            Err(error) => Err(Failure::io("lock", &lock_path)(error.into())),
+        }
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Returns the identity, which must agree with the given name and store. A new directory gets a
+    /// new one. Name and store may change until the node belongs to a cluster.
+    pub(crate) fn identity(
+        &self,
+        given_name: Option<&str>,
+        default_name: &str,
+        given_store: Option<Store>,
+    ) -> Result<Identity, Failure> {
+        let found = self.existing()?.unwrap_or_else(|| Identity {
+            format: format_of(0),
+            name: default_name.to_owned(),
+            store: Store::default(),
+            incarnation: rand::random::<u64>() >> 1,
+            addresses: None,
+            membership: None,
+        });
+        let (name, store) = (
+            given_name.unwrap_or(&found.name).to_owned(),
+            given_store.unwrap_or(found.store),
+        );
+        let path = self.path.display();
+        if found.membership.is_none() {
+            let identity = Identity {
+                // The level depends on the cluster that the node will find.
+                format: format_of(0),
+                name,
+                store,
+                ..found
+            };
+            self.write(&identity)?;
+            return Ok(identity);
+        }
+        if name != found.name {
+            let known = &found.name;
+            let message = format!(
+                "the data directory {path} belongs to {known}, not to {name}; give {known}'s name, or \
+                 another --data-dir"
+            );
+            return Err(Failure::new(DATA, message));
+        }
+        if store != found.store {
+            let message = format!(
+                "the data directory {path} was created with --store {}; start with that. To use {store}, \
+                 {REPLACE}",
+                found.store
+            );
+            return Err(Failure::new(DATA, message));
+        }
+        self.required.fetch_max(found.level(), Ordering::AcqRel);
+        Ok(found)
+    }
+
+    pub(crate) fn existing(&self) -> Result<Option<Identity>, Failure> {
+        Identity::read(&self.path)
+    }
+
+    /// Replaces the identity file. After an error, the old one is unchanged.
+    pub(crate) fn write(&self, identity: &Identity) -> Result<(), Failure> {
+        let _writing = self.writing.lock();
+        self.replace(identity.clone(), self.get())
+    }
+
+    /// Writes an identity that requires at least `level`.
+    fn replace(&self, mut identity: Identity, level: FeatureLevel) -> Result<(), Failure> {
+        identity.format = identity.format.max(format_of(level));
+        let path = self.path.join("identity.toml");
+        let body = toml::to_string(&identity).map_err(|error| Failure::new(1, error))?;
+        tls::write(&path, &format!("{}\n{body}", checksum(&body)))
+    }
+}
+
+impl RequiredLevel for DataDirectory {
+    fn get(&self) -> FeatureLevel {
+        self.required.load(Ordering::Acquire)
+    }
+
+    fn raise(&self, level: FeatureLevel) -> Result<(), Failure> {
+        let _writing = self.writing.lock();
+        if level > self.get() {
+            if let Some(identity) = self.existing()? {
+                self.replace(identity, level)?;
+            }
+            self.required.store(level, Ordering::Release);
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether a directory has no files of value.
+pub(crate) fn is_vacant(directory: &Path, ignore: impl Fn(&OsStr) -> bool) -> io::Result<bool> {
+    for entry in fs::read_dir(directory)? {
+        let name = entry?.file_name();
+        if name != LOST_AND_FOUND && name != "LOCK" && !ignore(&name) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+#[cfg(test)]
+mod fuzz;
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn opened(path: &Path) -> DataDirectory {
+        DataDirectory::try_open(path).unwrap().expect("it is free")
+    }
+
+    #[test]
+    fn an_identity_is_read_back_and_a_flipped_byte_is_noticed() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("n1");
+        let data = opened(&path);
+        let mut identity = data.identity(Some("n1"), "host", None).unwrap();
+        identity.membership = Some(Membership {
+            replaces: 7,
+            founders: vec![MemberInfo::default()],
+            peers: vec!["h:1".to_owned()],
+            removed: true,
+            must_hold: Some(Position { term: 2, index: 9 }),
+            ..Membership::new(u128::MAX, 3)
+        });
+        data.write(&identity).unwrap();
+        assert_eq!(data.identity(None, "other", None).unwrap(), identity);
+
+        let file = path.join("identity.toml");
+        let good = fs::read(&file).unwrap();
+        for i in 0..good.len() {
+            let mut bad = good.clone();
+            bad[i] ^= 1;
+            fs::write(&file, bad).unwrap();
+            assert!(data.identity(None, "other", None).is_err(), "byte {i}");
+        }
+    }
+
+    #[test]
+    fn a_directory_is_used_by_one_process_and_under_one_name() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("n1");
+        let data = opened(&path);
+        assert!(DataDirectory::try_open(&path).unwrap().is_none());
+        // Nothing depends on name and store before there is a cluster.
+        data.identity(Some("typo"), "host", Some(Store::Rocksdb))
+            .unwrap();
+        let mut identity = data
+            .identity(Some("n1"), "host", Some(Store::Memory))
+            .unwrap();
+        identity.membership = Some(Membership::alone(1));
+        data.write(&identity).unwrap();
+        let error = |name, store| data.identity(name, "host", store).unwrap_err().to_string();
+        assert!(error(Some("n2"), None).contains("belongs to n1, not to n2"));
+        assert!(error(None, Some(Store::Rocksdb)).contains("created with --store memory"));
+        drop(data);
+        opened(&path);
+    }
+
+    #[test]
+    fn a_directory_with_other_files_is_left_alone() {
+        let directory = tempfile::tempdir().unwrap();
+        fs::write(directory.path().join("precious"), "data").unwrap();
+        assert!(DataDirectory::open(directory.path()).is_err());
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn a_new_volume_is_empty() {
+        let directory = tempfile::tempdir().unwrap();
+        fs::create_dir(directory.path().join("lost+found")).unwrap();
+        opened(directory.path());
+    }
+
+    #[test]
+    fn open_waits_for_another_process() {
+        let directory = tempfile::tempdir().unwrap();
+        let held = opened(directory.path());
+        thread::scope(|scope| {
+            let waiting = scope.spawn(|| DataDirectory::open(directory.path()));
+            thread::sleep(RETRY_EVERY);
+            assert!(!waiting.is_finished());
+            drop(held);
+            waiting.join().unwrap().unwrap();
+        });
+    }
+}

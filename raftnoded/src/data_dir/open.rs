@@ -1,0 +1,111 @@
+//! Opens the log and the state of a data directory.
+
+use std::{path::Path, sync::Arc};
+
+use super::identity::Store;
+use crate::{
+    engine::{Batch, Engine, EngineError, Memory},
+    process::failure::{DATA, Failure, SETTINGS},
+    raft::{log::LogStore, machine::files::SnapshotFiles},
+    state_machine,
+    wal::{self, REPLACE},
+};
+
+pub(crate) struct Opened {
+    pub(crate) log: LogStore,
+    pub(crate) engine: Arc<dyn Engine>,
+    pub(crate) files: SnapshotFiles,
+}
+
+/// Opens the engine. The memory engine is empty. RocksDB fits its buffers into `memory`.
+pub(crate) fn engine(path: &Path, store: Store, memory: u64) -> Result<Arc<dyn Engine>, Failure> {
+    match store {
+        Store::Memory => Ok(Arc::new(Memory::new())),
+        #[cfg(feature = "rocksdb")]
+        Store::Rocksdb => Ok(Arc::new(crate::engine::RocksDb::open_within(
+            &path.join("db"),
+            memory,
+        )?)),
+        #[cfg(not(feature = "rocksdb"))]
+        Store::Rocksdb => {
+            let _ = (path, memory);
+            Err(no_rocksdb())
+        }
+    }
+}
+
+/// Checks that this program has a store.
+pub(crate) fn check_store(store: Store) -> Result<(), Failure> {
+    match store {
+        Store::Rocksdb if !cfg!(feature = "rocksdb") => Err(no_rocksdb()),
+        Store::Memory | Store::Rocksdb => Ok(()),
+    }
+}
+
+fn no_rocksdb() -> Failure {
+    Failure::new(
+        SETTINGS,
+        "this raftnoded was built without RocksDB; start it with --store memory, or build it with the \
+         feature \"rocksdb\"",
+    )
+}
+
+/// Opens everything. `on_failure` is called when the log can no longer be written.
+pub(crate) fn open(
+    path: &Path,
+    store: Store,
+    memory: u64,
+    cluster_id: u128,
+    options: wal::Options,
+    on_failure: impl Fn(String) + Send + Sync + 'static,
+) -> Result<Opened, Failure> {
+    let snapshot = path.join("snapshot");
+    let files = SnapshotFiles::open(snapshot.clone()).map_err(Failure::io("use", &snapshot))?;
+    let engine = engine(path, store, memory)?;
+    if store == Store::Memory {
+        files.load(&*engine, cluster_id)?;
+    }
+    let mut batch = Batch::new(&*engine);
+    state_machine::initialize(&mut batch)?;
+    let writes = batch.into_writes();
+    if !writes.is_empty() {
+        engine.write(writes)?;
+    }
+    let log = LogStore::open(
+        path.join("wal"),
+        options,
+        Box::new(move |error| on_failure(error.to_string())),
+    )?;
+    let applied = state_machine::applied(&*engine)?.map(|entry| entry.index);
+    let purged = log.purged().map(|entry| entry.index);
+    if applied >= purged {
+        return Ok(Opened { log, engine, files });
+    }
+    let path = match store {
+        Store::Memory => files.path(),
+        Store::Rocksdb => path.join("db"),
+    };
+    let path = path.display();
+    let found = applied.map_or_else(
+        || "is missing or empty".to_owned(),
+        |index| format!("shows the state of entry {index}"),
+    );
+    let message = format!(
+        "{path} {found}, and the log begins after entry {}: the entries between them are lost. Put \
+         {path} back as it was, or {REPLACE}",
+        purged.unwrap_or(0)
+    );
+    Err(Failure::new(DATA, message))
+}
+
+impl From<EngineError> for Failure {
+    fn from(error: EngineError) -> Self {
+        Self::new(DATA, error)
+    }
+}
+
+impl From<state_machine::OpenError> for Failure {
+    fn from(error: state_machine::OpenError) -> Self {
+        Self::new(DATA, error)
+    }
+}

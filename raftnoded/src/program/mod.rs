@@ -1,0 +1,346 @@
+//! The command line: flags, logging, signals and exit codes.
+//!
+//! It is in the library because two programs use it: `raftnoded`, and `raftnoded-faulty` for tests
+//! with failpoints.
+
+mod environment;
+mod maintenance;
+pub(crate) mod offline;
+mod output;
+
+use std::{
+    backtrace::{Backtrace, BacktraceStatus},
+    io::Write,
+    panic,
+    path::PathBuf,
+    process::ExitCode,
+    time::Duration,
+};
+
+use clap::{CommandFactory, Parser, Subcommand};
+use rustix::{fs::Mode, process::Signal};
+use tokio::{
+    runtime::Builder,
+    signal::unix::{SignalKind, signal},
+    sync::watch,
+};
+use tracing_appender::non_blocking::NonBlocking;
+
+use crate::{
+    config::{Config, LogFormat, Options, expand_home},
+    node::Node,
+    process::{
+        failure::{Failure, SETTINGS},
+        logging, memory, shell, tasks,
+    },
+};
+use output::Output;
+
+/// How long blocking work may take after the member has stopped. A file operation may hang on a
+/// broken disk.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// One member of a raftnode cluster: a replicated, namespaced key-value store.
+///
+/// Without arguments, it runs a cluster of one on this machine. For three machines, run `raftnoded
+/// init` and `raftnoded --listen HOST:PORT` on the first one, then `raftctl members invite`, which
+/// prints the command for the others.
+#[derive(Parser)]
+#[command(version, max_term_width = 100)]
+struct Arguments {
+    #[command(flatten)]
+    options: Options,
+
+    /// TOML file with settings: the flags without their dashes. Flags and RAFTNODED_* take
+    /// precedence
+    #[arg(long, global = true, value_name = "FILE", env = "RAFTNODED_CONFIG")]
+    config: Option<PathBuf>,
+
+    #[command(subcommand)]
+    command: Option<Command>,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Check or print the settings without starting
+    #[command(subcommand)]
+    Config(ConfigCommand),
+    /// Create a new cluster of one in a new data directory
+    #[command(after_help = maintenance::INIT_DETAILS)]
+    Init,
+    /// Create a certificate authority, for closed clusters with --peers
+    #[command(subcommand)]
+    Ca(CaCommand),
+    /// Create a new cluster of one from a backup, in a new data directory
+    Restore(maintenance::RestoreArguments),
+    /// Print a namespace of a backup, for `raftctl import`
+    Extract(maintenance::ExtractArguments),
+    /// Create a new cluster of one from the survivor of a cluster that lost its quorum for good
+    Recover(maintenance::RecoverArguments),
+    /// Write the manual pages, for packages
+    #[command(hide = true)]
+    Man {
+        /// The directory, which must exist
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+    },
+}
+
+#[derive(Subcommand)]
+enum ConfigCommand {
+    /// Check the settings
+    Check,
+    /// Print all settings with their current values, as TOML
+    Show,
+}
+
+#[derive(Subcommand)]
+enum CaCommand {
+    /// Write a new certificate authority to a file
+    ///
+    /// Copy the file to each member of --peers and start it with --ca FILE. Keep the file secret: with it,
+    /// anybody can pretend to be a member of the new cluster. Delete it when the cluster runs.
+    New {
+        /// The file, which must not exist
+        #[arg(value_name = "FILE")]
+        file: PathBuf,
+    },
+}
+
+/// Runs the program and returns its exit code: 0 after an orderly stop, else see `failure`.
+pub fn main() -> ExitCode {
+    memory::fit_allocator();
+    // Only the owner can read new files.
+    rustix::process::umask(Mode::from_raw_mode(0o077));
+    match execute(Arguments::parse()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => {
+            let _ = writeln!(std::io::stderr(), "error: {failure}");
+            ExitCode::from(failure.exit_code)
+        }
+    }
+}
+
+fn execute(arguments: Arguments) -> Result<(), Failure> {
+    #[cfg(feature = "failpoints")]
+    crate::process::failpoint::begin().map_err(|error| Failure::new(SETTINGS, error))?;
+    check_environment()?;
+    let mut given = arguments.options;
+    if let Some(path) = &arguments.config {
+        given = given.or(Options::read(&expand_home("config", path)?)?);
+    }
+    let given = given.with_home()?;
+    if let Some(Command::Ca(CaCommand::New { file })) = &arguments.command {
+        return maintenance::create_authority(file);
+    }
+    match &arguments.command {
+        Some(Command::Man { directory }) => {
+            return clap_mangen::generate_to(Arguments::command(), directory)
+                .map_err(|error| Failure::new(1, format!("{}: {error}", directory.display())));
+        }
+        Some(Command::Extract(extract)) => return maintenance::run_extract(extract),
+        Some(Command::Restore(restore)) if restore.list => return maintenance::list(restore),
+        _ => {}
+    }
+    let config = Config::new(&given).map_err(|failure| match arguments.command {
+        // Only a member is started again.
+        Some(_) => Failure::new(SETTINGS, failure),
+        None => failure,
+    })?;
+    if !matches!(arguments.command, None | Some(Command::Config(_))) {
+        maintenance::check(&config)?;
+    }
+    match arguments.command {
+        Some(Command::Config(ConfigCommand::Check)) => print("the settings can be used\n"),
+        Some(Command::Config(ConfigCommand::Show)) => {
+            print(&config.to_toml().map_err(|error| Failure::new(1, error))?);
+        }
+        Some(Command::Ca(_) | Command::Extract(_) | Command::Man { .. }) => {}
+        Some(Command::Init) => maintenance::run_init(&given, &config)?,
+        Some(Command::Restore(restore)) => maintenance::run_restore(&restore, &given, &config)?,
+        Some(Command::Recover(recover)) => maintenance::run_recover(&recover, &given, &config)?,
+        None => return run(config),
+    }
+    Ok(())
+}
+
+fn check_environment() -> Result<(), Failure> {
+    let arguments = Arguments::command();
+    let known = arguments.get_arguments().filter_map(|it| it.get_env());
+    let known: Vec<String> = known.map(|it| it.to_string_lossy().into_owned()).collect();
+    #[cfg(feature = "failpoints")]
+    let known = [known, vec![crate::process::failpoint::VARIABLE.to_owned()]].concat();
+    let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
+    let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
+    environment::check(variables, &known).map_err(|error| Failure::new(SETTINGS, error))
+}
+
+/// Prints to stdout. A closed pipe is not an error.
+fn print(text: &str) {
+    let _ = std::io::stdout().write_all(text.as_bytes());
+}
+
+fn start_log(config: &Config, stderr: NonBlocking) -> Result<LogFormat, Failure> {
+    let format = logging::start(&config.log_level, config.log_format, stderr);
+    let format = format.map_err(|error| Failure::new(SETTINGS, format!("--log-level: {error}")))?;
+    // The default hook blocks if nobody reads stderr.
+    panic::set_hook(Box::new(|panic| {
+        tasks::note_panic();
+        let backtrace = Backtrace::capture();
+        let backtrace = (backtrace.status() == BacktraceStatus::Captured).then_some(backtrace);
+        tracing::error!(
+            backtrace = backtrace.map(tracing::field::display),
+            "{panic}"
+        );
+    }));
+    Ok(format)
+}
+
+/// Runs a member. With a JSON log, the reason for a failure is in the log only.
+fn run(config: Config) -> Result<(), Failure> {
+    let mut output = Output::open();
+    let format = start_log(&config, output.stderr.clone())?;
+    raise_file_limit();
+    // A huge page stays in memory until all of it is free. With them, a member takes up to twice as
+    // much.
+    if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
+        tracing::debug!(%error, "cannot disable huge pages");
+    }
+    let mut builder = match config.threads {
+        1 => Builder::new_current_thread(),
+        _ => Builder::new_multi_thread(),
+    };
+    builder
+        .worker_threads(config.threads as usize)
+        .thread_name("raftnoded")
+        .enable_all();
+    let runtime = builder.build().map_err(|error| Failure::new(1, error))?;
+    let result = runtime.block_on(async {
+        tokio::select! {
+            biased;
+            failure = tasks::failure() => Err(failure),
+            result = serve(config, output.stdout.clone()) => result,
+        }
+    });
+    runtime.shutdown_timeout(EXIT_TIMEOUT);
+    let code = result.as_ref().err().map_or(0, |failure| failure.exit_code);
+    if let Err(failure) = result {
+        match format {
+            LogFormat::Text => {
+                print_nonblocking(&mut output.stderr, &format!("error: {failure}\n"))
+            }
+            LogFormat::Json => tracing::error!(error = %failure, "failed"),
+        }
+    }
+    output.close();
+    std::process::exit(code.into())
+}
+
+/// Prints without blocking.
+fn print_nonblocking(stream: &mut NonBlocking, text: &str) {
+    let _ = stream.write_all(text.as_bytes());
+}
+
+async fn serve(config: Config, mut stdout: NonBlocking) -> Result<(), Failure> {
+    let (stop, mut shutdown) = watch::channel(false);
+    handle_signals(stop);
+    let (data_dir, closed) = (config.data_dir.clone(), config.closed);
+    let node = tokio::select! {
+        node = Node::bind(config) => node?,
+        Ok(_) = shutdown.wait_for(|stop| *stop) => return Ok(()),
+    };
+    let info = node.info().clone();
+    let (name, client, peer) = (info.name, info.client_address, info.peer_address);
+    let target = match closed {
+        true => shell::local(&data_dir),
+        false => shell::flag("endpoints", &client),
+    };
+    let data_dir = data_dir.display();
+    tracing::info!(name, client, peer, %data_dir, "serving");
+    let access = match closed {
+        true => "the cluster is closed: clients need a token\n",
+        false => "",
+    };
+    let text = format!(
+        "{name} serves clients on {client} and members on {peer}\ndata is in {data_dir}\n{access}"
+    );
+    print_nonblocking(&mut stdout, &text);
+    let mut ready = node.ready();
+    tokio::spawn(async move {
+        if ready.wait_for(|ready| *ready).await.is_ok() {
+            let text = format!("try: raftctl {target} put default greeting hello\n");
+            print_nonblocking(&mut stdout, &text);
+        }
+    });
+    node.run(shutdown).await
+}
+
+/// Signals that would end the process by default: a hangup of the terminal, log rotation, timers,
+/// and a file that reaches its size limit. The write fails then.
+const IGNORED: [(&str, Signal); 8] = [
+    ("SIGHUP", Signal::HUP),
+    ("SIGUSR1", Signal::USR1),
+    ("SIGUSR2", Signal::USR2),
+    ("SIGALRM", Signal::ALARM),
+    ("SIGVTALRM", Signal::VTALARM),
+    ("SIGPROF", Signal::PROF),
+    ("SIGIO", Signal::IO),
+    ("SIGXFSZ", Signal::XFSZ),
+];
+
+/// Stops the member at the first SIGTERM or SIGINT, and ends the process at the second.
+fn handle_signals(stop: watch::Sender<bool>) {
+    for (name, ignored) in IGNORED {
+        if let Ok(mut received) = signal(SignalKind::from_raw(ignored.as_raw())) {
+            tokio::spawn(async move {
+                while received.recv().await.is_some() {
+                    tracing::info!(signal = name, "signal ignored");
+                }
+            });
+        }
+    }
+    let (Ok(mut terminate), Ok(mut interrupt)) = (
+        signal(SignalKind::terminate()),
+        signal(SignalKind::interrupt()),
+    ) else {
+        tracing::warn!("no signal handlers: stop this process with SIGKILL");
+        return;
+    };
+    tasks::essential("signals", async move {
+        let mut next = async || {
+            tokio::select! {
+                _ = terminate.recv() => {}
+                _ = interrupt.recv() => {}
+            }
+        };
+        next().await;
+        stop.send_replace(true);
+        next().await;
+        std::process::exit(1);
+    });
+}
+
+/// Allows as many open files as the system permits. Connections are files.
+fn raise_file_limit() {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let raised = Rlimit {
+        current: maximum,
+        maximum,
+    };
+    if let Err(error) = setrlimit(Resource::Nofile, raised) {
+        tracing::warn!(%error, "cannot raise the limit of open files");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+
+    #[test]
+    fn the_flags_are_consistent() {
+        Arguments::command().debug_assert();
+    }
+}

@@ -1,0 +1,87 @@
+//! Prints a namespace of a backup in the format of `raftctl export`.
+//!
+//! The whole state is restored in memory, so that keys have the TTLs of their leases and expired ones are
+//! omitted.
+
+use std::io::{self, Write};
+
+use common::{
+    json::export::Line,
+    types::{List, ReadBlocks},
+};
+use serde::Serialize;
+
+use super::{Source, rejected};
+use crate::{
+    engine::Memory,
+    process::failure::{DATA, Failure},
+    state_machine,
+};
+
+/// The size of the entries that are read at once.
+const PAGE_BYTES: usize = 1 << 20;
+
+/// Writes the keys of a namespace.
+pub(crate) fn extract(
+    source: &Source,
+    namespace: &str,
+    output: &mut impl Write,
+) -> Result<(), Failure> {
+    let state = Memory::new();
+    let restored = state_machine::restore(source.open()?, &state, None);
+    let (header, _) = restored.map_err(|error| rejected(error, source))?;
+    if !state_machine::exists(&state, namespace)? {
+        let all = state_machine::namespaces(&state)?;
+        let names: Vec<&str> = all.iter().map(|space| space.name.as_str()).collect();
+        let names = names.join(", ");
+        let message = format!("{source} has no namespace {namespace:?}; it has {names}");
+        return Err(Failure::new(DATA, message));
+    }
+    let unwritable = |error: io::Error| Failure::new(1, format!("cannot write the keys: {error}"));
+    let revision = header.applied.map_or(0, |applied| applied.index);
+    write_sorted(output, &Line::header(namespace, None, revision)).map_err(unwritable)?;
+    let mut list = List {
+        namespace: namespace.to_owned(),
+        ..List::default()
+    };
+    let mut keys = 0;
+    loop {
+        let now = state_machine::clock(&state)?;
+        let page = state_machine::list(&state, &list, PAGE_BYTES, now);
+        let page = page.map_err(|error| rejected(error, source))?;
+        keys += page.entries.len() as u64;
+        for entry in &page.entries {
+            write(output, &Line::entry(entry)).map_err(unwritable)?;
+            let mut read = ReadBlocks {
+                namespace: namespace.to_owned(),
+                key: entry.key.clone(),
+                ..ReadBlocks::default()
+            };
+            while entry.bloom.is_some() {
+                let blocks = state_machine::read_blocks(&state, &read, PAGE_BYTES);
+                let blocks = blocks.map_err(|error| rejected(error, source))?;
+                let Some(last) = blocks.last() else { break };
+                read.after = Some((last.layer, last.block));
+                for block in &blocks {
+                    write_sorted(output, &Line::block(block)).map_err(unwritable)?;
+                }
+            }
+        }
+        list.page = page.next;
+        if list.page.is_none() {
+            break;
+        }
+    }
+    write(output, &Line::end(keys)).map_err(unwritable)?;
+    output.flush().map_err(unwritable)
+}
+
+/// Writes the fields in alphabetical order, as released versions of this command do for headers and blocks.
+fn write_sorted(output: &mut impl Write, line: &Line) -> io::Result<()> {
+    write(output, &serde_json::to_value(line)?)
+}
+
+fn write(output: &mut impl Write, line: &impl Serialize) -> io::Result<()> {
+    serde_json::to_writer(&mut *output, line)?;
+    output.write_all(b"\n")
+}

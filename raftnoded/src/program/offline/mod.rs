@@ -1,0 +1,332 @@
+//! Data directories of new clusters, created while no process uses them: an empty one ([`init`]),
+//! one from a backup ([`restore`]), or one from the only survivor of a cluster that lost its quorum
+//! ([`Recovery`]). The new cluster has one member with the id 1, and the latest feature level. Others
+//! join it.
+//!
+//! The last two start with the state of another cluster. This changes:
+//!
+//! - *Cluster id and incarnation.* Members of the old cluster and the new one reject each other.
+//! - *Revisions.* They continue beyond the old ones ([`DEFAULT_BUMP`]). So a watcher that has seen
+//!   later revisions of the old cluster gets `Compacted`, and no condition on such a revision holds
+//!   by accident.
+//! - *Schedules of backups* are paused, so that a test does not write to the storage of the old cluster.
+//! - *The membership* is empty. The first start writes an entry that names the member.
+//!
+//! This stays:
+//!
+//! - *The cluster's clock.* Keys and leases keep their remaining time, which starts with the first
+//!   start.
+//! - *A closed cluster* stays closed. A restored one gets a new CA, so that tokens and members of the old
+//!   one are not valid for it.
+//! - *Sessions.* A client of the old cluster that retries a write gets the first reply, if the
+//!   state has it.
+//!
+//! # Invariants
+//!
+//! - A backup is verified to its end before anything is written.
+//! - The identity file appears last, after everything else is synced. A member does not start
+//!   without it.
+//! - Only the data directory must be writable. It may be a mount point.
+//! - Files that root creates belong to the owner of the directory.
+
+mod extract;
+mod recovery;
+mod source;
+mod swap;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    ffi::OsStr,
+    fmt::Display,
+    fs::{self, File},
+    io::{self, BufWriter, Read, Write},
+    os::unix::fs::{MetadataExt, lchown},
+    path::Path,
+};
+
+pub(crate) use extract::extract;
+pub(crate) use recovery::Recovery;
+pub(crate) use source::{Choice, Folder, Source};
+pub(crate) use swap::resume_recovery;
+
+use crate::{
+    config::Store,
+    data_dir::{
+        identity::{DataDirectory, Identity, LOST_AND_FOUND, Membership, is_vacant},
+        migrate, open,
+    },
+    process::failure::{DATA, Failure, SETTINGS},
+    raft::{RequiredLevel, is_closed, machine::files::SnapshotFiles},
+    state_machine::{self, CopyError, Header, LAYOUT_VERSION, Position, SUPPORTED_LEVEL, Summary},
+};
+
+/// How far the revisions of a new cluster are beyond those of its first state, by default: more
+/// than any cluster writes between its last backup and its end.
+pub(crate) const DEFAULT_BUMP: u64 = 1_000_000_000;
+
+const BUFFER: usize = 1 << 20;
+
+/// A directory inside the data directory, for files that are not complete.
+const DRAFT: &str = ".draft";
+
+/// Creates a new cluster of one in an empty data directory. Returns its id, too.
+pub(crate) fn init(
+    data_dir: &Path,
+    name: &str,
+    store: Option<Store>,
+) -> Result<(Identity, u128), Failure> {
+    let directory = DataDirectory::open(data_dir)?;
+    if let Some(known) = migrate::read_identity(data_dir)?.and_then(|found| found.membership) {
+        let message = format!(
+            "{} belongs to the cluster {:032x} already; start it without `init`, or give a new \
+             --data-dir",
+            data_dir.display(),
+            known.cluster_id
+        );
+        return Err(Failure::new(DATA, message));
+    }
+    migrate::convert_in_place(&directory, segment_bytes(&data_dir.join("wal")))?;
+    let mut identity = directory.identity(Some(name), name, store)?;
+    let cluster_id = rand::random();
+    identity.membership = Some(Membership::alone(cluster_id));
+    directory.raise(SUPPORTED_LEVEL)?;
+    directory.write(&identity)?;
+    give_to_owner(data_dir)?;
+    Ok((identity, cluster_id))
+}
+
+/// The first state of a new cluster.
+struct Plan<'a> {
+    name: &'a str,
+    store: Store,
+    header: Header,
+    /// The cluster that this one replaces; 0 if none.
+    replaces: u128,
+    /// Whether the cluster is closed.
+    closed: bool,
+}
+
+impl<'a> Plan<'a> {
+    /// `saved` is the position of the state, and `bump` is added to it.
+    fn new(
+        name: &'a str,
+        store: Store,
+        saved: Option<Position>,
+        bump: u64,
+    ) -> Result<Self, Failure> {
+        let saved = saved.unwrap_or(Position { term: 1, index: 0 });
+        let index = saved.index.checked_add(bump);
+        let Some(index) = index.filter(|index| *index < u64::MAX / 2) else {
+            let message = format!(
+                "--bump-revision {bump} on top of revision {} leaves too few revisions; use a smaller number",
+                saved.index
+            );
+            return Err(Failure::new(SETTINGS, message));
+        };
+        Ok(Self {
+            name,
+            store,
+            header: Header {
+                cluster_id: rand::random(),
+                layout: LAYOUT_VERSION,
+                applied: Some(Position {
+                    term: saved.term,
+                    index,
+                }),
+                membership: None,
+            },
+            replaces: 0,
+            closed: false,
+        })
+    }
+
+    /// Returns the highest revision that the new cluster never uses.
+    fn beyond(&self) -> u64 {
+        self.header.applied.map_or(0, |applied| applied.index)
+    }
+
+    /// Creates a data directory at `path` from a snapshot, and syncs it. `from` names the snapshot
+    /// in errors.
+    fn fill(&self, path: &Path, stream: impl Read, from: &dyn Display) -> Result<Summary, Failure> {
+        let directory = DataDirectory::open(path)?;
+        let summary = match self.store {
+            Store::Memory => {
+                let write = || -> io::Result<_> {
+                    let files = SnapshotFiles::open(path.join("snapshot"))?;
+                    let file = BufWriter::with_capacity(BUFFER, files.incoming()?);
+                    Ok((files, file))
+                };
+                let (files, mut file) = write().map_err(Failure::io("write", path))?;
+                let summary = state_machine::copy_as(stream, &self.header, &mut file);
+                let summary = summary.map_err(|error| match error {
+                    CopyError::Source(error) => rejected(error, from),
+                    CopyError::Write(error) => Failure::io("write", path)(error),
+                })?;
+                let adopt = || -> io::Result<()> {
+                    file.flush()?;
+                    let file = file.into_inner().map_err(io::IntoInnerError::into_error)?;
+                    file.as_file().sync_all()?;
+                    files.adopt(file.into_temp_path(), self.beyond() + 1)
+                };
+                adopt().map_err(Failure::io("write", path))?;
+                summary
+            }
+            Store::Rocksdb => {
+                let engine = open::engine(path, self.store, crate::process::memory::available())?;
+                let filled = state_machine::restore_as(stream, &*engine, &self.header);
+                filled.map_err(|error| rejected(error, from))?
+            }
+        };
+        let mut identity = directory.identity(Some(self.name), self.name, Some(self.store))?;
+        identity.membership = Some(Membership {
+            replaces: self.replaces,
+            closed: self.closed,
+            ..Membership::alone(self.header.cluster_id)
+        });
+        directory.raise(SUPPORTED_LEVEL)?;
+        directory.write(&identity)?;
+        sync_all(path).map_err(Failure::io("sync", path))?;
+        Ok(summary)
+    }
+}
+
+fn rejected(error: impl Display, from: &dyn Display) -> Failure {
+    let message = format!("{from} cannot be restored: {error}; nothing was written");
+    Failure::new(DATA, message)
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Restored {
+    pub(crate) cluster_id: u128,
+    /// The cluster in the backup, and its position.
+    pub(crate) from: u128,
+    pub(crate) saved: Option<Position>,
+    /// The highest revision that the new cluster never uses.
+    pub(crate) beyond: u64,
+    pub(crate) records: u64,
+    pub(crate) bytes: u64,
+    pub(crate) closed: bool,
+}
+
+/// Creates a new cluster of one from a backup, in an empty or missing data directory. Blocks.
+pub(crate) fn restore(
+    source: &Source,
+    data_dir: &Path,
+    name: &str,
+    store: Store,
+    bump: u64,
+) -> Result<Restored, Failure> {
+    // The volume of a container may be the only place for the backup.
+    let backup = source.entry_in(data_dir);
+    let is_expected = |name: &OsStr| name == DRAFT || Some(name) == backup.as_deref();
+    match is_vacant(data_dir, is_expected) {
+        Ok(true) => {}
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        Err(error) => return Err(Failure::io("read", data_dir)(error)),
+        Ok(false) => {
+            let message = format!(
+                "{} is not empty, and a restore makes a new data directory; name one that does not \
+                 exist, or move the files in this one away",
+                data_dir.display()
+            );
+            return Err(Failure::new(DATA, message));
+        }
+    }
+    let verified = state_machine::verify(source.open()?);
+    let (saved, _) = verified.map_err(|error| rejected(error, source))?;
+    let mut plan = Plan::new(name, store, saved.applied, bump)?;
+    plan.closed = saved
+        .membership
+        .is_some_and(|membership| is_closed(&membership));
+    if backup.is_some() {
+        // This file marks a data directory.
+        let lock = data_dir.join("LOCK");
+        fs::write(&lock, "").map_err(Failure::io("create", &lock))?;
+    }
+    let _lock = DataDirectory::open(data_dir)?;
+    let draft = data_dir.join(DRAFT);
+    remove(&draft)?;
+    let filled = plan.fill(&draft, source.open()?, source);
+    let summary = match filled {
+        Ok(summary) => summary,
+        Err(failure) => {
+            let _ = fs::remove_dir_all(draft);
+            return Err(failure);
+        }
+    };
+    let place = || -> io::Result<()> {
+        for part in ["snapshot", "db", "identity.toml"] {
+            if draft.join(part).exists() {
+                fs::rename(draft.join(part), data_dir.join(part))?;
+                File::open(data_dir)?.sync_all()?;
+            }
+        }
+        fs::remove_dir_all(&draft)
+    };
+    place().map_err(Failure::io("write", data_dir))?;
+    give_to_owner(data_dir)?;
+    Ok(Restored {
+        cluster_id: plan.header.cluster_id,
+        from: saved.cluster_id,
+        saved: saved.applied,
+        beyond: plan.beyond(),
+        records: summary.records,
+        bytes: summary.bytes,
+        closed: plan.closed,
+    })
+}
+
+fn remove(path: &Path) -> Result<(), Failure> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(Failure::io("remove", path)(error))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns the size of a log's segments.
+fn segment_bytes(log: &Path) -> u32 {
+    let files = fs::read_dir(log).into_iter().flatten().flatten();
+    let sizes = files.filter_map(|file| Some(file.metadata().ok()?.len()));
+    u32::try_from(sizes.fold(1 << 20, u64::max)).unwrap_or(u32::MAX)
+}
+
+/// Gives everything in a data directory to its owner, if this process is root: an administrator may prepare
+/// the directory of another user. Other users cannot give files away, and the volume of a pod belongs to root.
+fn give_to_owner(path: &Path) -> Result<(), Failure> {
+    fn give(path: &Path, uid: u32, gid: u32) -> io::Result<()> {
+        for entry in fs::read_dir(path)? {
+            let entry = entry?;
+            if entry.file_name() == LOST_AND_FOUND {
+                continue;
+            }
+            let found = entry.metadata()?;
+            if found.is_dir() {
+                give(&entry.path(), uid, gid)?;
+            }
+            if (found.uid(), found.gid()) != (uid, gid) {
+                lchown(entry.path(), Some(uid), Some(gid))?;
+            }
+        }
+        Ok(())
+    }
+    if !rustix::process::geteuid().is_root() {
+        return Ok(());
+    }
+    let owner = fs::metadata(path).map_err(Failure::io("read", path))?;
+    give(path, owner.uid(), owner.gid()).map_err(Failure::io("change the owner of", path))
+}
+
+fn sync_all(directory: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            sync_all(&entry.path())?;
+        } else {
+            File::open(entry.path())?.sync_all()?;
+        }
+    }
+    File::open(directory)?.sync_all()
+}

@@ -1,0 +1,201 @@
+//! A new cluster from the only survivor of an old one.
+
+use std::{
+    fs,
+    io::{self, Read},
+    path::{Path, PathBuf},
+};
+
+use super::{DRAFT, Plan, rejected, remove, segment_bytes, swap, sync_all};
+use crate::{
+    config::Store,
+    data_dir::{
+        identity::{DataDirectory, Identity, Membership},
+        migrate,
+        open::{self, Opened},
+    },
+    process::failure::{DATA, Failure},
+    raft::salvage::{Salvaged, salvage},
+    state_machine::SnapshotWriter,
+    wal,
+};
+
+/// The survivor of a cluster that lost its quorum, with its state and its whole log.
+///
+/// Log entries that may not have been committed are kept. Writes that never reached the survivor
+/// are lost. Everything happens in a copy, because opening a log changes it. The original is locked
+/// until this is dropped.
+pub(crate) struct Recovery {
+    pub(crate) identity: Identity,
+    pub(crate) membership: Membership,
+    pub(crate) salvaged: Salvaged,
+    opened: Opened,
+    original: PathBuf,
+    workspace: Workspace,
+    _lock: DataDirectory,
+}
+
+impl Recovery {
+    /// Reads a survivor's data directory without changing it. Name and store must be the
+    /// survivor's, if given.
+    pub(crate) async fn examine(
+        data_dir: &Path,
+        name: Option<&str>,
+        store: Option<Store>,
+    ) -> Result<Self, Failure> {
+        let Some(identity) = migrate::read_identity(data_dir)? else {
+            let message = format!(
+                "{} is not a data directory: it has no identity.toml; use the directory of the survivor",
+                data_dir.display()
+            );
+            return Err(Failure::new(DATA, message));
+        };
+        let original = fs::canonicalize(data_dir).map_err(Failure::io("find", data_dir))?;
+        let lock = DataDirectory::open(&original)?;
+        let Some(membership) = identity.membership.clone() else {
+            let message = format!(
+                "{} belongs to no cluster yet: there is nothing to recover",
+                original.display()
+            );
+            return Err(Failure::new(DATA, message));
+        };
+        let workspace = Workspace::new(&original)?;
+        let copy = workspace.0.join(swap::COPY);
+        // The operator knows the original, not the copy.
+        let in_original = |failure: Failure| {
+            let (copy, original) = (copy.display().to_string(), original.display().to_string());
+            let message = failure.to_string().replace(&copy, &original);
+            Failure::new(failure.exit_code, message)
+        };
+        if migrate::is_old(&original) {
+            let converted = DataDirectory::open(&copy)?;
+            converted.write(&identity)?;
+            converted
+                .identity(name, &identity.name, store)
+                .map_err(in_original)?;
+            let segment_bytes = segment_bytes(&original.join("wal"));
+            // A survivor may have lost the end of its log.
+            let mut survivor = identity.clone();
+            survivor.membership = Some(Membership {
+                must_hold: None,
+                ..membership.clone()
+            });
+            migrate::convert_into(&original, &survivor, &copy, segment_bytes)?;
+        } else {
+            lock.identity(name, &identity.name, store)?;
+            migrate::resume(&lock)?;
+            for part in ["wal", "snapshot", "db"] {
+                let from = original.join(part);
+                if from.exists() {
+                    copy_all(&from, &copy.join(part)).map_err(Failure::io("copy", &from))?;
+                }
+            }
+        }
+        let options = wal::Options {
+            segment_bytes: segment_bytes(&copy.join("wal")),
+            fsync: false,
+        };
+        let opened = open::open(
+            &copy,
+            identity.store,
+            crate::process::memory::available(),
+            membership.cluster_id,
+            options,
+            |_| {},
+        );
+        let mut opened = opened.map_err(in_original)?;
+        let log = original.join("wal");
+        if opened.log.owner() != Some(membership.member_id(identity.incarnation)) {
+            let message = format!(
+                "the log in {} is not this member's, or is gone; use another survivor, or a backup",
+                log.display()
+            );
+            return Err(Failure::new(DATA, message));
+        }
+        let salvaged = salvage(&mut opened.log, &*opened.engine).await;
+        Ok(Self {
+            salvaged: salvaged.map_err(Failure::io("replay the log in", &log))?,
+            identity,
+            membership,
+            opened,
+            original,
+            workspace,
+            _lock: lock,
+        })
+    }
+
+    /// Puts a new cluster in the place of the old one. Returns its id, the highest revision
+    /// that it never uses, and where the old files are.
+    pub(crate) fn create_cluster(self, bump: u64) -> Result<(u128, u64, PathBuf), Failure> {
+        let (name, store) = (&self.identity.name, self.identity.store);
+        let mut plan = Plan::new(name, store, self.salvaged.last, bump)?;
+        plan.replaces = self.membership.cluster_id;
+        plan.closed = self.membership.closed;
+        let original = &self.original;
+        let writer = SnapshotWriter::new(self.opened.engine.snapshot(), plan.replaces);
+        let state = Stream {
+            writer: writer.map_err(|error| rejected(error, &original.display()))?,
+            chunk: io::Cursor::default(),
+        };
+        let new = self.workspace.0.join(swap::NEW);
+        plan.fill(&new, state, &original.display())?;
+        // Clients keep their tokens, and the other members believe that the cluster was replaced.
+        let keys = original.join("tls");
+        if keys.exists() {
+            let copy = new.join("tls");
+            let copied = copy_all(&keys, &copy).and_then(|()| sync_all(&copy));
+            copied.map_err(Failure::io("copy", &keys))?;
+        }
+        let kept = swap::replace(original, &self.workspace.0)?;
+        Ok((plan.header.cluster_id, plan.beyond(), kept))
+    }
+}
+
+/// A directory for drafts in a data directory, removed when this is dropped.
+struct Workspace(PathBuf);
+
+impl Workspace {
+    fn new(data_dir: &Path) -> Result<Self, Failure> {
+        let path = data_dir.join(DRAFT);
+        // An interrupted run may have left it.
+        remove(&path)?;
+        fs::create_dir_all(path.join(swap::COPY)).map_err(Failure::io("create", &path))?;
+        Ok(Self(path))
+    }
+}
+
+impl Drop for Workspace {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+pub(super) fn copy_all(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let target = to.join(entry.file_name());
+        if entry.file_type()?.is_dir() {
+            copy_all(&entry.path(), &target)?;
+        } else {
+            fs::copy(entry.path(), target)?;
+        }
+    }
+    Ok(())
+}
+
+/// A snapshot that is created while it is read.
+struct Stream {
+    writer: SnapshotWriter,
+    chunk: io::Cursor<Vec<u8>>,
+}
+
+impl Read for Stream {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.chunk.position() == self.chunk.get_ref().len() as u64 {
+            let next = self.writer.next_chunk().map_err(io::Error::other)?;
+            self.chunk = io::Cursor::new(next.unwrap_or_default());
+        }
+        self.chunk.read(buffer)
+    }
+}

@@ -1,0 +1,156 @@
+//! Limits the log in bytes: takes a snapshot when enough log has been written since the last one,
+//! and purges the entries that it covers, except some for members that lag a little.
+//!
+//! openraft's own policies count entries, and an entry has between 60 bytes and some megabytes.
+//!
+//! The memory engine writes its whole state for a snapshot. It takes the next one when the log
+//! since the last one is at least as large, so snapshots cost at most as much as the log. RocksDB
+//! writes only what changed. It is flushed often, so that a restart replays little log.
+
+use std::{
+    sync::atomic::Ordering,
+    time::{Duration, Instant},
+};
+
+use common::Error;
+use openraft::async_runtime::WatchReceiver;
+
+use crate::raft::Consensus;
+
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+
+/// openraft silently drops a request for a snapshot while it builds another one. It is repeated
+/// after this time, or after the shorter one if a client waits.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+const FAST_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How often a waiting client's snapshot is checked.
+const POLL_EVERY: Duration = Duration::from_millis(10);
+
+/// Bytes of log after which RocksDB is flushed. A restart replays them in a fraction of a second.
+const FLUSH_EVERY: u64 = 4 << 20;
+
+/// When to take a snapshot, and what to keep of the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Compaction {
+    /// Whether a snapshot writes only what changed since the last one.
+    pub incremental: bool,
+    /// Bytes of log after which a snapshot is taken.
+    pub snapshot_every: u64,
+    /// Bytes of log kept although a snapshot covers them.
+    pub retain: u64,
+}
+
+impl Compaction {
+    /// Returns the bytes of log after which the next snapshot is due; `size` is that of the last
+    /// one.
+    fn due(&self, size: u64) -> u64 {
+        if self.incremental {
+            self.snapshot_every.min(FLUSH_EVERY)
+        } else {
+            self.snapshot_every.max(size)
+        }
+    }
+}
+
+impl Consensus {
+    /// Takes a snapshot and purges the log. Returns the last index in the snapshot, and the last
+    /// one purged.
+    pub async fn compact(&self, until: Instant) -> Result<(u64, Option<u64>), Error> {
+        let (began, goal) = (Instant::now(), self.applied());
+        let durable = || self.progress.durable.load(Ordering::Acquire);
+        while durable() <= goal {
+            let asked = self.raft.trigger().snapshot().await;
+            asked.map_err(|_| Error::ShuttingDown)?;
+            let again = Instant::now() + FAST_RETRY_INTERVAL;
+            while durable() <= goal && Instant::now() < again {
+                if Instant::now() >= until {
+                    let timeout = began.elapsed();
+                    return Err(Error::DeadlineExceeded { timeout });
+                }
+                tokio::time::sleep(POLL_EVERY).await;
+            }
+        }
+        let wait_until = until.min(Instant::now() + FAST_RETRY_INTERVAL);
+        while self.purge().await? && Instant::now() < wait_until {
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+        Ok((durable().saturating_sub(1), self.purged()))
+    }
+
+    fn purged(&self) -> Option<u64> {
+        let metrics = self.raft.metrics();
+        let purged = metrics.borrow_watched().purged;
+        purged.map(|id| id.index())
+    }
+
+    /// Requests the purge of everything that need not be kept. Returns whether there was anything.
+    async fn purge(&self) -> Result<bool, Error> {
+        let durable = self.progress.durable.load(Ordering::Acquire);
+        let upto = self.log.purgeable(self.settings.compaction.retain);
+        let Some(upto) = upto.min(durable.checked_sub(1)) else {
+            return Ok(false);
+        };
+        if self.purged() >= Some(upto) {
+            return Ok(false);
+        }
+        let asked = self.raft.trigger().purge_log(upto).await;
+        asked.map_err(|_| Error::ShuttingDown)?;
+        Ok(true)
+    }
+
+    /// Compacts the log whenever it is due, until consensus stops.
+    pub(crate) async fn compact_regularly(self) {
+        let compaction = self.settings.compaction;
+        let mut asked: Option<Instant> = None;
+        let mut before = 0;
+        loop {
+            tokio::time::sleep(CHECK_EVERY).await;
+            let durable = self.progress.durable.load(Ordering::Acquire);
+            if durable > before || asked.is_some_and(|at| at.elapsed() > RETRY_INTERVAL) {
+                asked = None;
+            }
+            before = durable;
+            let size = self.state_bytes();
+            let behind = self.log.bytes_from(durable);
+            if asked.is_none() && self.applied() >= durable && behind >= compaction.due(size) {
+                let needed = if compaction.incremental {
+                    behind
+                } else {
+                    size.max(behind)
+                };
+                let fits = self.space.has(needed);
+                self.space.set_snapshot_postponed(!fits);
+                if fits && self.raft.trigger().snapshot().await.is_ok() {
+                    asked = Some(Instant::now());
+                }
+            }
+            if !self.is_running() || self.purge().await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_full_snapshot_waits_for_as_much_log() {
+        let full = Compaction {
+            incremental: false,
+            snapshot_every: 64 << 20,
+            retain: 0,
+        };
+        assert_eq!(
+            [0, 10 << 30].map(|size| full.due(size)),
+            [64 << 20, 10 << 30]
+        );
+        let incremental = Compaction {
+            incremental: true,
+            ..full
+        };
+        assert_eq!(incremental.due(10 << 30), FLUSH_EVERY);
+    }
+}

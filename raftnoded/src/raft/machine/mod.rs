@@ -1,0 +1,565 @@
+//! The bridge between consensus and the state machine: applies committed entries and makes
+//! snapshots.
+//!
+//! A run of committed entries becomes one write to the engine, or several if it is much work. The index of the
+//! last entry is part of each write, so no crash separates the two. The proposers get their replies afterwards.
+//!
+//! Another thread costs more than most entries, so the memory engine applies them on the runtime. The size of an
+//! entry does not tell its work. So a batch that turns out to be long is dropped, and repeated on another thread.
+//!
+//! A snapshot is a pinned view of the engine, streamed when another member needs it. Creating one
+//! costs nothing. But openraft purges the log only after the state survives a restart without it:
+//! RocksDB is flushed for that, and the memory engine's view is written to a file.
+
+pub mod files;
+pub(super) mod replay;
+
+use std::{
+    collections::VecDeque,
+    fs::File,
+    io::{self, BufReader},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Instant,
+};
+
+use futures::{FutureExt, Stream, StreamExt};
+use openraft::{
+    EntryPayload, OptionalSend, RaftSnapshotBuilder,
+    storage::{EntryResponder, RaftStateMachine, Snapshot},
+};
+use parking_lot::Mutex;
+use tempfile::TempPath;
+use tokio::sync::{OwnedMutexGuard, watch};
+
+use super::{
+    clock::{self, Clock},
+    codec,
+    log::size_of,
+    run_blocking,
+    types::{
+        AppliedMembers, Entry, LogId, Reply, SnapshotMeta, StoredMembership, TypeConfig, log_id,
+        position,
+    },
+};
+use crate::{
+    engine::{Engine, EngineError, Reader, View},
+    process::{disk::is_disk_full, metrics::Durations},
+    state_machine::{self, Applied, Applier, Event, Proposal, Purge},
+    watch::Hub,
+};
+use files::{READ_BUFFER, SnapshotFiles};
+
+/// The most entries applied as one write to the engine.
+const MAX_RUN: usize = 4096;
+
+/// A run is complete when it has this many bytes.
+const MAX_RUN_BYTES: usize = 1 << 20;
+
+/// A larger entry is decoded and applied on a thread that may block.
+const LARGE_ENTRY: usize = 64 << 10;
+
+/// A batch is complete after this much [work](crate::engine::Batch::work).
+const BATCH_WORK: u64 = 1 << 20;
+
+/// The most work of a batch on the runtime: a few milliseconds.
+const INLINE_WORK: u64 = 3 << 20;
+
+/// Other tasks run after a batch with more work than this.
+const YIELD_WORK: u64 = 256 << 10;
+
+/// The events of an entry are published up to this size, even if the history is smaller. Guards need them.
+const MIN_EVENT_BYTES: usize = 16 << 20;
+
+/// More events than this are published on a thread that may block.
+const MANY_EVENTS: usize = 20_000;
+
+pub enum SnapshotData {
+    /// A view of this member's state, to be sent.
+    View(View),
+    /// A received file, complete and verified.
+    File(TempPath),
+}
+
+type RaftSnapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
+
+/// The progress of the state machine, for other tasks.
+#[derive(Default)]
+pub struct Progress {
+    /// The index of the last entry that the engine shows.
+    pub applied: watch::Sender<u64>,
+    /// The first index that a restart needs from the log. openraft's snapshot index does not tell:
+    /// after a restart, it includes what was replayed.
+    pub durable: AtomicU64,
+    /// The bytes of the state on disk.
+    pub snapshot_bytes: AtomicU64,
+    /// The access revision of the state. While it changes, this is ahead of the state, so that nobody reads new
+    /// data with old rights.
+    pub access: AtomicU64,
+    pub members: Mutex<AppliedMembers>,
+    pub apply_durations: Durations,
+}
+
+/// The state machine, as openraft needs it.
+#[derive(Clone)]
+pub struct Machine {
+    engine: Arc<dyn Engine>,
+    cluster_id: u128,
+    files: SnapshotFiles,
+    /// Whether the engine forgets everything when the process ends.
+    volatile: bool,
+    progress: Arc<Progress>,
+    clock: Clock,
+    hub: Hub,
+    /// Held while a snapshot is built or installed. The view of a build would keep the old state in memory,
+    /// next to the new one.
+    snapshotting: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Machine {
+    /// Creates a state machine over an engine with its state. It publishes events in `hub`.
+    pub fn new(
+        engine: Arc<dyn Engine>,
+        cluster_id: u128,
+        files: SnapshotFiles,
+        volatile: bool,
+        source: clock::Source,
+        hub: Hub,
+    ) -> Result<Self, EngineError> {
+        let clock = Clock::new(source, Arc::clone(&engine))?;
+        let progress = Progress {
+            durable: AtomicU64::new(durable_in(&*engine)?),
+            snapshot_bytes: AtomicU64::new(if volatile {
+                files.bytes()
+            } else {
+                engine.disk_bytes()
+            }),
+            access: AtomicU64::new(state_machine::access_revision(&*engine)?),
+            ..Progress::default()
+        };
+        Ok(Self {
+            engine,
+            cluster_id,
+            files,
+            volatile,
+            progress: Arc::new(progress),
+            clock,
+            hub,
+            snapshotting: Arc::default(),
+        })
+    }
+
+    pub fn engine(&self) -> Arc<dyn Engine> {
+        Arc::clone(&self.engine)
+    }
+
+    pub fn progress(&self) -> Arc<Progress> {
+        Arc::clone(&self.progress)
+    }
+
+    /// This member's copy of the cluster's clock.
+    pub fn clock(&self) -> Clock {
+        self.clock.clone()
+    }
+
+    fn set_applied(&self, last: Option<LogId>, members: Option<AppliedMembers>) {
+        if let Some(members) = members {
+            *self.progress.members.lock() = members;
+        }
+        if let Some(last) = last {
+            self.progress.applied.send_replace(last.index());
+        }
+    }
+
+    async fn apply_run(&self, run: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
+        let (entries, responders): (Vec<Entry>, Vec<_>) = run.into_iter().unzip();
+        let mut responders = responders.into_iter();
+        let is_large = entries.iter().any(|entry| size_of(entry) > LARGE_ENTRY);
+        let decode = || {
+            entries
+                .into_iter()
+                .map(DecodedEntry::new)
+                .collect::<io::Result<VecDeque<_>>>()
+        };
+        let mut steps = match is_large {
+            true => run_blocking(decode).await??,
+            false => decode()?,
+        };
+        while !steps.is_empty() {
+            failpoint!(async ApplyBefore);
+            let began = Instant::now();
+            let done = self.apply_first(&mut steps, is_large).await?;
+            self.progress.apply_durations.record(began.elapsed());
+            done.purges.iter().for_each(|purge| self.hub.purge(purge));
+            self.clock.observe(done.clock);
+            self.set_applied(done.last, done.members);
+            failpoint!(async ApplyAfter);
+            for (reply, responder) in done.replies.into_iter().zip(&mut responders) {
+                if let Some(responder) = responder {
+                    responder.send(reply);
+                }
+            }
+            self.hub.touch(&done.touched);
+            if let Some(skipped) = done.skipped {
+                self.hub.skip_to(skipped);
+            }
+            if let Some(last) = done.last {
+                if done.events.len() > MANY_EVENTS {
+                    let (hub, events) = (self.hub.clone(), done.events);
+                    run_blocking(move || hub.publish(last.index(), events)).await?;
+                } else {
+                    self.hub.publish(last.index(), done.events);
+                }
+            }
+            if done.work > YIELD_WORK {
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies the first entries as one batch, without delaying heartbeats.
+    async fn apply_first(
+        &self,
+        steps: &mut VecDeque<DecodedEntry>,
+        is_large: bool,
+    ) -> io::Result<Done> {
+        let history = self.hub.capacity().max(MIN_EVENT_BYTES);
+        if !is_large && !self.engine.may_block() {
+            let access = &self.progress.access;
+            match apply_batch(&*self.engine, steps, access, history, INLINE_WORK) {
+                Err(error) if is_interrupted(&error) => {}
+                result => return result,
+            }
+        }
+        let (engine, progress) = (Arc::clone(&self.engine), Arc::clone(&self.progress));
+        let mut rest = std::mem::take(steps);
+        let applying = run_blocking(move || {
+            let done = apply_batch(&*engine, &mut rest, &progress.access, history, u64::MAX);
+            (done, rest)
+        });
+        let done;
+        (done, *steps) = applying.await?;
+        done
+    }
+}
+
+fn is_interrupted(error: &io::Error) -> bool {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+    matches!(cause, Some(EngineError::Interrupted))
+}
+
+/// Returns the first index after the content of an engine.
+fn durable_in(reader: &dyn Reader) -> Result<u64, EngineError> {
+    Ok(state_machine::applied(reader)?.map_or(0, |position| position.index + 1))
+}
+
+/// A decoded entry.
+pub(super) struct DecodedEntry {
+    id: LogId,
+    change: Change,
+}
+
+enum Change {
+    Nothing,
+    Command(Proposal),
+    Membership(StoredMembership),
+}
+
+impl DecodedEntry {
+    pub(super) fn new(entry: Entry) -> io::Result<Self> {
+        let id = entry.log_id;
+        let change = match entry.payload {
+            EntryPayload::Blank => Change::Nothing,
+            EntryPayload::Normal(proposal) => {
+                Change::Command(Proposal::decode(&proposal.0).map_err(|error| {
+                    io::Error::new(
+                        io::ErrorKind::InvalidData,
+                        format!("log entry {}: {error}", id.index()),
+                    )
+                })?)
+            }
+            EntryPayload::Membership(membership) => {
+                Change::Membership(StoredMembership::new(Some(id), membership))
+            }
+        };
+        Ok(Self { id, change })
+    }
+}
+
+/// The result of applying a batch of entries.
+struct Done {
+    replies: Vec<Reply>,
+    last: Option<LogId>,
+    /// The cluster's clock after the entries.
+    clock: u64,
+    events: Vec<Event>,
+    touched: Vec<Event>,
+    purges: Vec<Purge>,
+    /// See [`Applied::skipped`].
+    skipped: Option<u64>,
+    /// The new membership, if the batch changed it.
+    members: Option<AppliedMembers>,
+    work: u64,
+}
+
+/// Applies entries, and drops their replies and events.
+pub(super) fn apply(
+    engine: &dyn Engine,
+    steps: Vec<DecodedEntry>,
+    access_revision: &AtomicU64,
+) -> io::Result<()> {
+    let mut steps = VecDeque::from(steps);
+    while !steps.is_empty() {
+        apply_batch(engine, &mut steps, access_revision, 0, u64::MAX)?;
+    }
+    Ok(())
+}
+
+/// Applies the first entries as one write, and removes them. Updates the access revision before the write. After
+/// `max_work`, it returns [`EngineError::Interrupted`] and has changed nothing.
+fn apply_batch(
+    engine: &dyn Engine,
+    steps: &mut VecDeque<DecodedEntry>,
+    access_revision: &AtomicU64,
+    max_event_bytes: usize,
+    max_work: u64,
+) -> io::Result<Done> {
+    let mut applier = Applier::new(engine).map_err(io::Error::other)?;
+    applier.limit_events(max_event_bytes);
+    applier.interrupt_at(max_work);
+    let mut replies = Vec::new();
+    let mut last = None;
+    let mut members = None;
+    for DecodedEntry { id, change } in &*steps {
+        if applier.work() >= BATCH_WORK {
+            break;
+        }
+        last = Some(*id);
+        replies.push(match change {
+            Change::Nothing => None,
+            Change::Command(proposal) => Some(
+                applier
+                    .apply(id.index(), proposal)
+                    .map_err(io::Error::other)?,
+            ),
+            Change::Membership(stored) => {
+                let highest_id = match &members {
+                    Some(AppliedMembers { highest_id, .. }) => *highest_id,
+                    None => applied_state(engine)?.members.highest_id,
+                };
+                let highest_id = stored.nodes().map(|(id, _)| *id).fold(highest_id, u64::max);
+                let changed = AppliedMembers {
+                    membership: stored.clone(),
+                    highest_id,
+                };
+                applier.set_membership(&codec::encode_applied_members(&changed));
+                members = Some(changed);
+                None
+            }
+        });
+    }
+    let (clock, work) = (applier.clock(), applier.work());
+    let Applied {
+        writes,
+        events,
+        skipped,
+        touched,
+        purges,
+        access,
+    } = applier.finish(last.map(position));
+    if let Some(access) = access {
+        access_revision.store(access, Ordering::Release);
+    }
+    engine.write(writes).map_err(io::Error::other)?;
+    steps.drain(..replies.len());
+    Ok(Done {
+        replies,
+        last,
+        clock,
+        events,
+        skipped,
+        touched,
+        purges,
+        members,
+        work,
+    })
+}
+
+/// The part of the state that belongs to consensus.
+pub(super) struct AppliedState {
+    pub(super) last: Option<LogId>,
+    pub(super) members: AppliedMembers,
+}
+
+pub(super) fn applied_state(reader: &dyn Reader) -> io::Result<AppliedState> {
+    let last = state_machine::applied(reader).map_err(io::Error::other)?;
+    let members = match state_machine::membership(reader).map_err(io::Error::other)? {
+        Some(bytes) => codec::decode_applied_members(&bytes)?,
+        None => AppliedMembers::default(),
+    };
+    Ok(AppliedState {
+        last: last.map(|at| log_id(at.term, at.index)),
+        members,
+    })
+}
+
+fn snapshot_of(view: View) -> io::Result<RaftSnapshot> {
+    let state = applied_state(&*view)?;
+    Ok(Snapshot {
+        meta: SnapshotMeta {
+            last_log_id: state.last,
+            last_membership: state.members.membership,
+        },
+        snapshot: SnapshotData::View(view),
+    })
+}
+
+impl RaftStateMachine<TypeConfig> for Machine {
+    type SnapshotData = SnapshotData;
+    type SnapshotBuilder = Builder;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
+        let state = applied_state(&*self.engine)?;
+        self.set_applied(state.last, Some(state.members.clone()));
+        Ok((state.last, state.members.membership))
+    }
+
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    where
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
+    {
+        while let Some(first) = entries.next().await {
+            let first = first?;
+            let mut bytes = size_of(&first.0);
+            let mut run = vec![first];
+            while run.len() < MAX_RUN
+                && bytes < MAX_RUN_BYTES
+                && let Some(Some(entry)) = entries.next().now_or_never()
+            {
+                let entry = entry?;
+                bytes += size_of(&entry.0);
+                run.push(entry);
+            }
+            self.apply_run(run).await?;
+        }
+        Ok(())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Builder {
+        Builder {
+            _turn: Arc::clone(&self.snapshotting).lock_owned().await,
+            view: self.engine.snapshot(),
+            machine: self.clone(),
+        }
+    }
+
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        snapshot: SnapshotData,
+    ) -> io::Result<()> {
+        let _turn = self.snapshotting.lock().await;
+        let started = Instant::now();
+        let engine = Arc::clone(&self.engine);
+        let files = self.files.clone();
+        let (cluster_id, volatile) = (self.cluster_id, self.volatile);
+        let covered = meta.last_log_id.map_or(0, |id| id.index() + 1);
+        failpoint!(async SnapshotInstallBefore);
+        self.progress.access.store(u64::MAX, Ordering::Release);
+        // Events share their values with the old state.
+        self.hub.skip_to(*self.progress.applied.borrow());
+        let bytes = run_blocking(move || -> io::Result<u64> {
+            let file = match snapshot {
+                SnapshotData::File(file) => file,
+                SnapshotData::View(view) => files.write(view, cluster_id)?,
+            };
+            let stream = BufReader::with_capacity(READ_BUFFER, File::open(&file)?);
+            // The file is verified, and an error stops the member.
+            engine.release(state_machine::layout::keys::BULK);
+            state_machine::restore(stream, &*engine, Some(cluster_id)).map_err(io::Error::other)?;
+            if volatile {
+                files.adopt(file, covered)?;
+                Ok(files.bytes())
+            } else {
+                Ok(engine.disk_bytes())
+            }
+        })
+        .await??;
+        failpoint!(async SnapshotInstallAfter);
+        self.progress.snapshot_bytes.store(bytes, Ordering::Relaxed);
+        let access = state_machine::access_revision(&*self.engine).map_err(io::Error::other)?;
+        self.progress.access.store(access, Ordering::Release);
+        let clock = state_machine::clock(&*self.engine).map_err(io::Error::other)?;
+        self.clock.observe(clock);
+        let members = applied_state(&*self.engine)?.members;
+        self.set_applied(meta.last_log_id, Some(members));
+        self.hub
+            .skip_to(meta.last_log_id.map_or(0, |id| id.index()));
+        self.progress.durable.fetch_max(covered, Ordering::AcqRel);
+        tracing::info!(
+            index = meta.last_log_id.map(|id| id.index()),
+            elapsed_ms = started.elapsed().as_millis() as u64,
+            "snapshot installed"
+        );
+        Ok(())
+    }
+
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<RaftSnapshot>> {
+        let view = self.engine.snapshot();
+        let snapshot = snapshot_of(view)?;
+        Ok(snapshot.meta.last_log_id.is_some().then_some(snapshot))
+    }
+}
+
+/// Makes a view of the state survive a restart without the log before it.
+pub struct Builder {
+    view: View,
+    machine: Machine,
+    _turn: OwnedMutexGuard<()>,
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for Builder {
+    type SnapshotData = SnapshotData;
+
+    async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
+        let started = Instant::now();
+        let (view, machine) = (Arc::clone(&self.view), self.machine.clone());
+        let covered = durable_in(&*view).map_err(io::Error::other)?;
+        failpoint!(async SnapshotSaveBefore);
+        let bytes = run_blocking(move || -> io::Result<u64> {
+            if machine.volatile {
+                machine.files.save(view, machine.cluster_id, covered)
+            } else {
+                machine.engine.persist().map_err(io::Error::other)?;
+                Ok(machine.engine.disk_bytes())
+            }
+        })
+        .await?;
+        let snapshot = snapshot_of(Arc::clone(&self.view))?;
+        let bytes = match bytes {
+            Ok(bytes) => bytes,
+            // An error would stop the member. `durable` stays, so the log is kept and another
+            // snapshot follows.
+            Err(error) if is_disk_full(&error) => {
+                tracing::warn!(%error, "snapshot not taken");
+                return Ok(snapshot);
+            }
+            Err(error) => return Err(error),
+        };
+        failpoint!(async SnapshotSaveAfter);
+        let progress = &self.machine.progress;
+        progress.snapshot_bytes.store(bytes, Ordering::Relaxed);
+        progress.durable.fetch_max(covered, Ordering::AcqRel);
+        let index = snapshot.meta.last_log_id.map(|id| id.index());
+        let elapsed_ms = started.elapsed().as_millis() as u64;
+        if self.machine.volatile {
+            tracing::info!(index, bytes, elapsed_ms, "snapshot taken");
+        } else {
+            tracing::debug!(index, bytes, elapsed_ms, "state flushed");
+        }
+        Ok(snapshot)
+    }
+}

@@ -1,0 +1,432 @@
+//! Finds the other members, and finds out whether this one may take part.
+//!
+//! A member asks other nodes who they are: before it takes part, once after that, and while it
+//! hears no leader. The replies say whether another process uses a copy of its data directory,
+//! whether it was removed, whether its cluster was replaced, and where members are that have moved.
+//! The handshake checks who answers, so a wrong address does no harm.
+//!
+//! A member whose own addresses have changed tells the others until the membership has them.
+//!
+//! In a closed cluster, only the replies of members count whose keys this one knows. They also name the
+//! keys of members that joined while this one was down.
+//!
+//! A backup that is restored on several machines becomes several clusters of one, with the same settings.
+//! So such a cluster looks for other clusters at the addresses in its settings, whatever their keys are. It
+//! does not start for the first time if it finds one. Later, it only raises an alarm: both may have data.
+//!
+//! # Caveats
+//!
+//! If all members move at once, at least one new address must be in the settings of the others
+//! (`--peers` or `--join`).
+
+use std::{collections::BTreeSet, fmt, io, time::Duration};
+
+use common::token::KeyHash;
+use futures::future::join_all;
+use tokio::{sync::watch, time::Instant};
+
+use super::protocol::{
+    self, AddressUpdate, Expected, Found, NodeInfo, NodeState, Reply, Request, identify,
+};
+use crate::{
+    raft::{Consensus, types::MemberId},
+    state_machine::Position,
+    tls::Keys,
+};
+
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+
+/// After this long without a leader, a member asks the others.
+const SILENCE: Duration = Duration::from_secs(3);
+
+/// How long nodes are asked that have never answered, as long as there is a leader.
+const ASK_FOR: Duration = Duration::from_secs(60);
+
+/// How often a cluster of one looks for other clusters.
+const SEARCH_EVERY: Duration = Duration::from_secs(2);
+
+/// How long another member may take to answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long the leader may take to change the membership.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The pause after the leader rejected new addresses.
+const REJECTED_PAUSE: Duration = Duration::from_secs(5);
+
+/// Why a member must stop.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StopReason {
+    /// It was removed from the cluster.
+    Removed { by: Option<String> },
+    /// Its log lacks an entry that it has acknowledged.
+    LogLost { by: String, acknowledged: Position },
+    /// Another process uses a copy of its data directory.
+    Copied {
+        client_address: String,
+        peer_address: String,
+    },
+    /// `raftnoded recover` replaced its cluster by that of the member `name`.
+    Replaced {
+        name: String,
+        address: String,
+        cluster_id: u128,
+    },
+}
+
+pub(crate) type StopSender = watch::Sender<Option<StopReason>>;
+
+/// Asks the nodes at some addresses who they are, and then the members that they name. A member of a
+/// closed cluster gives its `keys`, and which keys others have.
+pub async fn survey(
+    keys: Option<&Keys>,
+    is_member: impl Fn(KeyHash) -> bool,
+    cluster_id: u128,
+    addresses: impl IntoIterator<Item = String>,
+    timeout: Duration,
+) -> Vec<(String, NodeInfo)> {
+    let mut nodes = Vec::new();
+    let mut asked = BTreeSet::new();
+    let mut next: BTreeSet<String> = addresses.into_iter().collect();
+    for _ in 0..2 {
+        next.retain(|address| asked.insert(address.clone()));
+        let asking = next
+            .iter()
+            .map(|address| identify(keys, address, Expected::Certified, timeout));
+        let found = join_all(asking).await;
+        let mut named = BTreeSet::new();
+        for (address, found) in next.into_iter().zip(found) {
+            match found {
+                Found::Node(node) if keys.is_some() && !node.key.is_some_and(&is_member) => {}
+                Found::Node(node) => {
+                    if let NodeState::Member {
+                        cluster_id: theirs,
+                        members,
+                        ..
+                    } = &node.state
+                        && *theirs == cluster_id
+                    {
+                        named.extend(members.iter().map(|(_, info)| info.peer_address.clone()));
+                    }
+                    nodes.push((address, *node));
+                }
+                // --join accepts client addresses, too.
+                Found::ClientPort { peer_address, .. } => {
+                    named.insert(peer_address);
+                }
+                Found::Refused(_) | Found::Nothing(_) => {}
+            }
+        }
+        next = named;
+    }
+    nodes
+}
+
+/// A node that belongs to another cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stranger {
+    pub address: String,
+    /// Its name and its cluster. A closed cluster with another CA does not tell them.
+    known: Option<(String, u128)>,
+}
+
+impl fmt::Display for Stranger {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let address = &self.address;
+        match &self.known {
+            Some((name, cluster_id)) => {
+                let name = name.escape_debug();
+                write!(
+                    f,
+                    "{name} at {address} belongs to cluster {cluster_id:032x}"
+                )
+            }
+            None => write!(f, "the node at {address} belongs to another cluster"),
+        }
+    }
+}
+
+/// Returns a node of another cluster at one of some addresses. The replies are not authenticated, so they
+/// must not stop a cluster that runs.
+pub async fn find_stranger(
+    keys: Option<&Keys>,
+    cluster_id: u128,
+    addresses: &[String],
+) -> Option<Stranger> {
+    let asking = addresses.iter().map(|address| async move {
+        let (expected, timeout) = (Expected::Anyone, ANSWER_TIMEOUT);
+        let node = match protocol::ask(keys, address, expected, Request::Identify, timeout).await {
+            Ok(Reply::Node(node)) => Some(*node),
+            Ok(Reply::Refused { .. }) => None,
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => return None,
+            // It may be a client port, or a node without TLS.
+            _ => match identify(None, address, expected, timeout).await {
+                Found::Node(node) => Some(*node),
+                Found::ClientPort { peer_address, .. } => {
+                    let found = identify(None, &peer_address, expected, timeout).await;
+                    Some(found.node().ok()?)
+                }
+                Found::Refused(_) | Found::Nothing(_) => return None,
+            },
+        };
+        let known = match node.map(|node| (node.name, node.state)) {
+            Some((name, NodeState::Member { cluster_id: id, .. })) if id != cluster_id => {
+                Some((name, id))
+            }
+            Some(_) => return None,
+            None => None,
+        };
+        let address = address.clone();
+        Some(Stranger { address, known })
+    });
+    join_all(asking).await.into_iter().flatten().next()
+}
+
+/// Returns why a member must stop, if the nodes of a survey say so. `boot` is that of its own
+/// process.
+pub fn stop_reason(own: MemberId, boot: u64, nodes: &[(String, NodeInfo)]) -> Option<StopReason> {
+    nodes.iter().find_map(|(address, node)| {
+        let NodeState::Member {
+            cluster_id,
+            id,
+            members,
+            highest_id,
+        } = &node.state
+        else {
+            return None;
+        };
+        if *cluster_id != own.cluster {
+            return (node.replaces == Some(own.cluster)).then(|| StopReason::Replaced {
+                name: node.name.clone(),
+                address: address.clone(),
+                cluster_id: *cluster_id,
+            });
+        }
+        if *id == own.node && node.incarnation == own.incarnation {
+            return (node.boot != boot).then(|| StopReason::Copied {
+                client_address: node.client_address.clone(),
+                peer_address: node.peer_address.clone(),
+            });
+        }
+        let is_member = members.iter().any(|(id, _)| *id == own.node);
+        let removed = !members.is_empty() && !is_member && own.node <= *highest_id;
+        removed.then(|| StopReason::Removed {
+            by: Some(node.name.clone()),
+        })
+    })
+}
+
+impl Consensus {
+    /// Looks for other clusters until this one gets a second member, or consensus stops.
+    pub(crate) async fn watch_strangers(self) {
+        let mut others = self.settings.hints.clone();
+        others.retain(|address| *address != self.settings.peer_address);
+        while self.is_running() && !others.is_empty() && self.applied_members().highest_id <= 1 {
+            if self.effective_members().len() == 1 {
+                let found = find_stranger(self.keys(), self.id.cluster, &others).await;
+                *self.stranger.lock() = found;
+            }
+            tokio::time::sleep(SEARCH_EVERY).await;
+        }
+        *self.stranger.lock() = None;
+    }
+
+    /// Returns an alarm if clients may find two clusters.
+    pub fn stranger_alarm(&self) -> Option<String> {
+        let stranger = self.stranger.lock().clone()?;
+        Some(format!(
+            "this cluster has one member, and {stranger}: clients may write to both. Keep one cluster, \
+             and let the other node join it with a new --data-dir; or correct --peers and --join"
+        ))
+    }
+
+    /// Asks other nodes and keeps the addresses in the membership up to date, until this member
+    /// must stop or consensus does.
+    pub(crate) async fn watch_membership(self) {
+        let started = Instant::now();
+        let mut unanswered: BTreeSet<String> = self.settings.hints.iter().cloned().collect();
+        let mut foreign = BTreeSet::new();
+        let mut update_at = started;
+        loop {
+            tokio::time::sleep(CHECK_EVERY).await;
+            if !self.is_running() || self.stop.borrow().is_some() {
+                return;
+            }
+            let members = self.effective_members();
+            let silent = if self.leads() {
+                // A leader that finished its own removal leads nobody.
+                !members.contains_key(&self.id.node)
+                    || self.since_quorum().unwrap_or(self.leadership.led_for()) >= SILENCE
+            } else {
+                let since = self.peers.since_leader();
+                since.is_none_or(|since| since >= SILENCE)
+            };
+            if started.elapsed() > ASK_FOR {
+                unanswered.clear();
+            }
+            let mut addresses = unanswered.clone();
+            if silent {
+                addresses.extend(self.settings.hints.iter().cloned());
+                addresses.extend(members.values().map(|info| info.peer_address.clone()));
+            }
+            if !addresses.is_empty() {
+                let is_member = |key| self.is_member_key(key);
+                let (keys, cluster) = (self.keys(), self.id.cluster);
+                let nodes = survey(keys, is_member, cluster, addresses, ANSWER_TIMEOUT).await;
+                let reason = stop_reason(self.id, self.settings.boot, &nodes);
+                if reason.is_some() {
+                    self.stop.send_replace(reason);
+                    return;
+                }
+                for (address, node) in nodes {
+                    let NodeState::Member {
+                        cluster_id,
+                        id,
+                        members: theirs,
+                        ..
+                    } = node.state
+                    else {
+                        continue;
+                    };
+                    if !theirs.is_empty() {
+                        unanswered.remove(&address);
+                    }
+                    if cluster_id != self.id.cluster {
+                        if foreign.insert(address.clone()) {
+                            tracing::warn!(
+                                name = node.name,
+                                address,
+                                cluster = format!("{cluster_id:032x}"),
+                                own = format!("{:032x}", self.id.cluster),
+                                "a member in --peers or --join belongs to another cluster: check \
+                                 these settings and --data-dir"
+                            );
+                        }
+                        continue;
+                    }
+                    let named = theirs
+                        .iter()
+                        .filter_map(|(id, info)| Some((*id, info.key?)));
+                    self.new_keys.lock().extend(named);
+                    let known = members.get(&id).filter(|_| id != self.id.node);
+                    if silent && known.is_some_and(|info| info.incarnation == node.incarnation) {
+                        self.peers.found(id, &address);
+                    }
+                }
+            }
+            if update_at <= Instant::now() && !self.update_own_addresses().await {
+                update_at = Instant::now() + REJECTED_PAUSE;
+            }
+        }
+    }
+
+    /// Tells the others this member's addresses, if the membership has different ones. Returns
+    /// false if the leader rejects them.
+    async fn update_own_addresses(&self) -> bool {
+        let members = self.effective_members();
+        let (client, peer) = (&self.settings.client_address, &self.settings.peer_address);
+        let outdated = members.get(&self.id.node).is_some_and(|known| {
+            known.incarnation == self.id.incarnation
+                && ((&known.client_address, &known.peer_address) != (client, peer)
+                    || known.key != self.keys().map(Keys::key))
+        });
+        if !outdated {
+            return true;
+        }
+        let update = AddressUpdate {
+            member: self.id,
+            client_address: client.clone(),
+            peer_address: peer.clone(),
+        };
+        let replies = if self.leads() {
+            vec![Ok(self.update_addresses(&update).await)]
+        } else {
+            let others = members.iter().filter(|(id, _)| **id != self.id.node);
+            join_all(others.map(|(_, info)| {
+                let request = Request::UpdateAddresses(update.clone());
+                let expected = Expected::member(info);
+                protocol::ask(
+                    self.keys(),
+                    &info.peer_address,
+                    expected,
+                    request,
+                    CHANGE_TIMEOUT,
+                )
+            }))
+            .await
+        };
+        let mut rejected = None;
+        for reply in replies.into_iter().flatten() {
+            match reply {
+                Reply::Done => {
+                    tracing::info!(client, peer, "the cluster has this member's new addresses");
+                    return true;
+                }
+                Reply::Later { message } | Reply::Refused { message } => rejected = Some(message),
+                // That member does not lead.
+                _ => {}
+            }
+        }
+        if let Some(message) = &rejected {
+            tracing::warn!(
+                client,
+                peer,
+                message,
+                "the cluster rejected this member's new addresses"
+            );
+        }
+        rejected.is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::types::MemberInfo;
+
+    #[test]
+    fn replies_tell_a_member_to_stop() {
+        let own = MemberId {
+            cluster: 1,
+            node: 2,
+            incarnation: 3,
+        };
+        let reason = |cluster_id, id, incarnation, boot, members: &[u64]| {
+            let node = NodeInfo {
+                name: "n".to_owned(),
+                incarnation,
+                boot,
+                client_address: "h:1".to_owned(),
+                peer_address: "h:2".to_owned(),
+                learner: false,
+                replaces: (cluster_id == 7).then_some(1),
+                key: None,
+                token: None,
+                state: NodeState::Member {
+                    cluster_id,
+                    id,
+                    members: members
+                        .iter()
+                        .map(|id| (*id, MemberInfo::default()))
+                        .collect(),
+                    highest_id: 5,
+                },
+            };
+            stop_reason(own, 4, &[("h:2".to_owned(), node)])
+        };
+        let copied = reason(1, 2, 3, 5, &[1, 2]);
+        assert!(matches!(copied, Some(StopReason::Copied { .. })));
+        let replaced = reason(7, 1, 9, 5, &[1]);
+        assert!(matches!(replaced, Some(StopReason::Replaced { .. })));
+        let removed = reason(1, 1, 9, 5, &[1, 3]);
+        assert!(matches!(removed, Some(StopReason::Removed { .. })));
+        for (cluster_id, id, incarnation, boot, members) in [
+            (1, 2, 3, 4, &[1, 3][..]),
+            (1, 9, 3, 5, &[1, 2]),
+            (1, 1, 9, 5, &[]),
+            (9, 2, 3, 5, &[1]),
+        ] {
+            assert_eq!(reason(cluster_id, id, incarnation, boot, members), None);
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! Communication between members: the protocol, both of its sides, and the state of each peer.
+
+pub mod discovery;
+pub(super) mod network;
+pub(super) mod protocol;
+pub(super) mod server;
+pub(super) mod standby;
+pub(super) mod table;

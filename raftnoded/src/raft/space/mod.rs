@@ -1,0 +1,4 @@
+//! Free disk space and memory, which decide whether a leader accepts writes that add data.
+
+pub(super) mod free;
+pub(super) mod memory;

@@ -1,0 +1,250 @@
+//! `/v1/ns`: namespaces.
+
+mod settings;
+
+use std::{collections::HashMap, sync::Arc};
+
+use axum::{
+    Json,
+    extract::State,
+    http::StatusCode,
+    response::{IntoResponse, Response},
+};
+use common::{
+    Client, Error, ErrorCode, json,
+    protocol::{Command, SetHistory},
+    types::{
+        Consistency, CreateNamespace, DeleteNamespace, DescribeNamespace, HistoryInfo,
+        ListNamespaces, NamespaceInfo, WriteCommand,
+    },
+};
+use serde::{Deserialize, Serialize};
+use tokio::try_join;
+use utoipa::{IntoParams, ToSchema};
+
+use super::{
+    Gateway,
+    error::Problem,
+    keys::Deleted,
+    memory::JSON_GROWTH,
+    openapi::IdempotencyKey,
+    request::{CommonOptions, Namespace, NoBody, NoOptions, Read, ReadOptions, Steps, Write},
+};
+use settings::Settings;
+
+pub(super) use settings::{DefaultTtl, HistoryAge, HistoryBytes, Limit};
+
+/// A namespace with its history.
+#[derive(Serialize)]
+struct Described<'a> {
+    #[serde(flatten)]
+    namespace: json::Namespace<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    history: Option<json::History>,
+}
+
+impl<'a> Described<'a> {
+    fn new(info: &'a NamespaceInfo, history: Option<&HistoryInfo>) -> Self {
+        Self {
+            namespace: info.into(),
+            history: history.map(Into::into),
+        }
+    }
+}
+
+/// Describes the history of one namespace, or of all.
+async fn histories(
+    client: &Client,
+    name: Option<&str>,
+    consistency: Consistency,
+) -> Result<Vec<HistoryInfo>, Error> {
+    match client
+        .describe_histories(name.map(str::to_owned), consistency)
+        .await
+    {
+        // The leader runs a release without histories.
+        Err(Error::UpgradeRequired { .. }) => Ok(Vec::new()),
+        result => result,
+    }
+}
+
+/// All namespaces.
+#[derive(Serialize, ToSchema)]
+pub(super) struct Namespaces<'a> {
+    /// The namespaces, ordered by name.
+    #[schema(value_type = Vec<json::Namespace>)]
+    namespaces: Vec<Described<'a>>,
+}
+
+/// List namespaces
+#[utoipa::path(
+    get,
+    path = "/v1/ns",
+    tag = "namespaces",
+    params(ReadOptions),
+    responses((status = 200, description = "All namespaces", body = Namespaces))
+)]
+pub(super) async fn list(read: Read<NoOptions>) -> Result<Response, Problem> {
+    let (client, consistency) = (&read.client, read.consistency);
+    let found = read.fetch(JSON_GROWTH, || async move {
+        try_join!(
+            client.read(ListNamespaces, consistency),
+            histories(client, None, consistency)
+        )
+    });
+    read.encode(found.await?, |(spaces, histories)| {
+        let histories: HashMap<_, _> = histories.iter().map(|it| (&it.namespace, it)).collect();
+        let namespaces = spaces
+            .iter()
+            .map(|it| Described::new(it, histories.get(&it.name).copied()));
+        let namespaces = namespaces.collect();
+        Ok(Json(Namespaces { namespaces }).into_response())
+    })
+    .await
+}
+
+/// Describe a namespace
+#[utoipa::path(
+    get,
+    path = "/v1/ns/{namespace}",
+    tag = "namespaces",
+    params(Namespace, ReadOptions),
+    responses((status = 200, description = "Its size and settings", body = json::Namespace))
+)]
+pub(super) async fn describe(
+    Namespace(name): Namespace,
+    read: Read<NoOptions>,
+) -> Result<Response, Problem> {
+    let (client, consistency) = (&read.client, read.consistency);
+    let describe = DescribeNamespace { name: name.clone() };
+    let (info, history) = try_join!(
+        client.read(describe, consistency),
+        histories(client, Some(&name), consistency)
+    )?;
+    Ok(Json(Described::new(&info, history.first())).into_response())
+}
+
+/// Create a namespace
+#[utoipa::path(
+    put,
+    path = "/v1/ns/{namespace}",
+    tag = "namespaces",
+    params(Namespace, Settings, CommonOptions, IdempotencyKey),
+    responses((status = 201, description = "The namespace was created", body = json::Namespace))
+)]
+pub(super) async fn create(
+    State(gateway): State<Arc<Gateway>>,
+    Namespace(name): Namespace,
+    Write { options, steps }: Write<Settings>,
+    _: NoBody,
+) -> Result<Response, Problem> {
+    let (history, settings) = (options.history(&name), options.initial());
+    let created = configure(
+        &gateway,
+        &steps,
+        CreateNamespace { name, settings },
+        history,
+    )
+    .await?;
+    Ok((StatusCode::CREATED, created).into_response())
+}
+
+/// Change the settings of a namespace
+///
+/// Settings that are not named stay as they are.
+#[utoipa::path(
+    patch,
+    path = "/v1/ns/{namespace}",
+    tag = "namespaces",
+    params(Namespace, Settings, CommonOptions, IdempotencyKey),
+    responses((status = 200, description = "Its size and settings", body = json::Namespace))
+)]
+pub(super) async fn change(
+    State(gateway): State<Arc<Gateway>>,
+    Namespace(name): Namespace,
+    Write { options, steps }: Write<Settings>,
+    _: NoBody,
+) -> Result<Response, Problem> {
+    let history = options.history(&name);
+    configure(&gateway, &steps, options.changes(name), history).await
+}
+
+/// Applies a command to a namespace, then changes its history, and describes both.
+async fn configure(
+    gateway: &Gateway,
+    steps: &Steps,
+    command: impl WriteCommand<Reply = NamespaceInfo>,
+    set: Option<SetHistory>,
+) -> Result<Response, Problem> {
+    // The two commands are not atomic, so an invalid second one must prevent the first.
+    if let Some(set) = &set {
+        gateway
+            .service
+            .check_command(&Command::SetHistory(set.clone()))
+            .await?;
+    }
+    let info = steps.main().write(command).await?;
+    let history = match set {
+        Some(set) => {
+            let space = steps.other("history", 0).namespace(set.namespace);
+            space
+                .set_history(set.max_age, set.max_bytes)
+                .await
+                .map_err(partly_applied)?
+        }
+        // The write has succeeded, so a failed read must not report an error.
+        None => steps
+            .client
+            .namespace(&info.name)
+            .describe_history()
+            .await
+            .unwrap_or_default(),
+    };
+    Ok(Json(Described::new(&info, history.as_ref())).into_response())
+}
+
+/// Reports a failure after the first of two commands. The cause alone would promise that nothing was changed.
+fn partly_applied(error: Error) -> Problem {
+    if error.code() == ErrorCode::InvalidTag {
+        return error.into();
+    }
+    let detail = format!(
+        "the namespace has its other settings, but perhaps not those of its history; set them again with PATCH \
+         (cause: {error})"
+    );
+    Problem::new(
+        StatusCode::GATEWAY_TIMEOUT,
+        ErrorCode::OutcomeUnknown.as_str(),
+        detail,
+    )
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct DeleteOptions {
+    /// Delete the namespace only if it has no keys.
+    #[serde(default)]
+    if_empty: bool,
+}
+
+/// Delete a namespace and all its keys
+#[utoipa::path(
+    delete,
+    path = "/v1/ns/{namespace}",
+    tag = "namespaces",
+    params(Namespace, DeleteOptions, CommonOptions, IdempotencyKey),
+    responses((status = 200, description = "The namespace was deleted", body = Deleted))
+)]
+pub(super) async fn delete(
+    Namespace(name): Namespace,
+    Write { options, steps }: Write<DeleteOptions>,
+    _: NoBody,
+) -> Result<Json<Deleted>, Problem> {
+    let only_if_empty = options.if_empty;
+    let delete = DeleteNamespace {
+        name,
+        only_if_empty,
+    };
+    Ok(Json(steps.main().write(delete).await?.into()))
+}

@@ -1,0 +1,95 @@
+//! The state that connections with the same rights share.
+//!
+//! A pipeline has tasks, so the backend of a token exists only while a connection uses it. The limit of
+//! connections is therefore the limit of backends, and none is evicted.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Weak},
+};
+
+use common::{Client, token::TokenId};
+use parking_lot::Mutex;
+
+use super::{TIMEOUT, pipeline::Pipeline};
+use crate::service::Identity;
+
+/// Runs the commands of connections with the same rights.
+pub(super) struct Backend {
+    pub(super) client: Client,
+    pub(super) pipeline: Pipeline,
+}
+
+impl Backend {
+    fn new(client: &Client) -> Arc<Self> {
+        let client = client.with_timeout(TIMEOUT);
+        Arc::new(Self {
+            pipeline: Pipeline::new(&client),
+            client,
+        })
+    }
+}
+
+/// The backends that are in use.
+pub(super) struct Backends {
+    /// Has all rights.
+    pub(super) cluster: Arc<Backend>,
+    tokens: Mutex<HashMap<TokenId, Weak<Backend>>>,
+}
+
+impl Backends {
+    pub(super) fn new(cluster: &Client) -> Self {
+        Self {
+            cluster: Backend::new(cluster),
+            tokens: Mutex::default(),
+        }
+    }
+
+    /// Returns the backend of a sender. If there is none, starts one with the sender's `client`.
+    pub(super) fn get(&self, sender: Identity, client: &Client) -> Arc<Backend> {
+        let Identity::Token(token) = sender else {
+            return Arc::clone(&self.cluster);
+        };
+        let mut tokens = self.tokens.lock();
+        if let Some(backend) = tokens.get(&token).and_then(Weak::upgrade) {
+            return backend;
+        }
+        tokens.retain(|_, backend| backend.strong_count() > 0);
+        let backend = Backend::new(client);
+        tokens.insert(token, Arc::downgrade(&backend));
+        backend
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use common::ClientConfig;
+    use tokio::{runtime::Handle, task::yield_now, time::timeout};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_backend_of_a_token_ends_with_its_last_connection() {
+        let client = Client::new(ClientConfig::new([""; 0]));
+        let backends = Backends::new(&client);
+        let log_in = |token| backends.get(Identity::Token(TokenId(token)), &client);
+        let tasks = || Handle::current().metrics().num_alive_tasks();
+
+        let first = log_in(0);
+        let before = tasks();
+        let others: Vec<_> = (1..100).map(log_in).collect();
+        assert!(tasks() > before);
+        assert!(others.iter().all(|other| !Arc::ptr_eq(other, &first)));
+        drop(others);
+        let ended = async {
+            while tasks() > before {
+                yield_now().await;
+            }
+        };
+        timeout(TIMEOUT, ended).await.expect("the tasks end");
+
+        assert!(Arc::ptr_eq(&log_in(0), &first));
+        let _second = log_in(100);
+        assert_eq!(backends.tokens.lock().len(), 2);
+    }
+}

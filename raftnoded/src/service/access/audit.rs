@@ -1,0 +1,286 @@
+//! Audit lines of a closed cluster: requests of operators, requests without the rights for them, and logins.
+//! [`commands`](crate::service::commands) says which requests get a line.
+//!
+//! The member that runs the request writes them to `--audit-log`, or else to its log, as events with the
+//! target `audit`. They never have keys, values or secrets.
+//!
+//! A file also gets a line before each change. If it cannot be written, the change is rejected.
+
+use std::{
+    collections::HashMap,
+    fs::OpenOptions,
+    io::{self, Write},
+    net::IpAddr,
+    os::unix::fs::OpenOptionsExt,
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
+
+use common::{Error, json, token::TokenId, types::Grant};
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use serde::Serialize;
+use tokio::task::{JoinHandle, spawn_blocking};
+
+use crate::{
+    backup,
+    process::connections::LogLimit,
+    service::{Caller, Identity, Protocol, Service, internal},
+};
+
+/// A client gets one line per interval for its successful logins. Over HTTP, each request is a login.
+const LOGIN_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// The maximum number of clients whose last login is remembered.
+const MAX_CLIENTS: usize = 100_000;
+
+type Client = (TokenId, Option<IpAddr>, Protocol);
+
+/// The content of the audit lines of a request.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Audit {
+    action: &'static str,
+    subject: String,
+    /// Whether a file gets a line before the request runs.
+    is_announced: bool,
+}
+
+impl Audit {
+    /// Audits a change before and after it. If the first line cannot be written, the change is rejected.
+    pub(crate) fn before(action: &'static str, subject: impl ToString) -> Self {
+        Self {
+            is_announced: true,
+            ..Self::after(action, subject)
+        }
+    }
+
+    /// Audits only the result, so that the request works on a full disk.
+    pub(crate) fn after(action: &'static str, subject: impl ToString) -> Self {
+        Self {
+            action,
+            subject: subject.to_string(),
+            is_announced: false,
+        }
+    }
+}
+
+/// The audit lines of a member.
+pub(crate) struct AuditLog {
+    member: String,
+    file: Option<PathBuf>,
+    /// Failed logins and requests without rights. A broken client repeats them, so most are only counted.
+    logins: Mutex<Repeated>,
+    requests: Mutex<Repeated>,
+    /// The time of each client's last login line.
+    clients: Mutex<HashMap<Client, Instant>>,
+}
+
+#[derive(Default)]
+struct Repeated {
+    limit: LogLimit,
+    omitted: u64,
+}
+
+impl Repeated {
+    /// Counts an event. Returns the number of earlier ones that were not logged, if this one is logged.
+    fn count(&mut self) -> Option<u64> {
+        if self.limit.is_due() {
+            return Some(std::mem::take(&mut self.omitted));
+        }
+        self.omitted += 1;
+        None
+    }
+}
+
+/// An audit line.
+#[derive(Clone, Default, Serialize)]
+pub(crate) struct Line {
+    at: String,
+    member: String,
+    user: Option<String>,
+    token: Option<String>,
+    /// The address and protocol of a login.
+    from: Option<String>,
+    protocol: Option<&'static str>,
+    action: &'static str,
+    subject: String,
+    result: String,
+    /// The revision of the member after a change.
+    revision: Option<u64>,
+    /// The number of earlier events like this one without a line.
+    omitted: Option<u64>,
+}
+
+impl Line {
+    fn login(caller: Caller, result: &str) -> Self {
+        Self {
+            from: caller.address.map(|address| address.to_string()),
+            protocol: Some(caller.protocol.into()),
+            action: "login",
+            result: result.to_owned(),
+            ..Self::default()
+        }
+    }
+
+    fn log(&self) {
+        let (user, token, subject) = (&self.user, &self.token, &self.subject);
+        let (result, revision, omitted) = (&self.result, self.revision, self.omitted);
+        let (from, protocol, action) = (&self.from, self.protocol, self.action);
+        tracing::info!(target: "audit", user, token, from, protocol, subject, result, revision, omitted, "{action}");
+    }
+
+    fn append_to(&self, file: &Path) -> io::Result<()> {
+        let line = serde_json::to_string(self)? + "\n";
+        open(file)?.write_all(line.as_bytes())
+    }
+}
+
+/// Opens the file for another line, so that it can be renamed at any time.
+pub(crate) fn open(file: &Path) -> io::Result<std::fs::File> {
+    let mut options = OpenOptions::new();
+    options.append(true).create(true).mode(0o600).open(file)
+}
+
+impl AuditLog {
+    pub(crate) fn new(member: String, file: Option<PathBuf>) -> Self {
+        Self {
+            member,
+            file,
+            logins: Mutex::default(),
+            requests: Mutex::default(),
+            clients: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn failed_login(&self, caller: Caller, reason: &str) {
+        if let Some(omitted) = self.logins.lock().count() {
+            self.write(Line {
+                omitted: Some(omitted),
+                ..Line::login(caller, reason)
+            });
+        }
+    }
+
+    pub(crate) fn request(&self, user: &str, token: TokenId, missing: &Grant) {
+        if let Some(omitted) = self.requests.lock().count() {
+            self.write(Line {
+                user: Some(user.to_owned()),
+                token: Some(token.to_string()),
+                action: "request",
+                subject: missing.to_string(),
+                result: "forbidden".to_owned(),
+                omitted: Some(omitted),
+                ..Line::default()
+            });
+        }
+    }
+
+    /// Writes a line to the log, or starts to write it to the file. If that fails, it is in the log, too.
+    fn write(&self, mut line: Line) -> Option<JoinHandle<io::Result<()>>> {
+        let Some(file) = self.file.clone() else {
+            line.log();
+            return None;
+        };
+        line.at = json::time::date(backup::now());
+        line.member.clone_from(&self.member);
+        // The disk may hang.
+        Some(spawn_blocking(move || {
+            let written = line.append_to(&file);
+            if let Err(error) = &written {
+                tracing::error!(%error, file = %file.display(), "cannot write to the audit log");
+                line.log();
+            }
+            written
+        }))
+    }
+}
+
+impl Service {
+    /// Records a successful login. It links the token in other lines to an address, even if another member
+    /// runs the requests.
+    pub(crate) fn audit_login(&self, caller: Caller, token: TokenId) {
+        let client = (
+            token,
+            caller.address.map(|address| address.ip()),
+            caller.protocol,
+        );
+        let mut clients = self.audit.clients.lock();
+        if clients
+            .get(&client)
+            .is_some_and(|at| at.elapsed() < LOGIN_INTERVAL)
+        {
+            return;
+        }
+        if clients.len() >= MAX_CLIENTS {
+            clients.clear();
+        }
+        clients.insert(client, Instant::now());
+        drop(clients);
+        self.audit.write(Line {
+            user: self
+                .account(Identity::Token(token))
+                .map(|account| account.name.clone()),
+            token: Some(token.to_string()),
+            ..Line::login(caller, "ok")
+        });
+    }
+
+    /// Starts to audit a request. Returns its line for [`Service::audit_result`], if the cluster is closed.
+    ///
+    /// Boxed, because the future of each write has room for it.
+    ///
+    /// # Errors
+    /// [`Error::StorageFailed`] if the file of `--audit-log` cannot be written. See [`Audit::before`].
+    pub(crate) fn audit(
+        &self,
+        sender: Identity,
+        audit: Audit,
+    ) -> BoxFuture<'_, Result<Option<Box<Line>>, Error>> {
+        Box::pin(async move {
+            if self.keys().is_none() {
+                return Ok(None);
+            }
+            let account = self.account(sender);
+            let account = account.as_ref();
+            let user = account.map_or("(operator of a member)", |it| &*it.name);
+            let line = Box::new(Line {
+                user: Some(user.to_owned()),
+                token: account.map(|it| it.token.to_string()),
+                action: audit.action,
+                subject: audit.subject,
+                result: "started".to_owned(),
+                ..Line::default()
+            });
+            if audit.is_announced
+                && let Some(file) = &self.audit.file
+                && let Some(writing) = self.audit.write(Line::clone(&line))
+            {
+                writing
+                    .await
+                    .map_err(internal)?
+                    .map_err(|error| Error::StorageFailed {
+                        reason: format!(
+                            "{} cannot write to its audit log {}: {error}; nothing was changed. Make room \
+                             for the file, or check its permissions",
+                            self.node.name,
+                            file.display()
+                        ),
+                    })?;
+            }
+            Ok(Some(line))
+        })
+    }
+
+    /// Records the result of a request: its error, if it failed.
+    pub(crate) fn audit_result(&self, line: Option<Box<Line>>, error: Option<&Error>) {
+        if let Some(mut line) = line {
+            let code = error.map(|error| error.code().as_str());
+            code.unwrap_or("ok").clone_into(&mut line.result);
+            line.revision = self
+                .replica
+                .get()
+                .map(|replica| replica.consensus.applied());
+            self.audit.write(*line);
+        }
+    }
+}

@@ -1,0 +1,398 @@
+//! Users of a closed cluster and their rights. In an open cluster, everybody has all rights.
+//!
+//! The member that runs a request checks it: the leader, or for a stale read or a watch the member that
+//! received it. A member that forwards a request names the token of its client, and the leader finds the
+//! rights in its own state. So a new, changed or revoked right applies on every member at once.
+//!
+//! Rights may change between the check and the effect:
+//!
+//! - **Writes.** The log entry has the access revision of the check. If it is not current, the command is
+//!   not applied, and the leader checks again. See [`Author`].
+//! - **Reads.** The access revision is compared after the read. If it has changed, the reply is discarded, and
+//!   the read runs again.
+//!
+//! The functions that read the state or propose a command take a [`Permit`], and only the check creates
+//! one.
+
+pub(super) mod audit;
+pub(super) mod rights;
+
+use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
+
+use common::{
+    Error,
+    protocol::Command,
+    token::{InvalidToken, KeyHash, Token, TokenId, TokenKind},
+    transport::Socket,
+    types::{Consistency, GetRevision, Grant, QueryReply, Sender, Step},
+};
+use futures::future::BoxFuture;
+use parking_lot::RwLock;
+use strum::{IntoStaticStr, VariantArray};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+
+use super::{
+    Call, Replica, Service,
+    commands::{self, QueryRules},
+    internal,
+};
+use crate::state_machine::{self, Account, Author};
+use rights::{Checked, Rights};
+
+/// How long it may take to learn the latest users and rights.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The pause before a read runs again, because the rights of its sender change.
+const RECHECK: Duration = Duration::from_millis(1);
+
+/// The maximum number of users in memory.
+const MAX_ACCOUNTS: usize = 10_000;
+
+/// The protocol of a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "lowercase")]
+pub(crate) enum Protocol {
+    /// The protocol of the Rust client. The first frame is short, so its length starts with 0.
+    Rpc,
+    /// HTTP/1.0 and HTTP/1.1.
+    Http,
+    /// HTTP on a port for health checks and metrics only.
+    Health,
+    /// The Redis protocol: an array, or a line that is not HTTP.
+    Redis,
+    /// JSON objects, as in the original raftnode.
+    Classic,
+}
+
+/// The client of a connection, before authentication.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Caller {
+    pub(super) address: Option<SocketAddr>,
+    pub(super) protocol: Protocol,
+    is_encrypted: bool,
+    /// The key of its certificate. Members have one.
+    key: Option<KeyHash>,
+}
+
+impl Caller {
+    pub(crate) fn new(socket: &Socket, protocol: Protocol) -> Self {
+        // Members use no other protocol.
+        let peer = socket.peer().filter(|_| protocol == Protocol::Rpc);
+        Self {
+            address: socket.tcp().peer_addr().ok(),
+            protocol,
+            is_encrypted: matches!(socket, Socket::Tls(_)),
+            key: peer.map(|peer| peer.key()),
+        }
+    }
+
+    /// Returns whether the connection uses TLS.
+    pub(crate) fn is_encrypted(self) -> bool {
+        self.is_encrypted
+    }
+}
+
+/// The sender of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Identity {
+    /// Has all rights: a client of an open cluster, another member, or the operator of this machine.
+    Cluster,
+    /// The holder of a token, with the rights of its user. See [`Service::account`].
+    Token(TokenId),
+}
+
+impl Identity {
+    /// Returns the sender of a request that this one may have forwarded.
+    pub(crate) fn on_behalf_of(self, token: Option<TokenId>) -> Self {
+        match (self, token) {
+            (Self::Cluster, Some(token)) => Self::Token(token),
+            _ => self,
+        }
+    }
+}
+
+/// The right that a request needs.
+pub(super) enum Need<'a> {
+    /// To have a valid token.
+    Token,
+    /// To apply a command.
+    Write(&'a Command),
+    /// To apply steps.
+    Steps(&'a [Step]),
+    /// To run a query.
+    Read(&'a dyn QueryRules),
+    /// To read all keys of a namespace with a prefix. The namespace "" stands for all.
+    Keys(&'a str, &'a [u8]),
+    /// To have a grant without a scope.
+    Grant(Grant),
+}
+
+impl Need<'_> {
+    fn check(&self, user: &Rights<'_>) -> Checked {
+        match self {
+            Self::Token => Ok(()),
+            Self::Write(command) => commands::of_command(command).rights(user),
+            Self::Steps(steps) => {
+                let mut rules = steps.iter().map(commands::of_step);
+                rules.try_for_each(|step| step.rights(user))
+            }
+            Self::Read(query) => query.rights(user),
+            Self::Keys(namespace, prefix) => user.read(namespace, prefix),
+            Self::Grant(grant) => user.has(grant),
+        }
+    }
+}
+
+/// The proof that a request was checked. It has the user, unless the sender has all rights.
+#[derive(Clone, Debug)]
+pub(super) struct Permit(Option<Arc<Account>>);
+
+impl Permit {
+    /// Returns the author for a log entry.
+    pub(super) fn author(&self) -> Author {
+        self.0.as_ref().map_or(Author::default(), |account| Author {
+            user: account.user,
+            is_admin: account.grants.contains(&Grant::Admin),
+            access: account.access,
+        })
+    }
+
+    /// Returns whether the user may see the size and settings of a namespace.
+    pub(super) fn shows(&self, namespace: &str) -> bool {
+        let account = self.0.as_ref();
+        account.is_none_or(|account| Rights(&account.grants).describe(namespace).is_ok())
+    }
+
+    /// Returns whether the rights of the user are still the same. If not, waits for a moment.
+    pub(super) async fn is_current(&self, replica: &Replica) -> bool {
+        let current = match &self.0 {
+            Some(account) => account.access == replica.consensus.access_revision(),
+            None => true,
+        };
+        if !current {
+            // Boxed, because the future of each request has room for it.
+            Box::pin(tokio::time::sleep(RECHECK)).await;
+        }
+        current
+    }
+
+    pub(super) fn sender(&self) -> Sender {
+        match &self.0 {
+            None => Sender {
+                user: None,
+                grants: vec![Grant::Admin],
+            },
+            Some(account) => Sender {
+                user: Some((account.name.clone(), account.token)),
+                grants: account.grants.clone(),
+            },
+        }
+    }
+}
+
+/// The users of recent requests.
+#[derive(Default)]
+pub(super) struct Accounts(RwLock<HashMap<TokenId, Arc<Account>>>);
+
+impl Accounts {
+    fn find(&self, replica: &Replica, token: TokenId) -> Result<Arc<Account>, Error> {
+        let current = replica.consensus.access_revision();
+        let known = self.0.read().get(&token).cloned();
+        let account = match known.filter(|account| account.access == current) {
+            Some(account) => account,
+            None => {
+                let found = state_machine::account(&*replica.engine.snapshot(), token);
+                let Some(account) = found.map_err(internal)?.map(Arc::new) else {
+                    return Err(unauthenticated("the token was revoked or has expired"));
+                };
+                let mut known = self.0.write();
+                if known.len() >= MAX_ACCOUNTS {
+                    known.clear();
+                }
+                known.insert(token, Arc::clone(&account));
+                account
+            }
+        };
+        let now = replica.consensus.clock();
+        match account.ends.is_some_and(|ends| ends <= now) {
+            true => Err(unauthenticated("the token has expired")),
+            false => Ok(account),
+        }
+    }
+}
+
+fn unauthenticated(message: &str) -> Error {
+    Error::Unauthenticated {
+        message: message.to_owned(),
+    }
+}
+
+impl Service {
+    /// Finds out who sends a request. A client of a closed cluster needs TLS and a token.
+    ///
+    /// # Errors
+    /// [`Error::Unauthenticated`], or why the token cannot be checked now.
+    pub(crate) async fn authenticate(
+        &self,
+        caller: Caller,
+        token: Option<Result<Token, InvalidToken>>,
+    ) -> Result<Identity, Error> {
+        let Some(keys) = &self.node.keys else {
+            return Ok(Identity::Cluster);
+        };
+        let rejected = |message: &str| {
+            self.audit.failed_login(caller, message);
+            Err(unauthenticated(message))
+        };
+        // Without a token, it is not a failed login: probes look for a server.
+        let closed = |message| Err(unauthenticated(message));
+        if !caller.is_encrypted {
+            return closed("this cluster is closed: use TLS and a token");
+        }
+        // A member that relays a connection sends the token of the client.
+        let Some(token) = token else {
+            if let Some(key) = caller.key {
+                let consensus = &self.replica()?.consensus;
+                if consensus.is_member_key(key) {
+                    return Ok(Identity::Cluster);
+                }
+                // It may be a new member.
+                self.catch_up().await?;
+                if consensus.is_member_key(key) {
+                    return Ok(Identity::Cluster);
+                }
+                // A removed member must not pass on that its client has no token: another one may help.
+                let reason = "the sender is not a member, or was removed".to_owned();
+                return Err(Error::NoLeader { reason });
+            }
+            return closed(
+                "this cluster is closed, and the request has no token; `raftctl token new USER` creates one",
+            );
+        };
+        let token = match &token {
+            Ok(token) => token,
+            Err(error) => return rejected(&error.to_string()),
+        };
+        if token.kind() != TokenKind::Client {
+            return rejected("this token lets a node join, and a client needs one with rnt_");
+        }
+        let hash = token.hash();
+        if keys.is_local(&hash) {
+            return Ok(Identity::Cluster);
+        }
+        let consensus = &self.replica()?.consensus;
+        if !consensus.has_token(token, TokenKind::Client) {
+            // It may be new.
+            self.catch_up().await?;
+            if !consensus.has_token(token, TokenKind::Client) {
+                return rejected("the token has expired, or this member does not know it");
+            }
+        }
+        let id = TokenId::from(&hash);
+        self.audit_login(caller, id);
+        Ok(Identity::Token(id))
+    }
+
+    /// Cancels `connection` when its caller is removed from the cluster, if the caller is a member. Dropping
+    /// the result ends the wait.
+    pub(crate) fn close_on_removal(
+        &self,
+        caller: Caller,
+        connection: CancellationToken,
+    ) -> Option<AbortOnDropHandle<()>> {
+        let (key, replica) = (caller.key?, Arc::clone(self.replica.get()?));
+        Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            replica.consensus.key_revoked(key).await;
+            connection.cancel();
+        })))
+    }
+
+    /// Returns the user of a sender, unless the sender has all rights or its token is not valid any more.
+    pub(crate) fn account(&self, sender: Identity) -> Option<Arc<Account>> {
+        match sender {
+            Identity::Cluster => None,
+            Identity::Token(token) => self.accounts.find(self.replica.get()?, token).ok(),
+        }
+    }
+
+    /// Checks the rights of the sender of a request.
+    ///
+    /// # Errors
+    /// [`Error::Forbidden`] names a missing grant. [`Error::Unauthenticated`] if the token is not valid any
+    /// more.
+    pub(super) async fn permit(&self, sender: Identity, need: Need<'_>) -> Result<Permit, Error> {
+        let Identity::Token(token) = sender else {
+            return Ok(Permit(None));
+        };
+        match self.check(token, &need) {
+            Ok(permit) => Ok(permit),
+            Err(_) => self.check_latest(token, need).await,
+        }
+    }
+
+    /// Checks the rights after this member has caught up, because they may be new.
+    ///
+    /// Boxed, because the future of each request has room for it.
+    fn check_latest<'a>(
+        &'a self,
+        token: TokenId,
+        need: Need<'a>,
+    ) -> BoxFuture<'a, Result<Permit, Error>> {
+        Box::pin(async move {
+            self.catch_up().await?;
+            let checked = self.check(token, &need);
+            if let Err(Error::Forbidden { user, missing }) = &checked {
+                self.audit.request(user, token, missing);
+            }
+            checked
+        })
+    }
+
+    fn check(&self, token: TokenId, need: &Need<'_>) -> Result<Permit, Error> {
+        let account = self.accounts.find(self.replica()?, token)?;
+        match need.check(&Rights(&account.grants)) {
+            Ok(()) => Ok(Permit(Some(account))),
+            Err(missing) => Err(Error::Forbidden {
+                user: account.name.clone(),
+                missing,
+            }),
+        }
+    }
+
+    /// Returns whether the sender has a right, as far as this member knows.
+    pub(super) fn may(&self, sender: Identity, need: &Need<'_>) -> bool {
+        match sender {
+            Identity::Cluster => true,
+            Identity::Token(token) => self.check(token, need).is_ok(),
+        }
+    }
+
+    /// Checks whether the sender may apply steps. They are checked again when they run.
+    ///
+    /// # Errors
+    /// See [`Service::permit`].
+    pub(crate) async fn check_steps(&self, sender: Identity, steps: &[Step]) -> Result<(), Error> {
+        self.permit(sender, Need::Steps(steps)).await.map(drop)
+    }
+
+    /// Waits until this member has applied everything that is committed now.
+    pub(super) async fn catch_up(&self) -> Result<(), Error> {
+        let call = Call::new(Identity::Cluster, CATCH_UP_TIMEOUT);
+        let query = GetRevision.into();
+        let latest = self.read(&call, Consistency::Linearizable, &query);
+        let QueryReply::Revision(revision) = latest.await? else {
+            return Err(internal("the leader replied to another query"));
+        };
+        match self
+            .replica()?
+            .consensus
+            .wait_for_applied(revision, call.reply_deadline())
+            .await
+        {
+            true => Ok(()),
+            false => Err(Error::DeadlineExceeded {
+                timeout: CATCH_UP_TIMEOUT,
+            }),
+        }
+    }
+}

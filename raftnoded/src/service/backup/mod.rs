@@ -1,0 +1,105 @@
+//! Backups: the state of a member at one moment, as a snapshot stream in pieces.
+//!
+//! The view is encoded only as far as the client has read, so a slow client costs the memory of one
+//! piece.
+
+pub(super) mod schedules;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use common::{Error, types::BACKUP_IDLE};
+use parking_lot::Mutex;
+
+use super::{Replica, budget::pool::Pool, internal, read::applied};
+use crate::state_machine::{self, SnapshotWriter};
+
+/// The maximum number of open backups. Each keeps old data that was overwritten or deleted.
+const MAX_BACKUPS: usize = 4;
+
+/// The minimum size of a piece, except the last.
+const PIECE_BYTES: usize = 768 << 10;
+
+/// The estimated overhead of the stream for each key.
+const PER_KEY: u64 = 48;
+
+/// Returns the pool of open backups.
+pub(super) fn backups() -> Pool<Arc<Mutex<Stream>>> {
+    Pool::new(MAX_BACKUPS, BACKUP_IDLE, "backups")
+}
+
+/// A stream and its last piece.
+pub(super) struct Stream {
+    writer: SnapshotWriter,
+    /// The offset of the next piece.
+    offset: u64,
+    last: Bytes,
+}
+
+impl Stream {
+    pub(super) fn new(writer: SnapshotWriter) -> Self {
+        Self {
+            writer,
+            offset: 0,
+            last: Bytes::new(),
+        }
+    }
+
+    /// Returns the next piece, or the last one again.
+    pub(super) fn read(&mut self, offset: u64) -> Result<Bytes, Error> {
+        if offset + self.last.len() as u64 == self.offset && offset != self.offset {
+            return Ok(self.last.clone());
+        }
+        if offset != self.offset {
+            return Err(Error::Invalid {
+                message: format!(
+                    "a backup is read in order: the next piece begins at byte {}, not {offset}",
+                    self.offset
+                ),
+            });
+        }
+        let mut piece = Vec::new();
+        while piece.len() < PIECE_BYTES
+            && let Some(chunk) = self.writer.next_chunk().map_err(internal)?
+        {
+            if piece.is_empty() {
+                piece = chunk;
+            } else {
+                piece.extend(chunk);
+            }
+        }
+        self.offset += piece.len() as u64;
+        self.last = piece.into();
+        Ok(self.last.clone())
+    }
+}
+
+/// The state of a member at one moment.
+pub(super) struct Pinned {
+    pub(super) writer: SnapshotWriter,
+    pub(super) revision: u64,
+    /// The number of keys in all namespaces.
+    pub(super) keys: u64,
+    /// The estimated size of the stream.
+    pub(super) estimated_bytes: u64,
+}
+
+/// Pins the state of this member.
+pub(super) async fn pin(replica: &Replica) -> Result<Pinned, Error> {
+    let view = replica.engine.snapshot();
+    let cluster_id = replica.cluster_id;
+    let prepared = tokio::task::spawn_blocking(move || {
+        let all = state_machine::namespaces(&*view)?;
+        let keys: u64 = all.iter().map(|namespace| namespace.keys).sum();
+        let bytes: u64 = all.iter().map(|namespace| namespace.bytes).sum();
+        Ok(Pinned {
+            keys,
+            estimated_bytes: bytes + keys * PER_KEY,
+            revision: applied(&*view)?,
+            writer: SnapshotWriter::new(view, cluster_id)
+                .map_err(internal)?
+                .for_backup(),
+        })
+    });
+    prepared.await.map_err(internal)?
+}

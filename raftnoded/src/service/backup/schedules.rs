@@ -1,0 +1,474 @@
+//! Scheduled backups. Every member runs the same loop: it looks for a backup that is due, claims it,
+//! uploads its own state, reads the file back and verifies it.
+//!
+//! - Followers go first, because the leader has the most work. The leader waits for [`LEADER_PAUSE`].
+//! - A member that fails reports why, and another one takes over. It tries again after [`RETRY_AFTER`],
+//!   or at the next scheduled time.
+//! - A member that dies renews its claim no more, so another one takes over. See
+//!   [`is_free`](state_machine::is_free).
+//! - Old files are deleted only after a new one was verified.
+//! - Each backup is a task of its own, so other schedules continue if a storage hangs.
+//!
+//! Results are stored in the schedule, so the leader reports the failures of all members.
+
+use std::{
+    collections::HashMap,
+    panic::AssertUnwindSafe,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use common::{
+    Error,
+    protocol::Outcome,
+    types::{
+        BackupFile, ChangeSchedule, Retention, Role, RunningBackup, Schedule, ScheduleChange,
+        ScheduleInfo,
+    },
+};
+use futures::FutureExt;
+use tokio::sync::mpsc;
+use tokio_util::{io::SyncIoBridge, sync::CancellationToken, task::AbortOnDropHandle};
+
+use super::{Pinned, pin};
+use crate::{
+    backup::{self, Folders, Storage, StorageError},
+    service::{Call, Identity, Replica, Service, internal},
+    state_machine::{self, Header, Summary},
+};
+
+/// How often a member looks for backups that are due.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// How often a member renews its claim.
+const RENEW_EVERY: Duration = Duration::from_secs(5);
+
+/// How long a leader leaves a backup to other members.
+const LEADER_PAUSE: Duration = Duration::from_secs(5);
+
+/// How long a member waits after it failed.
+const RETRY_AFTER: Duration = Duration::from_secs(15 * 60);
+
+/// The longest backup. The member keeps all data that is overwritten or deleted during a backup.
+const MAX_TIME: Duration = Duration::from_secs(6 * 3600);
+
+/// How long a member may need to apply its own claim.
+const CATCH_UP: Duration = Duration::from_secs(60);
+
+/// The timeout of a change of the schedule.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long failed requests to the storage are repeated, for a backup and for a user who waits.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(3 * 60);
+const SHORT_RETRY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The number of chunks that wait for the upload.
+const CHUNKS: usize = 4;
+
+/// The maximum number of backups that a member makes at once. Schedules that failed get half of them.
+const MAX_RUNNING: usize = 4;
+
+/// After this long, the deletion of old backups ends at the next error.
+const DELETE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A date that is further ahead comes from a wrong clock.
+const MAX_SKEW: Duration = Duration::from_secs(60);
+
+impl Service {
+    /// Makes the backups that are due. Never returns.
+    pub(crate) async fn make_backups(self: Arc<Self>) {
+        let mut running: HashMap<String, AbortOnDropHandle<()>> = HashMap::new();
+        loop {
+            tokio::time::sleep(LOOK_EVERY).await;
+            let Some(replica) = self.replica.get() else {
+                continue;
+            };
+            running.retain(|_, task| !task.is_finished());
+            // If the state cannot be read, the member stops elsewhere.
+            let mut schedules = state_machine::schedules(&*replica.engine).unwrap_or_default();
+            // Schedules that keep failing take turns.
+            schedules.sort_by_key(|it| it.failures.last().map(|failure| failure.at));
+            for schedule in schedules {
+                let limit = match schedule.failures.is_empty() {
+                    true => MAX_RUNNING,
+                    false => MAX_RUNNING / 2,
+                };
+                if running.len() < limit
+                    && !running.contains_key(&schedule.name)
+                    && let Some(due) = turn(replica, &schedule)
+                {
+                    let (service, name) = (Arc::clone(&self), schedule.name.clone());
+                    let task = tokio::spawn(async move { service.back_up(&name, due).await });
+                    running.insert(schedule.name, AbortOnDropHandle::new(task));
+                }
+            }
+        }
+    }
+
+    /// Claims a backup and makes it, unless another member was faster.
+    async fn back_up(&self, name: &str, due: u64) {
+        // A member that stops waits until the upload is aborted.
+        let (Ok(_admitted), Some(replica)) = (self.admit(), self.replica.get()) else {
+            return;
+        };
+        let member = replica.consensus.node_id();
+        let claim = ScheduleChange::Claim { member, due };
+        let Ok(schedule) = self.change_schedule(name, claim).await else {
+            return;
+        };
+        let Some(running) = schedule.running.clone() else {
+            return;
+        };
+        tracing::info!(schedule = name, "backup started");
+        let (sent, stop) = (AtomicU64::new(0), self.stopping.child_token());
+        // `object_store` panics at some replies and credentials.
+        let making = AssertUnwindSafe(self.make(replica, &schedule, &running, &sent, &stop));
+        let panicked = |_| Err("an internal error occurred; see the log of the member".to_owned());
+        let mut making =
+            std::pin::pin!(making.catch_unwind().map(|it| it.unwrap_or_else(panicked)));
+        let made = tokio::select! {
+            made = &mut making => made,
+            reason = self.renew(name, running.claim, &sent) => {
+                stop.cancel();
+                let _ = making.await;
+                Err(reason)
+            }
+        };
+        let claim = running.claim;
+        let result = match made {
+            Ok((file, warning)) => {
+                tracing::info!(schedule = name, file = file.name, "backup verified");
+                ScheduleChange::Finish {
+                    claim,
+                    file,
+                    warning,
+                }
+            }
+            Err(reason) => {
+                tracing::warn!(schedule = name, reason, "backup failed");
+                ScheduleChange::Fail { claim, reason }
+            }
+        };
+        // There may be no leader now. If the result was stored and only the reply was lost, the next
+        // attempt is rejected.
+        while !self.stopping.is_cancelled() {
+            match self.change_schedule(name, result.clone()).await {
+                Ok(_) | Err(Error::Rejected(_)) => return,
+                Err(_) => tokio::time::sleep(LOOK_EVERY).await,
+            }
+        }
+    }
+
+    /// Renews a claim until it is lost, or until the backup takes too long. Returns the reason.
+    async fn renew(&self, name: &str, claim: u64, sent: &AtomicU64) -> String {
+        let began = Instant::now();
+        while began.elapsed() < MAX_TIME {
+            tokio::time::sleep(RENEW_EVERY).await;
+            let bytes = sent.load(Ordering::Relaxed);
+            let progress = ScheduleChange::Progress { claim, bytes };
+            if let Err(Error::Rejected(_)) = self.change_schedule(name, progress).await {
+                return "the schedule was changed, or another member took over".to_owned();
+            }
+        }
+        "it took more than 6 hours".to_owned()
+    }
+
+    /// Uploads the state, verifies the file, and deletes old ones. Returns the file, and why old ones
+    /// could not be deleted.
+    async fn make(
+        &self,
+        replica: &Replica,
+        schedule: &Schedule,
+        running: &RunningBackup,
+        sent: &AtomicU64,
+        stop: &CancellationToken,
+    ) -> Result<(BackupFile, Option<String>), String> {
+        let until = Instant::now() + CATCH_UP;
+        if !replica
+            .consensus
+            .wait_for_applied(running.claim, until)
+            .await
+        {
+            return Err("the member is too far behind the leader".to_owned());
+        }
+        let describe = |error: StorageError| error.to_string();
+        let storage = self
+            .storage(replica, schedule, RETRY_TIMEOUT)
+            .map_err(describe)?;
+        let Pinned {
+            mut writer,
+            revision,
+            estimated_bytes,
+            ..
+        } = pin(replica).await.map_err(|error| error.to_string())?;
+        // They may take the space that this backup needs.
+        let cleaned = storage.remove_unfinished(revision).await;
+        let name = backup::file_name(running.began, revision, &self.node.name);
+        let (sender, chunks) = mpsc::channel(CHUNKS);
+        let encoding = tokio::task::spawn_blocking(move || {
+            while let Some(chunk) = writer.next_chunk()? {
+                if sender.blocking_send(chunk).is_err() {
+                    break;
+                }
+            }
+            Ok::<_, state_machine::SnapshotError>(())
+        });
+        let uploading = storage.upload(&name, estimated_bytes, chunks, sent, stop);
+        uploading.await.map_err(describe)?;
+        let checking = async {
+            // After an error, the storage has a truncated file.
+            let encoded = encoding.await.map_err(|error| error.to_string())?;
+            encoded.map_err(|error| error.to_string())?;
+            verify(&storage, &name).await
+        };
+        let Some(verified) = stop.run_until_cancelled(checking).await else {
+            return Err("the verification was stopped".to_owned());
+        };
+        let verified = match verified {
+            // Equal states have equal streams, so this is the file that was sent.
+            Ok((header, summary))
+                if header.cluster_id == replica.cluster_id
+                    && header
+                        .applied
+                        .is_some_and(|applied| applied.index == revision)
+                    && summary.bytes == sent.load(Ordering::Relaxed) =>
+            {
+                Ok(summary)
+            }
+            Ok(_) => Err("the storage returned a different file than the upload".to_owned()),
+            Err(error) => Err(error),
+        };
+        match verified {
+            Ok(summary) => {
+                let file = BackupFile {
+                    name,
+                    date: running.began,
+                    revision,
+                    member: self.node.name.clone(),
+                    bytes: summary.bytes,
+                };
+                let deleting = delete_old(&storage, schedule, revision);
+                let deleted = stop.run_until_cancelled(deleting).await.unwrap_or(Ok(()));
+                Ok((file, deleted.and(cleaned.map_err(describe)).err()))
+            }
+            Err(reason) => {
+                if let Err(error) = storage.delete(&name).await {
+                    tracing::warn!(%error, name, "cannot delete a damaged backup");
+                }
+                Err(reason)
+            }
+        }
+    }
+
+    /// Returns the folder of a schedule.
+    fn storage(
+        &self,
+        replica: &Replica,
+        schedule: &Schedule,
+        retry_timeout: Duration,
+    ) -> Result<Storage, StorageError> {
+        let storage = self.open_storage(&schedule.settings.url, retry_timeout)?;
+        let cluster = format!("{:032x}", replica.cluster_id);
+        Ok(storage.folder(&cluster).folder(&schedule.name))
+    }
+
+    fn open_storage(&self, url: &str, retry_timeout: Duration) -> Result<Storage, StorageError> {
+        let directory = self.node.config.backup_dir.as_deref();
+        Storage::open(url, Folders::Below(directory), retry_timeout)
+    }
+
+    async fn change_schedule(&self, name: &str, change: ScheduleChange) -> Result<Schedule, Error> {
+        let call = Call::new(Identity::Cluster, TIMEOUT);
+        let name = name.to_owned();
+        let command = ChangeSchedule { name, change }.into();
+        let Outcome::Schedule(schedule) = self.write(&call, &command).await? else {
+            return Err(internal("the leader replied to another command"));
+        };
+        Ok(*schedule)
+    }
+
+    /// Checks that this member can use the URL of a schedule.
+    pub(crate) async fn test_storage(&self, replica: &Replica, url: &str) -> Result<(), Error> {
+        let storage = self.open_storage(url, SHORT_RETRY_TIMEOUT)?;
+        let cluster = format!("{:032x}", replica.cluster_id);
+        let name = format!("test-{}", self.node.name);
+        Ok(storage.folder(&cluster).test(&name).await?)
+    }
+
+    /// Returns the folder of a schedule, and the backups in it, newest first.
+    pub(crate) async fn stored_backups(
+        &self,
+        replica: &Replica,
+        schedule: &str,
+    ) -> Result<(Storage, Vec<BackupFile>), Error> {
+        let schedule = state_machine::schedule(&*replica.engine, schedule)?;
+        let storage = self.storage(replica, &schedule, SHORT_RETRY_TIMEOUT)?;
+        let files = storage.list().await?;
+        Ok((storage, files))
+    }
+}
+
+impl From<StorageError> for Error {
+    fn from(error: StorageError) -> Self {
+        Self::StorageFailed {
+            reason: error.to_string(),
+        }
+    }
+}
+
+/// Returns the time of a backup that this member should make now.
+fn turn(replica: &Replica, schedule: &Schedule) -> Option<u64> {
+    let (consensus, now) = (&replica.consensus, backup::now());
+    let id = consensus.node_id();
+    let due = backup::due(schedule, now)?;
+    let pause = match consensus.view().role == Role::Leader && consensus.members().len() > 1 {
+        true => millis(LEADER_PAUSE),
+        false => 0,
+    };
+    let clock = consensus.clock().saturating_sub(pause);
+    let is_my_turn = now >= earliest(schedule, id, due, pause, now)
+        && state_machine::is_free(schedule, id, clock);
+    is_my_turn.then_some(due)
+}
+
+/// Returns the date from which a member may try a backup. It waits for `pause` after the scheduled time and
+/// after each failure, so that others can try first.
+fn earliest(schedule: &Schedule, member: u64, due: u64, pause: u64, now: u64) -> u64 {
+    let failures = schedule.failures.iter().map(|failure| {
+        match failure.member == member && failure.due >= due {
+            true => (failure.at, millis(RETRY_AFTER)),
+            false => (failure.at, pause),
+        }
+    });
+    let waits = failures.chain([(due, pause)]);
+    let waits = waits.filter(|(since, _)| *since <= now.saturating_add(millis(MAX_SKEW)));
+    let ends = waits.map(|(since, wait)| since.saturating_add(wait));
+    ends.max().unwrap_or(0)
+}
+
+fn millis(time: Duration) -> u64 {
+    time.as_millis() as u64
+}
+
+/// Reads a file and verifies it.
+pub(crate) async fn verify(storage: &Storage, name: &str) -> Result<(Header, Summary), String> {
+    let file = storage
+        .read(name)
+        .await
+        .map_err(|error| error.to_string())?;
+    let reading = tokio::task::spawn_blocking(|| state_machine::verify(SyncIoBridge::new(file)));
+    let verified = reading.await.map_err(|error| error.to_string())?;
+    verified.map_err(|error| error.to_string())
+}
+
+/// Deletes the backups that the schedule does not keep, now that the one of a revision is verified. Returns
+/// the first error.
+async fn delete_old(storage: &Storage, schedule: &Schedule, verified: u64) -> Result<(), String> {
+    let keep = schedule.settings.keep;
+    if keep == Retention::default() {
+        return Ok(());
+    }
+    let files = storage.list().await.map_err(|error| error.to_string())?;
+    let (schedule, began) = (&schedule.name, Instant::now());
+    let mut result = Ok(());
+    for BackupFile { name: file, .. } in backup::expired(keep, files, verified) {
+        match storage.delete(&file).await {
+            Ok(()) => tracing::info!(schedule, file, "old backup deleted"),
+            Err(error) => {
+                tracing::warn!(schedule, file, %error, "cannot delete an old backup");
+                result = result.and(Err(format!("{file}: {error}")));
+                if began.elapsed() > DELETE_TIMEOUT {
+                    break;
+                }
+            }
+        }
+    }
+    result
+}
+
+/// Returns the schedules of a cluster.
+pub(crate) fn all(replica: &Replica) -> Vec<ScheduleInfo> {
+    let now = backup::now();
+    // If the state cannot be read, the member stops elsewhere.
+    let schedules = state_machine::schedules(&*replica.engine).unwrap_or_default();
+    let described = schedules.into_iter().map(|it| backup::describe(it, now));
+    described.collect()
+}
+
+/// Returns problems and notices about the backups of a cluster. A paused schedule has no problems.
+pub(crate) fn reports(replica: &Replica) -> (Vec<String>, Vec<String>) {
+    let (mut alarms, mut notices) = (Vec::new(), Vec::new());
+    for info in all(replica) {
+        let schedule = info.schedule;
+        let name = &schedule.name;
+        if schedule.paused {
+            notices.push(format!("the backup schedule {name} is paused"));
+            continue;
+        }
+        if let Some(failure) = schedule.failures.last() {
+            let mut members = replica.consensus.members().into_iter();
+            let member = members.find(|member| member.id == failure.member);
+            let member = member.map_or("a former member".to_owned(), |member| member.name);
+            alarms.push(format!(
+                "the backup {name} failed on {member}: {}; `raftctl backup run {name}` tries again",
+                failure.reason
+            ));
+        }
+        if let Some(warning) = schedule.last.as_ref().and_then(|it| it.warning.as_ref()) {
+            alarms.push(format!("old backups of {name} were not deleted: {warning}"));
+        }
+        if info.overdue {
+            let last = schedule.last.as_ref();
+            let last = last.map_or("there is none yet".to_owned(), |last| {
+                format!(
+                    "the last one is from {}",
+                    common::json::time::date_in_seconds(last.file.date)
+                )
+            });
+            alarms.push(format!(
+                "the backup {name} is overdue: {last}; `raftctl backup schedule ls` shows errors"
+            ));
+        }
+    }
+    (alarms, notices)
+}
+
+#[cfg(test)]
+mod tests {
+    use common::types::{FailedBackup, ScheduleSettings, Timing};
+
+    use super::*;
+
+    #[test]
+    fn a_member_waits_after_a_failure_but_not_for_a_wrong_date() {
+        let failed_at = |at| Schedule {
+            name: "nightly".to_owned(),
+            settings: ScheduleSettings {
+                url: String::new(),
+                timing: Timing::Every(MAX_TIME),
+                keep: Retention::default(),
+            },
+            paused: false,
+            done_until: 0,
+            requested: None,
+            running: None,
+            last: None,
+            failures: vec![FailedBackup {
+                member: 2,
+                due: at - 10,
+                at,
+                reason: String::new(),
+            }],
+        };
+        let (recent, retry) = (failed_at(110), 110 + millis(RETRY_AFTER));
+        assert_eq!(earliest(&recent, 2, 100, 5, 120), retry);
+        assert_eq!(earliest(&recent, 3, 100, 5, 120), 115);
+        assert_eq!(earliest(&recent, 2, 200, 5, 220), 205);
+        let future = 1 << 40;
+        assert_eq!(earliest(&failed_at(future), 2, 100, 5, 120), 105);
+        assert_eq!(earliest(&failed_at(future), 2, future - 10, 5, 120), 0);
+    }
+}

@@ -1,0 +1,67 @@
+//! The memory that requests and replies take, approximately.
+
+use common::{
+    Error,
+    protocol::HistoryReply,
+    types::{QueryReply, WatchReply},
+};
+use postcard::ser_flavors::Size;
+use serde::Serialize;
+
+/// The maximum number of operations, keys, fields and items in a request.
+const MAX_PARTS: usize = 250_000;
+
+/// The memory of a part of a request or reply, without its bytes.
+pub(crate) const PART_BYTES: usize = 128;
+
+fn encoded(message: &impl Serialize) -> usize {
+    postcard::serialize_with_flavor(message, Size::default()).unwrap_or_default()
+}
+
+/// # Errors
+/// If the request has more than [`MAX_PARTS`].
+pub(crate) fn of_request(request: &impl Serialize, parts: usize) -> Result<usize, Error> {
+    if parts > MAX_PARTS {
+        return Err(Error::Invalid {
+            message: format!(
+                "a request has at most {MAX_PARTS} operations, keys, fields and items; send several"
+            ),
+        });
+    }
+    Ok(encoded(request) + parts * PART_BYTES)
+}
+
+pub(crate) fn of_reply(reply: &QueryReply) -> usize {
+    let parts = match reply {
+        QueryReply::Found(found) => found.entries.len(),
+        QueryReply::Entries(page) => page.entries.len(),
+        QueryReply::Namespaces(all) => all.len(),
+        QueryReply::Leases(page) => page.leases.len(),
+        QueryReply::Access(list) => list.grantees.len() + list.tokens.len(),
+        QueryReply::Entry(_)
+        | QueryReply::Count(_)
+        | QueryReply::Namespace(_)
+        | QueryReply::Lease(_)
+        | QueryReply::Revision(_)
+        | QueryReply::View(_)
+        | QueryReply::Closed(())
+        | QueryReply::Schedules(_)
+        | QueryReply::Blocks(_)
+        | QueryReply::Sender(_) => 0,
+    };
+    encoded(reply) + parts * PART_BYTES
+}
+
+pub(crate) fn of_history(reply: &HistoryReply) -> usize {
+    let parts = match reply {
+        HistoryReply::At(reply) => return of_reply(reply),
+        HistoryReply::Changes(page) => 2 * page.changes.len(),
+        HistoryReply::Plan(plan) => plan.keys.len(),
+        HistoryReply::Histories(all) => all.len(),
+    };
+    encoded(reply) + parts * PART_BYTES
+}
+
+pub(crate) fn of_events(reply: &WatchReply) -> usize {
+    encoded(reply) + reply.events.len() * PART_BYTES
+}

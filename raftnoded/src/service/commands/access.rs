@@ -1,0 +1,141 @@
+//! Users, roles and tokens.
+
+use std::time::Duration;
+
+use common::{
+    Error,
+    types::{
+        ChangeAccess, Grant, Grantee, ListAccess, MAX_TTL, MAX_USER_NAME_BYTES, OperationKind,
+        SetGrants, WhoAmI, is_user_name,
+    },
+};
+
+use super::{
+    Audit, Bounds, Checked, CommandRules, Cost, Label, Place, Plan, QueryRules, Rights, Uses,
+};
+use crate::service::limits::{check_ttl, invalid};
+
+/// The maximum number of grants that a command gives.
+const MAX_GRANTS: usize = 1000;
+
+/// The shortest TTL of a token.
+const MIN_TOKEN_TTL: Duration = Duration::from_secs(1);
+
+impl CommandRules for ChangeAccess {
+    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
+        match self {
+            Self::SetGrants(set) => check_grants(set)?,
+            Self::CreateToken(create) => {
+                if create.label.len() > MAX_USER_NAME_BYTES {
+                    let message = format!("a label has at most {MAX_USER_NAME_BYTES} bytes");
+                    return Err(invalid(message));
+                }
+                check_ttl(create.ttl.unwrap_or(MAX_TTL), MIN_TOKEN_TTL, MAX_TTL)?;
+            }
+            Self::Remove(_) | Self::RemoveToken(_) => {}
+        }
+        Ok(0)
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        user.has(&Grant::Admin)
+    }
+
+    fn cost(&self, _: Uses<'_, '_>) -> Cost {
+        match self {
+            Self::CreateToken(create) if create.user.is_some() => Cost::adds(0),
+            // An operator must be able to revoke rights, and to invite a member with more space.
+            Self::CreateToken(_) | Self::SetGrants(_) | Self::Remove(_) | Self::RemoveToken(_) => {
+                Cost::NO_GROWTH
+            }
+        }
+    }
+
+    fn audit(&self) -> Option<Audit> {
+        Some(match self {
+            Self::SetGrants(set) => {
+                let grants: Vec<String> = set.grants.iter().map(Grant::to_string).collect();
+                Audit::before("grant", format!("{}: {}", set.to, grants.join(" ")))
+            }
+            Self::Remove(grantee) => Audit::before("remove", grantee),
+            Self::CreateToken(create) => match &create.user {
+                Some(user) => Audit::before("create token", format!("user {user}")),
+                None => Audit::before("create token", "a node that joins"),
+            },
+            Self::RemoveToken(token) => Audit::before("revoke token", token),
+        })
+    }
+
+    fn activity(&self) -> Label<'_> {
+        let name = match self {
+            Self::SetGrants(_) => "grant",
+            Self::Remove(_) => "remove user",
+            Self::CreateToken(_) => "create token",
+            Self::RemoveToken(_) => "revoke token",
+        };
+        Label::write(name, Place::Cluster)
+    }
+}
+
+impl QueryRules for ListAccess {
+    fn limits(&self) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        user.has(&Grant::Admin)
+    }
+
+    fn parts(&self) -> usize {
+        0
+    }
+
+    fn plan(&self) -> Plan<'_> {
+        Plan::Scan
+    }
+
+    fn activity(&self) -> Label<'_> {
+        Label::query(OperationKind::Read, Place::Cluster)
+    }
+}
+
+impl QueryRules for WhoAmI {
+    fn limits(&self) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn rights(&self, _: &Rights<'_>) -> Checked {
+        Ok(())
+    }
+
+    fn parts(&self) -> usize {
+        0
+    }
+
+    fn plan(&self) -> Plan<'_> {
+        Plan::Lookup
+    }
+
+    fn activity(&self) -> Label<'_> {
+        Label::query(OperationKind::Read, Place::Cluster)
+    }
+}
+
+fn check_grants(set: &SetGrants) -> Result<(), Error> {
+    let name = set.to.name();
+    if !is_user_name(name) {
+        return Err(invalid(format!(
+            "{name:.100?} is not a valid user or role name: use 1 to {MAX_USER_NAME_BYTES} of A-Z a-z \
+             0-9 . _ - and @, starting with a letter or digit"
+        )));
+    }
+    let is_role = |grant: &Grant| matches!(grant, Grant::Role(_));
+    if matches!(set.to, Grantee::Role(_)) && set.grants.iter().any(is_role) {
+        return Err(invalid("a role cannot have another role"));
+    }
+    if set.grants.len() > MAX_GRANTS {
+        let message = format!("a user or role has at most {MAX_GRANTS} grants");
+        return Err(invalid(message));
+    }
+    Ok(())
+}

@@ -1,0 +1,91 @@
+//! The cost of a command, as far as it is known before the command enters the log.
+
+use common::protocol::Command;
+
+use super::of_command;
+use crate::state_machine::cost::estimate::{DataUse, UseCounts};
+
+/// The size of the records of a command, without its keys and values.
+const RECORDS: u64 = 256;
+
+/// The most that a command adds with the default settings: a run ends early, or is rejected.
+const MAX_GROWTH: u64 = 32 << 20;
+
+/// Receives the uses of stored data. A list would cost each command an allocation.
+pub(crate) type Uses<'f, 'a> = &'f mut dyn FnMut(DataUse<'a>);
+
+/// The cost that a command shows without the stored data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Cost {
+    /// The number of operations, keys, fields and items in its lists. Each takes memory.
+    pub(crate) parts: usize,
+    /// About how many bytes it can add to the state. A member with a full disk or full memory accepts only
+    /// commands with `None`.
+    pub(crate) growth: Option<u64>,
+    /// Whether it may scan a history, and take all free memory. Such commands run one at a time.
+    pub(crate) is_exclusive: bool,
+}
+
+impl Cost {
+    /// The cost of a command that frees space, now or later, or that an operator needs in a full cluster.
+    pub(super) const NO_GROWTH: Self = Self {
+        parts: 0,
+        growth: None,
+        is_exclusive: false,
+    };
+
+    /// Returns the cost of a command that adds a few records, with this many bytes of keys and values.
+    pub(super) fn adds(bytes: usize) -> Self {
+        Self {
+            growth: Some(RECORDS.saturating_add(bytes as u64).min(MAX_GROWTH)),
+            ..Self::NO_GROWTH
+        }
+    }
+
+    /// See [`is_exclusive`](Self::is_exclusive).
+    pub(super) fn exclusive(self) -> Self {
+        Self {
+            is_exclusive: true,
+            ..self
+        }
+    }
+
+    /// Adds a number of parts.
+    pub(super) fn with_parts(self, parts: usize) -> Self {
+        Self {
+            parts: self.parts + parts,
+            ..self
+        }
+    }
+
+    /// Returns the cost of the steps or operations of a command. Each is a part.
+    pub(super) fn of_all(costs: impl Iterator<Item = Self>) -> Self {
+        costs.fold(Self::NO_GROWTH, |total, one| Self {
+            parts: total.parts + 1 + one.parts,
+            growth: match (total.growth, one.growth) {
+                (Some(total), Some(one)) => Some((total + one).min(MAX_GROWTH)),
+                (total, one) => total.or(one),
+            },
+            is_exclusive: total.is_exclusive || one.is_exclusive,
+        })
+    }
+}
+
+/// Returns the cost of a command, and counts its uses of stored data.
+pub(crate) fn cost_of(command: &Command) -> (Cost, UseCounts) {
+    let mut counts = UseCounts::default();
+    let cost = of_command(command).cost(&mut |used| counts.add(used));
+    (cost, counts)
+}
+
+/// Returns the uses of stored data in a command.
+pub(crate) fn uses_of(command: &Command) -> Vec<DataUse<'_>> {
+    let mut uses = Vec::new();
+    of_command(command).cost(&mut |used| uses.push(used));
+    uses
+}
+
+/// Returns whether a member with a full disk or full memory rejects a command.
+pub(crate) fn adds_data(command: &Command) -> bool {
+    of_command(command).cost(&mut |_| {}).growth.is_some()
+}

@@ -1,0 +1,178 @@
+//! Undo, the settings of histories, and reads of them.
+
+use common::{
+    Error,
+    protocol::{HistoryQuery, PurgeHistory, SetHistory, Undo},
+    types::{
+        Change, MAX_HISTORY_BYTES, MAX_TTL, MIN_HISTORY_AGE, MIN_HISTORY_BYTES, OperationKind,
+        Query, WatchTarget,
+    },
+};
+
+use super::{
+    Audit, Bounds, Checked, CommandRules, Cost, Label, Place, Plan, QueryRules, Rights, Uses,
+    of_query,
+};
+use crate::service::limits::{check_key, check_name, check_prefix, invalid};
+
+fn check_target(namespace: &str, target: &WatchTarget) -> Result<(), Error> {
+    match target {
+        WatchTarget::Key(key) => check_key(namespace, key),
+        WatchTarget::Prefix(prefix) => check_prefix(namespace, prefix),
+    }
+}
+
+impl CommandRules for Undo {
+    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
+        check_target(&self.namespace, &self.target).map(|()| 0)
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        user.write(&self.namespace, self.target.prefix())
+    }
+
+    fn cost(&self, _: Uses<'_, '_>) -> Cost {
+        // The log entry has the free memory, and `apply` compares the undo with that.
+        Cost::adds(0).exclusive()
+    }
+
+    fn audit(&self) -> Option<Audit> {
+        None
+    }
+
+    fn activity(&self) -> Label<'_> {
+        Label::write("undo", Place::key(&self.namespace, self.target.prefix()))
+    }
+}
+
+impl CommandRules for SetHistory {
+    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
+        check_name(&self.namespace)?;
+        match (self.max_age, self.max_bytes) {
+            (Change::Set(age), _) if !(MIN_HISTORY_AGE..=MAX_TTL).contains(&age) => Err(invalid(
+                "a history must reach back between 1 second and 10 years",
+            )),
+            (_, Change::Set(bytes))
+                if !(MIN_HISTORY_BYTES..=MAX_HISTORY_BYTES).contains(&bytes) =>
+            {
+                Err(invalid(
+                    "the size of a history must be between 64 KiB and 1 GiB",
+                ))
+            }
+            (Change::Clear, Change::Set(_)) => Err(invalid("a history that is off has no size")),
+            _ => Ok(0),
+        }
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        user.manage(&self.namespace)
+    }
+
+    fn cost(&self, _: Uses<'_, '_>) -> Cost {
+        // A full cluster may need a smaller history.
+        Cost::NO_GROWTH
+    }
+
+    fn audit(&self) -> Option<Audit> {
+        Some(Audit::before("change history", &self.namespace))
+    }
+
+    fn activity(&self) -> Label<'_> {
+        Label::write("set history", Place::Namespace(&self.namespace))
+    }
+}
+
+impl CommandRules for PurgeHistory {
+    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
+        match &self.key {
+            Some(key) => check_key(&self.namespace, key)?,
+            None => check_name(&self.namespace)?,
+        }
+        Ok(0)
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        user.manage(&self.namespace)
+    }
+
+    fn cost(&self, _: Uses<'_, '_>) -> Cost {
+        Cost::NO_GROWTH.exclusive()
+    }
+
+    fn audit(&self) -> Option<Audit> {
+        // The key may be the secret.
+        Some(Audit::before("purge history", &self.namespace))
+    }
+
+    fn activity(&self) -> Label<'_> {
+        Label::write("purge history", Place::Namespace(&self.namespace))
+    }
+}
+
+impl QueryRules for HistoryQuery {
+    fn limits(&self) -> Result<(), Error> {
+        match self {
+            Self::At(_, query) => {
+                past_namespace(query)?;
+                of_query(query).limits()
+            }
+            Self::Changes(list) => check_target(&list.namespace, &list.target),
+            Self::PlanUndo(undo) => check_target(&undo.namespace, &undo.target),
+            Self::Describe(name) => name.as_deref().map_or(Ok(()), check_name),
+        }
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        match self {
+            Self::At(_, query) => of_query(query).rights(user),
+            Self::Changes(list) => user.read(&list.namespace, list.target.prefix()),
+            Self::PlanUndo(undo) => undo.rights(user),
+            Self::Describe(Some(name)) => user.describe(name),
+            // The reply has only the namespaces that the user may describe.
+            Self::Describe(None) => Ok(()),
+        }
+    }
+
+    fn parts(&self) -> usize {
+        match self {
+            Self::At(_, query) => of_query(query).parts(),
+            Self::Changes(_) | Self::PlanUndo(_) | Self::Describe(_) => 0,
+        }
+    }
+
+    fn plan(&self) -> Plan<'_> {
+        match self {
+            Self::Describe(Some(_)) => Plan::Lookup,
+            Self::At(..) | Self::Changes(_) | Self::PlanUndo(_) | Self::Describe(None) => {
+                Plan::Scan
+            }
+        }
+    }
+
+    fn activity(&self) -> Label<'_> {
+        let place = match self {
+            Self::At(_, query) => of_query(query).activity().place,
+            Self::Changes(list) => Place::key(&list.namespace, list.target.prefix()),
+            Self::PlanUndo(undo) => undo.activity().place,
+            Self::Describe(_) => Place::Cluster,
+        };
+        Label::new("history", OperationKind::Read, place)
+    }
+}
+
+/// Returns the namespace of a query, if the query can read a past state.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the released enum gets no new variants"
+)]
+pub(crate) fn past_namespace(query: &Query) -> Result<&str, Error> {
+    match query {
+        Query::Get(get) if get.items.is_empty() => Ok(&get.namespace),
+        Query::List(list) if list.view.is_none() => Ok(&list.namespace),
+        Query::ReadBlocks(read) if read.view.is_none() => Ok(&read.namespace),
+        Query::Count(count) => Ok(&count.namespace),
+        _ => Err(invalid(
+            "only get, list and count can read a past state, without items or a view",
+        )),
+    }
+}

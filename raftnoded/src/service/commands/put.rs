@@ -1,0 +1,100 @@
+//! Commands that store a value or change its expiry.
+
+use std::time::Duration;
+
+use common::{
+    Error,
+    types::{Increment, Lifetime, OperationKind, Put, Touch},
+};
+
+use super::{Audit, Bounds, Checked, CommandRules, Cost, Label, Place, Rights, Uses};
+use crate::{
+    service::limits::{check_key, check_lifetime, check_size},
+    state_machine::cost::estimate::DataUse,
+};
+
+impl CommandRules for Put {
+    fn limits(&self, bounds: &Bounds) -> Result<usize, Error> {
+        check_key(&self.namespace, &self.key)?;
+        check_size("value", self.value.len(), bounds.max_value_bytes)?;
+        check_lifetime(self.lifetime)?;
+        Ok(self.key.len() + self.value.len())
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        user.write(&self.namespace, &self.key)
+    }
+
+    fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
+        if self.previous {
+            uses(DataUse::Returns(&self.namespace, &self.key));
+        }
+        Cost::adds(self.key.len() + self.value.len())
+    }
+
+    fn audit(&self) -> Option<Audit> {
+        None
+    }
+
+    fn activity(&self) -> Label<'_> {
+        let place = Place::key(&self.namespace, &self.key);
+        Label::new("put", OperationKind::Put, place)
+    }
+}
+
+impl CommandRules for Touch {
+    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
+        check_key(&self.namespace, &self.key)?;
+        check_lifetime(self.lifetime)?;
+        Ok(self.key.len())
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        user.write(&self.namespace, &self.key)
+    }
+
+    fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
+        uses(DataUse::Rewrites(&self.namespace, &self.key, 0));
+        match expires_now(self) {
+            true => Cost::NO_GROWTH,
+            false => Cost::adds(0),
+        }
+    }
+
+    fn audit(&self) -> Option<Audit> {
+        None
+    }
+
+    fn activity(&self) -> Label<'_> {
+        Label::write("touch", Place::key(&self.namespace, &self.key))
+    }
+}
+
+/// Returns whether the key expires at once: an expiry in the past, in the Redis protocol. Only a step may do that.
+pub(super) fn expires_now(touch: &Touch) -> bool {
+    touch.lifetime == Lifetime::Ttl(Duration::ZERO)
+}
+
+impl CommandRules for Increment {
+    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
+        check_key(&self.namespace, &self.key)?;
+        check_lifetime(self.lifetime)?;
+        Ok(self.key.len())
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        user.write(&self.namespace, &self.key)
+    }
+
+    fn cost(&self, _: Uses<'_, '_>) -> Cost {
+        Cost::adds(0)
+    }
+
+    fn audit(&self) -> Option<Audit> {
+        None
+    }
+
+    fn activity(&self) -> Label<'_> {
+        Label::write("incr", Place::key(&self.namespace, &self.key))
+    }
+}

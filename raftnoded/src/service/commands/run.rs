@@ -1,0 +1,57 @@
+//! Runs. Their rules follow from those of their steps.
+
+use common::{
+    Error,
+    types::{MAX_DELETE_BYTES, Run, Step},
+};
+
+use super::{
+    Audit, Bounds, Checked, CommandRules, Cost, Label, Place, Rights, Uses, of_step,
+    put::expires_now,
+    txn::{check_comparisons, may_compare},
+};
+use crate::service::limits::{OPERATION_BYTES, check_key, check_size};
+
+impl CommandRules for Run {
+    fn limits(&self, bounds: &Bounds) -> Result<usize, Error> {
+        let mut bytes = check_comparisons(&self.compare)?;
+        for step in &self.steps {
+            bytes += OPERATION_BYTES + bounds.check_step(step)?;
+        }
+        // The largest value can follow smaller ones in a pipeline of the Redis protocol.
+        let limit = bounds.max_value_bytes.max(MAX_DELETE_BYTES);
+        check_size("run", bytes, 2 * limit)?;
+        Ok(0)
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        may_compare(&self.compare, user)?;
+        let mut steps = self.steps.iter();
+        steps.try_for_each(|step| of_step(step).rights(user))
+    }
+
+    fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
+        let costs = self.steps.iter().map(|step| of_step(step).cost(uses));
+        Cost::of_all(costs).with_parts(self.compare.len())
+    }
+
+    fn audit(&self) -> Option<Audit> {
+        None
+    }
+
+    fn activity(&self) -> Label<'_> {
+        Label::write("run", Place::Steps(&self.steps))
+    }
+}
+
+impl Bounds {
+    /// Checks a step of a [`Run`]. Returns the size of its keys and values.
+    pub fn check_step(&self, step: &Step) -> Result<usize, Error> {
+        if let Step::Touch(touch) = step
+            && expires_now(touch)
+        {
+            return check_key(&touch.namespace, &touch.key).map(|()| touch.key.len());
+        }
+        of_step(step).limits(self)
+    }
+}

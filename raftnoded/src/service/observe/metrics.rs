@@ -1,0 +1,387 @@
+//! The metrics of a member, from counters that exist anyway.
+//!
+//! Every member serves every metric, so that each name in `observability/` can be checked. Metrics that
+//! only the leader knows have no samples on the other members.
+
+use std::{
+    array,
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+};
+
+use common::{
+    Error, ErrorCode,
+    types::{Grant, MemberStatus, NamespaceInfo, Role, ScheduleInfo},
+};
+use strum::VariantArray;
+
+use crate::{
+    process::metrics::{Metrics, samples},
+    raft::UpgradeStep,
+    service::{Identity, Protocol, Service, access::Need, backup::schedules},
+    state_machine,
+};
+
+/// The maximum number of namespaces in one reply. Each adds six time series to Prometheus.
+const MAX_NAMESPACES: usize = 1000;
+
+/// The errors that this member returned, by code.
+pub(crate) struct Errors([AtomicU64; ErrorCode::ALL.len()]);
+
+impl Default for Errors {
+    fn default() -> Self {
+        Self(array::from_fn(|_| AtomicU64::default()))
+    }
+}
+
+impl Service {
+    /// Counts the result of a request if it is an error. A redirect to the leader is none.
+    pub(crate) fn count_error<T>(&self, result: &Result<T, Error>) {
+        if let Err(error) = result
+            && error.code() != ErrorCode::NotLeader
+        {
+            self.errors.0[error.code() as usize].fetch_add(1, Relaxed);
+        }
+    }
+
+    /// Returns the metrics of this member for a client.
+    ///
+    /// # Errors
+    /// [`Error::Forbidden`]
+    pub(crate) async fn show_metrics(&self, sender: Identity) -> Result<String, Error> {
+        self.permit(sender, Need::Grant(Grant::Monitor)).await?;
+        Ok(self.metrics())
+    }
+
+    /// Returns the metrics of the first [`MAX_NAMESPACES`] namespaces whose names have a prefix.
+    ///
+    /// # Errors
+    /// [`Error::Forbidden`], or [`Error::NoLeader`] if this member has no cluster yet.
+    pub(crate) async fn show_namespace_metrics(
+        &self,
+        sender: Identity,
+        prefix: &str,
+    ) -> Result<String, Error> {
+        self.permit(sender, Need::Grant(Grant::Monitor)).await?;
+        let view = self.replica()?.engine.snapshot();
+        let reading = self
+            .budget
+            .scans
+            .run(|| move || state_machine::namespaces(&*view));
+        let mut namespaces = reading.await??;
+        namespaces.retain(|namespace| namespace.name.starts_with(prefix));
+        let mut metrics = Metrics::default();
+        samples!(metrics.gauge {
+            /// Matching namespaces that exceed the limit of this reply.
+            raftnode_namespaces_omitted = namespaces.len().saturating_sub(MAX_NAMESPACES);
+        });
+        namespaces.truncate(MAX_NAMESPACES);
+        let mut add = |name, help, value: fn(&NamespaceInfo) -> Option<u64>| {
+            let mut metric = metrics.gauge(name, help);
+            for namespace in &namespaces {
+                if let Some(value) = value(namespace) {
+                    metric.add(&[("namespace", &namespace.name)], value);
+                }
+            }
+        };
+        add("raftnode_namespace_keys", "Keys.", |it| Some(it.keys));
+        add(
+            "raftnode_namespace_bytes",
+            "Size of keys and values.",
+            |it| Some(it.bytes),
+        );
+        add("raftnode_namespace_quota_keys", "Key quota.", |it| {
+            it.settings.max_keys
+        });
+        add("raftnode_namespace_quota_bytes", "Size quota.", |it| {
+            it.settings.max_bytes
+        });
+        let mut requests = metrics.counter(
+            "raftnode_namespace_requests_total",
+            "Requests that this member ran.",
+        );
+        for counts in self.counts.namespaces() {
+            let name = counts.name.as_str();
+            if namespaces
+                .binary_search_by_key(&name, |it| &it.name)
+                .is_ok()
+            {
+                requests
+                    .add(&[("namespace", name), ("kind", "read")], counts.reads)
+                    .add(&[("namespace", name), ("kind", "write")], counts.writes);
+            }
+        }
+        Ok(metrics.into_text())
+    }
+
+    /// Returns the metrics of this member in the format of [`crate::process::metrics`].
+    pub fn metrics(&self) -> String {
+        let status = self.status();
+        let mut metrics = Metrics::default();
+        self.add_cluster(&mut metrics, &status);
+        self.add_upgrade(&mut metrics);
+        self.add_log(&mut metrics, &status);
+        add_disk(&mut metrics, &status);
+        self.add_memory(&mut metrics);
+        self.add_requests(&mut metrics);
+        self.add_backups(&mut metrics);
+        let mut expiry = metrics.gauge(
+            "raftnode_certificate_expiry_timestamp_seconds",
+            "Expiry of the certificate in --tls-cert, in seconds since 1970.",
+        );
+        if let Some(seconds) = self.certificate().and_then(|it| it.expiry()) {
+            expiry.add(&[], seconds);
+        }
+        let mut expiry = metrics.gauge(
+            "raftnode_ca_expiry_timestamp_seconds",
+            "Expiry of the certificate authority in --ca, in seconds since 1970.",
+        );
+        if let Some(seconds) = self.keys().and_then(|it| it.expiry()) {
+            expiry.add(&[], seconds);
+        }
+        metrics.add_process(status.uptime);
+        metrics.into_text()
+    }
+
+    fn add_cluster(&self, metrics: &mut Metrics, status: &MemberStatus) {
+        let leads = status.role == Role::Leader && status.leader == Some(status.id);
+        let replica = self.replica.get();
+        let elections = replica.map(|replica| replica.consensus.election_totals());
+        let elections = elections.unwrap_or_default();
+        metrics
+            .gauge("raftnode_build_info", "Version and store of the member.")
+            .add(&[("version", &status.version), ("store", &status.store)], 1);
+        samples!(metrics.gauge {
+            /// 1 if the member follows a leader or leads.
+            raftnode_has_leader = u8::from(status.leader.is_some());
+            /// 1 if the member leads.
+            raftnode_is_leader = u8::from(leads);
+            /// Problems that `raftctl status` explains.
+            raftnode_alarms = status.alarms.len();
+            /// 1 if /readyz succeeds.
+            raftnode_ready = u8::from(self.check_ready(false).is_ok());
+            /// Current Raft term.
+            raftnode_term = status.term;
+            /// Time since the last contact with a leader, or as the leader with a majority.
+            raftnode_leader_contact_age_seconds = status.since_leader.unwrap_or(status.uptime).as_secs_f64();
+        });
+        samples!(metrics.counter {
+            /// Time without a leader before elections, in seconds.
+            raftnode_leaderless_seconds_total = elections.leaderless.as_secs_f64();
+        });
+        metrics
+            .counter(
+                "raftnode_elections_total",
+                "Leader changes that the member noticed.",
+            )
+            .add(&[("cause", "failure")], elections.failures)
+            .add(&[("cause", "transfer")], elections.transfers);
+        let voters = status.members.iter().filter(|member| member.voter);
+        let voters = voters.count();
+        metrics
+            .gauge("raftnode_members", "Members that this one knows.")
+            .add(&[("kind", "voter")], voters)
+            .add(&[("kind", "learner")], status.members.len() - voters);
+        let mut tolerated = metrics.gauge(
+            "raftnode_failures_tolerated",
+            "Voters that can fail now without an outage. Only the leader reports it.",
+        );
+        if let Some(replica) = self.replica.get().filter(|_| leads) {
+            tolerated.add(&[], replica.consensus.failures_tolerated());
+        }
+    }
+
+    fn add_upgrade(&self, metrics: &mut Metrics) {
+        let details = self.details();
+        samples!(metrics.gauge {
+            /// Feature level of the cluster.
+            raftnode_feature_level = details.level;
+            /// Highest feature level that the member supports.
+            raftnode_feature_level_supported = details.supported_level;
+        });
+        let mut steps = metrics.gauge(
+            "raftnode_upgrade_next_step",
+            "1 for the next step of an upgrade. Only the leader reports it.",
+        );
+        if let Some(next) = self
+            .replica
+            .get()
+            .and_then(|it| it.consensus.upgrade_step())
+        {
+            for step in UpgradeStep::VARIANTS {
+                steps.add(&[("step", step.into())], u8::from(*step == next));
+            }
+        }
+    }
+
+    fn add_log(&self, metrics: &mut Metrics, status: &MemberStatus) {
+        let replica = self.replica.get();
+        samples!(metrics.gauge {
+            /// Index of the last log entry.
+            raftnode_log_last_index = status.last_log;
+            /// Index of the last committed log entry.
+            raftnode_log_commit_index = status.commit;
+            /// Index of the last applied log entry.
+            raftnode_log_applied_index = status.applied;
+            /// Memory of the writes that wait for replication, in bytes.
+            raftnode_proposals_waiting_bytes = replica.map_or(0, |replica| replica.consensus.waiting_bytes());
+        });
+        let name = |id| {
+            let member = status.members.iter().find(|member| member.id == id);
+            member.map_or("", |member| &member.name)
+        };
+        let mut lag = metrics.gauge(
+            "raftnode_peer_lag_seconds",
+            "How long another member has lacked a log entry. Only the leader reports it.",
+        );
+        for peer in &status.lags {
+            lag.add(&[("peer", name(peer.id))], peer.behind.as_secs_f64());
+        }
+        let mut lag = metrics.gauge(
+            "raftnode_peer_lag_entries",
+            "Log entries that another member has not acknowledged. Only the leader reports it.",
+        );
+        for peer in &status.lags {
+            let entries = status.last_log.saturating_sub(peer.matched.unwrap_or(0));
+            lag.add(&[("peer", name(peer.id))], entries);
+        }
+        let applies = replica.map(|replica| replica.consensus.apply_durations());
+        metrics
+            .histogram(
+                "raftnode_apply_duration_seconds",
+                "Time to apply a batch of log entries.",
+            )
+            .add_latencies(&[], &applies.unwrap_or_default());
+        let syncs = replica.map(|replica| replica.consensus.log().sync_durations());
+        metrics
+            .histogram(
+                "raftnode_log_sync_duration_seconds",
+                "Time to sync the log to disk.",
+            )
+            .add_latencies(&[], &syncs.unwrap_or_default());
+    }
+
+    fn add_memory(&self, metrics: &mut Metrics) {
+        let details = self.details();
+        samples!(metrics.gauge {
+            /// Memory that the data takes, in bytes.
+            raftnode_memory_used_bytes = details.memory_bytes;
+            /// Memory that the data may take (--max-memory), in bytes.
+            raftnode_memory_max_bytes = details.max_memory_bytes;
+        });
+    }
+
+    fn add_requests(&self, metrics: &mut Metrics) {
+        let mut requests = metrics.histogram(
+            "raftnode_request_duration_seconds",
+            "Time from a request to its reply, at the member that ran it.",
+        );
+        for (kind, latencies) in self.counts.latencies() {
+            let name = kind.as_str().replace(' ', "_");
+            requests.add_latencies(&[("operation", &name)], &latencies);
+        }
+        let mut errors = metrics.counter(
+            "raftnode_request_errors_total",
+            "Requests that the member answered with an error. A forwarded request counts at both members.",
+        );
+        for (code, count) in ErrorCode::ALL.iter().zip(&self.errors.0) {
+            errors.add(&[("code", code.as_str())], count.load(Relaxed));
+        }
+        let mut connections = metrics.gauge("raftnode_connections", "Open client connections.");
+        for protocol in Protocol::VARIANTS {
+            connections.add(
+                &[("protocol", protocol.into())],
+                self.clients.count(*protocol),
+            );
+        }
+        let usage = self.usage.get();
+        samples!(metrics.gauge {
+            /// Namespaces.
+            raftnode_namespaces = usage.namespaces;
+            /// Leases, including those of locks.
+            raftnode_leases = usage.leases;
+            /// Client sessions, which make retries safe.
+            raftnode_sessions = usage.sessions;
+            /// Watches that wait for changes.
+            raftnode_watches = self.watches.len();
+            /// Keys.
+            raftnode_keys = usage.keys;
+            /// Size of all keys and values, in bytes.
+            raftnode_data_bytes = usage.bytes;
+            /// Quotas of namespaces that are used by more than 80 %.
+            raftnode_quotas_near_limit = usage.near_limit;
+        });
+    }
+
+    fn add_backups(&self, metrics: &mut Metrics) {
+        let leader = self
+            .replica
+            .get()
+            .filter(|replica| replica.consensus.leads());
+        let schedules = leader.map_or_else(Vec::new, |replica| schedules::all(replica));
+        let mut add = |name, help: &str, value: fn(&ScheduleInfo) -> Option<u64>| {
+            let mut metric = metrics.gauge(name, &format!("{help} Only the leader reports it."));
+            for info in &schedules {
+                if let Some(value) = value(info) {
+                    metric.add(&[("schedule", info.schedule.name.as_str())], value);
+                }
+            }
+        };
+        add(
+            "raftnode_backup_overdue",
+            "1 if two scheduled times have passed without a backup.",
+            |info| Some(info.overdue.into()),
+        );
+        add(
+            "raftnode_backup_failed",
+            "1 if the last attempt of a schedule that is not paused failed.",
+            |ScheduleInfo { schedule, .. }| {
+                Some((!schedule.paused && !schedule.failures.is_empty()).into())
+            },
+        );
+        add(
+            "raftnode_backup_retention_failed",
+            "1 if a schedule that is not paused could not delete its old backups.",
+            |ScheduleInfo { schedule, .. }| {
+                let failed = schedule.last.iter().any(|last| last.warning.is_some());
+                Some((!schedule.paused && failed).into())
+            },
+        );
+        add(
+            "raftnode_backup_last_success_timestamp_seconds",
+            "When the last verified backup began, in seconds since 1970.",
+            |info| Some(info.schedule.last.as_ref()?.file.date / 1000),
+        );
+        add(
+            "raftnode_backup_last_duration_seconds",
+            "How long the last backup took with its verification, in seconds.",
+            |info| {
+                let last = info.schedule.last.as_ref()?;
+                Some(last.finished.saturating_sub(last.file.date) / 1000)
+            },
+        );
+        add(
+            "raftnode_backup_last_size_bytes",
+            "Size of the last backup, in bytes.",
+            |info| Some(info.schedule.last.as_ref()?.file.bytes),
+        );
+    }
+}
+
+fn add_disk(metrics: &mut Metrics, status: &MemberStatus) {
+    samples!(metrics.gauge {
+        /// 1 if the member rejects writes because disks or memory are full.
+        raftnode_read_only = u8::from(status.read_only.is_some());
+        /// Size of the log on disk, in bytes.
+        raftnode_log_size_bytes = status.log_bytes;
+        /// Size of the state on disk, in bytes.
+        raftnode_state_size_bytes = status.state_bytes;
+    });
+    if let Some(disk) = status.disk {
+        samples!(metrics.gauge {
+            /// Free space for the data directory, in bytes.
+            raftnode_disk_free_bytes = disk.free;
+            /// Size of the file system of the data directory, in bytes.
+            raftnode_disk_size_bytes = disk.total;
+        });
+    }
+}

@@ -1,0 +1,8 @@
+//! Reports of a member about itself: status, statistics, metrics and troubleshooting.
+
+pub(super) mod activity;
+pub(super) mod clients;
+pub(super) mod metrics;
+pub(super) mod quota;
+pub(super) mod status;
+pub(super) mod support;

@@ -1,0 +1,180 @@
+//! The size of all namespaces, notices about those that are almost full, and alarms for tokens that expire
+//! soon.
+//!
+//! The check reads all namespaces, tokens, leases and sessions, so it runs in the background.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use common::{
+    json::time::rounded,
+    types::{NamespaceInfo, TokenInfo},
+};
+use parking_lot::Mutex;
+
+use crate::{
+    engine::{EngineError, Reader},
+    service::Service,
+    state_machine::{access_list, count_leases_and_sessions, namespaces},
+};
+
+/// The interval between two checks.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// A check takes at most this fraction of the time, so with many namespaces there are fewer.
+const SHARE: u32 = 50;
+
+/// The usage of a quota in percent above which there is a notice.
+const THRESHOLD: u128 = 80;
+
+/// A token causes an alarm for this time before it expires, unless it was created for a shorter time.
+const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 3600);
+
+/// The maximum number of notices, and of alarms. Each status and each readiness check copies them.
+const MAX_MESSAGES: usize = 100;
+
+/// The result of a check.
+#[derive(Clone, Default)]
+pub(crate) struct Usage {
+    pub(crate) namespaces: usize,
+    pub(crate) leases: usize,
+    pub(crate) sessions: usize,
+    pub(crate) keys: u64,
+    /// The size of all keys and values.
+    pub(crate) bytes: u64,
+    /// The number of quotas that are almost used up.
+    pub(crate) near_limit: usize,
+    /// The notices about namespaces that are almost full.
+    pub(crate) notices: Vec<String>,
+    /// The alarms for tokens that expire soon.
+    pub(crate) alarms: Vec<String>,
+}
+
+/// The result of the last check.
+#[derive(Default)]
+pub(crate) struct LatestUsage(Mutex<Usage>);
+
+impl LatestUsage {
+    pub(crate) fn get(&self) -> Usage {
+        self.0.lock().clone()
+    }
+}
+
+impl Service {
+    /// Checks the quotas regularly. Never returns.
+    pub(crate) async fn measure_quotas(self: Arc<Self>) {
+        loop {
+            let began = Instant::now();
+            if let Some(replica) = self.replica.get() {
+                let (view, now) = (replica.engine.snapshot(), replica.consensus.clock());
+                let checked = tokio::task::spawn_blocking(move || measure(&*view, now));
+                // If the state cannot be read, the member stops elsewhere.
+                if let Ok(Ok(usage)) = checked.await {
+                    *self.usage.0.lock() = usage;
+                }
+            }
+            tokio::time::sleep(INTERVAL.max(began.elapsed() * SHARE)).await;
+        }
+    }
+}
+
+fn measure(view: &dyn Reader, now: u64) -> Result<Usage, EngineError> {
+    let (all, access) = (namespaces(view)?, access_list(view, now)?);
+    let [leases, sessions] = count_leases_and_sessions(view);
+    let (notices, near_limit) = first(all.iter().flat_map(notices), "quotas are almost used up");
+    let (alarms, _) = first(access.tokens.iter().filter_map(alarm), "tokens expire soon");
+    Ok(Usage {
+        namespaces: all.len(),
+        leases,
+        sessions,
+        keys: all.iter().map(|namespace| namespace.keys).sum(),
+        bytes: all.iter().map(|namespace| namespace.bytes).sum(),
+        near_limit,
+        notices,
+        alarms,
+    })
+}
+
+/// Returns the first [`MAX_MESSAGES`] with a summary of the others, and the number of all.
+fn first(mut messages: impl Iterator<Item = String>, summary: &str) -> (Vec<String>, usize) {
+    let mut first: Vec<_> = messages.by_ref().take(MAX_MESSAGES).collect();
+    let more = messages.count();
+    let all = first.len() + more;
+    first.extend((more > 0).then(|| format!("{more} more {summary}")));
+    (first, all)
+}
+
+fn notices(namespace: &NamespaceInfo) -> Vec<String> {
+    let settings = &namespace.settings;
+    [
+        (namespace.keys, settings.max_keys, "max-keys"),
+        (namespace.bytes, settings.max_bytes, "max-bytes"),
+    ]
+    .into_iter()
+    .filter_map(|(used, quota, setting)| {
+        let quota = quota?;
+        let percent = u128::from(used) * 100 / u128::from(quota.max(1));
+        (percent > THRESHOLD || used >= quota).then(|| {
+            format!(
+                "namespace {} uses {percent} % of its {setting}, {used} of {quota}",
+                namespace.name
+            )
+        })
+    })
+    .collect()
+}
+
+fn alarm(token: &TokenInfo) -> Option<String> {
+    let (user, left) = (token.user.as_ref()?, token.remaining?);
+    (left <= EXPIRES_SOON && token.ttl > Some(EXPIRES_SOON)).then(|| {
+        format!(
+            "token {} of user {user} expires in {}; replace it with `raftctl token new {user}` and \
+             `raftctl token rm {}`",
+            token.id,
+            rounded(left),
+            token.id
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use common::types::NamespaceSettings;
+
+    #[test]
+    fn many_messages_are_summarized() {
+        let messages = |count| first((0..count).map(|n: usize| n.to_string()), "are left");
+        assert_eq!(messages(2), (vec!["0".to_owned(), "1".to_owned()], 2));
+        let (shown, all) = messages(MAX_MESSAGES + 7);
+        assert_eq!(all, MAX_MESSAGES + 7);
+        assert_eq!(shown[MAX_MESSAGES..], ["7 more are left"]);
+    }
+
+    #[test]
+    fn there_is_a_notice_above_eighty_percent() {
+        let namespace = |keys, max_keys| NamespaceInfo {
+            name: "n".to_owned(),
+            id: 1,
+            create_revision: 1,
+            keys,
+            bytes: 0,
+            settings: NamespaceSettings {
+                max_keys,
+                ..NamespaceSettings::default()
+            },
+        };
+        for (keys, quota) in [(80, Some(100)), (u64::MAX, None), (0, Some(100))] {
+            assert!(notices(&namespace(keys, quota)).is_empty(), "{keys}");
+        }
+        assert_eq!(
+            notices(&namespace(85, Some(100))),
+            ["namespace n uses 85 % of its max-keys, 85 of 100"]
+        );
+        // The quota may have been lowered, even to zero.
+        assert!(notices(&namespace(300, Some(100)))[0].contains("300 %"));
+        assert_eq!(notices(&namespace(0, Some(0))).len(), 1);
+    }
+}

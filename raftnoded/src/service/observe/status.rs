@@ -1,0 +1,197 @@
+//! The status of a member.
+
+use std::{sync::atomic::Ordering, time::Duration};
+
+use common::{
+    Error,
+    types::{Disk, Grant, MemberDetails, MemberStatus, Role},
+};
+
+use crate::{
+    config::Fsync,
+    data_dir::formats::formats,
+    process::tasks,
+    raft::UpgradeStep,
+    service::{Identity, Replica, Service, access::Need, backup::schedules},
+    state_machine::SUPPORTED_LEVEL,
+    tls::ca::Warning,
+};
+
+/// How long a member may be without a leader before it causes an alarm. This is much longer than an
+/// election.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Service {
+    /// Returns the status for a client. Works in every state of the member.
+    pub(crate) async fn show_status(&self, sender: Identity) -> Result<MemberStatus, Error> {
+        self.permit(sender, Need::Grant(Grant::Monitor)).await?;
+        Ok(self.status())
+    }
+
+    /// Returns the newer fields of the status.
+    pub(crate) fn details(&self) -> MemberDetails {
+        let mut details = MemberDetails::default();
+        details.level = self.replica.get().map_or(0, |it| it.consensus.level());
+        details.supported_level = SUPPORTED_LEVEL;
+        details.required_level = self.node.required.get();
+        details.memory_bytes = self.replica.get().map_or(0, |it| it.engine.memory_bytes());
+        details.max_memory_bytes = self.node.config.max_memory.0;
+        details
+    }
+
+    /// Returns the next step of an upgrade, for clients that know no levels.
+    pub(crate) fn upgrade_notice(&self) -> Option<String> {
+        let step = self.replica.get()?.consensus.upgrade_step()?;
+        let notice = "all members are upgraded: upgrade raftctl, then run `raftctl upgrade finish`";
+        (step == UpgradeStep::Finish).then(|| notice.to_owned())
+    }
+
+    /// Returns the status for other parts of the member.
+    pub fn status(&self) -> MemberStatus {
+        let (node, config) = (&self.node, &self.node.config);
+        let usage = self.usage.get();
+        let mut status = MemberStatus {
+            name: node.name.clone(),
+            role: self.role(),
+            store: node.store.to_string(),
+            durable: config.fsync == Fsync::Always,
+            client_address: node.client_address.clone(),
+            peer_address: node.peer_address.clone(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            uptime: self.started.elapsed(),
+            ready: self.ready.load(Ordering::Acquire) && !self.requests.is_closed(),
+            disk: Some(Disk {
+                total: node.disk.total(),
+                free: node.disk.free(),
+            }),
+            formats: formats(),
+            notices: usage.notices,
+            ..MemberStatus::default()
+        };
+        if !status.durable {
+            let alarm = "--fsync never: a power cut can lose acknowledged writes";
+            status.alarms.push(alarm.to_owned());
+        }
+        if let Some(replica) = self.replica.get() {
+            fill(&mut status, replica);
+            status.alarms.extend(contact_alarm(&status));
+        }
+        let given = self.certificate().map(|it| it.warnings());
+        let authority = self.keys().map(|it| it.warnings());
+        for warning in given.into_iter().chain(authority).flatten() {
+            match warning {
+                Warning::Alarm(alarm) => status.alarms.push(alarm),
+                Warning::Notice(notice) => status.notices.push(notice),
+            }
+        }
+        status.alarms.extend(tasks::alarm());
+        // One member is enough to report them.
+        if let Some(replica) = self
+            .replica
+            .get()
+            .filter(|replica| replica.consensus.leads())
+        {
+            let (alarms, notices) = schedules::reports(replica);
+            status.alarms.extend(alarms);
+            status.alarms.extend(usage.alarms);
+            status.notices.extend(notices);
+        }
+        status
+    }
+}
+
+/// A log sync that takes longer than this never ends.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl Service {
+    /// Checks whether the process works. If not, a restart helps.
+    ///
+    /// # Errors
+    /// The reason.
+    pub fn check_live(&self) -> Result<(), String> {
+        let waiting = match self.replica.get() {
+            Some(replica) => replica.consensus.log().waiting(),
+            None => Duration::ZERO,
+        };
+        match waiting > SYNC_TIMEOUT {
+            true => Err(format!(
+                "the disk has not responded for {} s",
+                waiting.as_secs()
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Checks whether this member can serve requests; with `stale`, whether it can serve stale
+    /// reads.
+    ///
+    /// # Errors
+    /// The reason.
+    pub fn check_ready(&self, stale: bool) -> Result<(), String> {
+        let status = self.status();
+        let missing = |what: &str| Err(format!("{} {what}", status.name));
+        if status.role == Role::Stopping {
+            return missing("is stopping");
+        }
+        if !status.ready {
+            return missing("has not read its data yet, or does not belong to a cluster yet");
+        }
+        if stale {
+            return Ok(());
+        }
+        if status
+            .since_leader
+            .is_none_or(|since| since > CONTACT_TIMEOUT)
+        {
+            return missing("has not heard from a leader with a majority for 5 s");
+        }
+        // The commit index at the first check after the start.
+        let start = *self.committed_at_start.get_or_init(|| status.commit);
+        match status.applied < start {
+            true => missing("is still applying writes that were made while it was down"),
+            false => Ok(()),
+        }
+    }
+}
+
+fn contact_alarm(status: &MemberStatus) -> Option<String> {
+    let since = status.since_leader.unwrap_or(status.uptime);
+    if since < CONTACT_TIMEOUT || status.role == Role::Stopping {
+        return None;
+    }
+    let seconds = since.as_secs();
+    Some(if status.role == Role::Leader {
+        format!("no majority has responded for {seconds} s")
+    } else if status.since_leader.is_none() {
+        format!("no contact with a leader since the start {seconds} s ago")
+    } else {
+        format!("no contact with a leader for {seconds} s")
+    })
+}
+
+fn fill(status: &mut MemberStatus, replica: &Replica) {
+    let view = replica.consensus.view();
+    status.cluster_id = format!("{:032x}", replica.cluster_id);
+    status.id = replica.consensus.node_id();
+    status.term = view.term;
+    status.leader = view.leader;
+    status.last_log = view.last_log;
+    status.commit = view.committed;
+    status.applied = view.applied;
+    status.snapshot = view.snapshot;
+    status.purged = view.purged;
+    status.state_bytes = replica.consensus.state_bytes();
+    status.fsync_p99 = replica.consensus.log().sync_p99();
+    status.since_quorum = view.since_quorum;
+    status.since_leader = replica.consensus.since_leader();
+    let space = replica.consensus.free_space();
+    status.read_only = space.read_only();
+    status.alarms.extend(space.alarms());
+    status.alarms.extend(replica.consensus.alarms());
+    status.alarms.extend(replica.consensus.upgrade_alarm());
+    status.alarms.extend(replica.consensus.stranger_alarm());
+    status.transfers = replica.consensus.transfers();
+    status.lags = replica.consensus.lags();
+    status.members = replica.consensus.members();
+    status.log_bytes = replica.consensus.log().disk_bytes();
+}

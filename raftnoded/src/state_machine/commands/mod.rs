@@ -1,0 +1,48 @@
+//! The effects of commands, and the reads that belong to them: one file for each kind.
+
+pub(super) mod access;
+pub(super) mod bloom;
+pub(super) mod delete;
+pub(super) mod edit;
+pub(super) mod expiry;
+pub(super) mod kv;
+pub(super) mod lease;
+pub(super) mod namespace;
+pub(super) mod put;
+pub(super) mod run;
+pub(super) mod schedule;
+pub(super) mod txn;
+
+use common::protocol::{Command, Outcome};
+
+use super::{Applier, StoreError, history, level, retry};
+
+/// Applies a command.
+pub(super) fn run(applier: &mut Applier<'_>, command: &Command) -> Result<Outcome, StoreError> {
+    Ok(match command {
+        Command::Put(put) => Outcome::Put(put::put(applier, put)?),
+        Command::Delete(delete) => Outcome::Deleted(delete::delete(applier, delete)?),
+        Command::DeletePrefix(delete) => Outcome::Deleted(delete::delete_prefix(applier, delete)?),
+        Command::Touch(touch) => Outcome::Touched(put::touch(applier, touch)?),
+        Command::Increment(add) => Outcome::Incremented(put::increment(applier, add)?),
+        Command::Edit(edit) => Outcome::Edited(edit::edit(applier, edit)?),
+        Command::Rename(rename) => Outcome::Renamed(edit::rename(applier, rename)?),
+        Command::Txn(txn) => Outcome::Txn(txn::run(applier, txn)?),
+        Command::Run(run) => Outcome::Ran(run::run(applier, run)?),
+        Command::CreateNamespace(create) => Outcome::Namespace(namespace::create(applier, create)?),
+        Command::SetNamespace(set) => Outcome::Namespace(namespace::set(applier, set)?),
+        Command::DeleteNamespace(delete) => Outcome::Deleted(namespace::delete(applier, delete)?),
+        Command::GrantLease(grant) => Outcome::Lease(lease::grant(applier, grant.ttl)),
+        Command::KeepAliveLease(lease) => Outcome::Lease(lease::keep_alive(applier, lease.id)?),
+        Command::RevokeLease(lease) => Outcome::Deleted(lease::revoke(applier, lease.id)?),
+        Command::OpenSession(open) => Outcome::Session(retry::open_session(applier, open.ttl)),
+        Command::AddItems(add) => Outcome::ItemsAdded(bloom::add(applier, add)?),
+        Command::LoadFilter(load) => Outcome::Put(bloom::load(applier, load)?),
+        Command::ChangeSchedule(change) => Outcome::Schedule(schedule::change(applier, change)?),
+        Command::ChangeAccess(change) => Outcome::Access(access::change(applier, change)?),
+        Command::RaiseLevel(to) => Outcome::Level(level::raise(applier, *to)?),
+        Command::Undo(undo) => Outcome::Undone(Box::new(history::undo::undo(applier, undo)?)),
+        Command::SetHistory(set) => Outcome::History(history::limits::set(applier, set)?),
+        Command::PurgeHistory(purge) => Outcome::Purged(history::limits::purge(applier, purge)?),
+    })
+}

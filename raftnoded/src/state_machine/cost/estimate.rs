@@ -1,0 +1,172 @@
+//! Estimates of what a command will need, before it enters the log. They follow from its [`DataUse`]s of stored data.
+//!
+//! They are not part of `apply`, so they work at every feature level. They miss the effect of writes that
+//! are not applied yet.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use common::{
+    Error,
+    types::{DeletePrefix, FeatureLevel},
+};
+
+use crate::{
+    engine::{EngineError, Reader},
+    state_machine::{
+        commands::{delete::replaces_namespace, namespace},
+        cost::{self, MAX_REPLY},
+        layout::keys::{self, Key},
+        level, scan,
+    },
+};
+
+/// The memory that deleting a key takes until the batch is written, without the key itself.
+const DELETION_BYTES: u64 = 100;
+
+/// The maximum memory of the deletes by prefix in a command: enough for a million keys of 32 bytes.
+const MAX_DELETION_BYTES: u64 = 128 << 20;
+
+/// A use of stored data, whose size a command does not show. Keys come with their namespace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DataUse<'a> {
+    /// The reply may have the value of a key.
+    Returns(&'a str, &'a Bytes),
+    /// The value of a key is written again, and then has at least this size.
+    Rewrites(&'a str, &'a Bytes, u64),
+    /// All keys with a prefix are deleted.
+    DeletesPrefix(&'a DeletePrefix),
+}
+
+/// The number of each kind of [`DataUse`] in a command.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct UseCounts {
+    /// How many values the reply may have.
+    pub returned: usize,
+    rewritten: u64,
+    prefixes: usize,
+}
+
+impl UseCounts {
+    pub fn add(&mut self, used: DataUse<'_>) {
+        match used {
+            DataUse::Returns(..) => self.returned += 1,
+            DataUse::Rewrites(..) => self.rewritten += 1,
+            DataUse::DeletesPrefix(_) => self.prefixes += 1,
+        }
+    }
+
+    /// Whether [`check_memory`] can reject the command.
+    pub fn may_need_much_memory(
+        self,
+        max_value_bytes: u64,
+        level: impl FnOnce() -> FeatureLevel,
+    ) -> bool {
+        let most_changed = self.rewritten * max_value_bytes;
+        self.prefixes > 0 || (most_changed > cost::max_changed(max_value_bytes) && level() == 0)
+    }
+}
+
+/// A key in a namespace.
+type Name<'a> = (&'a str, &'a Bytes);
+
+/// Returns the size of the record of a key, or 0.
+fn stored_bytes(reader: &dyn Reader, (namespace, key): Name<'_>) -> Result<u64, EngineError> {
+    let Some(space) = namespace::find(reader, namespace)? else {
+        return Ok(0);
+    };
+    let stored = reader.get(&Key::Entry(space.id, key).encode())?;
+    Ok(stored.map_or(0, |stored| stored.len() as u64))
+}
+
+/// Returns the maximum size of a number of values in a reply.
+pub fn largest_reply(values: usize, max_value_bytes: usize) -> usize {
+    (values * max_value_bytes).min(max_value_bytes.max(MAX_REPLY as usize))
+}
+
+/// Returns the size of the values in the reply to a command.
+pub fn reply_bytes(reader: &dyn Reader, uses: &[DataUse<'_>]) -> Result<usize, EngineError> {
+    let mut bytes = 0;
+    for used in uses {
+        if let DataUse::Returns(namespace, key) = used {
+            bytes += stored_bytes(reader, (namespace, key))?;
+        }
+        if bytes > MAX_REPLY {
+            break;
+        }
+    }
+    Ok(bytes as usize)
+}
+
+/// Returns the error for a command that would take too much memory on every member. It may read many
+/// records.
+pub fn check_memory(
+    reader: &dyn Reader,
+    uses: &[DataUse<'_>],
+    max_value_bytes: u64,
+) -> Result<Option<Error>, EngineError> {
+    let too_large = |what: &str, size, limit, advice: &str| Error::TooLarge {
+        what: what.to_owned(),
+        size,
+        limit,
+        setting: format!("fixed; {advice}"),
+    };
+    let level = level(reader)?;
+    let size = deletion_bytes(reader, uses, level)?;
+    if size > MAX_DELETION_BYTES {
+        let advice = "about a million keys: delete longer prefixes one by one";
+        let error = too_large("deletion", size, MAX_DELETION_BYTES, advice);
+        return Ok(Some(error));
+    }
+    // Later levels limit this in `apply`.
+    if level == 0 {
+        let limit = cost::max_changed(max_value_bytes);
+        let mut sizes = BTreeMap::new();
+        for used in uses {
+            if let DataUse::Rewrites(namespace, key, size) = *used {
+                let largest: &mut u64 = sizes.entry((namespace, key)).or_default();
+                *largest = size.min(max_value_bytes).max(*largest);
+            }
+        }
+        let mut size = 0;
+        for (name, least) in sizes {
+            size += stored_bytes(reader, name)?.max(least);
+            if size > limit {
+                let advice = "change fewer large values at a time";
+                return Ok(Some(too_large("change", size, limit, advice)));
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the memory of the deletes by prefix, as far as [`MAX_DELETION_BYTES`]. A key counts for each prefix
+/// that it has, because each one visits it.
+fn deletion_bytes(
+    reader: &dyn Reader,
+    uses: &[DataUse<'_>],
+    level: FeatureLevel,
+) -> Result<u64, EngineError> {
+    let mut deletes = Vec::new();
+    let mut most = 0u64;
+    for used in uses {
+        if let DataUse::DeletesPrefix(delete) = used
+            && let Some(space) = namespace::find(reader, &delete.namespace)?
+            && !replaces_namespace(level, delete, &space)
+        {
+            most = most.saturating_add(space.keys * DELETION_BYTES + space.bytes);
+            deletes.push(keys::entries(space.id, &delete.prefix));
+        }
+    }
+    if most <= MAX_DELETION_BYTES {
+        return Ok(most);
+    }
+    let mut bytes = 0;
+    for found in deletes.into_iter().flat_map(|it| scan(reader, it, false)) {
+        bytes += (found?.0.len() - Key::ENTRY_PREFIX) as u64 + DELETION_BYTES;
+        if bytes > MAX_DELETION_BYTES {
+            break;
+        }
+    }
+    Ok(bytes)
+}

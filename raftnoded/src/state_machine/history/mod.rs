@@ -1,0 +1,179 @@
+//! The history of a namespace: a log of its changes, each with the entry that it replaced.
+//!
+//! Current entries stay where they are, so ordinary reads do no extra work. A write appends to the last
+//! [chunk](log) of the log. There is no index by key, which would cost each write several records. A read of
+//! the past scans the changes after its revision instead, without their values.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | [`log`] | The format, and scans. |
+//! | [`recorder`] | Appends the changes of each log entry. |
+//! | [`limits`] | Settings, trimming and purging. |
+//! | [`past`] | Reads a past state. |
+//! | [`changes`] | Lists changes, for users and for watches. |
+//! | [`undo`] | Reverts a revision. |
+//!
+//! # Invariants
+//!
+//! - The log has every change with a revision above the *floor*, in the order of the events. Earlier changes may
+//!   be left, and are ignored.
+//! - The state at a revision `R >= floor` has the current and the replaced entries that were written at or before
+//!   `R` and not replaced until then. A key has at most one of them.
+//! - Recording never rejects a write. If the changes of a revision do not fit, the floor rises to that revision.
+//! - The records depend only on the log entries, not on their batches.
+//! - Only a state at feature level 1 or higher has these records.
+//!
+//! # Caveats
+//!
+//! - A change of a TTL is not recorded. A past state shows an expired key until the revision that removed it.
+//! - Past contents of sketches are not kept.
+
+pub(super) mod changes;
+pub(super) mod limits;
+mod log;
+pub(super) mod past;
+pub(super) mod recorder;
+pub(super) mod undo;
+
+use std::time::Duration;
+
+use common::types::{DEFAULT_HISTORY_BYTES, HistoryInfo};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    StoreError,
+    commands::namespace,
+    layout::{
+        keys::{self, Key, NamespaceId},
+        record,
+    },
+    scan,
+};
+use crate::engine::{EngineError, Reader, Record, Slice};
+
+/// The limits and the extent of a history. A namespace without one has no such record.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct HistoryRecord {
+    pub max_age: Duration,
+    pub max_bytes: Option<u64>,
+    pub floor: u64,
+    /// A date at which the namespace had the state of the floor.
+    pub floor_ms: u64,
+    /// The date of the last change, or `floor_ms`.
+    pub newest_ms: u64,
+    /// The number of the first chunk.
+    pub first: u64,
+    /// The number after the last chunk.
+    pub end: u64,
+    /// The date of the first change in the last chunk, if that chunk takes more.
+    pub open_ms: Option<u64>,
+    /// The size of all chunks.
+    pub bytes: u64,
+    /// Each large revision that is larger than all later ones, with its size. So the first one is the largest.
+    pub large: Vec<(u64, u64)>,
+}
+
+impl HistoryRecord {
+    fn limit(&self) -> u64 {
+        self.max_bytes.unwrap_or(DEFAULT_HISTORY_BYTES)
+    }
+
+    /// Returns the size without the largest revision. Otherwise the worst mistake would erase its own undo.
+    fn counted(&self) -> u64 {
+        let largest = self.large.first().map_or(0, |(_, bytes)| *bytes);
+        self.bytes.saturating_sub(largest)
+    }
+
+    /// Returns the same limits, with no chunks and a new floor.
+    fn emptied(&self, floor: u64, floor_ms: u64) -> Self {
+        Self {
+            max_age: self.max_age,
+            max_bytes: self.max_bytes,
+            floor,
+            floor_ms,
+            newest_ms: floor_ms,
+            first: self.end,
+            end: self.end,
+            ..Self::default()
+        }
+    }
+
+    fn info(&self, namespace: &str) -> HistoryInfo {
+        let mut info = HistoryInfo::default();
+        namespace.clone_into(&mut info.namespace);
+        (info.max_age, info.max_bytes) = (self.max_age, self.max_bytes);
+        (info.oldest, info.since_ms, info.bytes) = (self.floor, self.floor_ms, self.bytes);
+        info
+    }
+}
+
+pub(super) fn find(
+    reader: &dyn Reader,
+    id: NamespaceId,
+) -> Result<Option<HistoryRecord>, EngineError> {
+    let key = Key::History(id);
+    let stored = reader.get(&key.encode())?;
+    stored
+        .map(|stored| record::decode(key, &stored))
+        .transpose()
+}
+
+/// Returns all histories, by the id of their namespace.
+fn all(
+    reader: &dyn Reader,
+) -> impl Iterator<Item = Result<(NamespaceId, HistoryRecord), EngineError>> {
+    scan(reader, keys::histories(), false).map(|found| {
+        let (place, stored) = found?;
+        let key = Key::decode(&place)?;
+        let Key::History(id) = key else {
+            return Err(record::corrupt(key, "it is among the histories"));
+        };
+        Ok((id, record::decode(key, &stored)?))
+    })
+}
+
+/// Describes the history of one namespace or of all, ordered by name.
+///
+/// # Errors
+/// [`Rejection::NamespaceNotFound`](common::types::Rejection::NamespaceNotFound)
+pub fn describe_histories(
+    reader: &dyn Reader,
+    name: Option<&str>,
+) -> Result<Vec<HistoryInfo>, StoreError> {
+    if let Some(name) = name {
+        let history = find(reader, namespace::require(reader, name)?.id)?;
+        return Ok(history.iter().map(|it| it.info(name)).collect());
+    }
+    let mut infos = Vec::new();
+    for found in all(reader) {
+        let (id, history) = found?;
+        infos.extend(namespace::by_id(reader, id)?.map(|(name, _)| history.info(&name)));
+    }
+    infos.sort_unstable_by(|a, b| a.namespace.cmp(&b.namespace));
+    Ok(infos)
+}
+
+/// Returns a record for a backup of this revision. A backup has the limits of each history, but no chunks.
+pub(super) fn for_backup(place: &[u8], stored: Slice, revision: u64) -> Result<Slice, EngineError> {
+    let Ok(key @ Key::History(_)) = Key::decode(place) else {
+        return Ok(stored);
+    };
+    let history: HistoryRecord = record::decode(key, &stored)?;
+    Ok(record::encode(
+        &history.emptied(revision, history.newest_ms),
+    ))
+}
+
+/// Returns a record for a new cluster that starts at this revision. The old cluster may have made changes that
+/// the history lacks, so its watches must not resume.
+pub(super) fn for_new_cluster((place, stored): Record, revision: u64) -> Record {
+    // A damaged record stays as it is. It is reported when it is used.
+    if let Ok(key @ Key::History(_)) = Key::decode(&place)
+        && let Ok(mut history) = record::decode::<HistoryRecord>(key, &stored)
+    {
+        (history.floor, history.floor_ms) = (revision, history.newest_ms);
+        history.large.clear();
+        return (place, record::encode(&history));
+    }
+    (place, stored)
+}

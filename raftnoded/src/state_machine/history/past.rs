@@ -1,0 +1,257 @@
+//! Reads of a past state.
+
+use std::{collections::BTreeMap, ops::RangeBounds};
+
+use bytes::Bytes;
+use common::{
+    Error,
+    types::{BloomBlock, Count, Entry, Get, List, ListReply, Moment, ReadBlocks},
+};
+
+use super::log::{CONTINUE, Change, Log, Old, Replaced, STOP};
+use crate::{
+    engine::{EngineError, Reader, Slice},
+    state_machine::{
+        StoreError,
+        commands::{bloom, kv, namespace},
+        layout::{
+            entry::{Found, not_a_filter},
+            keys::{self, Key},
+            record,
+        },
+        scan,
+    },
+};
+
+/// How far the clock of a client may be ahead of the member's.
+const CLOCK_SKEW_MS: u64 = 5000;
+
+/// A namespace after a revision.
+pub struct Past<'a> {
+    log: Log<'a>,
+    revision: u64,
+}
+
+impl<'a> Past<'a> {
+    /// Finds a past state of a namespace. `now_ms` is today's date.
+    ///
+    /// # Errors
+    /// [`Error::NoHistory`], [`Error::RevisionUnavailable`], or the namespace does not exist.
+    pub fn new(
+        view: &'a dyn Reader,
+        namespace: &'a str,
+        moment: Moment,
+        now_ms: u64,
+    ) -> Result<Self, StoreError> {
+        let log = Log::of_view(view, namespace)?;
+        let revision = match moment {
+            Moment::Revision(revision) => revision,
+            Moment::Date(date) if date > now_ms.saturating_add(CLOCK_SKEW_MS) => {
+                return Err(log.unavailable(moment, true));
+            }
+            Moment::Date(date) if date >= log.history.floor_ms => {
+                let mut revision = log.newest;
+                log.visit(log.search(|head| head.date > date)?, false, |change| {
+                    if change.head.date <= date {
+                        return CONTINUE;
+                    }
+                    revision = change.head.revision - 1;
+                    STOP
+                })?;
+                revision
+            }
+            Moment::Date(_) | _ => return Err(log.unavailable(moment, false)),
+        };
+        log.check_state(revision)?;
+        Ok(Self { log, revision })
+    }
+
+    /// Returns the revision of the state.
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    fn place<'k>(&self, key: &'k [u8]) -> Key<'k> {
+        Key::Entry(self.log.space.id, key)
+    }
+
+    /// Returns the entry that a later change replaced, if it is part of this state.
+    fn replaced_by(&self, change: &Change<'_>) -> Option<Old> {
+        change
+            .old
+            .filter(|_| change.head.old_revision <= self.revision)
+    }
+
+    /// Whether a current entry is part of this state.
+    fn has(&self, key: &[u8], stored: &[u8]) -> Result<bool, EngineError> {
+        Ok(record::decode_entry(self.place(key), stored)?.0.revision <= self.revision)
+    }
+
+    /// Returns the record of a key, and whether it is still current.
+    fn find(&self, key: &[u8]) -> Result<Option<(Slice, bool)>, EngineError> {
+        let reader = self.log.reader;
+        if let Some(stored) = reader.get(&self.place(key).encode())?
+            && self.has(key, &stored)?
+        {
+            return Ok(Some((stored, true)));
+        }
+        let mut old = None;
+        self.log.after(self.revision, |change| {
+            if change.key != key {
+                return CONTINUE;
+            }
+            old = change.old;
+            STOP
+        })?;
+        let mut replaced = Replaced::new(self.log.space.id);
+        old.map(|old| Ok((replaced.read(reader, old)?.into(), false)))
+            .transpose()
+    }
+
+    fn not_kept(&self, key: &[u8], stored: &[u8]) -> StoreError {
+        match record::decode_entry(self.place(key), stored) {
+            Ok((head, _)) => StoreError::from(Error::ValueNotKept {
+                namespace: self.log.name.to_owned(),
+                key: Bytes::copy_from_slice(key),
+                revision: head.revision,
+            }),
+            Err(error) => error.into(),
+        }
+    }
+
+    fn read(&self, key: &[u8], stored: Slice, keys_only: bool) -> Result<Found, StoreError> {
+        if !keys_only && record::is_brief(&stored) {
+            return Err(self.not_kept(key, &stored));
+        }
+        Ok(Found::read(self.log.reader, self.place(key), stored)?)
+    }
+
+    /// Returns an entry, with its TTL from `now` on.
+    ///
+    /// # Errors
+    /// [`Error::ValueNotKept`], or the key is a Bloom filter.
+    pub fn get(&self, get: &Get, now: u64) -> Result<Option<Entry>, StoreError> {
+        let Some((stored, _)) = self.find(&get.key)? else {
+            return Ok(None);
+        };
+        let found = self.read(&get.key, stored, false)?;
+        found.value(&get.namespace, &get.key)?;
+        Ok(Some(found.entry(get.key.clone(), false, now)))
+    }
+
+    /// Returns blocks of a Bloom filter that has not changed since.
+    ///
+    /// # Errors
+    /// [`Error::ValueNotKept`], or the key is no Bloom filter.
+    pub fn read_blocks(
+        &self,
+        read: &ReadBlocks,
+        max_bytes: usize,
+    ) -> Result<Vec<BloomBlock>, StoreError> {
+        match self.find(&read.key)? {
+            Some((_, true)) => bloom::read_blocks(self.log.reader, read, max_bytes),
+            Some((stored, false)) => Err(self.not_kept(&read.key, &stored)),
+            None => Err(not_a_filter(&read.namespace, &read.key).into()),
+        }
+    }
+
+    /// Counts keys.
+    pub fn count(&self, count: &Count) -> Result<u64, EngineError> {
+        let Log { reader, space, .. } = &self.log;
+        let mut keys = match count.prefix.is_empty() {
+            true => space.keys,
+            false => {
+                let mut current = scan(*reader, keys::entries(space.id, &count.prefix), false);
+                current.try_fold(0, |keys, found| found.map(|_| keys + 1))?
+            }
+        };
+        let mut written = 0;
+        self.log.after(self.revision, |change| {
+            if change.key.starts_with(&count.prefix) {
+                keys += u64::from(change.old.is_some());
+                written += u64::from(change.head.leaves_key());
+            }
+            CONTINUE
+        })?;
+        Ok(keys.saturating_sub(written))
+    }
+
+    /// Returns a page, like [`kv::list`].
+    ///
+    /// # Errors
+    /// [`Error::ValueNotKept`], or the token is from another listing.
+    pub fn list(&self, list: &List, max_bytes: usize, now: u64) -> Result<ListReply, StoreError> {
+        let (reader, id) = (self.log.reader, self.log.space.id);
+        let range = kv::range(id, list)?;
+        let mut earlier = self.first_replaced(&range, list)?.into_iter().peekable();
+        let mut current = scan(reader, range, list.reverse).peekable();
+        let mut replaced = Replaced::new(id);
+        let mut next = || -> Result<Option<Entry>, StoreError> {
+            loop {
+                let is_first = |(place, _): &(Vec<u8>, Old)| match current.peek() {
+                    Some(Ok((other, _))) => (place[..] < other[..]) != list.reverse,
+                    Some(Err(_)) => false,
+                    None => true,
+                };
+                let (key, stored) = if let Some((place, old)) = earlier.next_if(is_first) {
+                    let key = Bytes::from(place).slice(Key::ENTRY_PREFIX..);
+                    (key, replaced.read(reader, old)?.into())
+                } else if let Some((place, stored)) = current.next().transpose()? {
+                    let (_, key) = namespace::entry_key(&place)?;
+                    if !self.has(key, &stored)? {
+                        continue;
+                    }
+                    (Bytes::copy_from_slice(key), stored)
+                } else {
+                    return Ok(None);
+                };
+                let found = self.read(&key, stored, list.keys_only)?;
+                return Ok(Some(found.entry(key, list.keys_only, now)));
+            }
+        };
+        let entries = std::iter::from_fn(|| next().transpose());
+        kv::page(list, entries, max_bytes, self.revision)
+    }
+
+    /// Returns the replaced entries of this state in the order of a listing: one more than fit in a page.
+    fn first_replaced(
+        &self,
+        (start, end): &keys::Range,
+        list: &List,
+    ) -> Result<Vec<(Vec<u8>, Old)>, EngineError> {
+        let range = (
+            start.as_ref().map(AsRef::as_ref),
+            end.as_ref().map(AsRef::as_ref),
+        );
+        let mut first = BTreeMap::<Vec<u8>, Old>::new();
+        let mut place = self.place(&[]).encode().to_vec();
+        self.log.after(self.revision, |change| {
+            let Some(old) = self.replaced_by(change) else {
+                return CONTINUE;
+            };
+            place.truncate(Key::ENTRY_PREFIX);
+            place.extend_from_slice(change.key);
+            if !RangeBounds::<[u8]>::contains(&range, &place[..]) {
+                return CONTINUE;
+            }
+            if first.len() > kv::page_limit(list) {
+                let last = if list.reverse {
+                    first.first_entry()
+                } else {
+                    first.last_entry()
+                };
+                match last {
+                    Some(last) if (place < *last.key()) != list.reverse => last.remove(),
+                    _ => return CONTINUE,
+                };
+            }
+            first.insert(place.clone(), old);
+            CONTINUE
+        })?;
+        let mut first: Vec<_> = first.into_iter().collect();
+        if list.reverse {
+            first.reverse();
+        }
+        Ok(first)
+    }
+}

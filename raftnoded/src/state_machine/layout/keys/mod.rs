@@ -1,0 +1,631 @@
+//! The layout of the data: the keys of all records.
+//!
+//! ```text
+//! 00 00                      applied position           Position
+//! 00 01                      membership                 opaque bytes of the Raft layer
+//! 00 02                      layout version             u32
+//! 00 03                      next namespace id          u32
+//! 00 04                      the clock                  milliseconds, u64
+//! 00 05                      no deadline before this    milliseconds, u64
+//! 00 06                      totals of single replies   Outcomes
+//! 00 07                      next filter id             u64
+//! 00 08                      access revision            u64
+//! 00 09                      feature level, unless 0    u8
+//! 00 0a                      reclaimed single replies   the key of the last one
+//! 10 <name>                  namespace by name          NamespaceRecord
+//! 11 <id: u32>               dropped namespace          DroppedRecord
+//! 12 <id: u32>               name of a live namespace   its bytes
+//! 13 <filter: u64>           dropped Bloom filter       DroppedRecord
+//! 14 <id: u32>               history of a namespace     HistoryRecord
+//! 20 <id: u32> <key>         entry of a namespace       EntryHead, value
+//! 21 <filter: u64> <layer: u8> <block: u32>             bits of a Bloom filter, 1 KiB
+//! 22 <id: u32> <chunk: u64>  changes in a history       their heads and keys
+//! 23 <id: u32> <chunk: u64>  the entries that they replaced
+//! 30 <at: u64> 01 <id> <key> end of an entry            length of its value, u64
+//! 30 <at: u64> 02 <lease>    end of a lease             nothing
+//! 30 <at: u64> 03 <session>  deadline of a session      nothing
+//! 30 <at: u64> 04 <token>    end of a token             nothing
+//! 40 <lease: u64>            lease                      LeaseRecord
+//! 41 <lease> <id> <key>      entry of a lease           length of its value, u64
+//! 50 <session: u64>          session                    SessionRecord
+//! 51 <session> <seq: u64>    reply in a session         fingerprint, reply
+//! 52 <id: u128>              reply to a single write    fingerprint, reply
+//! 53 <at: u64> <id: u128>    end of a single reply      nothing
+//! 54 <minute: u64> <user: u64> 00                       size of the user's single replies
+//! 54 <minute: u64> <user: u64> 01 <bucket: u16>         small single replies
+//! 54 <minute: u64> <user: u64> 02 <id: u128> <n: u32>   piece of a large single reply
+//! 55 <user: u64>             large replies in sessions  their size, u64
+//! 56 <session> <seq: u64>    large reply in a session   its size, u64
+//! 57 <session> <seq: u64> <n: u32>                      piece of that reply
+//! 60 <name>                  schedule of backups        Schedule
+//! 70 <name>                  user                       GranteeRecord
+//! 71 <name>                  role                       GranteeRecord
+//! 72 <token: u64>            token                      TokenRecord
+//! ```
+//!
+//! From feature level 1 on, new replies to single writes are in 54 instead of 52 and 53, and large replies in
+//! sessions are in 56 and 57 instead of 51.
+//!
+//! The encoding preserves the order: `a < b` exactly if `a.encode() < b.encode()`. Numbers are
+//! big-endian, and a part of variable length comes last.
+
+use std::{iter, ops::Bound, sync::Arc};
+
+use crate::engine::{EngineError, Slice};
+
+const META: u8 = 0x00;
+const NAMESPACE: u8 = 0x10;
+const DROPPED: u8 = 0x11;
+const NAME: u8 = 0x12;
+const DROPPED_FILTER: u8 = 0x13;
+const HISTORY: u8 = 0x14;
+const ENTRY: u8 = 0x20;
+const BLOCK: u8 = 0x21;
+const CHANGES: u8 = 0x22;
+const REPLACED: u8 = 0x23;
+const DEADLINE: u8 = 0x30;
+const LEASE: u8 = 0x40;
+const LEASED: u8 = 0x41;
+const SESSION: u8 = 0x50;
+const REPLY: u8 = 0x51;
+const OUTCOME: u8 = 0x52;
+const OUTCOME_END: u8 = 0x53;
+const RECENT: u8 = 0x54;
+const SESSION_BYTES: u8 = 0x55;
+const LARGE_REPLY: u8 = 0x56;
+const REPLY_PIECE: u8 = 0x57;
+const SCHEDULE: u8 = 0x60;
+const USER: u8 = 0x70;
+const ROLE: u8 = 0x71;
+const TOKEN: u8 = 0x72;
+
+/// The first bytes of the keys that make up nearly all of a large state.
+pub const BULK: std::ops::Range<u8> = ENTRY..SCHEDULE;
+
+const DEADLINE_ENTRY: u8 = 0x01;
+const DEADLINE_LEASE: u8 = 0x02;
+const DEADLINE_SESSION: u8 = 0x03;
+const DEADLINE_TOKEN: u8 = 0x04;
+
+const SLOT_USAGE: u8 = 0x00;
+const SLOT_BUCKET: u8 = 0x01;
+const SLOT_REPLY: u8 = 0x02;
+
+const APPLIED: u8 = 0x00;
+const MEMBERSHIP: u8 = 0x01;
+const LAYOUT: u8 = 0x02;
+const NEXT_NAMESPACE_ID: u8 = 0x03;
+const CLOCK: u8 = 0x04;
+const SWEPT: u8 = 0x05;
+const OUTCOMES: u8 = 0x06;
+const NEXT_FILTER_ID: u8 = 0x07;
+const ACCESS: u8 = 0x08;
+const LEVEL: u8 = 0x09;
+const RECENT_RECLAIMED: u8 = 0x0a;
+
+/// The id of a namespace. It is never reused.
+pub type NamespaceId = u32;
+
+/// A key of the engine. The order of the variants is the order of the encoded keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Key<'a> {
+    /// Term and index of the last applied log entry.
+    Applied,
+    /// The membership, in the format of the Raft layer.
+    Membership,
+    /// The version of this layout.
+    Layout,
+    /// The id of the next new namespace.
+    NextNamespaceId,
+    /// The clock of the cluster, in milliseconds.
+    Clock,
+    /// The time before which there are no deadlines, in milliseconds.
+    Swept,
+    /// The totals of the replies to single writes.
+    Outcomes,
+    /// The id of the next new Bloom filter.
+    NextFilterId,
+    /// The log index of the last change of a user, role or token.
+    Access,
+    /// The feature level.
+    Level,
+    /// The last [`Key::Recent`] that was removed.
+    RecentReclaimed,
+    /// A namespace, by name.
+    Namespace(&'a str),
+    /// A deleted namespace with entries.
+    Dropped(NamespaceId),
+    /// The name of a namespace.
+    Name(NamespaceId),
+    /// A Bloom filter without an entry, by its id.
+    DroppedFilter(u64),
+    /// The history of a namespace.
+    History(NamespaceId),
+    /// An entry: the namespace and the user's key.
+    Entry(NamespaceId, &'a [u8]),
+    /// A block of a Bloom filter: filter, layer and block.
+    Block(u64, u8, u32),
+    /// The changes in a chunk of a history.
+    Changes(NamespaceId, u64),
+    /// The entries that those changes replaced.
+    Replaced(NamespaceId, u64),
+    /// A deadline.
+    Deadline(u64, Due<'a>),
+    /// A lease.
+    Lease(u64),
+    /// An entry of a lease.
+    Leased(u64, NamespaceId, &'a [u8]),
+    /// A session.
+    Session(u64),
+    /// A reply in a session, by its number.
+    Reply(u64, u64),
+    /// The reply to a single write, by its id.
+    Outcome(u128),
+    /// When the reply to a single write expires.
+    OutcomeEnd(u64, u128),
+    /// A part of the replies to the single writes of a minute and a user.
+    Recent(u64, u64, Slot),
+    /// The size of the large replies in the sessions of a user.
+    SessionBytes(u64),
+    /// The size of a large reply in a session, by its number.
+    LargeReply(u64, u64),
+    /// A piece of such a reply.
+    ReplyPiece(u64, u64, u32),
+    /// A schedule of backups.
+    Schedule(&'a str),
+    /// A user, by name.
+    User(&'a str),
+    /// A role, by name.
+    Role(&'a str),
+    /// A token, by its id.
+    Token(u64),
+}
+
+/// A part of a table of replies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Slot {
+    /// Its size.
+    Usage,
+    /// Small replies.
+    Bucket(u16),
+    /// A piece of one reply, by its id.
+    Reply(u128, u32),
+}
+
+/// An object with a deadline.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Due<'a> {
+    /// An entry.
+    Entry(NamespaceId, &'a [u8]),
+    /// A lease.
+    Lease(u64),
+    /// A session.
+    Session(u64),
+    /// A token.
+    Token(u64),
+}
+
+impl<'a> Key<'a> {
+    /// The size of a [`Key::Entry`] without the user's key.
+    pub const ENTRY_PREFIX: usize = 5;
+
+    /// Encodes the key.
+    pub fn encode(&self) -> Slice {
+        match *self {
+            Key::Applied => Slice::from([META, APPLIED]),
+            Key::Membership => Slice::from([META, MEMBERSHIP]),
+            Key::Layout => Slice::from([META, LAYOUT]),
+            Key::NextNamespaceId => Slice::from([META, NEXT_NAMESPACE_ID]),
+            Key::Clock => Slice::from([META, CLOCK]),
+            Key::Swept => Slice::from([META, SWEPT]),
+            Key::Outcomes => Slice::from([META, OUTCOMES]),
+            Key::NextFilterId => Slice::from([META, NEXT_FILTER_ID]),
+            Key::Access => Slice::from([META, ACCESS]),
+            Key::Level => Slice::from([META, LEVEL]),
+            Key::RecentReclaimed => Slice::from([META, RECENT_RECLAIMED]),
+            Key::Namespace(name) => join(&[&[NAMESPACE], name.as_bytes()]),
+            Key::Dropped(id) => Slice::from(numbered(DROPPED, id)),
+            Key::Name(id) => Slice::from(numbered(NAME, id)),
+            Key::DroppedFilter(id) => join(&[&[DROPPED_FILTER], &id.to_be_bytes()]),
+            Key::History(id) => Slice::from(numbered(HISTORY, id)),
+            Key::Changes(id, chunk) => join(&[&numbered(CHANGES, id), &chunk.to_be_bytes()]),
+            Key::Replaced(id, chunk) => join(&[&numbered(REPLACED, id), &chunk.to_be_bytes()]),
+            Key::Entry(id, key) => join(&[&numbered(ENTRY, id), key]),
+            Key::Block(id, layer, block) => {
+                join(&[&[BLOCK], &id.to_be_bytes(), &[layer], &block.to_be_bytes()])
+            }
+            Key::Deadline(at, due) => {
+                let at = at.to_be_bytes();
+                let (kind, id, key) = match due {
+                    Due::Entry(id, key) => (DEADLINE_ENTRY, &id.to_be_bytes()[..], key),
+                    Due::Lease(id) => (DEADLINE_LEASE, &id.to_be_bytes()[..], &[][..]),
+                    Due::Session(id) => (DEADLINE_SESSION, &id.to_be_bytes()[..], &[][..]),
+                    Due::Token(id) => (DEADLINE_TOKEN, &id.to_be_bytes()[..], &[][..]),
+                };
+                join(&[&[DEADLINE], &at, &[kind], id, key])
+            }
+            Key::Lease(id) => join(&[&[LEASE], &id.to_be_bytes()]),
+            Key::Leased(lease, id, key) => {
+                join(&[&[LEASED], &lease.to_be_bytes(), &id.to_be_bytes(), key])
+            }
+            Key::Session(id) => join(&[&[SESSION], &id.to_be_bytes()]),
+            Key::Reply(id, seq) => join(&[&[REPLY], &id.to_be_bytes(), &seq.to_be_bytes()]),
+            Key::Outcome(id) => join(&[&[OUTCOME], &id.to_be_bytes()]),
+            Key::OutcomeEnd(at, id) => {
+                join(&[&[OUTCOME_END], &at.to_be_bytes(), &id.to_be_bytes()])
+            }
+            Key::Recent(minute, user, slot) => {
+                let (kind, id, piece) = match slot {
+                    Slot::Usage => (SLOT_USAGE, &[][..], &[][..]),
+                    Slot::Bucket(bucket) => (SLOT_BUCKET, &bucket.to_be_bytes()[..], &[][..]),
+                    Slot::Reply(id, piece) => {
+                        (SLOT_REPLY, &id.to_be_bytes()[..], &piece.to_be_bytes()[..])
+                    }
+                };
+                let (minute, user) = (minute.to_be_bytes(), user.to_be_bytes());
+                join(&[&[RECENT], &minute, &user, &[kind], id, piece])
+            }
+            Key::SessionBytes(user) => join(&[&[SESSION_BYTES], &user.to_be_bytes()]),
+            Key::LargeReply(id, seq) => {
+                join(&[&[LARGE_REPLY], &id.to_be_bytes(), &seq.to_be_bytes()])
+            }
+            Key::ReplyPiece(id, seq, piece) => {
+                let (id, seq) = (id.to_be_bytes(), seq.to_be_bytes());
+                join(&[&[REPLY_PIECE], &id, &seq, &piece.to_be_bytes()])
+            }
+            Key::Schedule(name) => join(&[&[SCHEDULE], name.as_bytes()]),
+            Key::User(name) => join(&[&[USER], name.as_bytes()]),
+            Key::Role(name) => join(&[&[ROLE], name.as_bytes()]),
+            Key::Token(id) => join(&[&[TOKEN], &id.to_be_bytes()]),
+        }
+    }
+
+    /// Decodes a key.
+    ///
+    /// # Errors
+    /// [`EngineError::Corrupt`] if the layout has no such key.
+    pub fn decode(bytes: &'a [u8]) -> Result<Self, EngineError> {
+        let key = match bytes {
+            [META, APPLIED] => Some(Key::Applied),
+            [META, MEMBERSHIP] => Some(Key::Membership),
+            [META, LAYOUT] => Some(Key::Layout),
+            [META, NEXT_NAMESPACE_ID] => Some(Key::NextNamespaceId),
+            [META, CLOCK] => Some(Key::Clock),
+            [META, SWEPT] => Some(Key::Swept),
+            [META, OUTCOMES] => Some(Key::Outcomes),
+            [META, NEXT_FILTER_ID] => Some(Key::NextFilterId),
+            [META, ACCESS] => Some(Key::Access),
+            [META, LEVEL] => Some(Key::Level),
+            [META, RECENT_RECLAIMED] => Some(Key::RecentReclaimed),
+            [NAMESPACE, name @ ..] => std::str::from_utf8(name).ok().map(Key::Namespace),
+            [DROPPED, a, b, c, d] => Some(Key::Dropped(u32::from_be_bytes([*a, *b, *c, *d]))),
+            [NAME, id @ ..] => exact(id).map(|id| Key::Name(u32::from_be_bytes(id))),
+            [HISTORY, id @ ..] => exact(id).map(|id| Key::History(u32::from_be_bytes(id))),
+            [CHANGES, rest @ ..] => chunk(rest).map(|(id, chunk)| Key::Changes(id, chunk)),
+            [REPLACED, rest @ ..] => chunk(rest).map(|(id, chunk)| Key::Replaced(id, chunk)),
+            [ENTRY, rest @ ..] => {
+                leading(rest).map(|(id, key)| Key::Entry(u32::from_be_bytes(id), key))
+            }
+            [DROPPED_FILTER, id @ ..] => {
+                exact(id).map(|id| Key::DroppedFilter(u64::from_be_bytes(id)))
+            }
+            [BLOCK, rest @ ..] => leading(rest).and_then(|(id, rest)| {
+                let (layer, block) = rest.split_first()?;
+                let block = u32::from_be_bytes(exact(block)?);
+                Some(Key::Block(u64::from_be_bytes(id), *layer, block))
+            }),
+            [DEADLINE, rest @ ..] => leading(rest).and_then(|(at, due)| {
+                let due = match due {
+                    [DEADLINE_ENTRY, rest @ ..] => {
+                        leading(rest).map(|(id, key)| Due::Entry(u32::from_be_bytes(id), key))
+                    }
+                    [DEADLINE_LEASE, id @ ..] => {
+                        exact(id).map(|id| Due::Lease(u64::from_be_bytes(id)))
+                    }
+                    [DEADLINE_SESSION, id @ ..] => {
+                        exact(id).map(|id| Due::Session(u64::from_be_bytes(id)))
+                    }
+                    [DEADLINE_TOKEN, id @ ..] => {
+                        exact(id).map(|id| Due::Token(u64::from_be_bytes(id)))
+                    }
+                    _ => None,
+                };
+                due.map(|due| Key::Deadline(u64::from_be_bytes(at), due))
+            }),
+            [LEASE, id @ ..] => exact(id).map(|id| Key::Lease(u64::from_be_bytes(id))),
+            [LEASED, rest @ ..] => leading(rest).and_then(|(lease, rest)| {
+                leading(rest).map(|(id, key)| {
+                    Key::Leased(u64::from_be_bytes(lease), u32::from_be_bytes(id), key)
+                })
+            }),
+            [SESSION, id @ ..] => exact(id).map(|id| Key::Session(u64::from_be_bytes(id))),
+            [REPLY, rest @ ..] => leading(rest).and_then(|(id, seq)| {
+                exact(seq).map(|seq| Key::Reply(u64::from_be_bytes(id), u64::from_be_bytes(seq)))
+            }),
+            [OUTCOME, id @ ..] => exact(id).map(|id| Key::Outcome(u128::from_be_bytes(id))),
+            [OUTCOME_END, rest @ ..] => leading(rest).and_then(|(at, id)| {
+                exact(id).map(|id| Key::OutcomeEnd(u64::from_be_bytes(at), u128::from_be_bytes(id)))
+            }),
+            [RECENT, rest @ ..] => leading(rest).and_then(|(minute, rest)| {
+                let (user, slot) = leading(rest)?;
+                let slot = match slot {
+                    [SLOT_USAGE] => Slot::Usage,
+                    [SLOT_BUCKET, bucket @ ..] => Slot::Bucket(u16::from_be_bytes(exact(bucket)?)),
+                    [SLOT_REPLY, rest @ ..] => {
+                        let (id, piece) = leading(rest)?;
+                        Slot::Reply(u128::from_be_bytes(id), u32::from_be_bytes(exact(piece)?))
+                    }
+                    _ => return None,
+                };
+                let (minute, user) = (u64::from_be_bytes(minute), u64::from_be_bytes(user));
+                Some(Key::Recent(minute, user, slot))
+            }),
+            [SESSION_BYTES, user @ ..] => {
+                exact(user).map(|user| Key::SessionBytes(u64::from_be_bytes(user)))
+            }
+            [LARGE_REPLY, rest @ ..] => leading(rest).and_then(|(id, seq)| {
+                let seq = u64::from_be_bytes(exact(seq)?);
+                Some(Key::LargeReply(u64::from_be_bytes(id), seq))
+            }),
+            [REPLY_PIECE, rest @ ..] => leading(rest).and_then(|(id, rest)| {
+                let (seq, piece) = leading(rest)?;
+                let (id, seq) = (u64::from_be_bytes(id), u64::from_be_bytes(seq));
+                Some(Key::ReplyPiece(id, seq, u32::from_be_bytes(exact(piece)?)))
+            }),
+            [SCHEDULE, name @ ..] => std::str::from_utf8(name).ok().map(Key::Schedule),
+            [USER, name @ ..] => std::str::from_utf8(name).ok().map(Key::User),
+            [ROLE, name @ ..] => std::str::from_utf8(name).ok().map(Key::Role),
+            [TOKEN, id @ ..] => exact(id).map(|id| Key::Token(u64::from_be_bytes(id))),
+            _ => None,
+        };
+        key.ok_or_else(|| EngineError::Corrupt {
+            what: format!("the key 0x{}", hex(bytes)),
+            reason: "it does not belong to the layout".into(),
+        })
+    }
+}
+
+/// Describes the key in errors.
+impl std::fmt::Display for Key<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Key::Applied => f.write_str("applied position"),
+            Key::Membership => f.write_str("membership"),
+            Key::Layout => f.write_str("layout version"),
+            Key::NextNamespaceId => f.write_str("next namespace id"),
+            Key::Clock => f.write_str("clock"),
+            Key::Swept => f.write_str("end of expiry"),
+            Key::Outcomes => f.write_str("totals of single replies"),
+            Key::NextFilterId => f.write_str("next filter id"),
+            Key::Access => f.write_str("access revision"),
+            Key::Level => f.write_str("feature level"),
+            Key::RecentReclaimed => f.write_str("end of reclaimed replies"),
+            Key::Namespace(name) => write!(f, "namespace {name}"),
+            Key::Dropped(id) => write!(f, "dropped namespace {id}"),
+            Key::Name(id) => write!(f, "name of namespace {id}"),
+            Key::DroppedFilter(id) => write!(f, "dropped Bloom filter {id}"),
+            Key::History(id) => write!(f, "history of namespace {id}"),
+            Key::Changes(id, chunk) => write!(f, "changes {chunk} of namespace {id}"),
+            Key::Replaced(id, chunk) => write!(f, "replaced entries {chunk} of namespace {id}"),
+            Key::Entry(id, key) => write!(f, "entry {id}/{}", key.escape_ascii()),
+            Key::Block(id, layer, block) => {
+                write!(f, "block {layer}/{block} of Bloom filter {id}")
+            }
+            Key::Deadline(at, Due::Entry(id, key)) => {
+                write!(f, "deadline {at} of entry {id}/{}", key.escape_ascii())
+            }
+            Key::Deadline(at, Due::Lease(id)) => write!(f, "deadline {at} of lease {id}"),
+            Key::Deadline(at, Due::Session(id)) => write!(f, "deadline {at} of session {id}"),
+            Key::Deadline(at, Due::Token(id)) => write!(f, "deadline {at} of token {id:016x}"),
+            Key::Lease(id) => write!(f, "lease {id}"),
+            Key::Leased(lease, id, key) => {
+                write!(f, "entry {id}/{} of lease {lease}", key.escape_ascii())
+            }
+            Key::Session(id) => write!(f, "session {id}"),
+            Key::Reply(id, seq) => write!(f, "reply {seq} of session {id}"),
+            Key::Outcome(id) => write!(f, "reply to write {id:032x}"),
+            Key::OutcomeEnd(at, id) => {
+                write!(f, "deadline {at} of the reply to write {id:032x}")
+            }
+            Key::Recent(minute, user, slot) => {
+                write!(f, "replies of user {user} in minute {minute}, {slot:?}")
+            }
+            Key::SessionBytes(user) => write!(f, "size of the sessions of user {user}"),
+            Key::LargeReply(id, seq) => write!(f, "size of reply {seq} of session {id}"),
+            Key::ReplyPiece(id, seq, piece) => {
+                write!(f, "piece {piece} of reply {seq} of session {id}")
+            }
+            Key::Schedule(name) => write!(f, "schedule {name}"),
+            Key::User(name) => write!(f, "user {name}"),
+            Key::Role(name) => write!(f, "role {name}"),
+            Key::Token(id) => write!(f, "token {id:016x}"),
+        }
+    }
+}
+
+/// Bounds of a range of engine keys.
+pub type Range = (Bound<Slice>, Bound<Slice>);
+
+/// Returns the range of all namespaces.
+pub fn namespaces() -> Range {
+    tagged(NAMESPACE)
+}
+
+/// Returns the range of all dropped namespaces.
+pub fn dropped() -> Range {
+    tagged(DROPPED)
+}
+
+/// Returns the range of all dropped Bloom filters.
+pub fn dropped_filters() -> Range {
+    tagged(DROPPED_FILTER)
+}
+
+/// Returns the range of the records of all histories.
+pub fn histories() -> Range {
+    tagged(HISTORY)
+}
+
+/// Returns the range of the changes in some chunks of a history.
+pub fn changes(id: NamespaceId, chunks: std::ops::Range<u64>) -> Range {
+    let place = |chunk| Key::Changes(id, chunk).encode();
+    (
+        Bound::Included(place(chunks.start)),
+        Bound::Excluded(place(chunks.end)),
+    )
+}
+
+/// Returns the first key after the chunks of all histories, if `key` is one of them.
+pub fn after_chunks(key: &[u8]) -> Option<Slice> {
+    matches!(key, [CHANGES | REPLACED, ..]).then(|| Slice::from([REPLACED + 1]))
+}
+
+/// Returns the range of the blocks of a Bloom filter after a layer and block.
+pub fn blocks(id: u64, after: Option<(u8, u32)>) -> Range {
+    let start = match after {
+        Some((layer, block)) => Bound::Excluded(Key::Block(id, layer, block).encode()),
+        None => Bound::Included(Key::Block(id, 0, 0).encode()),
+    };
+    let last = Key::Block(id, u8::MAX, u32::MAX).encode();
+    (start, Bound::Included(last))
+}
+
+/// Returns the range of the entries of a namespace whose keys have a prefix.
+pub fn entries(id: NamespaceId, prefix: &[u8]) -> Range {
+    let first = Key::Entry(id, prefix).encode();
+    let end = match successor(&first) {
+        Some(end) => Bound::Excluded(end),
+        None => Bound::Unbounded,
+    };
+    (Bound::Included(first), end)
+}
+
+/// Returns the range of the deadlines at a time and later.
+pub fn deadlines(from: u64) -> Range {
+    let (_, end) = tagged(DEADLINE);
+    let first = join(&[&[DEADLINE], &from.to_be_bytes()]);
+    (Bound::Included(first), end)
+}
+
+/// Returns the range of the deadlines of replies to single writes at a time and later.
+pub fn outcome_ends(from: u64) -> Range {
+    let (_, end) = tagged(OUTCOME_END);
+    let first = join(&[&[OUTCOME_END], &from.to_be_bytes()]);
+    (Bound::Included(first), end)
+}
+
+/// Returns the range of the replies to single writes before a minute.
+pub fn recent_before(minute: u64) -> Range {
+    let end = join(&[&[RECENT], &minute.to_be_bytes()]);
+    (tagged(RECENT).0, Bound::Excluded(end))
+}
+
+/// Returns the range of the leases after an id.
+pub fn leases(above: Option<u64>) -> Range {
+    let (first, end) = tagged(LEASE);
+    match above {
+        Some(id) => (Bound::Excluded(Key::Lease(id).encode()), end),
+        None => (first, end),
+    }
+}
+
+/// Returns the range of all sessions.
+pub fn sessions() -> Range {
+    tagged(SESSION)
+}
+
+/// Returns the range of the entries of a lease, from a namespace on.
+pub fn leased(lease: u64, from: NamespaceId) -> Range {
+    let prefix = join(&[&[LEASED], &lease.to_be_bytes()]);
+    let end = match successor(&prefix) {
+        Some(end) => Bound::Excluded(end),
+        None => Bound::Unbounded,
+    };
+    (Bound::Included(Key::Leased(lease, from, &[]).encode()), end)
+}
+
+/// Returns the range of the schedules of backups.
+pub fn schedules() -> Range {
+    tagged(SCHEDULE)
+}
+
+/// Returns the range of all users, roles and tokens.
+pub fn access() -> Range {
+    (tagged(USER).0, tagged(TOKEN).1)
+}
+
+/// Returns the range of all users.
+pub fn users() -> Range {
+    tagged(USER)
+}
+
+/// Returns the range of all tokens.
+pub fn tokens() -> Range {
+    tagged(TOKEN)
+}
+
+/// Returns the range of all records except the applied position, the membership and the layout
+/// version, which a snapshot has in its header.
+pub fn data() -> Range {
+    (
+        Bound::Included(Key::NextNamespaceId.encode()),
+        Bound::Unbounded,
+    )
+}
+
+/// Concatenates byte strings, with one allocation.
+pub fn join(parts: &[&[u8]]) -> Slice {
+    let length = parts.iter().map(|part| part.len()).sum();
+    let mut joined: Slice = iter::repeat_n(0, length).collect();
+    if let Some(mut place) = Arc::get_mut(&mut joined) {
+        for part in parts {
+            let (start, rest) = place.split_at_mut(part.len());
+            start.copy_from_slice(part);
+            place = rest;
+        }
+    }
+    joined
+}
+
+fn tagged(tag: u8) -> Range {
+    (
+        Bound::Included(Slice::from([tag])),
+        Bound::Excluded(Slice::from([tag + 1])),
+    )
+}
+
+/// Returns the smallest byte string after all strings with a prefix, unless the prefix is empty or all
+/// `0xff`.
+fn successor(prefix: &[u8]) -> Option<Slice> {
+    let last = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
+    let mut next = prefix[..=last].to_vec();
+    next[last] += 1;
+    Some(next.into())
+}
+
+fn numbered(tag: u8, id: u32) -> [u8; 5] {
+    let [a, b, c, d] = id.to_be_bytes();
+    [tag, a, b, c, d]
+}
+
+fn chunk(bytes: &[u8]) -> Option<(NamespaceId, u64)> {
+    let (id, chunk) = leading(bytes)?;
+    Some((u32::from_be_bytes(id), u64::from_be_bytes(exact(chunk)?)))
+}
+
+fn exact<const N: usize>(bytes: &[u8]) -> Option<[u8; N]> {
+    bytes.try_into().ok()
+}
+
+fn leading<const N: usize>(bytes: &[u8]) -> Option<([u8; N], &[u8])> {
+    bytes
+        .split_first_chunk()
+        .map(|(first, rest)| (*first, rest))
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,252 @@
+//! The format of the engine's values: one byte for the form, then the fields in postcard.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use common::{
+    token::TokenHash,
+    types::{Grant, NamespaceSettings},
+};
+use postcard::ser_flavors::Size;
+use serde::{Deserialize, Serialize};
+
+use super::keys::{self, Key, NamespaceId};
+use crate::engine::{EngineError, Slice};
+
+const FORM: u8 = 0;
+
+/// An entry that can expire: its [`Life`] follows the numbers.
+const FORM_EXPIRING: u8 = 1;
+
+/// A sketch: its [`Life`] and its size follow the numbers.
+const FORM_SKETCH: u8 = 2;
+
+/// A namespace.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NamespaceRecord {
+    pub id: NamespaceId,
+    pub create_revision: u64,
+    /// The number of stored entries. Some may have expired.
+    pub keys: u64,
+    /// The size of their keys and values.
+    pub bytes: u64,
+    pub settings: NamespaceSettings,
+}
+
+/// The fields of an entry before its value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct EntryHead {
+    pub create_revision: u64,
+    pub revision: u64,
+    pub version: u64,
+    pub life: Life,
+    /// The size of a sketch, if its content is not shown as a value.
+    pub sketch: Option<u64>,
+}
+
+impl EntryHead {
+    /// Returns the size of the value that users see, for counts and quotas.
+    pub fn size(&self, value: &[u8]) -> u64 {
+        self.sketch.unwrap_or(value.len() as u64)
+    }
+}
+
+/// When an entry expires.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Life {
+    Forever,
+    /// At this time of the clock.
+    Until(u64),
+    /// Together with this lease.
+    Lease(u64),
+}
+
+/// A lease.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseRecord {
+    /// The id of the user that granted it.
+    pub owner: u64,
+    pub ttl: Duration,
+    /// When it expires, by the clock.
+    pub ends: u64,
+    /// The number of its entries.
+    pub keys: u64,
+    /// The last entry that was removed after the lease expired. See [`DroppedRecord`].
+    pub removed_to: Option<(NamespaceId, Bytes)>,
+}
+
+/// A session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SessionRecord {
+    /// The id of the user that opened it.
+    pub owner: u64,
+    pub ttl: Duration,
+    /// The clock at the last use.
+    pub used: u64,
+    /// Its deadline in the index: not after its end.
+    pub due: u64,
+    /// The lowest number of the window.
+    pub low: u64,
+    /// Which numbers of the window have a reply: bit 0 for `low`.
+    pub saved: u64,
+}
+
+/// A user or role.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GranteeRecord {
+    /// The revision that created it.
+    pub id: u64,
+    pub grants: Vec<Grant>,
+}
+
+/// A token.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenRecord {
+    pub hash: TokenHash,
+    /// The name of its user. Without one, a node joins with it.
+    pub user: Option<String>,
+    pub label: String,
+    pub ttl: Option<Duration>,
+    /// When it expires, by the clock.
+    pub ends: Option<u64>,
+}
+
+impl TokenRecord {
+    pub fn has_expired(&self, now: u64) -> bool {
+        self.ends.is_some_and(|ends| ends <= now)
+    }
+}
+
+/// A deleted namespace with entries.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DroppedRecord {
+    /// The last entry that was removed. The next scan starts there, because an LSM tree would
+    /// otherwise walk over its own tombstones.
+    pub reclaimed_to: Option<Bytes>,
+}
+
+/// Encodes a record.
+pub fn encode<T: Serialize>(record: &T) -> Slice {
+    with_tail(FORM, record, &[])
+}
+
+/// Returns the length of an encoded record.
+pub fn size<T: Serialize>(record: &T) -> usize {
+    1 + postcard::serialize_with_flavor(record, Size::default()).unwrap_or_default()
+}
+
+/// Decodes a record that was stored under `key`.
+pub fn decode<'a, T: Deserialize<'a>>(key: Key<'_>, bytes: &'a [u8]) -> Result<T, EngineError> {
+    let (record, rest) = split(key, bytes)?;
+    if !rest.is_empty() {
+        let reason = format!("{} bytes follow the record", rest.len());
+        return Err(corrupt(key, reason));
+    }
+    Ok(record)
+}
+
+/// Encodes an entry: its head, then its value.
+pub fn encode_entry(head: &EntryHead, value: &[u8]) -> Slice {
+    let numbers = (head.create_revision, head.revision, head.version);
+    match (head.sketch, head.life) {
+        (Some(size), life) => with_tail(FORM_SKETCH, &(numbers, life, size), value),
+        (None, Life::Forever) => with_tail(FORM, &numbers, value),
+        (None, life) => with_tail(FORM_EXPIRING, &(numbers, life), value),
+    }
+}
+
+/// Decodes an entry.
+pub fn decode_entry<'a>(
+    key: Key<'_>,
+    bytes: &'a [u8],
+) -> Result<(EntryHead, &'a [u8]), EngineError> {
+    let mut sketch = None;
+    let ((numbers, life), value) = match bytes.split_first() {
+        Some((&FORM_EXPIRING, body)) => take(key, body)?,
+        Some((&FORM_SKETCH, body)) => {
+            let ((numbers, life, size), value) = take(key, body)?;
+            sketch = Some(size);
+            ((numbers, life), value)
+        }
+        _ => {
+            let (numbers, value) = split(key, bytes)?;
+            ((numbers, Life::Forever), value)
+        }
+    };
+    let (create_revision, revision, version) = numbers;
+    let head = EntryHead {
+        create_revision,
+        revision,
+        version,
+        life,
+        sketch,
+    };
+    Ok((head, value))
+}
+
+/// Returns an entry without its value, but with its size. Only events and histories have such entries.
+pub fn brief(key: Key<'_>, stored: &[u8]) -> Result<Slice, EngineError> {
+    let (head, value) = decode_entry(key, stored)?;
+    let sketch = Some(head.size(value));
+    Ok(encode_entry(&EntryHead { sketch, ..head }, &[]))
+}
+
+/// Whether an entry is [`brief`].
+pub fn is_brief(stored: &[u8]) -> bool {
+    let has_no_value = || matches!(decode_entry(Key::Entry(0, &[]), stored), Ok((_, [])));
+    stored.first() == Some(&FORM_SKETCH) && has_no_value()
+}
+
+/// Encodes a number.
+pub fn encode_number(number: u32) -> Slice {
+    encode(&number)
+}
+
+/// Decodes a number that was stored under `key`.
+pub fn decode_number(key: Key<'_>, bytes: &[u8]) -> Result<u32, EngineError> {
+    decode(key, bytes)
+}
+
+/// Returns the error for a record that is missing or damaged.
+pub fn corrupt(key: Key<'_>, reason: impl Into<String>) -> EngineError {
+    EngineError::Corrupt {
+        what: format!("the record of {key}"),
+        reason: reason.into(),
+    }
+}
+
+fn with_tail<T: Serialize>(form: u8, record: &T, tail: &[u8]) -> Slice {
+    // Enough for all records without keys and replies.
+    let mut short = [0; 96];
+    if let Ok(record) = postcard::to_slice(record, &mut short) {
+        return keys::join(&[&[form], record, tail]);
+    }
+    // A reply can have megabytes, so the vector must not grow.
+    let mut long = Vec::with_capacity(size(record) + tail.len());
+    long.push(form);
+    let mut long = postcard::to_extend(record, long)
+        .expect("numbers, strings and bytes always fit in a vector");
+    long.extend_from_slice(tail);
+    long.into()
+}
+
+fn split<'a, T: Deserialize<'a>>(
+    key: Key<'_>,
+    bytes: &'a [u8],
+) -> Result<(T, &'a [u8]), EngineError> {
+    match bytes.split_first() {
+        Some((&FORM, body)) => take(key, body),
+        Some((form, _)) => Err(corrupt(key, format!("form {form} is unknown"))),
+        None => Err(corrupt(key, "it is empty")),
+    }
+}
+
+fn take<'a, T: Deserialize<'a>>(
+    key: Key<'_>,
+    body: &'a [u8],
+) -> Result<(T, &'a [u8]), EngineError> {
+    postcard::take_from_bytes(body).map_err(|error| corrupt(key, error.to_string()))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,136 @@
+//! Import speed, memory and restart time by number of keys, with the RocksDB store.
+
+use std::{
+    io::{BufWriter, Write},
+    process::Stdio,
+    time::Instant,
+};
+
+use common::types::{Consistency, Get};
+
+use super::{list, mix, resident_mib};
+use crate::harness::cluster::{Cluster, wait_for};
+
+/// Default numbers of keys. `BENCH_KEYS` overrides them.
+const KEYS: &str = "10000 1000000 10000000";
+
+/// Default values: random bytes, or equal bytes that compress well. `BENCH_VALUES` overrides them.
+const VALUES: &str = "random:20 equal:256";
+
+/// Number of keys over which the slowest speed is measured.
+const INTERVAL: u64 = 100_000;
+
+/// Returns a key. Keys are imported in random order.
+fn key(number: u64) -> String {
+    format!("{:016x}", mix(number))
+}
+
+/// The type of the values.
+struct Values {
+    random: bool,
+    length: usize,
+}
+
+impl Values {
+    fn parse(text: &str) -> Self {
+        let parsed = text.split_once(':').and_then(|(kind, length)| {
+            let random = match kind {
+                "random" => true,
+                "equal" => false,
+                _ => return None,
+            };
+            let length = length.parse().ok()?;
+            Some(Self { random, length })
+        });
+        parsed.unwrap_or_else(|| panic!("BENCH_VALUES: {text} is not random:BYTES or equal:BYTES"))
+    }
+
+    /// Appends a value.
+    fn write(&self, number: u64, out: &mut Vec<u8>) {
+        if !self.random {
+            out.resize(out.len() + self.length, b'x');
+            return;
+        }
+        let mut state = !number;
+        for _ in 0..self.length.div_ceil(10) {
+            state = mix(state);
+            // Six bits for each character.
+            let letters = (0..10).map(|place| b'0' + ((state >> (6 * place)) & 63) as u8);
+            out.extend(letters.map(|letter| if letter == b'\\' { b'~' } else { letter }));
+        }
+        out.truncate(out.len() - self.length.next_multiple_of(10) + self.length);
+    }
+}
+
+/// Imports keys with `raftctl import`. Returns the average and the slowest speed in keys per second.
+fn import(cluster: &Cluster, keys: u64, values: &Values) -> (f64, f64) {
+    let mut child = cluster
+        .raftctl(0)
+        .command()
+        .args(["import", "figures", "-", "-o", "plain"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .spawn()
+        .expect("raftctl starts");
+    let mut input = BufWriter::with_capacity(1 << 16, child.stdin.take().expect("pipe"));
+    let began = Instant::now();
+    let mut interval = began;
+    let mut slowest = f64::INFINITY;
+    let mut line = Vec::new();
+    for number in 0..keys {
+        line.clear();
+        line.extend_from_slice(b"{\"key\":\"");
+        line.extend_from_slice(key(number).as_bytes());
+        line.extend_from_slice(b"\",\"value\":\"");
+        values.write(number, &mut line);
+        line.extend_from_slice(b"\"}\n");
+        input.write_all(&line).expect("raftctl reads");
+        if (number + 1) % INTERVAL == 0 {
+            slowest = slowest.min(INTERVAL as f64 / interval.elapsed().as_secs_f64());
+            interval = Instant::now();
+        }
+    }
+    input.flush().expect("raftctl reads");
+    drop(input);
+    let status = child.wait().expect("raftctl ends");
+    assert!(status.success(), "{status}");
+    let speed = keys as f64 / began.elapsed().as_secs_f64();
+    (speed, slowest.min(speed))
+}
+
+/// Restarts all members after a kill. Returns the seconds until the first linearizable read.
+async fn restart(cluster: &mut Cluster) -> f64 {
+    cluster.kill_all();
+    let began = Instant::now();
+    cluster.start_all();
+    let client = cluster.client().await;
+    let read = wait_for("the first read", async || {
+        let request = Get::new("figures", key(0));
+        client.read(request, Consistency::Linearizable).await.ok()
+    })
+    .await;
+    assert!(read.entry.is_some(), "a key is missing");
+    began.elapsed().as_secs_f64()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a benchmark: run `make bench-large`"]
+async fn speed_memory_and_restart_by_number_of_keys() {
+    println!(
+        "      keys  value        keys/s  slowest  memory of a member  first read after kill -9 of all"
+    );
+    for values in list("BENCH_VALUES", VALUES) {
+        for keys in list("BENCH_KEYS", KEYS) {
+            let keys = keys.parse().expect("BENCH_KEYS has numbers");
+            let mut cluster = Cluster::start(&["--store", "rocksdb"]).await;
+            let (speed, slowest) = import(&cluster, keys, &Values::parse(&values));
+            let members = cluster.members().iter();
+            let memory = members.map(|member| resident_mib(member.process_id()));
+            let memory = memory.fold(0.0, f64::max);
+            let restart = restart(&mut cluster).await;
+            println!(
+                "{keys:>10}  {values:<10} {speed:>8.0} {slowest:>8.0}  {memory:>14.0} MiB  {restart:>29.2} s"
+            );
+        }
+    }
+}

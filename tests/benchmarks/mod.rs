@@ -1,0 +1,58 @@
+//! Benchmarks with real processes. They print results and assert no speed. The `make bench-*` targets run them
+//! with release builds.
+
+mod dashboard;
+mod history;
+mod large;
+mod leader;
+mod throughput;
+
+use std::{env, fs, time::Duration};
+
+/// Returns a list of words from the environment.
+fn list(variable: &str, default: &str) -> Vec<String> {
+    let given = env::var(variable).ok().filter(|given| !given.is_empty());
+    let given = given.unwrap_or_else(|| default.to_owned());
+    given.split_whitespace().map(str::to_owned).collect()
+}
+
+/// Returns unique numbers in random order (splitmix64).
+fn mix(number: u64) -> u64 {
+    let mut mixed = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    mixed ^ (mixed >> 31)
+}
+
+/// Returns the lower quartile, the median and the upper quartile.
+fn quartiles(values: impl Iterator<Item = f64>) -> [f64; 3] {
+    let mut values: Vec<f64> = values.collect();
+    values.sort_by(f64::total_cmp);
+    [1, 2, 3].map(|quarter| values[values.len() * quarter / 4])
+}
+
+/// Returns the CPU time of a process (proc(5), `/proc/PID/stat`, fields 14 and 15).
+fn processor_time(process: u32) -> Duration {
+    let stat = fs::read_to_string(format!("/proc/{process}/stat")).expect("process that runs");
+    let fields: Vec<&str> = stat
+        .rsplit(')')
+        .next()
+        .expect("fields after the name")
+        .split_whitespace()
+        .collect();
+    let ticks: u64 = [fields[11], fields[12]]
+        .iter()
+        .map(|field| field.parse::<u64>().expect("number"))
+        .sum();
+    Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second())
+}
+
+/// Returns the resident memory of a process in MiB.
+fn resident_mib(process: u32) -> f64 {
+    let status = fs::read_to_string(format!("/proc/{process}/status")).expect("it runs");
+    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+    let kib = line.and_then(|rest| rest.trim().strip_suffix(" kB"));
+    kib.and_then(|kib| kib.trim().parse::<f64>().ok())
+        .expect("figure")
+        / 1024.0
+}

@@ -1,0 +1,220 @@
+//! Runs the tour of the README, and all `console` blocks of every page. No command is repeated, so
+//! an example with a race fails.
+//!
+//! In a `console` block, a command starts with `$ ` and continues on lines that start with `> `. The
+//! lines below it are its output, stdout and stderr together. `...` matches any text in a line, or any
+//! number of lines if it is alone. A command without such lines must succeed.
+//!
+//! Each page gets a new shell, and a new cluster like that of `make demo`.
+
+use std::{env, fs, net::TcpListener, os::unix::fs::symlink, path::PathBuf, process::Command};
+
+use super::{Page, shell::Shell};
+use crate::harness::{
+    cluster::{Cluster, program},
+    skip,
+};
+
+/// The address of the demo in examples. Tests replace it, so they can run beside a real demo.
+const DEMO: &str = "127.0.0.1:7420";
+
+/// Where `make demo` leaves the programs, in the home directory.
+const DEMO_PROGRAMS: &str = ".cache/raftnode/demo/bin";
+
+/// A command, and what it prints.
+#[derive(Debug)]
+struct Step {
+    /// File and line.
+    place: String,
+    command: String,
+    expected: Vec<String>,
+}
+
+impl Step {
+    /// Runs the command, and asserts its result.
+    fn check(&self, shell: &mut Shell) {
+        let (place, command) = (&self.place, &self.command);
+        // Killing by name would affect other tests, and the real cluster of a reader.
+        let is_broad = command.contains("pkill") || command.contains("killall");
+        assert!(!is_broad, "{place}: kill a process by its id: {command}");
+        let (output, code) = shell.run(command);
+        let is_right = match self.expected.is_empty() {
+            true => code == 0,
+            false => matches(&self.expected, &output),
+        };
+        assert!(
+            is_right,
+            "{place}: `{command}` exited with {code} and printed\n{}\n\ninstead of\n{}",
+            output.join("\n"),
+            self.expected.join("\n")
+        );
+    }
+}
+
+/// Returns the commands in the `console` blocks of a page, in order.
+fn steps(page: &Page) -> Vec<Step> {
+    let mut steps: Vec<Step> = Vec::new();
+    let blocks = page.blocks.iter();
+    for block in blocks.filter(|block| block.language == "console") {
+        for (number, line) in (block.line..).zip(block.text.lines()) {
+            let place = format!("{}:{number}", page.path.display());
+            if let Some(command) = line.strip_prefix("$ ") {
+                steps.push(Step {
+                    place,
+                    command: command.to_owned(),
+                    expected: Vec::new(),
+                });
+                continue;
+            }
+            assert!(number > block.line, "{place}: start with `$ `");
+            let step = steps.last_mut().expect("command");
+            match line.strip_prefix("> ") {
+                Some(more) if step.expected.is_empty() => step.command += &format!("\n{more}"),
+                _ => step.expected.push(line.to_owned()),
+            }
+        }
+    }
+    steps
+}
+
+/// Compares a line. `...` matches any text.
+fn line_matches(expected: &str, line: &str) -> bool {
+    let mut parts = expected.split("...");
+    let Some(rest) = parts.next().and_then(|first| line.strip_prefix(first)) else {
+        return false;
+    };
+    let mut rest = Some(rest);
+    let mut parts = parts.peekable();
+    if parts.peek().is_none() {
+        return rest == Some("");
+    }
+    while let (Some(part), Some(text)) = (parts.next(), rest) {
+        rest = if parts.peek().is_none() {
+            text.ends_with(part).then_some("")
+        } else {
+            text.find(part).map(|place| &text[place + part.len()..])
+        };
+    }
+    rest.is_some()
+}
+
+/// Compares the output. A line with only `...` matches any lines.
+fn matches(expected: &[String], output: &[String]) -> bool {
+    match (expected.split_first(), output.split_first()) {
+        (None, None) => true,
+        (Some((first, rest)), _) if first.trim() == "..." => {
+            (0..=output.len()).any(|skipped| matches(rest, &output[skipped..]))
+        }
+        (Some((first, rest)), Some((line, others))) => {
+            line_matches(first, line) && matches(rest, others)
+        }
+        _ => false,
+    }
+}
+
+fn lines(text: &str) -> Vec<String> {
+    text.lines().map(str::to_owned).collect()
+}
+
+/// Returns the directory with the programs under test.
+fn programs() -> PathBuf {
+    program("raftnoded").with_file_name("")
+}
+
+/// Starts a cluster like that of `make demo`.
+async fn demo() -> Cluster {
+    let cluster = Cluster::start(&[]).await;
+    let put = ["put", "-q", "default", "greeting", "hello"];
+    cluster.raftctl(0).run(&put).prints("");
+    cluster
+}
+
+/// Returns whether this machine has the other programs that a command needs.
+fn can_run(step: &Step) -> bool {
+    let lacks_curl =
+        step.command.contains("curl ") && Command::new("curl").arg("-V").output().is_err();
+    if lacks_curl {
+        skip(format!("{} needs curl", step.place));
+    }
+    !lacks_curl
+}
+
+#[tokio::test]
+async fn each_page_works_on_its_own() {
+    let system = env::var("PATH").expect("PATH");
+    let path = format!("{}:{system}", programs().display());
+    let mut pages: Vec<_> = Page::all().iter().map(steps).collect();
+    pages.retain(|steps| !steps.is_empty());
+    assert!(!pages.is_empty());
+    for steps in pages.into_iter().filter(|steps| steps.iter().all(can_run)) {
+        let cluster = demo().await;
+        let mut shell = Shell::start(&path, cluster.address(0));
+        for mut step in steps {
+            step.command = step.command.replace(DEMO, cluster.address(0));
+            step.check(&mut shell);
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_tour_works_when_pasted_twice_after_the_demo() {
+    let mut blocks = Page::read("README.md").blocks;
+    blocks.retain(|block| block.section == "tour");
+    let [commands, output] = &blocks[..] else {
+        panic!("the tour is one block of commands, and one of output");
+    };
+    let tour = Step {
+        place: format!("README.md:{}", commands.line),
+        command: commands.text.clone(),
+        expected: lines(&output.text),
+    };
+    assert!(!tour.command.contains(":74"), "the demo uses these ports");
+    assert!(!tour.command.contains('#'), "zsh runs pasted comments");
+    if !can_run(&tour) {
+        return;
+    }
+    let demo = demo().await;
+    for port in [7510, 7511, 7520, 7521, 7530, 7531] {
+        let is_free = TcpListener::bind(("127.0.0.1", port)).is_ok();
+        assert!(is_free, "the tour needs port {port}, which is in use");
+    }
+    // The reader has installed nothing, and has not changed the PATH.
+    let system = env::var("PATH").expect("PATH");
+    let system = env::split_paths(&system).filter(|it| !it.join("raftctl").exists());
+    let path = env::join_paths(system).expect("PATH");
+    let mut shell = Shell::start(&path.to_string_lossy(), demo.address(0));
+    let link = shell.home().join(DEMO_PROGRAMS);
+    fs::create_dir_all(link.with_file_name("")).expect("directory");
+    symlink(programs(), link).expect("link");
+
+    tour.check(&mut shell);
+    tour.check(&mut shell);
+
+    // No file is left, the shell still uses the demo, and the demo has its data.
+    let after = shell.run(&format!("ls; {DEMO_PROGRAMS}/raftctl get default greeting"));
+    assert_eq!(after, (lines("hello"), 0));
+}
+
+#[test]
+fn examples_are_parsed_and_compared() {
+    let text = "# T\n```sh\nmake\n```\n```console\n$ a \\\n> b\none\n$ c\n```\n```\n$ d\n```\n";
+    let found = steps(&Page::parse("README.md", text));
+    assert_eq!(found.len(), 2);
+    assert_eq!(found[0].place, "README.md:6");
+    assert_eq!(found[0].command, "a \\\nb");
+    assert_eq!(found[0].expected, ["one"]);
+    assert_eq!(found[1].command, "c");
+    assert!(line_matches(
+        "OK  revision ...  version 1",
+        "OK  revision 17  version 1"
+    ));
+    assert!(!line_matches(
+        "OK  revision ...  version 1",
+        "OK  revision 17  version 2"
+    ));
+    assert!(!line_matches("a", "ab"));
+    assert!(line_matches("...b...d", "abcd"));
+    assert!(matches(&lines("a\n...\nd"), &lines("a\nb\nc\nd")));
+    assert!(!matches(&lines("a\n...\nd"), &lines("a\nb\nc")));
+    assert!(!matches(&lines("a"), &lines("a\nb")));
+}

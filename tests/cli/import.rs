@@ -1,0 +1,127 @@
+//! Imports from files, folders and Redis, and items from a pipe.
+
+use std::{fs, os::unix::fs::symlink};
+
+use ::redis::cmd;
+
+use super::{put, single};
+use crate::harness::{cluster::Raftctl, redis_server::Redis, skip};
+
+/// Returns the keys and values of a namespace, escaped and joined with `=`.
+fn pairs(raftctl: &Raftctl, namespace: &str) -> Vec<String> {
+    let listed = raftctl.run(&["ls", namespace, "-o", "plain"]).text();
+    let pair = |line: &str| line.split('\t').take(2).collect::<Vec<_>>().join("=");
+    listed.lines().map(pair).collect()
+}
+
+#[tokio::test]
+async fn a_dry_run_shows_what_the_import_writes() {
+    let (_cluster, raftctl, direct) = single().await;
+    put(&direct, "db/host", "old").await;
+    put(&direct, "tls", "no").await;
+    let run = |arguments: &[&str]| {
+        let yaml = b"db:\r\n  host: new\r\n  zip: 007\r\ntls: no\r\n";
+        raftctl.run_with_input(yaml, &[&["import", "-o", "plain"], arguments].concat())
+    };
+    run(&["default", "--dry-run"]).is(
+        0,
+        "change\tdb/host\tnew\t-\nadd\tdb/zip\t007\t-\n",
+        "note: nothing was written: the import would add 1 key, change 1 and keep 1\n\
+         note: some keys exist, so it needs --on-conflict overwrite or --on-conflict skip\n",
+    );
+    assert_eq!(pairs(&raftctl, "default"), ["db/host=old", "tls=no"]);
+    let missing = run(&["missing", "--dry-run"]);
+    assert_eq!(missing.text().matches("add\t").count(), 3, "{missing:?}");
+    assert_eq!(raftctl.run(&["ns", "describe", "missing"]).code, 3);
+
+    assert_eq!(run(&["default", "--on-conflict", "overwrite"]).code, 0);
+    let imported = pairs(&raftctl, "default");
+    assert_eq!(imported, ["db/host=new", "db/zip=007", "tls=no"]);
+    let empty = raftctl.run_with_input(b"# empty\n", &["-q", "import", "default"]);
+    empty.is(0, "", "warning: standard input has no keys to import\n");
+}
+
+#[tokio::test]
+async fn a_folder_is_imported_without_what_lies_outside() {
+    let (cluster, raftctl, _) = single().await;
+    let folder = cluster.directory().join("settings");
+    fs::create_dir_all(folder.join("tls")).expect("folder");
+    fs::write(folder.join("tls/key"), b"\xff\r\n").expect("file");
+    fs::write(cluster.directory().join("other"), "x").expect("file");
+    symlink("tls/key", folder.join(".inside")).expect("link");
+    symlink("../other", folder.join("outside")).expect("link");
+    let path = folder.to_str().expect("path in UTF-8");
+    raftctl.run(&["-q", "import", "default", path]).is(
+        0,
+        "",
+        "warning: skipped \"outside\": not a file in this folder\n",
+    );
+    let imported = pairs(&raftctl, "default");
+    assert_eq!(imported, [r".inside=\xff\r\n", r"tls/key=\xff\r\n"]);
+}
+
+#[tokio::test]
+async fn items_from_a_pipe_are_text_unless_they_are_raw() {
+    let (_cluster, raftctl, _) = single().await;
+    let text = "\u{feff}ada\r\n\r\nbo b\r\n";
+    let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let add = raftctl.run_with_input(&utf16, &["bloom", "add", "default", "seen"]);
+    add.prints("OK  added 2 of 2 items\n");
+    let check = ["bloom", "check", "default", "seen", "-o", "plain"];
+    let checked = raftctl.run_with_input(text.as_bytes(), &check);
+    checked.prints("ada\tmaybe\nbo b\tmaybe\n");
+    let add = ["-q", "hll", "add", "default", "all", "--raw"];
+    raftctl.run_with_input(b"a\r\na\n\n", &add).prints("");
+    let count = raftctl.run(&["hll", "count", "default", "all"]);
+    count.prints("3\n");
+}
+
+#[tokio::test]
+#[ignore = "test-all: needs redis-server"]
+async fn redis_arrives_with_equal_keys_values_and_ttls() {
+    let (cluster, raftctl, _) = single().await;
+    let Some((server, mut redis)) = Redis::start(&cluster).await else {
+        return skip("this machine has no redis-server");
+    };
+    let mut expected = vec![r#"cart={"tea":"2"}"#.to_owned(), "token=007".to_owned()];
+    for number in 0..500 {
+        let key = format!("user/{number:03}");
+        let set = cmd("SET").arg(&key).arg(&b"\xff\n"[..]).exec(&mut redis);
+        set.expect("SET");
+        expected.push(format!(r"{key}=\xff\n"));
+    }
+    for line in [
+        "SET token 007 EX 3600",
+        "HSET cart tea 2",
+        "RPUSH jobs a",
+        "SELECT 3",
+        "SET other 1",
+        "CONFIG SET requirepass s3cret",
+    ] {
+        let (name, arguments) = line.split_once(' ').expect("arguments");
+        let arguments: Vec<_> = arguments.split(' ').collect();
+        cmd(name).arg(arguments).exec(&mut redis).expect(line);
+    }
+    let import = |password: &str| {
+        let url = format!("redis://:{password}@127.0.0.1:{}", server.port);
+        raftctl.run(&["-q", "import", "default", &url])
+    };
+    for (password, code) in [("s3cret-not", 1), ("s3cret/", 2)] {
+        let failed = import(password);
+        assert_eq!(failed.code, code, "{failed:?}");
+        assert!(!failed.stderr.contains("s3cret"), "{failed:?}");
+    }
+    import("s3cret").is(
+        0,
+        "",
+        "warning: skipped database 3; a URL that ends with /3 imports it\n\
+         warning: skipped 1 key of type list: \"jobs\"\n",
+    );
+    assert_eq!(pairs(&raftctl, "default"), expected);
+    let ttl = |key| {
+        let found = raftctl.run(&["get", "default", key, "-o", "json"]);
+        found.objects()[0]["ttl_ms"].as_u64()
+    };
+    assert!(ttl("token").is_some_and(|ttl| (3_400_000..=3_600_000).contains(&ttl)));
+    assert_eq!(ttl("cart"), None);
+}

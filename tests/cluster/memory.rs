@@ -1,0 +1,188 @@
+//! Full memory. A member rejects writes that add data, and stays alive within its limit.
+
+use common::{Client, Error, types::Consistency};
+
+use crate::harness::{
+    cluster::{Cluster, wait_for},
+    resp as redis,
+};
+
+/// The documented minimum of a member. The data gets half of it, so two states do not fit.
+const AVAILABLE: u64 = 512 << 20;
+
+/// Members that keep no log for those that lag.
+const SNAPSHOTS: [&str; 4] = ["--log-retain", "0", "--log-segment", "8MiB"];
+
+/// Stores a megabyte.
+async fn put(client: &Client, number: u64) -> Result<(), Error> {
+    let value = vec![b'v'; 1_000_000];
+    let space = client.namespace("default");
+    space.put(format!("k{number}"), value).await.map(drop)
+}
+
+/// Stores values until the cluster rejects one. Returns their number.
+async fn fill(client: &Client) -> u64 {
+    for number in 0..1000 {
+        match put(client, number).await {
+            Ok(()) => {}
+            Err(Error::ReadOnly { reason }) if reason.contains("memory") => return number,
+            Err(error) => panic!("{error}"),
+        }
+    }
+    panic!("no write is rejected");
+}
+
+async fn alarm(cluster: &Cluster, index: usize, words: &str) {
+    wait_for(words, async || {
+        let alarms = cluster.status(index).await?.alarms;
+        alarms.iter().any(|it| it.contains(words)).then_some(())
+    })
+    .await;
+}
+
+/// Purges the leader's log, so that a member that lags needs a snapshot.
+async fn compact(cluster: &Cluster) {
+    let leader = cluster.leader().await;
+    let applied = cluster.status(leader).await.expect("status").applied;
+    wait_for("the log is purged", async || {
+        // It fails for a member that is down.
+        cluster.raftctl(leader).run(&["snapshot", "trigger"]);
+        (cluster.status(leader).await?.purged + 1 >= applied).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "test-all: heavy load"]
+async fn a_full_member_restarts_and_receives_a_snapshot_within_its_limit() {
+    let mut cluster = Cluster::prepare(3, &SNAPSHOTS);
+    for member in cluster.members_mut() {
+        member.limit_memory(AVAILABLE);
+    }
+    cluster.start_all();
+    let client = cluster.client().await;
+    let stored = fill(&client).await;
+    assert!((200..256).contains(&stored), "{stored}");
+    let health = cluster.raftctl(0).run(&["health"]);
+    assert_eq!(health.code, 1);
+    assert!(health.text().contains("memory is full"), "{health:?}");
+    let space = client.namespace("default");
+    assert!(space.get("k0").await.expect("get").is_some());
+    let pipeline = "EXISTS k0; SET a 1; MSET a 1 b 2; DEL a; SET a 1; EXISTS k0".split("; ");
+    let pipeline: Vec<_> = pipeline.map(redis::command).collect();
+    let replies = redis::Client::connect(cluster.address(0)).pipeline(&pipeline);
+    let codes: Vec<_> = replies.iter().flat_map(|it| it.split(' ').next()).collect();
+    assert_eq!(codes, ["1", "-OOM", "-OOM", "0", "-OOM", "1"]);
+
+    // All values change while a full member is down, so it has to replace its whole state.
+    cluster.settled().await;
+    let lagging = cluster.follower().await;
+    cluster.member(lagging).kill();
+    space.delete_prefix("k").await.expect("delete");
+    // The leader may accept a write, and then act on a report from before the delete.
+    let is_refilled = async || (fill(&client).await == stored).then_some(());
+    wait_for("as many values fit as before", is_refilled).await;
+    compact(&cluster).await;
+    cluster.member(lagging).start();
+    cluster.settled().await;
+    assert!(
+        !cluster
+            .member(lagging)
+            .events("snapshot installed")
+            .is_empty()
+    );
+
+    cluster.kill_all();
+    cluster.start_all();
+    cluster.settled().await;
+    for number in 0..10 {
+        space.delete(format!("k{number}")).await.expect("delete");
+    }
+    alarm(&cluster, lagging, "memory is low").await;
+    wait_for("writes resume", async || put(&client, 0).await.ok()).await;
+}
+
+#[tokio::test]
+#[ignore = "test-all: needs RocksDB"]
+async fn rocksdb_stores_more_than_its_memory() {
+    let mut cluster = Cluster::prepare(1, &["--store", "rocksdb"]);
+    // A restart reads two log files of 64 MiB into memory.
+    cluster.member(0).limit_memory(AVAILABLE);
+    cluster.start_all();
+    let client = cluster.client().await;
+    for number in 0..600 {
+        put(&client, number).await.expect("put");
+    }
+    cluster.kill_all();
+    cluster.start_all();
+    cluster.leader().await;
+    assert_eq!(client.namespace("default").count("").await, Ok(600));
+}
+
+#[tokio::test]
+async fn a_follower_with_less_memory_lags_until_the_data_fits() {
+    let mut cluster = Cluster::start(&SNAPSHOTS).await;
+    let small = cluster.follower().await;
+    cluster.member(small).kill();
+    cluster.member(small).set(&["--max-memory", "16MiB"]);
+    cluster.member(small).start();
+    let client = cluster.client().await;
+    for number in 0..80 {
+        put(&client, number).await.expect("put");
+    }
+    alarm(&cluster, small, "memory is full").await;
+    compact(&cluster).await;
+    alarm(&cluster, small, "snapshot needs").await;
+    let used = cluster.details(small).await.expect("details").memory_bytes;
+    assert!(used < 80 << 20, "{used}");
+    let space = client.namespace("default");
+    space.delete_prefix("k").await.expect("delete");
+    // The leader has enough memory to keep the old values, so its snapshots would not fit yet.
+    space.purge_history().await.expect("purge");
+    wait_for("the follower has recovered", async || {
+        cluster.status(small).await?.alarms.is_empty().then_some(())
+    })
+    .await;
+    cluster.assert_replicas_equal("default").await;
+}
+
+/// The steps of docs/memory.md.
+#[tokio::test]
+#[ignore = "test-all: needs RocksDB"]
+async fn a_full_cluster_moves_to_rocksdb_while_it_runs() {
+    let mut cluster = Cluster::prepare(3, &["--max-memory", "16MiB"]);
+    cluster.close();
+    cluster.start_all();
+    cluster.leader().await;
+    let client = cluster.client().await;
+    let stored = fill(&client).await;
+    for index in 0..3 {
+        let invited = cluster.raftctl(index).run(&["members", "invite"]).text();
+        let mut words = invited.split_whitespace();
+        let token = words.find(|word| word.starts_with("rnj_")).expect("token");
+        let other = cluster.members()[(index + 1) % 3].peer().to_owned();
+        let member = cluster.member(index);
+        member.terminate();
+        member.exited().await;
+        member.wipe();
+        member.forget_settings();
+        member.set(&["--store", "rocksdb", "--rejoin"]);
+        member.set(&["--join", &other, "--token", token]);
+        member.start();
+        wait_for("the new member has replaced the old one", async || {
+            let status = cluster.status(index).await?;
+            let votes = status
+                .members
+                .iter()
+                .any(|it| it.id == status.id && it.voter);
+            (votes && status.members.len() == 3).then_some(())
+        })
+        .await;
+        let direct = cluster.direct(index).await;
+        let found = direct.get("default", "k0", Consistency::Linearizable).await;
+        assert!(found.expect("get").entry.is_some());
+    }
+    wait_for("writes resume", async || put(&client, stored).await.ok()).await;
+    assert_eq!(client.namespace("default").count("").await, Ok(stored + 1));
+    cluster.assert_replicas_equal("default").await;
+}

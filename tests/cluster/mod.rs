@@ -1,0 +1,10 @@
+//! Formation, membership, failover, and members with full or failing resources.
+
+mod disk;
+mod durability;
+mod failover;
+mod formation;
+mod identity;
+pub(crate) mod membership;
+mod memory;
+mod snapshot;

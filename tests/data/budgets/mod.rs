@@ -1,0 +1,56 @@
+//! The most expensive form of each command stops no member and causes no election.
+//!
+//! Each protocol has a table. A command that is missing from its table fails the test.
+
+mod native;
+mod redis;
+
+use crate::harness::cluster::{Cluster, Slot, wait_for};
+
+/// The memory of each member.
+const MEMORY: u64 = 512 << 20;
+
+/// Three members with little memory, and the term in which they started.
+struct Limited {
+    cluster: Cluster,
+    term: u64,
+    // Other clusters could delay heartbeats.
+    _alone: Slot,
+}
+
+impl Limited {
+    async fn start(store: &str) -> Self {
+        let alone = Slot::alone();
+        let mut cluster = Cluster::prepare(3, &["--store", store]);
+        for member in cluster.members_mut() {
+            member.limit_memory(MEMORY);
+        }
+        cluster.start_all();
+        let term = wait_for("the new cluster has its feature level", async || {
+            let leader = cluster.leader().await;
+            let details = cluster.details(leader).await?;
+            let term = cluster.status(leader).await?.term;
+            (details.level == details.supported_level).then_some(term)
+        })
+        .await;
+        Self {
+            cluster,
+            term,
+            _alone: alone,
+        }
+    }
+
+    /// Asserts that all members run, and are still in the first term.
+    async fn assert_unharmed(&mut self, after: &str) {
+        for index in 0..3 {
+            let member = self.cluster.member(index);
+            assert!(!member.has_exited(), "{after} ends {}", member.name());
+            let peak = member.peak_memory();
+            assert!(peak < MEMORY, "{after} takes {peak} bytes");
+            let status = wait_for("the member responds", async || {
+                self.cluster.status(index).await
+            });
+            assert_eq!(status.await.term, self.term, "{after} causes an election");
+        }
+    }
+}

@@ -1,0 +1,623 @@
+//! The requests of the native and classic protocols, and the routes of HTTP.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use bytes::Bytes;
+use common::{
+    BloomFilter, Client, Error, ErrorCode, HyperLogLog,
+    protocol::{
+        Command, ControlRequest, ControlResponse, DataRequest, DataResponse, HistoryQuery,
+        ListChanges, PurgeHistory, SetHistory, Undo,
+    },
+    transport::{Connection, Hello, LATEST_PROTOCOL, MAX_REPLY_BYTES, Service, Wire, reframe},
+    types::*,
+};
+use futures::{SinkExt, StreamExt, future::join_all, stream::FuturesUnordered};
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::{Value, json};
+use tarpc::{ClientMessage, Request, Response, client::Channel};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+};
+
+use super::Limited;
+use crate::harness::cluster::{Http, greet, within};
+
+const MIB: usize = 1 << 20;
+
+/// The namespace of the stored data.
+const DATA: &str = "data";
+
+/// Copies of a request with a reply of 1 MiB. Together they exceed the memory of a member.
+const FLOOD: usize = 600;
+
+/// Copies of other requests.
+const SOME: usize = 8;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+const OK: Option<ErrorCode> = None;
+const TOO_LARGE: Option<ErrorCode> = Some(ErrorCode::TooLarge);
+const INVALID: Option<ErrorCode> = Some(ErrorCode::Invalid);
+
+/// A request, how many copies are sent at once, and the error of at least one of them.
+type Row<T> = (T, usize, Option<ErrorCode>);
+
+fn numbered(prefix: &str, count: usize) -> Vec<Bytes> {
+    (0..count).map(|n| format!("{prefix}{n}").into()).collect()
+}
+
+fn same(key: &'static str, count: usize) -> Vec<Bytes> {
+    vec![key.into(); count]
+}
+
+fn edit(key: impl Into<Bytes>, change: ValueChange) -> Edit {
+    Edit {
+        namespace: DATA.to_owned(),
+        key: key.into(),
+        change,
+    }
+}
+
+fn set_fields(names: Vec<Bytes>) -> ValueChange {
+    ValueChange::SetFields {
+        fields: names.into_iter().map(|name| (name, "v".into())).collect(),
+        only_new: false,
+    }
+}
+
+fn run(steps: Vec<Step>, all_or_none: bool) -> Command {
+    Command::Run(Run {
+        compare: Vec::new(),
+        steps,
+        all_or_none,
+    })
+}
+
+fn txn(then: Vec<Operation>) -> Txn {
+    Txn {
+        then,
+        ..Txn::default()
+    }
+}
+
+/// Returns a transaction that writes, and returns 8 MiB.
+fn large_reply() -> Txn {
+    let mut then = vec![Operation::Get(Get::new(DATA, "large")); 8];
+    then.push(Operation::Put(Put::new(DATA, "written", "v")));
+    txn(then)
+}
+
+fn delete_prefix(prefix: &'static str) -> DeletePrefix {
+    DeletePrefix {
+        namespace: DATA.to_owned(),
+        prefix: prefix.into(),
+    }
+}
+
+fn filter() -> Box<BloomFilter> {
+    let mut filter = BloomFilter::new(10_000_000, 0.01, 2).expect("valid filter");
+    filter.hash_key = (1, 2);
+    Box::new(filter)
+}
+
+fn add_items() -> AddItems {
+    AddItems {
+        namespace: DATA.to_owned(),
+        key: "bloom".into(),
+        items: numbered("", MAX_ITEMS),
+        filter: filter(),
+        condition: None,
+    }
+}
+
+fn undo(prefix: &'static str) -> Undo {
+    Undo {
+        namespace: DATA.to_owned(),
+        target: WatchTarget::Prefix(prefix.into()),
+        revision: None,
+    }
+}
+
+fn purge(key: Option<&'static str>) -> Command {
+    Command::PurgeHistory(PurgeHistory {
+        namespace: DATA.to_owned(),
+        key: key.map(Bytes::from),
+    })
+}
+
+fn limit_history(max_bytes: u64) -> Command {
+    Command::SetHistory(SetHistory {
+        namespace: DATA.to_owned(),
+        max_age: Change::Keep,
+        max_bytes: Change::Set(max_bytes),
+    })
+}
+
+/// Gives the history large values and many changes. Returns the revision before them.
+async fn fill_history(client: &Client) -> Revision {
+    let before = client.revision().await.expect("revision");
+    let put = |key| Step::Put(Put::new(DATA, key, "v"));
+    let keys = numbered("gone/", 50_000);
+    let puts = keys
+        .chunks(10_000)
+        .map(|keys| run(keys.iter().cloned().map(put).collect(), true));
+    let large = Command::from(Put::new(DATA, "large", vec![0; MIB]));
+    for command in puts.chain([delete_prefix("gone/").into(), large.clone(), large]) {
+        client.submit(&command).await.expect("write");
+    }
+    before
+}
+
+/// Stores a large value, a hash, sketches, and many keys with a lease. Returns the lease.
+async fn fill(client: &Client) -> LeaseId {
+    let ttl = Duration::from_secs(3600);
+    let lease = client.write(GrantLease { ttl }).await.expect("lease").id;
+    let sketch: HyperLogLog = numbered("", 20_000).into_iter().collect();
+    let many = numbered("many/", 5000).into_iter().map(|key| Put {
+        lifetime: Lifetime::Lease(lease),
+        ..Put::new(DATA, key, "v")
+    });
+    for command in [
+        Put::new(DATA, "large", vec![b' '; MIB]).into(),
+        Put::new(DATA, "sketch", sketch.to_bytes()).into(),
+        edit("hash", set_fields(numbered("field", 10_000))).into(),
+        add_items().into(),
+        run(many.map(Step::Put).collect(), true),
+    ] {
+        client.submit(&command).await.expect("write");
+    }
+    lease
+}
+
+#[rustfmt::skip]
+fn queries(lease: LeaseId) -> Vec<Row<Query>> {
+    let name = || DATA.to_owned();
+    let many = |get, count| Query::GetMany(GetMany { keys: vec![get; count] });
+    let look_up = Get { items: same("", MAX_ITEMS), ..Get::new(DATA, "bloom") };
+    let list = |prefix: &'static str| Query::List(List { namespace: name(), prefix: prefix.into(), ..List::default() });
+    vec![
+        (Get::new(DATA, "large").into(), FLOOD, OK),
+        (many(Get::new(DATA, "large"), 50_000), 2, OK),
+        (many(Get::new(DATA, "many/1"), 100_000), 1, OK),
+        (many(look_up.clone(), 50), 1, OK),
+        (many(look_up, 1000), 1, INVALID),
+        (list("large"), FLOOD, OK),
+        (list("many/"), SOME, OK),
+        (Count { namespace: name(), prefix: "m".into() }.into(), SOME, OK),
+        (DescribeNamespace { name: name() }.into(), FLOOD, OK),
+        (ListNamespaces.into(), FLOOD, OK),
+        (ListLeases::default().into(), FLOOD, OK),
+        (DescribeLease { id: lease }.into(), SOME, OK),
+        (GetRevision.into(), FLOOD, OK),
+        (OpenView.into(), SOME, OK),
+        (CloseView { view: 1 }.into(), FLOOD, OK),
+        (ListSchedules.into(), FLOOD, OK),
+        (ReadBlocks { namespace: name(), key: "bloom".into(), ..ReadBlocks::default() }.into(), SOME, OK),
+        (Query::ListAccess(ListAccess), FLOOD, OK),
+        (Query::WhoAmI(WhoAmI), FLOOD, OK),
+    ]
+}
+
+/// Each query of the state at `past` searches all of [`fill_history`].
+#[rustfmt::skip]
+fn history_queries(past: Revision) -> Vec<Row<HistoryQuery>> {
+    let name = || DATA.to_owned();
+    let at = |query: Query| HistoryQuery::At(past.into(), query);
+    let list = |prefix: &'static str| Query::List(List { namespace: name(), prefix: prefix.into(), ..List::default() });
+    let changes = |target| ListChanges {
+        namespace: name(), target, revision: None, only_deleted: false, with_values: true, limit: 0, page: None,
+    };
+    let key = |key: &'static str| changes(WatchTarget::Key(key.into()));
+    let prefix = |prefix: &'static str| changes(WatchTarget::Prefix(prefix.into()));
+    vec![
+        (at(Get::new(DATA, "large").into()), FLOOD, OK),
+        (at(Get::new(DATA, "missing").into()), 100, OK),
+        (at(Get { items: same("", MAX_ITEMS), ..Get::new(DATA, "bloom") }.into()), SOME, INVALID),
+        (at(list("large")), FLOOD, OK),
+        (at(list("gone/")), 100, OK),
+        (at(Count { namespace: name(), prefix: "".into() }.into()), 100, OK),
+        (at(ReadBlocks { namespace: name(), key: "bloom".into(), ..ReadBlocks::default() }.into()), SOME, OK),
+        (at(GetMany { keys: vec![Get::new(DATA, "large"); 50_000] }.into()), 2, INVALID),
+        (HistoryQuery::At(Moment::Date(0), list("")), FLOOD, Some(ErrorCode::Compacted)),
+        (HistoryQuery::Changes(key("large")), FLOOD, OK),
+        (HistoryQuery::Changes(key("missing")), 100, OK),
+        (HistoryQuery::Changes(prefix("gone/")), 100, OK),
+        (HistoryQuery::Changes(ListChanges { only_deleted: true, ..prefix("") }), 100, OK),
+        (HistoryQuery::PlanUndo(undo("gone/")), 100, OK),
+        (HistoryQuery::Describe(None), FLOOD, OK),
+    ]
+}
+
+/// The last commands delete the data.
+#[rustfmt::skip]
+fn commands(lease: LeaseId) -> Vec<Row<Command>> {
+    let name = || DATA.to_owned();
+    let ttl = Duration::from_secs(3600);
+    let overwrite = |key: Bytes| edit(key, ValueChange::Overwrite { offset: MIB as u64 - 1, bytes: " ".into() });
+    let rewrite = || Step::Edit(overwrite("large".into()));
+    let create = || numbered("new/", 10_000).into_iter().map(|key| Step::Edit(overwrite(key))).collect();
+    let set_field = || edit("hash", set_fields(same("field", 1)));
+    let rename = |from: &'static str, to: &'static str| Rename { namespace: name(), from: from.into(), to: to.into(), condition: None };
+    let compare = Comparison { namespace: name(), key: "large".into(), target: Target::Exists(true) };
+    let blocks = (0..MAX_ITEMS as u32).map(|block| BloomBlock { layer: 0, block, bits: vec![1; BLOOM_BLOCK_BYTES].into() });
+    let load = LoadFilter {
+        namespace: name(), key: "bloom".into(), filter: filter(), blocks: blocks.collect(),
+        lifetime: Lifetime::Keep, condition: None,
+    };
+    let grants = SetGrants {
+        to: Grantee::Role("role".to_owned()),
+        grants: (0..1000).map(|n| Grant::Read(format!("{n:064}").as_str().into())).collect(),
+        mode: GrantMode::Create,
+    };
+    vec![
+        // Each copy reverts the one before.
+        (Command::Undo(undo("gone/")), SOME, OK),
+        (Command::Undo(undo("large")), 100, OK),
+        (Command::Undo(undo("missing")), FLOOD, Some(ErrorCode::ChangeNotFound)),
+        (purge(Some("missing")), 100, OK),
+        (purge(Some("large")), SOME, OK),
+        (limit_history(64 << 10), SOME, OK),
+        (limit_history(MAX_HISTORY_BYTES), SOME, OK),
+        (Put { previous: true, ..Put::new(DATA, "large", vec![b' '; MIB]) }.into(), 40, OK),
+        (Touch { namespace: name(), key: "large".into(), ..Touch::default() }.into(), 100, OK),
+        (Increment { namespace: name(), key: "large".into(), ..Increment::default() }.into(), SOME, Some(ErrorCode::NotAnInteger)),
+        (overwrite("large".into()).into(), 100, OK),
+        (set_field().into(), 20, OK),
+        (edit("union", ValueChange::MergeKeys(same("sketch", 14_000))).into(), SOME, OK),
+        (edit("union", ValueChange::MergeKeys(same("large", 14_000))).into(), SOME, Some(ErrorCode::WrongType)),
+        (rename("large", "large").into(), 100, OK),
+        (large_reply().into(), 40, OK),
+        (Txn { compare: vec![compare; 14_000], ..Txn::default() }.into(), 1, TOO_LARGE),
+        (txn(vec![Operation::DeletePrefix(delete_prefix("many/")); 14_000]).into(), 1, TOO_LARGE),
+        (run(vec![rewrite(); 10_000], false), SOME, OK),
+        (run(vec![rewrite(); 10_000], true), 1, TOO_LARGE),
+        (run(create(), false), 1, OK),
+        (run(create(), true), 1, TOO_LARGE),
+        (run(vec![Step::Edit(set_field()); 200], false), 1, OK),
+        (add_items().into(), SOME, OK),
+        (load.into(), SOME, OK),
+        (CreateNamespace { name: "other".to_owned(), ..CreateNamespace::default() }.into(), SOME, OK),
+        (SetNamespace { name: name(), ..SetNamespace::default() }.into(), SOME, OK),
+        (GrantLease { ttl }.into(), FLOOD, OK),
+        (KeepAliveLease { id: lease }.into(), FLOOD, OK),
+        (OpenSession { ttl }.into(), FLOOD, OK),
+        (ChangeSchedule { name: "x".repeat(MIB), change: ScheduleChange::Run }.into(), SOME, INVALID),
+        (Command::ChangeAccess(grants.into()), SOME, OK),
+        (Command::RaiseLevel(1), 1, OK),
+        (Delete::new(DATA, same("k", 1_000_000)).into(), 2, INVALID),
+        (Delete::new(DATA, numbered("", 100_000)).into(), 1, OK),
+        (delete_prefix("many/1").into(), SOME, OK),
+        (RevokeLease { id: lease }.into(), SOME, OK),
+        (purge(None), SOME, OK),
+        (DeleteNamespace { name: name(), only_if_empty: false }.into(), SOME, OK),
+    ]
+}
+
+/// No call changes the members, and none names an address or a storage that could exist.
+#[rustfmt::skip]
+fn calls(backup: BackupId) -> Vec<ControlRequest> {
+    use ControlRequest::*;
+    let long = || " ".repeat(100_000);
+    let id = u64::MAX;
+    vec![
+        Status {},
+        Details {},
+        Clients {},
+        AddMember { request: AddMemberRequest { address: long(), learner: true, replaces: None } },
+        SetMember { request: SetMemberRequest { id, voter: None, client_address: Some(long()), peer_address: None, force: false } },
+        RemoveMember { request: RemoveMemberRequest { id, force: false } },
+        TransferLeader { request: TransferLeaderRequest { to: Some(id) } },
+        ReadBackup { request: ReadBackupRequest { backup, offset: 0 } },
+        OpenBackup { request: OpenBackupRequest { consistency: Consistency::Linearizable } },
+        CloseBackup { request: CloseBackupRequest { backup: 0 } },
+        TestStorage { url: long() },
+        ListBackups { schedule: long() },
+        VerifyBackup { request: VerifyBackupRequest { schedule: long(), file: Some(long()) } },
+        TriggerSnapshot {},
+        Activity { request: ActivityRequest { log_tail: u32::MAX, namespaces: true, slow: true, diagnostics: true } },
+        SetLogLevel { request: SetLogLevelRequest { level: Some("=".repeat(100_000)), duration: None } },
+    ]
+}
+
+/// Returns method and path as the OpenAPI document has them, the query, the body and the status. The last routes
+/// delete the data.
+#[rustfmt::skip]
+fn routes() -> Vec<(&'static str, &'static str, String, u16)> {
+    let none = String::new;
+    let items = |item: &str, count| json!({"items": vec![item; count]}).to_string();
+    let gets = |count| json!({"namespace": DATA, "then": vec![json!({"get": {"key": "large"}}); count]}).to_string();
+    vec![
+        ("get /livez", "", none(), 200),
+        ("get /readyz", "", none(), 200),
+        ("get /metrics", "", none(), 200),
+        ("get /metrics/namespaces", "", none(), 200),
+        ("get /v1/status", "", none(), 200),
+        ("get /v1/openapi.json", "", none(), 200),
+        ("get /v1/kv/{namespace}/{key}", "meta=true", none(), 200),
+        ("put /v1/kv/{namespace}/{key}", "", " ".repeat(MIB), 200),
+        ("patch /v1/kv/{namespace}/{key}", "ttl=1h", none(), 200),
+        ("post /v1/kv/{namespace}/{key}", "op=incr", none(), 422),
+        ("post /v1/kv/{namespace}/{key}", "op=hll-count", items("large", 10_000), 409),
+        ("post /v1/kv/{namespace}/{key}", "op=hll-merge", items("sketch", 10_000), 409),
+        ("post /v1/kv/{namespace}/{key}", "op=hll-add", items("", 20_000), 409),
+        ("post /v1/kv/{namespace}/{key}", "op=bloom-add", items("", 20_000), 400),
+        ("get /v1/kv/{namespace}", "prefix=many/", none(), 200),
+        ("get /v1/kv/{namespace}/{key}", "meta=true&revision={past}", none(), 200),
+        ("get /v1/kv/{namespace}", "prefix=many/&revision={past}", none(), 200),
+        ("get /v1/kv/{namespace}", "count=true&revision={past}", none(), 200),
+        ("get /v1/history/{namespace}", "key=large&values=true", none(), 200),
+        ("get /v1/history/{namespace}", "deleted=true&values=true", none(), 200),
+        ("post /v1/undo/{namespace}", "prefix=gone/&dry_run=true", none(), 200),
+        ("post /v1/undo/{namespace}", "prefix=gone/", none(), 200),
+        ("delete /v1/history/{namespace}", "key=large", none(), 200),
+        ("post /v1/txn", "", gets(2), 200),
+        ("post /v1/txn", "", gets(5000), 413),
+        ("get /v1/watch/{namespace}", "key=large&previous=true&wait=1ms", none(), 200),
+        ("get /v1/ns", "", none(), 200),
+        ("get /v1/ns/{namespace}", "", none(), 200),
+        ("put /v1/ns/{namespace}", "", none(), 409),
+        ("patch /v1/ns/{namespace}", "max_keys=1000000", none(), 200),
+        ("patch /v1/ns/{namespace}", "history_bytes=64KiB", none(), 200),
+        ("delete /v1/history/{namespace}", "all=true", none(), 200),
+        ("post /v1/leases", "ttl=1h", none(), 201),
+        ("get /v1/leases", "", none(), 200),
+        ("get /v1/leases/{id}", "", none(), 200),
+        ("post /v1/leases/{id}", "", none(), 200),
+        ("delete /v1/kv/{namespace}/{key}", "", none(), 200),
+        ("post /v1/locks/{namespace}/{key}", "ttl=1h&wait=100ms", none(), 200),
+        ("delete /v1/kv/{namespace}", "prefix=many/1", none(), 200),
+        ("delete /v1/leases/{id}", "", none(), 200),
+        ("delete /v1/ns/{namespace}", "", none(), 200),
+    ]
+}
+
+/// Returns the names of the variants of an enum.
+fn variants<T: DeserializeOwned>() -> BTreeSet<String> {
+    let error = serde_json::from_str::<T>("\"?\"")
+        .err()
+        .expect("no such variant");
+    let error = error.to_string();
+    let quoted = error.split('`').skip(3).step_by(2);
+    quoted.map(str::to_owned).collect()
+}
+
+/// Returns the name of a variant, without encoding all of it.
+fn variant(value: &impl Serialize) -> String {
+    let mut start = [0; 64];
+    let _ = serde_json::to_writer(&mut start[..], value);
+    let start = String::from_utf8_lossy(&start);
+    start.split('"').nth(1).expect("name").to_owned()
+}
+
+fn assert_complete<'a, T: Serialize + DeserializeOwned + 'a>(table: impl Iterator<Item = &'a T>) {
+    assert_eq!(table.map(variant).collect::<BTreeSet<_>>(), variants::<T>());
+}
+
+async fn connect<Req, Resp>(
+    address: &str,
+    service: Service,
+) -> Connection<Response<Resp>, ClientMessage<Req>>
+where
+    ClientMessage<Req>: Wire,
+{
+    let hello = Hello {
+        protocol: LATEST_PROTOCOL,
+        ..Hello::new(service, false)
+    };
+    let greeted = greet(address, hello).await;
+    reframe(greeted.expect("greeting").0, MAX_REPLY_BYTES)
+}
+
+async fn channel<Req, Resp>(address: &str, service: Service) -> Channel<Req, Resp>
+where
+    Req: tarpc::RequestName + Serialize + DeserializeOwned + Send + 'static,
+    Resp: Serialize + DeserializeOwned + Send + 'static,
+{
+    let connection = connect(address, service).await;
+    tarpc::client::new(tarpc::client::Config::default(), connection).spawn()
+}
+
+fn read(query: Query) -> DataRequest {
+    DataRequest::Read {
+        on_behalf_of: None,
+        consistency: Consistency::Linearizable,
+        query,
+    }
+}
+
+impl Limited {
+    /// Sends the copies of each request through a follower, so that two members handle them.
+    async fn send<T: Clone + Serialize>(
+        &mut self,
+        rows: Vec<Row<T>>,
+        request: impl Fn(T) -> DataRequest,
+    ) {
+        let follower = self.cluster.follower().await;
+        let data = channel(self.cluster.address(follower), Service::Data).await;
+        for (number, (sent, copies, expected)) in rows.into_iter().enumerate() {
+            let row = format!("{} in row {number}", variant(&sent));
+            let calls = (0..copies).map(|_| data.call(within(TIMEOUT), request(sent.clone())));
+            let replies = calls.collect::<FuturesUnordered<_>>();
+            let errors = replies.map(|reply| match reply {
+                Ok(DataResponse::Write(result)) => result.err(),
+                Ok(DataResponse::Read(result)) => result.err(),
+                Ok(DataResponse::Watch(result)) => result.err(),
+                Ok(DataResponse::Greet(result)) => result.err(),
+                Ok(DataResponse::History(result)) => result.err(),
+                Err(error) => panic!("{row} has no reply: {error}"),
+            });
+            let errors: Vec<_> = errors.collect().await;
+            self.assert_unharmed(&row).await;
+            let is_expected = |error: &Option<Error>| error.as_ref().map(Error::code) == expected;
+            assert!(errors.iter().any(is_expected), "{row}: {:?}", errors[0]);
+        }
+    }
+
+    /// Requests large replies on several connections, and reads none. Others still get theirs.
+    async fn stall(&mut self, client: &Client) {
+        let leader = self.cluster.leader().await;
+        let mut stalled = Vec::new();
+        for _ in 0..3 {
+            let address = self.cluster.address(leader);
+            let mut connection = connect::<_, DataResponse>(address, Service::Data).await;
+            for id in 0..FLOOD as u64 {
+                let (context, message) = (within(TIMEOUT), read(Get::new(DATA, "large").into()));
+                let request = ClientMessage::Request(Request {
+                    context,
+                    id,
+                    message,
+                });
+                connection.feed(request).await.expect("request");
+            }
+            connection.flush().await.expect("requests");
+            stalled.push(connection);
+        }
+        // As many replies as the sessions of a user keep.
+        let writes = (0..4).map(|_| async { client.write(large_reply()).await.map(drop) });
+        for result in join_all(writes).await {
+            result.expect("transaction");
+        }
+        self.assert_unharmed("clients that read no replies").await;
+    }
+
+    async fn call_control(&mut self) {
+        let leader = self.cluster.leader().await;
+        let control = channel(self.cluster.address(leader), Service::Control).await;
+        let consistency = Consistency::Linearizable;
+        let request = OpenBackupRequest { consistency };
+        let opened = control.call(within(TIMEOUT), ControlRequest::OpenBackup { request });
+        let Ok(ControlResponse::OpenBackup(Ok(opened))) = opened.await else {
+            panic!("the backup is not open");
+        };
+        assert_complete(calls(0).iter());
+        let copies = (0..SOME).flat_map(|_| calls(opened.backup));
+        for reply in join_all(copies.map(|call| control.call(within(TIMEOUT), call))).await {
+            reply.expect("reply");
+        }
+        self.assert_unharmed("the control service").await;
+    }
+
+    async fn call_routes(&mut self, lease: LeaseId, past: Revision) {
+        let follower = self.cluster.follower().await;
+        let address = &self.cluster.address(follower).to_owned();
+        let send = async |method: &str, path: &str, body: String| {
+            let method = method.to_uppercase().parse().expect("method");
+            let sent = Http::new(address).send(method, path, &[], body).await;
+            sent.expect(path)
+        };
+        let document = send("get", "/v1/openapi.json", String::new()).await;
+        let document: Value = serde_json::from_slice(document.body()).expect("JSON");
+        for (path, methods) in document["paths"].as_object().expect("paths") {
+            for method in methods.as_object().expect("methods").keys() {
+                let route = format!("{method} {path}");
+                let has_row = routes().iter().any(|row| row.0 == route);
+                assert!(has_row, "{route} is missing from the table");
+            }
+        }
+        for (route, query, body, status) in routes() {
+            let (method, path) = route.split_once(' ').expect("method and path");
+            let path = format!("{path}?{query}")
+                .replace("{namespace}", DATA)
+                .replace("{key}", "large")
+                .replace("{past}", &past.to_string())
+                .replace("{id}", &lease.to_string());
+            let responses = join_all((0..SOME).map(|_| send(method, &path, body.clone()))).await;
+            self.assert_unharmed(&path).await;
+            let is_expected = responses.iter().any(|it| it.status() == status);
+            assert!(
+                is_expected,
+                "{method} {path}: {:.300}",
+                format!("{:?}", responses[0])
+            );
+        }
+    }
+
+    async fn send_classic(&mut self) {
+        let address = &self.cluster.address(0).to_owned();
+        let send = async |kind: &str| {
+            let value = "x".repeat(60_000);
+            let message = json!({"type": kind, "namespace": DATA, "key": "large", "value": value});
+            let mut socket = TcpStream::connect(address).await.expect("connection");
+            let message = message.to_string();
+            socket.write_all(message.as_bytes()).await.expect("message");
+            let mut reply = Vec::new();
+            socket.read_to_end(&mut reply).await.expect("reply");
+            serde_json::from_slice::<Value>(&reply).expect("JSON")
+        };
+        // The error names all types, and one message is the most expensive form of each.
+        let unknown = send("?").await;
+        let error = unknown["error"].as_str().expect("error");
+        let (_, types) = error.split_once("send ").expect("types");
+        let mut types: Vec<_> = types.split([',', ' ']).filter(|it| it.len() > 2).collect();
+        types.sort_by_key(|kind| *kind != "get");
+        for kind in types {
+            for reply in join_all((0..SOME).map(|_| send(kind))).await {
+                assert_eq!(
+                    (&reply["type"], &reply["error"]),
+                    (&json!(kind), &Value::Null)
+                );
+            }
+            self.assert_unharmed(kind).await;
+        }
+    }
+}
+
+async fn no_request_harms_a_cluster(store: &str) {
+    let mut limited = Limited::start(store).await;
+    let client = limited.cluster.client().await.with_timeout(TIMEOUT);
+    let first = client.revision().await.expect("revision");
+    let lease = fill(&client).await;
+
+    limited.assert_unharmed("storing the data").await;
+
+    let (queries, commands) = (queries(lease), commands(lease));
+    assert_complete(queries.iter().map(|row| &row.0));
+    assert_complete(commands.iter().map(|row| &row.0));
+    let services = ["Greet", "History", "Read", "Watch", "Write"].map(str::to_owned);
+    assert_eq!(variants::<DataRequest>(), services.into());
+    let watch = WatchRequest {
+        namespace: DATA.to_owned(),
+        target: WatchTarget::Key("large".into()),
+        from: Cursor::at(first + 1),
+        previous: true,
+        keys_only: false,
+        max_wait: TIMEOUT,
+    };
+    let watching = |(_, request)| DataRequest::Watch {
+        on_behalf_of: None,
+        request,
+    };
+    limited
+        .send(vec![(("Watch", watch), FLOOD, OK)], watching)
+        .await;
+    let greeting = |_| DataRequest::Greet { await_leader: None };
+    limited.send(vec![("Greet", FLOOD, OK)], greeting).await;
+    limited.send(queries, read).await;
+    limited.stall(&client).await;
+
+    let history = history_queries(fill_history(&client).await);
+    assert_complete(history.iter().map(|row| &row.0));
+    let reading = |query| DataRequest::History {
+        on_behalf_of: None,
+        consistency: Consistency::Linearizable,
+        query,
+    };
+    limited.send(history, reading).await;
+    let write = |command| DataRequest::Write {
+        on_behalf_of: None,
+        tag: None,
+        command,
+    };
+    limited.send(commands, write).await;
+
+    fill(&client).await;
+    limited.call_control().await;
+    limited.send_classic().await;
+    let lease = fill(&client).await;
+    let past = fill_history(&client).await;
+    limited.call_routes(lease, past).await;
+}
+
+on_both_stores!(no_request_harms_a_cluster, "test-all: heavy load");

@@ -1,0 +1,316 @@
+//! Reads and writes through every member.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use common::{
+    Client, ClientConfig, Error, Rejection,
+    types::{Consistency, Delete, DeletePrefix, Get, List, Put},
+};
+
+use crate::harness::cluster::{Cluster, Direct, contents, wait_for};
+
+#[tokio::test]
+async fn every_member_serves_reads_and_writes() {
+    let cluster = Cluster::start(&[]).await;
+    for index in 0..3 {
+        let client = cluster.client_of(index).await;
+        assert_eq!(client.members().len(), 3, "discovered from one endpoint");
+        let direct = cluster.direct(index).await;
+        let key = format!("key of n{}", index + 1);
+        let put = direct
+            .put("default", key.clone(), "one")
+            .await
+            .expect("put");
+        assert_eq!(put.version, 1);
+        let second = direct
+            .put("default", key.clone(), "two")
+            .await
+            .expect("put");
+        assert_eq!(second.version, 2);
+        assert!(second.revision > put.revision);
+        for other in 0..3 {
+            let other = cluster.direct(other).await;
+            let found = other
+                .get("default", key.clone(), Consistency::Linearizable)
+                .await
+                .expect("get");
+            let entry = found.entry.expect("key");
+            assert_eq!(entry.value, "two");
+            assert_eq!(entry.create_revision, put.revision);
+            assert_eq!(entry.revision, second.revision);
+            assert_eq!(entry.version, 2);
+            assert!(found.revision >= second.revision);
+            let listed = contents(&other, "default", Consistency::Linearizable).await;
+            assert_eq!(listed.len(), index + 1);
+            let counted = other.count("default", Consistency::Linearizable).await;
+            assert_eq!(counted.expect("count").count, index as u64 + 1);
+        }
+    }
+    for index in 0..3 {
+        let direct = cluster.direct(index).await;
+        let key = format!("key of n{}", (index + 1) % 3 + 1);
+        let gone = direct.delete("default", &key).await.expect("delete");
+        assert_eq!(gone.deleted, 1);
+        let again = direct.delete("default", &key).await.expect("delete");
+        assert_eq!(again.deleted, 0);
+        for other in 0..3 {
+            let other = cluster.direct(other).await;
+            let found = other
+                .get("default", key.clone(), Consistency::Linearizable)
+                .await
+                .expect("get");
+            assert_eq!(found.entry, None);
+        }
+    }
+    cluster.assert_replicas_equal("default").await;
+}
+
+#[tokio::test]
+async fn a_client_that_follows_the_leader_is_redirected() {
+    let cluster = Cluster::start(&[]).await;
+    let follower = cluster.follower().await;
+    let leader = cluster.leader().await;
+    let (direct, welcomed) = wait_for("a welcome that names the leader", async || {
+        let direct = Direct::open(cluster.address(follower), true).await.ok()?;
+        let welcomed = direct.welcome.leader.clone()?;
+        Some((direct, welcomed))
+    })
+    .await;
+    let expected = (leader as u64 + 1, cluster.address(leader).to_owned());
+    assert_eq!((welcomed.id, welcomed.address), expected);
+    let refused = direct.put("default", "k", "v").await;
+    let Err(Error::NotLeader {
+        leader: Some(redirect),
+    }) = refused
+    else {
+        panic!("{refused:?}");
+    };
+    assert_eq!((redirect.id, redirect.address), expected);
+    let refused = direct.get("default", "k", Consistency::Linearizable).await;
+    assert!(
+        matches!(refused, Err(Error::NotLeader { .. })),
+        "{refused:?}"
+    );
+    let stale = direct.get("default", "k", Consistency::STALE).await;
+    assert!(
+        matches!(
+            stale,
+            Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) | Ok(_)
+        ),
+        "{stale:?}"
+    );
+}
+
+#[tokio::test]
+async fn without_a_majority_only_stale_reads_work() {
+    let mut cluster = Cluster::start(&[]).await;
+    let client = cluster.client().await;
+    client
+        .write(Put::new("default", "k", "v"))
+        .await
+        .expect("put");
+    cluster.settled().await;
+    let leader = cluster.leader().await;
+    let last = cluster.follower().await;
+    for index in (0..3).filter(|index| *index != last && *index != leader) {
+        cluster.member(index).kill();
+    }
+    cluster.member(leader).kill();
+
+    let direct = cluster
+        .direct(last)
+        .await
+        .with_timeout(Duration::from_secs(3));
+    let found = direct.get("default", "k", Consistency::STALE).await;
+    assert_eq!(found.expect("stale read").entry.expect("key").value, "v");
+    let counted = direct.count("default", Consistency::STALE).await;
+    assert_eq!(counted.expect("stale count").count, 1);
+    wait_for("the survivor notices that there is no leader", async || {
+        cluster.status(last).await?.leader.is_none().then_some(())
+    })
+    .await;
+    let refused = direct.get("default", "k", Consistency::Linearizable).await;
+    assert!(
+        matches!(refused, Err(Error::NoLeader { .. })),
+        "{refused:?}"
+    );
+    let refused = direct.put("default", "k", "other").await;
+    assert!(
+        matches!(refused, Err(Error::NoLeader { .. })),
+        "{refused:?}"
+    );
+
+    // A client with one endpoint finds the survivor even though there is no leader.
+    let mut config = ClientConfig::new([cluster.address(last)]);
+    config.timeout = Duration::from_secs(3);
+    let client = Client::connect(config).await.expect("client");
+    let stale = Get::new("default", "k");
+    let found = client
+        .read(stale, Consistency::STALE)
+        .await
+        .expect("stale read");
+    assert_eq!(found.entry.expect("key").value, "v");
+    let fresh = Get::new("default", "k");
+    let refused = client.read(fresh, Consistency::Linearizable).await;
+    assert!(
+        matches!(refused, Err(Error::NoLeader { .. })),
+        "{refused:?}"
+    );
+
+    // The rejected write was not applied, and the cluster works again with a second member.
+    cluster.member(leader).start();
+    cluster.leader().await;
+    let found = cluster.direct(last).await;
+    let found = found.get("default", "k", Consistency::Linearizable).await;
+    let entry = found.expect("get").entry.expect("key");
+    assert_eq!((entry.value, entry.version), ("v".into(), 1));
+}
+
+async fn keys_and_values_are_arbitrary_bytes(store: &str) {
+    let mut cluster = Cluster::single(&["--store", store]).await;
+    let every: Bytes = (0..=255).collect();
+    let mut pairs: Vec<(Bytes, Bytes)> = (0..=255_u8)
+        .map(|byte| (vec![byte].into(), vec![255 - byte, byte, 0].into()))
+        .collect();
+    pairs.push((every.clone(), every.clone()));
+    pairs.push(("a key\nof two lines".into(), "a value\r\nof\ntwo\n".into()));
+    pairs.push(("the empty value".into(), Bytes::new()));
+    pairs.push((vec![0; 4096].into(), vec![0xff; 3].into()));
+    let direct = cluster.direct(0).await;
+    for (key, value) in &pairs {
+        direct
+            .put("default", key.clone(), value.clone())
+            .await
+            .expect("put");
+    }
+    for restarted in [false, true] {
+        if restarted {
+            cluster.member(0).kill();
+            cluster.member(0).start();
+            cluster.leader().await;
+        }
+        let direct = cluster.direct(0).await;
+        for (key, value) in &pairs {
+            let found = direct
+                .get("default", key.clone(), Consistency::Linearizable)
+                .await
+                .expect("get");
+            let entry = found.entry.expect("key");
+            assert_eq!((&entry.key, &entry.value), (key, value));
+        }
+        let listed = direct
+            .list(List {
+                namespace: "default".to_owned(),
+                keys_only: true,
+                ..List::default()
+            })
+            .await
+            .expect("listing");
+        let keys: Vec<Bytes> = listed.entries.into_iter().map(|entry| entry.key).collect();
+        let mut expected: Vec<Bytes> = pairs.iter().map(|(key, _)| key.clone()).collect();
+        expected.sort();
+        assert_eq!(keys, expected, "sorted by bytes");
+    }
+}
+
+on_both_stores!(keys_and_values_are_arbitrary_bytes);
+
+#[tokio::test]
+async fn lists_have_bounds_pages_and_both_directions() {
+    let cluster = Cluster::single(&[]).await;
+    let direct = cluster.direct(0).await;
+    for number in 0..250 {
+        let key = format!("user/{number:03}");
+        direct.put("default", key, "v").await.expect("put");
+    }
+    for key in ["user", "user0", "\u{ff}"] {
+        direct.put("default", key, "v").await.expect("put");
+    }
+    let all = || List {
+        namespace: "default".to_owned(),
+        prefix: "user/".into(),
+        keys_only: true,
+        ..List::default()
+    };
+    for reverse in [false, true] {
+        let mut keys = Vec::new();
+        let mut pages = 0;
+        let mut request = List {
+            limit: 100,
+            reverse,
+            ..all()
+        };
+        loop {
+            let page = direct.list(request.clone()).await.expect("page");
+            assert!(page.entries.len() <= 100);
+            assert!(page.entries.iter().all(|entry| entry.value.is_empty()));
+            keys.extend(page.entries.into_iter().map(|entry| entry.key));
+            pages += 1;
+            let Some(next) = page.next else { break };
+            request.page = Some(next);
+        }
+        let mut expected: Vec<Bytes> = (0..250).map(|n| format!("user/{n:03}").into()).collect();
+        if reverse {
+            expected.reverse();
+        }
+        assert_eq!(keys, expected);
+        assert_eq!(pages, 3);
+    }
+    let bounded = direct
+        .list(List {
+            start: Some("user/010".into()),
+            end: Some("user/012".into()),
+            ..all()
+        })
+        .await
+        .expect("listing");
+    let keys: Vec<_> = bounded.entries.iter().map(|entry| &entry.key[..]).collect();
+    assert_eq!(keys, [b"user/010", b"user/011"]);
+
+    // Pages are limited by size, too.
+    for number in 0..40_u8 {
+        let value = vec![number; 200_000];
+        direct.put("large", vec![number], value).await.expect("put");
+    }
+    let first = direct
+        .list(List {
+            namespace: "large".to_owned(),
+            ..List::default()
+        })
+        .await
+        .expect("page");
+    assert!(first.next.is_some());
+    let bytes: usize = first.entries.iter().map(|entry| entry.value.len()).sum();
+    assert!(bytes < 2 * 1024 * 1024, "{bytes}");
+    let found = contents(&direct, "large", Consistency::Linearizable).await;
+    assert_eq!(found.len(), 40);
+    for number in 0..40_u8 {
+        assert_eq!(found[&[number][..]], vec![number; 200_000]);
+    }
+}
+
+#[tokio::test]
+async fn deletes_return_counts_and_reset_versions() {
+    let cluster = Cluster::start(&[]).await;
+    let follower = cluster.follower().await;
+    let direct = cluster.direct(follower).await;
+    for key in ["a/1", "a/2", "a/3", "b/1"] {
+        direct.put("default", key, "v").await.expect("put");
+    }
+    let keys = ["a/1", "a/2", "no such key", "a/1"];
+    let request = Delete::new("default", keys.map(Bytes::from).to_vec());
+    let deleted = direct.write(None, request).await;
+    assert_eq!(deleted.expect("delete").deleted, 2);
+    let put = direct.put("default", "a/1", "again").await.expect("put");
+    assert_eq!(put.version, 1, "versions restart after a delete");
+    let request = DeletePrefix {
+        namespace: "default".to_owned(),
+        prefix: "a/".into(),
+    };
+    let deleted = direct.write(None, request).await;
+    assert_eq!(deleted.expect("delete").deleted, 2);
+    let left = contents(&direct, "default", Consistency::Linearizable).await;
+    assert_eq!(left.into_keys().collect::<Vec<_>>(), ["b/1"]);
+    cluster.assert_replicas_equal("default").await;
+}

@@ -1,0 +1,15 @@
+//! Keys, namespaces and the operations on them.
+
+mod budgets;
+mod bulk;
+mod conditions;
+mod coordination;
+mod exactly_once;
+mod expiry;
+mod history;
+mod kv;
+mod limits;
+mod namespaces;
+mod sketches;
+mod stale;
+mod watch;

@@ -1,0 +1,19 @@
+//! Clusters of real processes, faults, workloads and their checks.
+
+pub(crate) mod background;
+pub(crate) mod cluster;
+pub(crate) mod curl;
+pub(crate) mod faults;
+pub(crate) mod history;
+pub(crate) mod journal;
+pub(crate) mod packages;
+pub(crate) mod redis_server;
+pub(crate) mod resp;
+pub(crate) mod run;
+mod skip;
+mod variable;
+pub(crate) mod wire;
+pub(crate) mod workload;
+
+pub(crate) use skip::skip;
+pub(crate) use variable::variable;

@@ -1,0 +1,173 @@
+//! Metrics and health checks, and the dashboard and alerts that use them. Prometheus's own `promtool`
+//! checks all of them.
+
+use std::{
+    collections::BTreeSet,
+    fs::{self, File},
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use serde_json::Value;
+
+use crate::harness::{
+    cluster::{Cluster, free_port, wait_for},
+    curl::curl,
+    packages,
+};
+
+/// Returns `promtool`, with the arguments of a check.
+fn promtool(check: &[&str]) -> Command {
+    let is_installed = Command::new("promtool").arg("--version").output().is_ok();
+    let program = match is_installed {
+        true => PathBuf::from("promtool"),
+        false => packages::debian("prometheus").join("usr/bin/promtool"),
+    };
+    let mut command = Command::new(program);
+    command.args(check);
+    command
+}
+
+/// Returns the path of a file in `raftnoded/observability`.
+fn shipped(name: &str) -> PathBuf {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../raftnoded/observability");
+    directory.join(name)
+}
+
+/// Returns the metrics that a text mentions.
+fn names(text: &str) -> BTreeSet<&str> {
+    let words = text.split(|letter: char| letter != '_' && !letter.is_ascii_alphanumeric());
+    words
+        .filter(|word| word.starts_with("raftnode_") || word.starts_with("process_"))
+        .collect()
+}
+
+/// Returns the queries of the dashboard, with values for its variables.
+fn queries(dashboard: &Value) -> Vec<String> {
+    let panels = dashboard["panels"].as_array().expect("panels").iter();
+    let targets = panels.flat_map(|panel| panel["targets"].as_array().into_iter().flatten());
+    targets
+        .map(|target| {
+            let query = target["expr"].as_str().expect("query");
+            query
+                .replace("$__rate_interval", "1m")
+                .replace("$job", "raftnode")
+        })
+        .collect()
+}
+
+/// Returns the metrics of a member.
+fn scrape(cluster: &Cluster, index: usize, path: &str) -> String {
+    let url = format!("http://{}{path}", cluster.address(index));
+    let metrics = curl(&[&url]).expect("response").expect(200);
+    String::from_utf8(metrics.body).expect("text")
+}
+
+#[tokio::test]
+async fn metrics_count_namespaces_and_their_content() {
+    let cluster = Cluster::single(&[]).await;
+    for command in [
+        "ns create shop --max-keys 5",
+        "put shop k value",
+        "put default k v",
+        "lease grant 1h",
+    ] {
+        let run = cluster
+            .raftctl(0)
+            .run(&command.split(' ').collect::<Vec<_>>());
+        assert_eq!(run.code, 0, "{}", run.stderr);
+    }
+    let served = scrape(&cluster, 0, "/metrics/namespaces?prefix=sh");
+    let samples = served
+        .lines()
+        .filter_map(|line| line.strip_prefix("raftnode_namespace_"));
+    let expected = [
+        r#"keys{namespace="shop"} 1"#,
+        r#"bytes{namespace="shop"} 6"#,
+        r#"quota_keys{namespace="shop"} 5"#,
+        r#"requests_total{namespace="shop",kind="read"} 0"#,
+        r#"requests_total{namespace="shop",kind="write"} 1"#,
+    ];
+    assert_eq!(samples.collect::<Vec<_>>(), expected);
+    wait_for("the totals are current", async || {
+        let served = scrape(&cluster, 0, "/metrics");
+        let expected = [
+            "namespaces 2",
+            "keys 2",
+            "leases 1",
+            "connections{protocol=\"http\"} 1",
+        ];
+        let has = |sample| served.contains(&format!("\nraftnode_{sample}\n"));
+        expected.into_iter().all(has).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "test-all: needs promtool"]
+async fn dashboard_and_alerts_use_only_metrics_that_exist() {
+    let cluster = Cluster::start(&[]).await;
+    let leader = cluster.leader().await;
+    let put = cluster.raftctl(leader).run(&["put", "default", "k", "v"]);
+    assert_eq!(put.code, 0, "{}", put.stderr);
+    let served = scrape(&cluster, leader, "/metrics");
+    assert!(
+        served.contains("raftnode_request_duration_seconds_count{operation=\"put\"} 1\n"),
+        "{served}"
+    );
+    let file = cluster.directory().join("metrics");
+    for path in ["/metrics", "/metrics/namespaces"] {
+        fs::write(&file, scrape(&cluster, leader, path)).expect("file");
+        packages::run(promtool(&["check", "metrics"]).stdin(File::open(&file).expect("file")));
+    }
+
+    let alerts = fs::read_to_string(shipped("alerts.yml")).expect("alerts");
+    let dashboard = fs::read_to_string(shipped("grafana.json")).expect("dashboard");
+    let queries = queries(&serde_json::from_str(&dashboard).expect("JSON"));
+    let served = names(&served);
+    assert!(!queries.is_empty() && !names(&alerts).is_empty());
+    for text in queries.iter().chain([&alerts]) {
+        let missing: Vec<_> = names(text).difference(&served).copied().collect();
+        assert!(missing.is_empty(), "no member serves {missing:?}: {text}");
+    }
+
+    packages::run(promtool(&["check", "rules"]).arg(shipped("alerts.yml")));
+    packages::run(promtool(&["test", "rules"]).arg(shipped("alerts_test.yml")));
+    // promtool reads no dashboards, but rules with the same queries.
+    let rules = queries.iter().enumerate().map(
+        |(number, query)| serde_json::json!({ "record": format!("query_{number}"), "expr": query }),
+    );
+    let rules = serde_json::json!({
+        "groups": [{ "name": "dashboard", "rules": rules.collect::<Vec<_>>() }]
+    });
+    let file = cluster.directory().join("dashboard.yml");
+    fs::write(&file, rules.to_string()).expect("file");
+    packages::run(promtool(&["check", "rules"]).arg(&file));
+}
+
+#[tokio::test]
+async fn the_health_port_of_a_closed_cluster_needs_no_token() {
+    let mut cluster = Cluster::prepare(3, &[]);
+    cluster.close();
+    let health = format!("127.0.0.1:{}", free_port());
+    cluster.member(0).set(&["--health-listen", &health]);
+    cluster.member(0).start();
+    let get = |path: &str| curl(&[&format!("http://{health}{path}")]);
+    // Alone, the member lives, but is not ready.
+    wait_for("the member lives", async || get("/livez"))
+        .await
+        .expect(200);
+    get("/readyz").expect("response").fails(503, "not_ready");
+    cluster.start_all();
+    wait_for("the member is ready", async || {
+        (get("/readyz")?.status == 200).then_some(())
+    })
+    .await;
+    let metrics = get("/metrics").expect("response").expect(200);
+    assert!(metrics.body.starts_with(b"# HELP raftnode_"));
+    get("/v1/ns").expect("response").expect(404);
+    // The client port wants a token.
+    let client = format!("https://{}/metrics", cluster.address(0));
+    let rejected = curl(&["--insecure", &client]).expect("response");
+    rejected.fails(401, "unauthenticated");
+}

@@ -1,0 +1,12 @@
+//! Settings, backups, recovery, monitoring and packages.
+
+mod activity;
+mod backup;
+mod config;
+mod metrics;
+pub(crate) mod packaging;
+mod recovery;
+mod storage;
+mod support;
+mod systemd;
+mod volume;

@@ -1,0 +1,195 @@
+//! Creating a new cluster from the one survivor when the majority is lost for good.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use common::types::{Consistency, Put};
+
+use crate::harness::cluster::{Access, Cluster, Run, Terminal, contents, daemon, finish, wait_for};
+
+fn recover(data: &Path, more: &[&str]) -> Run {
+    let mut command = daemon();
+    command.arg("recover").arg("--data-dir").arg(data);
+    finish(command.args(more), None)
+}
+
+/// Reads all files below a directory.
+fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let mut found = BTreeMap::new();
+    let mut left = vec![directory.to_owned()];
+    while let Some(next) = left.pop() {
+        for entry in fs::read_dir(next).expect("directory") {
+            let path = entry.expect("entry").path();
+            if path.is_dir() {
+                left.push(path);
+            } else {
+                let content = fs::read(&path).expect("file");
+                let name = path.strip_prefix(directory).expect("below it");
+                found.insert(name.to_owned(), content);
+            }
+        }
+    }
+    found
+}
+
+async fn a_survivor_becomes_a_new_cluster(access: Access, store: &str) {
+    let mut cluster = access.start(3, &["--store", store]).await;
+    let client = cluster.client().await;
+    for number in 0..200 {
+        let put = Put::new("default", format!("k{number:03}"), number.to_string());
+        client.write(put).await.expect("put");
+    }
+    cluster.settled().await;
+    let survivor = cluster.leader().await;
+    let others: Vec<usize> = (0..3).filter(|index| *index != survivor).collect();
+    for index in &others {
+        cluster.member(*index).kill();
+    }
+    // This write is in the log of the survivor but not committed.
+    let direct = cluster.direct(survivor).await;
+    let unknown = direct.with_timeout(Duration::from_secs(1));
+    unknown
+        .put("default", "uncertain", "x")
+        .await
+        .expect_err("no majority");
+    let name = format!("n{}", survivor + 1);
+    let data = cluster.members()[survivor].data().to_owned();
+
+    let running = recover(&data, &[]);
+    assert_eq!(running.code, 3, "{running:?}");
+    assert!(running.stderr.contains("in use"), "{running:?}");
+    let before = cluster.status(survivor).await.expect("status");
+    cluster.member(survivor).kill();
+
+    let untouched = files(&data);
+    let beside = || fs::read_dir(data.parent().unwrap()).unwrap().count();
+    let count = beside();
+    let dry = recover(&data, &[]);
+    assert_eq!(dry.code, 0, "{dry:?}");
+    let output = dry.text();
+    for index in &others {
+        assert!(
+            output.contains(&format!("n{} (id {}", index + 1, index + 1)),
+            "{output}"
+        );
+    }
+    for part in [
+        "beyond the last known commit",
+        "may or may not have been acknowledged",
+        "are lost",
+    ] {
+        assert!(output.contains(part), "{output}");
+    }
+    assert!(output.contains(&format!("--confirm {name}")), "{output}");
+    assert!(output.contains(&before.cluster_id), "{output}");
+    let wrong = recover(&data, &["--confirm", "somebody"]);
+    assert_eq!(wrong.code, 2, "{wrong:?}");
+    // On a terminal, the command asks for the name.
+    let arguments = ["recover", "--data-dir", data.to_str().unwrap()];
+    let mut terminal = Terminal::raftnoded(&arguments);
+    terminal.expect(&format!("Type {name} to create the new cluster"));
+    terminal.press("yes\r");
+    let (shown, code) = terminal.finish();
+    assert_eq!(code, 1, "{shown}");
+    assert!(shown.contains("nothing was changed"), "{shown}");
+    assert!(files(&data) == untouched, "files were changed");
+    assert_eq!(beside(), count);
+
+    let done = recover(&data, &["--confirm", &name]);
+    assert_eq!(done.code, 0, "{done:?}");
+    let mut kept = data.clone().into_os_string();
+    kept.push(".before-recovery-1");
+    assert!(
+        files(Path::new(&kept)) == untouched,
+        "the old directory was changed"
+    );
+
+    // The member starts with its old command line.
+    cluster.member(survivor).start();
+    let status = wait_for("the survivor leads a new cluster", async || {
+        let status = cluster.status(survivor).await?;
+        (status.leader == Some(1)).then_some(status)
+    })
+    .await;
+    assert_ne!(status.cluster_id, before.cluster_id);
+    assert_eq!((status.id, status.members.len()), (1, 1));
+    let direct = cluster.direct(survivor).await;
+    let held = contents(&direct, "default", Consistency::Linearizable).await;
+    assert_eq!(held.len(), 201);
+    for number in 0..200 {
+        assert_eq!(held[format!("k{number:03}").as_bytes()], number.to_string());
+    }
+    let written = direct.put("default", "new", "1").await.expect("put");
+    assert!(written.revision > before.last_log + 1_000_000_000);
+
+    // Members of the old cluster are rejected.
+    let (code, stderr) = cluster.member(others[0]).refused().await;
+    assert_eq!(code, Some(3), "{stderr}");
+    assert!(stderr.contains(&status.cluster_id), "{stderr}");
+    assert!(stderr.contains(&before.cluster_id), "{stderr}");
+    direct.put("default", "new", "2").await.expect("put");
+    let after = cluster.status(survivor).await.expect("status");
+    assert_eq!(
+        (after.cluster_id, after.members.len()),
+        (status.cluster_id, 1)
+    );
+}
+
+async fn an_open_cluster_is_recovered(store: &str) {
+    a_survivor_becomes_a_new_cluster(Access::Open, store).await;
+}
+
+on_both_stores!(an_open_cluster_is_recovered);
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_closed_cluster_is_recovered() {
+    a_survivor_becomes_a_new_cluster(Access::Closed, "memory").await;
+}
+
+#[tokio::test]
+async fn missing_and_damaged_directories_are_not_recovered() {
+    let directory = tempfile::tempdir().expect("directory");
+    let missing = recover(&directory.path().join("nothing"), &[]);
+    assert_eq!(missing.code, 3, "{missing:?}");
+    let empty = directory.path().join("empty");
+    fs::create_dir(&empty).unwrap();
+    let refused = recover(&empty, &[]);
+    assert_eq!(refused.code, 3, "{refused:?}");
+    assert!(
+        refused.stderr.contains("not a data directory"),
+        "{refused:?}"
+    );
+    assert_eq!(fs::read_dir(&empty).unwrap().count(), 0);
+
+    let mut cluster = Cluster::single(&[]).await;
+    let client = cluster.client().await;
+    client
+        .write(Put::new("default", "a", "1"))
+        .await
+        .expect("put");
+    cluster.member(0).terminate();
+    cluster.member(0).exited().await;
+    let data = cluster.members()[0].data().to_owned();
+    let segment = data.join("wal/segment-0000000001.wal");
+    let mut bytes = fs::read(&segment).expect("log");
+    bytes[4096 + 100] ^= 1;
+    fs::write(&segment, bytes).unwrap();
+    let untouched = files(&data);
+    let refused = recover(&data, &["--confirm", "n1"]);
+    assert_eq!(refused.code, 3, "{refused:?}");
+    // The error names the damaged file, not its copy.
+    let named = segment.display().to_string();
+    assert!(refused.stderr.contains(&named), "{refused:?}");
+    assert!(files(&data) == untouched);
+    assert_eq!(
+        fs::read_dir(data.parent().unwrap())
+            .unwrap()
+            .filter(|entry| { entry.as_ref().unwrap().path().is_dir() })
+            .count(),
+        1
+    );
+}

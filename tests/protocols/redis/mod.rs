@@ -1,0 +1,260 @@
+//! The Redis protocol: popular libraries with their default settings, and malformed requests.
+//!
+//! ```text
+//! semantics  commands mean what they mean in Redis
+//! sentinel   clients survive killed members
+//! suite      Redis's own tests
+//! ```
+
+mod semantics;
+mod sentinel;
+mod suite;
+
+use std::{
+    io::{Read, Write},
+    net::TcpStream,
+    process::Command,
+};
+
+use ::redis::{Commands, RedisResult};
+use futures::future::join_all;
+use tokio::time::timeout;
+
+use crate::{
+    harness::{
+        background::BackgroundClient,
+        cluster::{Cluster, DEFAULT_TIMEOUT},
+        packages,
+        wire::connect,
+    },
+    protocols::hostile::memory_bytes,
+};
+
+/// Returns a command that runs a program in this folder.
+fn program(name: &str) -> Command {
+    if name.ends_with(".mjs") {
+        let mut node = Command::new("node");
+        node.arg(packages::node("protocols/redis").join(name));
+        return node;
+    }
+    let mut python = Command::new("python3");
+    python
+        .arg("-B")
+        .arg(packages::directory("protocols/redis").join(name))
+        .env("PYTHONPATH", packages::python("protocols/redis"));
+    python
+}
+
+#[tokio::test]
+#[ignore = "test-all: needs Python and Node.js"]
+async fn popular_libraries_work_with_every_member() {
+    let cluster = Cluster::start(&[]).await;
+    let programs = [
+        "redis_py.py",
+        "flask_app.py",
+        "django_app.py",
+        "node_redis.mjs",
+        "ioredis.mjs",
+        "express_app.mjs",
+        "keyv.mjs",
+    ];
+    // Each has its own database.
+    let urls = |database: usize| {
+        [0, 1, 2].map(|index| format!("redis://{}/{database}", cluster.address(index)))
+    };
+    redis_rs(&urls(0)).expect("redis-rs works");
+    let runs = (1..).zip(programs).map(async |(database, name)| {
+        let mut command = tokio::process::Command::from(program(name));
+        let running = command.args(urls(database)).kill_on_drop(true).output();
+        // Most libraries try to connect forever.
+        let output = timeout(DEFAULT_TIMEOUT, running).await;
+        let output = output.unwrap_or_else(|_| panic!("{name} does not end"));
+        let output = output.expect("program starts");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{name} failed: {stderr}");
+    });
+    join_all(runs).await;
+}
+
+/// redis-rs: values that expire, pipelines, transactions, hashes and scans.
+fn redis_rs(urls: &[String]) -> RedisResult<()> {
+    let connect = |url: &String| ::redis::Client::open(&**url)?.get_connection();
+    let connections = urls.iter().map(connect).collect::<RedisResult<Vec<_>>>()?;
+    let Ok([mut one, mut two, mut three]) = <[_; 3]>::try_from(connections) else {
+        unreachable!("there are three members");
+    };
+    let () = one.set_ex("greeting", "hello", 60)?;
+    assert_eq!(two.get::<_, String>("greeting")?, "hello");
+    assert!(three.ttl::<_, i64>("greeting")? > 0);
+
+    let mut pipeline = ::redis::pipe();
+    for _ in 0..100 {
+        pipeline.incr("visits", 1);
+    }
+    let visits: Vec<u64> = pipeline.query(&mut one)?;
+    assert!(visits.into_iter().eq(1..=100));
+
+    let () = one.set("stock", 10)?;
+    let mut attempts = 0;
+    let sold: (i64,) = ::redis::transaction(&mut one, &["stock"], |connection, pipeline| {
+        let stock: i64 = connection.get("stock")?;
+        attempts += 1;
+        if attempts == 1 {
+            // Another client sells one in between, so the library repeats this function.
+            let () = two.decr("stock", 1)?;
+        }
+        let pipeline = pipeline.set("stock", stock - 1).ignore();
+        pipeline.incr("sold", 1).query(connection)
+    })?;
+    assert_eq!((attempts, sold), (2, (1,)));
+    assert_eq!(three.get::<_, i64>("stock")?, 8);
+
+    let () = one.hset_multiple("cart", &[("tea", 2), ("milk", 1)])?;
+    assert_eq!(two.hincr::<_, _, _, i64>("cart", "tea", 1)?, 3);
+    let cart: Vec<(String, i64)> = three.hgetall("cart")?;
+    assert_eq!(cart, [("milk".to_owned(), 1), ("tea".to_owned(), 3)]);
+
+    let users: Vec<_> = (0..100)
+        .map(|user| (format!("user:{user}"), user))
+        .collect();
+    let () = one.mset(&users)?;
+    let found = two.scan_match("user:*")?;
+    let found = found.collect::<RedisResult<Vec<String>>>()?;
+    assert_eq!(three.del::<_, usize>(found)?, 100);
+    Ok(())
+}
+
+#[tokio::test]
+async fn databases_are_namespaces_and_hashes_are_json() {
+    let cluster = Cluster::single(&["--redis-databases", "default,sessions"]).await;
+    let url = format!("redis://{}/1", cluster.address(0));
+    let client = ::redis::Client::open(url).expect("address");
+    let mut redis = client.get_connection().expect("connection");
+    let raftctl = cluster.raftctl(0);
+    let cart = [("tea", "2"), ("milk", "1")];
+    let () = redis.hset_multiple("cart", &cart).expect("HSET");
+    let json = r#"{"milk":"1","tea":"2"}"#;
+    assert_eq!(redis.get::<_, String>("cart").expect("GET"), json);
+    assert_eq!(raftctl.run(&["get", "sessions", "cart"]).text(), json);
+
+    let put = raftctl.run(&["put", "sessions", "cart", r#"{"milk": "5"}"#, "--ttl", "1h"]);
+    assert_eq!(put.code, 0, "{}", put.stderr);
+    assert_eq!(redis.hget::<_, _, u8>("cart", "milk").expect("HGET"), 5);
+    assert!(redis.ttl::<_, u64>("cart").expect("TTL") > 3500);
+
+    let select = ::redis::cmd("SELECT").arg("carts").exec(&mut redis);
+    select.expect("SELECT with a name");
+    let () = redis.set("k", "v").expect("SET");
+    assert_eq!(raftctl.run(&["get", "carts", "k"]).text(), "v");
+}
+
+/// Sends bytes and reads the reply that arrives first.
+fn exchange(socket: &mut TcpStream, request: &[u8]) -> String {
+    // The member may close the connection before it has read everything.
+    let _ = socket.write_all(request);
+    let mut reply = [0; 4096];
+    let length = socket.read(&mut reply).unwrap_or(0);
+    String::from_utf8_lossy(&reply[..length]).into_owned()
+}
+
+#[tokio::test]
+async fn a_transaction_that_does_not_run_selects_no_database() {
+    let cluster = Cluster::single(&[]).await;
+    let mut socket = connect(cluster.address(0));
+    for (request, reply) in [
+        ("WATCH k", "+OK\r\n"),
+        ("SET k 1", "+OK\r\n"),
+        ("MULTI", "+OK\r\n"),
+        ("SELECT other", "+QUEUED\r\n"),
+        ("EXEC", "*-1\r\n"),
+        ("GET k", "$1\r\n1\r\n"),
+    ] {
+        let line = format!("{request}\r\n");
+        assert_eq!(exchange(&mut socket, line.as_bytes()), reply, "{request}");
+    }
+}
+
+#[tokio::test]
+async fn a_reply_has_the_version_that_was_selected_before_its_command() {
+    let cluster = Cluster::single(&[]).await;
+    let mut socket = connect(cluster.address(0));
+    let replies = exchange(&mut socket, b"GET k\r\nHELLO 3\r\nGET k\r\n");
+    assert!(replies.starts_with("$-1\r\n%7\r\n"), "{replies}");
+    assert!(replies.ends_with("\r\n_\r\n"), "{replies}");
+}
+
+#[tokio::test]
+async fn a_reply_that_is_too_large_does_not_shift_the_next_ones() {
+    let cluster = Cluster::single(&[]).await;
+    let url = format!("redis://{}", cluster.address(0));
+    let client = ::redis::Client::open(url).expect("URL");
+    let mut connection = client.get_connection().expect("connection");
+    let large = vec![b'x'; 1 << 20];
+    let () = connection.set("large", large).expect("SET");
+    let () = connection.set("small", "s").expect("SET");
+    let mut socket = connect(cluster.address(0));
+    let request = format!("MGET{}\r\nGET small\r\n", " large".repeat(70));
+    let replies = exchange(&mut socket, request.as_bytes());
+    let expected = "-ERR the reply is too large; read fewer keys\r\n$1\r\ns\r\n";
+    assert_eq!(&replies[..replies.len().min(200)], expected);
+}
+
+#[tokio::test]
+async fn malformed_requests_do_not_affect_other_clients() {
+    let cluster = Cluster::single(&[]).await;
+    let background = BackgroundClient::start(cluster.client().await);
+    let before = memory_bytes(&cluster);
+    let address = cluster.address(0).to_owned();
+    let attack = tokio::task::spawn_blocking(move || {
+        let nested = "*1\r\n".repeat(100_000);
+        let endless = "*1\r\n$".to_owned() + &"1".repeat(100_000);
+        for (request, error) in [
+            (&*nested, "Protocol error: expected '$', got '*'"),
+            (&endless, "Protocol error: too big bulk count string"),
+            (
+                "*2147483647\r\n",
+                "Protocol error: invalid multibulk length",
+            ),
+            (
+                "*1\r\n$536870912\r\n",
+                "Protocol error: invalid bulk length",
+            ),
+            ("*1\r\n$-1\r\n", "Protocol error: invalid bulk length"),
+            ("GET 'a\r\n", "Protocol error: unbalanced quotes in request"),
+            ("BLPOP list 0\r\n", "unknown command 'blpop'"),
+        ] {
+            let reply = exchange(&mut connect(&address), request.as_bytes());
+            assert!(reply.contains(error), "{error:?} is not in {reply:?}");
+        }
+        // A slow client is served, too.
+        let mut slow = connect(&address);
+        let (last, start) = b"*2\r\n$4\r\nECHO\r\n$2\r\n\r\n\r\n"
+            .split_last()
+            .expect("bytes");
+        for byte in start {
+            slow.write_all(&[*byte]).expect("it is sent");
+        }
+        assert_eq!(exchange(&mut slow, &[*last]), "$2\r\n\r\n\r\n");
+
+        // Large values that never arrive, and replies that nobody reads.
+        let value = "v".repeat(1 << 20);
+        let set = format!("*3\r\n$3\r\nSET\r\n$5\r\nlarge\r\n$1048576\r\n{value}\r\n");
+        assert_eq!(exchange(&mut connect(&address), set.as_bytes()), "+OK\r\n");
+        let half = "*3\r\n$3\r\nSET\r\n$4\r\nhalf\r\n$1048576\r\nv";
+        let unread = "GET large\r\n".repeat(1000);
+        let requests = [half, &unread].into_iter().cycle().take(100);
+        let held = requests.map(|request| {
+            let mut socket = connect(&address);
+            socket.write_all(request.as_bytes()).expect("it is sent");
+            socket
+        });
+        held.collect::<Vec<_>>()
+    });
+    let held = attack.await.expect("attack");
+    background.makes_progress().await;
+    let grown = memory_bytes(&cluster).saturating_sub(before);
+    assert!(grown < 512 << 20, "idle clients need {grown} bytes");
+    drop(held);
+    background.makes_progress().await;
+    background.finish().await;
+}

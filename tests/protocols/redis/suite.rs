@@ -1,0 +1,130 @@
+//! Redis's own tests, from Debian's source package. `suite.txt` lists those that do not apply.
+
+use std::{fs, path::PathBuf, process::Command};
+
+use crate::harness::{
+    cluster::{Cluster, program},
+    packages::{directory, run},
+    skip,
+};
+
+/// The version in Debian 12, which any release of Debian can download.
+const ARCHIVE: &str = "redis_7.0.15.orig.tar.gz";
+const SHA256: &str = "4b1dc4ee6d622a09fff9c6777191209750fb5e5a725ef78ea012d6eef4c22982";
+
+/// Files with tests of supported commands.
+const FILES: [&str; 9] = [
+    "unit/type/string",
+    "unit/type/incr",
+    "unit/type/hash",
+    "unit/expire",
+    "unit/scan",
+    "unit/keyspace",
+    "unit/multi",
+    "unit/protocol",
+    "unit/hyperloglog",
+];
+
+/// Tests that need a Redis process, its replicas or files, or much time.
+const TAGS: &str = "-needs:debug -needs:pfdebug -needs:repl -needs:save -slow";
+
+/// Returns the Debian mirror that this machine uses.
+fn mirror() -> Option<String> {
+    let output = Command::new("apt-get")
+        .args(["update", "--print-uris"])
+        .output();
+    let urls = String::from_utf8(output.ok()?.stdout).ok()?;
+    let (host, _) = urls
+        .lines()
+        .find_map(|line| line.split_once("/debian/dists/"))?;
+    Some(format!("{}/debian", host.trim_start_matches('\'')))
+}
+
+/// Downloads the tests next to the test programs, unless an earlier run did so. Returns their directory.
+fn download(mirror: &str) -> PathBuf {
+    let target = program("raftnoded").with_file_name("redis-suite");
+    let unpacked = target.join("redis-7.0.15");
+    if unpacked.exists() {
+        return unpacked;
+    }
+    let _ = fs::remove_dir_all(&target);
+    fs::create_dir_all(target.join("lists/partial")).expect("directory");
+    let source = format!("deb-src [trusted=yes] {mirror} bookworm main\n");
+    fs::write(target.join("sources.list"), source).expect("file");
+    let apt = || {
+        let mut apt = Command::new("apt-get");
+        for (option, path) in [
+            ("Dir::Etc::SourceList", target.join("sources.list")),
+            ("Dir::Etc::SourceParts", "/dev/null".into()),
+            ("Dir::State::Lists", target.join("lists")),
+            ("Dir::Cache", target.clone()),
+        ] {
+            apt.arg("-o").arg(format!("{option}={}", path.display()));
+        }
+        apt.arg("-qq").current_dir(&target);
+        apt
+    };
+    run(apt().arg("update"));
+    run(apt().args(["source", "--download-only", "redis"]));
+    let unpack = format!(
+        "echo {SHA256} {ARCHIVE} | sha256sum --check
+        tar -xf {ARCHIVE}
+        cd redis-7.0.15/tests
+        # These commands are not supported, and their effect does not matter.
+        sed -i '/r function flush/d' support/server.tcl
+        sed -i '/r config set hash-max/d; /memory_usage/d' unit/type/hash.tcl
+        # Fewer fields, because each command reads the whole hash.
+        sed -i 's/1024/100/' unit/type/hash.tcl
+        # Tens of thousands of commands, one after the other.
+        sed -i 's/x < 10000/x < 500/; s/j < 1000/j < 100/' unit/hyperloglog.tcl"
+    );
+    run(Command::new("sh")
+        .args(["-ec", &unpack])
+        .current_dir(&target));
+    unpacked
+}
+
+#[tokio::test]
+#[ignore = "test-all: needs Tcl and the source of Redis"]
+async fn the_tests_of_redis_pass() {
+    let Some(mirror) = mirror() else {
+        return skip("this machine has no Debian mirror with the tests of Redis");
+    };
+    let source = download(&mirror);
+    // There are tens of thousands of writes, one after the other.
+    let settings = ["--max-value-bytes", "8MiB", "--fsync", "never"];
+    let cluster = Cluster::single(&settings).await;
+    let (host, port) = cluster.address(0).rsplit_once(':').expect("address");
+
+    let reasons = fs::read_to_string(directory("protocols/redis").join("suite.txt")).expect("file");
+    let skipped = reasons.lines().map(|line| {
+        let (_reason, test) = line.split_once(": ").expect("reason and test");
+        test
+    });
+    let skipped = skipped.collect::<Vec<_>>().join("\n");
+    let file = cluster.directory().join("skipped");
+    fs::write(&file, skipped).expect("file");
+
+    let mut suite = Command::new("tclsh");
+    suite
+        .args(["tests/test_helper.tcl", "--durable", "--ignore-encoding"])
+        .args(["--host", host, "--port", port, "--tags", TAGS, "--skipfile"])
+        .arg(file)
+        .args(FILES.iter().flat_map(|file| ["--single", file]))
+        .current_dir(source);
+    let output = tokio::task::spawn_blocking(move || suite.output());
+    let output = output.await.expect("suite").expect("tclsh is installed");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    let (passed, others): (Vec<_>, Vec<_>) = printed
+        .lines()
+        .filter(|line| !line.contains("skip\u{1b}[0m]: ") && !line.contains("ignore\u{1b}[0m]: "))
+        .partition(|line| line.contains("ok\u{1b}[0m]: "));
+    assert!(
+        output.status.success() && passed.len() > 150,
+        "{}, {} tests passed\n{}\n{}",
+        output.status,
+        passed.len(),
+        others.join("\n"),
+        String::from_utf8_lossy(&output.stderr)
+    );
+}

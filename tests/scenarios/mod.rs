@@ -1,0 +1,37 @@
+//! The fault scenarios. [`Run`](crate::harness::run::Run) does the checks. The number in a test's name is
+//! that of the scenario. With RocksDB, the cluster is closed.
+//!
+//! ```text
+//! processes    1 kill the leader; 2 pause the leader; 7 two of three members unavailable
+//! partitions   3 isolate the leader; 4 one-way cuts, and a bridge between two halves
+//! latency      5 slow links and connections that break within a frame
+//! disks        6 power cuts; 9 full disks
+//! failpoints   8 a sync of the log fails; 14 kills at failpoints
+//! damage       10 damaged files of a stopped member
+//! laggard      11 a follower needs a snapshot, and is killed before and after it installs it
+//! members      12 replaced, wiped and copied members, while others are killed
+//! clocks       13 a clock is changed
+//! overload     15 a flood of requests and connections
+//! history      16 past lists and events through kills, partitions and snapshots
+//! ```
+
+/// Defines a test of the second tier for each store.
+macro_rules! scenario {
+    ($test:ident) => {
+        on_both_stores!($test, "test-all: a fault scenario");
+    };
+}
+
+mod broken;
+mod clocks;
+mod damage;
+mod disks;
+pub(crate) mod failpoints;
+mod history;
+mod laggard;
+mod latency;
+mod members;
+mod overload;
+mod partitions;
+mod processes;
+mod soak;

@@ -1,0 +1,105 @@
+//! Which requests of operators get audit lines, and which of them need the audit log.
+
+use std::{fs, path::Path};
+
+use hyper::Method;
+
+use super::closed::{local, start, wait_for_level};
+use crate::harness::cluster::{Http, wait_for};
+
+/// Returns some fields of each audit line, sorted. Returns `None` while a line is incomplete.
+fn lines(file: impl AsRef<Path>, names: &[&str]) -> Option<Vec<String>> {
+    let text = fs::read_to_string(file).expect("file");
+    let lines = text.lines().map(|line| {
+        let line: serde_json::Value = serde_json::from_str(line).ok()?;
+        let fields = names
+            .iter()
+            .map(|name| line[name].as_str().unwrap_or_default());
+        Some(fields.collect::<Vec<_>>().join(", "))
+    });
+    let mut lines: Vec<String> = lines.collect::<Option<_>>()?;
+    lines.sort();
+    Some(lines)
+}
+
+#[tokio::test]
+async fn a_requested_backup_is_audited_and_works_without_the_audit_log() {
+    let directory = tempfile::tempdir().expect("directory");
+    let path = directory.path().to_str().expect("path");
+    let (file, url) = (format!("{path}/audit.log"), format!("file://{path}"));
+    let cluster = start(1, &["--audit-log", &file, "--backup-dir", path]).await;
+    let succeeds = |arguments: &[&str]| {
+        let run = local(&cluster, 0, arguments);
+        assert_eq!(run.code, 0, "{}", run.stderr);
+    };
+    succeeds(&["backup", "schedule", "set", "daily", &url, "--every", "24h"]);
+    succeeds(&["backup", "run", "daily"]);
+    succeeds(&["log-level", "info"]);
+    let expected = [
+        "run backup schedule, daily, ok",
+        "set backup schedule, daily, ok",
+        "set backup schedule, daily, started",
+        "set log level, info, ok",
+    ];
+    wait_for("the file has the audit lines", async || {
+        let mut lines = lines(&file, &["action", "subject", "result"])?;
+        lines.retain(|line| line.contains("daily") || line.contains("log level"));
+        (lines == expected).then_some(())
+    })
+    .await;
+
+    fs::remove_file(&file).expect("file");
+    fs::create_dir(&file).expect("directory");
+    succeeds(&["backup", "run", "daily"]);
+    succeeds(&["log-level", "info"]);
+    let refused = local(&cluster, 0, &["backup", "schedule", "pause", "daily"]);
+    assert!(refused.stderr.contains("audit.log"), "{refused:?}");
+}
+
+#[tokio::test]
+async fn changes_of_a_history_are_audited() {
+    let directory = tempfile::tempdir().expect("directory");
+    let file = directory.path().join("audit.log");
+    let cluster = start(3, &["--audit-log", file.to_str().expect("path")]).await;
+    wait_for_level(&cluster).await;
+    let added = local(
+        &cluster,
+        0,
+        &["user", "add", "ada", "manage:shop", "write:shop"],
+    );
+    let bearer = format!("Bearer {}", added.text().trim());
+    let mut follower = Http::new(cluster.address(cluster.follower().await));
+    let mut send = async |method, path| {
+        let headers = [("authorization", bearer.as_str())];
+        let response = follower.send(method, path, &headers, "").await;
+        response.expect("response").status().as_u16()
+    };
+    assert_eq!(send(Method::PUT, "/v1/ns/shop?history=1h").await, 201);
+    assert_eq!(send(Method::PUT, "/v1/kv/shop/password").await, 201);
+    assert_eq!(send(Method::POST, "/v1/undo/shop?key=password").await, 200);
+    assert_eq!(
+        send(Method::DELETE, "/v1/history/shop?key=password").await,
+        200
+    );
+    let expected = [
+        "ada, change history, ok",
+        "ada, change history, started",
+        "ada, create namespace, ok",
+        "ada, create namespace, started",
+        "ada, purge history, ok",
+        "ada, purge history, started",
+    ];
+    wait_for("the file has the audit lines", async || {
+        let mut lines = lines(&file, &["user", "action", "result", "subject"])?;
+        lines.retain(|line| line.starts_with("ada, ") && line.contains(", shop"));
+        let is_expected = |(line, start): (&String, &str)| line.starts_with(start);
+        (lines.len() == expected.len() && lines.iter().zip(expected).all(is_expected)).then_some(())
+    })
+    .await;
+
+    // An undo is an ordinary write, and needs no audit log.
+    fs::remove_file(&file).expect("file");
+    fs::create_dir(&file).expect("directory");
+    assert_ne!(send(Method::DELETE, "/v1/history/shop?all").await, 200);
+    assert_eq!(send(Method::POST, "/v1/undo/shop?key=password").await, 200);
+}

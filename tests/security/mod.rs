@@ -1,0 +1,6 @@
+//! Closed clusters, users and rights.
+
+mod access;
+mod audited_requests;
+pub(crate) mod closed;
+mod many_tokens;
