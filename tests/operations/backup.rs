@@ -526,7 +526,7 @@ async fn without_a_leader_only_stale_backups_are_possible() {
     let refused = save(cluster.raftctl(2), &file, &from).await;
     assert!([6, 7].contains(&refused.code), "{refused:?}");
     assert!(!file.exists());
-    let stale = [&from[..], &["--consistency", "stale"]].concat();
+    let stale = ["--from", "n3", "--consistency", "stale"];
     let saved = save(cluster.raftctl(2), &file, &stale).await;
     assert_eq!(saved.code, 0, "{saved:?}");
 }

@@ -10,6 +10,7 @@ use std::{
 
 use serde_json::Value;
 
+use super::STEADY;
 use crate::harness::{
     cluster::{Cluster, free_port, wait_for},
     curl::curl,
@@ -106,7 +107,7 @@ async fn metrics_count_namespaces_and_their_content() {
 #[tokio::test]
 #[ignore = "test-all: needs promtool"]
 async fn dashboard_and_alerts_use_only_metrics_that_exist() {
-    let cluster = Cluster::start(&[]).await;
+    let cluster = Cluster::start(&STEADY).await;
     let leader = cluster.leader().await;
     let put = cluster.raftctl(leader).run(&["put", "default", "k", "v"]);
     assert_eq!(put.code, 0, "{}", put.stderr);

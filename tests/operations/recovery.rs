@@ -9,6 +9,7 @@ use std::{
 
 use common::types::{Consistency, Put};
 
+use super::STEADY;
 use crate::harness::cluster::{Access, Cluster, Run, Terminal, contents, daemon, finish, wait_for};
 
 fn recover(data: &Path, more: &[&str]) -> Run {
@@ -37,7 +38,9 @@ fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 async fn a_survivor_becomes_a_new_cluster(access: Access, store: &str) {
-    let mut cluster = access.start(3, &["--store", store]).await;
+    let mut cluster = access
+        .start(3, &[STEADY, ["--store", store]].concat())
+        .await;
     let client = cluster.client().await;
     for number in 0..200 {
         let put = Put::new("default", format!("k{number:03}"), number.to_string());
@@ -52,10 +55,14 @@ async fn a_survivor_becomes_a_new_cluster(access: Access, store: &str) {
     // This write is in the log of the survivor but not committed.
     let direct = cluster.direct(survivor).await;
     let unknown = direct.with_timeout(Duration::from_secs(1));
-    unknown
-        .put("default", "uncertain", "x")
-        .await
-        .expect_err("no majority");
+    let end = cluster.status(survivor).await.expect("status").last_log;
+    // The timeout may end before the survivor has read the request.
+    wait_for("the write is in the log", async || {
+        let put = unknown.put("default", "uncertain", "x").await;
+        put.expect_err("no majority");
+        (cluster.status(survivor).await?.last_log > end).then_some(())
+    })
+    .await;
     let name = format!("n{}", survivor + 1);
     let data = cluster.members()[survivor].data().to_owned();
 

@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use super::STEADY;
 use crate::harness::{
     cluster::{Cluster, wait_for},
     packages::run,
@@ -42,7 +43,7 @@ async fn the_log_level_changes_without_a_restart_and_returns() {
 
 #[tokio::test]
 async fn a_debug_bundle_has_slow_requests_and_no_secrets() {
-    let mut cluster = Cluster::prepare(3, &["--slow-request", "0ms"]);
+    let mut cluster = Cluster::prepare(3, &[STEADY, ["--slow-request", "0ms"]].concat());
     cluster.close();
     cluster.start_all();
     let leader = cluster.leader().await;

@@ -4,7 +4,10 @@ use std::{fs, path::Path};
 
 use hyper::Method;
 
-use super::closed::{local, start, wait_for_level};
+use super::{
+    STEADY,
+    closed::{local, start, wait_for_level},
+};
 use crate::harness::cluster::{Http, wait_for};
 
 /// Returns some fields of each audit line, sorted. Returns `None` while a line is incomplete.
@@ -60,7 +63,9 @@ async fn a_requested_backup_is_audited_and_works_without_the_audit_log() {
 async fn changes_of_a_history_are_audited() {
     let directory = tempfile::tempdir().expect("directory");
     let file = directory.path().join("audit.log");
-    let cluster = start(3, &["--audit-log", file.to_str().expect("path")]).await;
+    let audited = ["--audit-log", file.to_str().expect("path")];
+    // A request that is repeated at a new leader has more lines.
+    let cluster = start(3, &[STEADY, audited].concat()).await;
     wait_for_level(&cluster).await;
     let added = local(
         &cluster,

@@ -42,20 +42,28 @@ pub(super) fn addresses() -> String {
     format!("--listen 127.0.0.1:{client} --peer-listen 127.0.0.1:{peer}")
 }
 
-/// A member that was started by a shell.
+/// A member that was started by a shell. Its stderr is printed if the test fails.
 pub(super) struct Running {
     _process: Killed,
+    line: String,
     output: NamedTempFile,
+    log: NamedTempFile,
 }
 
 impl Running {
     pub(super) fn start(home: &Path, line: &str) -> Self {
         let output = NamedTempFile::new().expect("temporary file");
+        let log = NamedTempFile::new().expect("temporary file");
         let mut command = shell(home, line);
         command.stdout(output.reopen().expect("file"));
-        command.stderr(Stdio::null());
+        command.stderr(log.reopen().expect("file"));
         let _process = Killed(command.spawn().expect("the shell starts"));
-        Self { _process, output }
+        Self {
+            _process,
+            line: line.to_owned(),
+            output,
+            log,
+        }
     }
 
     pub(super) fn output(&self) -> String {
@@ -68,6 +76,16 @@ impl Running {
             after("try: ", &self.output())
         })
         .await
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let log = fs::read(&self.log).unwrap_or_default();
+            let log = String::from_utf8_lossy(&log);
+            eprintln!("--- stderr of {}\n{log}", self.line);
+        }
     }
 }
 

@@ -17,6 +17,7 @@ use common::{
     },
 };
 
+use super::STEADY;
 use crate::harness::{
     cluster::{Cluster, Raftctl, Run, contents, daemon, finish, free_port, wait_for},
     curl::curl,
@@ -144,7 +145,7 @@ fn ok(raftctl: &Raftctl, arguments: &[&str]) -> Run {
 async fn a_backup_is_made_although_its_member_the_leader_and_the_connection_fail() {
     let server = Server::start().await;
     let wire = Wire::to(server.port).await;
-    let mut cluster = start(3, &[], &s3_environment(wire.port())).await;
+    let mut cluster = start(3, &STEADY, &s3_environment(wire.port())).await;
     let client = cluster.client().await;
     fill(&client, 20, 1_000_000).await;
     wire.set(Fault::Hold);
@@ -203,7 +204,8 @@ async fn a_damaged_backup_does_not_count() {
     let raftctl = cluster.raftctl(0);
     let url = format!("s3://{BUCKET}/deep/er");
     let set = ["backup", "schedule", "set", "nightly"];
-    let rest = [url.as_str(), "--cron", "0 3 * * *"];
+    // A scheduled backup would be a second file.
+    let rest = [url.as_str(), "--cron", "0 0 29 2 *"];
     ok(&raftctl, &[&set[..], &rest].concat());
     wire.set(Fault::Flip);
     let run = ok(&raftctl, &["backup", "run", "nightly", "-o", "json"]);
@@ -289,7 +291,7 @@ async fn a_schedule_makes_backups_and_reports_when_they_are_overdue() {
     let directory = tempfile::tempdir().expect("directory");
     let shared = directory.path().join("shared");
     let settings = ["--backup-dir", shared.to_str().unwrap()];
-    let cluster = start(3, &settings, &[]).await;
+    let cluster = start(3, &[STEADY, settings].concat(), &[]).await;
     let client = cluster.client().await;
     fill(&client, 3, 10).await;
     let raftctl = cluster.raftctl(0);
@@ -331,9 +333,15 @@ async fn a_schedule_makes_backups_and_reports_when_they_are_overdue() {
         (saved().await?.file != first.file).then_some(())
     })
     .await;
+    // A running backup adds its file before it deletes the old one.
+    ok(&raftctl, &["backup", "schedule", "pause", "often"]);
+    wait_for("no backup runs", async || {
+        let running = schedule(&client).await?.schedule.running;
+        running.is_none().then_some(())
+    })
+    .await;
     let list = ok(&raftctl, &["backup", "ls", "often", "-o", "json"]).objects();
     assert_eq!(list.len(), 1, "{list:?}");
-    ok(&raftctl, &["backup", "schedule", "pause", "often"]);
 
     extract(&shared, &cluster).await;
 }

@@ -26,11 +26,11 @@ use common::{
 };
 use operations::{Connections, EVERYWHERE, GRANTS, PLACES, control, data};
 
-use super::closed::wait_for_level;
+use super::{STEADY, closed::wait_for_level};
 use crate::harness::cluster::{Cluster, Direct, Raftctl, Run, finish, wait_for};
 
 async fn start() -> Cluster {
-    let mut cluster = Cluster::prepare(3, &[]);
+    let mut cluster = Cluster::prepare(3, &STEADY);
     cluster.close();
     cluster.start_all();
     cluster.leader().await;

@@ -120,7 +120,8 @@ async fn health_warns_in_the_last_days_of_a_token() {
     }
     let health = wait_for("there is an alarm", async || {
         let health = local(&cluster, 0, &["health"]);
-        (health.code == 1).then(|| health.text())
+        // In its first millisecond, the alarm says 14d.
+        (health.code == 1 && !health.text().contains("expires in 14d")).then(|| health.text())
     })
     .await;
     let alarms: Vec<&str> = health.matches("of user ada expires in 13d 23h").collect();
