@@ -7,8 +7,8 @@ use std::{
 
 use common::{transport::LATEST_PROTOCOL, types::MemberStatus};
 
-use super::{put, single};
-use crate::harness::cluster::{Cluster, Raftctl, finish, free_port};
+use super::{STEADY, put, single};
+use crate::harness::cluster::{Cluster, Raftctl, finish, free_port, wait_for};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -172,7 +172,7 @@ async fn status_commands_with_a_single_member() {
 
 #[tokio::test]
 async fn every_member_reports_the_whole_cluster() {
-    let mut cluster = Cluster::start(&[]).await;
+    let mut cluster = Cluster::start(STEADY).await;
     cluster.settled().await;
     let leader = cluster.leader().await;
     let name = format!("n{}", leader + 1);
@@ -315,12 +315,17 @@ async fn bench_prints_throughput_and_percentiles() {
     let cluster = Cluster::start(&[]).await;
     let raftctl = cluster.raftctl(0);
     for work in ["put", "get", "mixed"] {
-        let bench = |options: &str| {
+        // A stall may outlast the measurement, which then has no percentiles.
+        let bench = async |options: &str, percentile: &str| {
             let line =
                 format!("bench {work} --keys 1000 --warmup 100ms --duration 500ms {options}");
-            raftctl.run(&line.split(' ').collect::<Vec<_>>())
+            wait_for("a measurement with percentiles", async || {
+                let run = raftctl.run(&line.split(' ').collect::<Vec<_>>());
+                (run.code != 0 || run.text().contains(percentile)).then_some(run)
+            })
+            .await
         };
-        let run = bench("--clients 8 --connections 2 -o json");
+        let run = bench("--clients 8 --connections 2 -o json", "p50").await;
         assert_eq!(
             (run.code, run.stderr.as_str()),
             (0, ""),
@@ -331,7 +336,7 @@ async fn bench_prints_throughput_and_percentiles() {
         for word in ["p50", "p99", "p999"] {
             assert!(text.contains(word), "{work}: {word} is not in {text}");
         }
-        let run = bench("--clients 2");
+        let run = bench("--clients 2", " P99").await;
         assert_eq!(run.code, 0, "{work}: {}", run.stderr);
         assert!(run.text().contains(" P99"), "{work}: {}", run.text());
     }
@@ -355,7 +360,11 @@ async fn bench_fills_and_watches_the_requested_keys() {
 
     // The number of keys is right, but the key to read is missing.
     run("put bench k00000000007 v");
-    let unfilled = bench("get --fill never");
+    // A stall may outlast a measurement, which then counts nothing.
+    let unfilled = wait_for("a measured read", async || {
+        Some(bench("get --fill never")).filter(|it| it["get"]["operations"].as_u64() > Some(0))
+    })
+    .await;
     assert_eq!(unfilled["missing"], unfilled["get"]["operations"]);
     for (fill, writes) in [("auto", 1), ("auto", 1), ("always", 2)] {
         assert_eq!(bench(&format!("get --fill {fill}"))["missing"], 0);
@@ -365,5 +374,8 @@ async fn bench_fills_and_watches_the_requested_keys() {
     let events =
         |keys| bench(&format!("put --watchers 1 --watch {keys}"))["watch"]["events"].as_u64();
     assert_eq!(events("other"), Some(0));
-    assert!(events("same") > Some(0));
+    wait_for("a measured event", async || {
+        events("same").filter(|count| *count > 0)
+    })
+    .await;
 }

@@ -68,10 +68,15 @@ async fn a_key_expires_after_its_ttl() {
     quiet(&["put", "default", "k", "v", "--ttl", "1h"]);
     assert!(ttl("k").is_some_and(|ttl| ttl > 3_500_000 && ttl <= 3_600_000));
     quiet(&["put", "default", "k", "w", "--keep-ttl"]);
-    assert!(ttl("k").is_some());
-    let table = raftctl.run(&["ls", "default"]).text();
+    assert!(ttl("k").is_some_and(|ttl| ttl > 3_500_000 && ttl <= 3_600_000));
+    // This text is right for only one second.
+    let table = wait_for("the table shows 59m 59s", async || {
+        quiet(&["touch", "default", "k", "--ttl", "1h"]);
+        let table = raftctl.run(&["ls", "default"]).text();
+        table.contains("  59m 59s  w\n").then_some(table)
+    })
+    .await;
     assert!(table.contains("  TTL      VALUE\n"), "{table}");
-    assert!(table.contains("  59m 59s  w\n"), "{table}");
     quiet(&["touch", "default", "k", "--no-ttl"]);
     assert_eq!(ttl("k"), None);
     quiet(&["touch", "default", "k", "--ttl", "20ms"]);

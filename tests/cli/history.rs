@@ -260,6 +260,8 @@ async fn the_offered_command_reverts_a_delete_and_then_its_undo() {
 #[tokio::test]
 async fn a_restricted_user_is_named_and_can_undo_within_its_prefixes() {
     let cluster = closed::start(1, &[]).await;
+    // Earlier writes have no history.
+    closed::wait_for_level(&cluster).await;
     let add = ["user", "add", "app", "write:default/a/", "write:default/b/"];
     let added = closed::local(&cluster, 0, &add);
     let token: Token = added.text().trim().parse().expect("token");

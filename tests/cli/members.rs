@@ -1,5 +1,6 @@
 //! Adding, removing and replacing members, and transferring leadership.
 
+use super::STEADY;
 use crate::{
     harness::cluster::{Cluster, Raftctl, Run, Terminal, free_port, wait_for},
     security::closed,
@@ -228,7 +229,7 @@ async fn a_dead_member_does_not_count_when_another_one_is_added() {
 
 #[tokio::test]
 async fn leadership_can_be_transferred() {
-    let cluster = Cluster::start(&[]).await;
+    let cluster = Cluster::start(STEADY).await;
     cluster.settled().await;
     let old = cluster.leader().await;
     let new = cluster.follower().await;

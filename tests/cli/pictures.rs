@@ -161,17 +161,20 @@ async fn screenshots_are_up_to_date() {
         screen.expect(seen);
         let svg = fs::read_to_string(path(name)).expect("picture: run `make screenshots`");
         let drawn = words(&svg);
-        let shown = screen.text();
         for mark in marks {
-            let shown = shown
-                .lines()
-                .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "))
-                .find(|line| line.contains(mark))
-                .unwrap_or_else(|| panic!("{mark:?} is not shown"));
-            assert!(
-                drawn.contains(&shown),
-                "{name}.svg is outdated, run `make screenshots`. It does not contain\n{shown}\nin\n{drawn:#?}"
+            let what = format!(
+                "{name}.svg has the line with {mark:?}. If it is outdated, run `make screenshots`. \
+                 It has\n{drawn:#?}"
             );
+            // A frame arrives in parts, so the last lines may still be those of the previous one.
+            screen.wait(&what, |screen| {
+                let shown = screen.text();
+                shown
+                    .lines()
+                    .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "))
+                    .find(|line| line.contains(mark))
+                    .is_some_and(|line| drawn.contains(&line))
+            });
         }
     }
     screen.press("q");

@@ -4,14 +4,32 @@ use std::{ffi::OsStr, fs, os::unix::fs::PermissionsExt};
 
 use common::types::{Change, Consistency, Put};
 
+use super::STEADY;
 use crate::harness::cluster::{Cluster, Kind, Screen, wait_for};
 
 fn open(cluster: &Cluster, arguments: &[&str]) -> Screen {
     Screen::open(&cluster.endpoints(), arguments, &Kind::default())
 }
 
+/// Returns whether a dialog or the help is open.
+fn is_open(screen: &Screen) -> bool {
+    let text = screen.text();
+    text.contains("Esc close") || text.contains("Cancel")
+}
+
+/// Presses keys that end a dialog or the help, and waits until it is closed. A dialog takes all keys until
+/// its own reply arrives, and the change may be visible before that.
+pub(super) fn answer(screen: &mut Screen, keys: &str) {
+    // A frame arrives in parts, and its first lines alone look closed.
+    screen.wait("a dialog or the help is open", is_open);
+    screen.press(keys);
+    screen.wait("nothing is open", |screen| !is_open(screen));
+}
+
 /// Quits, and checks that the terminal is restored.
 pub(super) fn quit(mut screen: Screen) {
+    // A dialog would take the key.
+    screen.wait("nothing is open", |screen| !is_open(screen));
     screen.press("q");
     assert_eq!(screen.finish(), 0, "{}", screen.text());
     assert!(!screen.is_taken());
@@ -20,14 +38,7 @@ pub(super) fn quit(mut screen: Screen) {
 /// Closes a dialog or the help. The next key must not follow at once: after an Esc it would be read as
 /// that key with Alt.
 fn close(screen: &mut Screen) {
-    let is_open = |screen: &Screen| {
-        let text = screen.text();
-        text.contains("Esc close") || text.contains("Cancel")
-    };
-    // A frame arrives in parts, and its first lines alone look closed.
-    screen.wait("a dialog or the help is open", is_open);
-    screen.press("\x1b");
-    screen.wait("nothing is open", |screen| !is_open(screen));
+    answer(screen, "\x1b");
 }
 
 /// Returns the name of a member.
@@ -35,23 +46,32 @@ fn name(index: usize) -> String {
     format!("n{}", index + 1)
 }
 
+/// Waits until the header names the leader, which may change meanwhile. Returns the leader.
+async fn expect_leader(cluster: &Cluster, screen: &Screen) -> usize {
+    wait_for("the header names the leader", async || {
+        let leader = cluster.leader_now().await?;
+        let text = format!("leader \u{2605} {}", name(leader));
+        screen.header().contains(&text).then_some(leader)
+    })
+    .await
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_session_with_a_failover_and_a_transfer() {
-    let mut cluster = Cluster::start(&[]).await;
+    let mut cluster = Cluster::start(STEADY).await;
     let client = cluster.client().await;
     let put = async |key: &'static str, value: &'static str| {
         let request = Put::new("sessions", key, value);
         client.write(request).await.expect("a put");
     };
     put("user:1", r#"{"uid": 1}"#).await;
-    let leader = cluster.leader().await;
 
     let mut screen = open(&cluster, &[]);
-    screen.expect(&format!("leader \u{2605} {}", name(leader)));
+    expect_leader(&cluster, &screen).await;
     screen.expect("3 of 3 up");
     assert!(screen.header().contains("term"), "{}", screen.header());
     for member in ["n1", "n2", "n3"] {
-        assert!(screen.text().contains(member), "{}", screen.text());
+        screen.expect(member);
     }
 
     // The browser shows what another client writes.
@@ -78,9 +98,10 @@ async fn a_session_with_a_failover_and_a_transfer() {
     });
 
     // The leader dies: the header shows it on every screen, the overview names the cause.
+    cluster.followers_connected().await;
+    let leader = cluster.leader().await;
     cluster.member(leader).kill();
-    let heir = cluster.leader().await;
-    screen.expect(&format!("leader \u{2605} {}", name(heir)));
+    let heir = expect_leader(&cluster, &screen).await;
     screen.expect("2 of 3 up");
     put("user:3", "three").await;
     screen.expect("user:3");
@@ -94,11 +115,7 @@ async fn a_session_with_a_failover_and_a_transfer() {
     // The dialog to transfer leadership: a field, Cancel, Transfer.
     cluster.settled().await;
     screen.press("T");
-    screen.expect("Cancel");
-    screen.press("\t\r");
-    screen.wait("the dialog is closed", |screen| {
-        !screen.text().contains("Cancel")
-    });
+    answer(&mut screen, "\t\r");
     assert_eq!(cluster.leader().await, heir, "cancelled");
     screen.press("T");
     screen.expect("Cancel");
@@ -114,9 +131,8 @@ async fn a_session_with_a_failover_and_a_transfer() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_outage_is_shown_until_it_ends() {
     let mut cluster = Cluster::start(&[]).await;
-    let leader = cluster.leader().await;
     let mut screen = open(&cluster, &[]);
-    screen.expect(&format!("leader \u{2605} {}", name(leader)));
+    let leader = expect_leader(&cluster, &screen).await;
     let others: Vec<usize> = (0..3).filter(|index| *index != leader).collect();
     for index in &others {
         cluster.member(*index).kill();
@@ -136,8 +152,7 @@ async fn an_outage_is_shown_until_it_ends() {
         cluster.member(index).start();
     }
     screen.expect("2 of 3 up");
-    let new = cluster.leader().await;
-    screen.expect(&format!("leader \u{2605} {}", name(new)));
+    expect_leader(&cluster, &screen).await;
     quit(screen);
 }
 
@@ -204,9 +219,8 @@ async fn a_key_is_put_in_a_dialog_unless_read_only() {
     screen.press(":ns default\r");
     screen.expect("k ");
     screen.press("a");
-    screen.expect("Cancel");
     // Key, value, TTL, Cancel, Put.
-    screen.press("typed\tby hand\t\t\t\r");
+    answer(&mut screen, "typed\tby hand\t\t\t\r");
     screen.expect("typed");
     wait_for("the key", async || {
         let found = direct
@@ -278,7 +292,7 @@ async fn a_put_and_a_delete_are_found_in_the_history_and_undone() {
     screen.expect("500 of 510");
     screen.press("U");
     screen.expect("Restores 510 keys.");
-    screen.press("\t\r");
+    answer(&mut screen, "\t\r");
     screen.expect("The history has no deleted keys.");
     assert_eq!(config.count("job:").await.expect("a count"), 510);
 

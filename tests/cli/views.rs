@@ -2,7 +2,7 @@
 
 use std::{ffi::OsStr, fs, time::Duration};
 
-use super::tui::quit;
+use super::tui::{answer, quit};
 use crate::{
     harness::cluster::{Cluster, Kind, Raftctl, Screen, finish, wait_for},
     security::closed::{local, start, wait_for_level},
@@ -55,7 +55,7 @@ async fn a_lock_is_released_and_a_lease_revoked() {
     expect_row(&screen, &["deploy", "jobs", "first", "1", "59m"]);
     screen.press("\x04");
     screen.expect("The waiter gets the lock.");
-    screen.press(CONFIRM);
+    answer(&mut screen, CONFIRM);
     expect_row(&screen, &["deploy", "second", "0"]);
     assert!(second.is_held().await.expect("a read"));
 
@@ -67,7 +67,7 @@ async fn a_lock_is_released_and_a_lease_revoked() {
     expect_row(&screen, &[&second.lease().to_string(), "1h", "1"]);
     screen.press("\x04");
     screen.expect("Deletes the lease and 1 key.");
-    screen.press(CONFIRM);
+    answer(&mut screen, CONFIRM);
     screen.expect("There are no leases.");
     assert_eq!(jobs.holder(b"deploy").await.expect("a read"), None);
 
@@ -105,21 +105,21 @@ async fn an_admin_manages_backups_tokens_and_users() {
     expect_row(&screen, &["yearly", "ok"]);
     screen.press("r");
     screen.expect("Run schedule yearly");
-    screen.press(CONFIRM);
+    answer(&mut screen, CONFIRM);
     screen.expect("started yearly");
     screen.wait("the size of the backup", |screen| {
         screen.text().contains(" B ") || screen.text().contains("KiB")
     });
     screen.press("p");
     screen.expect("Pause schedule yearly");
-    screen.press(CONFIRM);
+    answer(&mut screen, CONFIRM);
     screen.expect("paused yearly");
     expect_row(&screen, &["yearly", "paused", "*"]);
     screen.press("\r");
     expect_row(&screen, &["file", "date"]);
     screen.press("v");
     screen.expect("Verify a backup");
-    screen.press(CONFIRM);
+    answer(&mut screen, CONFIRM);
     screen.expect("the backup is valid");
 
     screen.press(":users\r");
@@ -128,7 +128,7 @@ async fn an_admin_manages_backups_tokens_and_users() {
     expect_row(&screen, &["token", "label"]);
     screen.press("\x04");
     screen.expect("Requests of user app");
-    screen.press(CONFIRM);
+    answer(&mut screen, CONFIRM);
     screen.expect("There are no tokens.");
     screen.press(":users\r");
     expect_row(&screen, &["app", "0", "write:shop"]);
