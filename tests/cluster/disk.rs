@@ -3,6 +3,10 @@
 
 use std::{
     fs::{self, File},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -15,7 +19,7 @@ use hyper::Method;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
 use crate::harness::{
-    cluster::{Cluster, Http, wait_for},
+    cluster::{Cluster, Http, Slot, wait_for},
     faults::disks::{Disks, Filler},
     skip,
 };
@@ -301,15 +305,18 @@ async fn fast_writers_do_not_exhaust_the_disk_reserve() {
     };
     let processes = small.processes();
     let client = small.cluster.client().await;
-    let stop = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
+    let stop = Arc::new(AtomicBool::new(false));
+    let served = Arc::new(AtomicUsize::new(0));
     let writers: Vec<_> = (0..8)
         .map(|writer| {
             let (client, stop) = (client.with_timeout(Duration::from_secs(2)), stop.clone());
+            let served = Arc::clone(&served);
             tokio::spawn(async move {
                 let mut done = 0;
-                while !stop.load(std::sync::atomic::Ordering::Relaxed) {
+                while !stop.load(Ordering::Relaxed) {
                     let key = format!("w{writer}-{}", done % 3);
                     if put(&client, &key, 20 << 10).await.is_ok() {
+                        served.fetch_add(usize::from(done == 0), Ordering::Relaxed);
                         done += 1;
                     }
                 }
@@ -325,7 +332,12 @@ async fn fast_writers_do_not_exhaust_the_disk_reserve() {
     small.assert_same_processes(&processes);
     drop(fillers);
     wait_for("writes resume", async || put(&client, "k", 1).await.ok()).await;
-    stop.store(true, std::sync::atomic::Ordering::Relaxed);
+    // The disks may have been full before the first write.
+    wait_for("every writer succeeds", async || {
+        (served.load(Ordering::Relaxed) == writers.len()).then_some(())
+    })
+    .await;
+    stop.store(true, Ordering::Relaxed);
     for writer in writers {
         assert!(writer.await.expect("writer") > 0);
     }
@@ -336,6 +348,8 @@ async fn fast_writers_do_not_exhaust_the_disk_reserve() {
 /// Needs no root: the reserve is so large that a file of moderate size reaches it.
 #[tokio::test]
 async fn a_member_is_read_only_while_its_free_space_is_below_the_reserve() {
+    // Other clusters take and free space on the same file system.
+    let _alone = Slot::alone();
     let place = tempfile::tempdir().expect("directory");
     let found = rustix::fs::statvfs(place.path()).expect("file system");
     let free = found.f_bavail * found.f_frsize;

@@ -28,6 +28,8 @@ async fn members_killed_during_compaction_lose_nothing(store: &str) {
         cluster.start_all();
         cluster.leader().await;
     }
+    // One member may still read its log, and rejects requests.
+    cluster.settled().await;
     journal.verify(&cluster).await;
     let status = cluster.status(0).await.expect("status");
     assert!(status.purged > 0, "the log was purged: {status:?}");

@@ -9,7 +9,7 @@ use common::{
 use tokio::net::TcpStream;
 
 use crate::harness::{
-    cluster::{Cluster, Direct, wait_at_most, wait_for},
+    cluster::{Cluster, Direct, STEADY, wait_at_most, wait_for},
     journal::{Journal, Load},
 };
 
@@ -21,7 +21,7 @@ const SEED: u64 = 1;
 
 #[tokio::test]
 async fn a_leader_survives_broken_connections() {
-    let (mut cluster, links) = Cluster::prepare_behind_links(3, &[], SEED);
+    let (mut cluster, links) = Cluster::prepare_behind_links(3, &STEADY, SEED);
     cluster.start_all();
     let leader = cluster.leader().await;
     let term = cluster.status(leader).await.expect("status").term;
@@ -61,7 +61,11 @@ async fn survivors_detect_that_the_leader_process_is_gone() {
         links.cut_one_way((killed + 1) % 3, killed);
         cluster.member(killed).kill();
         load.more(WRITES).await;
-        assert!(alarms(&cluster) > before, "round {round}");
+        // Another thread writes the log.
+        wait_for(&format!("an alarm in round {round}"), async || {
+            (alarms(&cluster) > before).then_some(())
+        })
+        .await;
         links.heal();
         cluster.member(killed).start();
         cluster.settled().await;
@@ -157,7 +161,8 @@ async fn a_member_with_missing_entries_does_not_become_leader() {
     let mut journal = Journal::default();
     for round in 0..3 {
         let leader = cluster.leader().await;
-        let behind = cluster.follower().await;
+        // The lowest id runs first. Asking again for a follower could return `leader` after an election.
+        let behind = usize::from(leader == 0);
         let ahead = 3 - leader - behind;
         cluster.member(behind).pause();
         let load = Load::start(&cluster, &format!("behind {round}")).await;
@@ -208,7 +213,8 @@ async fn every_member_stops_on_sigterm_and_sigint() {
         assert_eq!(status.code(), Some(0), "n{}", index + 1);
     }
     cluster.start_all();
-    cluster.leader().await;
+    // The others may elect a leader while n3 still starts.
+    cluster.settled().await;
     let found = cluster.direct(2).await;
     let found = found.get("default", "k", Consistency::Linearizable).await;
     assert_eq!(found.expect("get").entry.expect("key").value, "v");
@@ -216,7 +222,7 @@ async fn every_member_stops_on_sigterm_and_sigint() {
 
 #[tokio::test]
 async fn a_second_signal_exits_immediately() {
-    let mut cluster = Cluster::start(&[]).await;
+    let mut cluster = Cluster::start(&STEADY).await;
     let leader = cluster.leader().await;
     let direct = cluster.direct(leader).await;
     for index in (0..3).filter(|index| *index != leader) {

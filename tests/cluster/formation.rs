@@ -15,6 +15,8 @@ const ORDERS: [[usize; 3]; 3] = [[0, 1, 2], [1, 0, 2], [2, 1, 0]];
 
 /// Writes a key through one member and reads it through all running members.
 async fn write_and_read(cluster: &Cluster, through: usize, key: &str) {
+    // There may be a leader while one member still starts, and rejects requests.
+    cluster.settled().await;
     let direct = cluster.direct(through).await;
     direct
         .put("default", key.to_owned(), "v")

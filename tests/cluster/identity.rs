@@ -113,8 +113,10 @@ async fn a_copied_directory_is_rejected_under_another_name(access: Access) {
     let mut cluster = access.start(3, &[]).await;
     cluster.settled().await;
     let leader = cluster.leader().await;
-    let index = cluster.follower().await;
+    let index = (leader + 1) % 3;
     cluster.member(index).kill();
+    // A running member may rename a file while it is copied.
+    cluster.member(leader).kill();
     let copy = cluster.directory().join("copy");
     cluster.members()[leader].copy_data(&copy);
     cluster.member(index).set_data(&copy);

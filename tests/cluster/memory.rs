@@ -3,7 +3,7 @@
 use common::{Client, Error, types::Consistency};
 
 use crate::harness::{
-    cluster::{Cluster, wait_for},
+    cluster::{Cluster, STEADY, wait_for},
     resp as redis,
 };
 
@@ -85,12 +85,12 @@ async fn a_full_member_restarts_and_receives_a_snapshot_within_its_limit() {
     compact(&cluster).await;
     cluster.member(lagging).start();
     cluster.settled().await;
-    assert!(
-        !cluster
-            .member(lagging)
-            .events("snapshot installed")
-            .is_empty()
-    );
+    // Another thread writes the log.
+    wait_for("the snapshot is logged", async || {
+        let mut installed = cluster.members()[lagging].events("snapshot installed");
+        installed.pop()
+    })
+    .await;
 
     cluster.kill_all();
     cluster.start_all();
@@ -121,11 +121,13 @@ async fn rocksdb_stores_more_than_its_memory() {
 
 #[tokio::test]
 async fn a_follower_with_less_memory_lags_until_the_data_fits() {
-    let mut cluster = Cluster::start(&SNAPSHOTS).await;
+    // As the leader, the small member would reject the writes.
+    let mut cluster = Cluster::start(&[&SNAPSHOTS[..], &STEADY[..]].concat()).await;
     let small = cluster.follower().await;
     cluster.member(small).kill();
     cluster.member(small).set(&["--max-memory", "16MiB"]);
     cluster.member(small).start();
+    cluster.settled().await;
     let client = cluster.client().await;
     for number in 0..80 {
         put(&client, number).await.expect("put");

@@ -133,12 +133,13 @@ async fn a_member_catches_up_by_snapshot(store: &str) {
     assert!(slowest < Duration::from_secs(5), "a round took {slowest:?}");
 
     assert!(status.snapshot > before.last_log, "{status:?}");
-    let installed = cluster.members()[behind].events("snapshot installed");
-    let index = installed.last().and_then(|event| event["index"].as_u64());
-    assert!(
-        index.is_some_and(|index| index >= purged),
-        "a snapshot of at least {purged} was installed: {installed:?}"
-    );
+    // Another thread writes the log.
+    let what = format!("a snapshot of at least {purged} was installed");
+    wait_for(&what, async || {
+        let installed = cluster.members()[behind].events("snapshot installed");
+        (installed.last()?["index"].as_u64()? >= purged).then_some(())
+    })
+    .await;
 
     cluster.settled().await;
     let direct = cluster.direct(behind).await;
@@ -150,7 +151,8 @@ async fn a_member_catches_up_by_snapshot(store: &str) {
         assert_eq!(held[&key_of(number)], value_of(number));
     }
 
-    // The cluster now needs this member for a majority.
+    // The cluster now needs this member for a majority. The leader may have changed under the load.
+    let leader = cluster.leader().await;
     let other = (0..3).find(|index| *index != behind && *index != leader);
     cluster.member(other.expect("third member")).kill();
     direct

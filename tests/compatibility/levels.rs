@@ -145,13 +145,13 @@ async fn an_operator_finishes_when_every_member_confirms() {
         assert_eq!(run.code, 0, "{run:?}");
         assert_eq!(run.objects()[0]["changed"], changed);
     }
-    let audited = cluster.members()[0].events("finish upgrade");
-    assert!(
-        audited
-            .iter()
-            .any(|it| it["user"] == "ops" && it["result"] == "ok"),
-        "{audited:?}"
-    );
+    // Another thread writes the log.
+    wait_for("the finish is audited", async || {
+        let audited = cluster.members()[0].events("finish upgrade");
+        let is_ours = |it: &Value| it["user"] == "ops" && it["result"] == "ok";
+        audited.iter().any(is_ours).then_some(())
+    })
+    .await;
     join(&mut cluster, &[]).await;
     wait_for_level(&cluster, 1).await;
 }

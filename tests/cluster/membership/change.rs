@@ -6,11 +6,11 @@ use common::{
 };
 
 use super::{add_waiting, joined, members, operator, put, set, wait_for_members};
-use crate::harness::cluster::{Access, Cluster, free_port, wait_for};
+use crate::harness::cluster::{Access, Cluster, STEADY, free_port, wait_for};
 
 #[tokio::test]
 async fn a_leader_can_be_demoted_and_promoted_again() {
-    let cluster = Cluster::start(&[]).await;
+    let cluster = Cluster::start(&STEADY).await;
     let client = operator(&cluster).await;
     for _ in 0..2 {
         let index = cluster.leader().await;
@@ -77,9 +77,10 @@ async fn members_with_new_addresses_update_the_cluster() {
 
 async fn members_that_move_at_the_same_time_find_each_other(access: Access) {
     let mut cluster = access.start(3, &[]).await;
-    put(&operator(&cluster).await, "default", "k").await;
     let fresh = || format!("127.0.0.1:{}", free_port());
     for round in 0..3 {
+        // The leader reports addresses before they are committed. A later write commits them.
+        put(&operator(&cluster).await, "default", "k").await;
         cluster.settled().await;
         cluster.kill_all();
         let old: Vec<(String, String)> = cluster

@@ -14,7 +14,7 @@ use common::{
 };
 use tokio::task::JoinHandle;
 
-use super::{add, members, operator, put, remove, wait_for_members};
+use super::{add, add_waiting, members, operator, put, remove, wait_for_members};
 use crate::harness::cluster::{Cluster, wait_for};
 
 /// Writers in the background. None of their writes may fail.
@@ -88,9 +88,7 @@ async fn a_cluster_grows_to_seven_members_and_shrinks_without_a_failed_write() {
     for goal in [3, 5, 7] {
         while cluster.members().len() < goal {
             let index = waiting(&mut cluster).await;
-            let address = cluster.members()[index].peer().to_owned();
-            let client = operator(&cluster).await;
-            client.add_member(add(&address)).await.expect("addition");
+            add_waiting(&cluster, index).await;
         }
         wait_for_members(&cluster, &names[..goal], &[]).await;
         writers.more().await;
@@ -147,7 +145,10 @@ async fn kill_other_nodes(cluster: &mut Cluster) {
     for index in cluster.running() {
         let deadline = std::time::Instant::now() + crate::harness::cluster::DEFAULT_TIMEOUT;
         while !cluster.member(index).has_exited() {
-            if let Some(status) = cluster.status(index).await {
+            // A restarted member reports no id until it has read its data.
+            if let Some(status) = cluster.status(index).await
+                && status.role != Role::Forming
+            {
                 if !ids.contains(&status.id) {
                     cluster.member(index).kill();
                 }
@@ -241,8 +242,7 @@ async fn leader_killed_during(kind: &str, delays: &[u64]) {
             }
         }
         if kind == "remove" && after.len() < before.len() {
-            let address = cluster.members()[node].peer().to_owned();
-            client.add_member(add(&address)).await.expect("addition");
+            add_waiting(&cluster, node).await;
         }
         kill_other_nodes(&mut cluster).await;
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use fuzzing::released::{self, RELEASES};
 
 use super::{content, get, setup::connect};
-use crate::harness::cluster::{Cluster, wait_for};
+use crate::harness::cluster::{Cluster, STEADY, wait_for};
 
 pub(super) const FIXTURE: &str = "metrics.txt";
 
@@ -45,7 +45,7 @@ pub(super) async fn served(cluster: &Cluster) -> BTreeSet<String> {
 
 #[tokio::test]
 async fn no_metric_is_removed() {
-    let served = served(&Cluster::start(&[]).await).await;
+    let served = served(&Cluster::start(&STEADY).await).await;
     for release in RELEASES {
         let recorded = released::read(release, FIXTURE);
         let missing: Vec<_> = recorded

@@ -42,6 +42,10 @@ pub(crate) use slot::Slot;
 /// Default timeout of a condition. Generous, for busy machines.
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Settings for a test that fails if the leader changes by itself. By default, a stall of one second
+/// causes an election. With these, it takes three.
+pub(crate) const STEADY: [&str; 2] = ["--election-timeout", "1s"];
+
 /// Waits until `condition` returns a value.
 pub(crate) async fn wait_for<T>(what: &str, condition: impl AsyncFnMut() -> Option<T>) -> T {
     wait_at_most(DEFAULT_TIMEOUT, what, condition).await
@@ -250,6 +254,13 @@ impl Cluster {
             (details.level == details.supported_level).then_some(())
         })
         .await;
+        // A majority is enough for a leader. A founder that is late rejects requests.
+        for index in self.running() {
+            wait_for("every member knows the leader", async || {
+                self.status(index).await?.leader
+            })
+            .await;
+        }
         self
     }
 
@@ -379,12 +390,16 @@ impl Cluster {
 
     /// Waits until every running member has applied all entries that are committed now.
     pub(crate) async fn settled(&self) {
-        let leader = self.leader().await;
-        // A new leader may not know yet what is committed. A read waits until it does.
+        self.leader().await;
         let client = self.client().await;
-        wait_for("a linearizable read", async || client.revision().await.ok()).await;
         let goal = wait_for("the leader's commit index", async || {
-            Some(self.status(leader).await?.commit)
+            let leader = self.leader_now().await?;
+            let term = self.status(leader).await?.term;
+            // A new leader may not know yet what is committed. A read waits until it does.
+            client.revision().await.ok()?;
+            // If another leader served the read, this member may be behind.
+            let status = self.status(leader).await?;
+            (status.role == Role::Leader && status.term == term).then_some(status.commit)
         })
         .await;
         for index in self.running() {
@@ -398,12 +413,13 @@ impl Cluster {
     /// Waits until a member has synced all entries that are committed now. A member may apply entries
     /// before it has synced them.
     pub(crate) async fn synced(&self, index: usize) {
-        let leader = self.leader().await;
+        self.leader().await;
         let mut goal = None;
         wait_for(
             "the member acknowledges all committed entries",
             async || {
-                let status = self.status(leader).await?;
+                // Only the current leader reports lags.
+                let status = self.status(self.leader_now().await?).await?;
                 let goal = *goal.get_or_insert(status.commit);
                 let id = self.status(index).await?.id;
                 let lag = status.lags.iter().find(|lag| lag.id == id)?;
