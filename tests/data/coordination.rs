@@ -129,10 +129,11 @@ async fn a_lock_passes_to_the_next_waiter_with_a_higher_token() {
 async fn a_holder_that_is_paused_for_too_long_loses_the_lock() {
     let cluster = Cluster::start(&[]).await;
     let [first, second] = files(&cluster);
-    let stopped = lock(&cluster, &first, "1s", HOLD_INDIRECTLY);
+    // The lease must last until the script has written its token.
+    let stopped = lock(&cluster, &first, "5s", HOLD_INDIRECTLY);
     let one = token(&first).await;
     stopped.signal(Signal::STOP);
-    let other = lock(&cluster, &second, "1s", HOLD);
+    let other = lock(&cluster, &second, "10s", HOLD);
     let two = token(&second).await;
     assert!(two > one, "{two} after {one}");
     stopped.signal(Signal::CONT);

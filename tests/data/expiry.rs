@@ -115,7 +115,8 @@ async fn keys_expire_with_their_lease() {
     let grant = |seconds| GrantLease {
         ttl: Duration::from_secs(seconds),
     };
-    let lease = client.write(grant(2)).await.expect("lease").id;
+    // Nothing renews the lease until the leader is killed.
+    let lease = client.write(grant(5)).await.expect("lease").id;
     for n in 0..10 {
         let request = put(format!("k{n}"), Lifetime::Lease(lease));
         client.write(request).await.expect("put");
@@ -130,7 +131,7 @@ async fn keys_expire_with_their_lease() {
         let request = KeepAliveLease { id: lease };
         let kept = client.write(request).await;
         kept.expect("lease is kept alive");
-        (began.elapsed() > Duration::from_secs(4)).then_some(())
+        (began.elapsed() > Duration::from_secs(10)).then_some(())
     })
     .await;
     assert!(exists(&client, "k9").await);
@@ -182,8 +183,11 @@ async fn a_new_leader_gives_no_time_back() {
         let entry = read.await.expect("get").entry.expect("entry");
         hour - entry.ttl.expect("TTL")
     };
+    // The next leader counts from the moment at which it applied the put.
+    cluster.settled().await;
+    let applied = age().await;
     wait_for("the cluster has been idle for 3 s", async || {
-        (age().await > Duration::from_secs(3)).then_some(())
+        (age().await > applied + Duration::from_secs(3)).then_some(())
     })
     .await;
     let transfer = client.transfer_leader(TransferLeaderRequest { to: None });
@@ -203,9 +207,10 @@ async fn a_lease_survives_an_outage_that_is_longer_than_its_ttl() {
     for index in others() {
         cluster.member(index).kill();
     }
+    // The survivor may have lost an election, and then reports no time since a quorum.
+    let began = Instant::now();
     wait_for("the outage is longer than the TTL", async || {
-        let outage = cluster.status(leader).await?.since_quorum?;
-        (outage > ttl).then_some(())
+        (began.elapsed() > ttl).then_some(())
     })
     .await;
     // With one more member, there is a majority again.

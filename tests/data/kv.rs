@@ -8,11 +8,12 @@ use common::{
     types::{Consistency, Delete, DeletePrefix, Get, List, Put},
 };
 
+use super::STEADY;
 use crate::harness::cluster::{Cluster, Direct, contents, wait_for};
 
 #[tokio::test]
 async fn every_member_serves_reads_and_writes() {
-    let cluster = Cluster::start(&[]).await;
+    let cluster = Cluster::start(&STEADY).await;
     for index in 0..3 {
         let client = cluster.client_of(index).await;
         assert_eq!(client.members().len(), 3, "discovered from one endpoint");
@@ -68,7 +69,7 @@ async fn every_member_serves_reads_and_writes() {
 
 #[tokio::test]
 async fn a_client_that_follows_the_leader_is_redirected() {
-    let cluster = Cluster::start(&[]).await;
+    let cluster = Cluster::start(&STEADY).await;
     let follower = cluster.follower().await;
     let leader = cluster.leader().await;
     let (direct, welcomed) = wait_for("a welcome that names the leader", async || {
@@ -102,6 +103,15 @@ async fn a_client_that_follows_the_leader_is_redirected() {
     );
 }
 
+/// Repeats a request until its reply is in time. A member gives up only just before the deadline.
+async fn replied<T>(request: impl AsyncFn() -> Result<T, Error>) -> Result<T, Error> {
+    wait_for("a reply in time", async || match request().await {
+        Err(Error::OutcomeUnknown { reason }) if reason.starts_with("no reply") => None,
+        reply => Some(reply),
+    })
+    .await
+}
+
 #[tokio::test]
 async fn without_a_majority_only_stale_reads_work() {
     let mut cluster = Cluster::start(&[]).await;
@@ -112,7 +122,7 @@ async fn without_a_majority_only_stale_reads_work() {
         .expect("put");
     cluster.settled().await;
     let leader = cluster.leader().await;
-    let last = cluster.follower().await;
+    let last = (leader + 1) % 3;
     for index in (0..3).filter(|index| *index != last && *index != leader) {
         cluster.member(index).kill();
     }
@@ -130,12 +140,13 @@ async fn without_a_majority_only_stale_reads_work() {
         cluster.status(last).await?.leader.is_none().then_some(())
     })
     .await;
-    let refused = direct.get("default", "k", Consistency::Linearizable).await;
+    let refused =
+        replied(async || direct.get("default", "k", Consistency::Linearizable).await).await;
     assert!(
         matches!(refused, Err(Error::NoLeader { .. })),
         "{refused:?}"
     );
-    let refused = direct.put("default", "k", "other").await;
+    let refused = replied(async || direct.put("default", "k", "other").await).await;
     assert!(
         matches!(refused, Err(Error::NoLeader { .. })),
         "{refused:?}"
@@ -292,7 +303,7 @@ async fn lists_have_bounds_pages_and_both_directions() {
 
 #[tokio::test]
 async fn deletes_return_counts_and_reset_versions() {
-    let cluster = Cluster::start(&[]).await;
+    let cluster = Cluster::start(&STEADY).await;
     let follower = cluster.follower().await;
     let direct = cluster.direct(follower).await;
     for key in ["a/1", "a/2", "a/3", "b/1"] {

@@ -17,6 +17,7 @@ use common::{
     },
 };
 
+use super::STEADY;
 use crate::harness::cluster::{Cluster, Direct, Slot, wait_for};
 
 async fn create(client: &Client, name: &str) -> Result<NamespaceInfo, Error> {
@@ -35,7 +36,7 @@ async fn describe(direct: &Direct, name: &str) -> Result<NamespaceInfo, Error> {
 
 #[tokio::test]
 async fn namespaces_can_be_managed_through_every_member() {
-    let cluster = Cluster::start(&[]).await;
+    let cluster = Cluster::start(&STEADY).await;
     let client = cluster.client().await;
     let created = create(&client, "orders").await.expect("namespace");
     assert_eq!(

@@ -138,19 +138,26 @@ async fn bloom_filters_work_with_every_protocol_and_survive_an_export() {
     assert!(piped.text().ends_with(" of 1 500 items\n"), "{piped:?}");
     let all = raftctl.run_with_input(lines.as_bytes(), &["bloom", "check", "default", "seen"]);
     assert_eq!((all.code, all.text().matches("maybe").count()), (0, 1500));
-    run(&["check", "default", "seen", "7", "new"]).is(
+    // The hash key is random, so any one item may be a false positive.
+    let absent = |items: [&'static str; 3]| {
+        let is_absent = |&item: &&str| run(&["check", "default", "seen", item]).code == 3;
+        items.into_iter().find(is_absent).expect("absent item")
+    };
+    let new = absent(["new", "now", "not"]);
+    run(&["check", "default", "seen", "7", new]).is(
         3,
-        "ITEM  FOUND\n7     maybe\nnew   no\n",
+        format!("ITEM  FOUND\n7     maybe\n{new}   no\n"),
         "",
     );
 
     let seen = "/v1/kv/default/seen";
     let post = |op: &str, body: &str| http.send("POST", &format!("{seen}?op={op}"), &["-d", body]);
-    let added = post("bloom-add", r#"{"items": ["7", "new"]}"#)
+    let added = post("bloom-add", &json!({"items": ["7", new]}).to_string())
         .expect(200)
         .json();
     assert_eq!(added["added"], json!([false, true]));
-    let checked = post("bloom-check", r#"{"items": ["new", "other"]}"#)
+    let other = absent(["other", "second", "third"]);
+    let checked = post("bloom-check", &json!({"items": [new, other]}).to_string())
         .expect(200)
         .json();
     assert_eq!(checked, json!({"found": [true, false]}));
@@ -172,7 +179,7 @@ async fn bloom_filters_work_with_every_protocol_and_survive_an_export() {
     };
     let int = ::redis::Value::Int;
     assert_eq!(
-        ask("BF.MEXISTS seen new other"),
+        ask(&format!("BF.MEXISTS seen {new} {other}")),
         Ok(::redis::Value::Array(vec![int(1), int(0)]))
     );
     assert_eq!(ask("BF.ADD small a"), Ok(int(1)));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use common::{
     Error,
-    types::{Consistency, Get, List, Staleness},
+    types::{Consistency, Get, List, Put, Staleness},
 };
 
 use crate::harness::cluster::{Cluster, Direct, free_port, wait_for};
@@ -26,7 +26,11 @@ async fn staleness(direct: &Direct, consistency: Consistency) -> Result<Stalenes
 #[tokio::test]
 async fn stale_reads_report_their_staleness() {
     let cluster = Cluster::start(&[]).await;
-    let put = cluster.direct(0).await.put("default", "k", "v").await;
+    let put = cluster
+        .client()
+        .await
+        .write(Put::new("default", "k", "v"))
+        .await;
     let written = put.expect("put").revision;
     cluster.settled().await;
     for index in 0..3 {
@@ -61,7 +65,11 @@ async fn stale_reads_report_their_staleness() {
 #[tokio::test]
 async fn an_isolated_member_becomes_stale() {
     let mut cluster = Cluster::start(&[]).await;
-    let put = cluster.direct(0).await.put("default", "k", "v").await;
+    let put = cluster
+        .client()
+        .await
+        .write(Put::new("default", "k", "v"))
+        .await;
     put.expect("put");
     cluster.settled().await;
     let leader = cluster.leader().await;
@@ -99,7 +107,12 @@ async fn an_isolated_member_becomes_stale() {
 
     let raftctl = cluster.raftctl(last);
     let stale = ["get", "default", "k", "--consistency", "stale"];
-    let run = raftctl.run(&[&stale[..], &["--max-age", "100ms", "--timeout", "300ms"]].concat());
+    let limited = [&stale[..], &["--max-age", "100ms", "--timeout", "300ms"]].concat();
+    let run = wait_for("the member replies within the short timeout", async || {
+        let run = raftctl.run(&limited);
+        (!matches!(run.code, 5..=7)).then_some(run)
+    })
+    .await;
     assert_eq!(run.text(), "");
     assert!(run.code == 4 && run.stderr.contains("old"), "{run:?}");
     let run = raftctl.run(&[&stale[..], &["--max-age", "1h", "-o", "json"]].concat());
@@ -136,7 +149,11 @@ async fn an_isolated_member_becomes_stale() {
 #[tokio::test]
 async fn a_client_skips_a_member_that_is_too_stale() {
     let mut cluster = Cluster::start(&[]).await;
-    let put = cluster.direct(0).await.put("default", "k", "v").await;
+    let put = cluster
+        .client()
+        .await
+        .write(Put::new("default", "k", "v"))
+        .await;
     put.expect("put");
     let lost = cluster.follower().await;
     cluster.settled().await;

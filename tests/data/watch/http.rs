@@ -1,6 +1,12 @@
 //! Watches over HTTP: streams and long polls, each across several members.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
 use common::{json::change_type, types::Event};
@@ -40,12 +46,19 @@ fn parse_change(change: &Value) -> Change {
 }
 
 impl Watcher {
-    /// Watches all keys with server-sent events, starting with the current entries.
-    pub(super) fn stream(cluster: &Cluster, namespace: &str) -> Self {
+    /// Watches all keys with server-sent events, starting with the current entries. Waits until they
+    /// are read, because a key that is written earlier arrives as an entry and not as a change.
+    pub(super) async fn stream(cluster: &Cluster, namespace: &str) -> Self {
         let path = format!("/v1/watch/{namespace}?initial");
-        Self::start(cluster, |addresses, changes| {
-            stream(addresses, path, changes)
+        let is_ready = Arc::new(AtomicBool::new(false));
+        let watcher = Self::start(cluster, |addresses, changes| {
+            stream(addresses, path, changes, Arc::clone(&is_ready))
+        });
+        wait_for("the watch over HTTP is ready", async || {
+            is_ready.load(Ordering::Relaxed).then_some(())
         })
+        .await;
+        watcher
     }
 
     /// Watches all keys with long polls, starting at a revision.
@@ -86,7 +99,12 @@ impl Drop for Watcher {
     }
 }
 
-async fn stream(addresses: Vec<String>, path: String, changes: Arc<Mutex<Vec<Change>>>) {
+async fn stream(
+    addresses: Vec<String>,
+    path: String,
+    changes: Arc<Mutex<Vec<Change>>>,
+    is_ready: Arc<AtomicBool>,
+) {
     let mut last_id: Option<String> = None;
     for address in addresses.iter().cycle() {
         let response = Http::new(address).events(&path, last_id.as_deref()).await;
@@ -100,7 +118,9 @@ async fn stream(addresses: Vec<String>, path: String, changes: Arc<Mutex<Vec<Cha
         while count < CHANGES_PER_MEMBER
             && let Ok(Some(event)) = events.next().await
         {
-            if !event.data.is_null() && event.name != "ready" {
+            if event.name == "ready" {
+                is_ready.store(true, Ordering::Relaxed);
+            } else if !event.data.is_null() {
                 count += 1;
                 assert_eq!(event.data["type"], event.name);
                 changes.lock().push(parse_change(&event.data));

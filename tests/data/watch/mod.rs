@@ -2,7 +2,14 @@
 
 mod http;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
 use common::{
@@ -139,7 +146,7 @@ async fn watches_see_every_change_while_members_are_killed() {
     };
     let created = client.write(namespace).await.expect("created");
     let over_http = [
-        Watcher::stream(&cluster, NAMESPACE),
+        Watcher::stream(&cluster, NAMESPACE).await,
         Watcher::poll(&cluster, NAMESPACE, created.create_revision),
     ];
     let watched = Collector::start(&client, everything(NAMESPACE, Start::Initial));
@@ -196,9 +203,11 @@ async fn the_initial_entries_and_later_changes_fit_together() {
     }
     let writer = client.clone();
     let keys = pages.clone();
+    let stop = Arc::new(AtomicBool::new(false));
+    let stopped = Arc::clone(&stop);
     let writing = tokio::spawn(async move {
         let mut number = 0_u32;
-        loop {
+        while !stopped.load(Ordering::Relaxed) {
             for key in keys.iter().rev() {
                 number += 1;
                 if number.is_multiple_of(5) {
@@ -222,8 +231,9 @@ async fn the_initial_entries_and_later_changes_fit_together() {
     }
     let watched = Collector::start(&client, everything("default", Start::Initial));
     watched.ready().await;
-    writing.abort();
-    assert!(writing.await.unwrap_err().is_cancelled(), "a write failed");
+    // An aborted write could be applied after the last one.
+    stop.store(true, Ordering::Relaxed);
+    writing.await.expect("no write fails");
     let last = client.write(Put::new("default", "last", "")).await;
     watched.reached(last.expect("put").revision).await;
     let direct = cluster.direct(0).await;

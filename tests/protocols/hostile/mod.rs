@@ -11,6 +11,7 @@ use common::{
     types::{Consistency, Get},
 };
 
+use crate::data::STEADY;
 use crate::harness::background::BackgroundClient;
 use crate::harness::{
     cluster::{Cluster, greet},
@@ -44,7 +45,7 @@ pub(crate) fn memory_bytes(cluster: &Cluster) -> u64 {
 
 #[tokio::test]
 async fn random_bytes_close_only_their_own_connection() {
-    let cluster = Cluster::start(&[]).await;
+    let cluster = Cluster::start(&STEADY).await;
     let leader = cluster.leader().await;
     let term = cluster.status(leader).await.expect("status").term;
     let background = BackgroundClient::start(cluster.client().await);
@@ -89,7 +90,7 @@ async fn random_bytes_close_only_their_own_connection() {
 
 #[tokio::test]
 async fn extreme_deadlines_are_accepted() {
-    let cluster = Cluster::start(&[]).await;
+    let cluster = Cluster::start(&STEADY).await;
     let background = BackgroundClient::start(cluster.client().await);
     for index in 0..3 {
         let address = cluster.address(index).to_owned();

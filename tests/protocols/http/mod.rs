@@ -19,7 +19,7 @@ use serde_json::json;
 
 use crate::harness::{
     background::BackgroundClient,
-    cluster::{Cluster, free_port, wait_for},
+    cluster::{Cluster, free_port},
     curl::{Http, curl},
     wire::{connect, is_closed},
 };
@@ -330,11 +330,11 @@ async fn probes_work_at_the_connection_limit() {
         Some("https://app.example")
     );
 
-    let idle: Vec<_> = (0..4).map(|_| connect(cluster.address(0))).collect();
-    wait_for("the member is full", async || {
-        (http.get("/v1/kv/default/k").status == 503).then_some(())
-    })
-    .await;
+    // Earlier connections may still have places, and silent ones would time out.
+    let mut idle = Vec::new();
+    for _ in 0..4 {
+        idle.push(cluster.direct(0).await);
+    }
     http.get("/v1/kv/default/k").fails(503, "overloaded");
     http.get("/readyz").expect(200);
     let url = |path| format!("http://{probes}{path}");

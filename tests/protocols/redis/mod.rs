@@ -13,7 +13,9 @@ mod suite;
 use std::{
     io::{Read, Write},
     net::TcpStream,
+    path::PathBuf,
     process::Command,
+    sync::LazyLock,
 };
 
 use ::redis::{Commands, RedisResult};
@@ -30,11 +32,14 @@ use crate::{
     protocols::hostile::memory_bytes,
 };
 
+/// The copies of the Node.js programs. A second copy would truncate a file that a process is loading.
+static NODE: LazyLock<PathBuf> = LazyLock::new(|| packages::node("protocols/redis"));
+
 /// Returns a command that runs a program in this folder.
 fn program(name: &str) -> Command {
     if name.ends_with(".mjs") {
         let mut node = Command::new("node");
-        node.arg(packages::node("protocols/redis").join(name));
+        node.arg(NODE.join(name));
         return node;
     }
     let mut python = Command::new("python3");
