@@ -1,8 +1,7 @@
 //! Adding, removing and replacing members, and transferring leadership.
 
-use super::STEADY;
 use crate::{
-    harness::cluster::{Cluster, Raftctl, Run, Terminal, free_port, wait_for},
+    harness::cluster::{Cluster, Raftctl, Run, STEADY, Terminal, free_port, wait_for},
     security::closed,
 };
 
@@ -141,7 +140,7 @@ async fn a_dead_member_is_replaced_in_one_command() {
 async fn adding_an_unreachable_node_is_exit_code_5() {
     let cluster = Cluster::single(&[]).await;
     let raftctl = cluster.raftctl(0);
-    let nobody = format!("127.0.0.1:{}", crate::harness::cluster::free_port());
+    let nobody = format!("127.0.0.1:{}", free_port());
     let refused = raftctl.run(&["members", "add", &nobody]);
     assert_eq!((refused.code, refused.text().as_str()), (5, ""));
     let says = format!("error: the node at {nobody} cannot become a member: ");
@@ -229,7 +228,7 @@ async fn a_dead_member_does_not_count_when_another_one_is_added() {
 
 #[tokio::test]
 async fn leadership_can_be_transferred() {
-    let cluster = Cluster::start(STEADY).await;
+    let cluster = Cluster::start(&STEADY).await;
     cluster.settled().await;
     let old = cluster.leader().await;
     let new = cluster.follower().await;
@@ -248,34 +247,21 @@ async fn leadership_can_be_transferred() {
     assert_eq!(object["term"], status.expect("status").term.to_string());
 }
 
-/// Returns two free addresses with consecutive ports.
-fn consecutive_addresses() -> [String; 2] {
-    let mut ports = std::collections::BTreeSet::new();
-    loop {
-        ports.insert(free_port());
-        if let Some(port) = ports.iter().find(|port| ports.contains(&(*port + 1))) {
-            return [*port, port + 1].map(|port| format!("127.0.0.1:{port}"));
-        }
-    }
-}
-
 #[tokio::test]
-async fn a_closed_cluster_adds_a_node_by_its_port_for_clients() {
+async fn a_closed_cluster_finds_nodes_by_their_ports_for_clients() {
     let mut cluster = closed::start(1, &[]).await;
-    let new = cluster.add(&["--wait"]);
-    let [client, peer] = consecutive_addresses();
-    cluster.move_to(new, &client, &peer);
-    cluster.member(new).start();
-    let added = wait_for("the node is added", async || {
-        // The port for members must be open before the other one is tried.
-        std::net::TcpStream::connect(&peer).ok()?;
-        let run = cluster
-            .raftctl(0)
-            .run(&["members", "add", &client, "-o", "json"]);
-        (run.code == 0).then_some(run)
-    })
-    .await;
-    assert_eq!(added.objects()[0]["peer_address"], peer);
+    for command in [&["add", "--learner"][..], &["replace", "--yes", "n2"]] {
+        let new = cluster.add(&["--wait"]);
+        cluster.member(new).start();
+        let arguments = [&["-o", "json", "members"], command, &[cluster.address(new)]].concat();
+        let added = wait_for("the node is added", async || {
+            let run = cluster.raftctl(0).run(&arguments);
+            (run.code == 0).then_some(run)
+        })
+        .await;
+        let peer = cluster.members()[new].peer();
+        assert_eq!(added.objects()[0]["peer_address"], peer);
+    }
 }
 
 #[tokio::test]

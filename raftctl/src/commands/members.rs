@@ -21,7 +21,7 @@ use crate::{
         effect::{Change, Counts, Effect},
         label, peer_address,
     },
-    connection::{endpoint::parse_endpoint, handshake::find_peer_address},
+    connection::endpoint::parse_endpoint,
     output::{
         self, Exit, Failure, PROGRESS, Record, Tone, Value,
         shell::option,
@@ -247,33 +247,18 @@ impl Changes<'_> {
             learner,
             replaces,
         };
-        let id = self.send_addition(request).await?;
+        let added = self.send(async |client| client.add_member(request.clone()).await);
+        let id = added.await?;
         let is_done = |cluster: &Survey| {
             let is_gone = replaces.is_none_or(|old| cluster.member(old).is_none());
-            cluster.member(id).is_some_and(|new| match learner {
+            // A node also stays a learner if it was started as one, or replaces one.
+            let is_ready = |new: &MemberReport| match new.member.stays_learner {
                 true => new.health == Health::Ok,
-                false => new.member.voter && is_gone,
-            })
+                false => new.member.voter,
+            };
+            is_gone && cluster.member(id).is_some_and(is_ready)
         };
         self.finish(&action, id, wait, is_done).await
-    }
-
-    /// Adds a node by either of its addresses, and returns its id.
-    async fn send_addition(&self, mut request: AddMemberRequest) -> Result<u64, Failure> {
-        let reply = self
-            .send(async |client| client.add_member(request.clone()).await)
-            .await;
-        if let Err(Failure::Api(Error::NodeUnavailable { reason, .. })) = &reply
-            && reason.contains("port for clients")
-            && let Some(credentials) = &self.invocation.credentials
-            && let Some(address) = find_peer_address(&request.address, credentials).await
-        {
-            request.address = address;
-            return self
-                .send(async |client| client.add_member(request.clone()).await)
-                .await;
-        }
-        reply
     }
 
     async fn invite(&self, old: Option<&MemberReport>) -> Result<(), Failure> {

@@ -9,9 +9,6 @@ use tokio::net::TcpStream;
 /// The time limit for connecting and the handshake.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The default port for members.
-const PEER_PORT: u16 = 7421;
-
 /// Returns the identity of a server, or `None` if it does not speak TLS.
 async fn identify(address: &str, credentials: &Credentials) -> io::Result<Option<Peer>> {
     let handshake = async {
@@ -50,26 +47,4 @@ pub(super) fn identify_any(
     // The search for a host name may still block a thread.
     runtime.shutdown_background();
     first
-}
-
-/// Returns the address for members of the node with this address for clients.
-///
-/// A node that waits for a closed cluster cannot check tokens, so it reports nothing. But it has one key
-/// for both ports. This looks for that key at the next port, at the default port, and at that of `--ip`.
-pub(crate) async fn find_peer_address(address: &str, credentials: &Credentials) -> Option<String> {
-    let key = async |address: &str| Some(identify(address, credentials).await.ok()??.key());
-    let wanted = key(address).await?;
-    let (host, port) = address.rsplit_once(':')?;
-    let port: u16 = port.parse().ok()?;
-    for other in [
-        port.saturating_add(1),
-        PEER_PORT,
-        port.saturating_add(10_000),
-    ] {
-        let candidate = format!("{host}:{other}");
-        if other != port && key(&candidate).await == Some(wanted) {
-            return Some(candidate);
-        }
-    }
-    None
 }

@@ -97,6 +97,7 @@ use upgrade::Levels;
 
 pub use codec::is_closed;
 pub use log::{Content, EntryInfo, compaction::Compaction};
+pub(crate) use peer::protocol::{is_from_node, redirect};
 pub use peer::{
     discovery::StopReason,
     protocol::{Admission, JoinRequest, NodeInfo, NodeState, PEER_PROTOCOL},

@@ -283,6 +283,11 @@ impl Service {
         }
     }
 
+    /// Returns the fixed properties of this member.
+    pub(crate) fn node(&self) -> &LocalNode {
+        &self.node
+    }
+
     /// Returns the address of this member for clients.
     pub fn client_address(&self) -> &str {
         &self.node.client_address

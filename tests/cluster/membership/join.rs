@@ -78,13 +78,11 @@ async fn only_waiting_nodes_can_be_added() {
     };
     let client = operator(&cluster).await;
     let foreign = other.status(0).await.expect("status").cluster_id;
-    let clients = cluster.address(1).to_owned();
     for (address, words) in [
         (
             format!("127.0.0.1:{}", free_port()),
             "no node answers there",
         ),
-        (clients, "that is the client port of n2"),
         (other.members()[0].peer().to_owned(), &*foreign),
         (founder, "waiting for the founders of its --peers"),
     ] {
@@ -94,12 +92,13 @@ async fn only_waiting_nodes_can_be_added() {
         };
         assert!(reason.contains(words), "{words:?} is not in {reason}");
     }
-    let own = cluster.members()[1].peer().to_owned();
-    let refused = client.add_member(add(&own)).await;
-    assert!(
-        matches!(&refused, Err(Error::MemberExists { id: 2, .. })),
-        "{refused:?}"
-    );
+    for own in [cluster.members()[1].peer(), cluster.address(1)] {
+        let refused = client.add_member(add(own)).await;
+        assert!(
+            matches!(&refused, Err(Error::MemberExists { id: 2, .. })),
+            "{refused:?}"
+        );
+    }
     let refused = client.add_member(add("nonsense")).await;
     assert!(matches!(refused, Err(Error::Invalid { .. })), "{refused:?}");
     let waiting = cluster.add(&["--wait"]);

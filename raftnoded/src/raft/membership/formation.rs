@@ -89,7 +89,8 @@ impl From<FormationError> for Failure {
                      id, because it has forgotten its votes. Start it with the old directory if it still \
                      exists; if it is lost, start it with --rejoin to come back as a new member in its \
                      place, or start an empty node with --wait and run: raftctl members replace {name} \
-                     HOST:PORT"
+                     HOST:PORT. In a closed cluster, the new node also needs a token: `raftctl members \
+                     invite --replace {name}` prints its command"
                 ),
             ),
             FormationError::Other(failure) => failure,
@@ -179,7 +180,8 @@ fn adopt(
     match members.iter().find(|(_, info)| info.name == name) {
         None => Err(rejected(format!(
             "{name} is not among the members of the cluster {cluster_id:032x} that {from} belongs to; \
-             correct --peers, or give --join instead to make it a new member"
+             correct --peers, or give --join instead to make it a new member (in a closed cluster, with \
+             the --token that `raftctl members invite` prints)"
         ))),
         Some((id, info)) if info.incarnation != own.incarnation => Err(FormationError::Wiped {
             cluster_id,
@@ -305,7 +307,7 @@ async fn ask_member(
         let asked = protocol::ask(keys, &address, expected, join, JOIN_TIMEOUT);
         let reason = match asked.await {
             Ok(Reply::Done) => "the leader admits this node".to_owned(),
-            Ok(Reply::LeaderAt { peer_address }) => {
+            Ok(Reply::LeaderAt { peer_address } | Reply::ClientPort { peer_address, .. }) => {
                 address = peer_address;
                 continue;
             }

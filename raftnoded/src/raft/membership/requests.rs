@@ -17,7 +17,7 @@ use crate::{
     raft::{
         Consensus, ReadError,
         peer::protocol::{
-            AddressUpdate, Expected, JoinRequest, NodeInfo, NodeState, Reply, identify,
+            AddressUpdate, Expected, Found, JoinRequest, NodeInfo, NodeState, Reply, identify,
         },
         types::{MemberInfo, TargetRole},
     },
@@ -47,9 +47,8 @@ impl Consensus {
                 "a node that stays a learner is never promoted, so it cannot replace a member",
             ));
         }
-        let address = &request.address;
-        let node = self.waiting_node(address).await?;
-        let id = self.add_node(address, node, request.learner, request.replaces);
+        let (address, node) = self.waiting_node(&request.address).await?;
+        let id = self.add_node(&address, node, request.learner, request.replaces);
         self.changed_member(id.await?)
     }
 
@@ -192,14 +191,13 @@ impl Consensus {
         }
         // Afterwards this member knows everybody who was added before.
         self.confirm_leadership().await?;
-        let address = &request.peer_address;
-        let node = self.waiting_node(address).await?;
+        let (address, node) = self.waiting_node(&request.peer_address).await?;
         if node.incarnation != request.incarnation {
             let reason = format!(
                 "{} answers there, not {}; correct --peer-advertise",
                 node.name, request.name
             );
-            return unavailable(address, reason);
+            return unavailable(&address, reason);
         }
         let mut members = self.effective_members().into_iter().rev();
         let namesake = members
@@ -223,7 +221,7 @@ impl Consensus {
             }
         }
         let replaced = namesake.map(|(id, _)| id);
-        self.add_node(address, node, false, replaced).await?;
+        self.add_node(&address, node, false, replaced).await?;
         Ok(Reply::Done)
     }
 
@@ -257,16 +255,25 @@ impl Consensus {
             .node()
     }
 
-    /// Finds the node that waits at an address.
-    async fn waiting_node(&self, address: &str) -> Result<NodeInfo, Error> {
-        let found = identify(self.keys(), address, Expected::Anyone, ANSWER_TIMEOUT);
-        let node = match found.await.node() {
+    /// Finds the node that waits at either of its addresses. Returns it with its address for members.
+    async fn waiting_node(&self, given: &str) -> Result<(String, NodeInfo), Error> {
+        let ask =
+            async |at: &str| identify(self.keys(), at, Expected::Anyone, ANSWER_TIMEOUT).await;
+        let (address, found) = match ask(given).await {
+            Found::ClientPort { peer_address, .. } => {
+                let found = ask(&peer_address).await;
+                (peer_address, found)
+            }
+            found => (given.to_owned(), found),
+        };
+        let address = address.as_str();
+        let node = match found.node() {
             Ok(node) => node,
             Err(reason) => return unavailable(address, reason),
         };
         let name = &node.name;
         match &node.state {
-            NodeState::Waiting => Ok(node),
+            NodeState::Waiting => Ok((address.to_owned(), node)),
             NodeState::Starting => {
                 unavailable(address, format!("{name} has not started yet; try again"))
             }

@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::RETRY_AFTER;
 use crate::{
     process::connections::{Capacity, PendingLogin},
+    raft,
     service::{Caller, Identity, Protocol, Reserved, RpcConnection, Service, Share, Visit},
     tls::Keys,
 };
@@ -96,7 +97,7 @@ async fn check(
 /// Serves a connection until it closes, or until `stopping` is cancelled and all running requests have
 /// their replies.
 pub(super) async fn serve(
-    socket: Socket,
+    mut socket: Socket,
     capacity: Capacity,
     pending_login: PendingLogin,
     service: Arc<Service>,
@@ -105,6 +106,13 @@ pub(super) async fn serve(
     stopping: CancellationToken,
 ) -> std::io::Result<()> {
     let caller = Caller::new(&socket, Protocol::Rpc);
+    // A closed member tells nothing without TLS.
+    let may_redirect = caller.is_encrypted() || service.keys().is_none();
+    if may_redirect && raft::is_from_node(&mut socket).await? {
+        let node = service.node();
+        let redirect = raft::redirect(socket, &node.name, &node.peer_address);
+        return tokio::time::timeout(HELLO_TIMEOUT, redirect).await?;
+    }
     let mut connection: Connection<Hello, HelloReply> = framed(socket, MAX_HANDSHAKE_BYTES);
     let greeting = tokio::select! {
         () = stopping.cancelled() => return Ok(()),

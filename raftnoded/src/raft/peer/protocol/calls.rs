@@ -171,12 +171,15 @@ pub(crate) async fn identify(
             Found::Node(node)
         }
         Ok((_, Reply::Refused { message })) => Found::Refused(message),
+        Ok((_, Reply::ClientPort { name, peer_address })) => {
+            Found::ClientPort { name, peer_address }
+        }
         Ok(_) => no_peer_port(keys, address, io::ErrorKind::InvalidData.into()).await,
         Err(error) => no_peer_port(keys, address, error).await,
     }
 }
 
-/// Finds out what has an address where a request failed with `error`.
+/// Finds out what has an address where a request failed with `error`. It may be a client port of raftnode 0.1.
 pub(crate) async fn no_peer_port(keys: Option<&Keys>, address: &str, error: io::Error) -> Found {
     use io::ErrorKind::{
         ConnectionRefused, HostUnreachable, NetworkUnreachable, PermissionDenied, TimedOut,

@@ -26,7 +26,7 @@ pub const PEER_PROTOCOL: u32 = 6;
 const VERSIONS: RangeInclusive<u32> = 5..=PEER_PROTOCOL;
 
 /// "RNP1".
-const MAGIC: u32 = 0x524e_5031;
+pub(super) const MAGIC: u32 = 0x524e_5031;
 
 /// The purpose of a connection between members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -174,6 +174,11 @@ pub(crate) enum Reply {
     /// The sender was removed from the cluster.
     Removed {
         by: String,
+    },
+    /// The hello came to the port for clients. raftnode 0.1 closes the connection instead.
+    ClientPort {
+        name: String,
+        peer_address: String,
     },
 }
 

@@ -13,6 +13,7 @@
 mod calls;
 mod handshake;
 mod messages;
+mod redirect;
 
 pub(crate) use calls::{Expected, Found, ask, call, identify, no_peer_port, open};
 pub(crate) use handshake::{AddressUpdate, Channel, Hello, LevelRequest, Reply, Request};
@@ -20,3 +21,4 @@ pub use handshake::{Admission, JoinRequest, NodeInfo, NodeState, PEER_PROTOCOL};
 pub(crate) use messages::{
     AppendConnection, ControlConnection, ControlReply, ControlRequest, SnapshotFrame, SnapshotReply,
 };
+pub(crate) use redirect::{is_from_node, redirect};
