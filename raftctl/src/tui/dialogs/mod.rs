@@ -1,4 +1,4 @@
-//! The dialogs: every change shows its effect before it is confirmed.
+//! The dialogs: every change shows its cluster and its effect before it is confirmed.
 
 pub(crate) mod row;
 pub(crate) mod undo;
@@ -21,7 +21,7 @@ use super::{
     monitor::{Health, MemberReport, Survey, label},
     requests::Edit,
     screens::{Screen, View},
-    text::{self, counted, exact, parse_key, size},
+    text::{self, counted, escape, exact, parse_key, size},
     widgets::dialog::{Decision, Dialog, Field},
 };
 use crate::{
@@ -61,9 +61,16 @@ fn open<T: 'static>(
 ) {
     let subject = Rc::new(subject);
     let same = subject.clone();
+    let cluster = match dialog.only_informs() {
+        true => String::new(),
+        false => format!("In cluster {}.\n", escape(&it.shared.settings.cluster)),
+    };
     it.overlay = Some(Overlay::Question(Question {
         dialog,
-        effect: Box::new(move |it, dialog| effect(it, dialog, &subject)),
+        effect: Box::new(move |it, dialog| {
+            let (effect, warning) = effect(it, dialog, &subject);
+            (format!("{cluster}{effect}"), warning)
+        }),
         send: Box::new(move |it, dialog| send(it, dialog, &same)),
         request: None,
     }));

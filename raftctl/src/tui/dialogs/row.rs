@@ -3,7 +3,7 @@
 use common::{Client, Error};
 
 use super::{Dashboard, Dialog, name_field, open};
-use crate::tui::text::{escape, pad, widest};
+use crate::tui::text::{pad, widest};
 
 /// The texts of a confirmation.
 #[derive(Default)]
@@ -26,12 +26,10 @@ pub(crate) fn confirm<F>(
 {
     let fields = texts.name.as_deref().map(name_field).into_iter().collect();
     let dialog = Dialog::new(texts.title, texts.button, fields);
-    let cluster = escape(&it.shared.settings.cluster);
-    let effect = format!("In cluster {cluster}.\n{}", texts.effect);
     open(
         it,
         dialog,
-        ((effect, texts.warning.to_owned()), request),
+        ((texts.effect, texts.warning.to_owned()), request),
         |_, _, (preview, _)| preview.clone(),
         |it, _, (_, request)| Ok(Some(it.shared.requests.change(request))),
     );

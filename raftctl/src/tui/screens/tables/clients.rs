@@ -21,11 +21,11 @@ pub(crate) static VIEW: Kind = Kind {
     columns: &[
         Column::text("member", 8).sorts(),
         Column::text("protocol", 9).sorts(),
-        Column::text("address", 21).spare(1).sorts(),
+        Column::text("address", 21).sorts(),
         Column::text("user", 10).sorts(),
         Column::text("name", 14).grows().sorts(),
         Column::number("age", 8).spare(3).sorts(),
-        Column::number("idle", 8).sorts(),
+        Column::number("idle", 8).spare(1).sorts(),
         Column::number("requests", 10).spare(2).sorts(),
     ],
     keys: keys! {
