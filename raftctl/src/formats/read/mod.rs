@@ -8,6 +8,7 @@ mod env;
 pub(crate) mod folder;
 mod json;
 mod meter;
+mod quotes;
 pub(super) mod record;
 pub(crate) mod redis;
 mod table;

@@ -4,7 +4,7 @@ use std::io::{self, BufRead, Read};
 
 use csv::{ErrorKind, ReaderBuilder, StringRecord, Trim};
 
-use super::{Sink, invalid, meter::Meter, record::lifetime, unreadable};
+use super::{Sink, invalid, meter::Meter, quotes::StrictQuotes, record::lifetime, unreadable};
 use crate::{
     formats::Item,
     output::{Failure, error::reason, text::quote},
@@ -91,6 +91,7 @@ pub(super) fn read(head: &[u8], input: impl BufRead, sink: &mut Sink) -> Result<
         true => Trim::All,
         false => Trim::None,
     };
+    let input = StrictQuotes::new(input, header.delimiter);
     let mut rows = parser(header.delimiter).trim(trim).from_reader(input);
     let failure = |error: csv::Error| match error.kind() {
         ErrorKind::Io(error) => invalid(meter.line(), reason(error)),

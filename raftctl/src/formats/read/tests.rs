@@ -169,6 +169,8 @@ fn an_invalid_document_names_line_and_cause_and_yields_nothing() {
             "line 4: the row is longer",
         ),
         ("key,value\na,\"1\nb,2\n", "line 2: the closing quote"),
+        ("key\tvalue\na\t1\nb\t\"x\" y\n", "line 3: text follows"),
+        ("key,value\na,\"x\" \"y\"\n", "line 2: text follows"),
         ("a: 1\na: 2\n", "line 2: the name \"a\" comes twice"),
         ("a: &a [*a]\n", "line 1: an alias contains itself"),
         ("[t]\na = 1\nb = \n", "line 3: "),
