@@ -120,16 +120,23 @@ impl Prefix {
         after: Revision,
         output: &'a Output,
     ) -> impl Stream<Item = Result<State, Failure>> + 'a {
-        stream::unfold(Some(after), move |after| async move {
-            let next = self.next_state(after, output).await;
-            let after = next.as_ref().ok().map(|state| state.revision);
-            Some((next, after))
-        })
+        let outage = Outage::new("the watch", output);
+        stream::unfold(
+            (Some(after), outage),
+            move |(after, mut outage)| async move {
+                let next = self.next_state(after, &mut outage).await;
+                let after = next.as_ref().ok().map(|state| state.revision);
+                Some((next, (after, outage)))
+            },
+        )
     }
 
     /// `after` is `None` if the last read has failed.
-    async fn next_state(&self, after: Option<Revision>, output: &Output) -> Result<State, Failure> {
-        let mut outage = Outage::new("the watch", output);
+    async fn next_state(
+        &self,
+        after: Option<Revision>,
+        outage: &mut Outage<'_>,
+    ) -> Result<State, Failure> {
         let mut changed = match after {
             Some(revision) => self.changed(revision).await.map_err(Failure::from),
             None => {
