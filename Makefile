@@ -55,6 +55,7 @@ setup-all: setup-rocksdb
 	$(call install,command -v systemd-analyze,systemd)
 	$(call install,test -x /usr/sbin/haproxy,haproxy)
 	$(call install,command -v redis-server,redis-server)
+	$(call install,command -v etcd && command -v etcdctl,etcd-server etcd-client)
 	$(call install,command -v promtool || command -v apt-get,prometheus)
 
 ROCKSDB_VERSION := 11.8.1

@@ -1,11 +1,11 @@
-//! Imports from files, folders and Redis, and items from a pipe.
+//! Imports from files, folders, etcd and Redis, and items from a pipe.
 
 use std::{fs, os::unix::fs::symlink};
 
 use ::redis::cmd;
 
 use super::{put, single};
-use crate::harness::{cluster::Raftctl, redis_server::Redis, skip};
+use crate::harness::{cluster::Raftctl, etcd::Etcd, redis_server::Redis, skip};
 
 /// Returns the keys and values of a namespace, escaped and joined with `=`.
 fn pairs(raftctl: &Raftctl, namespace: &str) -> Vec<String> {
@@ -74,6 +74,37 @@ async fn items_from_a_pipe_are_text_unless_they_are_raw() {
     raftctl.run_with_input(b"a\r\na\n\n", &add).prints("");
     let count = raftctl.run(&["hll", "count", "default", "all"]);
     count.prints("3\n");
+}
+
+#[tokio::test]
+#[ignore = "test-all: needs etcd"]
+async fn an_export_of_etcd_arrives_with_equal_keys_and_values() {
+    if Etcd::version().is_none() {
+        return skip("this machine has no etcd and etcdctl");
+    }
+    let ((_cluster, raftctl, _), etcd) = (single().await, Etcd::start(1).await);
+    let etcdctl = |input: &[u8], arguments: &[&str]| {
+        let run = etcd.etcdctl(0, input, arguments);
+        assert_eq!(run.code, 0, "{run:?}");
+        run.text()
+    };
+    let granted = etcdctl(b"", &["lease", "grant", "3600"]);
+    let lease = granted.split(' ').nth(1).expect("lease");
+    etcdctl(b"", &["put", "/app/db", "db.local"]);
+    etcdctl(b"", &["put", "/app/empty", ""]);
+    etcdctl(b"\xff\n", &["put", "/app/raw"]);
+    etcdctl(b"", &["put", "/app/up", "007", "--lease", lease]);
+    let export = etcdctl(b"", &["get", "--prefix", "/app/", "-w", "json"]);
+    let imported = raftctl.run_with_input(export.as_bytes(), &["-q", "import", "default"]);
+    let warning = "warning: key \"/app/up\" loses its lease: etcd exports no TTL\n";
+    imported.is(0, "", warning);
+    let expected = [
+        "/app/db=db.local",
+        "/app/empty=",
+        r"/app/raw=\xff\n",
+        "/app/up=007",
+    ];
+    assert_eq!(pairs(&raftctl, "default"), expected);
 }
 
 #[tokio::test]

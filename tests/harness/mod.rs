@@ -3,6 +3,7 @@
 pub(crate) mod background;
 pub(crate) mod cluster;
 pub(crate) mod curl;
+pub(crate) mod etcd;
 pub(crate) mod faults;
 pub(crate) mod history;
 pub(crate) mod journal;
