@@ -22,9 +22,6 @@ use common::types::{Consistency, PutReply};
 
 use crate::harness::cluster::{Cluster, Direct, Raftctl};
 
-/// Settings for a test that names the leader, so that a short stall causes no election.
-const STEADY: &[&str] = &["--election-timeout", "3s"];
-
 /// Starts a single member. Returns it with raftctl and a direct connection.
 async fn single() -> (Cluster, Raftctl, Direct) {
     let cluster = Cluster::single(&[]).await;

@@ -1,11 +1,11 @@
 //! Membership changes that are rejected or need confirmation.
 
-use super::{STEADY, single};
-use crate::harness::cluster::{Cluster, free_port, wait_for};
+use super::single;
+use crate::harness::cluster::{Cluster, STEADY, free_port, wait_for};
 
 #[tokio::test]
 async fn without_a_terminal_a_destructive_change_needs_yes() {
-    let cluster = Cluster::start(STEADY).await;
+    let cluster = Cluster::start(&STEADY).await;
     cluster.settled().await;
     let leader = cluster.leader().await;
     let follower = cluster.follower().await;

@@ -14,8 +14,7 @@ use common::{
 };
 use futures::{StreamExt, TryStreamExt};
 
-use super::STEADY;
-use crate::harness::cluster::{Cluster, DEFAULT_TIMEOUT, rpc_result, wait_for, within};
+use crate::harness::cluster::{Cluster, DEFAULT_TIMEOUT, STEADY, rpc_result, wait_for, within};
 
 async fn put(space: &Namespace, key: &'static str, value: &'static str) -> Revision {
     space.put(key, value).await.expect("put").revision

@@ -8,8 +8,7 @@ use common::{
     types::{Consistency, Delete, DeletePrefix, Get, List, Put},
 };
 
-use super::STEADY;
-use crate::harness::cluster::{Cluster, Direct, contents, wait_for};
+use crate::harness::cluster::{Cluster, Direct, STEADY, contents, wait_for};
 
 #[tokio::test]
 async fn every_member_serves_reads_and_writes() {

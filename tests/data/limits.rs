@@ -10,8 +10,7 @@ use common::{
 };
 use futures::future::join_all;
 
-use super::STEADY;
-use crate::harness::cluster::{Cluster, Direct, greet, wait_for};
+use crate::harness::cluster::{Cluster, Direct, STEADY, greet, wait_for};
 
 const MIB: usize = 1024 * 1024;
 

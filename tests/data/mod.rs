@@ -13,7 +13,3 @@ mod namespaces;
 mod sketches;
 mod stale;
 mod watch;
-
-/// Settings with which a stall causes no election. For tests that rely on the roles of the members, or
-/// send writes that nobody retries.
-pub(crate) const STEADY: [&str; 2] = ["--election-timeout", "3s"];

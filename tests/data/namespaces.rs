@@ -17,8 +17,7 @@ use common::{
     },
 };
 
-use super::STEADY;
-use crate::harness::cluster::{Cluster, Direct, Slot, wait_for};
+use crate::harness::cluster::{Cluster, Direct, STEADY, Slot, wait_for};
 
 async fn create(client: &Client, name: &str) -> Result<NamespaceInfo, Error> {
     let request = CreateNamespace {

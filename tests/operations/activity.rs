@@ -14,8 +14,7 @@ use common::{
     },
 };
 
-use super::STEADY;
-use crate::harness::cluster::{Cluster, client_of, wait_for, within};
+use crate::harness::cluster::{Cluster, STEADY, client_of, wait_for, within};
 
 /// Far more than a leader change takes on a busy machine.
 const SOON: Duration = Duration::from_secs(20);

@@ -10,9 +10,8 @@ use std::{
 
 use serde_json::Value;
 
-use super::STEADY;
 use crate::harness::{
-    cluster::{Cluster, free_port, wait_for},
+    cluster::{Cluster, STEADY, free_port, wait_for},
     curl::curl,
     packages,
 };

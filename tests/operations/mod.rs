@@ -10,6 +10,3 @@ mod storage;
 mod support;
 mod systemd;
 mod volume;
-
-/// Settings for tests that need the same leader throughout. A short stall then causes no election.
-const STEADY: [&str; 2] = ["--election-timeout", "3s"];

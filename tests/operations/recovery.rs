@@ -9,8 +9,9 @@ use std::{
 
 use common::types::{Consistency, Put};
 
-use super::STEADY;
-use crate::harness::cluster::{Access, Cluster, Run, Terminal, contents, daemon, finish, wait_for};
+use crate::harness::cluster::{
+    Access, Cluster, Run, STEADY, Terminal, contents, daemon, finish, wait_for,
+};
 
 fn recover(data: &Path, more: &[&str]) -> Run {
     let mut command = daemon();

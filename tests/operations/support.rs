@@ -2,9 +2,8 @@
 
 use std::process::Command;
 
-use super::STEADY;
 use crate::harness::{
-    cluster::{Cluster, wait_for},
+    cluster::{Cluster, STEADY, wait_for},
     packages::run,
     wire::connect,
 };

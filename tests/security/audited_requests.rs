@@ -4,11 +4,8 @@ use std::{fs, path::Path};
 
 use hyper::Method;
 
-use super::{
-    STEADY,
-    closed::{local, start, wait_for_level},
-};
-use crate::harness::cluster::{Http, wait_for};
+use super::closed::{local, start, wait_for_level};
+use crate::harness::cluster::{Http, STEADY, wait_for};
 
 /// Returns some fields of each audit line, sorted. Returns `None` while a line is incomplete.
 fn lines(file: impl AsRef<Path>, names: &[&str]) -> Option<Vec<String>> {

@@ -17,9 +17,8 @@ use common::{
     },
 };
 
-use super::STEADY;
 use crate::harness::{
-    cluster::{Cluster, Raftctl, Run, contents, daemon, finish, free_port, wait_for},
+    cluster::{Cluster, Raftctl, Run, STEADY, contents, daemon, finish, free_port, wait_for},
     curl::curl,
     packages,
 };

@@ -11,10 +11,9 @@ use common::{
     types::{Consistency, Get},
 };
 
-use crate::data::STEADY;
 use crate::harness::background::BackgroundClient;
 use crate::harness::{
-    cluster::{Cluster, greet},
+    cluster::{Cluster, STEADY, greet},
     wire::{Noise, connect, frame, greeted, is_closed, put, read_frame, request},
 };
 

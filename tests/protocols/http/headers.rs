@@ -46,8 +46,10 @@ async fn what_a_route_cannot_honor_is_refused() {
     let http = Http::new(&cluster);
     let charset = ["-d", "1", "-H", "Content-Encoding: UTF-8"];
     http.send("PUT", KEY, &charset).expect(201);
-    let revision = || http.get("/v1/kv/default?count").json()["revision"].clone();
-    let before = revision();
+    // The revision of the cluster also moves without a request.
+    let entries = || http.get("/v1/kv/default").json()["entries"].clone();
+    let before = entries();
+    assert_eq!(before.as_array().map(Vec::len), Some(1));
     let (lock, txn) = ("/v1/locks/default/l?ttl=1m", "/v1/txn");
     for path in [KEY, lock, txn] {
         let method = if path == KEY { "PUT" } else { "POST" };
@@ -75,7 +77,7 @@ async fn what_a_route_cannot_honor_is_refused() {
     ] {
         (http.send(method, path, &["-d", body])).fails(400, "invalid");
     }
-    assert_eq!(revision(), before);
+    assert_eq!(entries(), before);
     http.send("PUT", "/v1/ns/cache", &["-d", "{}"]).expect(201);
 }
 

@@ -26,8 +26,8 @@ use common::{
 };
 use operations::{Connections, EVERYWHERE, GRANTS, PLACES, control, data};
 
-use super::{STEADY, closed::wait_for_level};
-use crate::harness::cluster::{Cluster, Direct, Raftctl, Run, finish, wait_for};
+use super::closed::wait_for_level;
+use crate::harness::cluster::{Cluster, Direct, Raftctl, Run, STEADY, finish, wait_for};
 
 async fn start() -> Cluster {
     let mut cluster = Cluster::prepare(3, &STEADY);
