@@ -241,39 +241,16 @@ fix: setup ## Format, and apply the fixes of clippy
 
 # Benchmarks
 
-BENCH_PEERS := n1=127.0.0.1:17421,n2=127.0.0.1:17431,n3=127.0.0.1:17441
-BENCH_ENDPOINTS := 127.0.0.1:17420,127.0.0.1:17430,127.0.0.1:17440
-BENCH_SECONDS ?= 5
 BENCHMARK := cargo test --locked --release -p tests -- --ignored --nocapture --test-threads 1
 
 optimized: setup
 	@cargo build --locked --release --no-default-features $(PROGRAMS)
 
-bench: optimized ## Measure puts and gets on a fresh cluster of three (BENCH_SECONDS=5 each)
-	@directory=$$(mktemp -d)
-	trap 'kill $$(jobs -p) 2>/dev/null || true; wait; rm -rf "$$directory"' EXIT
-	for i in 1 2 3; do
-	  $(RELEASE)/raftnoded --name n$$i --peers $(BENCH_PEERS) --listen 127.0.0.1:174$$((i + 1))0 \
-	    --data-dir "$$directory/n$$i" >/dev/null 2>"$$directory/n$$i.log" </dev/null &
-	done
-	export RAFTCTL_ENDPOINTS=$(BENCH_ENDPOINTS)
-	$(RELEASE)/raftctl -q health --wait
-	for load in "1 1" "64 64" "64 4" "256 16"; do
-	  set -- $$load
-	  for operation in put get; do
-	    $(RELEASE)/raftctl bench $$operation --clients $$1 --connections $$2 --duration $(BENCH_SECONDS)s
-	  done
-	done
-	if ! command -v wrk >/dev/null; then echo "install wrk to measure HTTP too"; exit; fi
-	leader=$$($(RELEASE)/raftctl leader show -o plain | cut -f3)
-	for method in PUT GET; do
-	  echo "HTTP $$method, 64 connections:"
-	  METHOD=$$method wrk --threads 1 --connections 64 --duration $(BENCH_SECONDS)s --latency \
-	    --script tests/protocols/http/bench.lua "http://$$leader" | grep -E '50%|99%|Requests/sec|Non-2xx'
-	done
-
-bench-ratios: setup-all optimized ## Compare the throughput with Redis, and that of a closed cluster with an open one
-	@$(BENCHMARK) benchmarks::throughput::
+bench: setup-all ## Compare the throughput with etcd and Redis (BENCH_SUBJECTS, BENCH_LOADS; see docs/performance.md)
+	@$(call install,command -v wrk,wrk)
+	$(prebuilt-rocksdb)
+	cargo build --locked --release $(PROGRAMS)
+	BENCH_CHART=$(abspath $(BENCH_CHART)) $(BENCHMARK) benchmarks::throughput::
 
 bench-failover: optimized ## Measure how long writes pause when the leader changes, compared with etcd if it is installed
 	@$(BENCHMARK) benchmarks::leader::
@@ -286,7 +263,7 @@ bench-large: setup-rocksdb ## Measure import, memory and restart with up to 10,0
 	@cargo build --locked --release $(PROGRAMS)
 	$(BENCHMARK) benchmarks::large::
 
-bench-history: setup-rocksdb ## Measure what a history costs, and the undo of a million deletes (BENCH_ONLY=throughput, memory or undo)
+bench-history: setup-rocksdb ## Measure what a history costs, and the undo of a million deletes (BENCH_ONLY=memory or undo)
 	@$(prebuilt-rocksdb)
 	cargo build --locked --release $(PROGRAMS)
 	$(BENCHMARK) benchmarks::history::$(BENCH_ONLY)

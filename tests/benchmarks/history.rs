@@ -1,12 +1,10 @@
-//! The cost of a history: throughput, memory and disk, and the undo of a large delete.
+//! The cost of a history: memory and disk, and the undo of a large delete.
 //!
 //! ```text
 //! BENCH_STORES          the stores ("memory rocksdb")
-//! BENCH_VALUE_BYTES     the size of a value (256); throughput is also measured with ten times that
+//! BENCH_VALUE_BYTES     the size of a value (256)
 //! BENCH_HISTORY_BYTES   the limit of the history (its default)
-//! BENCH_LIVE_KEYS       the number of keys that are overwritten and read (100000)
-//! BENCH_ROUNDS          the number of runs with a history, and without (21)
-//! BENCH_SECONDS         the duration of a run (1)
+//! BENCH_LIVE_KEYS       the number of keys that are overwritten (100000)
 //! BENCH_OVERWRITES      the number of overwrites for memory and disk (10000000)
 //! BENCH_DELETES         the number of keys that are deleted and restored (1000000)
 //! ```
@@ -23,7 +21,7 @@ use common::{
 };
 use futures::{Stream, StreamExt, stream};
 
-use super::{list, mix, quartiles, resident_mib};
+use super::{list, mix, resident_mib};
 use crate::harness::{cluster::Cluster, variable};
 
 /// The namespace of `raftctl bench`.
@@ -115,22 +113,6 @@ impl Subject {
         self.write(0..count, |number| number).collect::<()>().await;
     }
 
-    /// Runs `raftctl bench`, and returns the requests per second.
-    fn bench(&self, operation: &str) -> f64 {
-        let arguments = format!(
-            "bench {operation} --clients 64 --connections 4 --keys {} --value-size {} \
-             --warmup 100ms --duration {}s -o plain",
-            live_keys(),
-            self.value_bytes,
-            variable("BENCH_SECONDS", 1)
-        );
-        let arguments: Vec<_> = arguments.split(' ').collect();
-        let run = self.cluster.raftctl(0).run(&arguments);
-        assert_eq!(run.code, 0, "{run:?}");
-        let rate = run.text().split('\t').nth(2).and_then(|it| it.parse().ok());
-        rate.unwrap_or_else(|| panic!("{run:?}"))
-    }
-
     async fn terms(&self) -> Vec<u64> {
         self.cluster.settled().await;
         let mut terms = Vec::new();
@@ -138,46 +120,6 @@ impl Subject {
             terms.push(self.cluster.status(index).await.expect("status").term);
         }
         terms
-    }
-}
-
-/// Each side has its own cluster, so it pays for its own snapshots and compactions.
-#[tokio::test]
-#[ignore = "a benchmark: run `make bench-history`"]
-async fn throughput_with_and_without() {
-    println!("\nstore    value  request  with history   without  ratio  quartiles of the rounds");
-    for store in stores() {
-        for size in [value_bytes(), 10 * value_bytes()] {
-            let with = Subject::start(3, &store, size).await;
-            let without = Subject::start(3, &store, size).await;
-            without.cluster.turn_off_history(NAMESPACE).await;
-            with.create_keys(live_keys()).await;
-            without.create_keys(live_keys()).await;
-            // From here on, the history is at its limit and has only single puts.
-            let created = with.client.revision().await.expect("revision");
-            while with.history().await.oldest <= created {
-                with.bench("put");
-                without.bench("put");
-            }
-            for operation in ["put", "get"] {
-                // A run inherits background work from the one before, so the order alternates.
-                let round = |round: usize| {
-                    let mut rates = [0.0; 2];
-                    for side in [round % 2, 1 - round % 2] {
-                        rates[side] = [&with, &without][side].bench(operation);
-                    }
-                    rates
-                };
-                let rounds: Vec<_> = (0..variable("BENCH_ROUNDS", 21)).map(round).collect();
-                // A median would omit the few runs that pay for a snapshot.
-                let sum = |side: usize| rounds.iter().map(|it| it[side]).sum::<f64>();
-                let [on, off] = [0, 1].map(|side| sum(side) / rounds.len() as f64);
-                let (ratio, spread) = (on / off, quartiles(rounds.iter().map(|[a, b]| a / b)));
-                println!(
-                    "{store:<7} {size:>6}  {operation:<7} {on:>11.0}/s {off:>7.0}/s  {ratio:>5.2}  {spread:.2?}"
-                );
-            }
-        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Benchmarks with real processes. They print results and assert no speed. The `make bench-*` targets run them
+//! Benchmarks with real processes. They print results and assert no speed. The `make bench*` targets run them
 //! with release builds.
 
 mod dashboard;
@@ -7,7 +7,7 @@ mod large;
 mod leader;
 mod throughput;
 
-use std::{env, fs, time::Duration};
+use std::{env, fs, ops::RangeInclusive, time::Duration};
 
 /// Returns a list of words from the environment.
 fn list(variable: &str, default: &str) -> Vec<String> {
@@ -31,20 +31,23 @@ fn quartiles(values: impl Iterator<Item = f64>) -> [f64; 3] {
     [1, 2, 3].map(|quarter| values[values.len() * quarter / 4])
 }
 
-/// Returns the CPU time of a process (proc(5), `/proc/PID/stat`, fields 14 and 15).
-fn processor_time(process: u32) -> Duration {
+/// Returns the sum of times in `/proc/PID/stat`, by the numbers of their fields in proc_pid_stat(5).
+fn times_of(process: u32, numbers: RangeInclusive<usize>) -> Duration {
     let stat = fs::read_to_string(format!("/proc/{process}/stat")).expect("process that runs");
-    let fields: Vec<&str> = stat
-        .rsplit(')')
-        .next()
-        .expect("fields after the name")
-        .split_whitespace()
-        .collect();
-    let ticks: u64 = [fields[11], fields[12]]
-        .iter()
-        .map(|field| field.parse::<u64>().expect("number"))
-        .sum();
-    Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second())
+    let (_, rest) = stat.rsplit_once(')').expect("fields after the name");
+    let fields: Vec<&str> = rest.split_whitespace().collect();
+    let ticks = numbers.map(|number| fields[number - 3].parse::<u64>().expect("number"));
+    Duration::from_millis(ticks.sum::<u64>() * 1000 / rustix::param::clock_ticks_per_second())
+}
+
+/// Returns the CPU time of a process.
+fn processor_time(process: u32) -> Duration {
+    times_of(process, 14..=15)
+}
+
+/// Returns the CPU time of this process and of its children that have ended.
+fn own_processor_time() -> Duration {
+    times_of(std::process::id(), 14..=17)
 }
 
 /// Returns the resident memory of a process in MiB.

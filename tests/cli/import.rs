@@ -111,7 +111,7 @@ async fn an_export_of_etcd_arrives_with_equal_keys_and_values() {
 #[ignore = "test-all: needs redis-server"]
 async fn redis_arrives_with_equal_keys_values_and_ttls() {
     let (cluster, raftctl, _) = single().await;
-    let Some((server, mut redis)) = Redis::start(&cluster).await else {
+    let Some((server, mut redis)) = Redis::start(cluster.directory(), &[]).await else {
         return skip("this machine has no redis-server");
     };
     let mut expected = vec![r#"cart={"tea":"2"}"#.to_owned(), "token=007".to_owned()];

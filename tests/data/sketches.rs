@@ -19,7 +19,7 @@ fn connect(cluster: &Cluster) -> Connection {
 #[ignore = "test-all: needs redis-server"]
 async fn hyperloglogs_are_the_same_as_in_redis() {
     let cluster = Cluster::single(&[]).await;
-    let Some((_server, mut theirs)) = Redis::start(&cluster).await else {
+    let Some((_server, mut theirs)) = Redis::start(cluster.directory(), &[]).await else {
         return skip("this machine has no redis-server");
     };
     let mut ours = connect(&cluster);

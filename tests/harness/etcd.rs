@@ -67,6 +67,11 @@ impl Etcd {
         }
     }
 
+    pub(crate) fn processes(&self) -> Vec<u32> {
+        let running = self.members.iter().filter_map(|(_, it)| it.as_ref());
+        running.map(Child::id).collect()
+    }
+
     pub(crate) fn kill(&mut self, index: usize) {
         if let Some(mut process) = self.members[index].1.take() {
             // It may have exited already.

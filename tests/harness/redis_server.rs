@@ -2,14 +2,15 @@
 
 use std::{
     io,
+    path::Path,
     process::{Child, Command, Stdio},
 };
 
 use ::redis::{Client, Connection};
 
-use super::cluster::{Cluster, free_port, wait_for};
+use super::cluster::{free_port, wait_for};
 
-/// A Redis server without files. It ends when this is dropped.
+/// A Redis server without snapshots. It ends when this is dropped.
 pub(crate) struct Redis {
     process: Child,
     pub(crate) port: u16,
@@ -23,8 +24,12 @@ impl Drop for Redis {
 }
 
 impl Redis {
+    pub(crate) fn process_id(&self) -> u32 {
+        self.process.id()
+    }
+
     /// Returns `None` if this machine has no Redis.
-    pub(crate) async fn start(cluster: &Cluster) -> Option<(Self, Connection)> {
+    pub(crate) async fn start(directory: &Path, settings: &[&str]) -> Option<(Self, Connection)> {
         let port = free_port();
         let mut server = Command::new("redis-server");
         server
@@ -36,7 +41,8 @@ impl Redis {
                 "--bind",
                 "127.0.0.1",
             ])
-            .current_dir(cluster.directory())
+            .args(settings)
+            .current_dir(directory)
             .stdout(Stdio::null());
         let server = match server.spawn() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return None,

@@ -246,7 +246,8 @@ impl Cluster {
         Self::prepare(count, settings).started().await
     }
 
-    async fn started(mut self) -> Self {
+    /// Starts the members of a prepared cluster, and waits for a leader.
+    pub(crate) async fn started(mut self) -> Self {
         self.start_all();
         // The entry that raises the level must not race with the test.
         wait_for("the new cluster has its feature level", async || {

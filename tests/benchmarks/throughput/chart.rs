@@ -1,0 +1,48 @@
+//! Draws the results as bars. Each load has its own scale.
+
+use super::{Load, Row};
+
+const COLORS: [&str; 6] = [
+    "#8c8c8c", "#0072b2", "#56b4e9", "#e69f00", "#009e73", "#cc79a7",
+];
+
+/// The left edge of the bars, and the length of the longest one.
+const LEFT: f64 = 130.0;
+const LONGEST: f64 = 430.0;
+
+/// The distance between two lines.
+const LINE: usize = 20;
+
+/// Returns an SVG document.
+pub(super) fn draw(groups: &[(Load, Vec<Row>)]) -> String {
+    let (mut body, mut y) = (String::new(), 0);
+    for (load, rows) in groups {
+        let (clients, connections) = (load.clients, load.connections);
+        y += LINE + LINE / 2;
+        body += &format!(
+            "<text x='10' y='{y}' font-weight='bold'>{}; clients: {clients}, connections: {connections}</text>\n",
+            load.operation()
+        );
+        let most = rows.iter().map(|row| row.per_second).fold(0.0, f64::max);
+        for (row, color) in rows.iter().zip(COLORS.iter().cycle()) {
+            y += LINE;
+            let width = LONGEST * row.per_second / most;
+            body += &format!(
+                "<text x='{}' y='{y}' text-anchor='end'>{}</text>\
+                 <rect x='{LEFT}' y='{}' width='{width:.0}' height='15' fill='{color}'/>\
+                 <text x='{:.0}' y='{y}'>{:.1}k/s, {:.1}\u{d7}</text>\n",
+                LEFT - 8.0,
+                row.subject,
+                y - 12,
+                LEFT + width + 8.0,
+                row.per_second / 1000.0,
+                row.ratio,
+            );
+        }
+    }
+    format!(
+        "<svg xmlns='http://www.w3.org/2000/svg' width='700' height='{}' font-family='sans-serif' font-size='13'>\n\
+         <rect width='100%' height='100%' fill='white'/>\n{body}</svg>\n",
+        y + LINE
+    )
+}
