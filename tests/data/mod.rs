@@ -6,6 +6,7 @@ mod conditions;
 mod coordination;
 mod exactly_once;
 mod expiry;
+mod follower_reads;
 mod history;
 mod kv;
 mod limits;

@@ -103,6 +103,7 @@ async fn requests_are_counted_where_they_are_executed() {
         let key = format!("{number}");
         near.put("default", key, "v").await.expect("put");
     }
+    cluster.settled().await;
     for _ in 0..7 {
         let get = far.get("default", "1", Consistency::Linearizable).await;
         get.expect("get");
@@ -129,14 +130,13 @@ async fn requests_are_counted_where_they_are_executed() {
     assert_eq!(in_namespace(&cluster, "default").await, (30, 12));
     assert_eq!(in_namespace(&cluster, "made-up").await, (0, 0));
 
-    // A follower executes only stale reads.
+    // A follower executes reads, unless it lags.
     assert_eq!(cluster.leader().await, leader, "the leader has changed");
     let leading = look(&cluster, leader, ActivityRequest::default()).await;
     assert_eq!(latencies(&leading, OperationKind::Put).count(), 30);
-    assert_eq!(latencies(&leading, OperationKind::Get).count(), 8);
     let following = look(&cluster, follower, ActivityRequest::default()).await;
     assert_eq!(latencies(&following, OperationKind::Put).count(), 0);
-    assert_eq!(latencies(&following, OperationKind::Get).count(), 5);
+    assert!(latencies(&following, OperationKind::Get).count() > 5);
     // Optional parts are omitted unless requested.
     assert!(leading.namespaces.is_empty() && leading.log.is_empty());
 }

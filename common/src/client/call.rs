@@ -10,7 +10,10 @@ use tarpc::{client::RpcError, context};
 use super::{Client, Writes, link::Link, local::Line};
 use crate::{
     error::{Error, format_duration},
-    protocol::{Command, DataClient, HistoryQuery, HistoryReply, Outcome, Retry, WITH_LEVELS},
+    protocol::{
+        Command, DataClient, HistoryQuery, HistoryReply, Outcome, ReadIndex, Retry, WITH_LEVELS,
+        Witness,
+    },
     transport::{OversizedMessage, PROTOCOL_VERSION, context_until},
     types::{
         self, Consistency, FeatureLevel, OpenSession, Query, QueryReply, ReadQuery, Rejection, Tag,
@@ -108,6 +111,16 @@ impl Client {
         .await
     }
 
+    /// Asks the leader for the read index. Only `raftnoded` may use it.
+    #[doc(hidden)]
+    pub async fn read_index(&self, witness: Witness) -> Result<ReadIndex, Error> {
+        let ask = |data: DataClient<Line>, context| async move {
+            data.read_index(context, witness).await
+        };
+        self.send_read(WITH_LEVELS, Consistency::Linearizable, ask)
+            .await
+    }
+
     /// Sends a read that needs this version of the protocol.
     async fn send_read<T, F, Fut>(
         &self,
@@ -120,11 +133,13 @@ impl Client {
         Fut: Future<Output = Result<Result<T, Error>, RpcError>>,
     {
         let deadline = Instant::now() + self.timeout;
-        if consistency.is_stale()
-            && let Some(member) = &self.router.local
-        {
-            let reply = read(Line::local(member, false).into(), context_until(deadline));
-            return reply.await.map_err(|_| self.not_sent(None))?;
+        if let Some(member) = &self.router.local {
+            let line = Line::local(member, !consistency.is_stale());
+            match read(line.into(), context_until(deadline)).await {
+                Ok(Err(error)) if !consistency.is_stale() && error.is_retryable() => {}
+                Ok(reply) => return reply,
+                Err(_) => return Err(self.not_sent(None)),
+            }
         }
         let read = &read;
         self.call(

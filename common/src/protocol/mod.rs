@@ -16,7 +16,7 @@
 //! | version | release | additions |
 //! | --- | --- | --- |
 //! | 8 | 0.1 | |
-//! | 9 | 0.2 | [`Command::RaiseLevel`], [`Control::details`], [`Control::clients`], histories, and their errors |
+//! | 9 | 0.2 | [`Command::RaiseLevel`], [`Control::details`], [`Control::clients`], [`Data::read_index`], histories, and their errors |
 
 // A wildcard would decide for a variant that is added later.
 #![cfg_attr(

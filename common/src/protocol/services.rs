@@ -1,5 +1,7 @@
 //! All requests. Append new methods at the end.
 
+use serde::{Deserialize, Serialize};
+
 use super::{Command, HistoryQuery, HistoryReply, Outcome};
 use crate::{
     error::Error,
@@ -31,6 +33,27 @@ pub trait Data {
         consistency: Consistency,
         query: HistoryQuery,
     ) -> Result<HistoryReply, Error>;
+    async fn read_index(witness: Witness) -> Result<ReadIndex, Error>;
+}
+
+/// A follower that asks for the read index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Witness {
+    /// Its cluster. Another one may answer at the address of the leader.
+    pub cluster: u128,
+    /// The follower.
+    pub id: NodeId,
+    /// The term of its vote, after the reads began.
+    pub term: u64,
+}
+
+/// Lets a follower answer the reads that began before it asked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadIndex {
+    /// The entry that it must apply first.
+    pub index: u64,
+    /// The time of the cluster, in milliseconds.
+    pub clock: u64,
 }
 
 /// The methods of [`api::Control`](crate::api::Control), then newer ones.
@@ -89,7 +112,7 @@ macro_rules! methods {
     };
 }
 
-methods!(DataRequest -> DataResponse: Write, Read, Watch, Greet, History);
+methods!(DataRequest -> DataResponse: Write, Read, Watch, Greet, History, ReadIndex);
 methods!(
     ControlRequest -> ControlResponse: Status, AddMember, SetMember, RemoveMember, TransferLeader,
     OpenBackup, ReadBackup, CloseBackup, TestStorage, ListBackups, VerifyBackup, TriggerSnapshot,

@@ -12,7 +12,7 @@
 //!
 //! [`Consensus::read_barrier`] returns when a majority has confirmed that this member leads, and
 //! when the state contains everything acknowledged before the call. Then the caller reads the
-//! engine. A stale read skips this.
+//! engine. A stale read skips this. A follower gets its read index as a [`witness`].
 //!
 //! # Invariants
 //!
@@ -55,6 +55,7 @@ mod status;
 mod tests;
 pub mod types;
 mod upgrade;
+mod witness;
 
 use std::{
     collections::BTreeMap,

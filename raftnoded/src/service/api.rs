@@ -70,6 +70,7 @@ impl RpcConnection {
             began: Instant::now(),
             deadline: context.deadline,
             follow_leader: self.follow_leader,
+            may_read_here: !self.follow_leader || self.share.is_none(),
             tag: None,
         }
     }

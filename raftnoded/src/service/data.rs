@@ -100,6 +100,11 @@ impl RpcConnection {
                     service.count_error(&result);
                     DataResponse::History(result)
                 }
+                DataRequest::ReadIndex { witness } => {
+                    let call = self.call(None, &context);
+                    // Boxed, because the future of each request has room for it.
+                    DataResponse::ReadIndex(Box::pin(service.read_index(&call, *witness)).await)
+                }
                 DataRequest::Greet { await_leader } => {
                     DataResponse::Greet(self.greet(await_leader.as_ref()).await)
                 }
@@ -122,7 +127,9 @@ impl RpcConnection {
                 (size::of_request(query, parts), 0, 0)
             }
             DataRequest::History { query, .. } => (size::of_request(query, query.parts()), 0, 0),
-            DataRequest::Watch { .. } | DataRequest::Greet { .. } => return Ok(Admitted::default()),
+            DataRequest::Watch { .. }
+            | DataRequest::Greet { .. }
+            | DataRequest::ReadIndex { .. } => return Ok(Admitted::default()),
         };
         let memory = bytes.and_then(|bytes| self.service.budget.reserve_request(bytes));
         self.service.count_error(&memory);

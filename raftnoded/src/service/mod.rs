@@ -18,6 +18,7 @@ mod backup;
 mod budget;
 mod commands;
 mod data;
+mod follower;
 mod history;
 mod limits;
 mod observe;
@@ -57,6 +58,7 @@ use crate::{
 use access::{Accounts, audit::AuditLog};
 use backup::{Stream, backups};
 use budget::pool::Pool;
+use follower::FollowerReads;
 use observe::{
     activity::Counts, clients::Clients, metrics::Errors, quota::LatestUsage, support::SlowRequests,
 };
@@ -123,6 +125,8 @@ pub struct Call {
     pub deadline: Instant,
     /// Whether the caller follows the leader, and needs no forwarding.
     pub follow_leader: bool,
+    /// Whether a follower may answer a linearizable read. A client that can move to the leader waits less there.
+    pub may_read_here: bool,
     /// Identifies a write in a retry.
     pub tag: Option<Tag>,
 }
@@ -136,6 +140,7 @@ impl Call {
             began,
             deadline: began + timeout,
             follow_leader: false,
+            may_read_here: true,
             tag: None,
         }
     }
@@ -159,6 +164,7 @@ pub struct Service {
     started: Instant,
     replica: OnceLock<Arc<Replica>>,
     forwarder: Forwarder,
+    follower_reads: OnceLock<FollowerReads>,
     accounts: Accounts,
     audit: AuditLog,
     budget: Budget,
@@ -188,6 +194,7 @@ impl Service {
             started: Instant::now(),
             replica: OnceLock::new(),
             forwarder: Forwarder::new(node.keys.as_deref()),
+            follower_reads: OnceLock::new(),
             accounts: Accounts::default(),
             audit: AuditLog::new(node.name.clone(), node.config.audit_log.clone()),
             budget: Budget::default(),
@@ -210,6 +217,8 @@ impl Service {
 
     /// Makes the member part of a cluster. Later calls change nothing.
     pub fn join(&self, replica: Replica) {
+        let start = || FollowerReads::start(replica.consensus.clone(), self.keys());
+        self.follower_reads.get_or_init(start);
         let _ = self.replica.set(Arc::new(replica));
     }
 

@@ -16,6 +16,7 @@ use super::{
     access::{Need, Permit},
     budget::{Budget, pool::Pool},
     commands::{Plan, of_query},
+    follower,
     limits::{check_access, check_namespaces},
     observe::activity::Work,
 };
@@ -45,6 +46,36 @@ const MAX_VIEWS: usize = 64;
 
 /// The time since a member last heard from a leader, if it ever did.
 pub(super) type Age = Option<Duration>;
+
+/// What a member knows about the age of its state.
+#[derive(Clone, Copy)]
+pub(super) enum Freshness {
+    /// This member leads.
+    Latest,
+    /// The leader has confirmed it, at this time of the cluster.
+    Confirmed {
+        clock: u64,
+    },
+    Stale(Age),
+}
+
+impl Freshness {
+    fn age(self) -> Option<Age> {
+        match self {
+            Self::Latest | Self::Confirmed { .. } => None,
+            Self::Stale(age) => Some(age),
+        }
+    }
+
+    /// Returns the time of the cluster. The clock of a member is late if it has applied the last stamp late.
+    fn now(self, replica: &Replica) -> u64 {
+        let own = replica.consensus.clock();
+        match self {
+            Self::Confirmed { clock } => own.max(clock),
+            Self::Latest | Self::Stale(_) => own,
+        }
+    }
+}
 
 /// Returns the pool of open views, each with the time of the cluster when it was opened.
 pub(super) fn views() -> Pool<(View, u64)> {
@@ -81,13 +112,21 @@ impl Service {
             let permit = self
                 .permit(call.sender, Need::Read(of_query(query)))
                 .await?;
-            return get_here(self.replica()?, &permit, get, None).map(QueryReply::Entry);
+            return get_here(self.replica()?, &permit, get, Freshness::Latest)
+                .map(QueryReply::Entry);
+        }
+        let replica = self.replica()?;
+        if call.may_read_here
+            && !replica.consensus.leads()
+            && follower::can_answer(query)
+            && let Some(result) = self.read_on_follower(replica, call, query).await
+        {
+            return result;
         }
         self.route(
             call,
             Work::Read(of_query(query)),
             || async {
-                let replica = self.replica()?;
                 loop {
                     let permit = self
                         .permit(call.sender, Need::Read(of_query(query)))
@@ -95,7 +134,9 @@ impl Service {
                     let mut reply = None;
                     if shows_ttls(query) {
                         barrier(replica, call).await?;
-                        reply = Some(look_up(&self.budget, replica, &permit, query, None).await?);
+                        let found =
+                            look_up(&self.budget, replica, &permit, query, Freshness::Latest);
+                        reply = Some(found.await?);
                     }
                     let reply = match reply.filter(|reply| !shows_expired(reply)) {
                         Some(reply) => reply,
@@ -122,8 +163,8 @@ impl Service {
             let permit = self
                 .permit(call.sender, Need::Read(of_query(query)))
                 .await?;
-            let age = age(replica, max_age)?;
-            let reply = look_up(&self.budget, replica, &permit, query, Some(age)).await?;
+            let freshness = Freshness::Stale(age(replica, max_age)?);
+            let reply = look_up(&self.budget, replica, &permit, query, freshness).await?;
             if permit.is_current(replica).await {
                 return Ok(reply);
             }
@@ -163,7 +204,7 @@ impl Service {
                 }
                 Plan::Key(_) | Plan::Keys | Plan::Lookup | Plan::Scan => {
                     self.settle(replica, permit, call).await?;
-                    look_up(&self.budget, replica, permit, query, None).await
+                    look_up(&self.budget, replica, permit, query, Freshness::Latest).await
                 }
             }
         })
@@ -173,8 +214,7 @@ impl Service {
     /// expired since the last write.
     async fn settle(&self, replica: &Replica, permit: &Permit, call: &Call) -> Result<(), Error> {
         barrier(replica, call).await?;
-        let due = state_machine::next_end(&*replica.engine)?;
-        if due.is_none_or(|at| at > replica.consensus.clock()) {
+        if !has_due(replica, Freshness::Latest)? {
             return Ok(());
         }
         // This moves the clock of the state, so that no later read shows more, whoever leads then.
@@ -187,6 +227,12 @@ impl Service {
             Err(error) => Err(error),
         }
     }
+}
+
+/// Whether anything has expired since the last write.
+pub(super) fn has_due(replica: &Replica, freshness: Freshness) -> Result<bool, Error> {
+    let due = state_machine::next_end(&*replica.engine)?;
+    Ok(due.is_some_and(|at| at <= freshness.now(replica)))
 }
 
 fn plan(query: &Query) -> Plan<'_> {
@@ -202,7 +248,7 @@ fn needs_view(query: &Query) -> bool {
 }
 
 /// Whether [`shows_expired`] can check the reply, so that the query can run without [`Service::settle`].
-fn shows_ttls(query: &Query) -> bool {
+pub(super) fn shows_ttls(query: &Query) -> bool {
     match plan(query) {
         Plan::Key(_) | Plan::Keys => true,
         Plan::Lookup
@@ -215,7 +261,7 @@ fn shows_ttls(query: &Query) -> bool {
 }
 
 /// Whether an entry has expired since the last write.
-fn shows_expired(reply: &QueryReply) -> bool {
+pub(super) fn shows_expired(reply: &QueryReply) -> bool {
     let expired = |entry: &Entry| entry.ttl.is_some_and(|ttl| ttl.is_zero());
     match reply {
         QueryReply::Entry(reply) => reply.entry.as_ref().is_some_and(expired),
@@ -237,14 +283,14 @@ fn shows_expired(reply: &QueryReply) -> bool {
 }
 
 /// Runs a query on the state of this member.
-async fn look_up(
+pub(super) async fn look_up(
     budget: &Budget,
     replica: &Replica,
     permit: &Permit,
     query: &Query,
-    age: Option<Age>,
+    freshness: Freshness,
 ) -> Result<QueryReply, Error> {
-    let state = || (replica.engine.snapshot(), replica.consensus.clock());
+    let state = || (replica.engine.snapshot(), freshness.now(replica));
     let parts = || of_query(query).parts();
     let runs_here = match plan(query) {
         Plan::Key(_) => true,
@@ -258,32 +304,37 @@ async fn look_up(
     };
     if !runs_here {
         // Boxed, because the future of each request has room for it.
-        return Box::pin(run(budget, state, permit, query, age)).await;
+        return Box::pin(run(budget, state, permit, query, freshness.age())).await;
     }
     budget.take_turn().await;
     if let Plan::Key(get) = plan(query) {
-        let found = get_here(replica, permit, get, age)?;
+        let found = get_here(replica, permit, get, freshness)?;
         budget.spend(found.entry.as_ref().map_or(0, |entry| entry.value.len()));
         return Ok(QueryReply::Entry(found));
     }
     // A lookup takes as long as copying about this many bytes.
     budget.spend(parts() * 1024);
     let (view, now) = state();
-    reply(&*view, permit, query, now, age)
+    reply(&*view, permit, query, now, freshness.age())
 }
 
 /// Reads a key. This does not block for long even with RocksDB, because most keys are in a cache, and
 /// another thread would cost more.
-fn get_here(replica: &Replica, _: &Permit, get: &Get, age: Option<Age>) -> Result<GetReply, Error> {
+fn get_here(
+    replica: &Replica,
+    _: &Permit,
+    get: &Get,
+    freshness: Freshness,
+) -> Result<GetReply, Error> {
     // Before the entry: the state must have everything up to the revision in the reply.
     let applied = replica.consensus.applied();
-    let entry = state_machine::get_live(&*replica.engine, get, replica.consensus.clock())?;
+    let entry = state_machine::get_live(&*replica.engine, get, freshness.now(replica))?;
     let revision = entry.as_ref().map_or(0, |entry| entry.revision);
     let revision = revision.max(applied);
     Ok(GetReply {
         entry,
         revision,
-        staleness: staleness(revision, age),
+        staleness: staleness(revision, freshness.age()),
     })
 }
 
@@ -392,12 +443,16 @@ pub(super) fn staleness(applied: u64, age: Option<Age>) -> Option<Staleness> {
 }
 
 pub(super) async fn barrier(replica: &Replica, call: &Call) -> Result<(), Error> {
-    let waited = tokio::time::timeout_at(
-        call.reply_deadline().into(),
-        replica.consensus.read_barrier(),
-    );
-    match waited.await {
-        Ok(Ok(())) => Ok(()),
+    confirmed(call, replica.consensus.read_barrier()).await
+}
+
+/// Waits until a majority has confirmed this leader.
+pub(super) async fn confirmed<T>(
+    call: &Call,
+    confirming: impl Future<Output = Result<T, ReadError>>,
+) -> Result<T, Error> {
+    match tokio::time::timeout_at(call.reply_deadline().into(), confirming).await {
+        Ok(Ok(result)) => Ok(result),
         Ok(Err(ReadError::NotLeader | ReadError::NoQuorum)) => {
             Err(Error::NotLeader { leader: None })
         }

@@ -35,7 +35,7 @@ impl Forwarder {
         }
     }
 
-    fn client(&self, address: &str, deadline: Instant) -> Result<Client, Error> {
+    pub(super) fn client(&self, address: &str, deadline: Instant) -> Result<Client, Error> {
         let left = deadline.saturating_duration_since(Instant::now());
         let timeout = left.saturating_sub(MARGIN);
         if timeout.is_zero() {

@@ -7,7 +7,7 @@ use common::{
     BloomFilter, Client, Error, ErrorCode, HyperLogLog,
     protocol::{
         Command, ControlRequest, ControlResponse, DataRequest, DataResponse, HistoryQuery,
-        ListChanges, PurgeHistory, SetHistory, Undo,
+        ListChanges, PurgeHistory, SetHistory, Undo, Witness,
     },
     transport::{Connection, Hello, LATEST_PROTOCOL, MAX_REPLY_BYTES, Service, Wire, reframe},
     types::*,
@@ -446,6 +446,7 @@ impl Limited {
                 Ok(DataResponse::Watch(result)) => result.err(),
                 Ok(DataResponse::Greet(result)) => result.err(),
                 Ok(DataResponse::History(result)) => result.err(),
+                Ok(DataResponse::ReadIndex(result)) => result.err(),
                 Err(error) => panic!("{row} has no reply: {error}"),
             });
             let errors: Vec<_> = errors.collect().await;
@@ -575,7 +576,7 @@ async fn no_request_harms_a_cluster(store: &str) {
     let (queries, commands) = (queries(lease), commands(lease));
     assert_complete(queries.iter().map(|row| &row.0));
     assert_complete(commands.iter().map(|row| &row.0));
-    let services = ["Greet", "History", "Read", "Watch", "Write"].map(str::to_owned);
+    let services = ["Greet", "History", "Read", "ReadIndex", "Watch", "Write"].map(str::to_owned);
     assert_eq!(variants::<DataRequest>(), services.into());
     let watch = WatchRequest {
         namespace: DATA.to_owned(),
@@ -594,6 +595,14 @@ async fn no_request_harms_a_cluster(store: &str) {
         .await;
     let greeting = |_| DataRequest::Greet { await_leader: None };
     limited.send(vec![("Greet", FLOOD, OK)], greeting).await;
+    let witness = Witness {
+        cluster: 0,
+        id: u64::MAX,
+        term: u64::MAX,
+    };
+    let asking = |_| DataRequest::ReadIndex { witness };
+    let row = ("ReadIndex", FLOOD, Some(ErrorCode::NotLeader));
+    limited.send(vec![row], asking).await;
     limited.send(queries, read).await;
     limited.stall(&client).await;
 

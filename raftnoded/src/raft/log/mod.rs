@@ -83,6 +83,11 @@ pub(super) fn size_of(entry: &Entry) -> usize {
 }
 
 impl LogStore {
+    /// Returns the latest vote. It may not be synced yet.
+    pub(super) fn vote(&self) -> Option<Vote> {
+        self.state().index.vote
+    }
+
     /// Opens the log in a directory. Blocks. `on_failure` is called after the first failed write or
     /// sync; the process must then end.
     pub fn open(

@@ -1,6 +1,6 @@
 //! Users of a closed cluster and their rights. In an open cluster, everybody has all rights.
 //!
-//! The member that runs a request checks it: the leader, or for a stale read or a watch the member that
+//! The member that runs a request checks it: the leader, or for a read or a watch the member that
 //! received it. A member that forwards a request names the token of its client, and the leader finds the
 //! rights in its own state. So a new, changed or revoked right applies on every member at once.
 //!

@@ -1,0 +1,153 @@
+//! Linearizable reads from the state of a follower or a learner (Ongaro's dissertation, section 6.4).
+//!
+//! The member asks the leader for the read index, and waits until it has applied that entry. One request is in
+//! progress at a time, and it serves all reads that were waiting when it began.
+//!
+//! This is only a shortcut. If anything is in the way, the read goes to the leader: the member lags or fails, the leader
+//! changes or runs release 0.1, or a key has expired and the log does not say so yet.
+
+use std::time::{Duration, Instant};
+
+use common::{
+    Error,
+    protocol::{ReadIndex, Witness},
+    types::{Query, QueryReply},
+};
+use futures::future::BoxFuture;
+use tokio::sync::{mpsc, oneshot};
+
+use super::{
+    Call, Replica, Service,
+    access::Need,
+    commands::{Plan, of_query},
+    observe::activity::Work,
+    read::{self, Freshness},
+    route::Forwarder,
+};
+use crate::{process::tasks, raft::Consensus, tls::Keys};
+
+/// How long the leader may take to reply.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long this member may take to apply the read index. Asking the leader would be faster than a longer wait.
+const MAX_LAG: Duration = Duration::from_millis(100);
+
+/// Receives the leader's clock when the state is recent enough. It is dropped otherwise.
+type Waiting = oneshot::Sender<u64>;
+
+/// The queue of reads that wait for the next read index.
+pub(super) struct FollowerReads(mpsc::UnboundedSender<Waiting>);
+
+impl FollowerReads {
+    /// Starts the task that asks the leader. It ends when the result is dropped.
+    pub(super) fn start(consensus: Consensus, keys: Option<&Keys>) -> Self {
+        let (queue, waiting) = mpsc::unbounded_channel();
+        // A separate connection, because forwarded writes can fill the other one.
+        let rounds = run_rounds(consensus, Forwarder::new(keys), waiting);
+        tasks::essential("follower reads", rounds);
+        Self(queue)
+    }
+
+    /// Waits until the state has everything that was acknowledged before the call. Returns the leader's clock.
+    async fn wait(&self) -> Option<u64> {
+        let (waiting, clock) = oneshot::channel();
+        self.0.send(waiting).ok()?;
+        clock.await.ok()
+    }
+}
+
+async fn run_rounds(
+    consensus: Consensus,
+    forwarder: Forwarder,
+    mut waiting: mpsc::UnboundedReceiver<Waiting>,
+) {
+    let (mut round, mut missed) = (Vec::new(), 0);
+    while waiting.recv_many(&mut round, usize::MAX).await > 0 {
+        // A member that lags delays no further reads until it has reached the index that it missed.
+        if consensus.applied() >= missed
+            && let Some(ReadIndex { index, clock }) = ask(&consensus, &forwarder).await
+        {
+            if consensus
+                .wait_for_applied(index, Instant::now() + MAX_LAG)
+                .await
+            {
+                for read in round.drain(..) {
+                    let _ = read.send(clock);
+                }
+            } else {
+                missed = index;
+            }
+        }
+        round.clear();
+    }
+}
+
+async fn ask(consensus: &Consensus, forwarder: &Forwarder) -> Option<ReadIndex> {
+    let (leader, witness) = (consensus.leader()?, consensus.witness()?);
+    let client = forwarder
+        .client(&leader.address, Instant::now() + ASK_TIMEOUT)
+        .ok()?;
+    tokio::select! {
+        biased;
+        reply = client.read_index(witness) => reply.ok(),
+        () = consensus.leader_changed(Some(leader.id), ASK_TIMEOUT) => None,
+    }
+}
+
+/// Whether a query needs nothing but the state.
+pub(super) fn can_answer(query: &Query) -> bool {
+    match of_query(query).plan() {
+        Plan::Key(_) | Plan::Keys | Plan::Lookup | Plan::Scan => true,
+        Plan::InView(_) | Plan::OpenView | Plan::CloseView(_) | Plan::Revision => false,
+    }
+}
+
+impl Service {
+    /// Replies to a follower, on the leader.
+    pub(super) async fn read_index(
+        &self,
+        call: &Call,
+        witness: Witness,
+    ) -> Result<ReadIndex, Error> {
+        let _admitted = self.admit()?;
+        self.permit(call.sender, Need::Token).await?;
+        let consensus = &self.replica()?.consensus;
+        let index = read::confirmed(call, consensus.read_index(witness)).await?;
+        let clock = consensus.clock();
+        Ok(ReadIndex { index, clock })
+    }
+
+    /// Runs a linearizable read on this member, which does not lead. Returns `None` if the leader must run it.
+    ///
+    /// Boxed, because the future of each request has room for it.
+    pub(super) fn read_on_follower<'a>(
+        &'a self,
+        replica: &'a Replica,
+        call: &'a Call,
+        query: &'a Query,
+    ) -> BoxFuture<'a, Option<Result<QueryReply, Error>>> {
+        Box::pin(async move {
+            let waiting = self.follower_reads.get()?.wait();
+            let clock = tokio::time::timeout_at(call.reply_deadline().into(), waiting);
+            let clock = clock.await.ok()??;
+            let need = Need::Read(of_query(query));
+            let permit = match self.permit(call.sender, need).await {
+                Ok(permit) => permit,
+                Err(error) => return (!error.is_retryable()).then_some(Err(error)),
+            };
+            let freshness = Freshness::Confirmed { clock };
+            if !read::shows_ttls(query) && read::has_due(replica, freshness).ok()? {
+                return None;
+            }
+            let result = read::look_up(&self.budget, replica, &permit, query, freshness).await;
+            let is_final = match &result {
+                Ok(reply) => !read::shows_expired(reply),
+                Err(error) => !error.is_retryable() && !matches!(error, Error::Internal { .. }),
+            };
+            (is_final && permit.is_current(replica).await).then(|| {
+                self.count(replica, call, Work::Read(of_query(query)));
+                result
+            })
+        })
+    }
+}
