@@ -4,7 +4,12 @@
 //! misses took a quarter of the time of a busy member. So the node itself has the first [`HEAD`]
 //! bytes of each key, and a short key needs no other memory.
 
-use std::{borrow::Borrow, cmp::Ordering, ops::Deref};
+use std::{
+    borrow::Borrow,
+    cmp::Ordering,
+    hash::{Hash, Hasher},
+    ops::Deref,
+};
 
 use super::Slice;
 
@@ -63,6 +68,12 @@ impl Deref for Key {
 impl Borrow<[u8]> for Key {
     fn borrow(&self) -> &[u8] {
         self
+    }
+}
+
+impl Hash for Key {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (**self).hash(state);
     }
 }
 

@@ -12,12 +12,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ::rocksdb as rdb;
 
-use super::{EngineError, Reader, Record, Scan, Slice, is_empty_range};
+use super::{EngineError, Reader, Record, Scan, Slice, is_empty_range, recent::Recent};
 
 pub struct Handle {
     // Declared before `files`, so that the database is closed before its files are deleted.
     db: rdb::DB,
     files: Files,
+    pub(super) recent: Recent,
 }
 
 /// The directory of a database. If the database is obsolete, it is deleted at the end.
@@ -36,12 +37,17 @@ impl Drop for Files {
 }
 
 impl Handle {
-    pub fn open(options: &rdb::Options, path: PathBuf) -> Result<Self, EngineError> {
+    pub fn open(
+        options: &rdb::Options,
+        path: PathBuf,
+        recent_bytes: usize,
+    ) -> Result<Self, EngineError> {
         let db = rdb::DB::open(options, &path).map_err(|error| fault("open its files", error))?;
         let obsolete = AtomicBool::new(false);
         Ok(Self {
             db,
             files: Files { path, obsolete },
+            recent: Recent::new(recent_bytes),
         })
     }
 

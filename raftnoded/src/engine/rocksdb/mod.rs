@@ -25,8 +25,8 @@
 //! # Memory
 //!
 //! The limits do not depend on the size of the data: `MEMTABLES` memtables of `MEMTABLE_BYTES`, a
-//! block cache of `CACHE_BYTES` that includes index and filter blocks, and the open tables. Memtables
-//! and cache shrink if they would take more than a quarter of `--max-memory`.
+//! block cache of `CACHE_BYTES` that includes index and filter blocks, `RECENT_BYTES` of [`recent`] records, and
+//! the open tables. Memtables and caches shrink if they would take more than a quarter of `--max-memory`.
 //!
 //! A shard of the cache has 1 MiB and caches no larger block. The filter of a table with a million
 //! entries is larger, and each lookup would read it from disk. So indexes and filters are stored in
@@ -34,6 +34,7 @@
 
 mod directory;
 mod handle;
+mod recent;
 
 use std::ops::Bound;
 use std::path::Path;
@@ -55,6 +56,7 @@ use handle::{Handle, Pinned, Rows};
 const MEMTABLES: i32 = 3;
 const MEMTABLE_BYTES: usize = 32 << 20;
 const CACHE_BYTES: usize = 48 << 20;
+const RECENT_BYTES: usize = 64 << 20;
 /// The size of a partition of an index or filter.
 const METADATA_BYTES: usize = 4 << 10;
 /// Bloom filter bits per key. With 10, about 1 % of the lookups of absent keys read a block.
@@ -80,17 +82,19 @@ pub struct RocksDb {
     stopped: AtomicBool,
 }
 
-/// The bytes of a memtable and of the cache.
+/// The bytes of a memtable and of the caches.
 #[derive(Clone, Copy)]
 struct Sizes {
     memtable: usize,
     cache: usize,
+    recent: usize,
 }
 
 impl Sizes {
     const FULL: Self = Self {
         memtable: MEMTABLE_BYTES,
         cache: CACHE_BYTES,
+        recent: RECENT_BYTES,
     };
 
     fn within(memory: u64) -> Self {
@@ -99,11 +103,12 @@ impl Sizes {
         Self {
             memtable: shrink(MEMTABLE_BYTES),
             cache: shrink(CACHE_BYTES),
+            recent: shrink(RECENT_BYTES),
         }
     }
 
     fn total(self) -> u64 {
-        (MEMTABLES as usize * self.memtable + self.cache) as u64
+        (MEMTABLES as usize * self.memtable + self.cache + self.recent) as u64
     }
 }
 
@@ -125,7 +130,11 @@ impl RocksDb {
         let generation = directory.current()?;
         directory.remove_all_but(generation)?;
         let cache = rdb::Cache::new_lru_cache(sizes.cache);
-        let handle = Handle::open(&options(&cache, sizes)?, directory.database(generation))?;
+        let handle = Handle::open(
+            &options(&cache, sizes)?,
+            directory.database(generation),
+            sizes.recent,
+        )?;
         directory.sync()?;
         Ok(Self {
             directory,
@@ -166,6 +175,7 @@ impl RocksDb {
         let handle = Handle::open(
             &options(&self.cache, self.sizes)?,
             self.directory.database(generation),
+            self.sizes.recent,
         )?;
         let loaded = fill(&handle, records);
         if loaded.is_err() {
@@ -194,7 +204,10 @@ fn fill(
 
 impl Reader for RocksDb {
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
-        self.handle().get(key, &rdb::ReadOptions::default())
+        let handle = self.handle();
+        handle
+            .recent
+            .get(key, || handle.get(key, &rdb::ReadOptions::default()))
     }
 
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, reverse: bool) -> Scan<'_> {
@@ -221,7 +234,8 @@ impl Engine for RocksDb {
             }
         }
         let handle = self.handle();
-        self.stop_on_error(handle.check_background().and_then(|()| handle.write(batch)))
+        let write = || handle.check_background().and_then(|()| handle.write(batch));
+        self.stop_on_error(handle.recent.write(writes.iter(), write))
     }
 
     fn snapshot(&self) -> View {

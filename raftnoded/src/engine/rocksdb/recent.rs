@@ -1,0 +1,204 @@
+//! The records that were read last, and the keys that were not found.
+//!
+//! A lookup in RocksDB takes microseconds even if its block is in memory, and each request needs several. A write
+//! updates the records that are here, and adds none: most of what it writes is never read.
+//!
+//! # Invariants
+//!
+//! - Readers see all of a write or nothing. Its records count only after it has ended; until then, RocksDB is asked.
+//! - A reader adds a record only if no write has been in progress since its lookup began.
+
+use std::{
+    hash::{BuildHasher, RandomState},
+    sync::atomic::{AtomicU64, Ordering::SeqCst},
+};
+
+use lru::LruCache;
+use parking_lot::Mutex;
+
+use crate::engine::{EngineError, Slice, key::Key};
+
+/// The number of parts with separate locks.
+const SHARDS: usize = 16;
+
+/// The memory of a record besides its key and value.
+const RECORD_BYTES: usize = 128;
+
+/// A larger record would evict many others, and saves little for its size.
+const MAX_RECORD_BYTES: usize = 16 << 10;
+
+pub(super) struct Recent {
+    shards: [Mutex<Shard>; SHARDS],
+    hasher: RandomState,
+    /// Rises at the start and at the end of each write. So it is odd during one.
+    version: AtomicU64,
+}
+
+struct Shard {
+    records: LruCache<Key, Cached>,
+    bytes: usize,
+    max_bytes: usize,
+}
+
+struct Cached {
+    value: Option<Slice>,
+    /// The version from which it counts.
+    since: u64,
+}
+
+fn size(key: &[u8], value: Option<&Slice>) -> usize {
+    RECORD_BYTES + key.len() + value.map_or(0, |value| value.len())
+}
+
+impl Shard {
+    /// Adds or replaces a record, and evicts others.
+    fn set(&mut self, key: Key, value: Option<Slice>, since: u64) {
+        let bytes = size(&key, value.as_ref());
+        let old = match bytes <= MAX_RECORD_BYTES {
+            true => {
+                self.bytes += bytes;
+                self.records.push(key, Cached { value, since })
+            }
+            false => self.records.pop_entry(&key),
+        };
+        self.forget(old);
+        while self.bytes > self.max_bytes {
+            let oldest = self.records.pop_lru();
+            self.forget(oldest);
+        }
+    }
+
+    fn forget(&mut self, removed: Option<(Key, Cached)>) {
+        self.bytes -= removed.map_or(0, |(key, it)| size(&key, it.value.as_ref()));
+    }
+}
+
+impl Recent {
+    pub(super) fn new(bytes: usize) -> Self {
+        let shard = |_| {
+            Mutex::new(Shard {
+                records: LruCache::unbounded(),
+                bytes: 0,
+                max_bytes: bytes / SHARDS,
+            })
+        };
+        Self {
+            shards: std::array::from_fn(shard),
+            hasher: RandomState::new(),
+            version: AtomicU64::new(0),
+        }
+    }
+
+    fn shard(&self, key: &[u8]) -> &Mutex<Shard> {
+        &self.shards[self.hasher.hash_one(key) as usize % SHARDS]
+    }
+
+    /// Returns a value from here, or from `read`.
+    pub(super) fn get(
+        &self,
+        key: &[u8],
+        read: impl FnOnce() -> Result<Option<Slice>, EngineError>,
+    ) -> Result<Option<Slice>, EngineError> {
+        let (shard, version) = (self.shard(key), self.version.load(SeqCst));
+        if let Some(cached) = shard.lock().records.get(key)
+            && cached.since <= version
+        {
+            return Ok(cached.value.clone());
+        }
+        let value = read()?;
+        let mut shard = shard.lock();
+        if version % 2 == 0 && self.version.load(SeqCst) == version {
+            shard.set(Key::new(key), value.clone(), version);
+        }
+        Ok(value)
+    }
+
+    /// Runs `write`, which makes these changes. Writes must not overlap, and none may follow a failed one.
+    pub(super) fn write<'a>(
+        &self,
+        changes: impl Iterator<Item = (&'a [u8], Option<&'a Slice>)>,
+        write: impl FnOnce() -> Result<(), EngineError>,
+    ) -> Result<(), EngineError> {
+        let end = self.version.fetch_add(1, SeqCst) + 2;
+        for (key, value) in changes {
+            let mut shard = self.shard(key).lock();
+            if shard.records.contains(key) {
+                shard.set(Key::new(key), value.cloned(), end);
+            }
+        }
+        write()?;
+        self.version.store(end, SeqCst);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn value(byte: u8) -> Option<Slice> {
+        Some([byte; 100].into())
+    }
+
+    /// Returns the value for a key that has `stored` in RocksDB.
+    fn get(recent: &Recent, key: &[u8], stored: u8) -> Option<Slice> {
+        recent.get(key, || Ok(value(stored))).unwrap()
+    }
+
+    fn put(recent: &Recent, key: &[u8], byte: u8, during: impl FnOnce()) {
+        let value = value(byte);
+        let write = || {
+            during();
+            Ok(())
+        };
+        recent
+            .write([(key, value.as_ref())].into_iter(), write)
+            .unwrap();
+    }
+
+    #[test]
+    fn a_write_counts_only_after_its_end() {
+        let recent = Recent::new(1 << 20);
+        get(&recent, b"k", 1);
+        put(&recent, b"k", 2, || {
+            assert_eq!(get(&recent, b"k", 1), value(1))
+        });
+        assert_eq!(get(&recent, b"k", 0), value(2));
+    }
+
+    #[test]
+    fn a_lookup_that_overlaps_a_write_adds_nothing() {
+        let recent = Recent::new(1 << 20);
+        let overtaken = || {
+            put(&recent, b"a", 2, || {});
+            Ok(value(1))
+        };
+        recent.get(b"a", overtaken).unwrap();
+        put(&recent, b"b", 2, || drop(get(&recent, b"b", 1)));
+        assert_eq!(
+            [get(&recent, b"a", 2), get(&recent, b"b", 2)],
+            [value(2), value(2)]
+        );
+    }
+
+    #[test]
+    fn the_size_is_limited() {
+        let recent = Recent::new(1 << 16);
+        for key in 0..10_000_u32 {
+            get(&recent, &key.to_be_bytes(), 1);
+        }
+        let records = recent.shards.iter().map(|it| it.lock().records.len());
+        let most = (1 << 16) / size(&[0; 4], value(1).as_ref());
+        assert!((most - SHARDS..=most).contains(&records.sum::<usize>()));
+    }
+
+    #[test]
+    fn a_record_that_grows_too_large_is_dropped() {
+        let recent = Recent::new(1 << 20);
+        get(&recent, b"k", 1);
+        let large = Slice::from(vec![2; MAX_RECORD_BYTES]);
+        let changes = [(&b"k"[..], Some(&large))];
+        recent.write(changes.into_iter(), || Ok(())).unwrap();
+        assert_eq!(get(&recent, b"k", 2), value(2));
+    }
+}
