@@ -1,7 +1,7 @@
 //! The longest time without acknowledged writes during a leader change.
 //!
 //! Eight clients write continuously. The result is the longest gap of any client that began within
-//! [`WINDOW`] of the leader change, over [`ROUNDS`] changes. Later gaps have other causes, such as a slow
+//! [`WINDOW`] of the leader change, over `BENCH_ROUNDS` changes (100). Later gaps have other causes, such as a slow
 //! disk. An open and a closed cluster take turns, so that the state of the machine affects both equally.
 
 mod etcd;
@@ -17,10 +17,7 @@ use std::{
 use common::types::{Put, TransferLeaderRequest};
 use tokio::task::JoinSet;
 
-use crate::harness::cluster::Cluster;
-
-/// Number of leader changes of each cluster.
-const ROUNDS: usize = 20;
+use crate::harness::{cluster::Cluster, variable};
 
 /// Number of clients.
 const WRITERS: usize = 8;
@@ -110,7 +107,7 @@ async fn changes_of_leader(what: &str, end: End) {
         crate::security::closed::start(3, &[]).await,
     ];
     let mut clusters = clusters.map(|cluster| (cluster, Vec::new()));
-    for _ in 0..ROUNDS {
+    for _ in 0..variable("BENCH_ROUNDS", 100) {
         for (cluster, gaps) in &mut clusters {
             gaps.push(change_of_leader(cluster, end).await);
         }
