@@ -14,11 +14,15 @@ use super::{ClientConfig, link::Link};
 use crate::{
     error::Error,
     protocol::EmbeddedMember,
+    transport::context_until,
     types::{Leader, Member},
 };
 
 /// How often to look for the leader while another member forwards to it.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often a client in use asks for the members. All that it knows may be replaced while it stays connected.
+const MEMBERS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The shortest and the longest time to wait for the cluster id of an endpoint.
 const MIN_COMPARISON: Duration = Duration::from_millis(50);
@@ -52,6 +56,8 @@ pub(super) struct State {
     pub(super) silent: Option<String>,
     /// When the client last looked for the leader while a member forwarded.
     looked: Option<Instant>,
+    /// When the client last asked for the members.
+    listed: Option<Instant>,
 }
 
 impl State {
@@ -145,6 +151,8 @@ impl Router {
             Some(link) => {
                 if !link.leads() {
                     self.search_in_background(&mut state);
+                } else if self.local.is_none() && !self.config.relay {
+                    self.list_in_background(&mut state, &link);
                 }
                 Some(link)
             }
@@ -259,6 +267,24 @@ impl Router {
             let _one_at_a_time = this.search.lock().await;
             if let Err(error) = this.look_for_leader(false, false, &[]).await {
                 tracing::debug!(%error, "the leader is still reached through another member");
+            }
+        });
+    }
+
+    /// Updates the members in the background, if that is due.
+    fn list_in_background(self: &Arc<Self>, state: &mut State, link: &Link) {
+        let now = Instant::now();
+        if now - *state.listed.get_or_insert(now) < MEMBERS_INTERVAL {
+            return;
+        }
+        state.listed = Some(now);
+        let (this, data) = (Arc::clone(self), link.data.clone());
+        tokio::spawn(async move {
+            let greeting = data.greet(context_until(now + MEMBERS_INTERVAL), None);
+            if let Ok(Ok(Ok(welcome))) = tokio::time::timeout(MEMBERS_INTERVAL, greeting).await
+                && !welcome.members.is_empty()
+            {
+                this.state().members = welcome.members;
             }
         });
     }

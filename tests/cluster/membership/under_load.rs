@@ -21,6 +21,7 @@ use crate::harness::cluster::{Cluster, wait_for};
 struct Writers {
     stop: Arc<AtomicBool>,
     done: Arc<AtomicUsize>,
+    clients: Vec<Client>,
     tasks: Vec<JoinHandle<Vec<String>>>,
 }
 
@@ -28,12 +29,13 @@ impl Writers {
     async fn start(cluster: &Cluster, count: usize) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let done = Arc::new(AtomicUsize::new(0));
-        let mut tasks = Vec::new();
+        let (mut clients, mut tasks) = (Vec::new(), Vec::new());
         for number in 0..count {
             let mut config = ClientConfig::new([cluster.address(0)]);
             config.timeout = Duration::from_secs(30);
             config.exactly_once = true;
             let client = Client::connect(config).await.expect("connection");
+            clients.push(client.clone());
             let (stop, done) = (Arc::clone(&stop), Arc::clone(&done));
             tasks.push(tokio::spawn(async move {
                 let mut keys = Vec::new();
@@ -46,7 +48,12 @@ impl Writers {
                 keys
             }));
         }
-        Self { stop, done, tasks }
+        Self {
+            stop,
+            done,
+            clients,
+            tasks,
+        }
     }
 
     /// Waits for 50 further writes.
@@ -93,6 +100,12 @@ async fn a_cluster_grows_to_seven_members_and_shrinks_without_a_failed_write() {
         wait_for_members(&cluster, &names[..goal], &[]).await;
         writers.more().await;
     }
+    // They have only the address of the first member.
+    wait_for("the clients know the new members", async || {
+        let knows_all = |client: &Client| client.members().len() == names.len();
+        writers.clients.iter().all(knows_all).then_some(())
+    })
+    .await;
     // Remove the leader each time.
     for left in (1..7).rev() {
         let leader = cluster.leader().await;
