@@ -150,7 +150,14 @@ async fn an_unknown_outcome_is_exit_code_7() {
     assert_eq!((run.code, run.text().as_str()), (7, ""), "{}", run.stderr);
     assert!(run.stderr.contains("outcome unknown"), "{}", run.stderr);
     cluster.member(leader).kill();
+    // A paused member would delay the search for a leader until the timeout.
+    cluster.member(followers[1]).kill();
     cluster.member(followers[0]).resume();
+    wait_for("the survivor knows no leader", async || {
+        let status = cluster.status(followers[0]).await?;
+        status.leader.is_none().then_some(())
+    })
+    .await;
     let run = cluster
         .raftctl(followers[0])
         .run(&["--timeout", "2s", "put", "default", "k", "v"]);
