@@ -45,7 +45,7 @@ fn name(index: usize) -> String {
     format!("n{}", index + 1)
 }
 
-/// Waits until the header names the leader, which may change meanwhile. Returns the leader.
+/// Waits until the header names the current leader, and returns that leader.
 async fn expect_leader(cluster: &Cluster, screen: &Screen) -> usize {
     wait_for("the header names the leader", async || {
         let leader = cluster.leader_now().await?;

@@ -47,7 +47,7 @@ const MAX_VIEWS: usize = 64;
 /// The time since a member last heard from a leader, if it ever did.
 pub(super) type Age = Option<Duration>;
 
-/// What a member knows about the age of its state.
+/// The freshness of the state for a read.
 #[derive(Clone, Copy)]
 pub(super) enum Freshness {
     /// This member leads.

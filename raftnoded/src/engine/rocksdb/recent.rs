@@ -113,7 +113,7 @@ impl Recent {
         Ok(value)
     }
 
-    /// Runs `write`, which makes these changes. Writes must not overlap, and none may follow a failed one.
+    /// Updates the cache, and runs `write` to store the changes. Writes must not overlap, and must stop after an error.
     pub(super) fn write<'a>(
         &self,
         changes: impl Iterator<Item = (&'a [u8], Option<&'a Slice>)>,
