@@ -182,7 +182,7 @@ impl<'a> Applier<'a> {
                 session,
                 seq,
                 first_unacked,
-            }) => retry::in_session(self, session, (seq, first_unacked), fingerprint, command),
+            }) => retry::session::apply(self, session, (seq, first_unacked), fingerprint, command),
         }
     }
 

@@ -142,7 +142,7 @@ pub(crate) fn expire(applier: &mut Applier<'_>, limit: u32) -> Result<(), Engine
                 }
             }
             Due::Session(id) => {
-                retry::expire_session(applier, id)?;
+                retry::session::expire(applier, id)?;
                 removed += 1;
             }
             Due::Token(id) => {

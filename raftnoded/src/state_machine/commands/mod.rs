@@ -35,7 +35,7 @@ pub(super) fn run(applier: &mut Applier<'_>, command: &Command) -> Result<Outcom
         Command::GrantLease(grant) => Outcome::Lease(lease::grant(applier, grant.ttl)),
         Command::KeepAliveLease(lease) => Outcome::Lease(lease::keep_alive(applier, lease.id)?),
         Command::RevokeLease(lease) => Outcome::Deleted(lease::revoke(applier, lease.id)?),
-        Command::OpenSession(open) => Outcome::Session(retry::open_session(applier, open.ttl)),
+        Command::OpenSession(open) => Outcome::Session(retry::session::open(applier, open.ttl)),
         Command::AddItems(add) => Outcome::ItemsAdded(bloom::add(applier, add)?),
         Command::LoadFilter(load) => Outcome::Put(bloom::load(applier, load)?),
         Command::ChangeSchedule(change) => Outcome::Schedule(schedule::change(applier, change)?),

@@ -81,6 +81,8 @@ fn what_contradicts_something_else_is_named() {
         keys: 0,
         removed_to: None,
     });
+    let session = store().engine().get(&Key::Session(SESSION).encode());
+    let cut_reply = [&session.unwrap().unwrap()[..], &[1, 9, 0]].concat();
     for (damage, tag, command, expected) in [
         (
             (Key::Entry(id, b"mortal"), None),
@@ -116,6 +118,12 @@ fn what_contradicts_something_else_is_named() {
         ),
         (
             (Key::Session(SESSION), Some(b"\x00\x01")),
+            tagged(3),
+            again(),
+            "session 2",
+        ),
+        (
+            (Key::Session(SESSION), Some(&cut_reply[..])),
             tagged(3),
             again(),
             "session 2",

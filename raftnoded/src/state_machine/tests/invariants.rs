@@ -218,12 +218,16 @@ fn read(reader: &dyn Reader) -> Walk {
                 walk.leased.insert((lease, (id, user_key.to_vec())), length);
             }
             Key::Session(id) => {
-                let session = record::decode(key, &value).unwrap();
+                let (session, small) = retry::session::decode(id, &value).unwrap();
+                for (seq, reply) in small.iter() {
+                    assert!(record::decode::<(u64, Reply)>(key, reply).is_ok(), "{key}");
+                    assert!(walk.replies.insert((id, seq)), "{key}");
+                }
                 walk.sessions.insert(id, session);
             }
             Key::Reply(id, seq) => {
                 assert!(record::decode::<(u64, Reply)>(key, &value).is_ok(), "{key}");
-                walk.replies.insert((id, seq));
+                assert!(walk.replies.insert((id, seq)), "{key}");
             }
         }
     }

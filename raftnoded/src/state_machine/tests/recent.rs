@@ -2,6 +2,8 @@
 
 use std::ops::Bound;
 
+use proptest::{collection::vec, prelude::*};
+
 use super::*;
 use crate::state_machine::layout::keys::{Key, Slot};
 
@@ -215,4 +217,44 @@ fn sessions_keep_few_large_replies() {
     let (first, last) = (Key::SessionBytes(0).encode(), Key::Schedule("").encode());
     let left = (Bound::Included(first), Bound::Excluded(last));
     assert_eq!(scan(&**store.engine(), left, false).count(), 0);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(8))]
+
+    /// Level 0 keeps each reply in a record, and the model checks it.
+    #[test]
+    fn a_session_replies_as_at_level_0(
+        steps in vec((0..3_u64, 0..70_u64, 0..70_u64), 600),
+        upgrade in 0..100_usize,
+    ) {
+        let mut stores = [(); 2].map(|()| Store::new(TestEngine::memory()));
+        let mut highest = 70;
+        for store in &mut stores {
+            store.apply(&[work(OpenSession { ttl: ms(1000) })]);
+        }
+        for (step, (ahead, back, unacked)) in steps.into_iter().enumerate() {
+            // Each second, this moves the deadline of the session.
+            let now = 10 * step as u64;
+            for (level, store) in stores.iter_mut().enumerate() {
+                let upgrades = level == 1 && step == upgrade;
+                send(store, &Request::new(now, if upgrades { raise(1) } else { expire(9) })).unwrap();
+            }
+            highest += ahead;
+            let seq = highest - back;
+            // The previous value makes replies of different sizes.
+            let put = Put {
+                previous: seq % 2 == 0,
+                ..Put::new("default", "k", vec![0; seq as usize % 50])
+            };
+            let request = Request {
+                tag: Some(Tag::Session { session: 1, seq, first_unacked: highest - 50 - unacked / 4 }),
+                ..Request::new(now, work(put))
+            };
+            let [old, new] = stores.each_mut().map(|store| send(store, &request));
+            prop_assert!(matches!(old, Ok(_) | Err(Rejection::TagOutOfWindow { .. })), "{old:?}");
+            prop_assert_eq!(old, new);
+            invariants::check(&**stores[1].engine());
+        }
+    }
 }

@@ -27,7 +27,7 @@
 //! 30 <at: u64> 04 <token>    end of a token             nothing
 //! 40 <lease: u64>            lease                      LeaseRecord
 //! 41 <lease> <id> <key>      entry of a lease           length of its value, u64
-//! 50 <session: u64>          session                    SessionRecord
+//! 50 <session: u64>          session                    SessionRecord, small replies
 //! 51 <session> <seq: u64>    reply in a session         fingerprint, reply
 //! 52 <id: u128>              reply to a single write    fingerprint, reply
 //! 53 <at: u64> <id: u128>    end of a single reply      nothing
@@ -43,8 +43,8 @@
 //! 72 <token: u64>            token                      TokenRecord
 //! ```
 //!
-//! From feature level 1 on, new replies to single writes are in 54 instead of 52 and 53, and large replies in
-//! sessions are in 56 and 57 instead of 51.
+//! From feature level 1 on, new replies to single writes are in 54 instead of 52 and 53. Small replies in
+//! sessions are in 50, and large ones in 56 and 57, instead of 51.
 //!
 //! The encoding preserves the order: `a < b` exactly if `a.encode() < b.encode()`. Numbers are
 //! big-endian, and a part of variable length comes last.

@@ -130,6 +130,11 @@ pub fn encode<T: Serialize>(record: &T) -> Slice {
     with_tail(FORM, record, &[])
 }
 
+/// Encodes a record with bytes that follow it.
+pub fn encode_with_tail<T: Serialize>(record: &T, tail: &[u8]) -> Slice {
+    with_tail(FORM, record, tail)
+}
+
 /// Returns the length of an encoded record.
 pub fn size<T: Serialize>(record: &T) -> usize {
     1 + postcard::serialize_with_flavor(record, Size::default()).unwrap_or_default()
@@ -230,7 +235,8 @@ fn with_tail<T: Serialize>(form: u8, record: &T, tail: &[u8]) -> Slice {
     long.into()
 }
 
-fn split<'a, T: Deserialize<'a>>(
+/// Decodes a record, and returns the bytes that follow it.
+pub fn split<'a, T: Deserialize<'a>>(
     key: Key<'_>,
     bytes: &'a [u8],
 ) -> Result<(T, &'a [u8]), EngineError> {
