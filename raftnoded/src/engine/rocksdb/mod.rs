@@ -301,8 +301,8 @@ fn options(cache: &rdb::Cache, sizes: Sizes) -> Result<rdb::Options, EngineError
     options.set_max_background_jobs(2);
     options.set_bytes_per_sync(1 << 20);
     options.set_level_compaction_dynamic_level_bytes(true);
+    // Zstandard for the last level would take a quarter of the CPU time of a busy member.
     options.set_compression_type(rdb::DBCompressionType::Lz4);
-    options.set_bottommost_compression_type(rdb::DBCompressionType::Zstd);
     // A queue deletes at one end. Scans from that end would read all tombstones, so files with many
     // of them are compacted at once.
     options.add_compact_on_deletion_collector_factory(8192, 4096, 0.5);
