@@ -166,8 +166,7 @@ impl<'a> Plan<'a> {
                 let adopt = || -> io::Result<()> {
                     file.flush()?;
                     let file = file.into_inner().map_err(io::IntoInnerError::into_error)?;
-                    file.as_file().sync_all()?;
-                    files.adopt(file.into_temp_path(), self.beyond() + 1)
+                    files.adopt(file.finish()?, self.beyond() + 1)
                 };
                 adopt().map_err(Failure::io("write", path))?;
                 summary

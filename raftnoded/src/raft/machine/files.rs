@@ -24,6 +24,39 @@ const CURRENT: &str = "current.snap";
 const TEMPORARY: &str = "incoming-";
 pub(super) const READ_BUFFER: usize = 1 << 20;
 
+/// A sync of the log waits for the writes that the disk has queued. So a snapshot is synced after this many bytes.
+const SYNC_EVERY: usize = 2 << 20;
+
+/// A snapshot that is being written. It is removed unless [`SnapshotFiles::adopt`] takes it.
+pub struct Incoming {
+    file: NamedTempFile,
+    unsynced: usize,
+}
+
+impl Write for Incoming {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.unsynced >= SYNC_EVERY {
+            self.file.as_file().sync_data()?;
+            self.unsynced = 0;
+        }
+        let written = self.file.write(bytes)?;
+        self.unsynced += written;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
+impl Incoming {
+    /// Syncs and closes the file.
+    pub fn finish(self) -> io::Result<TempPath> {
+        self.file.as_file().sync_all()?;
+        Ok(self.file.into_temp_path())
+    }
+}
+
 /// The directory of a member's snapshot files.
 #[derive(Clone, Debug)]
 pub struct SnapshotFiles {
@@ -79,11 +112,10 @@ impl SnapshotFiles {
         Ok(())
     }
 
-    /// Creates a temporary file, which is removed unless [`adopt`](Self::adopt) takes it.
-    pub fn incoming(&self) -> io::Result<NamedTempFile> {
-        tempfile::Builder::new()
-            .prefix(TEMPORARY)
-            .tempfile_in(&self.directory)
+    /// Creates a temporary file.
+    pub fn incoming(&self) -> io::Result<Incoming> {
+        let file = NamedTempFile::with_prefix_in(TEMPORARY, &self.directory)?;
+        Ok(Incoming { file, unsynced: 0 })
     }
 
     /// Writes a view to a temporary file and syncs it.
@@ -93,8 +125,7 @@ impl SnapshotFiles {
         while let Some(chunk) = writer.next_chunk().map_err(io::Error::other)? {
             file.write_all(&chunk)?;
         }
-        file.as_file().sync_all()?;
-        Ok(file.into_temp_path())
+        file.finish()
     }
 
     /// Writes a view as the current file; `next` is the first index after it. Returns the size.
@@ -189,7 +220,7 @@ mod tests {
     fn files_of_interrupted_transfers_are_removed() {
         let directory = tempfile::tempdir().unwrap();
         let files = SnapshotFiles::open(directory.path().to_owned()).unwrap();
-        std::mem::forget(files.incoming().unwrap().into_temp_path());
+        std::mem::forget(files.incoming().unwrap().finish().unwrap());
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
         SnapshotFiles::open(directory.path().to_owned()).unwrap();
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);

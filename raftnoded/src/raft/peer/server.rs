@@ -652,8 +652,7 @@ impl Consensus {
             file.write_all(&chunk)?;
             transfer.add(chunk.len());
         }
-        file.as_file().sync_all()?;
-        Ok(file.into_temp_path())
+        file.finish()
     }
 
     /// Checks a snapshot before openraft sees it, which trusts it.
