@@ -15,7 +15,6 @@ use std::{
     time::Duration,
 };
 
-use bytes::{Buf, BytesMut};
 use data_encoding::BASE64;
 use rustls::{
     ClientConfig, DigitallySignedStruct, DistinguishedName, RootCertStore, ServerConfig,
@@ -39,16 +38,12 @@ use tokio::{
     task::coop,
 };
 use tokio_rustls::{TlsConnector, TlsStream};
-use tokio_util::io::poll_read_buf;
 
 use super::tune;
 use crate::token::{InvalidToken, KeyHash, Token};
 
 /// The name by which raftnode's own clients ask for a member. Every member has a certificate for it.
 pub const MEMBER_NAME: &str = "raftnode.internal";
-
-/// How many bytes of a large message to read at once.
-const READ_AHEAD: usize = 64 * 1024;
 
 /// How many bytes of a read count as one of the 128 operations after which tokio lets other tasks run.
 const OPERATION_BYTES: usize = 16 * 1024;
@@ -155,46 +150,25 @@ impl AsyncWrite for Socket {
     }
 }
 
-/// The TCP connection below TLS. It saves system calls: rustls reads only 4 KiB at a time, and always
-/// writes with the slower `writev`.
+/// The TCP connection below TLS. Despite its name, it has no buffer.
 #[derive(Debug)]
 pub struct BufferedTcp {
     socket: TcpStream,
-    /// The rest of a large message.
-    ahead: BytesMut,
 }
 
 impl From<TcpStream> for BufferedTcp {
     fn from(socket: TcpStream) -> Self {
-        Self {
-            socket,
-            ahead: BytesMut::new(),
-        }
+        Self { socket }
     }
 }
 
 impl AsyncRead for BufferedTcp {
     fn poll_read(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Self { socket, ahead } = self.get_mut();
-        if ahead.is_empty() {
-            // An idle connection holds no buffer.
-            *ahead = BytesMut::new();
-            ready!(Pin::new(&mut *socket).poll_read(cx, buffer))?;
-            if buffer.remaining() == 0 {
-                ahead.reserve(READ_AHEAD);
-                // If the connection is broken, the next read fails or ends.
-                let _ = poll_read_buf(Pin::new(socket), cx, ahead);
-            }
-        } else {
-            let length = ahead.len().min(buffer.remaining());
-            buffer.put_slice(&ahead[..length]);
-            ahead.advance(length);
-        }
-        Poll::Ready(Ok(()))
+        Pin::new(&mut self.socket).poll_read(cx, buffer)
     }
 }
 
@@ -212,10 +186,7 @@ impl AsyncWrite for BufferedTcp {
         cx: &mut Context<'_>,
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        match parts {
-            [part] => self.poll_write(cx, part),
-            _ => Pin::new(&mut self.socket).poll_write_vectored(cx, parts),
-        }
+        Pin::new(&mut self.socket).poll_write_vectored(cx, parts)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -6,11 +6,9 @@
 //! A batch also counts its work: the bytes that it reads and writes, and [`RECORD_WORK`] for each record. That
 //! is a measure of both its time and its memory.
 
-use std::collections::{BTreeMap, BTreeSet, btree_map};
+use std::collections::{BTreeMap, btree_map};
 use std::ops::Bound;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-
-use parking_lot::Mutex;
 
 use super::{EngineError, Reader, Record, Scan, Slice, is_empty_range, key::Key};
 
@@ -54,9 +52,6 @@ impl IntoIterator for Writes {
 /// Collects writes over a reader, and reads as if they were written already.
 pub struct Batch<'a> {
     base: &'a dyn Reader,
-    /// Keys that are not in `base`. A transaction first checks that the keys it creates are absent,
-    /// so the second lookup costs nothing.
-    absent: Mutex<BTreeSet<Key>>,
     writes: Writes,
     /// For each savepoint, what `writes` had then for the keys that changed since.
     savepoints: Vec<BTreeMap<Key, Option<Option<Slice>>>>,
@@ -68,7 +63,6 @@ impl<'a> Batch<'a> {
     pub fn new(base: &'a dyn Reader) -> Self {
         Self {
             base,
-            absent: Mutex::default(),
             writes: Writes::default(),
             savepoints: Vec::new(),
             work: AtomicU64::new(0),
@@ -142,18 +136,6 @@ impl<'a> Batch<'a> {
         }
     }
 
-    fn get_from_base(&self, key: Key) -> Result<Option<Slice>, EngineError> {
-        let mut absent = self.absent.lock();
-        if absent.contains(&key) {
-            return Ok(None);
-        }
-        let found = self.base.get(&key)?;
-        if found.is_none() {
-            absent.insert(key);
-        }
-        Ok(found)
-    }
-
     #[cfg(test)]
     pub fn writes(&self) -> &Writes {
         &self.writes
@@ -167,10 +149,9 @@ impl<'a> Batch<'a> {
 
 impl Reader for Batch<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
-        let key = Key::new(key);
-        let found = match self.writes.0.get(&key) {
+        let found = match self.writes.0.get(&Key::new(key)) {
             Some(written) => written.clone(),
-            None => self.get_from_base(key)?,
+            None => self.base.get(key)?,
         };
         self.spend(work_of(found.as_ref()))?;
         Ok(found)

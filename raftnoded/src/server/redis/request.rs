@@ -149,14 +149,11 @@ impl Parser {
 }
 
 fn number(digits: &[u8]) -> Option<i64> {
-    let (sign, digits) = digits
-        .strip_prefix(b"-")
-        .map_or((1, digits), |rest| (-1, rest));
-    digits.first()?;
-    digits.iter().try_fold(0_i64, |number, digit| {
-        let digit = i64::from(char::from(*digit).to_digit(10)?);
-        number.checked_mul(10)?.checked_add(sign * digit)
-    })
+    // `parse` would accept a plus sign.
+    let text = str::from_utf8(digits)
+        .ok()
+        .filter(|it| !it.starts_with('+'));
+    text?.parse().ok()
 }
 
 /// Returns whether a line is a request line or the `Host` header of HTTP (RFC 9112, section 3).
