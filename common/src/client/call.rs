@@ -2,12 +2,18 @@
 
 use std::{
     future::Future,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use tarpc::{client::RpcError, context};
 
-use super::{Client, Writes, link::Link, local::Line};
+use super::{
+    Client, Writes,
+    link::Link,
+    local::Line,
+    session::{Sessions, Ticket},
+};
 use crate::{
     error::{Error, format_duration},
     protocol::{
@@ -195,20 +201,11 @@ impl Client {
             Writes::Sessions(sessions) => sessions,
         };
         loop {
-            let opening = sessions.ticket(|ttl| async move {
-                let open = Command::OpenSession(OpenSession { ttl });
-                match self.send(deadline, Kind::Idempotent, None, &open).await {
-                    Ok(Outcome::Session(id)) => Ok(id),
-                    Ok(_) => Err(mismatch()),
-                    // The write itself was not sent.
-                    Err(Error::OutcomeUnknown { reason }) => Err(Error::NoLeader { reason }),
-                    Err(error) => Err(error),
-                }
-            });
-            let Ok(ticket) = tokio::time::timeout_at(deadline.into(), opening).await else {
-                return Err(self.not_sent(None));
+            let ticket = match sessions.take() {
+                Some(ticket) => ticket,
+                // Boxed, because the future of each write has room for it.
+                None => Box::pin(self.new_ticket(sessions, deadline)).await?,
             };
-            let ticket = ticket?;
             let sent = self
                 .send(deadline, Kind::Once, Some(ticket.tag), command)
                 .await;
@@ -231,6 +228,26 @@ impl Client {
                 result => return result,
             }
         }
+    }
+
+    /// Returns a tag for a write that fits into no open session.
+    async fn new_ticket(
+        &self,
+        sessions: &Arc<Sessions>,
+        deadline: Instant,
+    ) -> Result<Ticket, Error> {
+        let opening = sessions.ticket(|ttl| async move {
+            let open = Command::OpenSession(OpenSession { ttl });
+            match self.send(deadline, Kind::Idempotent, None, &open).await {
+                Ok(Outcome::Session(id)) => Ok(id),
+                Ok(_) => Err(mismatch()),
+                // The write itself was not sent.
+                Err(Error::OutcomeUnknown { reason }) => Err(Error::NoLeader { reason }),
+                Err(error) => Err(error),
+            }
+        });
+        let opened = tokio::time::timeout_at(deadline.into(), opening).await;
+        opened.unwrap_or_else(|_| Err(self.not_sent(None)))
     }
 
     async fn send(

@@ -91,7 +91,8 @@ impl Stub for Line {
 
     async fn call(&self, context: Context, request: DataRequest) -> Result<DataResponse, RpcError> {
         match self {
-            Self::Connection(channel) => channel.call(context, request).await,
+            // Boxed, because the future of each caller would contain and copy it.
+            Self::Connection(channel) => Box::pin(channel.call(context, request)).await,
             Self::Local {
                 member,
                 follow_leader,

@@ -120,7 +120,8 @@ impl Sessions {
         })
     }
 
-    fn take(self: &Arc<Self>) -> Option<Ticket> {
+    /// Returns a tag from an open session that has room.
+    pub(super) fn take(self: &Arc<Self>) -> Option<Ticket> {
         let now = Instant::now();
         let fresh = self.ttl * 2 / 3;
         let mut pool = self.pool.lock();

@@ -167,8 +167,8 @@ where
         match message {
             ClientMessage::Request(request) if !running.contains_key(&request.id) => {
                 let (id, until, done) = (request.id, request.context.deadline, done.clone());
-                let reply = answer(request.context, request.message);
-                // Not an async block, which would store the future twice.
+                // Boxed, because each wrapper would copy it.
+                let reply = Box::pin(answer(request.context, request.message));
                 let task = tokio::time::timeout_at(until.into(), reply)
                     .map(move |reply| drop(done.send((id, reply.ok()))));
                 running.insert(id, AbortOnDropHandle::new(tokio::spawn(task)));
