@@ -40,6 +40,8 @@ pub(super) struct Import<'a> {
     /// The first and last line of a batch that may be stored.
     pub(super) in_doubt: Option<(u64, u64)>,
     pub(super) created_namespace: bool,
+    /// Whether a key was found to exist. Until then, no batch pays for finding all such keys.
+    expects_conflicts: bool,
     /// A Bloom filter whose blocks are skipped, too.
     skipped_filter: Option<Bytes>,
 }
@@ -57,6 +59,7 @@ impl<'a> Import<'a> {
             line: 0,
             in_doubt: None,
             created_namespace: false,
+            expects_conflicts: false,
             skipped_filter: None,
         }
     }
@@ -128,8 +131,9 @@ impl<'a> Import<'a> {
     /// are skipped.
     async fn write_part(&mut self, items: &mut Vec<Item>) -> Result<Option<Item>, Error> {
         let overwrite = self.on_conflict == OnConflict::Overwrite;
-        let put = |item: &Item| Put {
+        let put = |item: &Item, condition| Put {
             lifetime: item.lifetime,
+            condition,
             ..Put::new(self.namespace, item.key.clone(), item.value.clone())
         };
         if let [item] = &items[..]
@@ -138,14 +142,10 @@ impl<'a> Import<'a> {
             return self.write_filter(item, part).await;
         }
         while !items.is_empty() {
+            let condition = (!overwrite).then_some(Condition::Absent);
             let exists: Vec<bool> = if let [item] = &items[..] {
                 // The largest value fits into a put, but not into a transaction.
-                let condition = (!overwrite).then_some(Condition::Absent);
-                let put = Put {
-                    condition,
-                    ..put(item)
-                };
-                match self.client.write(put).await {
+                match self.client.write(put(item, condition)).await {
                     Ok(reply) => {
                         self.created_namespace |= reply.namespace_created;
                         self.revision = Some(reply.revision);
@@ -162,14 +162,28 @@ impl<'a> Import<'a> {
                     target: Target::Exists(false),
                 };
                 let get = |item: &Item| Operation::Get(Get::new(self.namespace, item.key.clone()));
-                let compared = items.iter().filter(|_| !overwrite);
-                let txn = Txn {
-                    compare: compared.map(absent).collect(),
-                    then: items.iter().map(|item| Operation::Put(put(item))).collect(),
-                    // Tells which keys exist.
-                    otherwise: items.iter().filter(|_| !overwrite).map(get).collect(),
+                let (compared, condition) = match self.expects_conflicts {
+                    true => (&items[..], None),
+                    false => (&[][..], condition),
                 };
-                let reply = self.client.write(txn).await?;
+                let txn = Txn {
+                    compare: compared.iter().map(absent).collect(),
+                    then: items
+                        .iter()
+                        .map(|item| Operation::Put(put(item, condition)))
+                        .collect(),
+                    // Tells which keys exist.
+                    otherwise: compared.iter().map(get).collect(),
+                };
+                let reply = match self.client.write(txn).await {
+                    Err(Error::Rejected(Rejection::ConditionFailed { .. }))
+                        if condition.is_some() =>
+                    {
+                        self.expects_conflicts = true;
+                        continue;
+                    }
+                    reply => reply?,
+                };
                 if reply.succeeded {
                     let created = |result: &TxnResult| matches!(result, TxnResult::Put(reply) if reply.namespace_created);
                     self.created_namespace |= reply.results.iter().any(created);
