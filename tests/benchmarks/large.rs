@@ -1,4 +1,4 @@
-//! Import speed, memory and restart time by number of keys, with the RocksDB store.
+//! Import speed, memory and restart time by number of keys.
 
 use std::{
     io::{BufWriter, Write},
@@ -8,8 +8,14 @@ use std::{
 
 use common::types::{Consistency, Get};
 
-use super::{list, mix, resident_mib};
+use super::{
+    list, mix, resident_mib,
+    setup::{NAMESPACE, Raftnode},
+};
 use crate::harness::cluster::{Cluster, wait_for};
+
+/// Default clusters. `BENCH_SUBJECTS` overrides them; see [`Raftnode::start`].
+const SUBJECTS: &str = "rocksdb";
 
 /// Default numbers of keys. `BENCH_KEYS` overrides them.
 const KEYS: &str = "10000 1000000 10000000";
@@ -63,11 +69,11 @@ impl Values {
 }
 
 /// Imports keys with `raftctl import`. Returns the average and the slowest speed in keys per second.
-fn import(cluster: &Cluster, keys: u64, values: &Values) -> (f64, f64) {
-    let mut child = cluster
-        .raftctl(0)
+fn import(subject: &Raftnode, keys: u64, values: &Values) -> (f64, f64) {
+    let mut child = subject
+        .raftctl(subject.cluster.address(0))
         .command()
-        .args(["import", "figures", "-", "-o", "plain"])
+        .args(["import", NAMESPACE, "-", "-o", "plain"])
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .spawn()
@@ -105,7 +111,7 @@ async fn restart(cluster: &mut Cluster) -> f64 {
     cluster.start_all();
     let client = cluster.client().await;
     let read = wait_for("the first read", async || {
-        let request = Get::new("figures", key(0));
+        let request = Get::new(NAMESPACE, key(0));
         client.read(request, Consistency::Linearizable).await.ok()
     })
     .await;
@@ -117,20 +123,23 @@ async fn restart(cluster: &mut Cluster) -> f64 {
 #[ignore = "a benchmark: run `make bench-large`"]
 async fn speed_memory_and_restart_by_number_of_keys() {
     println!(
-        "      keys  value        keys/s  slowest  memory of a member  first read after kill -9 of all"
+        "\n| values | keys | server | keys/s | slowest | MiB of a member | seconds to the first read after kill -9 of all |"
     );
+    println!("|{}", " --- |".repeat(7));
     for values in list("BENCH_VALUES", VALUES) {
         for keys in list("BENCH_KEYS", KEYS) {
             let keys = keys.parse().expect("BENCH_KEYS has numbers");
-            let mut cluster = Cluster::start(&["--store", "rocksdb"]).await;
-            let (speed, slowest) = import(&cluster, keys, &Values::parse(&values));
-            let members = cluster.members().iter();
-            let memory = members.map(|member| resident_mib(member.process_id()));
-            let memory = memory.fold(0.0, f64::max);
-            let restart = restart(&mut cluster).await;
-            println!(
-                "{keys:>10}  {values:<10} {speed:>8.0} {slowest:>8.0}  {memory:>14.0} MiB  {restart:>29.2} s"
-            );
+            for name in list("BENCH_SUBJECTS", SUBJECTS) {
+                let mut subject = Raftnode::start(&name).await;
+                let (speed, slowest) = import(&subject, keys, &Values::parse(&values));
+                let members = subject.cluster.members().iter();
+                let memory = members.map(|member| resident_mib(member.process_id()));
+                let memory = memory.fold(0.0, f64::max);
+                let restart = restart(&mut subject.cluster).await;
+                println!(
+                    "| {values} | {keys} | {name} | {speed:.0} | {slowest:.0} | {memory:.0} | {restart:.2} |"
+                );
+            }
         }
     }
 }

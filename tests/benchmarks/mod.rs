@@ -5,6 +5,7 @@ mod dashboard;
 mod history;
 mod large;
 mod leader;
+mod setup;
 mod throughput;
 
 use std::{env, fs, ops::RangeInclusive, time::Duration};

@@ -2,8 +2,10 @@
 //!
 //! Eight clients write continuously. The result is the longest gap of any client that began within
 //! [`WINDOW`] of the leader change, over `BENCH_ROUNDS` changes (100). Later gaps have other causes, such as a slow
-//! disk. An open and a closed cluster take turns, so that the state of the machine affects both equally.
+//! disk. The clusters in `BENCH_SUBJECTS` (an open and a closed one) take turns, so that the state of the machine
+//! affects them equally.
 
+mod disk;
 mod etcd;
 
 use std::{
@@ -17,6 +19,7 @@ use std::{
 use common::types::{Put, TransferLeaderRequest};
 use tokio::task::JoinSet;
 
+use super::{list, setup::Raftnode};
 use crate::harness::{cluster::Cluster, variable};
 
 /// Number of clients.
@@ -25,8 +28,8 @@ const WRITERS: usize = 8;
 /// Ignore gaps that begin later.
 const WINDOW: Duration = Duration::from_millis(500);
 
-/// Time to write before and after the change.
-const AROUND: Duration = Duration::from_millis(1500);
+/// Time to write before the change. The clients of a closed cluster open their standby connections in it.
+const AROUND: Duration = Duration::from_millis(1200);
 
 /// Times of the acknowledgements, by writer.
 type Acknowledged = Vec<Vec<Instant>>;
@@ -87,7 +90,7 @@ impl Writers {
     }
 
     async fn stop(self) -> Acknowledged {
-        tokio::time::sleep(AROUND).await;
+        tokio::time::sleep(WINDOW).await;
         self.stop.store(true, Ordering::Relaxed);
         self.tasks.join_all().await
     }
@@ -102,18 +105,17 @@ enum End {
 }
 
 async fn changes_of_leader(what: &str, end: End) {
-    let clusters = [
-        Cluster::start(&[]).await,
-        crate::security::closed::start(3, &[]).await,
-    ];
-    let mut clusters = clusters.map(|cluster| (cluster, Vec::new()));
+    let mut subjects = Vec::new();
+    for name in list("BENCH_SUBJECTS", "memory memory,closed") {
+        subjects.push((Raftnode::start(&name).await, name, Vec::new()));
+    }
     for _ in 0..variable("BENCH_ROUNDS", 100) {
-        for (cluster, gaps) in &mut clusters {
-            gaps.push(change_of_leader(cluster, end).await);
+        for (subject, _, gaps) in &mut subjects {
+            gaps.push(change_of_leader(&mut subject.cluster, end).await);
         }
     }
-    for (kind, (_, gaps)) in ["open", "closed"].into_iter().zip(clusters) {
-        print(&format!("{what}, {kind}"), gaps);
+    for (_, name, gaps) in subjects {
+        print(&format!("{what}, {name}"), gaps);
     }
 }
 
@@ -121,6 +123,7 @@ async fn change_of_leader(cluster: &mut Cluster, end: End) -> Duration {
     let writers = Writers::start(cluster).await;
     let client = cluster.client().await;
     let leader = cluster.leader().await;
+    let probe = disk::Probe::start();
     let from = Instant::now();
     match end {
         End::Killed => cluster.member(leader).send_kill(),
@@ -131,7 +134,8 @@ async fn change_of_leader(cluster: &mut Cluster, end: End) -> Duration {
         }
     }
     let gap = longest_gap(&writers.stop().await, from);
-    println!("  n{}: {:.1} ms", leader + 1, gap.as_secs_f64() * 1000.0);
+    let sync = probe.stop();
+    println!("  n{}: {gap:.1?}, slowest sync {sync:.1?}", leader + 1);
     if !matches!(end, End::HandsOver) {
         cluster.member(leader).exited().await;
         cluster.member(leader).start();

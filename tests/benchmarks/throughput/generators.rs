@@ -5,10 +5,10 @@ use std::{collections::BTreeMap, process::Command};
 use parking_lot::Mutex;
 
 use super::{Load, Sent};
-use crate::harness::cluster::{Raftctl, Run, finish};
-
-/// The namespace of the keys. The first database of Redis clients has the same name.
-pub(super) const NAMESPACE: &str = "default";
+use crate::{
+    benchmarks::setup::NAMESPACE,
+    harness::cluster::{Raftctl, Run, finish},
+};
 
 /// Returns the output of a program that must succeed.
 fn output(run: &Run) -> String {

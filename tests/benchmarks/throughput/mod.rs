@@ -7,8 +7,8 @@
 //! BENCH_LOADS         requests, as OPERATION/CLIENTS/CONNECTIONS ("put/1/1 put/64/64 put/256/16 get/64/64 get/256/16")
 //! BENCH_LIVE_KEYS     the number of keys (100000)
 //! BENCH_VALUE_BYTES   the size of a value (256)
-//! BENCH_ROUNDS        the number of turns of each subject (9)
-//! BENCH_SECONDS       the duration of a turn (1)
+//! BENCH_ROUNDS        the number of turns of each subject (7)
+//! BENCH_SECONDS       the duration of a turn (2)
 //! BENCH_CHART         a file for a chart in SVG
 //! ```
 
@@ -47,7 +47,7 @@ impl Load {
             connections: connections.parse().expect("number of connections"),
             keys: variable("BENCH_LIVE_KEYS", 100_000),
             value_bytes: variable("BENCH_VALUE_BYTES", 256),
-            duration: Duration::from_secs_f64(variable("BENCH_SECONDS", 1.0)),
+            duration: Duration::from_secs_f64(variable("BENCH_SECONDS", 2.0)),
         }
     }
 
@@ -91,8 +91,8 @@ struct Row {
 /// Prints and returns the rows for a load.
 async fn compare(subjects: &[Subject], load: Load) -> Vec<Row> {
     let mut turns: Vec<Vec<Turn>> = subjects.iter().map(|_| Vec::new()).collect();
-    for round in 0..variable("BENCH_ROUNDS", 9) {
-        // A turn inherits background work from the one before, so the order alternates.
+    for round in 0..variable("BENCH_ROUNDS", 7) {
+        // The speed of the machine drifts, so the order alternates.
         let mut order = Vec::from_iter(0..subjects.len());
         if round % 2 == 1 {
             order.reverse();

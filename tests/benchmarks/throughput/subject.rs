@@ -1,19 +1,20 @@
 //! The servers that are compared.
 
-use std::{path::PathBuf, time::Duration};
+use std::time::Duration;
 
 use tempfile::TempDir;
 
 use super::{Load, Turn, generators, grpc};
 use crate::{
-    benchmarks::{own_processor_time, processor_time, resident_mib},
-    harness::{
-        cluster::{Cluster, Raftctl},
-        etcd::Etcd,
-        faults::links::{Delay, Links},
-        redis_server::Redis,
+    benchmarks::{
+        own_processor_time, processor_time, resident_mib,
+        setup::{Protocol, Raftnode},
     },
+    harness::{etcd::Etcd, redis_server::Redis},
 };
+
+/// A subject is idle if it takes less than a tenth of a core for this long.
+const IDLE: Duration = Duration::from_millis(300);
 
 /// A cluster or a single server, with all keys.
 pub(super) struct Subject {
@@ -27,71 +28,11 @@ enum Server {
     Raftnode(Box<Raftnode>),
 }
 
-struct Raftnode {
-    cluster: Cluster,
-    options: Options,
-    _links: Option<Links>,
-}
-
-#[derive(Clone, Copy, Default)]
-enum Protocol {
-    #[default]
-    Native,
-    Redis,
-    Http,
-}
-
-#[derive(Default)]
-struct Options {
-    protocol: Protocol,
-    members: Option<usize>,
-    round_trip: Option<Duration>,
-    programs: Option<PathBuf>,
-    is_closed: bool,
-    has_no_history: bool,
-    uses_follower: bool,
-}
-
-impl Options {
-    fn parse<'a>(words: impl Iterator<Item = &'a str>) -> Self {
-        let mut options = Self::default();
-        for word in words {
-            match word.split_once('=').unwrap_or((word, "")) {
-                ("resp", "") => options.protocol = Protocol::Redis,
-                ("http", "") => options.protocol = Protocol::Http,
-                ("closed", "") => options.is_closed = true,
-                ("no-history", "") => options.has_no_history = true,
-                ("follower", "") => options.uses_follower = true,
-                ("members", count) => options.members = Some(count.parse().expect("number")),
-                ("round-trip", time) => {
-                    options.round_trip = Some(humantime::parse_duration(time).expect("duration"));
-                }
-                ("programs", directory) => options.programs = Some(directory.into()),
-                _ => panic!("{word} is no option of a subject"),
-            }
-        }
-        options
-    }
-}
-
 impl Subject {
-    /// Starts `etcd`, `redis`, or raftnode with the store `memory` or `rocksdb`.
-    ///
-    /// Options follow a store, each after a comma:
-    ///
-    /// ```text
-    /// resp, http        the protocol of the clients
-    /// closed            TLS and tokens, for the native protocol
-    /// no-history        the namespace keeps no history
-    /// follower          the clients connect to a follower, and stay there
-    /// members=5         the number of members (3)
-    /// round-trip=10ms   a delay between the members
-    /// programs=DIR      another build of raftnoded and raftctl
-    /// ```
+    /// Starts `etcd`, `redis`, or a [`Raftnode`].
     pub(super) async fn start(name: &str, load: Load) -> Self {
-        let mut words = name.split(',');
         let mut name = name.to_owned();
-        let server = match words.next().unwrap_or_default() {
+        let server = match name.as_str() {
             "etcd" => {
                 name += &format!(" {}", Etcd::version().expect("etcd is installed"));
                 Server::Etcd(Etcd::start(3).await)
@@ -105,13 +46,11 @@ impl Subject {
                     _directory: directory,
                 }
             }
-            store => {
-                let raftnode = Raftnode::start(store, Options::parse(words)).await;
-                Server::Raftnode(Box::new(raftnode))
-            }
+            setup => Server::Raftnode(Box::new(Raftnode::start(setup).await)),
         };
         let subject = Self { name, server };
         subject.fill(load).await;
+        subject.finish_background_work().await;
         subject
     }
 
@@ -162,6 +101,23 @@ impl Subject {
         sizes.fold(0.0, f64::max)
     }
 
+    /// Waits for snapshots and compactions, which would slow the next subject.
+    async fn finish_background_work(&self) {
+        let time = || {
+            self.processes()
+                .into_iter()
+                .map(processor_time)
+                .sum::<Duration>()
+        };
+        loop {
+            let before = time();
+            tokio::time::sleep(IDLE).await;
+            if time() - before < IDLE / 10 {
+                return;
+            }
+        }
+    }
+
     /// Takes a turn.
     pub(super) async fn run(&self, load: Load) -> Turn {
         let (leader, address) = self.addresses().await;
@@ -176,6 +132,7 @@ impl Subject {
                 Protocol::Http => generators::wrk(&address, load),
             },
         };
+        self.finish_background_work().await;
         let spent = times().into_iter().zip(before);
         let spent: Vec<_> = spent.map(|(after, before)| after - before).collect();
         Turn {
@@ -183,47 +140,6 @@ impl Subject {
             leader: spent[leader],
             servers: spent.iter().sum(),
             generator: own_processor_time() - own,
-        }
-    }
-}
-
-impl Raftnode {
-    async fn start(store: &str, options: Options) -> Self {
-        let (count, settings) = (options.members.unwrap_or(3), ["--store", store]);
-        let (mut cluster, links) = match options.round_trip {
-            Some(time) => {
-                let (cluster, links) = Cluster::prepare_behind_links(count, &settings, 0);
-                links.delay(Delay::new(time / 2, Duration::ZERO));
-                (cluster, Some(links))
-            }
-            None => (Cluster::prepare(count, &settings), None),
-        };
-        if options.is_closed {
-            cluster.close();
-        }
-        if let Some(directory) = &options.programs {
-            for member in cluster.members_mut() {
-                member.set_program(directory.join("raftnoded"));
-            }
-        }
-        let cluster = cluster.started().await;
-        if options.has_no_history {
-            cluster.turn_off_history(generators::NAMESPACE).await;
-        }
-        Self {
-            cluster,
-            options,
-            _links: links,
-        }
-    }
-
-    fn raftctl(&self, address: &str) -> Raftctl {
-        let mut members = self.cluster.members().iter();
-        let index = members.position(|member| member.client() == address);
-        let raftctl = self.cluster.raftctl(index.expect("address of a member"));
-        match &self.options.programs {
-            Some(directory) => raftctl.with_program(directory.join("raftctl")),
-            None => raftctl,
         }
     }
 }

@@ -1,0 +1,114 @@
+//! A cluster with the options that a word in `BENCH_SUBJECTS` names.
+
+use std::{path::PathBuf, time::Duration};
+
+use crate::harness::{
+    cluster::{Cluster, Raftctl},
+    faults::links::{Delay, Links},
+};
+
+/// The namespace of the keys. The first database of Redis clients has the same name.
+pub(super) const NAMESPACE: &str = "default";
+
+pub(super) struct Raftnode {
+    pub(super) cluster: Cluster,
+    pub(super) options: Options,
+    _links: Option<Links>,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) enum Protocol {
+    #[default]
+    Native,
+    Redis,
+    Http,
+}
+
+#[derive(Default)]
+pub(super) struct Options {
+    pub(super) protocol: Protocol,
+    members: Option<usize>,
+    round_trip: Option<Duration>,
+    programs: Option<PathBuf>,
+    is_closed: bool,
+    has_no_history: bool,
+    pub(super) uses_follower: bool,
+}
+
+impl Options {
+    fn parse<'a>(words: impl Iterator<Item = &'a str>) -> Self {
+        let mut options = Self::default();
+        for word in words {
+            match word.split_once('=').unwrap_or((word, "")) {
+                ("resp", "") => options.protocol = Protocol::Redis,
+                ("http", "") => options.protocol = Protocol::Http,
+                ("closed", "") => options.is_closed = true,
+                ("no-history", "") => options.has_no_history = true,
+                ("follower", "") => options.uses_follower = true,
+                ("members", count) => options.members = Some(count.parse().expect("number")),
+                ("round-trip", time) => {
+                    options.round_trip = Some(humantime::parse_duration(time).expect("duration"));
+                }
+                ("programs", directory) => options.programs = Some(directory.into()),
+                _ => panic!("{word} is no option of a subject"),
+            }
+        }
+        options
+    }
+}
+
+impl Raftnode {
+    /// Starts a cluster with the store `memory` or `rocksdb`.
+    ///
+    /// Options follow a store, each after a comma:
+    ///
+    /// ```text
+    /// resp, http        the protocol of the clients
+    /// closed            TLS and tokens, for the native protocol
+    /// no-history        the namespace keeps no history
+    /// follower          the clients connect to a follower, and stay there
+    /// members=5         the number of members (3)
+    /// round-trip=10ms   a delay between the members
+    /// programs=DIR      another build of raftnoded and raftctl
+    /// ```
+    pub(super) async fn start(setup: &str) -> Self {
+        let mut words = setup.split(',');
+        let (store, options) = (words.next().unwrap_or_default(), Options::parse(words));
+        let (count, settings) = (options.members.unwrap_or(3), ["--store", store]);
+        let (mut cluster, links) = match options.round_trip {
+            Some(time) => {
+                let (cluster, links) = Cluster::prepare_behind_links(count, &settings, 0);
+                links.delay(Delay::new(time / 2, Duration::ZERO));
+                (cluster, Some(links))
+            }
+            None => (Cluster::prepare(count, &settings), None),
+        };
+        if options.is_closed {
+            cluster.close();
+        }
+        if let Some(directory) = &options.programs {
+            for member in cluster.members_mut() {
+                member.set_program(directory.join("raftnoded"));
+            }
+        }
+        let cluster = cluster.started().await;
+        if options.has_no_history {
+            cluster.turn_off_history(NAMESPACE).await;
+        }
+        Self {
+            cluster,
+            options,
+            _links: links,
+        }
+    }
+
+    pub(super) fn raftctl(&self, address: &str) -> Raftctl {
+        let mut members = self.cluster.members().iter();
+        let index = members.position(|member| member.client() == address);
+        let raftctl = self.cluster.raftctl(index.expect("address of a member"));
+        match &self.options.programs {
+            Some(directory) => raftctl.with_program(directory.join("raftctl")),
+            None => raftctl,
+        }
+    }
+}
