@@ -60,7 +60,7 @@ impl Options {
 impl Raftnode {
     /// Starts a cluster with the store `memory` or `rocksdb`.
     ///
-    /// Options follow a store, each after a comma:
+    /// Options follow a store, each after a comma. Only `make bench` uses `resp`, `http` and `follower`.
     ///
     /// ```text
     /// resp, http        the protocol of the clients

@@ -19,7 +19,10 @@ use std::{
 use common::types::{Put, TransferLeaderRequest};
 use tokio::task::JoinSet;
 
-use super::{list, setup::Raftnode};
+use super::{
+    list,
+    setup::{NAMESPACE, Raftnode},
+};
 use crate::harness::{cluster::Cluster, variable};
 
 /// Number of clients.
@@ -78,7 +81,7 @@ impl Writers {
                         break;
                     }
                     let key = format!("{writer}-{}", number % 1000);
-                    let request = Put::new("figures", key, vec![b'x'; 256]);
+                    let request = Put::new(NAMESPACE, key, vec![b'x'; 256]);
                     client.write(request).await.expect("no write fails");
                     acknowledged.push(Instant::now());
                 }

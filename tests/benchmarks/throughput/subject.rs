@@ -10,7 +10,7 @@ use crate::{
         own_processor_time, processor_time, resident_mib,
         setup::{Protocol, Raftnode},
     },
-    harness::{etcd::Etcd, redis_server::Redis},
+    harness::{cluster::wait_at_most, etcd::Etcd, redis_server::Redis},
 };
 
 /// A subject is idle if it takes less than a tenth of a core for this long.
@@ -109,13 +109,16 @@ impl Subject {
                 .map(processor_time)
                 .sum::<Duration>()
         };
-        loop {
-            let before = time();
-            tokio::time::sleep(IDLE).await;
-            if time() - before < IDLE / 10 {
-                return;
-            }
-        }
+        wait_at_most(
+            Duration::from_secs(600),
+            "the subject is idle",
+            async || {
+                let before = time();
+                tokio::time::sleep(IDLE).await;
+                (time() - before < IDLE / 10).then_some(())
+            },
+        )
+        .await;
     }
 
     /// Takes a turn.

@@ -40,7 +40,7 @@ pub(super) struct Import<'a> {
     /// The first and last line of a batch that may be stored.
     pub(super) in_doubt: Option<(u64, u64)>,
     pub(super) created_namespace: bool,
-    /// Whether a key was found to exist. Until then, no batch pays for finding all such keys.
+    /// Whether a key was found to exist. Until then, batches use conditional puts, which are cheaper.
     expects_conflicts: bool,
     /// A Bloom filter whose blocks are skipped, too.
     skipped_filter: Option<Bytes>,

@@ -3,7 +3,7 @@
 //! # Invariants
 //!
 //! - A session has replies only for the numbers from `low` to `low + SESSION_WINDOW - 1`. `low` never
-//!   falls, and numbers outside of the window are rejected.
+//!   falls, and numbers outside of the window are rejected. The window wraps around after the highest number.
 //! - An unknown session is rejected and never created, because its replies are lost. To other users, a
 //!   session is unknown.
 //! - A session expires when it was not used for its TTL. A retry does not count as a use.
@@ -46,7 +46,7 @@ const LARGE_REPLY: usize = 16 << 10;
 /// The maximum size of the large replies in the sessions of a user.
 const MAX_SESSION_BYTES: u64 = 32 << 20;
 
-/// The bytes after a [`SessionRecord`]. Each reply follows the last byte of its number, and its length.
+/// The bytes after a [`SessionRecord`]. Each reply is stored as the low byte of its number, its length, and its bytes.
 #[derive(Clone, Copy)]
 pub(crate) struct SmallReplies<'a> {
     bytes: &'a [u8],
@@ -61,10 +61,10 @@ impl<'a> SmallReplies<'a> {
     pub(crate) fn iter(self) -> impl Iterator<Item = (u64, &'a [u8])> {
         let mut rest = self.bytes;
         iter::from_fn(move || {
-            let ([last_byte, length], after) = rest.split_first_chunk()?;
+            let ([low_byte, length], after) = rest.split_first_chunk()?;
             let reply;
             (reply, rest) = after.split_at_checked(usize::from(*length))?;
-            let ahead = last_byte.wrapping_sub(self.low as u8);
+            let ahead = low_byte.wrapping_sub(self.low as u8);
             Some((self.low.wrapping_add(ahead.into()), reply))
         })
     }
@@ -151,7 +151,7 @@ fn remove_replies(
     let mut bytes = before;
     for ahead in 0..count.min(SESSION_WINDOW) {
         if session.saved & !small.present & 1 << ahead != 0 {
-            let seq = session.low + ahead;
+            let seq = session.low.wrapping_add(ahead);
             let key = Key::LargeReply(id, seq);
             if bytes > 0
                 && let Some(size) = applier.batch.get(&key.encode())?
@@ -216,7 +216,7 @@ pub(crate) fn apply(
         return Ok(Err(Rejection::TagOutOfWindow { seq, low }));
     }
     let key = Key::Reply(id, seq);
-    let ahead = seq - session.low;
+    let ahead = seq.wrapping_sub(session.low);
     if ahead < SESSION_WINDOW && session.saved & 1 << ahead != 0 {
         if let Some((_, saved)) = small.iter().find(|(other, _)| *other == seq) {
             return decode_reply(key, saved, fingerprint);
@@ -231,7 +231,8 @@ pub(crate) fn apply(
     let acknowledged = low - session.low;
     let bytes = remove_replies(applier, id, &session, small, acknowledged)?;
     let mut kept = Vec::with_capacity(small.bytes.len() + 2 + SMALL_REPLY);
-    for (seq, saved) in small.iter().filter(|(seq, _)| *seq >= low) {
+    let is_unacked = |seq: u64| seq.wrapping_sub(session.low) >= acknowledged;
+    for (seq, saved) in small.iter().filter(|(seq, _)| is_unacked(*seq)) {
         SmallReplies::push(&mut kept, seq, saved);
     }
     let shift = u32::try_from(acknowledged).unwrap_or(u32::MAX);
@@ -256,7 +257,7 @@ pub(crate) fn apply(
         } else {
             applier.batch.put(key.encode(), saved);
         }
-        session.saved |= 1 << (seq - low);
+        session.saved |= 1 << seq.wrapping_sub(low);
     }
     store(applier, id, &session, &kept);
     Ok(reply.unwrap_or(Err(Rejection::SessionRequired)))

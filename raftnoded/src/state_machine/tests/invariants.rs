@@ -358,7 +358,7 @@ fn check_sessions(walk: &Walk) {
         assert!(session.due <= end && session.low >= 1, "session {id}");
         due.insert(*id, session.due);
         let window = (0..SESSION_WINDOW).filter(|ahead| session.saved >> ahead & 1 == 1);
-        replies.extend(window.map(|ahead| (*id, session.low + ahead)));
+        replies.extend(window.map(|ahead| (*id, session.low.wrapping_add(ahead))));
     }
     assert_eq!(walk.due_sessions, due);
     assert_eq!(walk.replies, replies);

@@ -219,6 +219,28 @@ fn sessions_keep_few_large_replies() {
     assert_eq!(scan(&**store.engine(), left, false).count(), 0);
 }
 
+#[test]
+fn a_window_may_wrap_around() {
+    for level in [expire(0), raise(1)] {
+        let mut store = Store::new(TestEngine::memory());
+        store.apply(&[work(OpenSession { ttl: ms(MINUTE) }), level]);
+        let requests = [0, 1, u64::MAX].map(|seq| Request {
+            tag: Some(Tag::Session {
+                session: 1,
+                seq,
+                first_unacked: u64::MAX,
+            }),
+            ..Request::new(0, increment())
+        });
+        let first = store.run(&requests);
+        assert!(first.iter().all(Result::is_ok), "{first:?}");
+        assert_eq!(store.run(&requests), first);
+        store.now = 2 * MINUTE;
+        store.apply(&[expire(10)]);
+        invariants::check(&**store.engine());
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(8))]
 
