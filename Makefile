@@ -259,7 +259,7 @@ bench-dashboard: optimized ## Measure what a dashboard costs, and how it copes w
 	@$(BENCHMARK) benchmarks::dashboard::
 	cargo test --locked --release --no-default-features -p raftctl -- --ignored --nocapture --test-threads 1 tui::tests::figures
 
-bench-large: setup-rocksdb ## Measure import, memory and restart with up to 10,000,000 keys on RocksDB (BENCH_KEYS="10000 1000000")
+bench-large: setup-rocksdb ## Measure import, memory and restart with up to 10,000,000 keys (BENCH_SUBJECTS=rocksdb, BENCH_KEYS="10000 1000000")
 	@cargo build --locked --release $(PROGRAMS)
 	$(BENCHMARK) benchmarks::large::
 
