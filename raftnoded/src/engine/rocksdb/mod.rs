@@ -64,8 +64,8 @@ const BLOOM_BITS: f64 = 10.0;
 /// The part of a memtable for its Bloom filter. It speeds up the lookup of absent keys, which every
 /// new key needs.
 const MEMTABLE_BLOOM: f64 = 0.05;
-/// The number of level 0 tables that starts a compaction. They are small, because the state is
-/// flushed often.
+/// The number of level 0 tables that starts a compaction. They are often small, because the state is
+/// flushed before a memtable is full.
 const LEVEL_0_TABLES: i32 = 8;
 /// The size of level 1. A merge from level 0 rewrites all of it.
 const LEVEL_1_BYTES: u64 = 64 << 20;

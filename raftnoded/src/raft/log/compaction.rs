@@ -5,7 +5,8 @@
 //!
 //! The memory engine writes its whole state for a snapshot. It takes the next one when the log
 //! since the last one is at least as large, so snapshots cost at most as much as the log. RocksDB
-//! writes only what changed. It is flushed often, so that a restart replays little log.
+//! writes only what changed. A small database is flushed often, so that a restart replays little log. A large one is
+//! flushed less often, because merging a few small tables into it would rewrite far more than they hold.
 
 use std::{
     sync::atomic::Ordering,
@@ -27,8 +28,12 @@ const FAST_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How often a waiting client's snapshot is checked.
 const POLL_EVERY: Duration = Duration::from_millis(10);
 
-/// Bytes of log after which RocksDB is flushed. A restart replays them in a fraction of a second.
-const FLUSH_EVERY: u64 = 4 << 20;
+/// RocksDB is flushed when the log has grown by this fraction of its size.
+const FLUSH_FRACTION: u64 = 8;
+
+/// The least and the most log between two flushes. The most fills a memtable, and takes seconds to replay.
+const MIN_FLUSH_BYTES: u64 = 4 << 20;
+const MAX_FLUSH_BYTES: u64 = 32 << 20;
 
 /// When to take a snapshot, and what to keep of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +51,8 @@ impl Compaction {
     /// one.
     fn due(&self, size: u64) -> u64 {
         if self.incremental {
-            self.snapshot_every.min(FLUSH_EVERY)
+            let bytes = (size / FLUSH_FRACTION).clamp(MIN_FLUSH_BYTES, MAX_FLUSH_BYTES);
+            self.snapshot_every.min(bytes)
         } else {
             self.snapshot_every.max(size)
         }
@@ -151,6 +157,9 @@ mod tests {
             incremental: true,
             ..full
         };
-        assert_eq!(incremental.due(10 << 30), FLUSH_EVERY);
+        assert_eq!(
+            [0, 80 << 20, 10 << 30].map(|size| incremental.due(size)),
+            [4 << 20, 10 << 20, 32 << 20]
+        );
     }
 }
