@@ -217,7 +217,8 @@ fn id(index: usize) -> u64 {
 
 #[tokio::test]
 async fn every_member_reports_the_cause_of_an_election() {
-    let mut cluster = Cluster::start(&STEADY).await;
+    // None of these elections waits for the timeout. A new leader that stalls must not cause another one.
+    let mut cluster = Cluster::start(&["--election-timeout", "5s"]).await;
     cluster.settled().await;
     let (first, term) = lead(&cluster).await;
     for index in 0..3 {
