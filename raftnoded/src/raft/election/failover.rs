@@ -13,8 +13,7 @@
 //! use the read index and not the lease.
 //!
 //! The survivors run in the order of their ids, [`TURN`] apart, so that they do not split the
-//! votes. A member does not wait for one with a shorter log, which cannot win. If a delay splits the votes anyway,
-//! the first one runs again at once.
+//! votes. A member does not wait for one with a shorter log, which cannot win.
 
 use std::{collections::BTreeMap, io, time::Duration};
 
@@ -54,15 +53,8 @@ const ENDING_CALLS: u32 = 20;
 /// suspended and replaced may be killed later.
 const LATE_PROOF: Duration = Duration::from_millis(100);
 
-/// The latest request of each member that asked for votes.
-pub(crate) type VoteRequests = watch::Sender<BTreeMap<u64, Rival>>;
-
-/// A member that asked for votes.
-pub(crate) struct Rival {
-    pub(crate) last: Option<LogId>,
-    /// The last term in which it has voted for itself.
-    pub(crate) term: Option<u64>,
-}
+/// The last log ids of the members that asked for votes.
+pub(crate) type VoteRequests = watch::Sender<BTreeMap<u64, Option<LogId>>>;
 
 impl Consensus {
     /// Watches the leader's process, and runs for leader when it has died. Ends with consensus.
@@ -207,7 +199,7 @@ impl Consensus {
             let own = self.raft.data_metrics().borrow_watched().last_log;
             let turn = {
                 let requests = requests.borrow_and_update();
-                let can_win = |id: u64| requests.get(&id).is_none_or(|rival| rival.last >= own);
+                let can_win = |id: u64| requests.get(&id).is_none_or(|last| *last >= own);
                 if now != seen {
                     seen = now;
                     if can_win(now.leader_id().voted_for) {
@@ -218,16 +210,6 @@ impl Consensus {
                     .voter_ids()
                     .filter(|id| *id < self.id.node && *id != dead && can_win(*id))
                     .count();
-                let term = Some(now.leader_id().term);
-                let rivals = requests.values().filter(|rival| rival.term == term).count();
-                let voters = membership.voter_ids().count();
-                // Neither the dead leader nor a rival votes for this member.
-                let is_split = now.leader_id().voted_for == self.id.node
-                    && rivals > 0
-                    && 2 * (1 + rivals) >= voters;
-                if is_split && first == 0 {
-                    not_before = began;
-                }
                 not_before + TURN * u32::try_from(first).unwrap_or(u32::MAX)
             };
             let wait = if Instant::now() < turn {

@@ -50,7 +50,7 @@ use crate::{
     raft::{
         Consensus, RequiredLevel, StopReason,
         codec::{Append, AppendReply, AppendResult, decode_applied_members},
-        election::{failover::Rival, leader::LeaderTerm},
+        election::leader::LeaderTerm,
         machine::SnapshotData,
         types::{
             AppliedMembers, Entry, LogId, MemberId, SnapshotMeta, StoredMembership, TypeConfig,
@@ -534,10 +534,8 @@ impl Consensus {
                     let last = last.map(Into::into);
                     let mut request: VoteRequest<TypeConfig> = VoteRequest::new(vote.into(), last);
                     request.leadership_transfer = transfer;
-                    let term = (!pre_vote).then_some(request.vote.leader_id.term);
                     self.vote_requests.send_modify(|all| {
-                        let term = term.or_else(|| all.get(&from)?.term);
-                        all.insert(from, Rival { last, term });
+                        all.insert(from, last);
                     });
                     let response = if pre_vote {
                         self.raft.pre_vote(request).await
