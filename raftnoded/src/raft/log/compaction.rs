@@ -28,7 +28,7 @@ const FAST_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How often a waiting client's snapshot is checked.
 const POLL_EVERY: Duration = Duration::from_millis(10);
 
-/// RocksDB is flushed when the log has grown by this fraction of its size.
+/// RocksDB is flushed when the log has grown by the size of the database divided by this.
 const FLUSH_FRACTION: u64 = 8;
 
 /// The least and the most log between two flushes. The most fills a memtable, and takes seconds to replay.
