@@ -239,7 +239,7 @@ pub enum Error {
         newest: Revision,
     },
     /// A past value was purged, or belongs to a sketch.
-    #[error("the value that revision {revision} gave to {} in namespace {namespace:?} is not kept: it was purged, or is a sketch", .key.escape_ascii())]
+    #[error("the value that revision {revision} gave to {} in namespace {namespace:?} is not kept: it was purged, or is a sketch or a collection", .key.escape_ascii())]
     ValueNotKept {
         /// The namespace.
         namespace: String,

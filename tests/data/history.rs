@@ -6,10 +6,12 @@ use bytes::Bytes;
 use common::{
     Error, ErrorCode,
     client::{Namespace, WatchItem},
-    protocol::{Command, HistoryQuery, HistoryReply, ListChanges, Outcome, PurgeHistory, Undo},
+    protocol::{
+        Command, HistoryQuery, HistoryReply, ListChanges, Outcome, PurgeHistory, QueryReply, Undo,
+    },
     types::{
-        Change, Consistency, Cursor, Event, EventKind, Get, HistoryInfo, Operation, Put,
-        QueryReply, Revision, WatchRequest, WatchTarget,
+        Change, Consistency, Cursor, Event, EventKind, Get, HistoryInfo, Operation, Put, Revision,
+        WatchRequest, WatchTarget,
     },
 };
 use futures::{StreamExt, TryStreamExt};

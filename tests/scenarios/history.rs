@@ -8,10 +8,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use bytes::Bytes;
 use common::{
     Client, Error, ErrorCode,
-    protocol::{DataClient, HistoryQuery, HistoryReply},
+    protocol::{DataClient, HistoryQuery, HistoryReply, QueryReply},
     types::{
-        Consistency, Cursor, Entry, Event, EventKind, List, ListReply, Operation, Put, QueryReply,
-        Revision, WatchRequest, WatchTarget,
+        Consistency, Cursor, Entry, Event, EventKind, List, ListReply, Operation, Put, Revision,
+        WatchRequest, WatchTarget,
     },
 };
 use parking_lot::Mutex;

@@ -17,13 +17,12 @@ use super::{
 use crate::{
     error::{Error, format_duration},
     protocol::{
-        Command, DataClient, HistoryQuery, HistoryReply, Outcome, ReadIndex, Retry, WITH_LEVELS,
-        Witness,
+        Command, DataClient, HistoryQuery, HistoryReply, Outcome, Query, QueryReply, ReadIndex,
+        Retry, WITH_LEVELS, Witness,
     },
-    transport::{OversizedMessage, PROTOCOL_VERSION, context_until},
+    transport::{OversizedMessage, context_until},
     types::{
-        self, Consistency, FeatureLevel, OpenSession, Query, QueryReply, ReadQuery, Rejection, Tag,
-        WriteCommand,
+        self, Consistency, FeatureLevel, OpenSession, ReadQuery, Rejection, Tag, WriteCommand,
     },
 };
 
@@ -76,21 +75,36 @@ impl Client {
         query: Q,
         consistency: Consistency,
     ) -> Result<Q::Reply, Error> {
-        let reply = self.run(&query.into(), consistency).await?;
-        Q::reply(reply).ok_or_else(mismatch)
+        let reply = self.query(&Query::from(query), consistency).await?;
+        reply.into_public().and_then(Q::reply).ok_or_else(mismatch)
     }
 
     /// Runs any query. See [`Client::read`].
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn run(&self, query: &Query, consistency: Consistency) -> Result<QueryReply, Error> {
+    pub async fn run(
+        &self,
+        query: &types::Query,
+        consistency: Consistency,
+    ) -> Result<types::QueryReply, Error> {
+        let reply = self.query(&query.clone().into(), consistency).await?;
+        reply.into_public().ok_or_else(mismatch)
+    }
+
+    /// See [`Client::run`]. Only `raftnoded` may use it.
+    #[doc(hidden)]
+    pub async fn query(
+        &self,
+        query: &Query,
+        consistency: Consistency,
+    ) -> Result<QueryReply, Error> {
         let consistency = match query {
             // The leader has the view.
             Query::List(list) if list.view.is_some() => Consistency::Linearizable,
             _ => consistency,
         };
-        self.send_read(PROTOCOL_VERSION, consistency, |data, context| {
+        self.send_read(query.since(), consistency, |data, context| {
             let query = query.clone();
             async move {
                 data.read(context, self.on_behalf_of, consistency, query)

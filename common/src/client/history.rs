@@ -9,7 +9,8 @@ use super::{Client, Namespace, call::mismatch};
 use crate::{
     error::Error,
     protocol::{
-        Command, HistoryQuery, HistoryReply, ListChanges, Outcome, PurgeHistory, SetHistory, Undo,
+        Command, HistoryQuery, HistoryReply, ListChanges, Outcome, PurgeHistory, Query, SetHistory,
+        Undo,
     },
     types::{
         Change, Consistency, HistoryInfo, HistoryPage, Moment, PastChange, ReadQuery, Revision,
@@ -122,9 +123,9 @@ impl Client {
         moment: impl Into<Moment>,
         consistency: Consistency,
     ) -> Result<Q::Reply, Error> {
-        let query = HistoryQuery::At(moment.into(), query.into());
+        let query = HistoryQuery::At(moment.into(), Query::from(query));
         match self.run_history(&query, consistency).await? {
-            HistoryReply::At(reply) => Q::reply(reply).ok_or_else(mismatch),
+            HistoryReply::At(reply) => reply.into_public().and_then(Q::reply).ok_or_else(mismatch),
             _ => Err(mismatch()),
         }
     }

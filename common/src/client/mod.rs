@@ -12,6 +12,7 @@
 
 mod backup;
 mod call;
+mod collection;
 mod coordination;
 mod history;
 mod link;
@@ -40,6 +41,7 @@ use route::Router;
 use session::Sessions;
 
 pub use backup::{Backup, BackupError};
+pub use collection::Loader;
 pub use coordination::{Contender, LockRequest};
 pub use history::{HistoryRequest, UndoRequest};
 pub use link::Route;

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use futures::future::OptionFuture;
 use tarpc::client::RpcError;
 
@@ -12,7 +13,7 @@ use super::{
 };
 use crate::{
     error::{Error, format_duration},
-    protocol::{FIRST_COMMAND_VERSION, WITH_LEVELS},
+    protocol::{FIRST_COMMAND_VERSION, ListTopics, WITH_LEVELS},
     transport::{Credentials, context_until},
     types::{
         Activity, ActivityRequest, ConnectedClient, FeatureLevel, MemberDetails, MemberStatus,
@@ -162,13 +163,48 @@ impl Observer {
         request: ActivityRequest,
         timeout: Duration,
     ) -> Result<(Report, Activity), Error> {
+        self.ask(timeout, |control, deadline| async move {
+            let (report, activity) = futures::join!(
+                control.report(deadline),
+                control.client.activity(context_until(deadline), request)
+            );
+            Ok((report?, activity.map_err(broken)??))
+        })
+        .await
+    }
+
+    /// Returns the subscriptions on the member. Only `raftnoded` may use it.
+    #[doc(hidden)]
+    pub async fn topics(
+        &mut self,
+        request: &ListTopics,
+        timeout: Duration,
+    ) -> Result<Vec<(Bytes, u64)>, Error> {
+        self.ask(timeout, |control, deadline| async move {
+            if control.protocol < WITH_LEVELS {
+                return Ok(Vec::new());
+            }
+            let topics = control
+                .client
+                .topics(context_until(deadline), request.clone());
+            topics.await.map_err(broken)?
+        })
+        .await
+    }
+
+    async fn ask<T, F: Future<Output = Result<T, Error>>>(
+        &mut self,
+        timeout: Duration,
+        attempt: impl Fn(Control, Instant) -> F,
+    ) -> Result<T, Error> {
+        let deadline = Instant::now() + timeout;
         let looked = tokio::time::timeout(timeout, async {
             let kept = self.control.is_some();
-            match self.attempt(request, timeout).await {
+            match attempt(self.connected(timeout).await?, deadline).await {
                 // The member may have restarted.
                 Err(Error::Unreachable { .. }) if kept => {
                     self.control = None;
-                    self.attempt(request, timeout).await
+                    attempt(self.connected(timeout).await?, deadline).await
                 }
                 result => result,
             }
@@ -185,21 +221,11 @@ impl Observer {
         result
     }
 
-    async fn attempt(
-        &mut self,
-        request: ActivityRequest,
-        timeout: Duration,
-    ) -> Result<(Report, Activity), Error> {
-        let deadline = Instant::now() + timeout;
-        let control = match &self.control {
-            Some(control) => control.clone(),
+    async fn connected(&mut self, timeout: Duration) -> Result<Control, Error> {
+        let control = match self.control.take() {
+            Some(control) => control,
             None => link::control(&self.route, self.credentials.as_ref(), timeout).await?,
         };
-        self.control = Some(control.clone());
-        let (report, activity) = futures::join!(
-            control.report(deadline),
-            control.client.activity(context_until(deadline), request)
-        );
-        Ok((report?, activity.map_err(broken)??))
+        Ok(self.control.insert(control).clone())
     }
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{PurgeHistory, SetHistory, Undo, WITH_LEVELS};
+use super::{PurgeHistory, Run, RunReply, SetHistory, SetLargeHashes, Step, Undo, WITH_LEVELS};
 use crate::{
     error::Error,
     transport::PROTOCOL_VERSION,
@@ -37,6 +37,7 @@ pub enum Command {
     Undo(Undo),
     SetHistory(SetHistory),
     PurgeHistory(PurgeHistory),
+    SetLargeHashes(SetLargeHashes),
 }
 
 /// The effect of applying a command twice.
@@ -55,6 +56,7 @@ impl Command {
     /// Returns the first protocol version and the first feature level that have this command.
     pub fn since(&self) -> (u32, FeatureLevel) {
         match self {
+            Self::Run(run) if !run.steps.iter().all(Step::is_released) => (WITH_LEVELS, 1),
             Self::Put(_)
             | Self::Delete(_)
             | Self::DeletePrefix(_)
@@ -76,7 +78,10 @@ impl Command {
             | Self::LoadFilter(_)
             | Self::ChangeAccess(_) => (PROTOCOL_VERSION, 0),
             Self::RaiseLevel(level) => (WITH_LEVELS, (*level).max(1)),
-            Self::Undo(_) | Self::SetHistory(_) | Self::PurgeHistory(_) => (WITH_LEVELS, 1),
+            Self::Undo(_)
+            | Self::SetHistory(_)
+            | Self::PurgeHistory(_)
+            | Self::SetLargeHashes(_) => (WITH_LEVELS, 1),
         }
     }
 
@@ -84,7 +89,7 @@ impl Command {
     pub fn retry(&self) -> Retry {
         match self {
             Self::Txn(txn) if txn.operations().all(operation_only_reads) => Retry::OnlyReads,
-            Self::Run(run) if run.steps.iter().all(step_only_reads) => Retry::OnlyReads,
+            Self::Run(run) if run.steps.iter().all(Step::only_reads) => Retry::OnlyReads,
             // An unused session expires.
             Self::OpenSession(_) | Self::KeepAliveLease(_) | Self::RaiseLevel(_) => {
                 Retry::Idempotent
@@ -109,7 +114,8 @@ impl Command {
             | Self::ChangeAccess(_)
             | Self::Undo(_)
             | Self::SetHistory(_)
-            | Self::PurgeHistory(_) => Retry::NeedsTag,
+            | Self::PurgeHistory(_)
+            | Self::SetLargeHashes(_) => Retry::NeedsTag,
         }
     }
 
@@ -126,19 +132,6 @@ fn operation_only_reads(operation: &Operation) -> bool {
     }
 }
 
-fn step_only_reads(step: &Step) -> bool {
-    match step {
-        Step::Get(_) => true,
-        Step::Put(_)
-        | Step::Delete(_)
-        | Step::Touch(_)
-        | Step::Increment(_)
-        | Step::Edit(_)
-        | Step::Rename(_)
-        | Step::AddItems(_) => false,
-    }
-}
-
 impl<C: Into<types::Command>> From<C> for Command {
     fn from(command: C) -> Self {
         match command.into() {
@@ -150,7 +143,7 @@ impl<C: Into<types::Command>> From<C> for Command {
             types::Command::Edit(it) => Self::Edit(it),
             types::Command::Rename(it) => Self::Rename(it),
             types::Command::Txn(it) => Self::Txn(it),
-            types::Command::Run(it) => Self::Run(it),
+            types::Command::Run(it) => Self::Run(it.into()),
             types::Command::CreateNamespace(it) => Self::CreateNamespace(it),
             types::Command::SetNamespace(it) => Self::SetNamespace(it),
             types::Command::DeleteNamespace(it) => Self::DeleteNamespace(it),
@@ -191,6 +184,9 @@ pub enum Outcome {
     Undone(Box<UndoReply>),
     History(Option<HistoryInfo>),
     Purged(Revision),
+    /// The effects of scripts reached the log at another index than the leader expected, and changed nothing. The
+    /// leader runs the scripts again, so clients never see this.
+    Misplaced,
 }
 
 impl Outcome {
@@ -204,7 +200,7 @@ impl Outcome {
             Self::Edited(it) => types::Outcome::Edited(it),
             Self::Renamed(it) => types::Outcome::Renamed(it),
             Self::Txn(it) => types::Outcome::Txn(it),
-            Self::Ran(it) => types::Outcome::Ran(it),
+            Self::Ran(it) => types::Outcome::Ran(it.into_public()?),
             Self::Namespace(it) => types::Outcome::Namespace(it),
             Self::Lease(it) => types::Outcome::Lease(it),
             Self::Session(it) => types::Outcome::Session(it),
@@ -216,7 +212,8 @@ impl Outcome {
             | Self::Refused(_)
             | Self::Undone(_)
             | Self::History(_)
-            | Self::Purged(_) => return None,
+            | Self::Purged(_)
+            | Self::Misplaced => return None,
         })
     }
 }

@@ -5,12 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::{Query, QueryReply};
 use crate::types::*;
 
 /// A read of a history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HistoryQuery {
-    /// Runs a [`Get`], [`List`], [`Count`] or [`ReadBlocks`] on a past state.
+    /// Runs a [`Get`], [`List`], [`Count`], [`ReadBlocks`] or [`ReadElements`] on a past state.
     At(Moment, Query),
     Changes(ListChanges),
     /// Returns what an undo would do.

@@ -16,7 +16,7 @@
 //! | version | release | additions |
 //! | --- | --- | --- |
 //! | 8 | 0.1 | |
-//! | 9 | 0.2 | [`Command::RaiseLevel`], [`Control::details`], [`Control::clients`], [`Data::read_index`], histories, and their errors |
+//! | 9 | 0.2 | [`Command::RaiseLevel`], [`Control::details`], [`Control::clients`], [`Data::read_index`], [`Control::topics`], histories, collections, scripts, messages, and their errors |
 
 // A wildcard would decide for a variant that is added later.
 #![cfg_attr(
@@ -27,8 +27,11 @@
     )
 )]
 
+mod collection;
 mod command;
 mod history;
+mod query;
+mod run;
 mod services;
 #[cfg(test)]
 mod tests;
@@ -37,8 +40,11 @@ use futures::future::BoxFuture;
 use tarpc::{client::RpcError, context::Context};
 
 use crate::transport::Welcome;
+pub use collection::*;
 pub use command::*;
 pub use history::*;
+pub use query::*;
+pub use run::*;
 pub use services::*;
 
 /// The first version with feature levels.

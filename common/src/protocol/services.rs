@@ -1,8 +1,9 @@
 //! All requests. Append new methods at the end.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Command, HistoryQuery, HistoryReply, Outcome};
+use super::{Command, HistoryQuery, HistoryReply, ListTopics, Outcome, Query, QueryReply};
 use crate::{
     error::Error,
     token::TokenId,
@@ -77,6 +78,8 @@ pub trait Control {
     async fn details() -> Result<String, Error>;
     /// Returns a list of [`ConnectedClient`] as JSON.
     async fn clients() -> Result<String, Error>;
+    /// Returns the channels or patterns that have subscribers on this member, with their number.
+    async fn topics(request: ListTopics) -> Result<Vec<(Bytes, u64)>, Error>;
 }
 
 /// Implements what all methods of a service share: each returns a `Result`.
@@ -116,5 +119,5 @@ methods!(DataRequest -> DataResponse: Write, Read, Watch, Greet, History, ReadIn
 methods!(
     ControlRequest -> ControlResponse: Status, AddMember, SetMember, RemoveMember, TransferLeader,
     OpenBackup, ReadBackup, CloseBackup, TestStorage, ListBackups, VerifyBackup, TriggerSnapshot,
-    Activity, SetLogLevel, Details, Clients
+    Activity, SetLogLevel, Details, Clients, Topics
 );

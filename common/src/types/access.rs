@@ -22,6 +22,9 @@ use crate::token::{TokenHash, TokenId};
 /// The maximum length of the name of a user or role, and of the label of a token.
 pub const MAX_USER_NAME_BYTES: usize = 64;
 
+/// The reserved scope of [`Grant::script`].
+const SCRIPTS: &str = ".scripts";
+
 /// Keys of one or several namespaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scope {
@@ -44,7 +47,8 @@ impl Scope {
 
     /// Returns the name of the namespace, if there is only one.
     pub fn namespace(&self) -> Option<&str> {
-        (!self.namespace.ends_with('*')).then_some(&self.namespace)
+        let is_one = !self.namespace.ends_with('*') && !self.namespace.starts_with('.');
+        is_one.then_some(&self.namespace)
     }
 }
 
@@ -90,10 +94,17 @@ pub enum Grant {
     Role(String),
 }
 
+impl Grant {
+    /// Returns the right to run Lua scripts. Its text is `script`, and released programs see `write:.scripts`.
+    pub fn script() -> Self {
+        Self::Write(SCRIPTS.into())
+    }
+}
+
 /// The text is not a grant.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} is not a grant: use read:NS, read:NS/PREFIX, write:NS, write:NS/PREFIX, manage:NS, monitor, \
+    "{0:?} is not a grant: use read:NS, read:NS/PREFIX, write:NS, write:NS/PREFIX, manage:NS, script, monitor, \
      operate, backup, admin or role:NAME"
 )]
 pub struct InvalidGrant(String);
@@ -118,6 +129,7 @@ impl FromStr for Grant {
             Some(("role", name)) if is_user_name(name) => Some(Self::Role(name.to_owned())),
             Some(_) => None,
             None => match text {
+                "script" => Some(Self::script()),
                 "monitor" => Some(Self::Monitor),
                 "operate" => Some(Self::Operate),
                 "backup" => Some(Self::Backup),
@@ -132,6 +144,7 @@ impl FromStr for Grant {
 impl Display for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            _ if *self == Self::script() => f.write_str("script"),
             Self::Read(scope) => write!(f, "read:{scope}"),
             Self::Write(scope) => write!(f, "write:{scope}"),
             Self::Manage(scope) => write!(f, "manage:{scope}"),
@@ -154,7 +167,10 @@ impl TryFrom<String> for Grant {
 
 impl From<Grant> for String {
     fn from(grant: Grant) -> Self {
-        grant.to_string()
+        match grant {
+            Grant::Write(scope) => format!("write:{scope}"),
+            grant => grant.to_string(),
+        }
     }
 }
 

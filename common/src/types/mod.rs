@@ -6,6 +6,7 @@ mod access;
 mod activity;
 mod backup;
 mod clients;
+mod collection;
 mod command;
 mod history;
 mod member;
@@ -32,6 +33,7 @@ pub use backup::{
     ScheduleSettings, Timing, TriggerSnapshotReply, VerifyBackupReply, VerifyBackupRequest,
 };
 pub use clients::{ConnectedClient, MAX_LISTED_CLIENTS};
+pub use collection::*;
 pub use command::*;
 pub use history::*;
 pub use member::{
@@ -92,7 +94,7 @@ pub const MIN_LEASE_TTL: Duration = Duration::from_secs(1);
 pub struct Entry {
     /// The key.
     pub key: Bytes,
-    /// The value; empty if only keys were requested.
+    /// The value; empty if only keys were requested. A [collection](Self::collection) has a description instead.
     pub value: Bytes,
     /// The size of the value, even if it was omitted.
     pub size: u64,

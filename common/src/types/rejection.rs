@@ -75,8 +75,8 @@ pub enum Rejection {
         /// The key.
         key: Bytes,
     },
-    /// The key is a Bloom filter.
-    #[error("{} in namespace {namespace:?} is a Bloom filter, which has no value", .key.escape_ascii())]
+    /// The key is a collection or a Bloom filter.
+    #[error("{} in namespace {namespace:?} is a collection or a Bloom filter, which has no value", .key.escape_ascii())]
     NoValue {
         /// The namespace.
         namespace: String,

@@ -120,7 +120,7 @@ pub enum EventKind {
     Expire,
     /// The namespace was deleted. This event stands for all its keys, and its key is empty.
     NamespaceDeleted,
-    /// A HyperLogLog or Bloom filter was changed or created. This happens so often that the event has no value.
+    /// A collection, HyperLogLog or Bloom filter was changed or created. This happens so often that the event has no value.
     Change,
 }
 

@@ -32,12 +32,14 @@ use super::{
     ProposeError, RaftHandle, ReadError,
     clock::Clock,
     election::leader::Leadership,
+    scripted::Rehearsals,
     space::free::FreeSpace,
     types::{Proposal, TypeConfig},
 };
 use crate::{
+    engine::Engine,
     process::tasks,
-    state_machine::{self, Outcome, Rejection},
+    state_machine::{self, Interpreter, Outcome, Rejection},
 };
 
 /// The most writes in one batch.
@@ -59,6 +61,8 @@ pub(super) type Answer = Result<Result<Outcome, Rejection>, ProposeError>;
 
 struct Waiting {
     command: Vec<u8>,
+    /// Runs the scripts of the command, if it has any.
+    interpreter: Option<Box<dyn Interpreter>>,
     answer: oneshot::Sender<Answer>,
     /// Set by the batch that takes the write, or by the caller that withdraws it: the first one
     /// wins.
@@ -80,9 +84,17 @@ pub(super) struct Batcher {
 
 impl Batcher {
     /// Starts the task that proposes the writes. It ends when the last handle is dropped.
-    pub(super) fn start(raft: RaftHandle, clock: Clock, space: Arc<FreeSpace>) -> Self {
+    pub(super) fn start(
+        raft: RaftHandle,
+        clock: Clock,
+        space: Arc<FreeSpace>,
+        engine: Arc<dyn Engine>,
+    ) -> Self {
         let (queue, waiting) = mpsc::unbounded_channel();
-        tasks::essential("writes", propose_batches(raft, clock, space, waiting));
+        tasks::essential(
+            "writes",
+            propose_batches(raft, clock, space, Rehearsals::new(engine), waiting),
+        );
         Self {
             queue,
             room: Arc::new(Semaphore::new(MAX_WAITING_BYTES)),
@@ -94,7 +106,12 @@ impl Batcher {
     }
 
     /// Proposes a command and returns the result of applying it.
-    pub(super) async fn propose(&self, command: Vec<u8>, until: Instant) -> Answer {
+    pub(super) async fn propose(
+        &self,
+        command: Vec<u8>,
+        interpreter: Option<Box<dyn Interpreter>>,
+        until: Instant,
+    ) -> Answer {
         // The largest value takes all the room, and must not be rejected forever.
         let size = (command.len() * COPIES + OVERHEAD).min(MAX_WAITING_BYTES);
         let size = u32::try_from(size).unwrap_or(u32::MAX);
@@ -105,6 +122,7 @@ impl Batcher {
         let claimed = Arc::new(AtomicBool::new(false));
         let waiting = Waiting {
             command,
+            interpreter,
             answer,
             claimed: Arc::clone(&claimed),
             permit,
@@ -133,6 +151,7 @@ async fn propose_batches(
     raft: RaftHandle,
     clock: Clock,
     space: Arc<FreeSpace>,
+    rehearsals: Rehearsals,
     mut waiting: mpsc::UnboundedReceiver<Waiting>,
 ) {
     let mut batch = Vec::new();
@@ -159,7 +178,11 @@ async fn propose_batches(
             }
         } else if !batch.is_empty() {
             match clock.stamp(&raft).await {
-                Some(now) => propose_batch(&raft, now, mem::take(&mut batch)).await,
+                Some(now) => {
+                    stamp(&mut batch, now);
+                    rehearse(&rehearsals, &mut batch).await;
+                    propose_batch(&raft, mem::take(&mut batch)).await;
+                }
                 None => {
                     for write in batch.drain(..) {
                         let _ = write.answer.send(Err(ProposeError::NotLeader));
@@ -170,13 +193,46 @@ async fn propose_batches(
     }
 }
 
-async fn propose_batch(raft: &RaftHandle, now: u64, batch: Vec<Waiting>) {
+fn stamp(batch: &mut [Waiting], now: u64) {
     let date = SystemTime::now().duration_since(UNIX_EPOCH);
     let date = u64::try_from(date.unwrap_or_default().as_millis()).unwrap_or(u64::MAX);
+    for write in batch {
+        state_machine::stamp(&mut write.command, now, date);
+    }
+}
+
+/// Replaces scripts by their effects. A write whose scripts did not run gets its answer, and leaves the batch.
+async fn rehearse(rehearsals: &Rehearsals, batch: &mut Vec<Waiting>) {
+    let Some(last) = batch.iter().rposition(|it| it.interpreter.is_some()) else {
+        return;
+    };
+    let scripted: Vec<bool> = batch.iter().map(|it| it.interpreter.is_some()).collect();
+    let drafts = batch[..=last]
+        .iter_mut()
+        .map(|it| (it.command.clone(), it.interpreter.take()));
+    let mut entries = rehearsals.run(drafts.collect()).await.map(Vec::into_iter);
+    for (mut write, has_scripts) in mem::take(batch).into_iter().zip(scripted) {
+        if has_scripts {
+            match entries.as_mut().map(|entries| entries.next().flatten()) {
+                Ok(Some(entry)) => write.command = entry,
+                left_out => {
+                    let answer = left_out.map(|_| Ok(Outcome::Misplaced));
+                    let _ = write.answer.send(answer.map_err(|error| error.clone()));
+                    continue;
+                }
+            }
+        }
+        batch.push(write);
+    }
+}
+
+async fn propose_batch(raft: &RaftHandle, batch: Vec<Waiting>) {
+    if batch.is_empty() {
+        return;
+    }
     let (commands, answers): (Vec<_>, Vec<_>) = batch
         .into_iter()
-        .map(|mut waiting| {
-            state_machine::stamp(&mut waiting.command, now, date);
+        .map(|waiting| {
             let command = Bytes::from(waiting.command);
             (Proposal(command), (waiting.answer, waiting.permit))
         })

@@ -47,6 +47,7 @@ mod released;
 #[cfg(not(test))]
 mod runtime;
 pub mod salvage;
+mod scripted;
 #[cfg(test)]
 mod simulation;
 mod space;
@@ -77,7 +78,7 @@ use tokio::sync::{Semaphore, watch};
 use crate::{
     engine::Engine,
     process::{failure::Failure, tasks::essential},
-    state_machine::{self, Outcome, Rejection},
+    state_machine::{self, Interpreter, Outcome, Rejection},
     tls::Keys,
 };
 use batching::{Batcher, ReadIndex};
@@ -260,7 +261,12 @@ impl Consensus {
         let new_keys = settings.member_keys.iter().copied().collect();
         let consensus = Self {
             id,
-            batcher: Batcher::start(raft.clone(), clock.clone(), Arc::clone(&space)),
+            batcher: Batcher::start(
+                raft.clone(),
+                clock.clone(),
+                Arc::clone(&space),
+                Arc::clone(&engine),
+            ),
             read_index: ReadIndex::start(raft.clone(), Arc::clone(&leadership)),
             settings: Arc::new(settings),
             raft,
@@ -397,11 +403,21 @@ impl Consensus {
         command: Vec<u8>,
         until: Instant,
     ) -> Result<Result<Outcome, Rejection>, ProposeError> {
+        self.propose_with(command, None, until).await
+    }
+
+    /// The same, with an interpreter if the command has scripts.
+    pub async fn propose_with(
+        &self,
+        command: Vec<u8>,
+        interpreter: Option<Box<dyn Interpreter>>,
+        until: Instant,
+    ) -> Result<Result<Outcome, Rejection>, ProposeError> {
         if !self.is_at_level(state_machine::level_of(&command)) {
             // Boxed, because the future of each write has room for it.
-            return Box::pin(self.propose_during_upgrade(command, until)).await;
+            return Box::pin(self.propose_during_upgrade(command, interpreter, until)).await;
         }
-        self.batcher.propose(command, until).await
+        self.batcher.propose(command, interpreter, until).await
     }
 
     /// Waits until a read of the engine is linearizable.

@@ -8,12 +8,12 @@ use std::{
 use bytes::Bytes;
 use common::{
     Error,
-    protocol::{Control, ControlRequest, ControlResponse, WITH_LEVELS},
+    protocol::{Control, ControlRequest, ControlResponse, ListTopics, QueryReply, WITH_LEVELS},
     token::TokenId,
     transport::Welcome,
     types::{
         Activity, ActivityRequest, AddMemberRequest, BackupFile, CloseBackupRequest, Consistency,
-        GetRevision, Leader, Member, MemberStatus, OpenBackupReply, OpenBackupRequest, QueryReply,
+        GetRevision, Leader, Member, MemberStatus, OpenBackupReply, OpenBackupRequest,
         ReadBackupReply, ReadBackupRequest, RemoveMemberRequest, SetLogLevelRequest,
         SetMemberRequest, TransferLeaderRequest, TriggerSnapshotReply, VerifyBackupReply,
         VerifyBackupRequest,
@@ -133,6 +133,10 @@ impl Control for Allowed {
 
     async fn clients(self, _: Context) -> Result<String, Error> {
         serde_json::to_string(&self.0.service.clients(self.0.sender)).map_err(internal)
+    }
+
+    async fn topics(self, _: Context, request: ListTopics) -> Result<Vec<(Bytes, u64)>, Error> {
+        Ok(self.0.service.hub()?.channels().topics(&request))
     }
 
     async fn add_member(self, _: Context, request: AddMemberRequest) -> Result<Member, Error> {

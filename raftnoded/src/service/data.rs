@@ -5,7 +5,7 @@
 
 use common::{
     Error,
-    protocol::{Command, DataRequest, DataResponse, Outcome},
+    protocol::{Command, DataRequest, DataResponse, Outcome, Query, QueryReply, WITH_LEVELS},
     transport::{AwaitLeader, Welcome},
 };
 use futures::future::{Either, ready};
@@ -16,6 +16,7 @@ use super::{
     access::Need,
     budget::{RETRY_AFTER, Reserved, size},
     commands::{self, QueryRules},
+    limits::invalid,
 };
 use crate::state_machine::cost::estimate;
 
@@ -70,6 +71,7 @@ impl RpcConnection {
                     let call = self.call(*on_behalf_of, &context);
                     let read = || service.read(&call, *consistency, query);
                     let result = self.read(&call, read, size::of_reply, &mut reserved).await;
+                    let result = result.and_then(|reply| self.check_export(query, reply));
                     service.count_error(&result);
                     DataResponse::Read(result)
                 }
@@ -112,6 +114,21 @@ impl RpcConnection {
             drop(admitted);
             (response, reserved)
         })
+    }
+
+    /// Stops the export of a client that predates collections. It would save their descriptions as values.
+    fn check_export(&self, query: &Query, reply: QueryReply) -> Result<QueryReply, Error> {
+        if self.protocol < WITH_LEVELS
+            && let (Query::List(list), QueryReply::Entries(page)) = (query, &reply)
+            && list.view.is_some()
+            && !list.keys_only
+            && page.entries.iter().any(|it| it.collection().is_some())
+        {
+            return Err(invalid(
+                "the namespace has collections, which this client cannot export; use a newer one",
+            ));
+        }
+        Ok(reply)
     }
 
     /// Reserves memory for a request.

@@ -10,8 +10,7 @@ use std::time::{Duration, Instant};
 
 use common::{
     Error,
-    protocol::{ReadIndex, Witness},
-    types::{Query, QueryReply},
+    protocol::{Query, QueryReply, ReadIndex, Witness},
 };
 use futures::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
@@ -97,7 +96,7 @@ async fn ask(consensus: &Consensus, forwarder: &Forwarder) -> Option<ReadIndex> 
 /// Whether a query needs nothing but the state.
 pub(super) fn can_answer(query: &Query) -> bool {
     match of_query(query).plan() {
-        Plan::Key(_) | Plan::Keys | Plan::Lookup | Plan::Scan => true,
+        Plan::Key(_) | Plan::Keys | Plan::Elements | Plan::Lookup | Plan::Scan => true,
         Plan::InView(_) | Plan::OpenView | Plan::CloseView(_) | Plan::Revision => false,
     }
 }

@@ -2,8 +2,8 @@
 
 use common::{
     Error,
-    protocol::{HistoryQuery, HistoryReply},
-    types::{Consistency, CountReply, GetReply, Query, QueryReply, Staleness},
+    protocol::{HistoryQuery, HistoryReply, Query, QueryReply},
+    types::{Consistency, CountReply, GetReply, Staleness},
 };
 
 use super::{
@@ -104,7 +104,7 @@ fn reply(
 
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "the released enum gets no new variants"
+    reason = "`past_namespace` admits no other query"
 )]
 fn read_past(
     past: &Past<'_>,
@@ -130,6 +130,7 @@ fn read_past(
             staleness,
         }),
         Query::ReadBlocks(read) => QueryReply::Blocks(past.read_blocks(read, PAGE_BYTES)?),
+        Query::Elements(read) => QueryReply::Elements(Box::new(past.read_elements(read, now)?)),
         _ => return Err(internal("the query cannot read a past state")),
     })
 }

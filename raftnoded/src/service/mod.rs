@@ -24,12 +24,14 @@ mod limits;
 mod observe;
 mod read;
 mod route;
+mod script;
+mod topics;
 mod watch;
 mod write;
 
 use std::{
     sync::{
-        Arc, OnceLock,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant},
@@ -38,7 +40,7 @@ use std::{
 use common::{
     Error,
     transport::{AwaitLeader, Welcome},
-    types::{Leader, Role, Tag},
+    types::{FeatureLevel, Leader, Role, Tag},
 };
 use parking_lot::Mutex;
 use tokio_util::{
@@ -64,13 +66,16 @@ use observe::{
 };
 use read::views;
 use route::Forwarder;
+use script::Interpreters;
+use topics::Census;
 
 pub(crate) use access::{Caller, Identity, Protocol, audit::open as open_audit_log};
 pub(crate) use api::RpcConnection;
 pub(crate) use budget::{Budget, Reserved, Share};
-pub(crate) use commands::adds_data;
+pub(crate) use commands::{adds_data, returned_values};
 pub use limits::{Bounds, check_name};
 pub(crate) use observe::clients::Visit;
+pub(crate) use script::Supervisor;
 
 /// The longest time that a greeting waits for a leader.
 const MAX_LEADER_WAIT: Duration = Duration::from_secs(1);
@@ -166,6 +171,8 @@ pub struct Service {
     forwarder: Forwarder,
     follower_reads: OnceLock<FollowerReads>,
     accounts: Accounts,
+    interpreters: OnceLock<(Weak<Self>, Interpreters)>,
+    census: Census,
     audit: AuditLog,
     budget: Budget,
     views: Pool<(View, u64)>,
@@ -196,6 +203,8 @@ impl Service {
             forwarder: Forwarder::new(node.keys.as_deref()),
             follower_reads: OnceLock::new(),
             accounts: Accounts::default(),
+            interpreters: OnceLock::new(),
+            census: Census::default(),
             audit: AuditLog::new(node.name.clone(), node.config.audit_log.clone()),
             budget: Budget::default(),
             views: views(),
@@ -312,6 +321,19 @@ impl Service {
         self.node.keys.as_deref()
     }
 
+    /// Returns whether the cluster has a feature level, as far as this member knows.
+    pub(crate) fn has_level(&self, level: FeatureLevel) -> bool {
+        self.replica
+            .get()
+            .is_some_and(|it| it.consensus.has_level(level))
+    }
+
+    /// Returns whether this member knows a leader that has a majority.
+    pub(crate) fn is_in_contact(&self) -> bool {
+        let consensus = self.replica.get().map(|it| &it.consensus);
+        consensus.is_some_and(|it| it.leader().is_some() && !it.has_lost_quorum())
+    }
+
     /// Returns the limits of this member.
     pub fn bounds(&self) -> &Bounds {
         &self.node.bounds
@@ -349,6 +371,7 @@ impl From<StoreError> for Error {
         match error {
             StoreError::Rejected(rejection) => rejection.into(),
             StoreError::Refused(error) => *error,
+            StoreError::Failed(fault) => fault.into(),
             StoreError::Engine(error) => error.into(),
         }
     }

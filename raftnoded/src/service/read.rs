@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use common::{
     Error,
+    protocol::{Query, QueryReply},
     types::{
-        Consistency, CountReply, Entry, Get, GetManyReply, GetReply, OpenViewReply, Query,
-        QueryReply, Staleness, VIEW_IDLE,
+        Consistency, CountReply, Entry, Get, GetManyReply, GetReply, OpenViewReply, Rejection,
+        Staleness, VIEW_IDLE,
     },
 };
 
@@ -147,7 +148,7 @@ impl Service {
                     }
                 }
             },
-            |leader| async move { leader.run(query, consistency).await },
+            |leader| async move { leader.query(query, consistency).await },
         )
         .await
     }
@@ -202,7 +203,7 @@ impl Service {
                     let view = self.views.open((view, replica.consensus.clock()))?;
                     Ok(QueryReply::View(OpenViewReply { view, revision }))
                 }
-                Plan::Key(_) | Plan::Keys | Plan::Lookup | Plan::Scan => {
+                Plan::Key(_) | Plan::Keys | Plan::Elements | Plan::Lookup | Plan::Scan => {
                     self.settle(replica, permit, call).await?;
                     look_up(&self.budget, replica, permit, query, Freshness::Latest).await
                 }
@@ -219,7 +220,7 @@ impl Service {
         }
         // This moves the clock of the state, so that no later read shows more, whoever leads then.
         let tick = Upkeep::Expire { limit: 0 };
-        match self.propose(permit, call, tick.encode()).await {
+        match self.propose(permit, call, tick.encode(), None).await {
             // Without writes, expired keys stay visible with a TTL of zero.
             Ok(_) | Err(Error::ReadOnly { .. }) => Ok(()),
             // Readers do not care whether it was written.
@@ -243,14 +244,16 @@ fn plan(query: &Query) -> Plan<'_> {
 fn needs_view(query: &Query) -> bool {
     match plan(query) {
         Plan::InView(_) | Plan::OpenView | Plan::CloseView(_) => true,
-        Plan::Key(_) | Plan::Keys | Plan::Lookup | Plan::Scan | Plan::Revision => false,
+        Plan::Key(_) | Plan::Keys | Plan::Elements | Plan::Lookup | Plan::Scan | Plan::Revision => {
+            false
+        }
     }
 }
 
 /// Whether [`shows_expired`] can check the reply, so that the query can run without [`Service::settle`].
 pub(super) fn shows_ttls(query: &Query) -> bool {
     match plan(query) {
-        Plan::Key(_) | Plan::Keys => true,
+        Plan::Key(_) | Plan::Keys | Plan::Elements => true,
         Plan::Lookup
         | Plan::Scan
         | Plan::InView(_)
@@ -266,7 +269,10 @@ pub(super) fn shows_expired(reply: &QueryReply) -> bool {
     match reply {
         QueryReply::Entry(reply) => reply.entry.as_ref().is_some_and(expired),
         QueryReply::Found(reply) => reply.entries.iter().flatten().any(expired),
+        QueryReply::Steps(reply) => reply.has_expired,
         QueryReply::Entries(_)
+        | QueryReply::Elements(_)
+        | QueryReply::LargeHashes(_)
         | QueryReply::Count(_)
         | QueryReply::Namespace(_)
         | QueryReply::Namespaces(_)
@@ -295,27 +301,34 @@ pub(super) async fn look_up(
     let runs_here = match plan(query) {
         Plan::Key(_) => true,
         Plan::Keys => !replica.engine.may_block() && parts() <= FEW_KEYS,
-        Plan::Lookup
+        Plan::Elements
+        | Plan::Lookup
         | Plan::Scan
         | Plan::InView(_)
         | Plan::Revision
         | Plan::OpenView
         | Plan::CloseView(_) => false,
     };
-    if !runs_here {
-        // Boxed, because the future of each request has room for it.
-        return Box::pin(run(budget, state, permit, query, freshness.age())).await;
+    if runs_here {
+        budget.take_turn().await;
+        let Plan::Key(get) = plan(query) else {
+            // A lookup takes as long as copying about this many bytes.
+            budget.spend(parts() * 1024);
+            let (view, now) = state();
+            return reply(&*view, permit, query, now, freshness.age());
+        };
+        match get_here(replica, permit, get, freshness) {
+            // It may be a large hash, whose value takes long to assemble.
+            Err(Error::Rejected(Rejection::NoValue { .. })) => {}
+            found => {
+                let found = found?;
+                budget.spend(found.entry.as_ref().map_or(0, |entry| entry.value.len()));
+                return Ok(QueryReply::Entry(found));
+            }
+        }
     }
-    budget.take_turn().await;
-    if let Plan::Key(get) = plan(query) {
-        let found = get_here(replica, permit, get, freshness)?;
-        budget.spend(found.entry.as_ref().map_or(0, |entry| entry.value.len()));
-        return Ok(QueryReply::Entry(found));
-    }
-    // A lookup takes as long as copying about this many bytes.
-    budget.spend(parts() * 1024);
-    let (view, now) = state();
-    reply(&*view, permit, query, now, freshness.age())
+    // Boxed, because the future of each request has room for it.
+    Box::pin(run(budget, state, permit, query, freshness.age())).await
 }
 
 /// Reads a key. This does not block for long even with RocksDB, because most keys are in a cache, and
@@ -415,6 +428,18 @@ fn reply(
         }
         Query::ReadBlocks(read) => {
             QueryReply::Blocks(state_machine::read_blocks(view, read, PAGE_BYTES)?)
+        }
+        Query::Steps(steps) => QueryReply::Steps(state_machine::read_steps(
+            view,
+            &steps.0,
+            PAGE_BYTES as u64,
+            now,
+        )?),
+        Query::Elements(read) => {
+            QueryReply::Elements(Box::new(state_machine::read_elements(view, read, now)?))
+        }
+        Query::LargeHashes(it) => {
+            QueryReply::LargeHashes(state_machine::has_large_hashes(view, &it.namespace)?)
         }
         Query::ListAccess(_) => {
             let list = state_machine::access_list(view, now)?;

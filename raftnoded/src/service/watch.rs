@@ -1,10 +1,14 @@
 //! Watches. Each member can serve them: from its memory, or else from the history of the namespace.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
+use bytes::Bytes;
 use common::{
     Error,
-    types::{Cursor, MAX_WATCH_WAIT, WatchReply, WatchRequest, WatchTarget},
+    types::{CollectionKind, Cursor, MAX_WATCH_WAIT, WatchReply, WatchRequest, WatchTarget},
 };
 
 use super::{
@@ -39,6 +43,19 @@ impl Service {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         Ok(&replica.hub)
+    }
+
+    /// Returns the hub as it is.
+    pub(crate) fn hub(&self) -> Result<&Hub, Error> {
+        Ok(&self.replica()?.hub)
+    }
+
+    /// Returns the length of a collection in the state of this member, or 0 for any other key. It checks no rights.
+    pub(crate) fn stale_length(&self, namespace: &str, key: &Bytes, kind: CollectionKind) -> u64 {
+        let length = |replica: &Arc<Replica>| {
+            state_machine::length(&*replica.engine, namespace, key, kind).ok()
+        };
+        self.replica.get().and_then(length).unwrap_or(0)
     }
 
     /// See [`Data::watch`](common::api::Data::watch).

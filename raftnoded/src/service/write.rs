@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     raft::ProposeError,
-    state_machine::{self, Policy, cost::estimate},
+    state_machine::{self, Interpreter, Policy, cost::estimate},
 };
 
 /// The bytes of a log file that cannot hold an entry, rounded up.
@@ -73,11 +73,19 @@ impl Service {
                     let tag = tag_of(author.user, call.tag, command);
                     let entry = state_machine::encode(command, tag, policy, author);
                     let result = match self.check_entry(replica, entry.len()) {
-                        Ok(()) => self.propose(&permit, call, entry).await,
+                        Ok(()) => {
+                            let has_scripts =
+                                matches!(command, Command::Run(run) if run.has_scripts());
+                            let interpreter =
+                                has_scripts.then(|| self.interpreter(&permit)).transpose()?;
+                            self.propose(&permit, call, entry, interpreter).await
+                        }
                         Err(error) => Err(error),
                     };
                     match &result {
-                        Err(Error::Rejected(Rejection::AccessChanged)) => continue,
+                        Err(Error::Rejected(Rejection::AccessChanged)) | Ok(Outcome::Misplaced) => {
+                            continue;
+                        }
                         // The next leader audits it.
                         Err(Error::NotLeader { .. }) => {}
                         _ => self.audit_result(line, result.as_ref().err()),
@@ -148,10 +156,16 @@ impl Service {
         _: &Permit,
         call: &Call,
         entry: Vec<u8>,
+        interpreter: Option<Box<dyn Interpreter>>,
     ) -> Result<Outcome, Error> {
         let until = call.reply_deadline();
         Err(
-            match self.replica()?.consensus.propose(entry, until).await {
+            match self
+                .replica()?
+                .consensus
+                .propose_with(entry, interpreter, until)
+                .await
+            {
                 Ok(Ok(Outcome::Refused(error))) => *error,
                 Ok(Ok(outcome)) => return Ok(outcome),
                 Ok(Err(rejection)) => rejection.into(),

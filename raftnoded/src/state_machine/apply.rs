@@ -3,7 +3,7 @@
 use std::borrow::Borrow;
 
 use common::{
-    protocol::{Command, Outcome},
+    protocol::{Command, Message, Outcome},
     types::{FeatureLevel, Rejection, Tag},
 };
 
@@ -55,6 +55,7 @@ pub struct Applier<'a> {
     skipped: Option<u64>,
     pub(super) touched: Vec<Event>,
     pub(super) purges: Vec<Purge>,
+    pub(super) messages: Vec<Message>,
     pub(super) names: Names,
     pub(super) recorder: Recorder,
 }
@@ -71,6 +72,8 @@ pub struct Applied {
     pub touched: Vec<Event>,
     /// The purges to apply to earlier events. `events` is already purged.
     pub purges: Vec<Purge>,
+    /// The messages for subscribers.
+    pub messages: Vec<Message>,
     /// The access revision, if it may have changed.
     pub access: Option<u64>,
 }
@@ -99,6 +102,7 @@ impl<'a> Applier<'a> {
             skipped: None,
             touched: Vec::new(),
             purges: Vec::new(),
+            messages: Vec::new(),
             names: Names::default(),
             recorder: Recorder::default(),
         })
@@ -141,6 +145,12 @@ impl<'a> Applier<'a> {
     fn perform(&mut self, proposal: &Proposal) -> Result<Reply, EngineError> {
         self.date = proposal.date;
         self.clock = self.clock.max(proposal.now);
+        if proposal
+            .index
+            .is_some_and(|expected| expected != self.index)
+        {
+            return Ok(Ok(Outcome::Misplaced));
+        }
         let (tag, fingerprint, command) = match proposal.action {
             Action::Write {
                 tag,
@@ -186,6 +196,22 @@ impl<'a> Applier<'a> {
         }
     }
 
+    /// Returns an applier on top of this one that is ready for the command of an entry.
+    pub(super) fn scratch(
+        &self,
+        index: u64,
+        proposal: &Proposal,
+    ) -> Result<Applier<'_>, EngineError> {
+        let mut scratch = Applier::new(&self.batch)?;
+        scratch.limit_events(0);
+        (scratch.index, scratch.date) = (index, proposal.date);
+        scratch.clock = self.clock.max(proposal.now);
+        if let Action::Write { policy, .. } = proposal.action {
+            (scratch.policy, scratch.author) = (policy, proposal.author);
+        }
+        Ok(scratch)
+    }
+
     fn access_revision(&mut self) -> Result<u64, EngineError> {
         let revision = match self.access {
             Some(revision) => revision,
@@ -200,6 +226,7 @@ impl<'a> Applier<'a> {
             Ok(outcome) => Ok(Ok(outcome)),
             Err(StoreError::Rejected(rejection)) => Ok(Err(rejection)),
             Err(StoreError::Refused(error)) => Ok(Ok(Outcome::Refused(error))),
+            Err(StoreError::Failed(fault)) => Ok(Ok(Outcome::Refused(Box::new(fault.into())))),
             Err(StoreError::Engine(error)) => Err(error),
         }
     }
@@ -210,7 +237,7 @@ impl<'a> Applier<'a> {
         change: impl FnOnce(&mut Self) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         let (events, event_bytes) = (self.events.len(), self.event_bytes);
-        let recorded = self.recorder.savepoint();
+        let (recorded, messages) = (self.recorder.savepoint(), self.messages.len());
         self.batch.set_savepoint();
         let result = change(self);
         if result.is_ok() {
@@ -219,6 +246,7 @@ impl<'a> Applier<'a> {
             self.batch.roll_back();
             self.recorder.roll_back(recorded);
             self.events.truncate(events);
+            self.messages.truncate(messages);
             self.event_bytes = event_bytes;
         }
         result
@@ -250,6 +278,7 @@ impl<'a> Applier<'a> {
             skipped: self.skipped,
             touched: self.touched,
             purges: self.purges,
+            messages: self.messages,
             access: self.access,
         }
     }

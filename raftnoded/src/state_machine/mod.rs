@@ -37,6 +37,7 @@
 )]
 
 mod apply;
+mod collections;
 mod commands;
 pub(crate) mod cost;
 mod event;
@@ -47,12 +48,14 @@ pub(crate) mod layout;
 mod level;
 mod proposal;
 mod quota;
+mod rehearsal;
 mod retry;
 mod snapshot;
 #[cfg(test)]
 mod tests;
 
 pub use apply::{Applied, Applier};
+pub use collections::{hash::has_large_hashes, length, page::read_elements, sample_positions};
 pub use commands::{
     access::{Account, Author, access_list, access_revision, account, has_token},
     bloom::read_blocks,
@@ -60,7 +63,9 @@ pub use commands::{
     kv::{count, get, get_live, get_many, list},
     lease::{describe_lease, leases},
     namespace::{describe, exists, has_dropped, namespaces},
+    run::read_steps,
     schedule::{is_free, is_wanted, schedule, schedules},
+    script::{ScriptId, script_id},
 };
 pub use common::{
     protocol::Outcome,
@@ -79,6 +84,7 @@ pub use history::{
 pub use layout::fields::Fields;
 pub use level::{SUPPORTED_LEVEL, level};
 pub use proposal::{Action, COMMAND_VERSION, Policy, Proposal, Upkeep, encode, level_of, stamp};
+pub use rehearsal::{Halt, Interpreter, Rehearsal, Stage};
 pub use snapshot::{
     CopyError, FormatError, Header, SnapshotError, SnapshotWriter, Summary, copy_as, records_of,
     restore, restore_as, verify,
@@ -99,6 +105,9 @@ pub enum StoreError {
     /// The same, for a reason that [`Rejection`] lacks. Released programs know all its variants.
     #[error(transparent)]
     Refused(Box<common::Error>),
+    /// The same, for a step of a run.
+    #[error(transparent)]
+    Failed(#[from] common::protocol::Fault),
     /// The engine failed. The node must stop.
     #[error(transparent)]
     Engine(#[from] EngineError),

@@ -42,6 +42,15 @@ enum Head {
         author: Author,
         room: u64,
     },
+    /// A write with the effects of scripts, from feature level 1 on. See [`rehearsal`](super::rehearsal).
+    Rehearsed {
+        tag: Option<Tag>,
+        policy: Policy,
+        author: Author,
+        room: Option<u64>,
+        fingerprint: u64,
+        index: u64,
+    },
 }
 
 /// The leader's policy for a command. It is part of the entry, so that all members apply it equally.
@@ -115,6 +124,31 @@ pub fn encode(command: &Command, tag: Option<Tag>, policy: Policy, author: Autho
     extend(encode_head(level, &head, size), command)
 }
 
+/// Returns the log entry of a rehearsed write, with its time and date.
+pub(super) fn encode_rehearsed(proposal: &Proposal, index: u64) -> Vec<u8> {
+    let mut encoded = match &proposal.action {
+        Action::Upkeep(upkeep) => upkeep.encode(),
+        Action::Write {
+            tag,
+            fingerprint,
+            policy,
+            command,
+        } => {
+            let head = Head::Rehearsed {
+                tag: *tag,
+                policy: *policy,
+                author: proposal.author,
+                room: policy.room,
+                fingerprint: *fingerprint,
+                index,
+            };
+            extend(encode_head(1, &head, 0), command)
+        }
+    };
+    stamp(&mut encoded, proposal.now, proposal.date);
+    encoded
+}
+
 /// Returns the feature level that an encoded entry needs.
 pub fn level_of(encoded: &[u8]) -> FeatureLevel {
     let version = encoded.first().copied().unwrap_or_default();
@@ -129,7 +163,7 @@ fn encode_head(level: FeatureLevel, head: &Head, more: usize) -> Vec<u8> {
     extend(buffer, head)
 }
 
-fn extend<T: Serialize>(buffer: Vec<u8>, value: &T) -> Vec<u8> {
+pub(super) fn extend<T: Serialize>(buffer: Vec<u8>, value: &T) -> Vec<u8> {
     postcard::to_extend(value, buffer).expect("numbers, strings and bytes always fit in a vector")
 }
 
@@ -151,6 +185,8 @@ pub struct Proposal {
     pub date: u64,
     /// The author of a command. Upkeep is from the cluster itself.
     pub author: Author,
+    /// The only index at which the entry has an effect, if it was rehearsed.
+    pub index: Option<u64>,
     /// The action.
     pub action: Action,
 }
@@ -195,9 +231,15 @@ impl Proposal {
         };
         let unreadable = |error: postcard::Error| malformed(error.to_string());
         let (head, body) = postcard::take_from_bytes(body).map_err(unreadable)?;
-        let room = match head {
-            Head::WriteWithRoom { room, .. } => Some(room),
-            Head::Write { .. } | Head::Upkeep(_) => None,
+        let (room, request, index) = match head {
+            Head::WriteWithRoom { room, .. } => (Some(room), None, None),
+            Head::Rehearsed {
+                room,
+                fingerprint,
+                index,
+                ..
+            } => (room, Some(fingerprint), Some(index)),
+            Head::Write { .. } | Head::Upkeep(_) => (None, None, None),
         };
         let (author, action, rest) = match head {
             Head::Upkeep(upkeep) => (Author::default(), Action::Upkeep(upkeep), body),
@@ -211,11 +253,20 @@ impl Proposal {
                 policy,
                 author,
                 ..
+            }
+            | Head::Rehearsed {
+                tag,
+                policy,
+                author,
+                ..
             } => {
                 let (command, rest) = postcard::take_from_bytes(body).map_err(unreadable)?;
-                let fingerprint = match tag {
-                    Some(_) => ((body.len() as u64) << 32) | u64::from(crc32c::crc32c(body)),
-                    None => 0,
+                let fingerprint = match (request, tag) {
+                    (Some(request), _) => request,
+                    (None, Some(_)) => {
+                        ((body.len() as u64) << 32) | u64::from(crc32c::crc32c(body))
+                    }
+                    (None, None) => 0,
                 };
                 let write = Action::Write {
                     tag,
@@ -233,6 +284,7 @@ impl Proposal {
             now: number(1),
             date: number(9),
             author,
+            index,
             action,
         })
     }

@@ -30,11 +30,12 @@ use crate::engine::{EngineError, Reader};
 const MAX_LOOKUPS: usize = 1000;
 
 /// Rejects a value of `length` bytes that would exceed a quota. It accepts each one that does not increase
-/// the usage, so that a namespace stays usable after its quota was lowered.
+/// the usage, so that a namespace stays usable after its quota was lowered. In a collection, the `largest` new
+/// element counts as one value.
 pub(super) fn check(
     applier: &Applier<'_>,
     (name, key): (&str, &[u8]),
-    length: u64,
+    (length, largest): (u64, u64),
     space: &NamespaceRecord,
     found: Option<&Found>,
 ) -> Result<(), StoreError> {
@@ -53,8 +54,8 @@ pub(super) fn check(
         max_value_bytes,
         default_ttl: _,
     } = space.settings;
-    if let Some(limit) = max_value_bytes.filter(|limit| length > *limit) {
-        return exceeded(Quota::Value, length, limit);
+    if let Some(limit) = max_value_bytes.filter(|limit| largest > *limit) {
+        return exceeded(Quota::Value, largest, limit);
     }
     let live = found.filter(|found| found.is_live(applier.clock));
     let old = live.map_or(0, |found| size(key, found));

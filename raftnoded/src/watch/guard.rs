@@ -49,6 +49,11 @@ impl Guard {
     pub fn has_changed(&mut self) -> bool {
         self.ticket.woken.try_recv() != Err(TryRecvError::Empty)
     }
+
+    /// Waits until the key changes.
+    pub async fn changed(mut self) {
+        let _ = (&mut self.ticket.woken).await;
+    }
 }
 
 impl Drop for Guard {

@@ -1,4 +1,4 @@
-//! Recent changes, and the watchers that wait for more.
+//! Recent changes, and the watchers that wait for more. [`channels`] has the subscribers of messages.
 //!
 //! The state machine publishes events after each write. [`Hub::poll`] returns matching events, or
 //! waits for one. Nothing is kept for a watcher between two polls.
@@ -20,6 +20,7 @@
 //! - A revision with more events than fit is not kept. Its watchers get `Compacted`.
 //! - The service then reads the history of the namespace, if it has one.
 
+mod channels;
 mod guard;
 mod history;
 #[cfg(test)]
@@ -34,6 +35,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::time::timeout_at;
 
 use crate::state_machine::{Event, EventKind, Purge};
+pub use channels::{Channels, Lost, Subscriber, Topic, kind_of};
 pub use guard::Guard;
 use history::{History, Progress, Search};
 use waiters::{Ticket, Waiters};
@@ -88,7 +90,7 @@ pub struct Found {
 
 /// The history and the watchers.
 #[derive(Clone)]
-pub struct Hub(Arc<Mutex<State>>);
+pub struct Hub(Arc<Mutex<State>>, Channels);
 
 struct State {
     history: History,
@@ -101,12 +103,20 @@ struct State {
 impl Hub {
     /// Keeps about `budget` bytes of events after the index `applied`.
     pub fn new(budget: usize, applied: u64) -> Self {
-        Self(Arc::new(Mutex::new(State {
-            history: History::new(budget, applied),
-            waiters: Waiters::default(),
-            guards: Waiters::default(),
-            published: applied,
-        })))
+        Self(
+            Arc::new(Mutex::new(State {
+                history: History::new(budget, applied),
+                waiters: Waiters::default(),
+                guards: Waiters::default(),
+                published: applied,
+            })),
+            Channels::default(),
+        )
+    }
+
+    /// Returns the subscribers. Their messages are apart from the events, and displace none.
+    pub fn channels(&self) -> &Channels {
+        &self.1
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -7,7 +7,7 @@ use common::{
     BloomFilter, Client, Error, ErrorCode, HyperLogLog,
     protocol::{
         Command, ControlRequest, ControlResponse, DataRequest, DataResponse, HistoryQuery,
-        ListChanges, PurgeHistory, SetHistory, Undo, Witness,
+        ListChanges, PurgeHistory, Query, Run, SetHistory, Step, Undo, Witness,
     },
     transport::{Connection, Hello, LATEST_PROTOCOL, MAX_REPLY_BYTES, Service, Wire, reframe},
     types::*,

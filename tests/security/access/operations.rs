@@ -5,7 +5,7 @@ use std::{io, time::Duration};
 use common::{
     Error,
     api::ControlClient,
-    protocol::{self, HistoryQuery, ListChanges, PurgeHistory, SetHistory, Undo},
+    protocol::{self, HistoryQuery, ListChanges, PurgeHistory, Query, SetHistory, Undo},
     token::Token,
     transport::{
         Connection, Credentials, Hello, HelloReply, MAX_REPLY_BYTES, Service, Socket, connect,

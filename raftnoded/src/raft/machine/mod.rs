@@ -25,6 +25,7 @@ use std::{
     time::Instant,
 };
 
+use common::protocol::Message;
 use futures::{FutureExt, Stream, StreamExt};
 use openraft::{
     EntryPayload, OptionalSend, RaftSnapshotBuilder,
@@ -201,6 +202,7 @@ impl Machine {
                     responder.send(reply);
                 }
             }
+            self.deliver(done.messages).await?;
             self.hub.touch(&done.touched);
             if let Some(skipped) = done.skipped {
                 self.hub.skip_to(skipped);
@@ -217,6 +219,16 @@ impl Machine {
                 tokio::task::yield_now().await;
             }
         }
+        Ok(())
+    }
+
+    async fn deliver(&self, messages: Vec<Message>) -> io::Result<()> {
+        let channels = self.hub.channels();
+        if messages.len() > 1 && messages.len() * channels.subscribers() > MANY_EVENTS {
+            let channels = channels.clone();
+            return run_blocking(move || channels.deliver(messages)).await;
+        }
+        channels.deliver(messages);
         Ok(())
     }
 
@@ -298,6 +310,7 @@ struct Done {
     events: Vec<Event>,
     touched: Vec<Event>,
     purges: Vec<Purge>,
+    messages: Vec<Message>,
     /// See [`Applied::skipped`].
     skipped: Option<u64>,
     /// The new membership, if the batch changed it.
@@ -368,6 +381,7 @@ fn apply_batch(
         skipped,
         touched,
         purges,
+        messages,
         access,
     } = applier.finish(last.map(position));
     if let Some(access) = access {
@@ -383,6 +397,7 @@ fn apply_batch(
         skipped,
         touched,
         purges,
+        messages,
         members,
         work,
     })
@@ -495,6 +510,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         let clock = state_machine::clock(&*self.engine).map_err(io::Error::other)?;
         self.clock.observe(clock);
         let members = applied_state(&*self.engine)?.members;
+        self.hub.channels().lose_all();
         self.set_applied(meta.last_log_id, Some(members));
         self.hub
             .skip_to(meta.last_log_id.map_or(0, |id| id.index()));

@@ -214,12 +214,12 @@ impl Client {
                     let (command, batcher) = (command.clone(), member.batcher.clone());
                     process.spawn(async move {
                         // The client gets only the reply to the other request.
-                        let _ = batcher.propose(command, until).await;
+                        let _ = batcher.propose(command, None, until).await;
                     });
                 }
                 let batcher = member.batcher.clone();
                 process.spawn(async move {
-                    let written = batcher.propose(command, until).await;
+                    let written = batcher.propose(command, None, until).await;
                     let _ = sender.send(Answer::Write(written));
                 });
             }

@@ -141,7 +141,7 @@ impl Member {
             raft.initialize(founders).await.map_err(words)?;
         }
         Ok(Self {
-            batcher: Batcher::start(raft.clone(), clock.clone(), space),
+            batcher: Batcher::start(raft.clone(), clock.clone(), space, engine.clone()),
             read_index: ReadIndex::start(raft.clone(), Arc::new(Leadership::new(node, ELECTION))),
             metrics: raft.metrics(),
             raft,
@@ -163,7 +163,7 @@ impl Member {
             if leads && matches!(self.clock.until_tick(), Ok(Some(Duration::ZERO))) {
                 let until = (Instant::now() + Duration::from_secs(10)).into_std();
                 let tick = Upkeep::Expire { limit: 100 }.encode();
-                let _ = self.batcher.propose(tick, until).await;
+                let _ = self.batcher.propose(tick, None, until).await;
             }
         }
     }

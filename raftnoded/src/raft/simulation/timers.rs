@@ -171,7 +171,7 @@ impl Timer {
         let until = (Instant::now() + Duration::from_millis(PATIENCE)).into_std();
         let (batcher, (sender, reply)) = (member.batcher.clone(), oneshot::channel());
         process.spawn(async move {
-            if let Ok(reply) = batcher.propose(entry, until).await {
+            if let Ok(reply) = batcher.propose(entry, None, until).await {
                 let _ = sender.send(reply);
             }
         });

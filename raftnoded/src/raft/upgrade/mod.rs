@@ -112,7 +112,12 @@ impl Consensus {
     }
 
     /// Proposes an entry for which [`Consensus::is_at_level`] does not hold.
-    pub(super) async fn propose_during_upgrade(&self, entry: Vec<u8>, until: Instant) -> Answer {
+    pub(super) async fn propose_during_upgrade(
+        &self,
+        entry: Vec<u8>,
+        interpreter: Option<Box<dyn state_machine::Interpreter>>,
+        until: Instant,
+    ) -> Answer {
         if !self.is_at_level(0) {
             // The first write to a new cluster must be applied at the latest level, too.
             let attempted = self.levels.attempted.cancelled();
@@ -133,7 +138,7 @@ impl Consensus {
             ),
             None => None,
         };
-        self.batcher.propose(entry, until).await
+        self.batcher.propose(entry, interpreter, until).await
     }
 
     /// Takes the first two steps. The membership stays until the result is dropped.
@@ -238,7 +243,7 @@ impl Consensus {
         let entry = state_machine::encode(&command, None, Policy::default(), Author::default());
         match self
             .batcher
-            .propose(entry, Instant::now() + COMMIT_TIMEOUT)
+            .propose(entry, None, Instant::now() + COMMIT_TIMEOUT)
             .await
         {
             Ok(_) => Ok(()),

@@ -5,13 +5,16 @@
 
 use std::{collections::VecDeque, io, ops::Range};
 
-use common::types::{MAX_DELETE_BYTES, Run, StepResult};
+use common::{
+    protocol::{Run, StepResult},
+    types::MAX_DELETE_BYTES,
+};
 use futures::future::join_all;
 
 use super::{
     Failed, MAX_COMMAND_BYTES, Outcome,
     budget::Use,
-    commands::{Call, Results, Steps, results_size},
+    commands::{Call, Draft, Results, Steps, results_size},
     connection::Connection,
     pipeline::{MAX_BYTES, MAX_STEPS, Window, only_read},
     reply::{Reply, Version},
@@ -144,6 +147,28 @@ impl Connection<'_> {
         self.link.share.hold(Use::Reply, 0);
         self.link.share.hold(Use::Results, 0);
         Ok(())
+    }
+
+    /// Runs one command, and returns its reply.
+    pub(super) async fn run_alone(&mut self, draft: Draft) -> Outcome<Reply> {
+        let mut steps = Steps::default();
+        let call = match self.add_permitted(draft, &mut steps).await? {
+            Pending::Ready(reply) => return Ok(reply),
+            Pending::Waiting(call) => call,
+        };
+        let mut work = Work {
+            ends: vec![steps.len()],
+            steps,
+            results: Results(VecDeque::new()),
+            window: Window::new(),
+        };
+        let reply = match self.fetch(&mut work, 0..call.steps).await {
+            Ok(true) => Ok(self.answer(call, &mut work.results).await?),
+            Ok(false) => Ok(Reply::too_large()),
+            Err(failed) => Err(failed),
+        };
+        self.link.share.hold(Use::Results, 0);
+        reply
     }
 
     /// Runs MSETs in order, and writes their replies. They share log entries.

@@ -1,6 +1,6 @@
 //! One connection: it reads commands, checks its client, and runs the commands in batches.
 
-use std::{future::pending, io, pin::pin, sync::Arc, time::Duration};
+use std::{future::pending, io, pin::pin, sync::Arc};
 
 use bytes::Bytes;
 use common::{
@@ -41,6 +41,8 @@ pub(super) struct Connection<'a> {
     pub(super) backend: Arc<Backend>,
     pub(super) link: Link,
     pub(super) session: Session,
+    /// Cancelled when the member stops.
+    pub(super) stopping: CancellationToken,
     caller: Caller,
     visit: &'a Visit,
     is_closed: bool,
@@ -80,6 +82,7 @@ impl<'a> Connection<'a> {
         socket: Socket,
         pending_login: PendingLogin,
         visit: &'a Visit,
+        stopping: CancellationToken,
     ) -> Self {
         let is_closed = server.gateway.service.keys().is_some();
         let (caller, session) = (
@@ -94,6 +97,7 @@ impl<'a> Connection<'a> {
             backend: Arc::clone(&server.backends.cluster),
             link,
             session,
+            stopping,
             caller,
             visit,
             is_closed,
@@ -103,7 +107,8 @@ impl<'a> Connection<'a> {
     }
 
     /// Runs commands until the client or the member ends the connection.
-    pub(super) async fn serve(&mut self, stopping: CancellationToken) -> io::Result<()> {
+    pub(super) async fn serve(&mut self) -> io::Result<()> {
+        let stopping = self.stopping.clone();
         let mut parser = Parser::new(self.session.bounds.max_frame_bytes());
         let login_deadline = Instant::now() + HELLO_TIMEOUT;
         let mut stopped = pin!(stopping.cancelled());
@@ -133,6 +138,7 @@ impl<'a> Connection<'a> {
                 let error = Reply::error(format!("Protocol error: {reason}"));
                 return self.link.reply(error, self.session.settings.version).await;
             }
+            self.deliver().await?;
             self.link.send().await?;
             self.link.share.hold(Use::Commands, parser.memory());
             self.link.share.hold(Use::Session, self.session.memory());
@@ -159,6 +165,7 @@ impl<'a> Connection<'a> {
                 has_input = self.link.receive() => has_input?,
                 () = &mut stopped => false,
                 () = too_late => false,
+                () = self.session.subscriptions.due() => true,
             };
             if !has_input || (is_stranger && Instant::now() >= login_deadline) {
                 return Ok(());
@@ -267,7 +274,11 @@ impl<'a> Connection<'a> {
     }
 
     /// Adds the steps of a command, unless the user may not run it. Then the others in the batch still run.
-    async fn add_permitted(&mut self, draft: Draft, steps: &mut Steps) -> Outcome<Pending> {
+    pub(super) async fn add_permitted(
+        &mut self,
+        draft: Draft,
+        steps: &mut Steps,
+    ) -> Outcome<Pending> {
         let before = steps.len();
         let pending = self.add(draft, steps).await?;
         let service = &self.server.gateway.service;
@@ -282,6 +293,7 @@ impl<'a> Connection<'a> {
     /// Adds the steps of a command.
     pub(super) async fn add(&mut self, draft: Draft, steps: &mut Steps) -> io::Result<Pending> {
         let (namespace, bounds) = (&self.session.settings.namespace, self.session.bounds);
+        let before = steps.len();
         let call = if draft.takes_long() {
             let (namespace, mut moved) = (namespace.clone(), std::mem::take(steps));
             let add = move || (draft.add_to(&mut moved, &namespace, &bounds), moved);
@@ -291,11 +303,8 @@ impl<'a> Connection<'a> {
         } else {
             draft.add_to(steps, namespace, &bounds)
         };
-        // A leader of release 0.1 rejects a TTL of zero, and with it the whole request.
-        if let Some(ttl) = steps.last_zero_ttl()
-            && self.server.gateway.service.details().level == 0
-        {
-            *ttl = Duration::from_millis(1);
+        if !self.server.gateway.service.has_level(1) {
+            steps.downgrade(before);
         }
         Ok(call.map_or_else(Pending::Ready, Pending::Waiting))
     }
@@ -313,6 +322,10 @@ impl<'a> Connection<'a> {
             Unbatched::Scan(scan) => self.scan(scan).await,
             Unbatched::Keys(pattern) => self.keys(pattern).await,
             Unbatched::Info(sections) => self.info(sections).await,
+            Unbatched::Block(awaited, draft) => self.block(awaited, draft).await,
+            Unbatched::Subscribe(kind, names) => self.subscribe(kind, names).await,
+            Unbatched::Unsubscribe(kind, names) => self.unsubscribe(kind, names).await,
+            Unbatched::Census(census) => self.census(census).await,
             Unbatched::Clients(selection) => {
                 let _reserved = self.expect(CLIENT_LIST_BYTES).await?;
                 let clients = self.server.gateway.service.clients(self.sender);

@@ -1,7 +1,10 @@
 //! Commands about whole databases.
 
 use bytes::{Bytes, BytesMut};
-use common::types::{Consistency, Delete, Entry, List, ListReply, Step};
+use common::{
+    protocol::Step,
+    types::{Consistency, Delete, Entry, List, ListReply},
+};
 
 use super::{
     MAX_COMMAND_BYTES, Outcome,
@@ -68,21 +71,22 @@ impl Connection<'_> {
             let _reserved = self.expect(PAGE_BYTES).await?;
             namespaces = self.backend.client.namespaces().await?;
         }
-        let text = commands::info(&self.session, &sections, &namespaces);
+        let text = commands::info(
+            &self.session,
+            &sections,
+            &namespaces,
+            self.server.lines.blocked(),
+        );
         Ok(Reply::text(text))
     }
 
     pub(super) async fn scan(&mut self, scan: Scan) -> Outcome<Reply> {
-        let mut list = List {
+        let list = List {
+            page: self.server.cursors.page_of(&scan)?,
             limit: scan.count,
             keys_only: scan.kind.is_none(),
             ..self.listing(&scan.pattern)
         };
-        if scan.cursor != 0 {
-            // Starting again would return keys twice.
-            let position = self.server.cursors.position(scan.cursor);
-            list.page = Some(position.ok_or_else(|| Reply::error("unknown cursor; scan again"))?);
-        }
         let (mut pattern, mut keys) = (scan.pattern, Keys::default());
         let next = self.add_page(list, &mut pattern, scan.kind, &mut keys);
         let cursor = next.await?.map_or(0, |next| self.server.cursors.add(next));

@@ -90,6 +90,8 @@ enum Goal {
     Room,
     /// No unsent replies.
     Sent,
+    /// The end of the input.
+    Closed,
 }
 
 struct Stream {
@@ -224,6 +226,11 @@ impl Link {
         self.wait(Goal::Room).await
     }
 
+    /// Sends replies and keeps further commands until the client closes the connection.
+    pub(super) async fn closed(&mut self) -> io::Result<()> {
+        self.wait(Goal::Closed).await
+    }
+
     /// Sends all replies, and closes the connection.
     pub(super) async fn close(&mut self) -> io::Result<()> {
         self.wait(Goal::Sent).await?;
@@ -238,6 +245,7 @@ impl Link {
             Goal::Output => unsent <= backlog.clamp(MIN_UNSENT, MAX_UNSENT),
             Goal::Room => self.share.has_room(),
             Goal::Sent => !self.stream.is_sending(),
+            Goal::Closed => self.stream.has_ended,
         }
     }
 
@@ -252,11 +260,14 @@ impl Link {
                 return Ok(());
             }
             let is_sending = self.stream.is_sending();
-            let reads_ahead = self.reads_ahead && is_sending && unparsed < MAX_BACKLOG;
+            let reads_ahead =
+                self.reads_ahead && (is_sending || goal == Goal::Closed) && unparsed < MAX_BACKLOG;
             let wants_input = !self.stream.has_ended && (goal == Goal::Input || reads_ahead);
             let reads = wants_input && (unparsed < ALLOWANCE || self.share.has_room());
             let is_throttled = wants_input && !reads;
-            let waits_for_client = !is_throttled && (is_sending || goal == Goal::Input);
+            // A blocked command may wait forever, but not with memory that others need.
+            let hoards = goal == Goal::Closed && self.share.blocks_others();
+            let waits_for_client = hoards || (!is_throttled && (is_sending || goal == Goal::Input));
             let is_between_commands = !is_sending && unparsed == 0;
             let has_limit = waits_for_client && (!is_between_commands || self.share.is_charged());
             // Most commands are small, and each keeps the buffer in which it arrived.

@@ -5,6 +5,8 @@
 //! - [`connection`]: reads the commands of a client, and checks its token. [`session`] has its state, and
 //!   [`link`] its socket.
 //! - [`batch`], [`transaction`] and [`keyspace`]: run the commands of one connection.
+//! - [`waiting`] and [`messages`]: blocking commands, and subscriptions.
+//! - [`script`]: runs Lua scripts on the leader.
 //! - [`pipeline`]: runs the batches of all connections together. Each token has one, in its [`backend`].
 //! - [`budget`]: the memory and time that all connections share.
 //!
@@ -14,7 +16,7 @@
 //! # Caveats
 //!
 //! - A database is a namespace: `--redis-databases` names the first ones.
-//! - A hash is a JSON object of strings, which HTTP and `raftctl` read and write.
+//! - A hash is a JSON object of strings, which HTTP and `raftctl` read and write, unless it is large.
 //! - If the member that has the connection dies, the client does not know whether its last command ran.
 
 mod backend;
@@ -25,12 +27,15 @@ mod connection;
 mod expiry;
 mod keyspace;
 mod link;
+mod messages;
 mod outcome;
 mod pipeline;
 mod reply;
 mod request;
+mod script;
 mod session;
 mod transaction;
+mod waiting;
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -48,7 +53,9 @@ use budget::Budget;
 use commands::Cursors;
 use connection::Connection;
 use outcome::{Failed, Outcome, existing};
+use script::Scripts;
 use session::{Origin, Session};
+use waiting::Lines;
 
 /// How long a command may take, for example while there is no leader.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -64,19 +71,26 @@ pub(super) struct Server {
     gateway: Arc<Gateway>,
     backends: Backends,
     budget: Arc<Budget>,
-    cursors: Cursors,
+    cursors: Arc<Cursors>,
+    lines: Lines,
     /// The namespaces of the databases 0, 1, 2, ...
     databases: Arc<[String]>,
 }
 
 impl Server {
     pub(super) fn new(gateway: Arc<Gateway>, databases: Vec<String>) -> Self {
+        let (cursors, databases) = (Arc::new(Cursors::new()), Arc::from(databases));
+        let scripts = Scripts::new(Arc::clone(&cursors), Arc::clone(&databases));
+        gateway
+            .service
+            .run_scripts_with(Box::new(move |supervisor| scripts.interpreter(supervisor)));
         Self {
             backends: Backends::new(&gateway.client(Identity::Cluster)),
             gateway,
             budget: Budget::new(MEMORY),
-            cursors: Cursors::new(),
-            databases: databases.into(),
+            cursors,
+            lines: Lines::default(),
+            databases,
         }
     }
 
@@ -96,8 +110,8 @@ impl Server {
                 .await?;
             return socket.shutdown().await;
         }
-        let mut connection = Connection::new(self, socket, pending_login, visit);
-        connection.serve(stopping).await?;
+        let mut connection = Connection::new(self, socket, pending_login, visit, stopping);
+        connection.serve().await?;
         connection.link.close().await
     }
 

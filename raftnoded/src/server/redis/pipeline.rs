@@ -15,11 +15,8 @@ use std::{
 
 use common::{
     Client, Error, Rejection,
-    protocol::{Command, Outcome},
-    types::{
-        Comparison, Consistency, GetMany, Operation, Query, QueryReply, Run, Step, StepResult, Txn,
-        TxnResult,
-    },
+    protocol::{Command, Outcome, Query, QueryReply, ReadSteps, Run, Step, StepResult},
+    types::{Comparison, Consistency, GetMany, Operation, Txn, TxnResult},
 };
 use tokio::sync::{Mutex, mpsc, oneshot};
 
@@ -179,7 +176,7 @@ pub(super) async fn store_if(
 
 /// Returns whether steps need no log entry.
 pub(super) fn only_read(steps: &[Step]) -> bool {
-    steps.iter().all(|step| matches!(step, Step::Get(_)))
+    steps.iter().all(Step::only_reads)
 }
 
 /// Runs steps as one request. Returns the results of the first ones, and the steps that did not run.
@@ -193,7 +190,8 @@ async fn perform(client: &Client, steps: Vec<Step>, is_atomic: bool) -> (Ran, Ve
     let mismatch = || Error::Internal {
         message: "the reply belongs to another request".to_owned(),
     };
-    if only_read(&steps) {
+    // A leader of release 0.1 has only this read.
+    if steps.iter().all(|step| matches!(step, Step::Get(_))) {
         let keys = steps.into_iter().filter_map(|step| match step {
             Step::Get(get) => Some(get),
             _ => None,
@@ -201,7 +199,7 @@ async fn perform(client: &Client, steps: Vec<Step>, is_atomic: bool) -> (Ran, Ve
         let query = Query::GetMany(GetMany {
             keys: keys.collect(),
         });
-        let read = client.run(&query, Consistency::Linearizable).await;
+        let read = client.query(&query, Consistency::Linearizable).await;
         let results = read.and_then(|reply| match reply {
             QueryReply::Found(found) => {
                 Ok(found.entries.into_iter().map(StepResult::Entry).collect())
@@ -214,6 +212,19 @@ async fn perform(client: &Client, steps: Vec<Step>, is_atomic: bool) -> (Ran, Ve
             _ => Vec::new(),
         };
         return (results, rest);
+    }
+    if only_read(&steps) {
+        let query = Query::Steps(ReadSteps(steps));
+        let results = match client.query(&query, Consistency::Linearizable).await {
+            Ok(QueryReply::Steps(reply)) => Ok(reply.results),
+            Ok(_) => Err(mismatch()),
+            Err(error) => Err(error),
+        };
+        let done = results.as_ref().map_or(0, Vec::len);
+        return match query {
+            Query::Steps(ReadSteps(steps)) => (results, steps.into_iter().skip(done).collect()),
+            _ => (results, Vec::new()),
+        };
     }
     let command = Command::Run(Run {
         steps,
@@ -368,6 +379,7 @@ fn is_content_error(error: &Error) -> bool {
         Error::ReadOnly { .. }
             | Error::TooLarge { .. }
             | Error::Invalid { .. }
+            | Error::UpgradeRequired { .. }
             | Error::Rejected(
                 Rejection::QuotaExceeded { .. }
                     | Rejection::NamespaceNotFound { .. }

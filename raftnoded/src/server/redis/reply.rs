@@ -1,7 +1,7 @@
 //! Replies, in version 2 or 3 of the protocol.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use common::{Error, ErrorCode, Rejection};
+use common::{Error, ErrorCode, Rejection, protocol::Fault, types::Score};
 
 /// A reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,10 +16,22 @@ pub(super) enum Reply {
     Array(Vec<Reply>),
     /// An array with the number of its items, which are encoded already.
     EncodedArray(usize, Vec<Bytes>),
-    /// Encoded items of an array.
+    /// An encoded reply, or encoded items of an array.
     Encoded(Bytes),
     /// Pairs, which are an array in version 2.
     Map(Vec<(Reply, Reply)>),
+    /// Pairs in order: an array of arrays, or a flat array in version 2.
+    Pairs(Vec<(Reply, Reply)>),
+    /// A map, or an array of arrays in version 2.
+    Groups(Vec<(Reply, Reply)>),
+    /// Text in version 2.
+    Double(Score),
+    /// An array in version 2.
+    Set(Vec<Reply>),
+    /// A message, or the confirmation of a subscription. It is an array in version 2.
+    Push(Vec<Reply>),
+    /// The replies to a command that has one for each argument.
+    Several(Vec<Reply>),
     /// A code in capital letters, then a message.
     Error(String),
 }
@@ -59,12 +71,14 @@ impl Reply {
     /// Returns the memory of the reply if it shares nothing, in bytes.
     pub(super) fn size(&self) -> usize {
         let content = match self {
-            Self::Text(_) | Self::Integer(_) | Self::Null | Self::NullArray => 0,
+            Self::Text(_) | Self::Integer(_) | Self::Double(_) | Self::Null | Self::NullArray => 0,
             Self::Bytes(bytes) | Self::Encoded(bytes) => bytes.len(),
             Self::Error(message) => message.len(),
-            Self::Array(items) => items.iter().map(Self::size).sum(),
+            Self::Array(items) | Self::Set(items) | Self::Push(items) | Self::Several(items) => {
+                items.iter().map(Self::size).sum()
+            }
             Self::EncodedArray(_, parts) => parts.iter().map(Bytes::len).sum(),
-            Self::Map(pairs) => pairs
+            Self::Map(pairs) | Self::Pairs(pairs) | Self::Groups(pairs) => pairs
                 .iter()
                 .map(|(key, value)| key.size() + value.size())
                 .sum(),
@@ -82,16 +96,26 @@ impl Reply {
             Self::Null | Self::NullArray if version == Version::Three => out.put_slice(b"_\r\n"),
             Self::Null => out.put_slice(b"$-1\r\n"),
             Self::NullArray => out.put_slice(b"*-1\r\n"),
-            Self::Array(items) => {
-                head(out, b'*', items.len());
-                rest.extend(items.into_iter().rev());
+            Self::Double(score) if version == Version::Three => line(out, b',', &score.to_string()),
+            Self::Double(score) => Self::write_bytes(out, score.to_string().as_bytes()),
+            Self::Set(items) if version == Version::Three => aggregate(out, b'~', items, rest),
+            Self::Push(items) if version == Version::Three => aggregate(out, b'>', items, rest),
+            Self::Array(items) | Self::Set(items) | Self::Push(items) => {
+                aggregate(out, b'*', items, rest)
+            }
+            Self::Several(replies) => rest.extend(replies.into_iter().rev()),
+            Self::Pairs(pairs) if version == Version::Three => {
+                aggregate(out, b'*', nested(pairs), rest)
+            }
+            Self::Groups(pairs) if version == Version::Two => {
+                aggregate(out, b'*', nested(pairs), rest)
             }
             Self::EncodedArray(count, parts) => {
                 head(out, b'*', count);
                 rest.extend(parts.into_iter().rev().map(Self::Encoded));
             }
             Self::Encoded(items) => out.put_slice(&items),
-            Self::Map(pairs) => {
+            Self::Map(pairs) | Self::Pairs(pairs) | Self::Groups(pairs) => {
                 match version {
                     Version::Two => head(out, b'*', pairs.len() * 2),
                     Version::Three => head(out, b'%', pairs.len()),
@@ -100,6 +124,18 @@ impl Reply {
                 rest.extend(pairs.flat_map(|(key, value)| [value, key]));
             }
         }
+    }
+
+    /// Returns the bytes of the whole reply.
+    pub(super) fn encode(self, version: Version) -> Bytes {
+        if let Self::Encoded(bytes) = self {
+            return bytes;
+        }
+        let (mut out, mut rest) = (BytesMut::new(), vec![self]);
+        while let Some(part) = rest.pop() {
+            part.write(&mut out, version, &mut rest);
+        }
+        out.freeze()
     }
 
     /// Writes a byte string.
@@ -112,13 +148,25 @@ impl Reply {
     }
 }
 
+fn aggregate(out: &mut BytesMut, kind: u8, items: Vec<Reply>, rest: &mut Vec<Reply>) {
+    head(out, kind, items.len());
+    rest.extend(items.into_iter().rev());
+}
+
+fn nested(pairs: Vec<(Reply, Reply)>) -> Vec<Reply> {
+    let pairs = pairs.into_iter();
+    pairs
+        .map(|(one, other)| Reply::Array(vec![one, other]))
+        .collect()
+}
+
 fn line(out: &mut BytesMut, kind: u8, text: &str) {
     out.put_u8(kind);
     out.put_slice(text.as_bytes());
     out.put_slice(b"\r\n");
 }
 
-fn head(out: &mut BytesMut, kind: u8, number: impl itoa::Integer) {
+pub(super) fn head(out: &mut BytesMut, kind: u8, number: impl itoa::Integer) {
     line(out, kind, itoa::Buffer::new().format(number));
 }
 
@@ -168,6 +216,28 @@ impl From<&Rejection> for Reply {
             Rejection::SessionExpired { .. } => Self::Error(format!("UNKNOWN {rejection}")),
             _ => Self::error(rejection),
         }
+    }
+}
+
+impl From<Fault> for Reply {
+    fn from(fault: Fault) -> Self {
+        Self::error(match fault {
+            Fault::WrongKind => return Self::Error(WRONG_TYPE.to_owned()),
+            Fault::NoKey => "no such key",
+            Fault::NoRank => "index out of range",
+            Fault::NotAFloat => "value is not a valid float",
+            Fault::NotANumber => "resulting score is not a number (NaN)",
+            Fault::IdTooLow => {
+                "The ID specified in XADD is equal or smaller than the target stream top item"
+            }
+            Fault::NoIdLeft => {
+                "The stream has exhausted the last possible ID, unable to add more items"
+            }
+            Fault::CountTooLow => {
+                "The entries_added specified in XSETID is smaller than the target stream length"
+            }
+            Fault::Unsupported => return Self::error(fault),
+        })
     }
 }
 

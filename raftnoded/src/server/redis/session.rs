@@ -7,6 +7,7 @@ use common::{transport::Socket, types::Grant};
 
 use super::{
     budget::ARGUMENT_BYTES,
+    messages::Subscriptions,
     reply::{Reply, Version},
     request::Request,
     transaction::Watched,
@@ -28,6 +29,7 @@ pub(super) struct Session {
     pub(super) closing: bool,
     /// The conditions of the next transaction.
     pub(super) watched: Watched,
+    pub(super) subscriptions: Subscriptions,
     pub(super) user: Option<String>,
     /// The database 0 of the user.
     home: Option<String>,
@@ -93,6 +95,7 @@ impl Session {
             home: None,
             numbered: Arc::clone(numbered),
             watched: Watched::default(),
+            subscriptions: Subscriptions::default(),
             transaction: None,
         };
         session.settings.namespace = session.database(0);
@@ -134,10 +137,17 @@ impl Session {
         numbers.find(|number| self.database(*number) == namespace)
     }
 
-    /// Returns the memory that the watched keys and the transaction need, in bytes.
+    /// Returns the memory that the watched keys, the subscriptions and the transaction need, in bytes.
     pub(super) fn memory(&self) -> usize {
         let queued = self.transaction.as_ref().filter(|it| !it.is_broken);
-        self.watched.memory() + queued.map_or(0, |it| it.bytes + it.arguments * ARGUMENT_BYTES)
+        self.watched.memory()
+            + self.subscriptions.memory()
+            + queued.map_or(0, |it| it.bytes + it.arguments * ARGUMENT_BYTES)
+    }
+
+    /// Returns whether the client could not tell the replies to ordinary commands from messages.
+    pub(super) fn only_listens(&self) -> bool {
+        !self.subscriptions.is_empty() && self.settings.version == Version::Two
     }
 
     pub(super) fn in_transaction(&self) -> bool {

@@ -16,9 +16,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use common::{
     Rejection,
+    protocol::{Command, Run, Step, StepResult},
     types::{
         Comparison, Consistency, DescribeNamespace, Get, MAX_DELETE_BYTES, NamespaceInfo, Operator,
-        Quota, Revision, Run, Step, StepResult, Target,
+        Quota, Revision, Target,
     },
 };
 
@@ -26,14 +27,14 @@ use super::{
     Backend, MAX_COMMAND_BYTES, Outcome,
     batch::{Batch, Pending},
     budget::Use,
-    commands::{self, Draft, Planned, Results, Steps, results_size},
+    commands::{self, Draft, Planned, Results, Steps, mismatch, results_size},
     connection::Connection,
     existing,
     pipeline::store_if,
     reply::Reply,
     session::Transaction,
 };
-use crate::{state_machine::MAX_REPLY, watch::Guard};
+use crate::{service::returned_values, state_machine::MAX_REPLY, watch::Guard};
 
 /// The maximum number of keys that a connection watches. A transaction has room for no more.
 pub(super) const MAX_WATCHED: usize = 16 * 1024;
@@ -74,7 +75,7 @@ impl Watched {
 
 /// The commands of one log entry.
 #[derive(Default)]
-struct Script {
+struct Unit {
     steps: Steps,
     replies: Vec<Pending>,
     /// The namespaces in which a command must store all its keys or none.
@@ -163,18 +164,18 @@ impl Connection<'_> {
     }
 
     async fn run_queued(&mut self, transaction: Transaction) -> Outcome<Reply> {
-        let mut script = Script::default();
+        let mut unit = Unit::default();
         let mut bytes = 0;
         for request in transaction.requests {
             match commands::plan_queued(&mut self.session, request) {
-                Planned::Steps(draft) => self.add_to(&mut script, draft).await?,
+                Planned::Steps(draft) => self.add_to(&mut unit, draft).await?,
                 Planned::Reply(reply) => {
                     bytes += reply.size();
-                    script.replies.push(Pending::Ready(reply));
+                    unit.replies.push(Pending::Ready(reply));
                 }
                 Planned::Unbatched(_) => {
                     let error = Reply::error("it does not work in MULTI");
-                    script.replies.push(Pending::Ready(error));
+                    unit.replies.push(Pending::Ready(error));
                 }
             }
             if bytes > MAX_REPLY as usize {
@@ -182,7 +183,7 @@ impl Connection<'_> {
             }
             self.link.share.pace().await;
         }
-        let replies = self.run_script(script, transaction.watched).await?;
+        let replies = self.run_unit(unit, transaction.watched).await?;
         Ok(replies.map_or(Reply::NullArray, Reply::Array))
     }
 
@@ -196,53 +197,46 @@ impl Connection<'_> {
         if !batch.has_only_stores() {
             self.finish(batch).await?;
         }
-        let mut script = Script::default();
-        self.add_to(&mut script, draft).await?;
-        let all = 0..script.steps.len();
-        if script.steps.size(all.clone()) > MAX_DELETE_BYTES {
+        let mut unit = Unit::default();
+        self.add_to(&mut unit, draft).await?;
+        let all = 0..unit.steps.len();
+        if unit.steps.size(all.clone()) > MAX_DELETE_BYTES {
             self.finish(batch).await?;
-            let replies = self.run_script(script, Watched::default()).await;
+            let replies = self.run_unit(unit, Watched::default()).await;
             self.link.share.resume();
             let reply = replies?.and_then(|mut all| all.pop());
             return Ok(Some(Pending::Ready(reply.unwrap_or(Reply::Null))));
         }
-        match script.replies.pop() {
+        match unit.replies.pop() {
             Some(Pending::Waiting(call)) => {
                 let service = &self.server.gateway.service;
-                service.check_steps(self.sender, &script.steps[all]).await?;
-                batch.push_store(self.session.settings.version, call, script.steps);
+                service.check_steps(self.sender, &unit.steps[all]).await?;
+                batch.push_store(self.session.settings.version, call, unit.steps);
                 Ok(None)
             }
             refused => Ok(refused),
         }
     }
 
-    async fn add_to(&mut self, script: &mut Script, draft: Draft) -> Outcome<()> {
+    async fn add_to(&mut self, unit: &mut Unit, draft: Draft) -> Outcome<()> {
         if draft.is_all_or_none() {
             let namespace = self.session.settings.namespace.clone();
-            script.all_or_none.insert(namespace);
+            unit.all_or_none.insert(namespace);
         }
-        let pending = self.add(draft, &mut script.steps).await?;
-        script.replies.push(pending);
+        let pending = self.add(draft, &mut unit.steps).await?;
+        unit.replies.push(pending);
         Ok(())
     }
 
     /// Returns the replies to the commands, or `None` if a watched key has changed.
-    async fn run_script(
-        &mut self,
-        script: Script,
-        watched: Watched,
-    ) -> Outcome<Option<Vec<Reply>>> {
-        let Some(results) = self
-            .commit(script.steps, script.all_or_none, watched)
-            .await?
-        else {
+    async fn run_unit(&mut self, unit: Unit, watched: Watched) -> Outcome<Option<Vec<Reply>>> {
+        let Some(results) = self.commit(unit.steps, unit.all_or_none, watched).await? else {
             return Ok(None);
         };
         let mut results = Results(results.into());
-        let mut replies = Vec::with_capacity(script.replies.len());
+        let mut replies = Vec::with_capacity(unit.replies.len());
         let mut bytes = 0;
-        for pending in script.replies {
+        for pending in unit.replies {
             replies.push(match pending {
                 Pending::Ready(reply) => reply,
                 Pending::Waiting(call) => {
@@ -317,7 +311,16 @@ impl Connection<'_> {
     }
 
     async fn submit(&mut self, run: Run) -> Outcome<Option<Vec<StepResult>>> {
-        let results = self.backend.client.write(run).await?.results;
+        let count = run.steps.len();
+        let common::protocol::Outcome::Ran(reply) =
+            self.backend.client.submit(&Command::Run(run)).await?
+        else {
+            return Err(mismatch().into());
+        };
+        let results = reply.results;
+        if results.as_ref().is_some_and(|it| it.len() < count) {
+            return Err(Reply::error("the scripts of the transaction are too slow or too large, so it changed nothing; split it").into());
+        }
         let bytes = results_size(results.iter().flatten());
         self.link.share.hold(Use::Results, bytes);
         Ok(results)
@@ -325,14 +328,12 @@ impl Connection<'_> {
 
     /// Returns the size that the values in the results of steps can have.
     fn max_result_bytes(&self, steps: &[Step]) -> usize {
-        let values = steps.iter().filter(|step| match step {
-            Step::Get(_) => true,
-            Step::Put(put) => put.previous,
-            Step::Delete(delete) => delete.previous,
-            _ => false,
+        let values = steps.iter().map(|step| match step {
+            Step::Script(_) => 1,
+            step => returned_values(step),
         });
         let bytes = values
-            .count()
+            .sum::<usize>()
             .saturating_mul(self.session.bounds.max_value_bytes);
         bytes.min(MAX_REPLY as usize)
     }
@@ -390,7 +391,17 @@ fn writes(namespace: &str, steps: &Steps) -> BTreeMap<Bytes, Write> {
             Step::Increment(increment) => (&increment.namespace, &increment.key, 0, size),
             Step::Edit(edit) => (&edit.namespace, &edit.key, 0, size),
             Step::AddItems(add) => (&add.namespace, &add.key, 0, size),
-            Step::Get(_) | Step::Delete(_) | Step::Touch(_) | Step::Rename(_) => continue,
+            Step::Mutate(change) => (&change.namespace, &change.key, 0, size),
+            Step::AddFloat(add) => (&add.namespace, &add.key, 0, size),
+            Step::Get(_)
+            | Step::Delete(_)
+            | Step::Touch(_)
+            | Step::TouchValue(_)
+            | Step::Rename(_)
+            | Step::Lookup(_)
+            | Step::Publish(_)
+            | Step::Script(_)
+            | Step::Effects(_) => continue,
         };
         if name == namespace {
             let write = writes.entry(key.clone()).or_default();

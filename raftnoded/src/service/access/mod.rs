@@ -21,10 +21,10 @@ use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use common::{
     Error,
-    protocol::Command,
+    protocol::{Command, QueryReply, Step},
     token::{InvalidToken, KeyHash, Token, TokenId, TokenKind},
     transport::Socket,
-    types::{Consistency, GetRevision, Grant, QueryReply, Sender, Step},
+    types::{Consistency, GetRevision, Grant, Sender},
 };
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
@@ -357,6 +357,33 @@ impl Service {
                 missing,
             }),
         }
+    }
+
+    /// Checks another right of a user whose request has a permit.
+    pub(super) fn check_permit(&self, permit: &Permit, need: &Need<'_>) -> Result<(), Error> {
+        let Some(account) = &permit.0 else {
+            return Ok(());
+        };
+        need.check(&Rights(&account.grants)).map_err(|missing| {
+            self.audit.request(&account.name, account.token, &missing);
+            let user = account.name.clone();
+            Error::Forbidden { user, missing }
+        })
+    }
+
+    /// Checks whether the sender may read the keys or channels with a prefix.
+    ///
+    /// # Errors
+    /// See [`Service::permit`].
+    pub(crate) async fn check_reading(
+        &self,
+        sender: Identity,
+        namespace: &str,
+        prefix: &[u8],
+    ) -> Result<(), Error> {
+        self.permit(sender, Need::Keys(namespace, prefix))
+            .await
+            .map(drop)
     }
 
     /// Returns whether the sender has a right, as far as this member knows.

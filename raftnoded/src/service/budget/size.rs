@@ -2,8 +2,8 @@
 
 use common::{
     Error,
-    protocol::HistoryReply,
-    types::{QueryReply, WatchReply},
+    protocol::{HistoryReply, QueryReply},
+    types::WatchReply,
 };
 use postcard::ser_flavors::Size;
 use serde::Serialize;
@@ -38,7 +38,10 @@ pub(crate) fn of_reply(reply: &QueryReply) -> usize {
         QueryReply::Namespaces(all) => all.len(),
         QueryReply::Leases(page) => page.leases.len(),
         QueryReply::Access(list) => list.grantees.len() + list.tokens.len(),
+        QueryReply::Steps(reply) => reply.results.len(),
+        QueryReply::Elements(page) => page.elements.len(),
         QueryReply::Entry(_)
+        | QueryReply::LargeHashes(_)
         | QueryReply::Count(_)
         | QueryReply::Namespace(_)
         | QueryReply::Lease(_)

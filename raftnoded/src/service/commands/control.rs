@@ -28,6 +28,13 @@ pub(crate) fn rules(request: &ControlRequest) -> ControlRules {
             limits: Ok(()),
             audit: None,
         },
+        // Members ask each other, after they have checked the rights of their client.
+        ControlRequest::Topics { .. } => ControlRules {
+            grant: Grant::Admin,
+            needs_cluster: true,
+            limits: Ok(()),
+            audit: None,
+        },
         ControlRequest::SetLogLevel { request } => {
             let level = request.level.as_deref().unwrap_or("default");
             ControlRules {

@@ -1,8 +1,8 @@
 //! The cost of a command, as far as it is known before the command enters the log.
 
-use common::protocol::Command;
+use common::protocol::{Command, Step};
 
-use super::of_command;
+use super::{of_command, of_step};
 use crate::state_machine::cost::estimate::{DataUse, UseCounts};
 
 /// The size of the records of a command, without its keys and values.
@@ -83,6 +83,13 @@ pub(crate) fn uses_of(command: &Command) -> Vec<DataUse<'_>> {
     let mut uses = Vec::new();
     of_command(command).cost(&mut |used| uses.push(used));
     uses
+}
+
+/// Returns the number of values that the result of a step can have.
+pub(crate) fn returned_values(step: &Step) -> usize {
+    let mut counts = UseCounts::default();
+    of_step(step).cost(&mut |used| counts.add(used));
+    counts.returned
 }
 
 /// Returns whether a member with a full disk or full memory rejects a command.

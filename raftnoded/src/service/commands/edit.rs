@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use common::{
     Error,
+    protocol::AddFloat,
     types::{Edit, Rename, ValueChange},
 };
 
@@ -87,6 +88,32 @@ fn json_size(fields: &[(Bytes, Bytes)]) -> usize {
         .iter()
         .flat_map(|(name, value)| name.iter().chain(value));
     bytes.map(|byte| if *byte < b' ' { 6 } else { 1 }).sum()
+}
+
+impl CommandRules for AddFloat {
+    fn limits(&self, bounds: &Bounds) -> Result<usize, Error> {
+        check_key(&self.namespace, &self.key)?;
+        let size = self.field.as_ref().map_or(0, Bytes::len) + self.by.len();
+        check_size("change", size, bounds.max_value_bytes)?;
+        Ok(self.key.len() + size)
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        user.write(&self.namespace, &self.key)
+    }
+
+    fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
+        uses(DataUse::Rewrites(&self.namespace, &self.key, 0));
+        Cost::adds(self.key.len() + self.field.as_ref().map_or(0, Bytes::len))
+    }
+
+    fn audit(&self) -> Option<Audit> {
+        None
+    }
+
+    fn activity(&self) -> Label<'_> {
+        Label::write("incr", Place::key(&self.namespace, &self.key))
+    }
 }
 
 impl CommandRules for Rename {

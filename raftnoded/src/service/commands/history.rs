@@ -2,10 +2,10 @@
 
 use common::{
     Error,
-    protocol::{HistoryQuery, PurgeHistory, SetHistory, Undo},
+    protocol::{HistoryQuery, PurgeHistory, Query, SetHistory, Undo},
     types::{
         Change, MAX_HISTORY_BYTES, MAX_TTL, MIN_HISTORY_AGE, MIN_HISTORY_BYTES, OperationKind,
-        Query, WatchTarget,
+        WatchTarget,
     },
 };
 
@@ -163,13 +163,14 @@ impl QueryRules for HistoryQuery {
 /// Returns the namespace of a query, if the query can read a past state.
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "the released enum gets no new variants"
+    reason = "a new query reads no past state until it is named here"
 )]
 pub(crate) fn past_namespace(query: &Query) -> Result<&str, Error> {
     match query {
         Query::Get(get) if get.items.is_empty() => Ok(&get.namespace),
         Query::List(list) if list.view.is_none() => Ok(&list.namespace),
         Query::ReadBlocks(read) if read.view.is_none() => Ok(&read.namespace),
+        Query::Elements(read) if read.view.is_none() => Ok(&read.namespace),
         Query::Count(count) => Ok(&count.namespace),
         _ => Err(invalid(
             "only get, list and count can read a past state, without items or a view",

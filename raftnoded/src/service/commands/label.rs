@@ -3,7 +3,10 @@
 use std::slice;
 
 use bytes::Bytes;
-use common::types::{Get, OperationKind, Step, Txn};
+use common::{
+    protocol::Step,
+    types::{Get, OperationKind, Txn},
+};
 
 use super::{of_operation, of_step};
 

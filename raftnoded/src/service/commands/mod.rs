@@ -22,6 +22,7 @@
 
 mod access;
 mod bloom;
+mod collection;
 pub(super) mod control;
 mod cost;
 mod delete;
@@ -31,10 +32,12 @@ mod kv;
 mod label;
 mod lease;
 mod level;
+mod message;
 mod namespace;
 mod put;
 mod run;
 mod schedule;
+mod script;
 mod session;
 #[cfg(test)]
 mod tests;
@@ -42,8 +45,8 @@ mod txn;
 
 use common::{
     Error,
-    protocol::Command,
-    types::{Get, Operation, Query, Step, ViewId},
+    protocol::{Command, Query, Step},
+    types::{Get, Operation, ViewId},
 };
 
 use super::{
@@ -54,7 +57,7 @@ use super::{
     },
 };
 
-pub(crate) use cost::{Cost, Uses, adds_data, cost_of, uses_of};
+pub(crate) use cost::{Cost, Uses, adds_data, cost_of, returned_values, uses_of};
 pub(crate) use history::past_namespace;
 pub(crate) use label::{Label, Place};
 
@@ -105,6 +108,8 @@ pub(crate) enum Plan<'a> {
     Key(&'a Get),
     /// Reads keys, on the runtime if they are few.
     Keys,
+    /// Reads keys on another thread, because they may have many elements.
+    Elements,
     /// Reads on another thread. The request limits the cost.
     Lookup,
     /// Reads on another thread. The cost grows with the stored data.
@@ -146,6 +151,7 @@ pub(super) fn of_command(command: &Command) -> &dyn CommandRules {
         Command::Undo(it) => it,
         Command::SetHistory(it) => it,
         Command::PurgeHistory(it) => it,
+        Command::SetLargeHashes(it) => it,
     }
 }
 
@@ -155,11 +161,17 @@ pub(super) fn of_step(step: &Step) -> &dyn CommandRules {
         Step::Get(it) => it,
         Step::Put(it) => it,
         Step::Delete(it) => it,
-        Step::Touch(it) => it,
+        Step::Touch(it) | Step::TouchValue(it) => it,
         Step::Increment(it) => it,
         Step::Edit(it) => it,
         Step::Rename(it) => it,
         Step::AddItems(it) => it,
+        Step::Lookup(it) => &**it,
+        Step::Mutate(it) => &**it,
+        Step::AddFloat(it) => &**it,
+        Step::Publish(it) => it,
+        Step::Script(it) => it,
+        Step::Effects(it) => it,
     }
 }
 
@@ -191,5 +203,8 @@ pub(super) fn of_query(query: &Query) -> &dyn QueryRules {
         Query::ReadBlocks(it) => it,
         Query::ListAccess(it) => it,
         Query::WhoAmI(it) => it,
+        Query::Steps(it) => it,
+        Query::Elements(it) => it,
+        Query::LargeHashes(it) => it,
     }
 }

@@ -2,7 +2,8 @@
 
 use common::{
     Error,
-    types::{MAX_DELETE_BYTES, Run, Step},
+    protocol::{Run, Step},
+    types::MAX_DELETE_BYTES,
 };
 
 use super::{

@@ -2,10 +2,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use common::{
-    protocol::ControlRequest,
+    protocol::{ControlRequest, Run},
     types::{
         AddMemberRequest, ChangeSchedule, Comparison, Delete, DeletePrefix, Edit, Grant, Lifetime,
-        Put, Run, ScheduleChange, Touch, Txn, ValueChange,
+        Put, ScheduleChange, Touch, Txn, ValueChange,
     },
 };
 

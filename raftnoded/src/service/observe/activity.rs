@@ -14,10 +14,10 @@ use std::{
 
 use common::{
     Error,
-    protocol::Command,
+    protocol::{Command, Step},
     types::{
         Activity, ActivityRequest, Latencies, LogLine, MAX_LOG_TAIL, NamespaceActivity,
-        OperationActivity, OperationKind, Step,
+        OperationActivity, OperationKind,
     },
 };
 use parking_lot::RwLock;

@@ -6,8 +6,7 @@
 //!
 //! # Invariants
 //!
-//! - A filter has an id, which is never reused. A missing block has no bits.
-//! - Each block belongs to a filter that has an entry, or to a dropped one that is being reclaimed.
+//! - The blocks are the [`parts`] of the entry. A missing block has no bits.
 //! - The hash and the positions never change, because all members must set the same bits.
 
 use std::collections::BTreeMap;
@@ -24,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use siphasher::sip128::SipHasher24;
 
 use super::{
-    namespace,
+    namespace, parts,
     put::{self, Content},
 };
 use crate::{
@@ -36,7 +35,7 @@ use crate::{
         layout::{
             entry::{self, Found},
             keys::{self, Key},
-            record::{self, DroppedRecord},
+            record,
         },
         scan,
     },
@@ -217,12 +216,7 @@ pub(crate) fn load(applier: &mut Applier<'_>, load: &LoadFilter) -> Result<PutRe
 
 /// Returns the record of a new filter. [`store`] takes its id.
 fn draft(applier: &Applier<'_>, filter: &BloomFilter) -> Result<FilterRecord, EngineError> {
-    let key = Key::NextFilterId;
-    let id = match applier.batch.get(&key.encode())? {
-        Some(next) => record::decode(key, &next)?,
-        None => 1,
-    };
-    let filter = filter.clone();
+    let (id, filter) = (parts::next_id(&applier.batch)?, filter.clone());
     Ok(FilterRecord { id, filter })
 }
 
@@ -238,10 +232,19 @@ fn store(
         lifetime,
         ..Put::new(name, key.clone(), value)
     };
-    let reply = put::store(applier, &put, Content::BloomFilter(record), None)?;
+    let (id, size) = (record.id, record.filter.size());
+    let reply = put::store(
+        applier,
+        &put,
+        Content::Parts {
+            id,
+            size,
+            largest: size,
+        },
+        None,
+    )?;
     if reply.version == 1 {
-        let next = record::encode(&(record.id + 1));
-        applier.batch.put(Key::NextFilterId.encode(), next);
+        parts::take_id(applier, id);
     }
     for ((layer, block), bits) in changed {
         let key = Key::Block(record.id, layer, block);
@@ -295,7 +298,7 @@ pub fn read_blocks(
         let (place, bits) = stored?;
         let Key::Block(_, layer, block) = Key::decode(&place)? else {
             return Err(
-                record::corrupt(Key::NextFilterId, "other keys are among the blocks").into(),
+                record::corrupt(Key::NextPartsId, "other keys are among the blocks").into(),
             );
         };
         blocks.push(BloomBlock {
@@ -308,62 +311,4 @@ pub fn read_blocks(
         }
     }
     Ok(blocks)
-}
-
-/// Lets the leader remove the blocks of an entry that is removed or replaced, if it is a filter.
-pub(crate) fn abandon(applier: &mut Applier<'_>, found: &Found) {
-    if let Some(id) = found.filter_id() {
-        store_dropped(applier, id, None);
-    }
-}
-
-/// Keeps the blocks of a filter whose entry has moved.
-pub(crate) fn retain(applier: &mut Applier<'_>, moved: &Found) {
-    if let Some(id) = moved.filter_id() {
-        applier.batch.delete(Key::DroppedFilter(id).encode());
-    }
-}
-
-/// Lets the leader remove the blocks of a filter after a key.
-pub(crate) fn store_dropped(applier: &mut Applier<'_>, id: u64, reclaimed_to: Option<Bytes>) {
-    let record = record::encode(&DroppedRecord { reclaimed_to });
-    applier.batch.put(Key::DroppedFilter(id).encode(), record);
-}
-
-/// Removes blocks of dropped filters, at most `limit`, lowest id first.
-pub(crate) fn reclaim(applier: &mut Applier<'_>, limit: usize) -> Result<(), EngineError> {
-    let mut left = limit;
-    while left > 0 {
-        let Some(first) = scan(&applier.batch, keys::dropped_filters(), false).next() else {
-            return Ok(());
-        };
-        let (place, state) = first?;
-        let key = Key::decode(&place)?;
-        let Key::DroppedFilter(id) = key else {
-            return Err(record::corrupt(key, "it is among the dropped filters"));
-        };
-        let state: DroppedRecord = record::decode(key, &state)?;
-        let after = match state.reclaimed_to.as_deref().map(Key::decode).transpose()? {
-            Some(Key::Block(_, layer, block)) => Some((layer, block)),
-            _ => None,
-        };
-        let doomed = scan(&applier.batch, keys::blocks(id, after), false)
-            .take(left)
-            .map(|found| found.map(|(place, _)| place))
-            .collect::<Result<Vec<_>, _>>()?;
-        match doomed.last() {
-            // There may be more.
-            Some(last) if doomed.len() == left => {
-                let last = Bytes::copy_from_slice(last);
-                store_dropped(applier, id, Some(last));
-            }
-            _ => applier.batch.delete(place.clone()),
-        }
-        // The mark counts, too.
-        left -= (doomed.len() + 1).min(left);
-        for place in doomed {
-            applier.batch.delete(place);
-        }
-    }
-    Ok(())
 }

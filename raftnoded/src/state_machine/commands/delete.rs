@@ -7,7 +7,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use common::types::{Delete, DeletePrefix, DeleteReply, EventKind, FeatureLevel};
 
-use super::{bloom, expiry, namespace};
+use super::{expiry, namespace, parts};
 use crate::{
     engine::{EngineError, Record, Slice},
     state_machine::{
@@ -146,6 +146,26 @@ pub(crate) fn one(applier: &mut Applier<'_>, name: &str, key: &Bytes) -> Result<
     delete(applier, &Delete::new(name, vec![key.clone()])).map(drop)
 }
 
+/// Deletes a key if it exists. The parts with this id are gone already, or another entry takes them.
+pub(crate) fn without_parts(
+    applier: &mut Applier<'_>,
+    name: &str,
+    key: &Bytes,
+    id: Option<u64>,
+) -> Result<(), StoreError> {
+    let Some(mut space) = namespace::find(&applier.batch, name)? else {
+        return Ok(());
+    };
+    if let Some(found) = entry::find_live(applier, Key::Entry(space.id, key))? {
+        if found.parts_id() != id {
+            parts::abandon(applier, &found)?;
+        }
+        unlink(applier, name, &mut space, key, &found)?;
+        namespace::store(&mut applier.batch, name, &space);
+    }
+    Ok(())
+}
+
 /// Removes an entry. The caller stores the record of the namespace.
 pub(crate) fn remove(
     applier: &mut Applier<'_>,
@@ -154,8 +174,18 @@ pub(crate) fn remove(
     key: &[u8],
     found: &Found,
 ) -> Result<(), EngineError> {
+    parts::abandon(applier, found)?;
+    unlink(applier, name, space, key, found)
+}
+
+fn unlink(
+    applier: &mut Applier<'_>,
+    name: &str,
+    space: &mut NamespaceRecord,
+    key: &[u8],
+    found: &Found,
+) -> Result<(), EngineError> {
     entry::subtract_usage(space, key, found)?;
-    bloom::abandon(applier, found);
     expiry::untrack(applier, space.id, key, found.head.life)?;
     let place = Key::Entry(space.id, key).encode();
     applier.batch.delete(Slice::clone(&place));

@@ -9,57 +9,103 @@ use common::{
 };
 
 use super::{
-    bloom, delete, namespace,
+    delete, namespace,
     put::{self, Content, number},
 };
 use crate::state_machine::{
     StoreError,
     apply::Applier,
-    cost::{FIELDS_WORK, SKETCH_WORK},
-    layout::{entry, fields::Fields, keys::Key},
+    collections::hash,
+    cost::SKETCH_WORK,
+    layout::{entry, keys::Key},
 };
 
-/// The effect of an edit.
-enum Edited {
-    Same,
-    Value(Vec<u8>, Content<'static>),
-    /// It has no fields left.
-    Deleted,
-}
+/// A new value, unless it stays the same, and the result of the edit.
+type Edited = (Option<(Vec<u8>, Content)>, i64);
 
 pub(crate) fn edit(applier: &mut Applier<'_>, edit: &Edit) -> Result<EditReply, StoreError> {
     let (namespace, key) = (&edit.namespace, &edit.key);
-    let found = entry::shown(applier, namespace, key)?;
-    let others = match &edit.change {
-        ValueChange::MergeKeys(keys) => Some(union(applier, edit, keys)?),
-        ValueChange::Append(_)
-        | ValueChange::Overwrite { .. }
-        | ValueChange::SetFields { .. }
-        | ValueChange::RemoveFields(_)
-        | ValueChange::IncrementField { .. }
-        | ValueChange::Merge(_) => None,
-    };
-    let old = found.as_ref().map(|found| found.value(namespace, key));
-    let old = old.transpose()?;
-    applier.charge(match edit.change {
-        ValueChange::Append(_) | ValueChange::Overwrite { .. } => 0,
-        ValueChange::SetFields { .. }
-        | ValueChange::RemoveFields(_)
-        | ValueChange::IncrementField { .. } => old.map_or(0, <[u8]>::len) as u64 * FIELDS_WORK,
-        ValueChange::Merge(_) | ValueChange::MergeKeys(_) => SKETCH_WORK,
-    })?;
-    let (edited, result) = compute(edit, old, others, applier.policy.max_value_bytes)?;
-    match edited {
-        Edited::Same => {}
-        Edited::Value(value, content) => {
-            put::keep(applier, namespace, key, value.into(), content)?;
+    let limit = applier.policy.max_value_bytes;
+    let result = match &edit.change {
+        ValueChange::Append(bytes) => rewrite(applier, edit, |_, old| {
+            Ok(splice(
+                old,
+                old.map_or(0, <[u8]>::len) as u64,
+                bytes,
+                limit,
+            )?)
+        }),
+        ValueChange::Overwrite { offset, bytes } => {
+            rewrite(applier, edit, |_, old| match bytes.is_empty() {
+                true => Ok((None, signed(old.map_or(0, <[u8]>::len)))),
+                false => Ok(splice(old, *offset, bytes, limit)?),
+            })
         }
-        Edited::Deleted => delete::one(applier, namespace, key)?,
-    }
+        // A released command without fields stores the object again.
+        ValueChange::SetFields {
+            fields,
+            only_new: false,
+        } if fields.is_empty() => rewrite(applier, edit, |applier, old| {
+            let json = hash::parse(applier, namespace, key, old)?.to_json();
+            check_size(json.len() as u64, old.map_or(0, <[u8]>::len) as u64, limit)?;
+            Ok((Some((json, Content::Value)), 0))
+        }),
+        ValueChange::SetFields { fields, only_new } => {
+            hash::change(applier, namespace, key, |hash| {
+                let mut added = 0;
+                for (name, value) in fields {
+                    if !*only_new || hash.get(name)?.is_none() {
+                        added += i64::from(hash.set(name, value.clone())?);
+                    }
+                }
+                Ok(added)
+            })
+        }
+        ValueChange::RemoveFields(names) => hash::change(applier, namespace, key, |hash| {
+            Ok(hash.remove(names)?.cast_signed())
+        }),
+        ValueChange::IncrementField { field, by } => {
+            hash::change(applier, namespace, key, |hash| {
+                let current = hash.get(field)?.map_or(Some(0), |value| number(&value));
+                let current = current.ok_or_else(|| Rejection::NotAnInteger {
+                    namespace: namespace.clone(),
+                    key: key.clone(),
+                })?;
+                let (by, sum) = (*by, current.checked_add(*by));
+                let sum = sum.ok_or(Rejection::IntegerOverflow { current, by })?;
+                hash.set(field, sum.to_string().into()).map(|_| sum)
+            })
+        }
+        ValueChange::Merge(other) => rewrite(applier, edit, |applier, old| {
+            merge(applier, edit, old, parse(edit, key, other))
+        }),
+        ValueChange::MergeKeys(keys) => {
+            let others = union(applier, edit, keys)?;
+            rewrite(applier, edit, |applier, old| {
+                merge(applier, edit, old, others)
+            })
+        }
+    };
     Ok(EditReply {
         revision: applier.index,
-        result,
+        result: result?,
     })
+}
+
+/// Computes a new value from the old one. Returns the result of the edit.
+fn rewrite(
+    applier: &mut Applier<'_>,
+    edit: &Edit,
+    compute: impl FnOnce(&Applier<'_>, Option<&[u8]>) -> Result<Edited, StoreError>,
+) -> Result<i64, StoreError> {
+    let (namespace, key) = (&edit.namespace, &edit.key);
+    let found = entry::shown(applier, namespace, key)?;
+    let old = found.as_ref().map(|found| found.value(namespace, key));
+    let (new, result) = compute(applier, old.transpose()?)?;
+    if let Some((value, content)) = new {
+        put::keep(applier, namespace, key, value.into(), content)?;
+    }
+    Ok(result)
 }
 
 /// A HyperLogLog, or why a value is none.
@@ -93,93 +139,26 @@ fn union(applier: &Applier<'_>, edit: &Edit, keys: &[Bytes]) -> Result<Parsed, S
 
 /// Merges a HyperLogLog into the value. A missing value counts as empty.
 fn merge(
+    applier: &Applier<'_>,
     edit: &Edit,
     old: Option<&[u8]>,
-    other: Option<Parsed>,
-    limit: u64,
-) -> Result<(Edited, i64), Rejection> {
-    let (mut all, mut changed) = match old {
-        Some(value) => (parse(edit, &edit.key, value)?, false),
-        None => (HyperLogLog::new(), true),
+    other: Parsed,
+) -> Result<Edited, StoreError> {
+    applier.charge(SKETCH_WORK)?;
+    let mut all = match old {
+        Some(value) => parse(edit, &edit.key, value)?,
+        None => HyperLogLog::new(),
     };
-    if let Some(other) = other {
-        changed |= all.merge(&other?);
+    if !all.merge(&other?) && old.is_some() {
+        return Ok((None, 0));
     }
-    if !changed {
-        return Ok((Edited::Same, 0));
-    }
-    let value = all.to_bytes();
+    let (value, limit) = (all.to_bytes(), applier.policy.max_value_bytes);
     check_size(value.len() as u64, old.map_or(0, <[u8]>::len) as u64, limit)?;
-    Ok((Edited::Value(value, Content::HyperLogLog), 1))
+    Ok((Some((value, Content::HyperLogLog)), 1))
 }
 
-/// Computes the new value. `others` is the union of the keys that the edit merges.
-fn compute(
-    edit: &Edit,
-    old: Option<&[u8]>,
-    others: Option<Parsed>,
-    limit: u64,
-) -> Result<(Edited, i64), Rejection> {
-    let length = old.map_or(0, <[u8]>::len);
-    let (value, result) = match &edit.change {
-        ValueChange::Append(bytes) => splice(old, length as u64, bytes, limit)?,
-        ValueChange::Overwrite { bytes, .. } if bytes.is_empty() => {
-            return Ok((Edited::Same, signed(length)));
-        }
-        ValueChange::Overwrite { offset, bytes } => splice(old, *offset, bytes, limit)?,
-        ValueChange::SetFields { fields, only_new } => {
-            let Fields(mut map) = fields_of(edit, old)?;
-            let before = map.len();
-            for (name, value) in fields {
-                if !*only_new || !map.contains_key(&**name) {
-                    map.insert(name.to_vec(), value.to_vec());
-                }
-            }
-            let added = map.len() - before;
-            if *only_new && added == 0 {
-                return Ok((Edited::Same, 0));
-            }
-            (Fields(map).to_json(), signed(added))
-        }
-        ValueChange::RemoveFields(names) => {
-            let Fields(mut map) = fields_of(edit, old)?;
-            let removed = names.iter().filter(|name| map.remove(&***name).is_some());
-            let removed = signed(removed.count());
-            match (removed, map.is_empty()) {
-                (0, _) => return Ok((Edited::Same, 0)),
-                (_, true) => return Ok((Edited::Deleted, removed)),
-                (_, false) => (Fields(map).to_json(), removed),
-            }
-        }
-        ValueChange::IncrementField { field, by } => {
-            let Fields(mut map) = fields_of(edit, old)?;
-            let current = map.get(&**field).map_or(Some(0), |value| number(value));
-            let current = current.ok_or_else(|| Rejection::NotAnInteger {
-                namespace: edit.namespace.clone(),
-                key: edit.key.clone(),
-            })?;
-            let by = *by;
-            let sum = current.checked_add(by);
-            let sum = sum.ok_or(Rejection::IntegerOverflow { current, by })?;
-            map.insert(field.to_vec(), sum.to_string().into_bytes());
-            (Fields(map).to_json(), sum)
-        }
-        ValueChange::Merge(other) => {
-            return merge(edit, old, Some(parse(edit, &edit.key, other)), limit);
-        }
-        ValueChange::MergeKeys(_) => return merge(edit, old, others, limit),
-    };
-    check_size(value.len() as u64, length as u64, limit)?;
-    Ok((Edited::Value(value, Content::Value), result))
-}
-
-/// Overwrites bytes from an offset on. Returns the value and its length.
-fn splice(
-    old: Option<&[u8]>,
-    offset: u64,
-    bytes: &[u8],
-    limit: u64,
-) -> Result<(Vec<u8>, i64), Rejection> {
+/// Overwrites bytes from an offset on. The result is the new length.
+fn splice(old: Option<&[u8]>, offset: u64, bytes: &[u8], limit: u64) -> Result<Edited, Rejection> {
     let old = old.unwrap_or_default();
     let end = offset.saturating_add(bytes.len() as u64);
     // Before the memory is allocated.
@@ -190,25 +169,15 @@ fn splice(
     value.resize(old.len().max(end), 0);
     value[end - bytes.len()..end].copy_from_slice(bytes);
     let length = signed(value.len());
-    Ok((value, length))
+    Ok((Some((value, Content::Value)), length))
 }
 
 /// Rejects a value that is too large, unless it was as large before.
-fn check_size(size: u64, before: u64, limit: u64) -> Result<(), Rejection> {
+pub(crate) fn check_size(size: u64, before: u64, limit: u64) -> Result<(), Rejection> {
     match size > limit && size > before {
         true => Err(Rejection::ValueTooLarge { size, limit }),
         false => Ok(()),
     }
-}
-
-fn fields_of(edit: &Edit, value: Option<&[u8]>) -> Result<Fields, Rejection> {
-    let Some(value) = value else {
-        return Ok(Fields::default());
-    };
-    Fields::parse(value).ok_or_else(|| Rejection::NoFields {
-        namespace: edit.namespace.clone(),
-        key: edit.key.clone(),
-    })
 }
 
 fn signed(count: usize) -> i64 {
@@ -232,8 +201,7 @@ pub(crate) fn rename(
         entry::check(*condition, namespace, to, target.as_ref())?;
         if from != to {
             applier.atomically(|applier| {
-                delete::one(applier, namespace, from)?;
-                bloom::retain(applier, source);
+                delete::without_parts(applier, namespace, from, source.parts_id())?;
                 put::moved(applier, namespace, to, source)
             })?;
         }

@@ -12,7 +12,7 @@
 
 use std::time::Duration;
 
-use super::{access, bloom, delete, lease, namespace};
+use super::{access, delete, lease, namespace, parts};
 use crate::{
     engine::{EngineError, Reader, Scan, Slice},
     state_machine::{
@@ -172,7 +172,7 @@ fn remove(applier: &mut Applier<'_>, id: NamespaceId, key: &[u8]) -> Result<(), 
         // Entries of a deleted namespace have no counts and no events.
         None => {
             untrack(applier, id, key, found.head.life)?;
-            bloom::abandon(applier, &found);
+            parts::abandon(applier, &found)?;
             applier.batch.delete(place.encode());
         }
     }

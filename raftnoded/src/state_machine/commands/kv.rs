@@ -10,6 +10,7 @@ use crate::{
     engine::{Engine, EngineError, Reader, Record, Slice},
     state_machine::{
         StoreError, applied, clock,
+        collections::hash,
         layout::{
             entry::Found,
             keys::{self, Key, NamespaceId},
@@ -35,14 +36,11 @@ pub fn get(reader: &dyn Reader, get: &Get, now: u64) -> Result<Option<Entry>, St
     // Most keys never expire, and need no look at the clock.
     match found.expires() {
         Some(end) if end <= clock(reader)? => Ok(None),
-        _ => {
-            found.value(&get.namespace, &get.key)?;
-            Ok(Some(found.entry(get.key.clone(), false, now)))
-        }
+        _ => hash::with_value(reader, &found, get, now).map(Some),
     }
 }
 
-/// Does the same while writes are applied.
+/// Does the same while writes are applied, except for a large hash.
 ///
 /// It looks up entry, lease and clock one after the other. If they show an expired entry, its TTL may
 /// have changed in between, and only a snapshot can tell.

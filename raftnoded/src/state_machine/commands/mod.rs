@@ -5,17 +5,20 @@ pub(super) mod bloom;
 pub(super) mod delete;
 pub(super) mod edit;
 pub(super) mod expiry;
+pub(super) mod float;
 pub(super) mod kv;
 pub(super) mod lease;
 pub(super) mod namespace;
+pub(super) mod parts;
 pub(super) mod put;
 pub(super) mod run;
 pub(super) mod schedule;
+pub(super) mod script;
 pub(super) mod txn;
 
 use common::protocol::{Command, Outcome};
 
-use super::{Applier, StoreError, history, level, retry};
+use super::{Applier, StoreError, collections, history, level, retry};
 
 /// Applies a command.
 pub(super) fn run(applier: &mut Applier<'_>, command: &Command) -> Result<Outcome, StoreError> {
@@ -44,5 +47,8 @@ pub(super) fn run(applier: &mut Applier<'_>, command: &Command) -> Result<Outcom
         Command::Undo(undo) => Outcome::Undone(Box::new(history::undo::undo(applier, undo)?)),
         Command::SetHistory(set) => Outcome::History(history::limits::set(applier, set)?),
         Command::PurgeHistory(purge) => Outcome::Purged(history::limits::purge(applier, purge)?),
+        Command::SetLargeHashes(set) => {
+            collections::hash::set_large(applier, set).map(|()| Outcome::Done)?
+        }
     })
 }

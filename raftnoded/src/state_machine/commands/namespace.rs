@@ -12,13 +12,15 @@ use common::types::{
     Rejection, SetNamespace,
 };
 
-use super::{bloom, expiry};
+use super::{expiry, parts};
 use crate::{
     engine::{Batch, EngineError, Reader, Slice},
     state_machine::{
         DEFAULT_NAMESPACE, StoreError,
         apply::Applier,
-        clock, history,
+        clock,
+        collections::hash,
+        history,
         layout::{
             entry::Found,
             keys::{self, Key, NamespaceId},
@@ -75,11 +77,11 @@ pub fn namespaces(reader: &dyn Reader) -> Result<Vec<NamespaceInfo>, EngineError
     Ok(all)
 }
 
-/// Whether entries of deleted namespaces are left, blocks of deleted Bloom filters, or expired replies.
+/// Whether entries of deleted namespaces are left, parts of deleted keys, or expired replies.
 pub fn has_dropped(reader: &dyn Reader) -> Result<bool, EngineError> {
     let namespaces = scan(reader, keys::dropped(), false);
     let first = namespaces
-        .chain(scan(reader, keys::dropped_filters(), false))
+        .chain(scan(reader, keys::dropped_parts(), false))
         .next();
     Ok(first.transpose()?.is_some() || recent::has_expired(reader)?)
 }
@@ -227,6 +229,7 @@ pub(crate) fn delete(
     }
     applier.batch.delete(Key::Namespace(name).encode());
     applier.batch.delete(Key::Name(space.id).encode());
+    hash::forget_setting(applier, name)?;
     let nothing = Slice::from([]);
     applier.emit(EventKind::NamespaceDeleted, name, nothing, None, None);
     applier.recorder.skip(space.id);
@@ -266,7 +269,7 @@ fn store_dropped(batch: &mut Batch<'_>, id: NamespaceId, reclaimed_to: Option<By
     batch.put(Key::Dropped(id).encode(), record);
 }
 
-/// Removes entries of dropped namespaces and blocks of dropped Bloom filters, at most `limit`, lowest id
+/// Removes entries of dropped namespaces and dropped parts, at most `limit`, lowest id
 /// first. Also removes as many records of expired replies.
 pub(crate) fn reclaim(applier: &mut Applier<'_>, limit: u32) -> Result<(), EngineError> {
     let dropped = scan(&applier.batch, keys::dropped(), false)
@@ -283,7 +286,7 @@ pub(crate) fn reclaim(applier: &mut Applier<'_>, limit: u32) -> Result<(), Engin
         };
         left -= reclaim_from(applier, id, record::decode(key, state)?, left)?;
     }
-    bloom::reclaim(applier, left)?;
+    parts::reclaim(applier, left)?;
     recent::reclaim(applier, limit as usize)
 }
 
@@ -305,7 +308,7 @@ fn reclaim_from(
         .map(|found| {
             let (place, stored) = found?;
             let found = Found::read(&applier.batch, Key::decode(&place)?, stored)?;
-            Ok::<_, EngineError>((place, found.head.life, found.filter_id()))
+            Ok::<_, EngineError>((place, found.head.life, found.parts_id()))
         })
         .collect::<Result<Vec<_>, _>>()?;
     let more = doomed.len() > limit;
@@ -318,11 +321,11 @@ fn reclaim_from(
         }
         _ => applier.batch.delete(Key::Dropped(id).encode()),
     }
-    for (place, life, filter) in &doomed {
+    for (place, life, parts_id) in &doomed {
         let (_, key) = entry_key(place)?;
         expiry::untrack(applier, id, key, *life)?;
-        if let Some(filter) = filter {
-            bloom::store_dropped(applier, *filter, None);
+        if let Some(parts_id) = parts_id {
+            parts::store_dropped(applier, *parts_id, None);
         }
         applier.batch.delete(place.clone());
     }

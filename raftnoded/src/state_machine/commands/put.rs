@@ -8,10 +8,7 @@ use common::types::{
     Touch, TouchReply, TouchWhen,
 };
 
-use super::{
-    bloom::{self, FilterRecord},
-    expiry, lease, namespace,
-};
+use super::{expiry, lease, namespace, parts};
 use crate::{
     engine::{EngineError, Slice},
     state_machine::{
@@ -28,12 +25,17 @@ use crate::{
 
 /// The content of a write.
 #[derive(Clone, Copy)]
-pub(crate) enum Content<'a> {
+pub(crate) enum Content {
     Value,
     /// A value that changes too often for a copy of it in each event, or in the history.
     HyperLogLog,
-    /// The record of a Bloom filter, which stands for its blocks.
-    BloomFilter(&'a FilterRecord),
+    /// The record of a Bloom filter or collection, which stands for its [`parts`].
+    Parts {
+        id: u64,
+        size: u64,
+        /// The size that counts as one value in a quota.
+        largest: u64,
+    },
 }
 
 pub(crate) fn put(applier: &mut Applier<'_>, put: &Put) -> Result<PutReply, StoreError> {
@@ -46,7 +48,7 @@ pub(crate) fn keep(
     namespace: &str,
     key: &Bytes,
     value: Bytes,
-    content: Content<'_>,
+    content: Content,
 ) -> Result<PutReply, StoreError> {
     let put = Put {
         lifetime: Lifetime::Keep,
@@ -64,17 +66,18 @@ pub(crate) fn moved(
 ) -> Result<PutReply, StoreError> {
     let value = Bytes::copy_from_slice(from.stored_value());
     let put = Put::new(namespace, key.clone(), value);
-    let content = match from.filter(namespace, key) {
-        Ok(filter) => Content::BloomFilter(filter),
-        Err(_) => Content::Value,
-    };
+    let size = from.size();
+    let largest = if from.collection().is_some() { 0 } else { size };
+    let content = from
+        .parts_id()
+        .map_or(Content::Value, |id| Content::Parts { id, size, largest });
     store(applier, &put, content, Some(from.head.life))
 }
 
 pub(crate) fn store(
     applier: &mut Applier<'_>,
     put: &Put,
-    content: Content<'_>,
+    content: Content,
     life: Option<Life>,
 ) -> Result<PutReply, StoreError> {
     let (name, key) = (&put.namespace, &put.key);
@@ -99,12 +102,19 @@ pub(crate) fn store(
         Some(life) => life,
         None => self::life(applier, put.lifetime, before, &space.settings)?,
     };
-    let (sketch, filter_id) = match content {
-        Content::BloomFilter(record) => (Some(record.filter.size()), Some(record.id)),
-        Content::Value | Content::HyperLogLog => (None, None),
+    let length = put.value.len() as u64;
+    let (sketch, parts_id, largest) = match content {
+        Content::Parts { id, size, largest } => (Some(size), Some(id), largest),
+        Content::Value | Content::HyperLogLog => (None, None, length),
     };
-    let size = sketch.unwrap_or(put.value.len() as u64);
-    quota::check(applier, (name, key), size, &space, found.as_ref())?;
+    let size = sketch.unwrap_or(length);
+    quota::check(
+        applier,
+        (name, key),
+        (size, largest),
+        &space,
+        found.as_ref(),
+    )?;
     let mut previous = None;
     if let Some(found) = live.filter(|_| put.previous) {
         found.value(name, key)?;
@@ -123,9 +133,9 @@ pub(crate) fn store(
     let stored = record::encode_entry(&head, &put.value);
     track(applier, &mut space, key, size, life, found.as_ref())?;
     if let Some(found) = &found
-        && found.filter_id() != filter_id
+        && found.parts_id() != parts_id
     {
-        bloom::abandon(applier, found);
+        parts::abandon(applier, found)?;
     }
     applier.put_value(Slice::clone(&encoded), Slice::clone(&stored));
     if usage != (space.keys, space.bytes) {
@@ -152,7 +162,7 @@ pub(crate) fn store(
             let brief = record::brief(place, &stored)?;
             applier.emit(EventKind::Change, name, encoded, Some(brief), None);
         }
-        Content::BloomFilter(_) => {
+        Content::Parts { .. } => {
             applier.record(space.id, EventKind::Change, &encoded, replaced.as_ref())?;
             applier.emit(EventKind::Change, name, encoded, Some(stored), None);
         }

@@ -1,66 +1,81 @@
-//! Several steps in one log entry, each with its own result.
+//! Several steps in one log entry or read, each with its own result.
 
-use common::{
-    protocol::Outcome,
-    types::{Run, RunReply, Step, StepResult},
-};
+use common::protocol::{Fault, Outcome, Run, RunReply, Step, StepResult, StepsReply};
 
-use super::{bloom, delete, edit, put, txn};
-use crate::state_machine::{
-    StoreError,
-    apply::{Applier, Reply},
-    cost::{MAX_REPLY, check_reply},
-    layout::entry,
+use super::{bloom, delete, edit, float, put, script, txn};
+use crate::{
+    engine::{EngineError, Reader},
+    state_machine::{
+        StoreError,
+        apply::{Applier, Reply},
+        clock,
+        collections::{self, Meter, State},
+        cost::{MAX_REPLY, RUN_WORK, check_reply},
+        layout::entry,
+    },
 };
 
 /// The maximum size of the values that were read and are kept for a retry.
 const MAX_KEPT: u64 = 4096;
 
 pub(crate) fn run(applier: &mut Applier<'_>, run: &Run) -> Result<RunReply, StoreError> {
-    let revision = applier.index;
-    if !txn::all_hold(applier, &run.compare)? {
-        return Ok(RunReply {
-            revision,
-            results: None,
-        });
-    }
-    let results = match run.all_or_none {
-        true => {
-            applier.cost.track_changes();
-            applier.atomically(|applier| take_all(applier, run))?
-        }
-        false => take_all(applier, run)?,
-    };
+    let results = take_all(applier, run, |applier, step| take(applier, step).map(Some))?;
     Ok(RunReply {
-        revision,
-        results: Some(results),
+        revision: applier.index,
+        results,
     })
 }
 
-fn take_all(applier: &mut Applier<'_>, run: &Run) -> Result<Vec<StepResult>, StoreError> {
-    let mut results = Vec::with_capacity(run.steps.len());
-    let mut size = 0;
-    let start = applier.cost.work();
-    for step in &run.steps {
-        if !run.all_or_none && (size > MAX_REPLY || applier.has_run_enough(start)) {
-            break;
-        }
-        let result = match take(applier, step) {
-            Ok(result) => result,
-            Err(StoreError::Rejected(rejection)) => StepResult::Rejected(rejection),
-            Err(error @ (StoreError::Refused(_) | StoreError::Engine(_))) => return Err(error),
-        };
-        size += value_bytes(&result);
-        if run.all_or_none {
-            check_reply(size)?;
-            applier.check_cost()?;
-        }
-        results.push(result);
+/// Takes the steps of a run, unless a comparison fails. The run ends when `take` returns no result.
+pub(crate) fn take_all(
+    applier: &mut Applier<'_>,
+    run: &Run,
+    mut take: impl FnMut(&mut Applier<'_>, &Step) -> Result<Option<StepResult>, StoreError>,
+) -> Result<Option<Vec<StepResult>>, StoreError> {
+    if !txn::all_hold(applier, &run.compare)? {
+        return Ok(None);
     }
-    Ok(results)
+    let mut in_order = |applier: &mut Applier<'_>| {
+        let mut results = Vec::with_capacity(run.steps.len());
+        let mut size = 0;
+        let start = applier.cost.work();
+        for step in &run.steps {
+            if !run.all_or_none && (size > MAX_REPLY || applier.has_run_enough(start)) {
+                break;
+            }
+            let Some(result) = take(applier, step)? else {
+                break;
+            };
+            size += result.size();
+            if run.all_or_none {
+                check_reply(size)?;
+                applier.check_cost()?;
+            }
+            results.push(result);
+        }
+        Ok(Some(results))
+    };
+    if !run.all_or_none {
+        return in_order(applier);
+    }
+    applier.cost.track_changes();
+    applier.atomically(in_order)
 }
 
-fn take(applier: &mut Applier<'_>, step: &Step) -> Result<StepResult, StoreError> {
+/// Takes a step. A rejection is its result.
+pub(crate) fn take(applier: &mut Applier<'_>, step: &Step) -> Result<StepResult, StoreError> {
+    as_result(attempt(applier, step))
+}
+
+fn as_result(attempt: Result<StepResult, StoreError>) -> Result<StepResult, StoreError> {
+    match attempt {
+        Err(StoreError::Rejected(rejection)) => Ok(StepResult::Rejected(rejection)),
+        Err(StoreError::Failed(fault)) => Ok(StepResult::Failed(fault)),
+        other @ (Ok(_) | Err(StoreError::Refused(_) | StoreError::Engine(_))) => other,
+    }
+}
+
+fn attempt(applier: &mut Applier<'_>, step: &Step) -> Result<StepResult, StoreError> {
     Ok(match step {
         Step::Get(get) => {
             bloom::charge(applier, &get.items)?;
@@ -75,45 +90,89 @@ fn take(applier: &mut Applier<'_>, step: &Step) -> Result<StepResult, StoreError
         Step::Edit(edit) => StepResult::Edited(edit::edit(applier, edit)?),
         Step::Rename(rename) => StepResult::Renamed(edit::rename(applier, rename)?),
         Step::AddItems(add) => StepResult::ItemsAdded(bloom::add(applier, add)?),
+        Step::Lookup(lookup) => {
+            let meter = Meter::new(applier.policy.max_value_bytes);
+            let result = collections::look_up(State::of(applier, &meter), lookup);
+            applier.cost.add(meter.work());
+            result?
+        }
+        Step::Mutate(mutation) => StepResult::Mutated(collections::mutate(applier, mutation)?),
+        Step::AddFloat(add) => StepResult::Float(float::add(applier, add)?),
+        Step::TouchValue(touch) => {
+            if let Some(found) = entry::shown(applier, &touch.namespace, &touch.key)? {
+                found.value(&touch.namespace, &touch.key)?;
+            }
+            StepResult::Touched(put::touch(applier, touch)?)
+        }
+        Step::Publish(message) => {
+            applier.cost.add(message.content.len() as u64);
+            applier.messages.push(message.clone());
+            StepResult::Published
+        }
+        Step::Script(_) => return Err(Fault::Unsupported.into()),
+        Step::Effects(effects) => StepResult::Scripted(script::apply(applier, effects)?),
     })
 }
 
-fn value_bytes(result: &StepResult) -> u64 {
-    let entries = match result {
-        StepResult::Entry(entry) => entry.as_slice(),
-        StepResult::Put(reply) => reply.previous.as_slice(),
-        StepResult::Deleted(reply) => &reply.previous,
-        StepResult::Touched(_)
-        | StepResult::Incremented(_)
-        | StepResult::Edited(_)
-        | StepResult::Renamed(_)
-        | StepResult::Rejected(_)
-        | StepResult::Forgotten
-        | StepResult::ItemsAdded(_) => &[],
+/// Takes the first steps that only read, until their results have `max_bytes`. TTLs are from `now` on.
+pub fn read_steps(
+    reader: &dyn Reader,
+    steps: &[Step],
+    max_bytes: u64,
+    now: u64,
+) -> Result<StepsReply, StoreError> {
+    let clock = clock(reader)?;
+    let (mut results, mut has_expired) = (Vec::new(), false);
+    let (mut bytes, mut work) = (0, 0);
+    for step in steps {
+        if bytes > max_bytes || work > RUN_WORK {
+            break;
+        }
+        let meter = &Meter::new(0);
+        let result = as_result(read(
+            State {
+                reader,
+                clock,
+                meter,
+            },
+            step,
+            now,
+        ))?;
+        has_expired |= meter.has_expired(now);
+        (bytes, work) = (bytes + result.size(), work + meter.work());
+        results.push(result);
+    }
+    Ok(StepsReply {
+        results,
+        has_expired,
+    })
+}
+
+fn read(state: State<'_>, step: &Step, now: u64) -> Result<StepResult, StoreError> {
+    if let Step::Lookup(lookup) = step {
+        return collections::look_up(state, lookup);
+    }
+    let Step::Get(get) = step else {
+        return Err(Fault::Unsupported.into());
     };
-    entries.iter().map(|entry| entry.value.len() as u64).sum()
+    let found = state.find(&get.namespace, &get.key)?;
+    let entry: Option<Result<_, EngineError>> = found.map(|it| it.answer(state.reader, get, now));
+    Ok(StepResult::Entry(entry.transpose()?))
 }
 
 /// Removes large values that were read from a reply that is kept for a retry. Otherwise each pipeline
-/// that reads would write what it has read. Values that a step has replaced or deleted stay, because the
-/// reply is their last copy.
+/// that reads would write what it has read. Values that a step has replaced or removed stay, because the
+/// reply is their last copy. So do the replies of scripts.
 pub(crate) fn without_large_values(reply: &Reply) -> Option<Reply> {
     let Ok(Outcome::Ran(ran)) = reply else {
         return None;
     };
     let results = ran.results.as_ref()?;
-    let read_bytes = |result: &StepResult| match result {
-        StepResult::Entry(_) => value_bytes(result),
-        StepResult::Put(_)
-        | StepResult::Deleted(_)
-        | StepResult::Touched(_)
-        | StepResult::Incremented(_)
-        | StepResult::Edited(_)
-        | StepResult::Renamed(_)
-        | StepResult::Rejected(_)
-        | StepResult::Forgotten
-        | StepResult::ItemsAdded(_) => 0,
-    };
+    let read_bytes =
+        |result: &StepResult| match matches!(result, StepResult::Entry(_) | StepResult::Found(_)) {
+            true => result.size(),
+            false => 0,
+        };
     if results.iter().map(read_bytes).sum::<u64>() <= MAX_KEPT {
         return None;
     }

@@ -24,7 +24,7 @@ use crate::engine::{EngineError, Slice};
 pub const MAX_REPLY: u64 = 8 << 20;
 
 /// The work after which a run ends early. Its events then fit in the default history of watches.
-const RUN_WORK: u64 = 8 << 20;
+pub(super) const RUN_WORK: u64 = 8 << 20;
 
 /// The maximum work of an atomic command.
 const MAX_WORK: u64 = 512 << 20;
@@ -51,8 +51,20 @@ pub(super) struct Spent {
 }
 
 impl Spent {
+    /// Returns no cost, and [tracks changes](Self::track_changes).
+    pub(super) fn tracking() -> Self {
+        let mut spent = Self::default();
+        spent.track_changes();
+        spent
+    }
+
     pub(super) fn work(&self) -> u64 {
         self.work.get()
+    }
+
+    /// Counts work that is done.
+    pub(super) fn add(&self, work: u64) {
+        self.work.set(self.work().saturating_add(work));
     }
 
     /// Counts the size of changed values from now on.
@@ -64,6 +76,11 @@ impl Spent {
 /// Returns the maximum size of the values that an atomic command leaves changed.
 pub(super) fn max_changed(max_value_bytes: u64) -> u64 {
     MAX_CHANGED.max(max_value_bytes.saturating_mul(2))
+}
+
+/// Returns the maximum work of an atomic command.
+pub(super) fn max_work(max_value_bytes: u64) -> u64 {
+    MAX_WORK.max(max_value_bytes.saturating_mul(32))
 }
 
 /// Rejects a reply that is too large.
@@ -81,7 +98,7 @@ impl Applier<'_> {
     /// # Errors
     /// [`EngineError::Interrupted`]
     pub(super) fn charge(&self, work: u64) -> Result<(), EngineError> {
-        self.cost.work.set(self.cost.work() + work);
+        self.cost.add(work);
         self.batch.spend(work)
     }
 
@@ -104,9 +121,8 @@ impl Applier<'_> {
     /// Rejects an atomic command that costs too much.
     pub(super) fn check_cost(&self) -> Result<(), Rejection> {
         let max_value = self.policy.max_value_bytes;
-        let max_work = MAX_WORK.max(max_value.saturating_mul(32));
         for (size, limit) in [
-            (self.cost.work(), max_work),
+            (self.cost.work(), max_work(max_value)),
             (self.cost.changed, max_changed(max_value)),
         ] {
             if self.level >= 1 && size > limit {

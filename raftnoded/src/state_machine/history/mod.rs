@@ -26,7 +26,7 @@
 //! # Caveats
 //!
 //! - A change of a TTL is not recorded. A past state shows an expired key until the revision that removed it.
-//! - Past contents of sketches are not kept.
+//! - Past contents of sketches and collections are not kept.
 
 pub(super) mod changes;
 pub(super) mod limits;

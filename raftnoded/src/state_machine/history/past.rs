@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, ops::RangeBounds};
 use bytes::Bytes;
 use common::{
     Error,
-    types::{BloomBlock, Count, Entry, Get, List, ListReply, Moment, ReadBlocks},
+    types::{
+        BloomBlock, Count, ElementPage, Entry, Get, List, ListReply, Moment, ReadBlocks,
+        ReadElements,
+    },
 };
 
 use super::log::{CONTINUE, Change, Log, Old, Replaced, STOP};
@@ -19,7 +22,7 @@ use crate::{
             keys::{self, Key},
             record,
         },
-        scan,
+        read_elements, scan,
     },
 };
 
@@ -129,7 +132,7 @@ impl<'a> Past<'a> {
     /// Returns an entry, with its TTL from `now` on.
     ///
     /// # Errors
-    /// [`Error::ValueNotKept`], or the key is a Bloom filter.
+    /// [`Error::ValueNotKept`], or the key is a Bloom filter or a collection.
     pub fn get(&self, get: &Get, now: u64) -> Result<Option<Entry>, StoreError> {
         let Some((stored, _)) = self.find(&get.key)? else {
             return Ok(None);
@@ -152,6 +155,18 @@ impl<'a> Past<'a> {
             Some((_, true)) => bloom::read_blocks(self.log.reader, read, max_bytes),
             Some((stored, false)) => Err(self.not_kept(&read.key, &stored)),
             None => Err(not_a_filter(&read.namespace, &read.key).into()),
+        }
+    }
+
+    /// Returns a page of a collection that has not changed since, with its TTL from `now` on.
+    ///
+    /// # Errors
+    /// [`Error::ValueNotKept`], or the token is from another collection.
+    pub fn read_elements(&self, read: &ReadElements, now: u64) -> Result<ElementPage, StoreError> {
+        match self.find(&read.key)? {
+            Some((_, true)) => read_elements(self.log.reader, read, now),
+            Some((stored, false)) => Err(self.not_kept(&read.key, &stored)),
+            None => Ok(ElementPage::default()),
         }
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use common::types::{Condition, Current, Entry, Get, Rejection};
+use common::types::{Collection, Condition, Current, Entry, Get, Rejection};
 
 use super::{
     keys::Key,
@@ -13,6 +13,7 @@ use crate::{
     engine::{EngineError, Reader, Slice},
     state_machine::{
         apply::Applier,
+        collections::format::Record,
         commands::{
             bloom::{self, FilterRecord},
             expiry, namespace,
@@ -29,7 +30,13 @@ pub(crate) struct Found {
     value_at: usize,
     /// When the entry expires, by the clock of the cluster.
     expires: Option<u64>,
-    filter: Option<Box<FilterRecord>>,
+    parts: Option<Box<Parts>>,
+}
+
+/// The content of an entry that stands for other records.
+enum Parts {
+    Filter(FilterRecord),
+    Collection(Record),
 }
 
 impl Found {
@@ -39,12 +46,15 @@ impl Found {
         stored: Slice,
     ) -> Result<Self, EngineError> {
         let (head, value) = record::decode_entry(key, &stored)?;
-        let filter = match head.sketch {
-            Some(_) if !value.is_empty() => Some(Box::new(bloom::decode(key, value)?)),
+        let parts = match head.sketch {
+            Some(_) if !value.is_empty() => Some(Box::new(match Record::decode(key, value)? {
+                Some(collection) => Parts::Collection(collection),
+                None => Parts::Filter(bloom::decode(key, value)?),
+            })),
             _ => None,
         };
         Ok(Self {
-            filter,
+            parts,
             value_at: stored.len() - value.len(),
             expires: expiry::end_of(reader, head.life)?,
             head,
@@ -60,7 +70,7 @@ impl Found {
         self.expires.is_none_or(|at| clock < at)
     }
 
-    /// Returns the value, or the record of a Bloom filter.
+    /// Returns the value, or the record of a Bloom filter or collection.
     pub(crate) fn stored_value(&self) -> &[u8] {
         &self.stored[self.value_at..]
     }
@@ -70,7 +80,7 @@ impl Found {
     /// # Errors
     /// [`Rejection::NoValue`]
     pub(crate) fn value(&self, namespace: &str, key: &Bytes) -> Result<&[u8], Rejection> {
-        match self.filter {
+        match self.parts {
             None => Ok(self.stored_value()),
             Some(_) => Err(Rejection::NoValue {
                 namespace: namespace.to_owned(),
@@ -84,16 +94,33 @@ impl Found {
     /// # Errors
     /// [`Rejection::NotABloomFilter`]
     pub(crate) fn filter(&self, namespace: &str, key: &Bytes) -> Result<&FilterRecord, Rejection> {
-        let filter = self.filter.as_deref();
-        filter.ok_or_else(|| not_a_filter(namespace, key))
+        self.as_filter().ok_or_else(|| not_a_filter(namespace, key))
     }
 
-    /// Returns the id of the Bloom filter, if it is one.
-    pub(crate) fn filter_id(&self) -> Option<u64> {
-        self.filter.as_ref().map(|filter| filter.id)
+    fn as_filter(&self) -> Option<&FilterRecord> {
+        match self.parts.as_deref()? {
+            Parts::Filter(filter) => Some(filter),
+            Parts::Collection(_) => None,
+        }
     }
 
-    /// Returns the size of the value, or of all blocks of a Bloom filter.
+    /// Returns the collection, if it is one.
+    pub(crate) fn collection(&self) -> Option<&Record> {
+        match self.parts.as_deref()? {
+            Parts::Filter(_) => None,
+            Parts::Collection(collection) => Some(collection),
+        }
+    }
+
+    /// Returns the id of the Bloom filter or collection, if it is one.
+    pub(crate) fn parts_id(&self) -> Option<u64> {
+        self.parts.as_deref().map(|parts| match parts {
+            Parts::Filter(filter) => filter.id,
+            Parts::Collection(collection) => collection.id,
+        })
+    }
+
+    /// Returns the size of the value, or of all blocks or elements.
     pub(crate) fn size(&self) -> u64 {
         self.head.size(self.stored_value())
     }
@@ -101,9 +128,10 @@ impl Found {
     /// Returns the entry as users see it, with its TTL from `now` on. The value shares the memory of
     /// the engine.
     pub(crate) fn entry(&self, key: Bytes, keys_only: bool, now: u64) -> Entry {
-        let value = match keys_only || self.filter.is_some() {
-            true => Bytes::new(),
-            false => {
+        let value = match self.collection() {
+            Some(it) => Collection::new(it.kind, it.length).to_value(self.size()),
+            None if keys_only || self.parts.is_some() => Bytes::new(),
+            None => {
                 let mut record = Bytes::from_owner(Slice::clone(&self.stored));
                 record.advance(self.value_at);
                 record
@@ -123,7 +151,7 @@ impl Found {
                 Life::Lease(id) => Some(id),
                 Life::Forever | Life::Until(_) => None,
             },
-            bloom: self.filter.as_ref().map(|it| Box::new(it.filter.clone())),
+            bloom: self.as_filter().map(|it| Box::new(it.filter.clone())),
         }
     }
 
@@ -135,7 +163,7 @@ impl Found {
         now: u64,
     ) -> Result<Entry, EngineError> {
         let mut entry = self.entry(get.key.clone(), false, now);
-        if let Some(filter) = &self.filter {
+        if let Some(filter) = self.as_filter() {
             entry.value = bloom::look_up(reader, filter, &get.items)?;
         }
         Ok(entry)

@@ -279,7 +279,7 @@ fn execute_if_small(
     });
     match result {
         Ok(reply) => Ok(Some(reply)),
-        Err(StoreError::Rejected(_) | StoreError::Refused(_)) => Ok(None),
+        Err(StoreError::Rejected(_) | StoreError::Refused(_) | StoreError::Failed(_)) => Ok(None),
         Err(StoreError::Engine(error)) => Err(error),
     }
 }

@@ -5,6 +5,7 @@ use std::ops::Bound;
 
 use super::{
     super::{
+        collections::format::{self, Record},
         commands::bloom,
         history::HistoryRecord,
         layout::{
@@ -49,9 +50,13 @@ struct Walk {
     outcome_bytes: u64,
     all_outcomes: retry::Outcomes,
     next_filter: u64,
-    dropped_filters: BTreeSet<u64>,
+    dropped_parts: BTreeSet<u64>,
     /// The Bloom filters that have blocks.
     with_blocks: BTreeSet<u64>,
+    /// The elements of each collection and section.
+    elements: BTreeMap<(u64, u8), Vec<Element>>,
+    script_bytes: u64,
+    scripts: Vec<u64>,
     histories: BTreeMap<u32, HistoryRecord>,
     /// The number and size of each record of the chunks of a history.
     chunks: BTreeMap<u32, Vec<(u64, u64)>>,
@@ -79,7 +84,7 @@ pub(super) fn check(reader: &dyn Reader) {
     }
     check_lives(&walk);
     check_sessions(&walk);
-    check_filters(&walk);
+    check_parts(&walk);
     check_histories(&walk);
     check_counts(&walk, reader);
 }
@@ -140,18 +145,28 @@ fn read(reader: &dyn Reader) -> Walk {
                 let name = String::from_utf8(value.to_vec()).unwrap();
                 walk.names.insert(id, name);
             }
-            Key::NextFilterId => walk.next_filter = record::decode(key, &value).unwrap(),
-            Key::DroppedFilter(id) => {
+            Key::NextPartsId => walk.next_filter = record::decode(key, &value).unwrap(),
+            Key::DroppedParts(id) => {
                 assert!(
                     record::decode::<DroppedRecord>(key, &value).is_ok(),
                     "{key}"
                 );
-                walk.dropped_filters.insert(id);
+                walk.dropped_parts.insert(id);
             }
             Key::Block(id, _, _) => {
                 assert_eq!(value.len(), BLOOM_BLOCK_BYTES);
                 walk.with_blocks.insert(id);
             }
+            Key::Element(id, section, _) => {
+                let element = format::decode(&place, &value).unwrap();
+                walk.elements
+                    .entry((id, section))
+                    .or_default()
+                    .push(element);
+            }
+            Key::ScriptBytes => walk.script_bytes = record::decode(key, &value).unwrap(),
+            Key::Script(_) => walk.scripts.push(value.len() as u64),
+            Key::LargeHashes(_) => {}
             Key::Entry(id, user_key) => {
                 let (head, value) = record::decode_entry(key, &value).unwrap();
                 let entry = (head, value.to_vec());
@@ -323,31 +338,63 @@ fn check_lives(walk: &Walk) {
     assert!(earliest.is_none_or(|at| *at >= walk.swept), "swept too far");
 }
 
-/// Checks that each block belongs to an entry, or will be removed.
-fn check_filters(walk: &Walk) {
-    let filters = walk
-        .entries
-        .iter()
-        .filter(|(_, (head, _))| head.sketch.is_some());
-    let filters = filters.map(|((id, key), (head, value))| {
-        let record = bloom::decode(Key::Entry(*id, key), value).unwrap();
+/// Checks that each block and element belongs to an entry, or will be removed.
+fn check_parts(walk: &Walk) {
+    let entries = walk.entries.iter();
+    let with_parts = entries.filter(|(_, (head, _))| head.sketch.is_some());
+    let owners = with_parts.map(|((id, key), (head, value))| {
+        let key = Key::Entry(*id, key);
+        if let Some(record) = Record::decode(key, value).unwrap() {
+            check_collection(walk, &record);
+            return record.id;
+        }
+        let record = bloom::decode(key, value).unwrap();
         assert_eq!(head.sketch, Some(record.filter.size()));
         record.id
     });
-    let filters: Vec<u64> = filters.collect();
-    let live: BTreeSet<u64> = filters.iter().copied().collect();
-    assert_eq!(
-        live.len(),
-        filters.len(),
-        "two entries share a Bloom filter"
-    );
-    assert!(live.is_disjoint(&walk.dropped_filters));
-    let known: BTreeSet<u64> = live.union(&walk.dropped_filters).copied().collect();
+    let owners: Vec<u64> = owners.collect();
+    let live: BTreeSet<u64> = owners.iter().copied().collect();
+    assert_eq!(live.len(), owners.len(), "two entries share their parts");
+    assert!(live.is_disjoint(&walk.dropped_parts));
+    let known: BTreeSet<u64> = live.union(&walk.dropped_parts).copied().collect();
     assert!(
         walk.with_blocks.is_subset(&known),
         "blocks of no Bloom filter"
     );
+    let orphan = walk.elements.keys().find(|(id, _)| !known.contains(id));
+    assert_eq!(orphan, None, "elements of no collection");
     assert!(known.last().is_none_or(|last| *last < walk.next_filter));
+    assert_eq!(walk.scripts.is_empty(), walk.script_bytes == 0);
+    assert!(walk.scripts.iter().sum::<u64>() <= walk.script_bytes);
+}
+
+fn check_collection(walk: &Walk, record: &Record) {
+    let section = |section| {
+        walk.elements
+            .get(&(record.id, section))
+            .cloned()
+            .unwrap_or_default()
+    };
+    let (mut named, ordered) = (section(format::NAMED), section(format::ORDERED));
+    match record.kind {
+        CollectionKind::List | CollectionKind::Stream => assert_eq!(named, []),
+        CollectionKind::SortedSet => {
+            named.sort_by_key(|member| {
+                (
+                    format::sortable(member.score().unwrap()),
+                    member.name().to_vec(),
+                )
+            });
+            assert_eq!(named, ordered);
+        }
+        _ => assert_eq!(ordered, []),
+    }
+    assert_eq!(
+        named.len().max(ordered.len()) as u64,
+        record.length,
+        "{record:?}"
+    );
+    assert!(record.length > 0 || record.kind == CollectionKind::Stream);
 }
 
 fn check_sessions(walk: &Walk) {

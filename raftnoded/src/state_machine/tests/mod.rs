@@ -25,7 +25,7 @@ use bytes::Bytes;
 use common::token::TokenId;
 use common::{
     BloomFilter, HyperLogLog,
-    protocol::{Command, Outcome},
+    protocol::{Command, Outcome, Run, RunReply, Step, StepResult},
     snapshot::{Part, SNAPSHOT_VERSION},
     types::*,
 };

@@ -649,7 +649,7 @@ impl Model {
             Step::Increment(increment) => self.increment(increment).map(StepResult::Incremented),
             Step::Edit(edit) => self.edit(edit).map(StepResult::Edited),
             Step::Rename(rename) => self.rename(rename).map(StepResult::Renamed),
-            Step::AddItems(_) => unreachable!("Bloom filters have a test of their own"),
+            _ => unreachable!("Bloom filters, collections and scripts have tests of their own"),
         };
         result.unwrap_or_else(|rejection| {
             *self = before;

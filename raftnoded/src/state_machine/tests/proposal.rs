@@ -49,6 +49,7 @@ proptest! {
         let expected = Proposal {
             now,
             date: 9,
+            index: None,
             author: AUTHOR,
             action: Action::Write {
                 tag,

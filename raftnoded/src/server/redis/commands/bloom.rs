@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use common::{
     BloomFilter, Error, Rejection,
-    types::{AddItems, AddItemsReply, Condition, Get, MAX_ITEMS, Step, StepResult},
+    protocol::{Step, StepResult},
+    types::{AddItems, AddItemsReply, Condition, Get, MAX_ITEMS},
 };
 
 use super::{

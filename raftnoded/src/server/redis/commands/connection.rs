@@ -6,8 +6,12 @@ use super::{
 };
 use crate::{server::redis::reply::Version, service::check_name};
 
-pub(super) fn ping(_: &mut Session, mut request: Request) -> Plan<Reply> {
+pub(super) fn ping(session: &mut Session, mut request: Request) -> Plan<Reply> {
     Ok(match request.len() {
+        1 | 2 if session.only_listens() => {
+            let text = request.drain(1..).next().unwrap_or_default();
+            Reply::Array(vec![Reply::text("pong"), Reply::Bytes(text)])
+        }
         1 => Reply::Text("PONG"),
         2 => Reply::maybe(request.pop()),
         _ => return Err(wrong_number("ping")),

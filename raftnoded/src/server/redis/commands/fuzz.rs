@@ -1,7 +1,7 @@
 //! Pipelines with mutated bytes, and replies made from any value.
 
 use bytes::BytesMut;
-use common::types::{Entry, StepResult};
+use common::{protocol::StepResult, types::Entry};
 use fuzzing::Target;
 
 use super::*;
@@ -35,6 +35,19 @@ fn redis() {
         "BF.MADD k a b",
         "BF.MEXISTS k a b",
         "BF.INFO k ITEMS",
+        "HINCRBYFLOAT k f 1.5e3",
+        "HRANDFIELD k -2 WITHVALUES",
+        "LPOS k v RANK -1 COUNT 2 MAXLEN 9",
+        "BLMPOP 0.5 2 a b LEFT COUNT 2",
+        "BLMOVE a b LEFT RIGHT 0",
+        "SINTERCARD 2 a b LIMIT 1",
+        "ZADD k GT CH 1 a -inf b",
+        "ZRANGE k (5 1 BYSCORE REV LIMIT 0 2 WITHSCORES",
+        "ZRANGESTORE d k [a + BYLEX",
+        "ZUNIONSTORE d 2 a b WEIGHTS 1 2 AGGREGATE MAX",
+        "XADD k NOMKSTREAM MAXLEN ~ 5 LIMIT 9 1-* f v",
+        "XRANGE k (1-1 + COUNT 2",
+        "XREAD COUNT 1 BLOCK 5 STREAMS a b 0 $",
     ];
     let pipeline: Vec<_> = samples.iter().flat_map(|sample| encode(sample)).collect();
     let samples = samples.iter().map(|sample| encode(sample));
@@ -51,7 +64,15 @@ fn redis() {
                 Err(malformed) => return Err(format!("{malformed:?}")),
             };
             let last = request.last().cloned().unwrap_or_default();
-            let Ok((name, S(add) | I(add) | P(add))) = find(&request) else {
+            let Ok((
+                name,
+                Handler::Steps(add)
+                | Handler::Inspects(add)
+                | Handler::Lists(add)
+                | Handler::Blocks(add, _)
+                | Handler::StoresPairs(add),
+            )) = find(&request)
+            else {
                 rejected = true;
                 continue;
             };

@@ -1,143 +1,212 @@
-//! Hashes: JSON objects of strings. See [`Fields`].
+//! Hashes: JSON objects of strings, or collections if they are large. See [`Fields`].
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use common::{
     Rejection,
-    types::{Step, ValueChange},
+    protocol::{Answer as Found, Lookup, Span, Step, StepResult},
+    types::{CollectionKind, Element, ValueChange},
 };
 
 use super::{
-    Answer, Pattern, Plan, Reply, Request, distinct, get as read, integer, option, strings::edit,
-    syntax_error, wrong_number,
+    Answer, Plan, Reply, Request,
+    collections::{
+        ElementScan, On, elements, first_name, found, name, names, number, sample, sample_with,
+        too_many,
+    },
+    distinct, integer,
+    strings::edit,
+    wrong_number,
 };
 use crate::{
     server::redis::{MAX_COMMAND_BYTES, reply::WRONG_TYPE},
-    state_machine::Fields,
+    state_machine::{Fields, sample_positions},
 };
 
-/// Reads a hash, which is empty if the key does not exist.
+/// The most random fields of a JSON value in a reply.
+const MAX_SAMPLE: u64 = 200_000;
+
+/// Reads a hash. A JSON value comes whole, and is parsed here, so that other clients do not wait for that.
 fn look(
     namespace: &str,
     key: &Bytes,
+    lookup: Lookup,
     steps: &mut Vec<Step>,
-    reply: impl FnOnce(Fields) -> Reply + Send + 'static,
+    reply: impl FnOnce(Found) -> Reply + Send + 'static,
 ) -> Plan<Answer> {
-    steps.push(read(namespace, key));
-    Ok(Box::new(move |results| match results.value()? {
-        None => Ok(reply(Fields::default())),
-        Some(value) => match Fields::parse(&value) {
-            Some(fields) => Ok(reply(fields)),
-            None => Err(Reply::Error(WRONG_TYPE.to_owned())),
-        },
+    steps.push(On(CollectionKind::Hash, namespace, key).lookup(lookup.clone()));
+    Ok(Box::new(move |results| {
+        let Some(StepResult::Entry(entry)) = results.0.front() else {
+            return found(results).map(reply);
+        };
+        if entry
+            .as_ref()
+            .and_then(|it| it.collection())
+            .is_some_and(|it| it.kind == CollectionKind::Hash)
+        {
+            return Err(Reply::Error(
+                "LOADING this member has not caught up; try again".to_owned(),
+            ));
+        }
+        let fields = results
+            .value()?
+            .map_or_else(|| Some(Fields::default()), |it| Fields::parse(&it));
+        look_in(
+            fields.ok_or_else(|| Reply::Error(WRONG_TYPE.to_owned()))?,
+            &lookup,
+        )
+        .map(reply)
     }))
 }
 
-fn take(fields: &mut Fields, name: &Bytes) -> Reply {
-    Reply::maybe(fields.0.remove(&name[..]).map(Bytes::from))
+/// Returns what a large hash with the same fields would.
+fn look_in(fields: Fields, lookup: &Lookup) -> Plan<Found> {
+    let length = fields.0.len();
+    // A field that is in the reply many times shares its value.
+    let all = fields
+        .0
+        .into_iter()
+        .map(|(name, value)| Element::Field(name.into(), value.into()));
+    let found = match lookup {
+        Lookup::Length => Found::Number(length as i64),
+        Lookup::Find(names) => {
+            let by_name: BTreeMap<_, _> = all.map(|it| (it.name().clone(), it)).collect();
+            Found::Elements(
+                names
+                    .iter()
+                    .filter_map(|name| by_name.get(name).cloned())
+                    .collect(),
+            )
+        }
+        Lookup::Sample(sample) if sample.repeats && sample.count > MAX_SAMPLE => {
+            return Err(too_many());
+        }
+        Lookup::Sample(sample) => {
+            let (all, positions): (Vec<_>, _) = (all.collect(), sample_positions(*sample, length));
+            Found::Elements(
+                positions
+                    .into_iter()
+                    .filter_map(|at| all.get(at).cloned())
+                    .collect(),
+            )
+        }
+        _ => Found::Numbered(0, all.collect()),
+    };
+    match found.size() > MAX_COMMAND_BYTES as u64 {
+        true => Err(Reply::too_large()),
+        false => Ok(found),
+    }
+}
+
+fn value(field: Option<Element>) -> Reply {
+    match field {
+        Some(Element::Field(_, value)) => Reply::Bytes(value),
+        _ => Reply::Null,
+    }
+}
+
+fn with_values(found: Found) -> Vec<(Reply, Reply)> {
+    elements(found)
+        .into_iter()
+        .map(|it| (name(&it), value(Some(it))))
+        .collect()
+}
+
+/// Reads the field that is the last argument.
+fn one(
+    namespace: &str,
+    request: &Request,
+    steps: &mut Vec<Step>,
+    reply: fn(Option<Element>) -> Reply,
+) -> Plan<Answer> {
+    let find = Lookup::Find(request[2..].to_vec());
+    look(namespace, &request[1], find, steps, move |found| {
+        reply(elements(found).pop())
+    })
+}
+
+fn all(
+    namespace: &str,
+    request: &Request,
+    steps: &mut Vec<Step>,
+    reply: fn(Found) -> Reply,
+) -> Plan<Answer> {
+    look(
+        namespace,
+        &request[1],
+        Lookup::Select(Span::ALL.into()),
+        steps,
+        reply,
+    )
 }
 
 pub(super) fn hget(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    let name = request[2].clone();
-    look(namespace, &request[1], steps, move |mut fields| {
-        take(&mut fields, &name)
+    one(namespace, &request, steps, value)
+}
+
+pub(super) fn hexists(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+    one(namespace, &request, steps, |field| {
+        Reply::Integer(field.is_some().into())
+    })
+}
+
+pub(super) fn hstrlen(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+    one(namespace, &request, steps, |field| match value(field) {
+        Reply::Bytes(value) => Reply::count(value.len()),
+        _ => Reply::Integer(0),
     })
 }
 
 pub(super) fn hmget(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
     let names = request[2..].to_vec();
-    look(namespace, &request[1], steps, move |fields| {
-        // A field that is named many times shares its value.
-        let fields = fields.0.into_iter();
-        let fields: BTreeMap<_, _> = fields
-            .map(|(name, value)| (name, Bytes::from(value)))
-            .collect();
-        let values = || names.iter().map(|name| fields.get(&name[..]));
-        match values().flatten().map(Bytes::len).sum::<usize>() > MAX_COMMAND_BYTES {
-            true => Reply::too_large(),
-            false => Reply::Array(values().map(|value| Reply::maybe(value.cloned())).collect()),
-        }
-    })
+    look(
+        namespace,
+        &request[1],
+        Lookup::Find(names.clone()),
+        steps,
+        move |found| super::collections::align(&names, found, value),
+    )
 }
 
 pub(super) fn hgetall(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    look(namespace, &request[1], steps, |fields| {
-        let pairs = fields.0.into_iter();
-        let pairs = pairs.map(|(name, value)| (bytes(name), bytes(value)));
-        Reply::Map(pairs.collect())
+    all(namespace, &request, steps, |found| {
+        Reply::Map(with_values(found))
     })
-}
-
-fn bytes(bytes: Vec<u8>) -> Reply {
-    Reply::Bytes(bytes.into())
 }
 
 pub(super) fn hkeys(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    look(namespace, &request[1], steps, |fields| {
-        Reply::Array(fields.0.into_keys().map(bytes).collect())
-    })
+    all(namespace, &request, steps, names)
 }
 
 pub(super) fn hvals(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    look(namespace, &request[1], steps, |fields| {
-        Reply::Array(fields.0.into_values().map(bytes).collect())
+    all(namespace, &request, steps, |found| {
+        Reply::Array(elements(found).into_iter().map(Some).map(value).collect())
     })
 }
 
 pub(super) fn hlen(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    look(namespace, &request[1], steps, |fields| {
-        Reply::count(fields.0.len())
-    })
+    look(namespace, &request[1], Lookup::Length, steps, number)
 }
 
-pub(super) fn hexists(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    let name = request[2].clone();
-    look(namespace, &request[1], steps, move |fields| {
-        Reply::Integer(fields.0.contains_key(&name[..]).into())
-    })
-}
-
-pub(super) fn hstrlen(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    let name = request[2].clone();
-    look(namespace, &request[1], steps, move |fields| {
-        Reply::count(fields.0.get(&name[..]).map_or(0, Vec::len))
-    })
-}
-
-/// Returns all fields at once, with the cursor 0.
 pub(super) fn hscan(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    if integer(&request[2])? != 0 {
-        return Err(Reply::error("invalid cursor"));
-    }
-    let (mut pattern, mut values) = (Pattern::all(), true);
-    let mut options = request[3..].iter();
-    while let Some(argument) = options.next() {
-        match &*option(argument) {
-            "match" => pattern = Pattern::new(options.next().ok_or_else(syntax_error)?.clone()),
-            "count" => {
-                if integer(options.next().ok_or_else(syntax_error)?)? < 1 {
-                    return Err(syntax_error());
-                }
-            }
-            "novalues" => values = false,
-            _ => return Err(syntax_error()),
-        }
-    }
-    look(namespace, &request[1], steps, move |fields| {
-        let mut found = Vec::new();
-        for (name, value) in fields.0 {
-            match pattern.matches(&name) {
-                Ok(true) => {
-                    found.push(bytes(name));
-                    found.extend(values.then(|| bytes(value)));
-                }
-                Ok(false) => {}
-                Err(error) => return error,
-            }
-        }
-        Reply::Array(vec![Reply::text("0"), Reply::Array(found)])
-    })
+    let scan = ElementScan::parse(&request, Some("novalues"))?;
+    look(
+        namespace,
+        &request[1],
+        scan.lookup.clone(),
+        steps,
+        |found| scan.reply(found),
+    )
+}
+
+pub(super) fn hrandfield(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+    let (chosen, reply): (_, fn(Found) -> Reply) = match sample_with(&request, "withvalues")? {
+        None => (sample(1)?, first_name),
+        Some((chosen, false)) => (chosen, names),
+        Some((chosen, true)) => (chosen, |found| Reply::Pairs(with_values(found))),
+    };
+    look(namespace, &request[1], Lookup::Sample(chosen), steps, reply)
 }
 
 fn pairs(request: &Request, name: &str) -> Plan<ValueChange> {

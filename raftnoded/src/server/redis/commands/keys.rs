@@ -5,7 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::{
     Rejection,
-    types::{Condition, Delete, Entry, Lifetime, Rename, Step, StepResult, Touch, TouchWhen},
+    protocol::{Step, StepResult},
+    types::{Condition, Delete, Entry, Lifetime, Rename, Touch, TouchWhen},
 };
 
 use super::{
@@ -69,8 +70,9 @@ pub(super) fn exists(namespace: &str, request: Request, steps: &mut Vec<Step>) -
 
 /// Returns the type of a key, as the command TYPE names it.
 pub(in crate::server::redis) fn type_of(entry: &Entry) -> &'static str {
-    match entry.bloom {
-        Some(_) => "MBbloom--",
+    match entry.collection() {
+        Some(collection) => collection.kind.as_str(),
+        None if entry.bloom.is_some() => "MBbloom--",
         None if Fields::parse(&entry.value).is_some() => "hash",
         None => "string",
     }

@@ -5,31 +5,46 @@
 
 mod bloom;
 mod clients;
+mod collections;
 mod connection;
 #[cfg(test)]
 mod fuzz;
 mod hashes;
 mod keys;
+mod lists;
+mod messages;
 mod pattern;
 mod scan;
 mod server;
+mod sets;
 mod sketches;
+mod sorted_sets;
 mod steps;
+mod streams;
 mod strings;
+mod table;
 
 use bytes::Bytes;
-use common::types::{Get, Step, Txn};
+use common::{
+    protocol::{Step, TopicKind},
+    types::{Get, Txn},
+};
 
 use super::{
     reply::Reply,
     request::Request,
     session::{Session, Transaction},
 };
+use crate::service::Service;
+pub(super) use collections::Awaited;
 pub(super) use keys::type_of;
+pub(super) use messages::Census;
 pub(super) use pattern::Pattern;
 pub(super) use scan::{Cursors, Scan};
-pub(super) use server::{Sections, info};
+pub(super) use server::{Sections, info, time};
+use steps::Add;
 pub(super) use steps::{Call, Draft, Results, Steps, results_size};
+use table::COMMANDS;
 
 /// The maximum number of keys that a command reads.
 const MAX_KEYS: usize = 128 * 1024;
@@ -53,6 +68,7 @@ type AddSteps = fn(&str, Request, &mut Vec<Step>) -> Plan<Answer>;
 enum Kind {
     Plain,
     Inspects,
+    Lists,
     StoresPairs,
 }
 
@@ -63,6 +79,14 @@ enum Handler {
     Steps(AddSteps),
     /// Adds steps, and parses the values that they read.
     Inspects(AddSteps),
+    /// Adds steps, and converts the elements that they return.
+    Lists(AddSteps),
+    /// Like `Lists`. Outside transactions and scripts, it is repeated until it has a result.
+    Blocks(AddSteps, fn(&Request) -> Plan<Option<Awaited>>),
+    /// Publishes a message.
+    Message,
+    /// Runs on the leader.
+    Script,
     /// Adds a step for each key and value. Either all are stored or none.
     StoresPairs(AddSteps),
     /// Needs only the state of the connection.
@@ -70,98 +94,12 @@ enum Handler {
     /// Runs between two runs.
     Unbatched(fn(&mut Session, Request) -> Plan<Unbatched>),
 }
-use Handler::{Inspects as I, Session as C, Steps as S, StoresPairs as P, Unbatched as A};
-
-/// Names, and the number of arguments with the name: the least, if it is negative. Ordered by name.
-#[rustfmt::skip]
-const COMMANDS: &[(&str, i64, Handler)] = &[
-    ("append", 3, S(strings::append)),
-    ("auth", -2, C(connection::auth)),
-    ("bf.add", 3, S(bloom::add_one)),
-    ("bf.exists", 3, S(bloom::exists)),
-    ("bf.info", -2, S(bloom::info)),
-    ("bf.madd", -3, S(bloom::madd)),
-    ("bf.mexists", -3, S(bloom::mexists)),
-    ("bf.reserve", -4, S(bloom::reserve)),
-    ("client", -2, C(connection::client)),
-    ("command", -1, C(server::command)),
-    ("config", -2, C(server::config)),
-    ("dbsize", 1, A(|_, _| Ok(Unbatched::Count))),
-    ("decr", 2, S(strings::decr)),
-    ("decrby", 3, S(strings::decrby)),
-    ("del", -2, S(keys::del)),
-    ("discard", 1, C(|session, _| session.discard())),
-    ("echo", 2, C(|_, mut request| Ok(Reply::maybe(request.pop())))),
-    ("exec", 1, A(|session, _| session.take_transaction().map(Unbatched::Exec))),
-    ("exists", -2, S(keys::exists)),
-    ("expire", -3, S(keys::expire)),
-    ("expireat", -3, S(keys::expireat)),
-    ("expiretime", 2, S(keys::expiretime)),
-    ("flushall", -1, A(keys::flushall)),
-    ("flushdb", -1, A(keys::flushdb)),
-    ("get", 2, S(strings::get)),
-    ("getdel", 2, S(strings::getdel)),
-    ("getex", -2, S(strings::getex)),
-    ("getrange", 4, S(strings::getrange)),
-    ("getset", 3, S(strings::getset)),
-    ("hdel", -3, S(hashes::hdel)),
-    ("hello", -1, C(connection::hello)),
-    ("hexists", 3, I(hashes::hexists)),
-    ("hget", 3, I(hashes::hget)),
-    ("hgetall", 2, I(hashes::hgetall)),
-    ("hincrby", 4, S(hashes::hincrby)),
-    ("hkeys", 2, I(hashes::hkeys)),
-    ("hlen", 2, I(hashes::hlen)),
-    ("hmget", -3, I(hashes::hmget)),
-    ("hmset", -4, S(hashes::hmset)),
-    ("hscan", -3, I(hashes::hscan)),
-    ("hset", -4, S(hashes::hset)),
-    ("hsetnx", 4, S(hashes::hsetnx)),
-    ("hstrlen", 3, I(hashes::hstrlen)),
-    ("hvals", 2, I(hashes::hvals)),
-    ("incr", 2, S(strings::incr)),
-    ("incrby", 3, S(strings::incrby)),
-    ("info", -1, A(server::sections)),
-    ("keys", 2, A(scan::keys)),
-    ("mget", -2, S(strings::mget)),
-    ("mset", -3, P(strings::mset)),
-    ("msetnx", -3, A(strings::msetnx)),
-    ("multi", 1, C(|session, _| session.multi())),
-    ("persist", 2, S(keys::persist)),
-    ("pexpire", -3, S(keys::pexpire)),
-    ("pexpireat", -3, S(keys::pexpireat)),
-    ("pexpiretime", 2, S(keys::pexpiretime)),
-    ("pfadd", -2, S(sketches::pfadd)),
-    ("pfcount", -2, I(sketches::pfcount)),
-    ("pfmerge", -2, S(sketches::pfmerge)),
-    ("ping", -1, C(connection::ping)),
-    ("psetex", 4, S(strings::psetex)),
-    ("pttl", 2, S(keys::pttl)),
-    ("quit", -1, C(|session, _| session.quit())),
-    ("rename", 3, S(keys::rename)),
-    ("renamenx", 3, S(keys::renamenx)),
-    ("reset", 1, C(|session, _| session.reset())),
-    ("role", 1, C(server::role)),
-    ("scan", -2, A(scan::scan)),
-    ("select", 2, C(connection::select)),
-    ("sentinel", -2, C(server::sentinel)),
-    ("set", -3, S(strings::set)),
-    ("setex", 4, S(strings::setex)),
-    ("setnx", 3, S(strings::setnx)),
-    ("setrange", 4, S(strings::setrange)),
-    ("strlen", 2, S(strings::strlen)),
-    ("substr", 4, S(strings::getrange)),
-    ("time", 1, C(server::time)),
-    ("touch", -2, S(keys::exists)),
-    ("ttl", 2, S(keys::ttl)),
-    ("type", 2, I(keys::kind)),
-    ("unlink", -2, S(keys::del)),
-    ("unwatch", 1, C(|session, _| session.unwatch())),
-    ("watch", -2, A(keys::watch)),
-];
 
 /// Commands that run in a transaction's place, not in it.
 const NEVER_QUEUED: [&str; 6] = ["multi", "exec", "discard", "watch", "reset", "quit"];
+
+/// Commands for a subscriber in version 2 of the protocol, beside those that change its subscriptions.
+const WHILE_LISTENING: [&str; 3] = ["ping", "quit", "reset"];
 
 /// How a command continues.
 pub(super) enum Planned {
@@ -184,6 +122,10 @@ pub(super) enum Unbatched {
     Keys(Pattern),
     Info(Sections),
     Clients(clients::Selection),
+    Block(Awaited, Draft),
+    Subscribe(TopicKind, Vec<Bytes>),
+    Unsubscribe(TopicKind, Vec<Bytes>),
+    Census(Census),
 }
 
 /// Plans a command.
@@ -195,6 +137,11 @@ pub(super) fn plan(session: &mut Session, request: Request) -> Planned {
             return Planned::Reply(error);
         }
     };
+    if session.only_listens() && !name.ends_with("subscribe") && !WHILE_LISTENING.contains(&name) {
+        return Planned::Reply(Reply::error(format!(
+            "Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
+        )));
+    }
     if session.in_transaction() && !NEVER_QUEUED.contains(&name) {
         if let Handler::Unbatched(_) = handler {
             session.break_transaction();
@@ -210,7 +157,69 @@ pub(super) fn plan(session: &mut Session, request: Request) -> Planned {
             Planned::Unbatched(Unbatched::Clients(it))
         });
     }
+    if let Handler::Blocks(add, awaited) = handler
+        && let Some(awaited) = awaited(&request).transpose()
+    {
+        let draft = Draft {
+            add: Add::Steps(add),
+            kind: Kind::Lists,
+            request,
+        };
+        return awaited.map_or_else(Planned::Reply, |it| {
+            Planned::Unbatched(Unbatched::Block(it, draft))
+        });
+    }
     run(session, handler, request)
+}
+
+/// A command of a script.
+pub(super) enum Scripted {
+    Steps(Draft),
+    /// It has no steps, and the right number of arguments.
+    Other(Request),
+}
+
+/// Plans a command of a script.
+pub(super) fn plan_scripted(
+    service: &Service,
+    namespace: &str,
+    request: Request,
+) -> Plan<Scripted> {
+    let (_, handler) = find(&request).map_err(|error| match error {
+        // Libraries look for these words.
+        Reply::Error(text) if text.starts_with("ERR unknown command") => Reply::error(format!(
+            "Unknown Redis command called from script: {}",
+            &text[4..]
+        )),
+        Reply::Error(text) if text.starts_with("ERR wrong number") => {
+            Reply::error("Wrong number of args calling Redis command from script")
+        }
+        error => error,
+    })?;
+    Ok(match steps_of(handler, service, namespace, &request) {
+        Some((add, kind)) => Scripted::Steps(Draft { add, kind, request }),
+        None => Scripted::Other(request),
+    })
+}
+
+/// Returns how a command adds its steps, unless it needs a session.
+fn steps_of(
+    handler: Handler,
+    service: &Service,
+    namespace: &str,
+    request: &Request,
+) -> Option<(Add, Kind)> {
+    Some(match handler {
+        Handler::Steps(add) => (Add::Steps(add), Kind::Plain),
+        Handler::Inspects(add) => (Add::Steps(add), Kind::Inspects),
+        Handler::Lists(add) | Handler::Blocks(add, _) => (Add::Steps(add), Kind::Lists),
+        Handler::StoresPairs(add) => (Add::Steps(add), Kind::StoresPairs),
+        Handler::Message => (
+            Add::Message(messages::receivers(service, namespace, request)),
+            Kind::Plain,
+        ),
+        Handler::Script | Handler::Session(_) | Handler::Unbatched(_) => return None,
+    })
 }
 
 /// Plans a command of a transaction.
@@ -222,13 +231,20 @@ pub(super) fn plan_queued(session: &mut Session, request: Request) -> Planned {
 }
 
 fn run(session: &mut Session, handler: Handler, request: Request) -> Planned {
-    let draft = |add, kind, request| Ok(Planned::Steps(Draft { add, kind, request }));
+    let settings = &session.settings;
     let planned = match handler {
         Handler::Session(reply) => reply(session, request).map(Planned::Reply),
         Handler::Unbatched(alone) => alone(session, request).map(Planned::Unbatched),
-        Handler::Steps(add) => draft(add, Kind::Plain, request),
-        Handler::Inspects(add) => draft(add, Kind::Inspects, request),
-        Handler::StoresPairs(add) => draft(add, Kind::StoresPairs, request),
+        _ => {
+            let steps = steps_of(
+                handler,
+                &session.gateway.service,
+                &settings.namespace,
+                &request,
+            );
+            let (add, kind) = steps.unwrap_or((Add::Script(settings.version), Kind::Plain));
+            Ok(Planned::Steps(Draft { add, kind, request }))
+        }
     };
     planned.unwrap_or_else(Planned::Reply)
 }
@@ -260,15 +276,15 @@ fn find(request: &Request) -> Result<(&'static str, Handler), Reply> {
     Ok((name, handler))
 }
 
-fn wrong_number(name: &str) -> Reply {
+pub(super) fn wrong_number(name: &str) -> Reply {
     Reply::error(format!("wrong number of arguments for '{name}' command"))
 }
 
-fn syntax_error() -> Reply {
+pub(super) fn syntax_error() -> Reply {
     Reply::error("syntax error")
 }
 
-fn unsupported(command: &str, subcommand: &str) -> Reply {
+pub(super) fn unsupported(command: &str, subcommand: &str) -> Reply {
     let subcommand = subcommand.to_uppercase();
     Reply::error(format!(
         "raftnode does not support {command} {} with these arguments",
@@ -277,7 +293,7 @@ fn unsupported(command: &str, subcommand: &str) -> Reply {
 }
 
 /// Parses a decimal number without leading zeros or a plus sign.
-fn integer(argument: &[u8]) -> Result<i64, Reply> {
+pub(super) fn integer(argument: &[u8]) -> Result<i64, Reply> {
     let number = str::from_utf8(argument)
         .ok()
         .and_then(|text| text.parse::<i64>().ok());
@@ -287,7 +303,7 @@ fn integer(argument: &[u8]) -> Result<i64, Reply> {
 }
 
 /// Returns an option in lower case.
-fn option(argument: &[u8]) -> String {
+pub(super) fn option(argument: &[u8]) -> String {
     let argument = &argument[..argument.len().min(MAX_OPTION_BYTES)];
     String::from_utf8_lossy(argument).to_ascii_lowercase()
 }
@@ -322,7 +338,7 @@ fn distinct(names: &[Bytes]) -> Vec<Bytes> {
     names
 }
 
-fn mismatch() -> Reply {
+pub(super) fn mismatch() -> Reply {
     Reply::error("the reply belongs to another command")
 }
 

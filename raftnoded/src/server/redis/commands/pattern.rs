@@ -20,14 +20,14 @@ pub(in crate::server::redis) struct Pattern {
 }
 
 impl Pattern {
-    pub(super) fn new(bytes: Bytes) -> Self {
+    pub(in crate::server::redis) fn new(bytes: Bytes) -> Self {
         Self {
             bytes,
             steps_left: BASE_STEPS,
         }
     }
 
-    pub(super) fn all() -> Self {
+    pub(in crate::server::redis) fn all() -> Self {
         Self::new(Bytes::from_static(b"*"))
     }
 

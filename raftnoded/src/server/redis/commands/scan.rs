@@ -27,31 +27,37 @@ pub(in crate::server::redis) struct Scan {
 }
 
 pub(super) fn scan(_: &mut Session, request: Request) -> Plan<Unbatched> {
-    let cursor = str::from_utf8(&request[1]).ok();
-    let cursor = cursor.and_then(|cursor| cursor.parse().ok());
-    let mut scan = Scan {
-        cursor: cursor.ok_or_else(|| Reply::error("invalid cursor"))?,
-        pattern: Pattern::all(),
-        count: DEFAULT_COUNT,
-        kind: None,
-    };
-    let mut options = request[2..].iter();
-    while let Some(argument) = options.next() {
-        let value = options.next().ok_or_else(syntax_error)?;
-        match &*option(argument) {
-            "match" => scan.pattern = Pattern::new(value.clone()),
-            "count" => {
-                let count = integer(value)?;
-                if count < 1 {
-                    return Err(syntax_error());
+    Scan::parse(&request).map(Unbatched::Scan)
+}
+
+impl Scan {
+    pub(in crate::server::redis) fn parse(request: &Request) -> Plan<Self> {
+        let cursor = str::from_utf8(&request[1]).ok();
+        let cursor = cursor.and_then(|cursor| cursor.parse().ok());
+        let mut scan = Scan {
+            cursor: cursor.ok_or_else(|| Reply::error("invalid cursor"))?,
+            pattern: Pattern::all(),
+            count: DEFAULT_COUNT,
+            kind: None,
+        };
+        let mut options = request[2..].iter();
+        while let Some(argument) = options.next() {
+            let value = options.next().ok_or_else(syntax_error)?;
+            match &*option(argument) {
+                "match" => scan.pattern = Pattern::new(value.clone()),
+                "count" => {
+                    let count = integer(value)?;
+                    if count < 1 {
+                        return Err(syntax_error());
+                    }
+                    scan.count = u32::try_from(count).unwrap_or(u32::MAX);
                 }
-                scan.count = u32::try_from(count).unwrap_or(u32::MAX);
+                "type" => scan.kind = Some(option(value)),
+                _ => return Err(syntax_error()),
             }
-            "type" => scan.kind = Some(option(value)),
-            _ => return Err(syntax_error()),
         }
+        Ok(scan)
     }
-    Ok(Unbatched::Scan(scan))
 }
 
 pub(super) fn keys(_: &mut Session, request: Request) -> Plan<Unbatched> {
@@ -95,7 +101,16 @@ impl Cursors {
         cursor
     }
 
-    pub(in crate::server::redis) fn position(&self, cursor: u64) -> Option<Bytes> {
+    /// Returns the position at which a scan continues. Starting again would return keys twice.
+    pub(in crate::server::redis) fn page_of(&self, scan: &Scan) -> Plan<Option<Bytes>> {
+        let known = || {
+            self.position(scan.cursor)
+                .ok_or_else(|| Reply::error("unknown cursor; scan again"))
+        };
+        (scan.cursor != 0).then(known).transpose()
+    }
+
+    fn position(&self, cursor: u64) -> Option<Bytes> {
         self.0.lock().by_cursor.get(&cursor).cloned()
     }
 }

@@ -12,12 +12,10 @@ pub(super) const REDIS_VERSION: &str = "7.2.0";
 /// The names in the list of masters. Other commands accept any name, but redis-py searches the list.
 const MASTER_NAMES: [&str; 2] = ["raftnode", "mymaster"];
 
-pub(super) fn time(_: &mut Session, _: Request) -> Plan<Reply> {
+pub(in crate::server::redis) fn time() -> Reply {
     let now = expiry::now();
     let parts = [now.as_secs(), now.subsec_micros().into()];
-    Ok(Reply::Array(
-        parts.map(|part| Reply::text(part.to_string())).into(),
-    ))
+    Reply::Array(parts.map(|part| Reply::text(part.to_string())).into())
 }
 
 /// Clients can do without the details of commands.
@@ -170,6 +168,7 @@ pub(in crate::server::redis) fn info(
     session: &Session,
     sections: &Sections,
     all: &[NamespaceInfo],
+    blocked: usize,
 ) -> String {
     let service = &session.gateway.service;
     let port = service
@@ -199,6 +198,7 @@ pub(in crate::server::redis) fn info(
     }
     let texts = [
         ("Server", &*server),
+        ("Clients", &format!("blocked_clients:{blocked}\r\n")),
         ("Memory", &memory),
         ("Persistence", "loading:0\r\naof_enabled:1\r\n"),
         ("Replication", "role:master\r\nconnected_slaves:0\r\n"),

@@ -1,9 +1,6 @@
 //! HyperLogLogs.
 
-use common::{
-    HyperLogLog,
-    types::{Step, ValueChange},
-};
+use common::{HyperLogLog, protocol::Step, types::ValueChange};
 
 use super::{Answer, Plan, Reply, Request, distinct, get_all, strings::edit};
 use crate::server::redis::reply::WRONG_TYPE;

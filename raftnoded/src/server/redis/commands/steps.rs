@@ -9,11 +9,15 @@ use std::{
 use bytes::Bytes;
 use common::{
     Error, Rejection,
-    types::{Entry, Lifetime, PutReply, Step, StepResult, Touch},
+    protocol::{Fault, Script, Step, StepResult},
+    types::{CollectionKind, Entry, Get, Lifetime, PutReply},
 };
 
-use super::{AddSteps, Answer, Kind, Plan, Reply, Request, mismatch};
-use crate::{server::redis::reply::WRONG_TYPE, service::Bounds};
+use super::{AddSteps, Answer, Kind, Plan, Reply, Request, messages, mismatch, streams};
+use crate::{
+    server::redis::reply::{Version, WRONG_TYPE},
+    service::Bounds,
+};
 
 /// The size of a step in a request without its names and values.
 const STEP_BYTES: usize = 64;
@@ -26,6 +30,9 @@ const SMALL_VALUES: usize = 4096;
 
 /// ... and its arguments have at most this size.
 const SMALL_ARGUMENTS: usize = 1024;
+
+/// A command converts elements without another thread if they have at most this size.
+const FEW_ELEMENTS: usize = 128 << 10;
 
 /// Steps that were checked, with their sizes.
 #[derive(Default)]
@@ -51,14 +58,20 @@ impl Steps {
         self.sums.truncate(len);
     }
 
-    /// Returns the TTL that the last step sets, if it is zero.
-    pub(in crate::server::redis) fn last_zero_ttl(&mut self) -> Option<&mut Duration> {
-        match self.steps.last_mut()? {
-            Step::Touch(Touch {
-                lifetime: Lifetime::Ttl(ttl),
-                ..
-            }) if ttl.is_zero() => Some(ttl),
-            _ => None,
+    /// Replaces the steps from a position on by those that feature level 0 has, as far as there are any.
+    pub(in crate::server::redis) fn downgrade(&mut self, from: usize) {
+        for step in &mut self.steps[from..] {
+            match step {
+                Step::Lookup(it) if it.kind == CollectionKind::Hash => {
+                    *step = Step::Get(Get::new(&it.namespace, it.key.clone()));
+                }
+                Step::TouchValue(touch) => *step = Step::Touch(touch.clone()),
+                // A leader of release 0.1 rejects a TTL of zero, and with it the whole request.
+                Step::Touch(touch) if touch.lifetime == Lifetime::Ttl(Duration::ZERO) => {
+                    touch.lifetime = Lifetime::Ttl(Duration::from_millis(1));
+                }
+                _ => {}
+            }
         }
     }
 
@@ -119,14 +132,59 @@ impl Index<Range<usize>> for Steps {
     }
 }
 
+/// How a command adds its steps.
+#[derive(Clone, Copy)]
+pub(super) enum Add {
+    Steps(AddSteps),
+    /// A message with this many receivers.
+    Message(u64),
+    /// A script for a client with this protocol.
+    Script(Version),
+}
+
+impl Add {
+    fn run(self, namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+        match self {
+            Self::Steps(add) => add(namespace, request, steps),
+            Self::Message(receivers) => messages::publish(namespace, request, steps, receivers),
+            Self::Script(version) => {
+                let (namespace, version) = (namespace.to_owned(), version as u8);
+                steps.push(Step::Script(Script {
+                    namespace,
+                    request,
+                    version,
+                }));
+                Ok(Box::new(|results| match results.next()? {
+                    StepResult::Scripted(reply) => Ok(Reply::Encoded(reply)),
+                    _ => Err(mismatch()),
+                }))
+            }
+        }
+    }
+}
+
 /// A command that has not added its steps yet.
+#[derive(Clone)]
 pub(in crate::server::redis) struct Draft {
-    pub(super) add: AddSteps,
+    pub(super) add: Add,
     pub(super) kind: Kind,
     pub(super) request: Request,
 }
 
 impl Draft {
+    /// Returns a command that replies with the last id of a stream.
+    pub(in crate::server::redis) fn last_id(key: Bytes) -> Self {
+        Self {
+            add: Add::Steps(streams::last_id),
+            kind: Kind::Plain,
+            request: vec![key],
+        }
+    }
+
+    pub(in crate::server::redis) fn argument(&mut self, position: usize) -> &mut Bytes {
+        &mut self.request[position]
+    }
+
     /// Returns whether the command has several steps that must not fail one by one.
     pub(in crate::server::redis) fn is_all_or_none(&self) -> bool {
         self.kind == Kind::StoresPairs && self.request.len() > 3
@@ -148,11 +206,12 @@ impl Draft {
                 let sizes = self.request.iter().map(|part| part.len() + 8);
                 (sizes.sum::<usize>() <= SMALL_ARGUMENTS).then_some(SMALL_VALUES)
             }
+            Kind::Lists => Some(FEW_ELEMENTS),
             Kind::Plain | Kind::StoresPairs => Some(usize::MAX),
         };
         let before = steps.len();
         let answer = steps.add(namespace, bounds, |steps| {
-            (self.add)(namespace, self.request, steps)
+            self.add.run(namespace, self.request, steps)
         })?;
         Ok(Call {
             steps: steps.len() - before,
@@ -192,13 +251,15 @@ impl Call {
 pub(in crate::server::redis) fn results_size<'a>(
     results: impl IntoIterator<Item = &'a StepResult>,
 ) -> usize {
-    let entries = results.into_iter().flat_map(|result| match result {
-        StepResult::Entry(entry) => entry.as_slice(),
-        StepResult::Put(reply) => reply.previous.as_slice(),
-        StepResult::Deleted(reply) => &reply.previous,
-        _ => &[],
-    });
-    entries.map(|entry| entry.value.len()).sum()
+    results
+        .into_iter()
+        .map(|result| result.size() as usize)
+        .sum()
+}
+
+/// Returns whether a key is neither a collection nor a Bloom filter.
+pub(super) fn has_value(entry: &Entry) -> bool {
+    entry.bloom.is_none() && entry.collection().is_none()
 }
 
 /// The results of steps, in order.
@@ -213,9 +274,18 @@ impl Results {
         }
     }
 
+    /// Returns why the next step failed, if it did.
+    pub(super) fn fault(&self) -> Option<Fault> {
+        match self.0.front() {
+            Some(StepResult::Failed(fault)) => Some(*fault),
+            _ => None,
+        }
+    }
+
     pub(super) fn next(&mut self) -> Result<StepResult, Reply> {
         match self.0.pop_front() {
             Some(StepResult::Rejected(rejection)) => Err(Reply::from(&rejection)),
+            Some(StepResult::Failed(fault)) => Err(fault.into()),
             Some(StepResult::Forgotten) => Err(Reply::forgotten()),
             Some(result) => Ok(result),
             None => Err(mismatch()),
@@ -231,7 +301,7 @@ impl Results {
 
     pub(super) fn value(&mut self) -> Result<Option<Bytes>, Reply> {
         match self.entry()? {
-            Some(entry) if entry.bloom.is_some() => Err(Reply::Error(WRONG_TYPE.to_owned())),
+            Some(entry) if !has_value(&entry) => Err(Reply::Error(WRONG_TYPE.to_owned())),
             entry => Ok(entry.map(|entry| entry.value)),
         }
     }

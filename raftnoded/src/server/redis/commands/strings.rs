@@ -3,15 +3,16 @@
 use bytes::Bytes;
 use common::{
     Error,
+    protocol::{AddFloat, Fault, Step, StepResult},
     types::{
-        Comparison, Condition, Delete, Edit, Entry, Increment, Lifetime, Operation, Put, Step,
-        StepResult, Target, Touch, TouchWhen, Txn, ValueChange,
+        Comparison, Condition, Delete, Edit, Entry, Increment, Lifetime, Operation, Put, Target,
+        Touch, TouchWhen, Txn, ValueChange,
     },
 };
 
 use super::{
     Answer, Plan, Reply, Request, Session, Unbatched, arguments, get as read, get_all, integer,
-    mismatch, option, syntax_error, wrong_number,
+    mismatch, option, steps::has_value, syntax_error, wrong_number,
 };
 use crate::server::redis::expiry::{self, Unit};
 
@@ -24,7 +25,7 @@ pub(super) fn mget(namespace: &str, request: Request, steps: &mut Vec<Step>) -> 
     let count = get_all(namespace, &request[1..], steps)?;
     Ok(Box::new(move |results| {
         // A key of another type counts as missing.
-        let value = |entry: Option<Entry>| entry.filter(|it| it.bloom.is_none()).map(|it| it.value);
+        let value = |entry: Option<Entry>| entry.filter(has_value).map(|it| it.value);
         let values = (0..count).map(|_| results.entry().map(value).map(Reply::maybe));
         values.collect::<Result<_, _>>().map(Reply::Array)
     }))
@@ -224,7 +225,7 @@ pub(super) fn getex(namespace: &str, request: Request, steps: &mut Vec<Step>) ->
     steps.push(read(namespace, key));
     let touches = lifetime.is_some();
     steps.extend(lifetime.map(|lifetime| {
-        Step::Touch(Touch {
+        Step::TouchValue(Touch {
             namespace: namespace.to_owned(),
             key: key.clone(),
             lifetime,
@@ -313,6 +314,40 @@ pub(super) fn decrby(namespace: &str, request: Request, steps: &mut Vec<Step>) -
     let by = integer(&request[2])?.checked_neg();
     let by = by.ok_or_else(|| Reply::error("decrement would overflow"))?;
     add(namespace, &request[1], by, steps)
+}
+
+/// INCRBYFLOAT, or HINCRBYFLOAT with a field.
+pub(super) fn add_float(
+    namespace: &str,
+    mut request: Request,
+    steps: &mut Vec<Step>,
+) -> Plan<Answer> {
+    let by = request.pop().unwrap_or_default();
+    let number = super::collections::score(&by).ok_or(Fault::NotAFloat)?;
+    let field = request.get(2).cloned();
+    let is_hash = field.is_some();
+    if is_hash && f64::from(number).is_infinite() {
+        return Err(Reply::error("value is NaN or Infinity"));
+    }
+    let (namespace, key) = (namespace.to_owned(), request[1].clone());
+    steps.push(Step::AddFloat(Box::new(AddFloat {
+        namespace,
+        key,
+        field,
+        by,
+    })));
+    Ok(Box::new(move |results| {
+        match (results.fault(), results.next()) {
+            (Some(Fault::NotAFloat), _) if is_hash => {
+                Err(Reply::error("hash value is not a float"))
+            }
+            (Some(Fault::NotANumber), _) => {
+                Err(Reply::error("increment would produce NaN or Infinity"))
+            }
+            (_, Ok(StepResult::Float(sum))) => Ok(Reply::Bytes(sum)),
+            (_, other) => other.and(Err(mismatch())),
+        }
+    }))
 }
 
 /// Changes a part of a value, and replies with a number.

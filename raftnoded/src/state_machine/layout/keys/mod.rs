@@ -8,19 +8,22 @@
 //! 00 04                      the clock                  milliseconds, u64
 //! 00 05                      no deadline before this    milliseconds, u64
 //! 00 06                      totals of single replies   Outcomes
-//! 00 07                      next filter id             u64
+//! 00 07                      next id for parts          u64
 //! 00 08                      access revision            u64
 //! 00 09                      feature level, unless 0    u8
 //! 00 0a                      reclaimed single replies   the key of the last one
+//! 00 0b                      size of all scripts        u64
 //! 10 <name>                  namespace by name          NamespaceRecord
 //! 11 <id: u32>               dropped namespace          DroppedRecord
 //! 12 <id: u32>               name of a live namespace   its bytes
-//! 13 <filter: u64>           dropped Bloom filter       DroppedRecord
+//! 13 <parts: u64>            dropped parts              DroppedRecord
 //! 14 <id: u32>               history of a namespace     HistoryRecord
+//! 15 <name>                  namespace with large hashes   nothing
 //! 20 <id: u32> <key>         entry of a namespace       EntryHead, value
 //! 21 <filter: u64> <layer: u8> <block: u32>             bits of a Bloom filter, 1 KiB
 //! 22 <id: u32> <chunk: u64>  changes in a history       their heads and keys
 //! 23 <id: u32> <chunk: u64>  the entries that they replaced
+//! 24 <parts: u64> <section: u8> <rest>                  element of a collection
 //! 30 <at: u64> 01 <id> <key> end of an entry            length of its value, u64
 //! 30 <at: u64> 02 <lease>    end of a lease             nothing
 //! 30 <at: u64> 03 <session>  deadline of a session      nothing
@@ -38,6 +41,7 @@
 //! 56 <session> <seq: u64>    large reply in a session   its size, u64
 //! 57 <session> <seq: u64> <n: u32>                      piece of that reply
 //! 60 <name>                  schedule of backups        Schedule
+//! 61 <SHA-1>                 Lua script                 its text
 //! 70 <name>                  user                       GranteeRecord
 //! 71 <name>                  role                       GranteeRecord
 //! 72 <token: u64>            token                      TokenRecord
@@ -57,12 +61,14 @@ const META: u8 = 0x00;
 const NAMESPACE: u8 = 0x10;
 const DROPPED: u8 = 0x11;
 const NAME: u8 = 0x12;
-const DROPPED_FILTER: u8 = 0x13;
+const DROPPED_PARTS: u8 = 0x13;
 const HISTORY: u8 = 0x14;
+const LARGE_HASHES: u8 = 0x15;
 const ENTRY: u8 = 0x20;
 const BLOCK: u8 = 0x21;
 const CHANGES: u8 = 0x22;
 const REPLACED: u8 = 0x23;
+const ELEMENT: u8 = 0x24;
 const DEADLINE: u8 = 0x30;
 const LEASE: u8 = 0x40;
 const LEASED: u8 = 0x41;
@@ -75,6 +81,7 @@ const SESSION_BYTES: u8 = 0x55;
 const LARGE_REPLY: u8 = 0x56;
 const REPLY_PIECE: u8 = 0x57;
 const SCHEDULE: u8 = 0x60;
+const SCRIPT: u8 = 0x61;
 const USER: u8 = 0x70;
 const ROLE: u8 = 0x71;
 const TOKEN: u8 = 0x72;
@@ -98,10 +105,11 @@ const NEXT_NAMESPACE_ID: u8 = 0x03;
 const CLOCK: u8 = 0x04;
 const SWEPT: u8 = 0x05;
 const OUTCOMES: u8 = 0x06;
-const NEXT_FILTER_ID: u8 = 0x07;
+const NEXT_PARTS_ID: u8 = 0x07;
 const ACCESS: u8 = 0x08;
 const LEVEL: u8 = 0x09;
 const RECENT_RECLAIMED: u8 = 0x0a;
+const SCRIPT_BYTES: u8 = 0x0b;
 
 /// The id of a namespace. It is never reused.
 pub type NamespaceId = u32;
@@ -123,24 +131,28 @@ pub enum Key<'a> {
     Swept,
     /// The totals of the replies to single writes.
     Outcomes,
-    /// The id of the next new Bloom filter.
-    NextFilterId,
+    /// The id of the next new Bloom filter or collection.
+    NextPartsId,
     /// The log index of the last change of a user, role or token.
     Access,
     /// The feature level.
     Level,
     /// The last [`Key::Recent`] that was removed.
     RecentReclaimed,
+    /// The size of all scripts.
+    ScriptBytes,
     /// A namespace, by name.
     Namespace(&'a str),
     /// A deleted namespace with entries.
     Dropped(NamespaceId),
     /// The name of a namespace.
     Name(NamespaceId),
-    /// A Bloom filter without an entry, by its id.
-    DroppedFilter(u64),
+    /// A Bloom filter or collection without an entry, by its id.
+    DroppedParts(u64),
     /// The history of a namespace.
     History(NamespaceId),
+    /// A namespace with large hashes, by name.
+    LargeHashes(&'a str),
     /// An entry: the namespace and the user's key.
     Entry(NamespaceId, &'a [u8]),
     /// A block of a Bloom filter: filter, layer and block.
@@ -149,6 +161,8 @@ pub enum Key<'a> {
     Changes(NamespaceId, u64),
     /// The entries that those changes replaced.
     Replaced(NamespaceId, u64),
+    /// A record of a collection: its id, the section, and the position in that.
+    Element(u64, u8, &'a [u8]),
     /// A deadline.
     Deadline(u64, Due<'a>),
     /// A lease.
@@ -173,6 +187,8 @@ pub enum Key<'a> {
     ReplyPiece(u64, u64, u32),
     /// A schedule of backups.
     Schedule(&'a str),
+    /// A script, by its SHA-1.
+    Script([u8; 20]),
     /// A user, by name.
     User(&'a str),
     /// A role, by name.
@@ -209,6 +225,9 @@ impl<'a> Key<'a> {
     /// The size of a [`Key::Entry`] without the user's key.
     pub const ENTRY_PREFIX: usize = 5;
 
+    /// The size of a [`Key::Element`] without its position.
+    pub const ELEMENT_PREFIX: usize = 10;
+
     /// Encodes the key.
     pub fn encode(&self) -> Slice {
         match *self {
@@ -219,14 +238,20 @@ impl<'a> Key<'a> {
             Key::Clock => Slice::from([META, CLOCK]),
             Key::Swept => Slice::from([META, SWEPT]),
             Key::Outcomes => Slice::from([META, OUTCOMES]),
-            Key::NextFilterId => Slice::from([META, NEXT_FILTER_ID]),
+            Key::NextPartsId => Slice::from([META, NEXT_PARTS_ID]),
             Key::Access => Slice::from([META, ACCESS]),
             Key::Level => Slice::from([META, LEVEL]),
             Key::RecentReclaimed => Slice::from([META, RECENT_RECLAIMED]),
+            Key::ScriptBytes => Slice::from([META, SCRIPT_BYTES]),
+            Key::LargeHashes(name) => join(&[&[LARGE_HASHES], name.as_bytes()]),
+            Key::Element(id, section, rest) => {
+                join(&[&[ELEMENT], &id.to_be_bytes(), &[section], rest])
+            }
+            Key::Script(id) => join(&[&[SCRIPT], &id]),
             Key::Namespace(name) => join(&[&[NAMESPACE], name.as_bytes()]),
             Key::Dropped(id) => Slice::from(numbered(DROPPED, id)),
             Key::Name(id) => Slice::from(numbered(NAME, id)),
-            Key::DroppedFilter(id) => join(&[&[DROPPED_FILTER], &id.to_be_bytes()]),
+            Key::DroppedParts(id) => join(&[&[DROPPED_PARTS], &id.to_be_bytes()]),
             Key::History(id) => Slice::from(numbered(HISTORY, id)),
             Key::Changes(id, chunk) => join(&[&numbered(CHANGES, id), &chunk.to_be_bytes()]),
             Key::Replaced(id, chunk) => join(&[&numbered(REPLACED, id), &chunk.to_be_bytes()]),
@@ -293,10 +318,17 @@ impl<'a> Key<'a> {
             [META, CLOCK] => Some(Key::Clock),
             [META, SWEPT] => Some(Key::Swept),
             [META, OUTCOMES] => Some(Key::Outcomes),
-            [META, NEXT_FILTER_ID] => Some(Key::NextFilterId),
+            [META, NEXT_PARTS_ID] => Some(Key::NextPartsId),
             [META, ACCESS] => Some(Key::Access),
             [META, LEVEL] => Some(Key::Level),
             [META, RECENT_RECLAIMED] => Some(Key::RecentReclaimed),
+            [META, SCRIPT_BYTES] => Some(Key::ScriptBytes),
+            [LARGE_HASHES, name @ ..] => std::str::from_utf8(name).ok().map(Key::LargeHashes),
+            [ELEMENT, rest @ ..] => leading(rest).and_then(|(id, rest)| {
+                let (section, rest) = rest.split_first()?;
+                Some(Key::Element(u64::from_be_bytes(id), *section, rest))
+            }),
+            [SCRIPT, id @ ..] => exact(id).map(Key::Script),
             [NAMESPACE, name @ ..] => std::str::from_utf8(name).ok().map(Key::Namespace),
             [DROPPED, a, b, c, d] => Some(Key::Dropped(u32::from_be_bytes([*a, *b, *c, *d]))),
             [NAME, id @ ..] => exact(id).map(|id| Key::Name(u32::from_be_bytes(id))),
@@ -306,8 +338,8 @@ impl<'a> Key<'a> {
             [ENTRY, rest @ ..] => {
                 leading(rest).map(|(id, key)| Key::Entry(u32::from_be_bytes(id), key))
             }
-            [DROPPED_FILTER, id @ ..] => {
-                exact(id).map(|id| Key::DroppedFilter(u64::from_be_bytes(id)))
+            [DROPPED_PARTS, id @ ..] => {
+                exact(id).map(|id| Key::DroppedParts(u64::from_be_bytes(id)))
             }
             [BLOCK, rest @ ..] => leading(rest).and_then(|(id, rest)| {
                 let (layer, block) = rest.split_first()?;
@@ -396,14 +428,20 @@ impl std::fmt::Display for Key<'_> {
             Key::Clock => f.write_str("clock"),
             Key::Swept => f.write_str("end of expiry"),
             Key::Outcomes => f.write_str("totals of single replies"),
-            Key::NextFilterId => f.write_str("next filter id"),
+            Key::NextPartsId => f.write_str("next id for parts"),
             Key::Access => f.write_str("access revision"),
             Key::Level => f.write_str("feature level"),
             Key::RecentReclaimed => f.write_str("end of reclaimed replies"),
+            Key::ScriptBytes => f.write_str("size of the scripts"),
+            Key::LargeHashes(name) => write!(f, "large hashes of namespace {name}"),
+            Key::Element(id, section, rest) => {
+                write!(f, "element {section}/{} of collection {id}", hex(rest))
+            }
+            Key::Script(id) => write!(f, "script {}", hex(id)),
             Key::Namespace(name) => write!(f, "namespace {name}"),
             Key::Dropped(id) => write!(f, "dropped namespace {id}"),
             Key::Name(id) => write!(f, "name of namespace {id}"),
-            Key::DroppedFilter(id) => write!(f, "dropped Bloom filter {id}"),
+            Key::DroppedParts(id) => write!(f, "dropped parts {id}"),
             Key::History(id) => write!(f, "history of namespace {id}"),
             Key::Changes(id, chunk) => write!(f, "changes {chunk} of namespace {id}"),
             Key::Replaced(id, chunk) => write!(f, "replaced entries {chunk} of namespace {id}"),
@@ -456,9 +494,9 @@ pub fn dropped() -> Range {
     tagged(DROPPED)
 }
 
-/// Returns the range of all dropped Bloom filters.
-pub fn dropped_filters() -> Range {
-    tagged(DROPPED_FILTER)
+/// Returns the range of all dropped Bloom filters and collections.
+pub fn dropped_parts() -> Range {
+    tagged(DROPPED_PARTS)
 }
 
 /// Returns the range of the records of all histories.
@@ -488,6 +526,30 @@ pub fn blocks(id: u64, after: Option<(u8, u32)>) -> Range {
     };
     let last = Key::Block(id, u8::MAX, u32::MAX).encode();
     (start, Bound::Included(last))
+}
+
+/// Returns the ranges of the blocks and elements with an id, after a key.
+pub fn parts(id: u64, after: Option<&[u8]>) -> [Range; 2] {
+    let last = Key::Element(id, u8::MAX, &[]).encode();
+    let elements = (
+        Bound::Included(Key::Element(id, 0, &[]).encode()),
+        Bound::Included(last),
+    );
+    [blocks(id, None), elements].map(|(start, end)| match (&start, after) {
+        (Bound::Included(first), Some(after)) if after >= &first[..] => {
+            (Bound::Excluded(after.into()), end)
+        }
+        _ => (start, end),
+    })
+}
+
+/// Returns the ranges of the scripts from an id on, and before it.
+pub fn scripts_around(id: [u8; 20]) -> [Range; 2] {
+    let ((start, end), middle) = (tagged(SCRIPT), Key::Script(id).encode());
+    [
+        (Bound::Included(middle.clone()), end),
+        (start, Bound::Excluded(middle)),
+    ]
 }
 
 /// Returns the range of the entries of a namespace whose keys have a prefix.

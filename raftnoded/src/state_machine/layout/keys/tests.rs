@@ -165,7 +165,7 @@ fn layout_is_fixed() {
         (Key::Clock, b"\x00\x04"),
         (Key::Swept, b"\x00\x05"),
         (Key::Outcomes, b"\x00\x06"),
-        (Key::NextFilterId, b"\x00\x07"),
+        (Key::NextPartsId, b"\x00\x07"),
         (Key::Access, b"\x00\x08"),
         (Key::Level, b"\x00\x09"),
         (Key::User("ab"), b"\x70ab"),

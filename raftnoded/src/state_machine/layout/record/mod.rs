@@ -18,7 +18,7 @@ const FORM: u8 = 0;
 /// An entry that can expire: its [`Life`] follows the numbers.
 const FORM_EXPIRING: u8 = 1;
 
-/// A sketch: its [`Life`] and its size follow the numbers.
+/// A sketch or collection: its [`Life`] and its size follow the numbers.
 const FORM_SKETCH: u8 = 2;
 
 /// A namespace.
@@ -40,7 +40,7 @@ pub struct EntryHead {
     pub revision: u64,
     pub version: u64,
     pub life: Life,
-    /// The size of a sketch, if its content is not shown as a value.
+    /// The size of a sketch or collection, if its content is not shown as a value.
     pub sketch: Option<u64>,
 }
 

@@ -1,0 +1,420 @@
+//! Streams, without consumer groups.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use common::{
+    protocol::{
+        Answer as Found, End, Fault, Lookup, Mutation, NewId, Retained, Selection, Span, Step, Trim,
+    },
+    types::{CollectionKind::Stream, Element, StreamId},
+};
+
+use super::{
+    Answer, Plan, Reply, Request,
+    collections::{Awaited, On, elements, found, number, unsigned},
+    integer, mismatch, option, syntax_error, unsupported, wrong_number,
+};
+
+/// The most items that a trim with `~` removes, as in Redis.
+const APPROXIMATE_LIMIT: u64 = 10_000;
+
+/// The most items that XREAD returns for a stream without COUNT. The client asks again for the others.
+const READ_LIMIT: u64 = 10_000;
+
+fn invalid_id() -> Reply {
+    Reply::error("Invalid stream ID specified as stream command argument")
+}
+
+/// Parses an id, whose sequence number may be missing.
+fn id(argument: &[u8], sequence: u64) -> Plan<StreamId> {
+    let text = str::from_utf8(argument).map_err(|_| invalid_id())?;
+    let short = || Some(StreamId::new(text.parse().ok()?, sequence));
+    StreamId::parse(text).or_else(short).ok_or_else(invalid_id)
+}
+
+fn id_reply(id: StreamId) -> Reply {
+    Reply::text(id.to_string())
+}
+
+fn item(element: Element) -> Reply {
+    let Element::Item(id, fields) = element else {
+        return mismatch();
+    };
+    let fields = fields
+        .into_iter()
+        .flat_map(<[Bytes; 2]>::from)
+        .map(Reply::Bytes);
+    Reply::Array(vec![id_reply(id), Reply::Array(fields.collect())])
+}
+
+fn items(found: Found) -> Reply {
+    Reply::Array(elements(found).into_iter().map(item).collect())
+}
+
+/// The options of XADD and XTRIM.
+#[derive(Default)]
+struct Options<'a> {
+    trim: Option<Trim>,
+    only_existing: bool,
+    /// The arguments after them.
+    rest: &'a [Bytes],
+}
+
+fn options(mut rest: &[Bytes]) -> Plan<Options<'_>> {
+    let (mut keep, mut is_approximate, mut limit, mut only_existing) = (None, false, None, false);
+    while let Some((argument, later)) = rest.split_first() {
+        rest = match (&*option(argument), later) {
+            ("nomkstream", later) => {
+                only_existing = true;
+                later
+            }
+            ("limit", [count, later @ ..]) => {
+                let count = u64::try_from(integer(count)?);
+                limit = Some(count.map_err(|_| Reply::error("The LIMIT argument must be >= 0."))?);
+                later
+            }
+            ("maxlen" | "minid", [_, ..]) if keep.is_some() => {
+                return Err(Reply::error(
+                    "syntax error, MAXLEN and MINID options at the same time are not compatible",
+                ));
+            }
+            (by @ ("maxlen" | "minid"), [first, later @ ..]) => {
+                let (threshold, later) = match later {
+                    [threshold, later @ ..] if first == "~" || first == "=" => (threshold, later),
+                    _ => (first, later),
+                };
+                is_approximate = first == "~";
+                keep = Some(match by {
+                    "minid" => Retained::From(id(threshold, 0)?),
+                    _ => {
+                        let count = u64::try_from(integer(threshold)?);
+                        Retained::Newest(
+                            count.map_err(|_| Reply::error("The MAXLEN argument must be >= 0."))?,
+                        )
+                    }
+                });
+                later
+            }
+            _ => break,
+        };
+    }
+    let limit = match limit {
+        Some(_) if keep.is_none() => {
+            return Err(Reply::error(
+                "syntax error, LIMIT cannot be used without specifying a trimming strategy",
+            ));
+        }
+        Some(_) if !is_approximate => {
+            return Err(Reply::error(
+                "syntax error, LIMIT cannot be used without the special ~ option",
+            ));
+        }
+        None if is_approximate => APPROXIMATE_LIMIT,
+        None | Some(0) => u64::MAX,
+        Some(limit) => limit,
+    };
+    let trim = keep.map(|keep| Trim { keep, limit });
+    Ok(Options {
+        trim,
+        only_existing,
+        rest,
+    })
+}
+
+pub(super) fn xadd(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+    let Options {
+        trim,
+        only_existing,
+        rest,
+    } = options(&request[2..])?;
+    let (given, fields) = rest.split_first().ok_or_else(|| wrong_number("xadd"))?;
+    let id = match (&given[..], given.strip_suffix(b"-*")) {
+        (b"*", _) => NewId::Now,
+        (_, Some(ms)) if !ms.contains(&b'-') => NewId::Within(id(ms, 0)?.ms()),
+        _ => NewId::Exact(id(given, 0)?),
+    };
+    let (fields @ [_, ..], []) = fields.as_chunks::<2>() else {
+        return Err(wrong_number("xadd"));
+    };
+    if id == NewId::Exact(StreamId::default()) {
+        return Err(Reply::error(
+            "The ID specified in XADD must be greater than 0-0",
+        ));
+    }
+    let fields = fields.iter().cloned().map(Into::into).collect();
+    let append = Mutation::Append {
+        id,
+        fields,
+        only_existing,
+        trim,
+    };
+    On(Stream, namespace, &request[1]).change(append, steps, |found| match found {
+        Found::Id(id) => id_reply(id),
+        _ => Reply::Null,
+    })
+}
+
+pub(super) fn xtrim(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+    let Options {
+        trim: Some(trim),
+        only_existing: false,
+        rest: [],
+    } = options(&request[2..])?
+    else {
+        return Err(syntax_error());
+    };
+    On(Stream, namespace, &request[1]).change(Mutation::Trim(trim), steps, number)
+}
+
+pub(super) fn xdel(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+    let ids = request[2..]
+        .iter()
+        .map(|it| id(it, 0))
+        .collect::<Plan<_>>()?;
+    On(Stream, namespace, &request[1]).change(Mutation::RemoveItems(ids), steps, number)
+}
+
+pub(super) fn xlen(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+    On(Stream, namespace, &request[1]).look(Lookup::Length, steps, number)
+}
+
+/// Parses an end of a range.
+fn bound(argument: &[u8], end: End) -> Plan<StreamId> {
+    let sequence = if end == End::Front { 0 } else { u64::MAX };
+    match (argument, end) {
+        (b"-", _) => Ok(StreamId::default()),
+        (b"+", _) => Ok(StreamId::MAX),
+        ([b'(', rest @ ..], End::Front) => id(rest, sequence)?
+            .next()
+            .ok_or_else(|| Reply::error("invalid start ID for the interval")),
+        ([b'(', rest @ ..], End::Back) => id(rest, sequence)?
+            .previous()
+            .ok_or_else(|| Reply::error("invalid end ID for the interval")),
+        _ => id(argument, sequence),
+    }
+}
+
+/// XRANGE and XREVRANGE.
+pub(super) fn range<const REVERSED: bool>(
+    namespace: &str,
+    request: Request,
+    steps: &mut Vec<Step>,
+) -> Plan<Answer> {
+    let (low, high, from) = if REVERSED {
+        (3, 2, End::Back)
+    } else {
+        (2, 3, End::Front)
+    };
+    let span = Span::Ids(
+        bound(&request[low], End::Front)?,
+        bound(&request[high], End::Back)?,
+    );
+    let mut limit = u64::MAX;
+    for pair in request[4..].chunks(2) {
+        match pair {
+            [name, count] if option(name) == "count" => {
+                limit = u64::try_from(integer(count)?).unwrap_or(0)
+            }
+            _ => return Err(syntax_error()),
+        }
+    }
+    let select = Lookup::Select(Selection {
+        from,
+        limit,
+        ..span.into()
+    });
+    On(Stream, namespace, &request[1]).look(select, steps, move |found| match found {
+        Found::Elements(_) if limit == 0 => Reply::NullArray,
+        found => items(found),
+    })
+}
+
+/// The arguments of XREAD.
+struct Read {
+    limit: u64,
+    /// The timeout, if the command blocks.
+    block: Option<Option<Duration>>,
+    /// The position of the first key.
+    first: usize,
+    streams: usize,
+}
+
+impl Read {
+    fn parse(request: &Request) -> Plan<Self> {
+        let (mut limit, mut block, mut at) = (READ_LIMIT, None, 1);
+        while let [name, value, ..] = &request[at..] {
+            match &*option(name) {
+                "count" => {
+                    limit = u64::try_from(integer(value)?)
+                        .ok()
+                        .filter(|it| *it > 0)
+                        .unwrap_or(READ_LIMIT)
+                }
+                "block" => {
+                    let ms = integer(value)
+                        .map_err(|_| Reply::error("timeout is not an integer or out of range"))?;
+                    let ms = u64::try_from(ms).map_err(|_| Reply::error("timeout is negative"))?;
+                    block = Some((ms > 0).then(|| Duration::from_millis(ms)));
+                }
+                "streams" if (request.len() - at - 1) % 2 == 1 => {
+                    return Err(Reply::error(
+                        "Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.",
+                    ));
+                }
+                "streams" => {
+                    let (first, streams) = (at + 1, (request.len() - at - 1) / 2);
+                    return Ok(Self {
+                        limit,
+                        block,
+                        first,
+                        streams,
+                    });
+                }
+                _ => break,
+            }
+            at += 2;
+        }
+        Err(syntax_error())
+    }
+
+    /// Returns the positions of each id and its key.
+    fn positions(&self) -> impl Iterator<Item = (usize, usize)> {
+        (self.first..self.first + self.streams).map(|key| (key + self.streams, key))
+    }
+}
+
+pub(super) fn xread(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+    let read = Read::parse(&request)?;
+    let mut keys = Vec::new();
+    for (after, key) in read.positions() {
+        let selection = match &request[after][..] {
+            b"$" => Span::NONE.into(),
+            b"+" => Span::Ranks(-1, -1).into(),
+            after => {
+                let span = id(after, 0)?
+                    .next()
+                    .map_or(Span::NONE, |first| Span::Ids(first, StreamId::MAX));
+                Selection {
+                    limit: read.limit,
+                    ..span.into()
+                }
+            }
+        };
+        steps.push(On(Stream, namespace, &request[key]).lookup(Lookup::Select(selection)));
+        keys.push(request[key].clone());
+    }
+    Ok(Box::new(|results| {
+        let mut streams = Vec::new();
+        for key in keys {
+            let found = elements(found(results)?);
+            if !found.is_empty() {
+                streams.push((Reply::Bytes(key), items(Found::Elements(found))));
+            }
+        }
+        Ok(if streams.is_empty() {
+            Reply::NullArray
+        } else {
+            Reply::Groups(streams)
+        })
+    }))
+}
+
+pub(super) fn await_read(request: &Request) -> Plan<Option<Awaited>> {
+    let read = Read::parse(request)?;
+    let Some(timeout) = read.block else {
+        return Ok(None);
+    };
+    let latest = read
+        .positions()
+        .filter(|(after, _)| request[*after] == "$")
+        .collect();
+    let awaited = Awaited::new(Stream, &request[read.first..][..read.streams], timeout)?;
+    Ok(awaited.map(|awaited| Awaited { latest, ..awaited }))
+}
+
+/// Replies with the last id of the stream that is the only argument. It is no command of Redis.
+pub(super) fn last_id(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+    On(Stream, namespace, &request[0]).look(Lookup::Describe, steps, |found| match found {
+        Found::Stream(_, counters) => id_reply(counters.last),
+        _ => id_reply(StreamId::default()),
+    })
+}
+
+pub(super) fn xsetid(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+    let (last, mut added, mut last_removed) = (id(&request[2], 0)?, None, None);
+    for pair in request[3..].chunks(2) {
+        match pair {
+            [name, count] if option(name) == "entriesadded" => {
+                let count = u64::try_from(integer(count)?);
+                added = Some(count.map_err(|_| Reply::error("entries_added must be positive"))?);
+            }
+            [name, removed] if option(name) == "maxdeletedid" => {
+                last_removed = Some(id(removed, 0)?)
+            }
+            _ => return Err(syntax_error()),
+        }
+    }
+    if last_removed.is_some_and(|removed| last < removed) {
+        return Err(Reply::error(
+            "The ID specified in XSETID is smaller than the provided max_deleted_entry_id",
+        ));
+    }
+    steps.push(
+        On(Stream, namespace, &request[1]).mutation(Mutation::SetCounters {
+            last,
+            added,
+            last_removed,
+        }),
+    );
+    Ok(Box::new(|results| match results.fault() {
+        Some(Fault::IdTooLow) => Err(Reply::error(
+            "The ID specified in XSETID is smaller than the target stream top item",
+        )),
+        _ => found(results).map(|_| Reply::OK),
+    }))
+}
+
+pub(super) fn xinfo(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+    let subcommand = option(&request[1]);
+    let ("stream" | "groups", [key]) = (&*subcommand, &request[2..]) else {
+        return Err(unsupported("XINFO", &subcommand));
+    };
+    let on = On(Stream, namespace, key);
+    let ends = [0, -1].map(|rank| on.lookup(Lookup::Select(Span::Ranks(rank, rank).into())));
+    steps.extend([on.lookup(Lookup::Describe)].into_iter().chain(ends));
+    Ok(Box::new(move |results| {
+        let Found::Stream(length, counters) = found(results)? else {
+            return Err(Fault::NoKey.into());
+        };
+        if subcommand == "groups" {
+            return Ok(Reply::Array(Vec::new()));
+        }
+        let (first, last) = (
+            elements(found(results)?).pop(),
+            elements(found(results)?).pop(),
+        );
+        let first_id = match first {
+            Some(Element::Item(id, _)) => id,
+            _ => StreamId::default(),
+        };
+        // Libraries expect the numbers of the tree in Redis.
+        let fields = [
+            ("length", unsigned(length)),
+            ("radix-tree-keys", Reply::Integer(0)),
+            ("radix-tree-nodes", Reply::Integer(0)),
+            ("last-generated-id", id_reply(counters.last)),
+            ("max-deleted-entry-id", id_reply(counters.last_removed)),
+            ("entries-added", unsigned(counters.added)),
+            ("recorded-first-entry-id", id_reply(first_id)),
+            ("groups", Reply::Integer(0)),
+            ("first-entry", first.map_or(Reply::Null, item)),
+            ("last-entry", last.map_or(Reply::Null, item)),
+        ];
+        Ok(Reply::Map(
+            fields
+                .map(|(name, value)| (Reply::text(name), value))
+                .into(),
+        ))
+    }))
+}

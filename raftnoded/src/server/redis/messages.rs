@@ -1,0 +1,334 @@
+//! The subscriptions of a connection, and the delivery of its messages.
+//!
+//! A client that has missed a message is disconnected, so it never waits for one in vain.
+
+use std::{collections::BTreeMap, future::pending, io, time::Duration};
+
+use bytes::Bytes;
+use common::{
+    protocol::{Message, TopicKind},
+    types::MAX_KEY_BYTES,
+};
+use tokio::time::{Instant, timeout};
+
+use super::{
+    MAX_COMMAND_BYTES, Outcome, TIMEOUT,
+    budget::Use,
+    commands::{Census, Pattern},
+    connection::Connection,
+    reply::Reply,
+};
+use crate::watch::{Lost, Subscriber, Topic, kind_of};
+
+/// The memory of a subscription without its name.
+const TOPIC_BYTES: usize = 320;
+
+/// The memory for the subscriptions of a connection: enough for 100,000 short names.
+const MAX_BYTES: usize = 40 << 20;
+
+/// The maximum number of different patterns in a namespace on one member. Each message is compared with them.
+const MAX_PATTERNS: usize = 10_000;
+
+/// How often an idle subscriber checks that its member has a leader.
+const TICK: Duration = Duration::from_secs(1);
+
+/// The topics of a connection.
+#[derive(Default)]
+pub(super) struct Subscriptions {
+    subscriber: Option<Subscriber>,
+    /// The namespace of each name, for each kind.
+    topics: [BTreeMap<Bytes, String>; 3],
+    bytes: usize,
+    /// Since when the member has had no leader.
+    cut_off: Option<Instant>,
+}
+
+impl Subscriptions {
+    pub(super) fn is_empty(&self) -> bool {
+        self.bytes == 0
+    }
+
+    pub(super) fn memory(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns the number of the topics of a kind.
+    pub(super) fn count(&self, kind: TopicKind) -> usize {
+        self.topics[kind as usize].len()
+    }
+
+    /// Returns the reply for a change of a topic.
+    fn confirm(&self, kind: TopicKind, command: &str, name: Option<Bytes>) -> Reply {
+        let (prefix, count) = match kind {
+            TopicKind::Shard => ("s", self.count(kind)),
+            _ => (
+                if kind == TopicKind::Pattern { "p" } else { "" },
+                self.count(TopicKind::Channel) + self.count(TopicKind::Pattern),
+            ),
+        };
+        Reply::Push(vec![
+            Reply::text([prefix, command].concat()),
+            Reply::maybe(name),
+            Reply::count(count),
+        ])
+    }
+
+    fn remove(&mut self, kind: TopicKind, name: &Bytes) {
+        if let Some((name, namespace)) = self.topics[kind as usize].remove_entry(name)
+            && let Some(subscriber) = &self.subscriber
+        {
+            self.bytes -= TOPIC_BYTES + name.len();
+            subscriber.remove(&Topic {
+                namespace,
+                kind,
+                name,
+            });
+        }
+        if self.is_empty() {
+            self.subscriber = None;
+        }
+    }
+
+    fn names(&self, kind: TopicKind) -> Vec<Bytes> {
+        self.topics[kind as usize].keys().cloned().collect()
+    }
+
+    /// Waits until the connection should call [`Connection::deliver`].
+    pub(super) async fn due(&self) {
+        match &self.subscriber {
+            Some(subscriber) => drop(timeout(TICK, subscriber.filled()).await),
+            None => pending().await,
+        }
+    }
+}
+
+impl Drop for Subscriptions {
+    fn drop(&mut self) {
+        for kind in [TopicKind::Channel, TopicKind::Pattern, TopicKind::Shard] {
+            self.names(kind)
+                .iter()
+                .for_each(|name| self.remove(kind, name));
+        }
+    }
+}
+
+/// Returns the prefix of the channels of a topic.
+fn prefix_of(kind: TopicKind, name: &Bytes) -> Bytes {
+    match kind {
+        TopicKind::Pattern => Pattern::new(name.clone()).prefix(),
+        TopicKind::Channel | TopicKind::Shard => name.clone(),
+    }
+}
+
+fn ended(reason: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::ConnectionAborted, reason.into())
+}
+
+impl Connection<'_> {
+    pub(super) async fn subscribe(&mut self, kind: TopicKind, names: Vec<Bytes>) -> Outcome<Reply> {
+        let (service, namespace) = (
+            &self.server.gateway.service,
+            self.session.settings.namespace.clone(),
+        );
+        let bytes: usize = names.iter().map(|name| TOPIC_BYTES + name.len()).sum();
+        if names.iter().any(|it| it.len() > MAX_KEY_BYTES)
+            || self.session.subscriptions.bytes + bytes > MAX_BYTES
+        {
+            return Err(Reply::error(format!(
+                "a connection has at most about 100,000 subscriptions, each with {MAX_KEY_BYTES} bytes"
+            ))
+            .into());
+        }
+        for name in &names {
+            service
+                .check_reading(self.sender, &namespace, &prefix_of(kind, name))
+                .await?;
+            self.link.share.pace().await;
+        }
+        self.link.room().await?;
+        // Otherwise a member that lags would deliver messages from before the subscription.
+        let channels = service.current_hub().await?.channels();
+        if kind == TopicKind::Pattern && channels.patterns(&namespace) + names.len() > MAX_PATTERNS
+        {
+            return Err(Reply::error(format!(
+                "a database has at most {MAX_PATTERNS} patterns on a member"
+            ))
+            .into());
+        }
+        let mut replies = Vec::new();
+        for name in names {
+            // The name of a request would keep its whole buffer.
+            let (own, name) = (
+                &mut self.session.subscriptions,
+                Bytes::copy_from_slice(&name),
+            );
+            if own.topics[kind as usize].get(&name) != Some(&namespace) {
+                own.remove(kind, &name);
+                own.topics[kind as usize].insert(name.clone(), namespace.clone());
+                own.bytes += TOPIC_BYTES + name.len();
+                let (namespace, name) = (namespace.clone(), name.clone());
+                own.subscriber
+                    .get_or_insert_with(|| channels.subscriber())
+                    .add(&Topic {
+                        namespace,
+                        kind,
+                        name,
+                    });
+            }
+            replies.push(own.confirm(kind, "subscribe", Some(name)));
+            self.link.share.pace().await;
+        }
+        self.link.share.hold(Use::Session, self.session.memory());
+        Ok(Reply::Several(replies))
+    }
+
+    /// Without names, it ends all subscriptions of the kind.
+    pub(super) async fn unsubscribe(
+        &mut self,
+        kind: TopicKind,
+        mut names: Vec<Bytes>,
+    ) -> Outcome<Reply> {
+        if !self.session.subscriptions.is_empty() {
+            // Earlier messages come first. A member without a leader has none, and must still unsubscribe.
+            let _ = self.server.gateway.service.current_hub().await;
+            self.deliver().await?;
+        }
+        if names.is_empty() {
+            names = self.session.subscriptions.names(kind);
+        }
+        let mut replies = Vec::new();
+        for name in names {
+            self.session.subscriptions.remove(kind, &name);
+            replies.push(
+                self.session
+                    .subscriptions
+                    .confirm(kind, "unsubscribe", Some(name)),
+            );
+            self.link.share.pace().await;
+        }
+        if replies.is_empty() {
+            replies.push(
+                self.session
+                    .subscriptions
+                    .confirm(kind, "unsubscribe", None),
+            );
+        }
+        Ok(Reply::Several(replies))
+    }
+
+    /// Writes the messages that are waiting now. Fails if the client has missed one, or may not get it.
+    pub(super) async fn deliver(&mut self) -> io::Result<()> {
+        let own = &mut self.session.subscriptions;
+        let Some(waiting) = own.subscriber.as_ref().map(Subscriber::waiting) else {
+            return Ok(());
+        };
+        if waiting > 0 || self.server.gateway.service.is_in_contact() {
+            own.cut_off = None;
+        } else if own.cut_off.get_or_insert_with(Instant::now).elapsed() > TIMEOUT {
+            return Err(ended("the member of a subscriber has no leader"));
+        }
+        // One more finds out whether the subscriber is lost.
+        for _ in 0..=waiting {
+            let letter = self
+                .session
+                .subscriptions
+                .subscriber
+                .as_ref()
+                .map_or(Ok(None), Subscriber::take);
+            match letter.map_err(|Lost| ended("a subscriber has missed messages"))? {
+                Some(letter) => Box::pin(self.write_message(&letter.message)).await?,
+                None => break,
+            }
+        }
+        Ok(())
+    }
+
+    async fn write_message(&mut self, message: &Message) -> io::Result<()> {
+        let Message {
+            namespace,
+            channel,
+            content,
+            is_sharded,
+        } = message;
+        let topics = &self.session.subscriptions.topics;
+        let mut heads = Vec::new();
+        if topics[kind_of(*is_sharded) as usize].get(channel) == Some(namespace) {
+            heads.push(vec![Reply::text(if *is_sharded {
+                "smessage"
+            } else {
+                "message"
+            })]);
+        }
+        for (pattern, own) in topics[TopicKind::Pattern as usize]
+            .iter()
+            .filter(|_| !is_sharded)
+        {
+            let matches = Pattern::new(pattern.clone()).matches(channel);
+            if matches.map_err(|_| ended("the pattern of a subscriber is too slow"))?
+                && own == namespace
+            {
+                heads.push(vec![Reply::text("pmessage"), Reply::Bytes(pattern.clone())]);
+            }
+            self.link.share.pace().await;
+        }
+        for mut items in heads {
+            let checked =
+                self.server
+                    .gateway
+                    .service
+                    .check_reading(self.sender, namespace, channel);
+            checked.await.map_err(|error| ended(error.to_string()))?;
+            items.extend([channel, content].map(|it| Reply::Bytes(it.clone())));
+            self.link
+                .reply(Reply::Push(items), self.session.settings.version)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Runs PUBSUB for the whole cluster.
+    pub(super) async fn census(&mut self, Census { list, pattern }: Census) -> Outcome<Reply> {
+        let service = &self.server.gateway.service;
+        let prefix = pattern.as_ref().map(Pattern::prefix).unwrap_or_default();
+        let names = list
+            .names
+            .as_deref()
+            .unwrap_or(std::slice::from_ref(&prefix));
+        let (bytes, limit) = (names.iter().map(|it| it.len() + 8).sum::<usize>(), 1 << 20);
+        if bytes > limit {
+            return Err(Reply::error(format!("PUBSUB has at most {limit} bytes")).into());
+        }
+        for name in names {
+            service
+                .check_reading(self.sender, &list.namespace, name)
+                .await?;
+            self.link.share.pace().await;
+        }
+        let _reserved = self
+            .expect(if list.names.is_some() {
+                bytes
+            } else {
+                MAX_COMMAND_BYTES / 2
+            })
+            .await?;
+        let counts = service
+            .count_subscribers(&self.server.backends.cluster.client, &list)
+            .await?;
+        if let Some(mut pattern) = pattern {
+            let mut channels = Vec::new();
+            for name in counts.into_keys() {
+                channels.extend(pattern.matches(&name)?.then_some(Reply::Bytes(name)));
+                self.link.share.pace().await;
+            }
+            return Ok(Reply::Array(channels));
+        }
+        let Some(names) = list.names else {
+            return Ok(Reply::count(counts.len()));
+        };
+        let counted = names.into_iter().flat_map(|name| {
+            let count = counts.get(&name).copied().unwrap_or(0);
+            [Reply::Bytes(name), Reply::Integer(count.cast_signed())]
+        });
+        Ok(Reply::Array(counted.collect()))
+    }
+}

@@ -1,0 +1,202 @@
+//! The commands that a script sends. They have the same planners, limits and rights as those of a client.
+
+use bytes::Bytes;
+use common::types::List;
+
+use super::{Scripts, limits::Exceeded};
+use crate::{
+    server::redis::{
+        commands::{
+            self, Draft, Pattern, Results, Scan, Scripted, Steps, integer, option, type_of,
+            wrong_number,
+        },
+        reply::Reply,
+        request::Request,
+    },
+    service::{Supervisor, check_name},
+    state_machine::Stage,
+};
+
+/// The size of the keys that KEYS and DBSIZE visit in a script. All other writes wait meanwhile.
+const MAX_LISTED_BYTES: usize = 16 << 20;
+
+/// The size that a shorter key counts.
+const KEY_BYTES: usize = 64;
+
+/// Why a command has no regular reply.
+enum Stop {
+    Error(Reply),
+    Exceeded(Exceeded),
+}
+
+impl From<Reply> for Stop {
+    fn from(reply: Reply) -> Self {
+        Self::Error(reply)
+    }
+}
+
+impl From<common::Error> for Stop {
+    fn from(error: common::Error) -> Self {
+        Self::Error(Reply::from(&error))
+    }
+}
+
+/// The connection of a script.
+pub(super) struct Host<'a, 'b, 'c> {
+    pub stage: &'a mut Stage<'b, 'c>,
+    pub supervisor: &'a mut Supervisor,
+    pub scripts: &'a Scripts,
+    /// The selected database.
+    pub namespace: String,
+    pub only_reads: bool,
+}
+
+impl Host<'_, '_, '_> {
+    pub(super) fn call(&mut self, request: Request) -> Result<Reply, Exceeded> {
+        let result =
+            match commands::plan_scripted(&self.supervisor.service, &self.namespace, request) {
+                Ok(Scripted::Steps(draft)) => self.run(draft),
+                Ok(Scripted::Other(request)) => self.run_other(request),
+                Err(error) => Err(error.into()),
+            };
+        match result {
+            Ok(reply) | Err(Stop::Error(reply)) => Ok(reply),
+            Err(Stop::Exceeded(limit)) => Err(limit),
+        }
+    }
+
+    fn run(&mut self, draft: Draft) -> Result<Reply, Stop> {
+        let mut steps = Steps::default();
+        let call = draft.add_to(
+            &mut steps,
+            &self.namespace,
+            self.supervisor.service.bounds(),
+        )?;
+        let steps = steps.into_vec();
+        for step in &steps {
+            if self.only_reads && !step.only_reads() {
+                return Err(
+                    Reply::error("Write commands are not allowed from read-only scripts.").into(),
+                );
+            }
+            self.supervisor.check(step)?;
+        }
+        let results = self
+            .stage
+            .take(&steps)
+            .map_err(|halt| Stop::Exceeded(halt.into()))?;
+        Ok(call.answer(&mut Results(results.into())))
+    }
+
+    /// Runs a command that has no steps.
+    fn run_other(&mut self, mut request: Request) -> Result<Reply, Stop> {
+        Ok(match (&*option(&request[0]), request.len()) {
+            ("ping", 1) => Reply::Text("PONG"),
+            ("ping" | "echo", 2) => Reply::maybe(request.pop()),
+            ("time", _) => commands::time(),
+            ("select", _) => {
+                let name = match integer(&request[1]).map(usize::try_from) {
+                    Ok(Ok(number)) => self
+                        .scripts
+                        .databases
+                        .get(number)
+                        .cloned()
+                        .unwrap_or_else(|| number.to_string()),
+                    Ok(Err(_)) => return Err(Reply::error("DB index is out of range").into()),
+                    Err(_) => String::from_utf8_lossy(&request[1]).into_owned(),
+                };
+                check_name(&name)?;
+                self.namespace = name;
+                Reply::OK
+            }
+            ("keys", _) => Reply::Array(self.all_keys(Pattern::new(request[1].clone()))?),
+            ("dbsize", _) => Reply::count(self.all_keys(Pattern::all())?.len()),
+            ("scan", _) => {
+                let mut scan = Scan::parse(&request)?;
+                let cursors = &self.scripts.cursors;
+                let (mut keys, page) = (Vec::new(), cursors.page_of(&scan)?);
+                let next = self.add_keys(&mut scan, page, &mut keys)?.1;
+                let cursor = next.map_or(0, |next| cursors.add(next));
+                Reply::Array(vec![Reply::text(cursor.to_string()), Reply::Array(keys)])
+            }
+            ("msetnx", count) if count % 2 == 0 => wrong_number("msetnx"),
+            ("msetnx", _) => {
+                let keys = request[1..].iter().step_by(2).cloned();
+                let exists = ["exists".into()].into_iter().chain(keys).collect();
+                request[0] = "mset".into();
+                match self.call(exists).map_err(Stop::Exceeded)? {
+                    Reply::Integer(0) => match self.call(request).map_err(Stop::Exceeded)? {
+                        Reply::OK => Reply::Integer(1),
+                        error => error,
+                    },
+                    Reply::Integer(_) => Reply::Integer(0),
+                    error => error,
+                }
+            }
+            _ => Reply::error("This Redis command is not allowed from script"),
+        })
+    }
+
+    fn all_keys(&mut self, pattern: Pattern) -> Result<Vec<Reply>, Stop> {
+        let mut scan = Scan {
+            cursor: 0,
+            pattern,
+            count: 0,
+            kind: None,
+        };
+        let (mut keys, mut page, mut visited) = (Vec::new(), None, 0);
+        loop {
+            let (bytes, next) = self.add_keys(&mut scan, page, &mut keys)?;
+            visited += bytes;
+            if visited > MAX_LISTED_BYTES {
+                return Err(Reply::error("too many keys for a script; use SCAN").into());
+            }
+            page = next;
+            if page.is_none() {
+                return Ok(keys);
+            }
+        }
+    }
+
+    /// Adds the keys of a page that match. Returns the size of the page, and the position of the next one.
+    fn add_keys(
+        &mut self,
+        scan: &mut Scan,
+        page: Option<Bytes>,
+        keys: &mut Vec<Reply>,
+    ) -> Result<(usize, Option<Bytes>), Stop> {
+        let list = List {
+            namespace: self.namespace.clone(),
+            prefix: scan.pattern.prefix(),
+            limit: scan.count,
+            keys_only: scan.kind.is_none(),
+            page,
+            ..List::default()
+        };
+        self.supervisor
+            .check_listing(&list.namespace, &list.prefix)?;
+        let Some(page) = self
+            .stage
+            .list(&list)
+            .map_err(|halt| Stop::Exceeded(halt.into()))?
+        else {
+            return Ok((0, None));
+        };
+        let bytes = page
+            .entries
+            .iter()
+            .map(|it| it.key.len().max(KEY_BYTES))
+            .sum();
+        for entry in page.entries {
+            if scan.pattern.matches(&entry.key)?
+                && scan
+                    .kind
+                    .as_ref()
+                    .is_none_or(|it| type_of(&entry).eq_ignore_ascii_case(it))
+            {
+                keys.push(Reply::Bytes(entry.key));
+            }
+        }
+        Ok((bytes, page.next))
+    }
+}

@@ -1,0 +1,207 @@
+//! The functions in Rust that `prelude.lua` gives to scripts.
+//!
+//! Redis has its libraries in C, where most of its vulnerabilities were. These count their work against the
+//! [`limits`], and call no code of a script.
+
+mod json;
+mod msgpack;
+mod patterns;
+mod structs;
+
+use mlua::{IntoLua, LightUserData, Lua, LuaString, Table, Value, Variadic};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
+
+use super::{
+    hex,
+    limits::{self, Exceeded},
+    sandbox::message_of,
+};
+use crate::state_machine::script_id;
+
+/// The maximum size of a line that a script logs.
+const MAX_LOGGED: usize = 1024;
+
+/// The generator of a script that has called `math.randomseed`.
+struct Seeded(StdRng);
+
+/// Forgets the settings of the last script.
+pub(super) fn reset(lua: &Lua) {
+    lua.remove_app_data::<Seeded>();
+    lua.remove_app_data::<json::Settings>();
+}
+
+fn error(message: impl std::fmt::Display) -> mlua::Error {
+    mlua::Error::runtime(message)
+}
+
+/// Returns the table `native` of the prelude.
+pub(super) fn natives(lua: &Lua) -> mlua::Result<Table> {
+    let natives = lua.create_table()?;
+    natives.set("explain", lua.create_function(explain)?)?;
+    natives.set("find", lua.create_function(patterns::find)?)?;
+    natives.set("random", lua.create_function(random)?)?;
+    natives.set(
+        "randomseed",
+        lua.create_function(|lua, seed: f64| {
+            lua.set_app_data(Seeded(StdRng::seed_from_u64(seed.to_bits())));
+            Ok(())
+        })?,
+    )?;
+    natives.set(
+        "sha1hex",
+        lua.create_function(|lua, text: Option<LuaString>| {
+            let text = text.ok_or_else(|| error("wrong number of arguments"))?;
+            limits::spend(lua, text.as_bytes().len() as u64 / 8)?;
+            Ok(hex(script_id(&text.as_bytes())))
+        })?,
+    )?;
+    natives.set(
+        "log",
+        lua.create_function(|_, (_, text): (f64, LuaString)| {
+            let text = text.as_bytes();
+            // A script must not fill the log of the member, so its level does not count.
+            tracing::debug!(
+                "a script logs: {}",
+                text[..text.len().min(MAX_LOGGED)].escape_ascii()
+            );
+            Ok(())
+        })?,
+    )?;
+    natives.set("bit", bit(lua)?)?;
+    natives.set("cjson", json::library(lua)?)?;
+    natives.set("cmsgpack", msgpack::library(lua)?)?;
+    natives.set("struct", structs::library(lua)?)?;
+    Ok(natives)
+}
+
+/// Returns an error that was caught as a script may see it. Fails if the script must stop.
+fn explain(lua: &Lua, problem: Value) -> mlua::Result<Value> {
+    let explained = match problem {
+        Value::Error(error) => message_of(lua, &error).into_lua(lua)?,
+        Value::String(text) if text == "not enough memory" => {
+            return Err(limits::stop(lua, Exceeded::Memory));
+        }
+        other => other,
+    };
+    limits::spend(lua, 100).map(|()| explained)
+}
+
+fn random(lua: &Lua, (first, second): (Option<f64>, Option<f64>)) -> mlua::Result<f64> {
+    let fraction: f64 = lua
+        .app_data_mut::<Seeded>()
+        .map_or_else(rand::random, |mut it| it.0.random());
+    let (low, high) = match (first, second) {
+        (None, _) => return Ok(fraction),
+        (Some(high), None) => (1.0, high.trunc()),
+        (Some(low), Some(high)) => (low.trunc(), high.trunc()),
+    };
+    match low <= high {
+        true => Ok(low + (fraction * (high - low + 1.0)).floor()),
+        false => Err(error("bad argument to 'random' (interval is empty)")),
+    }
+}
+
+/// The value of `cjson.null`.
+fn null() -> Value {
+    Value::LightUserData(LightUserData(std::ptr::null_mut()))
+}
+
+/// Returns the lowest 32 bits of a number.
+fn bits(number: f64) -> i32 {
+    number.round_ties_even().rem_euclid(4_294_967_296.0) as u32 as i32
+}
+
+/// Returns the library LuaBitOp.
+fn bit(lua: &Lua) -> mlua::Result<Table> {
+    type Operation = fn(i32, i32) -> i32;
+    let unary: [(_, Operation); 3] = [
+        ("tobit", |x, _| x),
+        ("bnot", |x, _| !x),
+        ("bswap", |x, _| x.swap_bytes()),
+    ];
+    let folding: [(_, Operation); 8] = [
+        ("band", |x, y| x & y),
+        ("bor", |x, y| x | y),
+        ("bxor", |x, y| x ^ y),
+        ("lshift", |x, y| x.wrapping_shl(y as u32)),
+        ("rshift", |x, y| (x as u32).wrapping_shr(y as u32) as i32),
+        ("arshift", |x, y| x.wrapping_shr(y as u32)),
+        ("rol", |x, y| x.rotate_left(y as u32)),
+        ("ror", |x, y| x.rotate_right(y as u32)),
+    ];
+    let library = lua.create_table()?;
+    for (name, operation) in unary {
+        library.set(
+            name,
+            lua.create_function(move |_, x: f64| Ok(operation(bits(x), 0)))?,
+        )?;
+    }
+    for (name, operation) in folding {
+        let fold = move |_: &Lua, (x, rest): (f64, Variadic<f64>)| {
+            Ok(rest.into_iter().map(bits).fold(bits(x), operation))
+        };
+        library.set(name, lua.create_function(fold)?)?;
+    }
+    library.set(
+        "tohex",
+        lua.create_function(|_, (x, digits): (f64, Option<f64>)| {
+            let (digits, all) = (digits.map_or(8, bits), format!("{:08x}", bits(x)));
+            let last = &all[8 - digits.unsigned_abs().min(8) as usize..];
+            Ok(if digits < 0 {
+                last.to_uppercase()
+            } else {
+                last.to_owned()
+            })
+        })?,
+    )?;
+    Ok(library)
+}
+
+/// The values that a function returns through `spread` in the prelude.
+struct Returned(Table, usize);
+
+impl Returned {
+    fn new(lua: &Lua) -> mlua::Result<Self> {
+        lua.create_table().map(|table| Self(table, 0))
+    }
+
+    fn push(&mut self, value: impl IntoLua) -> mlua::Result<()> {
+        self.1 += 1;
+        self.0.raw_seti(self.1, value)
+    }
+
+    fn one(lua: &Lua, value: impl IntoLua) -> mlua::Result<Self> {
+        let mut returned = Self::new(lua)?;
+        returned.push(value).map(|()| returned)
+    }
+}
+
+/// A function for `spread`. It gets the arguments and their number.
+type Spread = fn(&Lua, &Table, usize) -> mlua::Result<Returned>;
+
+fn spread_library(lua: &Lua, functions: &[(&str, Spread)]) -> mlua::Result<Table> {
+    let library = lua.create_table()?;
+    for &(name, function) in functions {
+        let call = move |lua: &Lua, (arguments, count): (Table, usize)| {
+            function(lua, &arguments, count).map(|Returned(results, count)| (results, count))
+        };
+        library.set(name, lua.create_function(call)?)?;
+    }
+    Ok(library)
+}
+
+/// Returns the number of entries of a table, and its highest key if all are positive integers.
+fn shape(lua: &Lua, table: &Table) -> mlua::Result<(usize, Option<usize>)> {
+    let (mut count, mut highest) = (0, Some(0));
+    table.for_each(|key: Value, _: Value| {
+        let position = super::values::number(&key).filter(|it| *it >= 1.0 && it.fract() == 0.0);
+        (count, highest) = (
+            count + 1,
+            highest
+                .zip(position)
+                .map(|(highest, it)| (it as usize).max(highest)),
+        );
+        Ok(())
+    })?;
+    limits::spend(lua, 10 + count as u64).map(|()| (count, highest))
+}

@@ -1,0 +1,113 @@
+//! The limits of a script. Once it has exceeded one, every further check fails, so `pcall` cannot hide that.
+
+use std::{
+    cell::Cell,
+    time::{Duration, Instant},
+};
+
+use mlua::Lua;
+
+use crate::state_machine::Halt;
+
+/// The most instructions of a script: about a tenth of a second.
+const MAX_INSTRUCTIONS: u64 = 10_000_000;
+
+/// The longest time. An instruction can take milliseconds, for example to join large strings.
+const MAX_TIME: Duration = Duration::from_secs(2);
+
+/// The most memory of an interpreter.
+pub(super) const MAX_MEMORY: usize = 64 << 20;
+
+/// A limit that a script has exceeded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Exceeded {
+    #[error(
+        "the script ran more than 10,000,000 instructions, and changed nothing; do less in one call"
+    )]
+    Instructions,
+    #[error("the script ran for more than 2 seconds, and changed nothing; do less in one call")]
+    Time,
+    #[error(
+        "the script needs more than 64 MiB of memory, and changed nothing; do less in one call"
+    )]
+    Memory,
+    #[error(
+        "the reply of the script is larger than 8 MiB, so the script changed nothing; return less"
+    )]
+    Reply,
+    #[error(
+        "the script writes too much for one log entry, and changed nothing; do less in one call"
+    )]
+    Effects,
+    #[error(
+        "the commands of the script use too much stored data, and changed nothing; do less in one call"
+    )]
+    Work,
+    #[error("the script changed nothing, because the leader cannot read its state")]
+    State,
+}
+
+impl From<Halt> for Exceeded {
+    fn from(halt: Halt) -> Self {
+        match halt {
+            Halt::TooManyEffects => Self::Effects,
+            Halt::TooMuchWork => Self::Work,
+            Halt::Broken => Self::State,
+        }
+    }
+}
+
+/// What the current script has used.
+pub(super) struct Usage {
+    began: Instant,
+    instructions: Cell<u64>,
+    exceeded: Cell<Option<Exceeded>>,
+}
+
+/// Starts to count for a new script.
+pub(super) fn reset(lua: &Lua) {
+    let usage = Usage {
+        began: Instant::now(),
+        instructions: Cell::new(0),
+        exceeded: Cell::new(None),
+    };
+    match lua.app_data_mut::<Usage>() {
+        Some(mut old) => *old = usage,
+        None => drop(lua.set_app_data(usage)),
+    }
+}
+
+/// Returns the first limit that the current script has exceeded.
+pub(super) fn exceeded(lua: &Lua) -> Option<Exceeded> {
+    lua.app_data_ref::<Usage>()?.exceeded.get()
+}
+
+/// Notes that the script has exceeded a limit, and returns the error that stops it.
+pub(super) fn stop(lua: &Lua, limit: Exceeded) -> mlua::Error {
+    if let Some(usage) = lua.app_data_ref::<Usage>() {
+        usage.exceeded.set(usage.exceeded.get().or(Some(limit)));
+    }
+    mlua::Error::runtime(limit)
+}
+
+/// Counts instructions, or the same work of a library function.
+pub(super) fn spend(lua: &Lua, instructions: u64) -> mlua::Result<()> {
+    let limit = lua.app_data_ref::<Usage>().and_then(|usage| {
+        usage
+            .instructions
+            .set(usage.instructions.get() + instructions);
+        let has_many = usage.instructions.get() > MAX_INSTRUCTIONS;
+        let new = || has_many.then_some(Exceeded::Instructions);
+        let late = || (usage.began.elapsed() > MAX_TIME).then_some(Exceeded::Time);
+        usage.exceeded.get().or_else(new).or_else(late)
+    });
+    limit.map_or(Ok(()), |limit| Err(stop(lua, limit)))
+}
+
+/// Fails if the text that a library function makes could not become a string.
+pub(super) fn check_size(lua: &Lua, bytes: usize) -> mlua::Result<()> {
+    match bytes > MAX_MEMORY / 2 {
+        true => Err(stop(lua, Exceeded::Memory)),
+        false => Ok(()),
+    }
+}

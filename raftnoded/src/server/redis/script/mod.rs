@@ -1,0 +1,207 @@
+//! Lua scripts. They run on the leader, in a [`Rehearsal`](crate::state_machine::Rehearsal) of its next batch.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | [`sandbox`], `prelude.lua` | The interpreter of one user, without access to the machine. |
+//! | [`limits`] | Stops a script that takes too much time or memory. |
+//! | [`calls`] | Runs `redis.call` with the planners of the ordinary commands. |
+//! | [`values`] | Converts between replies and Lua values. |
+//! | [`library`] | `cjson`, `cmsgpack`, `struct`, `bit`, and patterns that can be stopped. |
+//!
+//! A script that fails keeps its earlier writes, as in Redis. One that exceeds a limit has no effect.
+
+mod calls;
+mod library;
+mod limits;
+mod sandbox;
+#[cfg(test)]
+mod tests;
+mod values;
+
+use std::{num::NonZeroUsize, sync::Arc};
+
+use bytes::Bytes;
+use common::protocol::{Script, TextChange};
+use lru::LruCache;
+use parking_lot::Mutex;
+
+use super::{
+    commands::{Cursors, integer, option, syntax_error, unsupported, wrong_number},
+    reply::{Reply, Version},
+};
+use crate::{
+    service::Supervisor,
+    state_machine::{Interpreter, ScriptId, Stage, script_id},
+};
+use calls::Host;
+use limits::Exceeded;
+use sandbox::{Failure, Invocation, Sandbox};
+
+/// The number of users whose interpreter is kept.
+const SANDBOXES: NonZeroUsize = NonZeroUsize::new(8).unwrap();
+
+/// The state that all scripts on a member share.
+pub(super) struct Scripts {
+    /// The idle interpreters, by user. Whatever a script manages to leave in one reaches no other user.
+    sandboxes: Mutex<LruCache<u64, Sandbox>>,
+    cursors: Arc<Cursors>,
+    /// The namespaces of the databases 0, 1, 2, ...
+    databases: Arc<[String]>,
+}
+
+impl Scripts {
+    pub(super) fn new(cursors: Arc<Cursors>, databases: Arc<[String]>) -> Arc<Self> {
+        Arc::new(Self {
+            sandboxes: Mutex::new(LruCache::new(SANDBOXES)),
+            cursors,
+            databases,
+        })
+    }
+
+    pub(super) fn interpreter(self: &Arc<Self>, supervisor: Supervisor) -> Box<dyn Interpreter> {
+        Box::new(Request {
+            scripts: Arc::clone(self),
+            supervisor,
+        })
+    }
+}
+
+/// Runs the scripts of one request.
+struct Request {
+    scripts: Arc<Scripts>,
+    supervisor: Supervisor,
+}
+
+impl Interpreter for Request {
+    fn run(&mut self, script: &Script, stage: &mut Stage<'_, '_>) -> Result<Bytes, Bytes> {
+        let version = if script.version == 3 {
+            Version::Three
+        } else {
+            Version::Two
+        };
+        let user = self.supervisor.user();
+        let kept = self.scripts.sandboxes.lock().pop(&user);
+        let result = kept.map_or_else(Sandbox::new, Ok).and_then(|mut sandbox| {
+            let result = self.dispatch(&mut sandbox, script, stage, version);
+            if sandbox.is_reusable() {
+                self.scripts.sandboxes.lock().put(user, sandbox);
+            }
+            result
+        });
+        match result {
+            Ok(reply) | Err(Failure::Error(reply)) => Ok(reply.encode(version)),
+            Err(Failure::Exceeded(limit)) => Err(Reply::error(limit).encode(version)),
+        }
+    }
+}
+
+fn parse_id(text: &[u8]) -> Option<ScriptId> {
+    let text = str::from_utf8(text)
+        .ok()
+        .filter(|it| it.len() == 40 && it.bytes().all(|it| it.is_ascii_hexdigit()))?;
+    Some(text.parse::<sha1_smol::Digest>().ok()?.bytes())
+}
+
+fn hex(id: ScriptId) -> String {
+    id.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Compiles a script, and stores it unless the cluster has it.
+fn load(
+    sandbox: &mut Sandbox,
+    text: &Bytes,
+    stage: &mut Stage<'_, '_>,
+) -> Result<ScriptId, Failure> {
+    let id = script_id(text);
+    sandbox.compile(id, text)?;
+    if stage.text(id).map_err(Exceeded::from)?.is_none() {
+        stage.change_texts(TextChange::Store(text.clone()));
+    }
+    Ok(id)
+}
+
+/// Runs a subcommand of SCRIPT.
+fn manage(
+    sandbox: &mut Sandbox,
+    subcommand: &str,
+    arguments: &[Bytes],
+    stage: &mut Stage<'_, '_>,
+) -> Result<Reply, Failure> {
+    Ok(match (subcommand, arguments) {
+        ("load", [text]) => Reply::text(hex(load(sandbox, text, stage)?)),
+        ("exists", ids @ [_, ..]) => {
+            let mut found = Vec::new();
+            for id in ids {
+                let text = parse_id(id)
+                    .map(|id| stage.text(id))
+                    .transpose()
+                    .map_err(Exceeded::from)?;
+                found.push(Reply::Integer(text.flatten().is_some().into()));
+            }
+            Reply::Array(found)
+        }
+        ("flush", [mode]) if !matches!(&*option(mode), "sync" | "async") => syntax_error(),
+        ("flush", [] | [_]) => {
+            stage.change_texts(TextChange::Clear);
+            Reply::OK
+        }
+        // Each script has ended before the next command runs.
+        ("kill", []) => Reply::Error("NOTBUSY No scripts in execution right now.".to_owned()),
+        (other, _) => unsupported("SCRIPT", other),
+    })
+}
+
+impl Request {
+    fn dispatch(
+        &mut self,
+        sandbox: &mut Sandbox,
+        script: &Script,
+        stage: &mut Stage<'_, '_>,
+        version: Version,
+    ) -> Result<Reply, Failure> {
+        let [command, first, rest @ ..] = &script.request[..] else {
+            return Err(wrong_number("eval").into());
+        };
+        let command = option(command);
+        if command == "script" {
+            return manage(sandbox, &option(first), rest, stage);
+        }
+        let (count, rest) = rest.split_first().ok_or_else(|| wrong_number(&command))?;
+        let count = usize::try_from(integer(count)?)
+            .map_err(|_| Reply::error("Number of keys can't be negative"))?;
+        let (keys, arguments) = rest
+            .split_at_checked(count)
+            .ok_or_else(|| Reply::error("Number of keys can't be greater than number of args"))?;
+        let id = if command.starts_with("evalsha") {
+            let missing =
+                || Reply::Error("NOSCRIPT No matching script. Please use EVAL.".to_owned());
+            let id = parse_id(first).ok_or_else(missing)?;
+            sandbox.compile(
+                id,
+                &stage
+                    .text(id)
+                    .map_err(Exceeded::from)?
+                    .ok_or_else(missing)?,
+            )?;
+            id
+        } else {
+            load(sandbox, first, stage)?
+        };
+        let mut host = Host {
+            stage,
+            supervisor: &mut self.supervisor,
+            scripts: &self.scripts,
+            namespace: script.namespace.clone(),
+            only_reads: command.ends_with("_ro") || sandbox.only_reads(id),
+        };
+        let invocation = Invocation {
+            id,
+            keys,
+            arguments,
+            version,
+        };
+        sandbox
+            .run(&invocation, &mut |request| host.call(request))
+            .map(Reply::Encoded)
+    }
+}

@@ -1,0 +1,217 @@
+use bytes::Bytes;
+use mlua::Lua;
+
+use super::{
+    limits::Exceeded,
+    sandbox::{Failure, Invocation, Sandbox},
+};
+use crate::{
+    server::redis::reply::{Reply, Version},
+    state_machine::script_id,
+};
+
+/// Runs a script whose commands return their arguments.
+fn run_in(sandbox: &mut Sandbox, text: &str) -> Result<String, Failure> {
+    let id = script_id(text.as_bytes());
+    sandbox.compile(id, text.as_bytes())?;
+    let invocation = Invocation {
+        id,
+        keys: &["k".into()],
+        arguments: &[],
+        version: Version::Two,
+    };
+    let mut echo = |request: Vec<Bytes>| {
+        Ok(Reply::Array(
+            request.into_iter().map(Reply::Bytes).collect(),
+        ))
+    };
+    let reply = sandbox.run(&invocation, &mut echo)?;
+    Ok(String::from_utf8_lossy(&reply).into_owned())
+}
+
+fn run(text: &str) -> Result<String, Failure> {
+    run_in(&mut Sandbox::new().unwrap(), text)
+}
+
+/// Returns the text of an expression.
+fn value(expression: &str) -> String {
+    let reply = run(&format!("return tostring(({expression}))")).unwrap();
+    reply.split_once("\r\n").unwrap().1.trim_end().to_owned()
+}
+
+fn error(text: &str) -> String {
+    match run(text) {
+        Err(Failure::Error(Reply::Error(message))) => message,
+        other => panic!("{text}: {other:?}"),
+    }
+}
+
+#[test]
+fn no_script_escapes_its_limits() {
+    let hidden = |body: &str| format!("while true do pcall(function() {body} end) end");
+    let scripts = [
+        "while true do end".to_owned(),
+        hidden("while true do end"),
+        hidden("local s = 'x' while true do s = s .. s end"),
+        "xpcall(function() while true do end end, function() while true do end end)".to_owned(),
+        "pcall(string.rep, 'x', 2^30) return 1".to_owned(),
+        "local t = {} for i = 1, 1e9 do t[i] = {} end".to_owned(),
+        "string.find(('a'):rep(60), ('a*'):rep(30) .. 'b')".to_owned(),
+        "('a'):rep(1e6):gsub('.-b', '')".to_owned(),
+        "local t = {} for i = 1, 60 do t = {t, t} end return t".to_owned(),
+        "local t = {} for i = 1, 60 do t = {t, t} end cjson.encode(t)".to_owned(),
+        "local t = {} for i = 1, 100 do t[i] = t end cmsgpack.pack(t)".to_owned(),
+        "local t, s = {}, ('x'):rep(1e6) for i = 1, 7000 do t[i] = s end redis.call(unpack(t))"
+            .to_owned(),
+        "return ('x'):rep(9e6)".to_owned(),
+    ];
+    for text in scripts {
+        let mut sandbox = Sandbox::new().unwrap();
+        let result = run_in(&mut sandbox, &text);
+        assert!(
+            matches!(result, Err(Failure::Exceeded(_))),
+            "{text}: {result:?}"
+        );
+        assert!(!sandbox.is_reusable(), "{text}");
+    }
+    assert_eq!(
+        run("pcall(string.rep, 'x', 2^30) return 1"),
+        Err(Exceeded::Memory.into())
+    );
+}
+
+#[test]
+fn what_would_hang_or_crash_lua_is_an_error() {
+    for (text, message) in [
+        (
+            "string.find(('a'):rep(3e5), ('a?'):rep(3e5))",
+            "pattern too complex",
+        ),
+        ("unpack({}, -2^31, 2^31 - 1)", "out of bounds"),
+        ("unpack({}, 1, 1e5)", "too many results"),
+        ("table.insert({}, -2^31, 1)", "out of bounds"),
+        (
+            "local function f() return 1 + f() end f()",
+            "stack overflow",
+        ),
+        (
+            "local function f() table.sort({1, 2, 3}, f) end f()",
+            "stack overflow",
+        ),
+        ("cjson.decode(('['):rep(1e5))", "too many nested"),
+        ("local t = {} t[1] = t cjson.encode(t)", "excessive nesting"),
+        ("cmsgpack.unpack(('\\145'):rep(1e5))", "Too many nested"),
+        (
+            "cmsgpack.unpack('\\221\\255\\255\\255\\255')",
+            "Missing bytes",
+        ),
+        ("\x1bLua", "Error compiling"),
+    ] {
+        assert!(error(text).contains(message), "{text}: {}", error(text));
+    }
+    assert_eq!(value("(''):rep(2^31 - 1)"), "");
+}
+
+#[test]
+fn a_script_reaches_nothing_outside() {
+    let names = "io os debug package require load loadstring loadfile dofile print getfenv setfenv newproxy coroutine";
+    for name in names.split(' ') {
+        assert!(
+            error(&format!("return {name}")).contains("nonexistent global"),
+            "{name}"
+        );
+    }
+    assert_eq!(value("string.dump or ('').dump"), "nil");
+    for text in [
+        "x = 1",
+        "rawset(_G, 'x', 1)",
+        "redis.call = nil",
+        "table.insert(string, 1)",
+        "setmetatable(math, {})",
+        "getmetatable('').__index = {}",
+    ] {
+        assert!(error(text).contains("readonly table"), "{text}");
+    }
+}
+
+#[test]
+fn an_error_has_its_line() {
+    let message = error("local a = 1\nerror('no')");
+    assert!(
+        message.starts_with("ERR user_script:2: no script: ")
+            && message.ends_with(", on @user_script:2."),
+        "{message}"
+    );
+    assert_eq!(
+        value("select(2, pcall(cjson.decode, '{'))"),
+        "Expected string but found invalid token at character 2"
+    );
+}
+
+/// The original functions of Lua are the reference.
+#[test]
+fn patterns_match_as_in_lua() {
+    let script = r#"
+        local parts = {"a", "b", ".", "%a", "%W", "[a-c]", "[^]a]", "[%d-]", "*", "+", "-", "?", "(", ")", "()", "^",
+            "$", "%1", "%b()", "%f[%w]", "%", "[", " "}
+        local texts = {"", "aab", "a (b(c)) 1-2]", "abab ab"}
+        local seed, out = 1, {}
+        local function random(n) seed = seed * 16807 % 2147483647 return seed % n + 1 end
+        local function note(ok, ...)
+            local values = {...}
+            for i = 1, select('#', ...) do values[i] = tostring(values[i]) end
+            out[#out + 1] = ok and table.concat(values, ",") or "error"
+        end
+        for _ = 1, 2000 do
+            local pattern = ""
+            for _ = 1, random(5) do pattern = pattern .. parts[random(#parts)] end
+            local text = texts[random(#texts)]
+            out[#out + 1] = "\n" .. pattern .. " in " .. text
+            note(pcall(string.find, text, pattern, random(9) - 4))
+            note(pcall(string.match, text, pattern))
+            note(pcall(string.gsub, text, pattern, "<%0%1%%>"))
+            note(pcall(string.gsub, text, pattern, {a = "A", ab = false}, 2))
+            note(pcall(function()
+                local all = ""
+                for one, other in text:gmatch(pattern) do all = all .. one .. "/" .. tostring(other) end
+                return all
+            end))
+        end
+        return table.concat(out, " | ") .. "\n"
+    "#;
+    let expected: String = Lua::new().load(script).eval().unwrap();
+    let found = run(script).unwrap();
+    for (found, expected) in found.lines().skip(1).zip(expected.lines()) {
+        assert_eq!(found, expected);
+    }
+    assert!(found.len() > expected.len());
+}
+
+#[test]
+fn libraries_give_the_results_of_redis() {
+    for (expression, expected) in [
+        (
+            r#"cjson.encode({1, 2.5, 1e15, "a/\0\n", {}, cjson.null})"#,
+            r#"[1,2.5,1e+15,"a\/\u0000\n",{},null]"#,
+        ),
+        (
+            r#"cjson.decode(' {"a": [1, "\\ud83e\\udd80\\t"]} ').a[2] == '🦀\t'"#,
+            "true",
+        ),
+        ("cjson.decode(cjson.encode('\\255')):byte()", "255"),
+        (
+            "cmsgpack.unpack(cmsgpack.pack({a = {1, -200, 0.1}})).a[2]",
+            "-200",
+        ),
+        (
+            "select(2, struct.unpack('dLc0', struct.pack('dLc0', 1.5, 2, 'ab')))",
+            "ab",
+        ),
+        ("struct.unpack('>h', '\\255\\254')", "-2"),
+        ("struct.size('!4bi')", "8"),
+        ("bit.tohex(bit.rshift(-1, 28), -2^31)", "0000000F"),
+        ("redis.call('x', 2^53 - 1, 0.1)[2]", "9007199254740991"),
+    ] {
+        assert_eq!(value(expression), expected, "{expression}");
+    }
+}

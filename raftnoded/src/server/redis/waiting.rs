@@ -1,0 +1,290 @@
+//! Blocking commands. They wait on the member of their client, and nothing about them is replicated.
+//!
+//! Each attempt is an ordinary write or read, so a new leader returns the same element to a retry. An attempt is
+//! never abandoned: a timeout or a closed socket counts only between attempts.
+//!
+//! Pops wait in a line for each key. Only the first one watches the key. It calls as many others as the key has
+//! elements, so one push costs one attempt on each member, however many clients wait.
+//!
+//! # Caveats
+//!
+//! - The order of the line holds on one member, and a new command does not wait for it.
+//! - If the member dies after a pop is committed, the client does not get the element.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    future::pending,
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use common::types::CollectionKind;
+use futures::{StreamExt, stream::FuturesUnordered};
+use parking_lot::Mutex;
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep, sleep_until},
+};
+
+use super::{
+    Outcome, TIMEOUT,
+    commands::{Awaited, Draft},
+    connection::Connection,
+    reply::Reply,
+};
+use crate::watch::Guard;
+
+/// How often a waiting command checks that its member has a leader.
+const TICK: Duration = Duration::from_secs(1);
+
+/// A namespace, the name of a type, and a key.
+type Name = (String, &'static str, Bytes);
+
+#[derive(Default)]
+struct Waiter {
+    wake: Notify,
+    /// Whether an element may be there for it.
+    is_called: AtomicBool,
+}
+
+/// The commands that wait on this member.
+#[derive(Default)]
+pub(super) struct Lines {
+    lines: Mutex<HashMap<Name, BTreeMap<u64, Arc<Waiter>>>>,
+    next: AtomicU64,
+    blocked: AtomicUsize,
+}
+
+impl Lines {
+    /// Returns the number of blocked clients.
+    pub(super) fn blocked(&self) -> usize {
+        self.blocked.load(Relaxed)
+    }
+
+    fn enter(&self, names: Vec<Name>) -> Place<'_> {
+        let (id, waiter) = (self.next.fetch_add(1, Relaxed), Arc::<Waiter>::default());
+        let mut lines = self.lines.lock();
+        for name in &names {
+            lines
+                .entry(name.clone())
+                .or_default()
+                .insert(id, Arc::clone(&waiter));
+        }
+        self.blocked.fetch_add(1, Relaxed);
+        Place {
+            lines: self,
+            names,
+            id,
+            waiter,
+        }
+    }
+}
+
+/// The place of a command in the lines of its keys.
+struct Place<'a> {
+    lines: &'a Lines,
+    names: Vec<Name>,
+    id: u64,
+    waiter: Arc<Waiter>,
+}
+
+impl Place<'_> {
+    /// Returns the lines in which it is the first.
+    fn led(&self) -> Vec<&Name> {
+        let lines = self.lines.lines.lock();
+        let first = |name: &Name| lines.get(name).and_then(|line| line.keys().next().copied());
+        self.names
+            .iter()
+            .filter(|name| first(name) == Some(self.id))
+            .collect()
+    }
+
+    /// Calls the commands behind it.
+    fn call(&self, name: &Name, count: u64) {
+        let lines = self.lines.lines.lock();
+        let behind = lines
+            .get(name)
+            .into_iter()
+            .flat_map(BTreeMap::values)
+            .skip(1);
+        for waiter in behind.take(usize::try_from(count).unwrap_or(usize::MAX)) {
+            waiter.is_called.store(true, Relaxed);
+            waiter.wake.notify_one();
+        }
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        let mut lines = self.lines.lines.lock();
+        for name in &self.names {
+            let Some(line) = lines.get_mut(name) else {
+                continue;
+            };
+            line.remove(&self.id);
+            match line.first_key_value() {
+                Some((next, waiter)) if *next > self.id => waiter.wake.notify_one(),
+                Some(_) => {}
+                None => drop(lines.remove(name)),
+            }
+        }
+        self.lines.blocked.fetch_sub(1, Relaxed);
+    }
+}
+
+/// Why a command stops waiting.
+#[derive(PartialEq, Eq)]
+enum Woken {
+    Changed,
+    /// The member has no leader. An attempt tells the client, unless one is elected in time.
+    CutOff,
+    TimedOut,
+}
+
+fn is_nothing(reply: &Reply) -> bool {
+    matches!(reply, Reply::Null | Reply::NullArray)
+}
+
+impl Connection<'_> {
+    /// Repeats a command until it has a result, or its time is up.
+    pub(super) async fn block(&mut self, awaited: Awaited, draft: Draft) -> Outcome<Reply> {
+        let deadline = awaited
+            .timeout
+            .and_then(|it| Instant::now().checked_add(it));
+        match awaited.kind {
+            CollectionKind::Stream => self.await_items(awaited, draft, deadline).await,
+            _ => self.await_element(awaited, draft, deadline).await,
+        }
+    }
+
+    async fn await_element(
+        &mut self,
+        awaited: Awaited,
+        draft: Draft,
+        deadline: Option<Instant>,
+    ) -> Outcome<Reply> {
+        let (service, namespace) = (
+            &self.server.gateway.service,
+            self.session.settings.namespace.clone(),
+        );
+        let mut reply = self.run_alone(draft.clone()).await?;
+        if !is_nothing(&reply) {
+            return Ok(reply);
+        }
+        let name = |key: &Bytes| {
+            (
+                namespace.clone(),
+                awaited.kind.as_str(),
+                Bytes::copy_from_slice(key),
+            )
+        };
+        let place = self
+            .server
+            .lines
+            .enter(awaited.keys.iter().map(name).collect());
+        let mut woken = Woken::Changed;
+        while woken != Woken::TimedOut {
+            let mut is_due = place.waiter.is_called.swap(false, Relaxed) || woken == Woken::CutOff;
+            let mut guards = Vec::new();
+            for name @ (_, _, key) in place.led() {
+                // First the guard: the state may change in between.
+                guards.push(service.hub()?.guard(&namespace, key.clone()));
+                if let Some(others) = service
+                    .stale_length(&namespace, key, awaited.kind)
+                    .checked_sub(1)
+                {
+                    place.call(name, others);
+                    is_due = true;
+                }
+            }
+            if is_due {
+                reply = self.run_alone(draft.clone()).await?;
+                if !is_nothing(&reply) {
+                    return Ok(reply);
+                }
+            }
+            woken = self.sleep(guards, &place, deadline).await?;
+        }
+        Ok(Reply::NullArray)
+    }
+
+    /// Readers take nothing away, so each one watches its keys.
+    async fn await_items(
+        &mut self,
+        awaited: Awaited,
+        mut draft: Draft,
+        deadline: Option<Instant>,
+    ) -> Outcome<Reply> {
+        let (service, namespace) = (
+            &self.server.gateway.service,
+            self.session.settings.namespace.clone(),
+        );
+        for (id, key) in awaited.latest {
+            match self
+                .run_alone(Draft::last_id(draft.argument(key).clone()))
+                .await?
+            {
+                Reply::Bytes(last) => *draft.argument(id) = last,
+                error => return Ok(error),
+            }
+        }
+        let mut place = None;
+        loop {
+            let hub = service.hub()?;
+            let guards = awaited
+                .keys
+                .iter()
+                .map(|key| hub.guard(&namespace, Bytes::copy_from_slice(key)));
+            let guards = guards.collect();
+            let reply = self.run_alone(draft.clone()).await?;
+            if !is_nothing(&reply) {
+                return Ok(reply);
+            }
+            let place = place.get_or_insert_with(|| self.server.lines.enter(Vec::new()));
+            if self.sleep(guards, place, deadline).await? == Woken::TimedOut {
+                return Ok(Reply::NullArray);
+            }
+        }
+    }
+
+    /// Waits for a reason to look again. Fails if the client has left, or the member stops.
+    async fn sleep(
+        &mut self,
+        guards: Vec<Guard>,
+        place: &Place<'_>,
+        deadline: Option<Instant>,
+    ) -> io::Result<Woken> {
+        let mut changes: FuturesUnordered<_> = guards.into_iter().map(Guard::changed).collect();
+        let mut in_contact = Instant::now();
+        let ended = |reason| io::Error::new(io::ErrorKind::ConnectionAborted, reason);
+        let woken = loop {
+            let timed_out = async {
+                match deadline {
+                    Some(deadline) => sleep_until(deadline).await,
+                    None => pending().await,
+                }
+            };
+            tokio::select! {
+                biased;
+                closed = self.link.closed() => return closed.and(Err(ended("a blocked client has left"))),
+                () = self.stopping.cancelled() => return Err(ended("the member stops")),
+                () = timed_out => break Woken::TimedOut,
+                Some(()) = changes.next() => break Woken::Changed,
+                () = place.waiter.wake.notified() => break Woken::Changed,
+                () = sleep(TICK) => {}
+            }
+            if self.server.gateway.service.is_in_contact() {
+                in_contact = Instant::now();
+            } else if in_contact.elapsed() > TIMEOUT {
+                break Woken::CutOff;
+            }
+        };
+        self.link.share.resume();
+        Ok(woken)
+    }
+}

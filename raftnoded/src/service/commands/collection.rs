@@ -1,0 +1,433 @@
+//! Collections. The state machine limits the elements that a step reads or changes.
+
+use std::{ops::Bound, slice};
+
+use bytes::Bytes;
+use common::{
+    Error,
+    protocol::{
+        HasLargeHashes, Lookup, Mutation, OnCollection, ReadSteps, Selection, SetLargeHashes, Span,
+        Step,
+    },
+    types::{Element, OperationKind, ReadElements},
+};
+
+use super::{
+    Audit, Bounds, Checked, CommandRules, Cost, Label, Place, Plan, QueryRules, Rights, Uses,
+    of_step,
+};
+use crate::{
+    service::limits::{
+        check_key, check_key_bytes, check_lifetime, check_name, check_size, invalid,
+    },
+    state_machine::{MAX_REPLY, cost::estimate::DataUse},
+};
+
+/// The size that a request counts for each element and key beside its bytes.
+const PART_BYTES: usize = 8;
+
+/// The size of the records of an element beside its bytes.
+const RECORD_BYTES: usize = 256;
+
+/// A read of more elements runs on another thread.
+const FEW_ELEMENTS: u64 = 100;
+
+/// What an operation names beside its key.
+#[derive(Default)]
+struct Contents<'a> {
+    /// Keys that it reads.
+    sources: [&'a [Bytes]; 2],
+    /// Keys that it may change.
+    targets: &'a [Bytes],
+    /// The number of values, their size, and the size of the largest.
+    values: (usize, usize, usize),
+    /// The most elements that it returns.
+    returned: u64,
+}
+
+fn measure(sizes: impl IntoIterator<Item = usize>) -> (usize, usize, usize) {
+    let add =
+        |(count, bytes, largest): (_, _, usize), size| (count + 1, bytes + size, largest.max(size));
+    sizes.into_iter().fold((0, 0, 0), add)
+}
+
+impl<'a> Contents<'a> {
+    fn values<'v>(values: impl IntoIterator<Item = &'v Bytes>) -> Self {
+        let values = measure(values.into_iter().map(Bytes::len));
+        Self {
+            values,
+            ..Self::default()
+        }
+    }
+
+    fn elements(elements: &[Element]) -> Self {
+        let values = measure(
+            elements
+                .iter()
+                .map(|it| (it.size() as usize).saturating_sub(16)),
+        );
+        Self {
+            values,
+            ..Self::default()
+        }
+    }
+
+    fn span(span: &Span) -> Self {
+        let Span::Names(low, high) = span else {
+            return Self::default();
+        };
+        Self::values([low, high].into_iter().filter_map(|bound| match bound {
+            Bound::Included(name) | Bound::Excluded(name) => Some(name),
+            Bound::Unbounded => None,
+        }))
+    }
+
+    fn returning(self, returned: u64) -> Self {
+        Self { returned, ..self }
+    }
+
+    fn keys(&self) -> impl Iterator<Item = &'a Bytes> {
+        self.sources.into_iter().flatten().chain(self.targets)
+    }
+
+    fn check(&self, namespace: &str, key: &Bytes, max_value_bytes: usize) -> Result<usize, Error> {
+        check_key(namespace, key)?;
+        self.keys().try_for_each(|key| check_key_bytes(key))?;
+        let (count, bytes, largest) = self.values;
+        check_size("element", largest, max_value_bytes)?;
+        let keys: usize = self.keys().map(|key| PART_BYTES + key.len()).sum();
+        Ok(key.len() + keys + bytes + count * PART_BYTES)
+    }
+
+    fn rights(&self, namespace: &str, user: &Rights<'_>) -> Checked {
+        self.targets
+            .iter()
+            .try_for_each(|key| user.write(namespace, key))?;
+        self.sources
+            .into_iter()
+            .flatten()
+            .try_for_each(|key| user.read(namespace, key))
+    }
+
+    fn cost(
+        &self,
+        growth: Cost,
+        (namespace, key): (&'a str, &'a Bytes),
+        uses: Uses<'_, 'a>,
+    ) -> Cost {
+        // No reply has room for more values of the default maximum size.
+        for _ in 0..self.returned.min(MAX_REPLY >> 20) {
+            uses(DataUse::Returns(namespace, key));
+        }
+        growth.with_parts(self.values.0 + self.keys().count())
+    }
+}
+
+/// Returns the most elements that a selection has.
+fn length_of(selection: &Selection) -> u64 {
+    match selection.span {
+        Span::Ranks(first, last) if (first < 0) == (last < 0) => {
+            last.abs_diff(first).saturating_add(1)
+        }
+        Span::Ranks(..) | Span::Scores(..) | Span::Names(..) | Span::Ids(..) => u64::MAX,
+    }
+    .min(selection.limit)
+}
+
+fn of_lookup(lookup: &Lookup) -> Contents<'_> {
+    let contents = match lookup {
+        Lookup::Length | Lookup::Describe | Lookup::CountCommon { .. } => Contents::default(),
+        Lookup::Find(names) => Contents::values(names).returning(names.len() as u64),
+        Lookup::Select(selection) => {
+            Contents::span(&selection.span).returning(length_of(selection))
+        }
+        Lookup::Count(span) => Contents::span(span),
+        Lookup::Rank { name: value, .. } | Lookup::Search { value, .. } => {
+            Contents::values([value]).returning(1)
+        }
+        Lookup::Scan { .. } => Contents::default().returning(2),
+        Lookup::Sample(sample) => Contents::default().returning(sample.count),
+        Lookup::Combine(it) => Contents {
+            values: measure(it.weights.iter().map(|_| 0)),
+            ..Contents::default().returning(u64::MAX)
+        },
+    };
+    Contents {
+        sources: [lookup.sources(), &[]],
+        ..contents
+    }
+}
+
+/// Returns the contents, and whether the mutation can add data. One that moves data must work in a full cluster,
+/// because workers take their jobs with it.
+fn of_mutation(mutation: &Mutation) -> (Contents<'_>, bool) {
+    let none = Contents::default();
+    match mutation {
+        Mutation::Push { values, .. } => (Contents::values(values), true),
+        Mutation::Pop { others, count, .. } => (
+            Contents {
+                targets: others,
+                ..none.returning(*count)
+            },
+            false,
+        ),
+        Mutation::Move { to, .. } => (
+            Contents {
+                targets: slice::from_ref(to),
+                ..none.returning(1)
+            },
+            false,
+        ),
+        Mutation::Replace { value, .. } | Mutation::AddScore(value, ..) => {
+            (Contents::values([value]), true)
+        }
+        Mutation::Insert { pivot, value, .. } => (Contents::values([pivot, value]), true),
+        Mutation::RemoveValue { value, .. } => (Contents::values([value]), false),
+        Mutation::Keep(..) | Mutation::Trim(_) | Mutation::SetCounters { .. } => (none, false),
+        Mutation::Add(elements, _) | Mutation::Load { elements, .. } => {
+            (Contents::elements(elements), true)
+        }
+        Mutation::Remove(names) => (Contents::values(names), false),
+        Mutation::RemoveSpan(span) => (Contents::span(span), false),
+        Mutation::PopRandom(sample) => (none.returning(sample.count), false),
+        Mutation::MoveMember { name, to } => (
+            Contents {
+                targets: slice::from_ref(to),
+                ..Contents::values([name])
+            },
+            false,
+        ),
+        Mutation::StoreSelection(source, selection) => {
+            let sources = [slice::from_ref(source), &[]];
+            (
+                Contents {
+                    sources,
+                    ..Contents::span(&selection.span)
+                },
+                true,
+            )
+        }
+        Mutation::StoreCombination(first, it) => {
+            let sources = [slice::from_ref(first), &it.others];
+            (
+                Contents {
+                    sources,
+                    values: measure(it.weights.iter().map(|_| 0)),
+                    ..none
+                },
+                true,
+            )
+        }
+        Mutation::Append { fields, .. } => {
+            let (count, bytes, _) =
+                measure(fields.iter().map(|(name, value)| name.len() + value.len()));
+            (
+                Contents {
+                    values: (2 * count, bytes, bytes),
+                    ..none
+                },
+                true,
+            )
+        }
+        Mutation::RemoveItems(ids) => (
+            Contents {
+                values: measure(ids.iter().map(|_| 16)),
+                ..none
+            },
+            false,
+        ),
+    }
+}
+
+impl CommandRules for OnCollection<Lookup> {
+    fn limits(&self, bounds: &Bounds) -> Result<usize, Error> {
+        of_lookup(&self.operation).check(&self.namespace, &self.key, bounds.max_value_bytes)
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        user.read(&self.namespace, &self.key)?;
+        of_lookup(&self.operation).rights(&self.namespace, user)
+    }
+
+    fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
+        // A hash may be a value.
+        let contents = of_lookup(&self.operation);
+        let returned = contents.returned.max(1);
+        contents
+            .returning(returned)
+            .cost(Cost::NO_GROWTH, (&self.namespace, &self.key), uses)
+    }
+
+    fn audit(&self) -> Option<Audit> {
+        None
+    }
+
+    fn activity(&self) -> Label<'_> {
+        Label::query(OperationKind::Read, Place::key(&self.namespace, &self.key))
+    }
+}
+
+impl CommandRules for OnCollection<Mutation> {
+    fn limits(&self, bounds: &Bounds) -> Result<usize, Error> {
+        if !self.operation.suits(self.kind) {
+            return Err(invalid(format!(
+                "a {} has no such operation",
+                self.kind.as_str()
+            )));
+        }
+        if let Mutation::Load { lifetime, .. } = self.operation {
+            check_lifetime(lifetime)?;
+        }
+        of_mutation(&self.operation)
+            .0
+            .check(&self.namespace, &self.key, bounds.max_value_bytes)
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        user.write(&self.namespace, &self.key)?;
+        of_mutation(&self.operation).0.rights(&self.namespace, user)
+    }
+
+    fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
+        let (contents, grows) = of_mutation(&self.operation);
+        let (count, bytes, _) = contents.values;
+        let growth = match grows {
+            false => Cost::NO_GROWTH,
+            // The size of a copy is unknown.
+            true if contents.sources[0].len() == 1 => Cost::adds(1 << 20),
+            // A sorted set has each member twice.
+            true => Cost::adds(self.key.len() + 2 * bytes + count * RECORD_BYTES),
+        };
+        contents.cost(growth, (&self.namespace, &self.key), uses)
+    }
+
+    fn audit(&self) -> Option<Audit> {
+        None
+    }
+
+    fn activity(&self) -> Label<'_> {
+        Label::write(self.kind.as_str(), Place::key(&self.namespace, &self.key))
+    }
+}
+
+impl QueryRules for ReadSteps {
+    fn limits(&self) -> Result<(), Error> {
+        self.0.iter().try_for_each(|step| {
+            if let Step::Lookup(it) = step {
+                return of_lookup(&it.operation)
+                    .check(&it.namespace, &it.key, usize::MAX)
+                    .map(drop);
+            }
+            let Step::Get(get) = step else {
+                return Err(invalid("a read has a step that writes"));
+            };
+            QueryRules::limits(get)
+        })
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        self.0
+            .iter()
+            .try_for_each(|step| of_step(step).rights(user))
+    }
+
+    fn parts(&self) -> usize {
+        Cost::of_all(self.0.iter().map(|step| of_step(step).cost(&mut |_| {}))).parts
+    }
+
+    fn plan(&self) -> Plan<'_> {
+        let is_quick = |step: &Step| {
+            let Step::Lookup(lookup) = step else {
+                return true;
+            };
+            matches!(&lookup.operation, Lookup::Length | Lookup::Describe)
+                || matches!(&lookup.operation, Lookup::Find(names) if names.len() <= 2)
+                || matches!(&lookup.operation, Lookup::Select(it) if is_near_an_end(it) && length_of(it) <= FEW_ELEMENTS)
+        };
+        if self.0.iter().all(is_quick) {
+            Plan::Keys
+        } else {
+            Plan::Elements
+        }
+    }
+
+    fn activity(&self) -> Label<'_> {
+        Label::query(OperationKind::Read, Place::Steps(&self.0))
+    }
+}
+
+/// Returns whether a selection skips few elements.
+fn is_near_an_end(selection: &Selection) -> bool {
+    selection.skip <= FEW_ELEMENTS
+        && match selection.span {
+            Span::Ranks(first, _) => first.unsigned_abs() <= FEW_ELEMENTS,
+            Span::Scores(..) | Span::Ids(..) => true,
+            Span::Names(..) => false,
+        }
+}
+
+impl QueryRules for ReadElements {
+    fn limits(&self) -> Result<(), Error> {
+        check_key(&self.namespace, &self.key)
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        user.read(&self.namespace, &self.key)
+    }
+
+    fn parts(&self) -> usize {
+        0
+    }
+
+    fn plan(&self) -> Plan<'_> {
+        self.view.map_or(Plan::Lookup, Plan::InView)
+    }
+
+    fn activity(&self) -> Label<'_> {
+        Label::query(OperationKind::Read, Place::key(&self.namespace, &self.key))
+    }
+}
+
+impl CommandRules for SetLargeHashes {
+    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
+        check_name(&self.namespace).map(|()| 0)
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        user.manage(&self.namespace)
+    }
+
+    fn cost(&self, _: Uses<'_, '_>) -> Cost {
+        Cost::NO_GROWTH
+    }
+
+    fn audit(&self) -> Option<Audit> {
+        Some(Audit::before("change namespace", &self.namespace))
+    }
+
+    fn activity(&self) -> Label<'_> {
+        Label::write("set large hashes", Place::Namespace(&self.namespace))
+    }
+}
+
+impl QueryRules for HasLargeHashes {
+    fn limits(&self) -> Result<(), Error> {
+        check_name(&self.namespace)
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        user.describe(&self.namespace)
+    }
+
+    fn parts(&self) -> usize {
+        0
+    }
+
+    fn plan(&self) -> Plan<'_> {
+        Plan::Lookup
+    }
+
+    fn activity(&self) -> Label<'_> {
+        Label::query(OperationKind::Read, Place::Cluster)
+    }
+}

@@ -1,0 +1,70 @@
+//! Scripts and their effects. Each call of a script has the rules of its own steps; see [`script`](crate::service::script).
+
+use bytes::Bytes;
+use common::{
+    Error,
+    protocol::{Effects, Script, Step},
+    types::Grant,
+};
+
+use super::{Audit, Bounds, Checked, CommandRules, Cost, Label, Place, Rights, Uses, of_step};
+use crate::service::limits::{check_name, invalid};
+
+/// The size that a request counts for each argument beside its bytes.
+const ARGUMENT_BYTES: usize = 8;
+
+impl CommandRules for Script {
+    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
+        check_name(&self.namespace)?;
+        Ok(self
+            .request
+            .iter()
+            .map(|it| ARGUMENT_BYTES + it.len())
+            .sum())
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        // The interpreter is C code beside the keys of the member.
+        user.has(&Grant::script())
+    }
+
+    fn cost(&self, _: Uses<'_, '_>) -> Cost {
+        // A script may release a lock or finish a job in a full cluster. Only its calls that add data fail there.
+        Cost::NO_GROWTH.with_parts(self.request.len())
+    }
+
+    fn audit(&self) -> Option<Audit> {
+        None
+    }
+
+    fn activity(&self) -> Label<'_> {
+        // Its arguments may be values.
+        static NO_KEY: Bytes = Bytes::new();
+        Label::write("script", Place::key(&self.namespace, &NO_KEY))
+    }
+}
+
+impl CommandRules for Effects {
+    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
+        Err(invalid("only the leader sends the effects of a script"))
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        user.has(&Grant::Admin)
+    }
+
+    fn cost(&self, _: Uses<'_, '_>) -> Cost {
+        let own = self.steps().filter(|it| !matches!(it, Step::Effects(_)));
+        let steps = own.map(|step| of_step(&step).cost(&mut |_| {}));
+        // The texts have a fixed total size, so they count as no growth.
+        Cost::of_all(steps)
+    }
+
+    fn audit(&self) -> Option<Audit> {
+        None
+    }
+
+    fn activity(&self) -> Label<'_> {
+        Label::write("script", Place::Cluster)
+    }
+}

@@ -1,0 +1,107 @@
+//! Reads a collection a page at a time. An element that stays in it is on exactly one page.
+
+use bytes::Bytes;
+use common::{
+    protocol::{Answer, End},
+    types::{CollectionKind, ElementPage, ReadElements, Rejection},
+};
+
+use super::{Meter, State, format, reader::Elements};
+use crate::{
+    engine::{Reader, Slice},
+    state_machine::{StoreError, clock, commands::namespace},
+};
+
+/// The size after which a page ends.
+const PAGE_BYTES: u64 = 1 << 20;
+
+/// The maximum number of elements in a page.
+const MAX_PAGE: u64 = 10_000;
+
+/// A scan returns a collection up to this length at once, as Redis does.
+const SHORT: u64 = 128;
+
+/// The bytes of a hash in a cursor. Some clients store cursors as floating point numbers.
+const CURSOR_BYTES: usize = 6;
+
+/// Continues a scan in the order of the hashes. Any member can, because the cursor is a position.
+pub(super) fn scan(set: &Elements<'_>, cursor: u64, count: u64) -> Result<Answer, StoreError> {
+    if cursor == 0 && set.len() <= SHORT && set.record.bytes <= PAGE_BYTES {
+        return Ok(Answer::Numbered(0, set.collect(set.all(End::Front))?));
+    }
+    let (mut elements, mut bytes, mut last) = (Vec::new(), 0, 0);
+    for found in set.named_from(&cursor.to_be_bytes()[8 - CURSOR_BYTES..]) {
+        let (place, stored) = found?;
+        let position = (format::edge(&place) >> (128 - 8 * CURSOR_BYTES)) as u64;
+        let is_full = elements.len() as u64 >= count.clamp(1, MAX_PAGE) || bytes > PAGE_BYTES;
+        if is_full && position != last {
+            return Ok(Answer::Numbered(position, elements));
+        }
+        let element = format::decode(&place, &stored)?;
+        (bytes, last) = (bytes + element.size(), position);
+        elements.push(element);
+    }
+    Ok(Answer::Numbered(0, elements))
+}
+
+/// Returns a page in the order of the collection, with the TTL from `now` on.
+///
+/// # Errors
+/// [`Rejection::NamespaceNotFound`]; [`Rejection::InvalidPage`] if the token is from another collection.
+pub fn read_elements(
+    reader: &dyn Reader,
+    read: &ReadElements,
+    now: u64,
+) -> Result<ElementPage, StoreError> {
+    namespace::require(reader, &read.namespace)?;
+    let state = State {
+        reader,
+        clock: clock(reader)?,
+        meter: &Meter::new(0),
+    };
+    let found = state.find(&read.namespace, &read.key)?;
+    let mut page = ElementPage::default();
+    page.entry = found
+        .as_ref()
+        .map(|it| it.entry(read.key.clone(), true, now));
+    let Some(&record) = found.as_ref().and_then(|it| it.collection()) else {
+        return match read.page {
+            Some(_) => Err(Rejection::InvalidPage.into()),
+            None => Ok(page),
+        };
+    };
+    page.last_id = (record.kind == CollectionKind::Stream).then_some(record.counters.last);
+    let elements = Elements { state, record };
+    let (mut start, end) = match record.has_order() {
+        true => elements.edges(),
+        false => (
+            record.place(format::NAMED, &[]),
+            record.place(format::ORDERED, &[]),
+        ),
+    };
+    // The token is the key of the next record.
+    if let Some(token) = &read.page {
+        let section = &start[..start.len() - format::rest_of(&start).len()];
+        if !token.starts_with(section) {
+            return Err(Rejection::InvalidPage.into());
+        }
+        start = start.max(Slice::from(&token[..]));
+    }
+    let limit = match u64::from(read.limit) {
+        0 => MAX_PAGE,
+        limit => limit.min(MAX_PAGE),
+    };
+    let mut bytes = 0;
+    for found in elements.between(start, end, End::Front) {
+        let (place, stored) = found?;
+        let element = format::decode(&place, &stored)?;
+        bytes += element.size();
+        if page.elements.len() as u64 >= limit || (bytes > PAGE_BYTES && !page.elements.is_empty())
+        {
+            page.next = Some(Bytes::copy_from_slice(&place));
+            break;
+        }
+        page.elements.push(element);
+    }
+    Ok(page)
+}

@@ -1,0 +1,259 @@
+//! Runs scripts on the leader, and turns them into the steps that they took.
+//!
+//! Lua is not deterministic, and a script can hang. So no script is in the log. The leader applies the entries of
+//! its next batch to a scratch copy of the state, and replaces each script by its [`Effects`].
+//!
+//! # Invariants
+//!
+//! - A rehearsed entry names its index. At that index, it follows the same entries as in the rehearsal, because a
+//!   batch is appended as a whole. Anywhere else it changes nothing.
+//! - It has the fingerprint of the request, so a retry gets the first reply.
+//! - The scratch state is made by applying the final entries, exactly as the members will.
+
+use bytes::Bytes;
+use common::{
+    protocol::{Command, Effects, Run, Script, Step, StepResult, TextChange},
+    types::{List, ListReply, Rejection},
+};
+
+use super::{
+    Action, Applier, Proposal, ScriptId, StoreError, applied,
+    commands::{kv, run, script},
+    cost::{self, MAX_REPLY},
+    proposal,
+};
+use crate::engine::{EngineError, Reader, Slice};
+
+/// A run that may end early does so after this many bytes of effects and replies.
+const RUN_BYTES: u64 = 1 << 20;
+
+/// Runs the scripts of one request.
+pub trait Interpreter: Send {
+    /// Runs a command, and returns its reply. `Err` undoes its steps, and has the reply, too.
+    fn run(&mut self, script: &Script, stage: &mut Stage<'_, '_>) -> Result<Bytes, Bytes>;
+}
+
+/// Why a script must stop.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Halt {
+    /// Its writes are too large for a log entry.
+    TooManyEffects,
+    /// Its steps have done more work than a transaction may.
+    TooMuchWork,
+    /// The state cannot be read.
+    Broken,
+}
+
+/// The state as a script sees it.
+pub struct Stage<'a, 'b> {
+    applier: &'a mut Applier<'b>,
+    steps: Vec<u8>,
+    texts: TextChange,
+    error: Option<StoreError>,
+}
+
+impl Stage<'_, '_> {
+    fn or_halt<T>(&mut self, result: Result<T, StoreError>) -> Result<T, Halt> {
+        result.map_err(|error| {
+            self.error = Some(error);
+            Halt::Broken
+        })
+    }
+
+    /// Takes the steps of a command, which have passed their limits and rights. If a quota rejects one of several,
+    /// none has an effect.
+    pub fn take(&mut self, steps: &[Step]) -> Result<Vec<StepResult>, Halt> {
+        let mut results = Vec::with_capacity(steps.len());
+        let mut take_all = |applier: &mut Applier<'_>| {
+            let mut size = 0;
+            for step in steps {
+                let result = run::take(applier, step)?;
+                size += result.size();
+                if steps.len() > 1 {
+                    if let StepResult::Rejected(rejection @ Rejection::QuotaExceeded { .. }) =
+                        result
+                    {
+                        return Err(rejection.into());
+                    }
+                    cost::check_reply(size)?;
+                    applier.check_cost()?;
+                }
+                results.push(result);
+            }
+            Ok(())
+        };
+        match if steps.len() > 1 {
+            self.applier.atomically(take_all)
+        } else {
+            take_all(self.applier)
+        } {
+            Err(StoreError::Rejected(rejection)) => {
+                results = vec![StepResult::Rejected(rejection); steps.len()]
+            }
+            taken => self.or_halt(taken)?,
+        }
+        for (step, result) in steps.iter().zip(&results) {
+            if !step.only_reads()
+                && !matches!(result, StepResult::Rejected(_) | StepResult::Failed(_))
+            {
+                self.steps = proposal::extend(std::mem::take(&mut self.steps), step);
+            }
+        }
+        if self.steps.len() as u64 > max_effects(self.applier.policy.max_value_bytes) {
+            return Err(Halt::TooManyEffects);
+        }
+        self.applier.check_cost().map_err(|_| Halt::TooMuchWork)?;
+        Ok(results)
+    }
+
+    /// Returns a page of keys. A missing namespace has none.
+    pub fn list(&mut self, list: &List) -> Result<Option<ListReply>, Halt> {
+        let page = match kv::list(
+            &self.applier.batch,
+            list,
+            RUN_BYTES as usize,
+            self.applier.clock,
+        ) {
+            Err(StoreError::Rejected(_)) => Ok(None),
+            page => page.map(Some),
+        };
+        self.or_halt(page)
+    }
+
+    /// Returns a stored script.
+    pub fn text(&mut self, id: ScriptId) -> Result<Option<Slice>, Halt> {
+        let text = script::text(&self.applier.batch, id);
+        self.or_halt(text.map_err(StoreError::from))
+    }
+
+    /// Changes the stored scripts, even if the steps are undone.
+    pub fn change_texts(&mut self, change: TextChange) {
+        self.texts = change;
+    }
+}
+
+/// Returns the maximum size of the steps with which one script writes.
+fn max_effects(max_value_bytes: u64) -> u64 {
+    (2 * max_value_bytes).clamp(4 << 20, 36 << 20)
+}
+
+/// The next batch of the leader.
+pub struct Rehearsal<'a> {
+    applier: Applier<'a>,
+    /// The index of the next entry.
+    index: u64,
+}
+
+impl<'a> Rehearsal<'a> {
+    /// Starts after the last entry that a state has applied.
+    pub fn new(state: &'a dyn Reader) -> Result<Self, EngineError> {
+        let mut applier = Applier::new(state)?;
+        applier.limit_events(0);
+        let index = applied(state)?.map_or(0, |last| last.index + 1);
+        Ok(Self { applier, index })
+    }
+
+    /// Applies the next entry, so that later scripts see its effects.
+    pub fn pass(&mut self, entry: &[u8]) -> Result<(), EngineError> {
+        // The members will report the reply.
+        let _ = self.applier.apply(self.index, decode(entry)?)?;
+        self.index += 1;
+        Ok(())
+    }
+
+    /// Returns the entry that replaces the next one. It starts no second script unless `has_time`, which learns
+    /// whether the run is atomic.
+    ///
+    /// The new entry has only the steps that ran. An atomic run that does not fit has none.
+    pub fn rehearse(
+        &self,
+        entry: &[u8],
+        interpreter: &mut dyn Interpreter,
+        has_time: impl Fn(bool) -> bool,
+    ) -> Result<Vec<u8>, EngineError> {
+        let mut proposal = decode(entry)?;
+        let mut scratch = self.applier.scratch(self.index, &proposal)?;
+        if let Action::Write {
+            command: Command::Run(run),
+            ..
+        } = &mut proposal.action
+        {
+            run.steps = match take_all(&mut scratch, run, interpreter, has_time) {
+                Ok(steps) if !run.all_or_none || steps.len() == run.steps.len() => steps,
+                Err(StoreError::Engine(error)) => return Err(error),
+                Ok(_) | Err(_) => Vec::new(),
+            };
+        }
+        Ok(proposal::encode_rehearsed(&proposal, self.index))
+    }
+}
+
+fn decode(entry: &[u8]) -> Result<Proposal, EngineError> {
+    Proposal::decode(entry).map_err(|error| EngineError::Corrupt {
+        what: "a new log entry".to_owned(),
+        reason: error.to_string(),
+    })
+}
+
+/// Takes the steps of a run, and returns those for the log.
+fn take_all(
+    scratch: &mut Applier<'_>,
+    run: &Run,
+    interpreter: &mut dyn Interpreter,
+    has_time: impl Fn(bool) -> bool,
+) -> Result<Vec<Step>, StoreError> {
+    let (mut steps, mut bytes, mut scripts) = (Vec::with_capacity(run.steps.len()), 0, 0);
+    run::take_all(scratch, run, |applier, step| {
+        let Step::Script(script) = step else {
+            steps.push(step.clone());
+            return run::take(applier, step).map(Some);
+        };
+        let is_full = match run.all_or_none {
+            true => bytes > MAX_REPLY,
+            false => bytes > RUN_BYTES,
+        };
+        if scripts > 0 && (is_full || !has_time(run.all_or_none)) {
+            return Ok(None);
+        }
+        let effects = perform(applier, script, interpreter)?;
+        bytes += (effects.steps.len() + effects.reply.len()) as u64;
+        scripts += 1;
+        let result = StepResult::Scripted(effects.reply.clone());
+        steps.push(Step::Effects(effects));
+        Ok(Some(result))
+    })?;
+    Ok(steps)
+}
+
+fn perform(
+    applier: &mut Applier<'_>,
+    script: &Script,
+    interpreter: &mut dyn Interpreter,
+) -> Result<Effects, StoreError> {
+    let mut effects = Effects::default();
+    // A script has the limits of a transaction. Its reads are not in the log, so they do not count for the run.
+    let spent = std::mem::replace(&mut applier.cost, cost::Spent::tracking());
+    let performed = applier.atomically(|applier| {
+        let mut stage = Stage {
+            applier,
+            steps: Vec::new(),
+            texts: TextChange::Keep,
+            error: None,
+        };
+        let reply = interpreter.run(script, &mut stage);
+        stage.error.map_or(Ok(()), Err)?;
+        effects.texts = stage.texts;
+        let (Ok(text) | Err(text)) = &reply;
+        effects.reply = text.clone();
+        // Any rejection undoes the steps.
+        reply.map_err(|_| Rejection::AccessChanged)?;
+        effects.steps = stage.steps.into();
+        Ok(())
+    });
+    applier.cost = spent;
+    if let Err(StoreError::Engine(error)) = performed {
+        return Err(error.into());
+    }
+    script::change_texts(applier, &effects.texts)?;
+    Ok(effects)
+}

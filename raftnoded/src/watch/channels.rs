@@ -1,0 +1,401 @@
+//! The subscribers on this member, and the messages that wait for them.
+//!
+//! The state machine delivers each message when it applies its log entry, so all subscribers see one order.
+//!
+//! # Invariants
+//!
+//! - A subscriber gets every message after its subscription, or learns that it is [`Lost`].
+//! - All inboxes together take at most [`MAX_BYTES`]. Beyond that, the subscriber with the largest one is lost.
+//! - No pattern is matched here. A subscriber with patterns gets all messages of the namespace, so an expensive
+//!   pattern delays only its owner.
+
+use std::{
+    collections::{BTreeMap, HashMap, VecDeque},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+    },
+};
+
+use bytes::Bytes;
+use common::protocol::{ListTopics, Message, TopicKind};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+/// The memory for all waiting messages.
+const MAX_BYTES: usize = 64 << 20;
+
+/// The memory of a message without its bytes.
+const MESSAGE_BYTES: usize = 192;
+
+/// The memory of a place in an inbox.
+const SLOT_BYTES: usize = 16;
+
+/// The size after which a list of topics ends.
+const LIST_BYTES: usize = 8 << 20;
+
+/// A channel or pattern in a namespace.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Topic {
+    pub namespace: String,
+    pub kind: TopicKind,
+    pub name: Bytes,
+}
+
+/// A message in one or more inboxes.
+pub struct Letter {
+    pub message: Message,
+    used: Arc<AtomicUsize>,
+}
+
+impl Letter {
+    fn size(&self) -> usize {
+        MESSAGE_BYTES + self.message.channel.len() + self.message.content.len()
+    }
+}
+
+impl Drop for Letter {
+    fn drop(&mut self) {
+        self.used.fetch_sub(self.size(), Relaxed);
+    }
+}
+
+/// A subscriber has missed messages: it was too slow, or the member loaded a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Lost;
+
+#[derive(Default)]
+struct Inbox {
+    queue: Mutex<Queue>,
+    filled: Notify,
+}
+
+#[derive(Default)]
+struct Queue {
+    letters: VecDeque<Arc<Letter>>,
+    bytes: usize,
+    is_lost: bool,
+    /// The number of the last message, so that a channel and a pattern deliver it once.
+    last: u64,
+}
+
+type Inboxes = HashMap<u64, Arc<Inbox>>;
+
+#[derive(Default)]
+struct Space {
+    topics: HashMap<(TopicKind, Bytes), Inboxes>,
+    /// The subscribers with patterns, and the number of those.
+    matching: HashMap<u64, (Arc<Inbox>, usize)>,
+    patterns: BTreeMap<Bytes, u64>,
+}
+
+#[derive(Default)]
+struct State {
+    spaces: HashMap<String, Space>,
+    inboxes: Inboxes,
+    delivered: u64,
+}
+
+/// All subscriptions.
+#[derive(Clone, Default)]
+pub struct Channels(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    state: Mutex<State>,
+    used: Arc<AtomicUsize>,
+    next_id: AtomicU64,
+}
+
+impl Channels {
+    /// Returns a subscriber without subscriptions.
+    pub fn subscriber(&self) -> Subscriber {
+        let (id, inbox) = (self.0.next_id.fetch_add(1, Relaxed), Arc::default());
+        self.0.state.lock().inboxes.insert(id, Arc::clone(&inbox));
+        Subscriber {
+            channels: self.clone(),
+            id,
+            inbox,
+        }
+    }
+
+    /// Returns the number of subscribers.
+    pub fn subscribers(&self) -> usize {
+        self.0.state.lock().inboxes.len()
+    }
+
+    /// Puts messages into the inboxes of their subscribers.
+    pub fn deliver(&self, messages: Vec<Message>) {
+        let used = &self.0.used;
+        for message in messages {
+            let state = &mut *self.0.state.lock();
+            let Some(space) = state.spaces.get(&message.namespace) else {
+                continue;
+            };
+            let kind = kind_of(message.is_sharded);
+            let named = space.topics.get(&(kind, message.channel.clone()));
+            let matching = space
+                .matching
+                .values()
+                .filter(|_| kind == TopicKind::Channel);
+            let inboxes = named.into_iter().flat_map(Inboxes::values);
+            let letter = Arc::new(Letter {
+                message,
+                used: Arc::clone(used),
+            });
+            used.fetch_add(letter.size(), Relaxed);
+            state.delivered += 1;
+            for inbox in inboxes.chain(matching.map(|(inbox, _)| inbox)) {
+                let mut queue = inbox.queue.lock();
+                if !queue.is_lost && queue.last != state.delivered {
+                    (queue.last, queue.bytes) = (state.delivered, queue.bytes + letter.size());
+                    queue.letters.push_back(Arc::clone(&letter));
+                    used.fetch_add(SLOT_BYTES, Relaxed);
+                    inbox.filled.notify_one();
+                }
+            }
+            drop(letter);
+            self.make_room(state);
+        }
+    }
+
+    fn make_room(&self, state: &State) {
+        if self.0.used.load(Relaxed) <= MAX_BYTES {
+            return;
+        }
+        let sizes = state.inboxes.values().map(|it| (it.queue.lock().bytes, it));
+        let mut sizes: Vec<_> = sizes.filter(|(bytes, _)| *bytes > 0).collect();
+        sizes.sort_unstable_by_key(|(bytes, _)| *bytes);
+        while self.0.used.load(Relaxed) > MAX_BYTES
+            && let Some((_, largest)) = sizes.pop()
+        {
+            self.lose(largest);
+        }
+    }
+
+    fn lose(&self, inbox: &Inbox) {
+        let lost = Queue {
+            is_lost: true,
+            ..Queue::default()
+        };
+        let letters = std::mem::replace(&mut *inbox.queue.lock(), lost).letters;
+        self.0.used.fetch_sub(letters.len() * SLOT_BYTES, Relaxed);
+        inbox.filled.notify_one();
+    }
+
+    /// Tells all subscribers that they have missed messages.
+    pub fn lose_all(&self) {
+        self.0
+            .state
+            .lock()
+            .inboxes
+            .values()
+            .for_each(|it| self.lose(it));
+    }
+
+    /// Counts the subscriptions that get a message. `matches` gets each pattern, and decides for it.
+    pub fn receivers(
+        &self,
+        namespace: &str,
+        (kind, channel): (TopicKind, &Bytes),
+        mut matches: impl FnMut(&Bytes) -> bool,
+    ) -> u64 {
+        let state = self.0.state.lock();
+        let Some(space) = state.spaces.get(namespace) else {
+            return 0;
+        };
+        let named = space
+            .topics
+            .get(&(kind, channel.clone()))
+            .map_or(0, Inboxes::len);
+        let patterns = space.patterns.iter().filter(|_| kind == TopicKind::Channel);
+        named as u64
+            + patterns
+                .filter(|(it, _)| matches(it))
+                .map(|(_, count)| count)
+                .sum::<u64>()
+    }
+
+    /// Returns the number of the different patterns in a namespace.
+    pub fn patterns(&self, namespace: &str) -> usize {
+        let state = self.0.state.lock();
+        state
+            .spaces
+            .get(namespace)
+            .map_or(0, |space| space.patterns.len())
+    }
+
+    /// Returns topics with the number of their subscribers: at most about 8 MiB.
+    pub fn topics(&self, list: &ListTopics) -> Vec<(Bytes, u64)> {
+        let state = self.0.state.lock();
+        let Some(space) = state.spaces.get(&list.namespace) else {
+            return Vec::new();
+        };
+        let counted = |((kind, name), inboxes): (&(TopicKind, Bytes), &Inboxes)| {
+            (*kind == list.kind).then(|| (name.clone(), inboxes.len() as u64))
+        };
+        let all: Box<dyn Iterator<Item = (Bytes, u64)>> = match (&list.names, list.kind) {
+            (_, TopicKind::Pattern) => Box::new(
+                space
+                    .patterns
+                    .iter()
+                    .map(|(it, count)| (it.clone(), *count)),
+            ),
+            (None, _) => Box::new(space.topics.iter().filter_map(counted)),
+            (Some(names), kind) => {
+                let found = names
+                    .iter()
+                    .filter_map(move |it| space.topics.get_key_value(&(kind, it.clone())));
+                Box::new(found.filter_map(counted))
+            }
+        };
+        let mut bytes = 0;
+        let fitting = all.take_while(|(name, _)| {
+            bytes += name.len() + size_of::<(Bytes, u64)>();
+            bytes <= LIST_BYTES
+        });
+        fitting.collect()
+    }
+}
+
+/// Returns the kind of the channel of a message.
+pub fn kind_of(is_sharded: bool) -> TopicKind {
+    if is_sharded {
+        TopicKind::Shard
+    } else {
+        TopicKind::Channel
+    }
+}
+
+/// The inbox of a connection. The owner removes each topic that it has added before it drops this.
+pub struct Subscriber {
+    channels: Channels,
+    id: u64,
+    inbox: Arc<Inbox>,
+}
+
+impl Subscriber {
+    /// Adds a topic that the subscriber lacks.
+    pub fn add(&self, topic: &Topic) {
+        let mut state = self.channels.0.state.lock();
+        let space = state.spaces.entry(topic.namespace.clone()).or_default();
+        let inbox = Arc::clone(&self.inbox);
+        if topic.kind == TopicKind::Pattern {
+            space.matching.entry(self.id).or_insert((inbox, 0)).1 += 1;
+            *space.patterns.entry(topic.name.clone()).or_default() += 1;
+        } else {
+            let name = (topic.kind, topic.name.clone());
+            space.topics.entry(name).or_default().insert(self.id, inbox);
+        }
+    }
+
+    /// Removes a topic that the subscriber has.
+    pub fn remove(&self, topic: &Topic) {
+        let mut state = self.channels.0.state.lock();
+        let Some(space) = state.spaces.get_mut(&topic.namespace) else {
+            return;
+        };
+        let name = (topic.kind, topic.name.clone());
+        if let Some(inboxes) = space.topics.get_mut(&name) {
+            inboxes.remove(&self.id);
+            if inboxes.is_empty() {
+                space.topics.remove(&name);
+            }
+        } else if let (Some(all), Some((_, own))) = (
+            space.patterns.get_mut(&topic.name),
+            space.matching.get_mut(&self.id),
+        ) {
+            (*all, *own) = (*all - 1, *own - 1);
+            if *all == 0 {
+                space.patterns.remove(&topic.name);
+            }
+            if *own == 0 {
+                space.matching.remove(&self.id);
+            }
+        }
+        if space.topics.is_empty() && space.patterns.is_empty() {
+            state.spaces.remove(&topic.namespace);
+        }
+    }
+
+    /// Returns the number of waiting messages.
+    pub fn waiting(&self) -> usize {
+        self.inbox.queue.lock().letters.len()
+    }
+
+    /// Takes the next message, if one is waiting.
+    pub fn take(&self) -> Result<Option<Arc<Letter>>, Lost> {
+        let mut queue = self.inbox.queue.lock();
+        let letter = queue.letters.pop_front();
+        if let Some(letter) = &letter {
+            queue.bytes -= letter.size();
+            self.channels.0.used.fetch_sub(SLOT_BYTES, Relaxed);
+        } else {
+            queue.letters.shrink_to(16);
+        }
+        if queue.is_lost { Err(Lost) } else { Ok(letter) }
+    }
+
+    /// Waits until [`take`](Self::take) has a message or an error.
+    pub async fn filled(&self) {
+        let is_empty = || {
+            let queue = self.inbox.queue.lock();
+            queue.letters.is_empty() && !queue.is_lost
+        };
+        while is_empty() {
+            self.inbox.filled.notified().await;
+        }
+    }
+}
+
+impl Drop for Subscriber {
+    fn drop(&mut self) {
+        self.channels.0.state.lock().inboxes.remove(&self.id);
+        self.channels.lose(&self.inbox);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_slow_subscriber_is_lost() {
+        let channels = Channels::default();
+        let topic = |kind, name: &'static str| Topic {
+            namespace: "n".to_owned(),
+            kind,
+            name: name.into(),
+        };
+        let topics = [
+            topic(TopicKind::Channel, "news"),
+            topic(TopicKind::Pattern, "n*"),
+        ];
+        let [slow, quick] = [(); 2].map(|()| channels.subscriber());
+        for topic in &topics {
+            slow.add(topic);
+            quick.add(topic);
+        }
+        let message = Message {
+            namespace: "n".to_owned(),
+            channel: "news".into(),
+            is_sharded: false,
+            content: vec![0; 1 << 20].into(),
+        };
+        for _ in 0..=MAX_BYTES >> 20 {
+            channels.deliver(vec![message.clone()]);
+            assert!(quick.take().unwrap().is_some());
+            assert!(
+                quick.take().unwrap().is_none(),
+                "two topics deliver it once"
+            );
+        }
+        assert!(matches!(slow.take(), Err(Lost)));
+        for topic in &topics {
+            slow.remove(topic);
+            quick.remove(topic);
+        }
+        assert_eq!(channels.0.used.load(Relaxed), 0);
+        assert!(channels.0.state.lock().spaces.is_empty());
+    }
+}
