@@ -1,6 +1,7 @@
 //! Benchmarks with real processes. They print results and assert no speed. The `make bench*` targets run them
 //! with release builds.
 
+mod collections;
 mod dashboard;
 mod history;
 mod large;

@@ -15,6 +15,11 @@ pub(crate) fn command(words: &str) -> Cmd {
     command
 }
 
+/// Returns a command that runs a script without declared keys.
+pub(crate) fn eval(script: &str) -> Cmd {
+    command("EVAL").arg(script).arg(0).to_owned()
+}
+
 /// Returns a reply as short text. An error starts with `-`.
 pub(crate) fn show(reply: &Value) -> String {
     match reply {
@@ -52,6 +57,17 @@ impl Client {
         sent.expect("the member accepts all commands");
         let replies = commands.iter().map(|_| self.0.recv_response());
         replies.map(|reply| show(&reply.expect("reply"))).collect()
+    }
+
+    /// Sends a command without waiting for its reply.
+    pub(crate) fn send(&mut self, words: &str) {
+        let packed = command(words).get_packed_command();
+        self.0.send_packed_command(&packed).expect("command");
+    }
+
+    /// Waits for the next reply or message.
+    pub(crate) fn receive(&mut self) -> String {
+        show(&self.0.recv_response().expect("reply"))
     }
 
     /// Sends commands with `; ` between them, and returns their replies in the same way.

@@ -13,6 +13,7 @@
 //! clocks       13 a clock is changed
 //! overload     15 a flood of requests and connections
 //! history      16 past lists and events through kills, partitions and snapshots
+//! queues       17 numbers move between lists, while members are killed and paused
 //! ```
 
 /// Defines a test of the second tier for each store.
@@ -34,4 +35,5 @@ mod members;
 mod overload;
 mod partitions;
 mod processes;
+mod queues;
 mod soak;

@@ -2,6 +2,7 @@
 //!
 //! Each protocol has a table. A command that is missing from its table fails the test.
 
+mod collections;
 mod native;
 mod redis;
 

@@ -6,8 +6,10 @@ use bytes::Bytes;
 use common::{
     BloomFilter, Client, Error, ErrorCode, HyperLogLog,
     protocol::{
-        Command, ControlRequest, ControlResponse, DataRequest, DataResponse, HistoryQuery,
-        ListChanges, PurgeHistory, Query, Run, SetHistory, Step, Undo, Witness,
+        Command, ControlRequest, ControlResponse, DataRequest, DataResponse, Effects, End,
+        HasLargeHashes, HistoryQuery, ListChanges, ListTopics, Lookup, Message, Mutation,
+        OnCollection, PurgeHistory, Query, ReadSteps, Run, Script, SetHistory, SetLargeHashes,
+        Span, Step, TopicKind, Undo, Witness,
     },
     transport::{Connection, Hello, LATEST_PROTOCOL, MAX_REPLY_BYTES, Service, Wire, reframe},
     types::*,
@@ -72,6 +74,31 @@ fn run(steps: Vec<Step>, all_or_none: bool) -> Command {
         compare: Vec::new(),
         steps,
         all_or_none,
+    })
+}
+
+fn on_list<T>(operation: T) -> Box<OnCollection<T>> {
+    Box::new(OnCollection {
+        namespace: DATA.to_owned(),
+        key: "list".into(),
+        kind: CollectionKind::List,
+        operation,
+    })
+}
+
+fn push(values: Vec<Bytes>) -> Step {
+    Step::Mutate(on_list(Mutation::Push {
+        end: End::Back,
+        values,
+        only_existing: false,
+    }))
+}
+
+fn script(text: &'static str) -> Step {
+    Step::Script(Script {
+        namespace: DATA.to_owned(),
+        request: vec!["eval".into(), text.into(), "0".into()],
+        version: 2,
     })
 }
 
@@ -150,7 +177,7 @@ async fn fill_history(client: &Client) -> Revision {
     before
 }
 
-/// Stores a large value, a hash, sketches, and many keys with a lease. Returns the lease.
+/// Stores a large value, a hash, a list, sketches, and many keys with a lease. Returns the lease.
 async fn fill(client: &Client) -> LeaseId {
     let ttl = Duration::from_secs(3600);
     let lease = client.write(GrantLease { ttl }).await.expect("lease").id;
@@ -164,6 +191,7 @@ async fn fill(client: &Client) -> LeaseId {
         Put::new(DATA, "sketch", sketch.to_bytes()).into(),
         edit("hash", set_fields(numbered("field", 10_000))).into(),
         add_items().into(),
+        run(vec![push(vec![vec![b'v'; 100].into(); 5000])], false),
         run(many.map(Step::Put).collect(), true),
     ] {
         client.submit(&command).await.expect("write");
@@ -177,6 +205,9 @@ fn queries(lease: LeaseId) -> Vec<Row<Query>> {
     let many = |get, count| Query::GetMany(GetMany { keys: vec![get; count] });
     let look_up = Get { items: same("", MAX_ITEMS), ..Get::new(DATA, "bloom") };
     let list = |prefix: &'static str| Query::List(List { namespace: name(), prefix: prefix.into(), ..List::default() });
+    let steps = |step, count| Query::Steps(ReadSteps(vec![step; count]));
+    let select = Step::Lookup(on_list(Lookup::Select(Span::ALL.into())));
+    let search = Lookup::Search { value: "missing".into(), from: End::Front, skip: 0, limit: 1, within: u64::MAX };
     vec![
         (Get::new(DATA, "large").into(), FLOOD, OK),
         (many(Get::new(DATA, "large"), 50_000), 2, OK),
@@ -197,6 +228,13 @@ fn queries(lease: LeaseId) -> Vec<Row<Query>> {
         (ReadBlocks { namespace: name(), key: "bloom".into(), ..ReadBlocks::default() }.into(), SOME, OK),
         (Query::ListAccess(ListAccess), FLOOD, OK),
         (Query::WhoAmI(WhoAmI), FLOOD, OK),
+        (steps(Step::Get(Get::new(DATA, "large")), 1), FLOOD, OK),
+        (steps(select.clone(), 1), 100, OK),
+        (steps(select, 10_000), SOME, OK),
+        (steps(Step::Lookup(on_list(search)), 10_000), 2, OK),
+        (steps(push(same("v", 1)), 1), SOME, INVALID),
+        (Query::Elements(ReadElements::new(DATA, "list")), 100, OK),
+        (Query::LargeHashes(HasLargeHashes { namespace: name() }), FLOOD, OK),
     ]
 }
 
@@ -251,6 +289,8 @@ fn commands(lease: LeaseId) -> Vec<Row<Command>> {
         grants: (0..1000).map(|n| Grant::Read(format!("{n:064}").as_str().into())).collect(),
         mode: GrantMode::Create,
     };
+    let remove = Step::Mutate(on_list(Mutation::RemoveValue { value: "missing".into(), from: End::Front, limit: u64::MAX }));
+    let publish = Step::Publish(Message { namespace: name(), channel: "news".into(), is_sharded: false, content: vec![0; MIB / 2].into() });
     vec![
         // Each copy reverts the one before.
         (Command::Undo(undo("gone/")), SOME, OK),
@@ -276,6 +316,14 @@ fn commands(lease: LeaseId) -> Vec<Row<Command>> {
         (run(create(), false), 1, OK),
         (run(create(), true), 1, TOO_LARGE),
         (run(vec![Step::Edit(set_field()); 200], false), 1, OK),
+        (run(vec![remove; 10_000], false), 2, OK),
+        (run(vec![push(same("", 50_000))], false), 2, OK),
+        (run(vec![publish], false), 100, OK),
+        (run(vec![script("while true do end")], false), SOME, OK),
+        (run(vec![script("while true do end"); 1000], false), 1, OK),
+        (run(vec![script("return ('x'):rep(8e6)")], false), 40, OK),
+        (run(vec![Step::Effects(Effects::default())], false), SOME, INVALID),
+        (Command::SetLargeHashes(SetLargeHashes { namespace: name(), is_on: false }), SOME, OK),
         (add_items().into(), SOME, OK),
         (load.into(), SOME, OK),
         (CreateNamespace { name: "other".to_owned(), ..CreateNamespace::default() }.into(), SOME, OK),
@@ -305,6 +353,7 @@ fn calls(backup: BackupId) -> Vec<ControlRequest> {
         Status {},
         Details {},
         Clients {},
+        Topics { request: ListTopics { namespace: DATA.to_owned(), kind: TopicKind::Channel, names: Some(numbered("", 10_000)) } },
         AddMember { request: AddMemberRequest { address: long(), learner: true, replaces: None } },
         SetMember { request: SetMemberRequest { id, voter: None, client_address: Some(long()), peer_address: None, force: false } },
         RemoveMember { request: RemoveMemberRequest { id, force: false } },

@@ -4,26 +4,26 @@ use std::{collections::BTreeSet, io::Write, iter::repeat_n, thread};
 
 use ::redis::Cmd;
 
-use super::Limited;
+use super::{Limited, collections};
 use crate::harness::{
     resp::{Client, command},
     wire::connect,
 };
 
 /// The size of a large value. It leaves room for appends.
-const LARGE: usize = 1_000_000;
+pub(super) const LARGE: usize = 1_000_000;
 
 /// The number of keys with the longest name.
 const LONG_KEYS: usize = 300;
 
 /// Expensive uses of a command.
-struct Row {
+pub(super) struct Row {
     name: String,
     commands: Vec<Cmd>,
     expected: Expected,
 }
 
-enum Expected {
+pub(super) enum Expected {
     /// No reply is an error.
     Success,
     /// The last reply is an error with this text.
@@ -34,7 +34,7 @@ enum Expected {
 use Expected::{Either, Refusal, Success};
 
 /// Returns a command with further arguments.
-fn with<T: AsRef<[u8]>>(words: &str, more: impl IntoIterator<Item = T>) -> Cmd {
+pub(super) fn with<T: AsRef<[u8]>>(words: &str, more: impl IntoIterator<Item = T>) -> Cmd {
     let mut command = command(words);
     for argument in more {
         command.arg(argument.as_ref());
@@ -42,11 +42,11 @@ fn with<T: AsRef<[u8]>>(words: &str, more: impl IntoIterator<Item = T>) -> Cmd {
     command
 }
 
-fn numbers(count: usize) -> impl Iterator<Item = String> {
+pub(super) fn numbers(count: usize) -> impl Iterator<Item = String> {
     (0..count).map(|number| number.to_string())
 }
 
-fn pairs(count: usize) -> impl Iterator<Item = String> {
+pub(super) fn pairs(count: usize) -> impl Iterator<Item = String> {
     numbers(count).flat_map(|number| [format!("field:{number}"), format!("{number:>16}")])
 }
 
@@ -54,7 +54,7 @@ fn long_key(number: usize) -> String {
     format!("{number:a>4096}")
 }
 
-fn row(name: &str, commands: impl IntoIterator<Item = Cmd>, expected: Expected) -> Row {
+pub(super) fn row(name: &str, commands: impl IntoIterator<Item = Cmd>, expected: Expected) -> Row {
     Row {
         name: name.to_ascii_lowercase(),
         commands: commands.into_iter().collect(),
@@ -63,18 +63,22 @@ fn row(name: &str, commands: impl IntoIterator<Item = Cmd>, expected: Expected) 
 }
 
 /// A pipeline that repeats a command.
-fn repeated(words: &str, count: usize) -> Row {
+pub(super) fn repeated(words: &str, count: usize) -> Row {
     let name = words.split(' ').next().unwrap_or_default();
     row(name, repeat_n(command(words), count), Success)
 }
 
 /// One command with further arguments.
-fn one<T: AsRef<[u8]>>(words: &str, more: impl IntoIterator<Item = T>, expected: Expected) -> Row {
+pub(super) fn one<T: AsRef<[u8]>>(
+    words: &str,
+    more: impl IntoIterator<Item = T>,
+    expected: Expected,
+) -> Row {
     let name = words.split(' ').next().unwrap_or_default();
     row(name, [with(words, more)], expected)
 }
 
-fn transaction(words: &str, count: usize, expected: Expected) -> Row {
+pub(super) fn transaction(words: &str, count: usize, expected: Expected) -> Row {
     let queued = repeat_n(command(words), count);
     let commands = [command("MULTI")].into_iter().chain(queued);
     row("exec", commands.chain([command("EXEC")]), expected)
@@ -94,6 +98,7 @@ fn data() -> Vec<Cmd> {
         with("PFADD dense", numbers(20_000)),
     ];
     commands.extend((0..LONG_KEYS).map(|number| with("SET", [long_key(number), "v".to_owned()])));
+    commands.extend(collections::data());
     commands
 }
 
@@ -182,6 +187,7 @@ fn table() -> Vec<Row> {
         "CLIENT LIST", "DBSIZE", "INFO", "RESET", "ROLE", "TIME",
     ];
     rows.extend(others.map(|words| repeated(words, 20)));
+    rows.extend(collections::table());
     rows.extend(["FLUSHDB", "FLUSHALL"].map(|words| repeated(words, 1)));
     rows
 }

@@ -1,11 +1,21 @@
 //! The Redis protocol: popular libraries with their default settings, and malformed requests.
 //!
 //! ```text
-//! semantics  commands mean what they mean in Redis
-//! sentinel   clients survive killed members
-//! suite      Redis's own tests
+//! blocking     commands that wait for an element
+//! collections  expiry and quotas
+//! jobs         a job queue survives killed leaders
+//! messages     subscribers on all members
+//! scripts      Lua in a cluster
+//! semantics    commands mean what they mean in Redis
+//! sentinel     clients survive killed members
+//! suite        Redis's own tests
 //! ```
 
+mod blocking;
+mod collections;
+mod jobs;
+mod messages;
+mod scripts;
 mod semantics;
 mod sentinel;
 mod suite;
@@ -226,7 +236,7 @@ async fn malformed_requests_do_not_affect_other_clients() {
             ),
             ("*1\r\n$-1\r\n", "Protocol error: invalid bulk length"),
             ("GET 'a\r\n", "Protocol error: unbalanced quotes in request"),
-            ("BLPOP list 0\r\n", "unknown command 'blpop'"),
+            ("GEOPOS places a\r\n", "unknown command 'geopos'"),
         ] {
             let reply = exchange(&mut connect(&address), request.as_bytes());
             assert!(reply.contains(error), "{error:?} is not in {reply:?}");

@@ -5,6 +5,7 @@
 
 mod history;
 mod operations;
+mod redis;
 
 use std::{
     process::Stdio,

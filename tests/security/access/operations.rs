@@ -4,8 +4,11 @@ use std::{io, time::Duration};
 
 use common::{
     Error,
-    api::ControlClient,
-    protocol::{self, HistoryQuery, ListChanges, PurgeHistory, Query, SetHistory, Undo},
+    protocol::{
+        self, AddFloat, Aggregate, Combination, ControlClient, End, HasLargeHashes, HistoryQuery,
+        ListChanges, ListTopics, Lookup, Message, Mutation, OnCollection, PurgeHistory, Query,
+        ReadSteps, Script, SetHistory, SetLargeHashes, SetOperator, TopicKind, Undo,
+    },
     token::Token,
     transport::{
         Connection, Credentials, Hello, HelloReply, MAX_REPLY_BYTES, Service, Socket, connect,
@@ -24,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const TTL: Duration = Duration::from_secs(60);
 
 /// The grants to try. The user `reader` has only a role.
-pub(super) const GRANTS: [&str; 13] = [
+pub(super) const GRANTS: [&str; 14] = [
     "read:own",
     "read:own/k-",
     "read:*",
@@ -33,6 +36,7 @@ pub(super) const GRANTS: [&str; 13] = [
     "write:o*",
     "manage:own",
     "manage:*",
+    "script",
     "monitor",
     "operate",
     "backup",
@@ -98,6 +102,7 @@ pub(super) enum Need {
     /// To manage or to read the whole namespace.
     Describe,
     WriteAnything,
+    Script,
     Monitor,
     Operate,
     Backup,
@@ -149,6 +154,7 @@ impl Need {
                 Self::Manage.is_met_by(grant, place) || Self::ReadAll.is_met_by(grant, place)
             }
             Self::WriteAnything => grant.starts_with("write:"),
+            Self::Script => grant == "script",
             Self::Monitor => ["monitor", "operate", "backup"].contains(&grant),
             Self::Operate => grant == "operate",
             Self::Backup => grant == "backup",
@@ -217,10 +223,56 @@ fn exists(namespace: String, key: &'static str) -> Comparison {
     }
 }
 
+fn step(step: protocol::Step) -> Request {
+    write(protocol::Command::Run(protocol::Run {
+        steps: vec![step],
+        ..protocol::Run::default()
+    }))
+}
+
+fn on<T>(
+    namespace: String,
+    key: &'static str,
+    kind: CollectionKind,
+    operation: T,
+) -> Box<OnCollection<T>> {
+    Box::new(OnCollection {
+        namespace,
+        key: key.into(),
+        kind,
+        operation,
+    })
+}
+
+fn look_up(namespace: String, key: &'static str, kind: CollectionKind, lookup: Lookup) -> Request {
+    let step = protocol::Step::Lookup(on(namespace, key, kind, lookup));
+    read(Query::Steps(ReadSteps(vec![step])))
+}
+
+fn mutate(
+    namespace: String,
+    key: &'static str,
+    kind: CollectionKind,
+    mutation: Mutation,
+) -> Request {
+    step(protocol::Step::Mutate(on(namespace, key, kind, mutation)))
+}
+
+fn union(others: &[&'static str]) -> Combination {
+    Combination {
+        operator: SetOperator::Union,
+        others: others.iter().map(|&key| key.into()).collect(),
+        weights: Vec::new(),
+        aggregate: Aggregate::Sum,
+    }
+}
+
 /// Those that delete a namespace come last.
 #[rustfmt::skip]
 pub(super) fn data() -> impl Iterator<Item = Row> {
     use Need::{Describe, Manage, Merge, Read, ReadAll, Write, WriteAll};
+    use CollectionKind::{List as Values, Set, Stream};
+    use End::Front;
     use WatchTarget::{Key, Prefix};
     use protocol::Command;
     let row = |name, need, rpc, http, redis| Row { name, need, rpc, http, redis };
@@ -256,6 +308,30 @@ pub(super) fn data() -> impl Iterator<Item = Row> {
             Some(("POST", "/v1/txn", txn)), Some("MSETNX K 1")),
         row("run", Write, |n, k| write(Run { steps: vec![Step::Put(Put::new(n, k, "1"))], ..Run::default() }),
             None, Some("MSET K 1 K 2")),
+        row("read elements", Read, |n, k| read(Query::Elements(ReadElements::new(n, k))), None, Some("LRANGE K 0 -1")),
+        row("look up", Read, |n, k| look_up(n, k, Stream, Lookup::Length), None, Some("XREAD STREAMS K 0")),
+        row("combine", ReadAll, |n, k| look_up(n, k, Set, Lookup::Combine(union(&["z"]))), None, Some("SUNION K z")),
+        row("count common members", ReadAll, |n, k| look_up(n, k, Set, Lookup::CountCommon { others: vec!["z".into()], limit: 1 }),
+            None, Some("SINTERCARD 2 K z")),
+        row("push", Write, |n, k| mutate(n, k, Values, Mutation::Push { end: Front, values: vec!["1".into()], only_existing: true }),
+            None, Some("LPUSHX K 1")),
+        row("pop from two keys", WriteAll, |n, k| mutate(n, k, Values, Mutation::Pop { others: vec!["z".into()], end: Front, count: 1 }),
+            None, Some("BLPOP K z 0.01")),
+        row("move a value", WriteAll, |n, k| mutate(n, k, Values, Mutation::Move { from: Front, to: "z".into(), onto: Front }),
+            None, Some("LMOVE K z left left")),
+        row("move a member", WriteAll, |n, k| mutate(n, k, Set, Mutation::MoveMember { name: "1".into(), to: "z".into() }),
+            None, Some("SMOVE K z 1")),
+        row("add a float", Write,
+            |namespace, k| step(protocol::Step::AddFloat(Box::new(AddFloat { namespace, key: k.into(), field: None, by: "1".into() }))),
+            None, Some("INCRBYFLOAT K 1")),
+        row("store a combination", Merge, |n, k| mutate(n, k, Set, Mutation::StoreCombination("z".into(), union(&[]))),
+            None, Some("SUNIONSTORE K z")),
+        row("publish", Write,
+            |namespace, k| step(protocol::Step::Publish(Message { namespace, channel: k.into(), is_sharded: false, content: "1".into() })),
+            None, Some("PUBLISH K 1")),
+        row("run a script", Need::Script,
+            |namespace, _| step(protocol::Step::Script(Script { namespace, request: vec!["eval".into(), "return".into(), "0".into()], version: 2 })),
+            None, Some("EVAL return 0")),
         row("delete", Write, |n, k| write(Delete::new(n, vec![k.into()])),
             Some(("DELETE", "/v1/kv/N/K", "")), Some("DEL K")),
         row("delete a prefix", Write, |n, k| write(DeletePrefix { namespace: n, prefix: k.into() }),
@@ -286,6 +362,8 @@ pub(super) fn data() -> impl Iterator<Item = Row> {
             Some(("PATCH", "/v1/ns/N?history=1h", "")), None),
         row("purge a key", Manage, |namespace, k| write(Command::PurgeHistory(PurgeHistory { namespace, key: Some(k.into()) })),
             Some(("DELETE", "/v1/history/N?all", "")), None),
+        row("describe the hashes", Describe, |namespace, _| read(Query::LargeHashes(HasLargeHashes { namespace })), None, None),
+        row("change the hashes", Manage, |namespace, _| write(Command::SetLargeHashes(SetLargeHashes { namespace, is_on: false })), None, None),
         row("describe a namespace", Describe, |name, _| read(DescribeNamespace { name }),
             Some(("GET", "/v1/ns/N", "")), None),
         row("create a namespace", Manage, |name, _| write(CreateNamespace { name, ..CreateNamespace::default() }),
@@ -361,6 +439,8 @@ pub(super) fn control() -> Vec<(&'static str, Need, Control)> {
         row!("list schedules", Backup, read ListSchedules),
         row!("change a schedule", Backup, write ChangeSchedule {
             name: "missing".to_owned(), change: ScheduleChange::Pause }),
+        row!("count subscribers", Admin, topics(ListTopics {
+            namespace: "own".to_owned(), kind: TopicKind::Channel, names: None })),
         row!("list users", Admin, read ListAccess),
         row!("change users", Admin, write ChangeAccess::Remove(Grantee::User("nobody".to_owned()))),
         row!("grant a lease", WriteAnything, write GrantLease { ttl: TTL }),

@@ -1,0 +1,169 @@
+//! The rows of the Redis table for collections, scripts and messages.
+
+use std::iter::repeat_n;
+
+use ::redis::Cmd;
+
+use super::redis::{
+    Expected::{Either, Refusal, Success},
+    LARGE, Row, numbers, one, pairs, repeated, row, transaction, with,
+};
+use crate::harness::resp::{command, eval};
+
+/// The length of a long collection.
+const LONG: usize = 50_000;
+
+/// The error of a step that is over a limit.
+const TOO_MUCH: &str = "needs too many elements";
+
+/// The keys that the table uses. `heavy` and `fields` are larger than a reply.
+pub(super) fn data() -> Vec<Cmd> {
+    let large = "v".repeat(LARGE);
+    let mut commands = Vec::new();
+    for part in Vec::from_iter(numbers(LONG)).chunks(10_000) {
+        let scored = part.iter().flat_map(|number| [number, number]);
+        commands.extend([
+            with("RPUSH list", part),
+            with("SADD set", part),
+            with("ZADD zset", scored),
+        ]);
+    }
+    commands.extend((1..=10_000).map(|id| command(&format!("XADD stream {id} f v"))));
+    for number in numbers(10) {
+        commands.extend([
+            with("RPUSH heavy", [&large]),
+            with("HSET fields", [&number, &large]),
+        ]);
+    }
+    let name = "a".repeat(LARGE / 10);
+    commands.extend([
+        with("SADD long-set", [&name]),
+        with("ZADD long-zset 0", [&name]),
+    ]);
+    commands
+}
+
+#[rustfmt::skip]
+fn scripts() -> Vec<Row> {
+    let stopped = |text: &str| row("eval", [eval(text)], Refusal("changed nothing"));
+    let unknown = "0".repeat(40);
+    vec![
+        stopped("while true do end"),
+        stopped("while true do pcall(function() while true do end end) end"),
+        stopped("local s = 'x' while true do s = s .. s end"),
+        stopped("local t = {} for i = 1, 1e9 do t[i] = {} end"),
+        stopped("string.find(('a'):rep(60), ('a*'):rep(30) .. 'b')"),
+        stopped("local t = {} for i = 1, 60 do t = {t, t} end return t"),
+        stopped("local t = {} for i = 1, 60 do t = {t, t} end cjson.encode(t)"),
+        stopped("for i = 1, 1e9 do redis.call('SET', 'new:' .. i, ('x'):rep(1e5)) end"),
+        stopped("while true do redis.call('GET', 'large') end"),
+        stopped("while true do redis.call('LPOS', 'list', 'missing') end"),
+        stopped("while true do redis.call('PUBLISH', 'news', ('x'):rep(1e5)) end"),
+        stopped("while true do redis.call('KEYS', '*') end"),
+        row("eval", [eval("local function f() return 1 + f() end f()")], Refusal("stack overflow")),
+        row("eval", repeat_n(eval("while true do end"), 20), Refusal("changed nothing")),
+        row("eval", repeat_n(eval("return ('x'):rep(8e6)"), 80), Success),
+        transaction("EVAL repeat\tuntil\tfalse 0", 1000, Either),
+        one("EVAL_RO", ["while true do end", "0"], Refusal("changed nothing")),
+        one(&format!("EVALSHA {unknown} 50000"), numbers(LONG), Refusal("NOSCRIPT")),
+        one(&format!("EVALSHA_RO {unknown} 0"), numbers(LONG), Refusal("NOSCRIPT")),
+        one("SCRIPT EXISTS", repeat_n(&unknown, 10_000), Success),
+        one("SCRIPT LOAD", ["(".repeat(LARGE)], Refusal("Error compiling")),
+        // Together, the texts are larger than the cluster keeps.
+        row("script", numbers(100).map(|number| with("SCRIPT LOAD", [format!("return {number}{}", " ".repeat(LARGE))])), Success),
+    ]
+}
+
+#[rustfmt::skip]
+fn messages() -> Vec<Row> {
+    let large = "v".repeat(LARGE);
+    let mut rows = vec![
+        row("publish", repeat_n(with("PUBLISH news", [&large]), 50), Success),
+        row("spublish", repeat_n(with("SPUBLISH news", [&large]), 4), Success),
+        one("SUBSCRIBE", numbers(100_000), Success),
+        one("SUBSCRIBE", numbers(300_000), Refusal("100,000 subscriptions")),
+        one("SSUBSCRIBE", [&large], Refusal("100,000 subscriptions")),
+        one("PSUBSCRIBE", numbers(10_000), Success),
+        one("PSUBSCRIBE", numbers(20_000), Refusal("at most 10000 patterns")),
+        one("PUBSUB NUMSUB", numbers(LONG), Success),
+        one("PUBSUB NUMSUB", numbers(300_000), Refusal("PUBSUB has at most")),
+        repeated("PUBSUB CHANNELS", 20),
+    ];
+    rows.extend(["UNSUBSCRIBE", "PUNSUBSCRIBE", "SUNSUBSCRIBE"].map(|name| one(name, numbers(100_000), Success)));
+    rows
+}
+
+/// The last rows empty the collections.
+#[rustfmt::skip]
+pub(super) fn table() -> Vec<Row> {
+    let slow_pattern = format!("*{}b", "a".repeat(2000));
+    let refused = |words: &str| one(words, [""; 0], Refusal(TOO_MUCH));
+    let mut rows = vec![
+        // Replies that are much larger than their commands.
+        repeated("LINDEX heavy 5", 600),
+        repeated("LRANGE heavy 0 6", 80),
+        refused("LRANGE heavy 0 -1"),
+        refused("LPOP heavy 10"),
+        refused("HGETALL fields"),
+        refused("SRANDMEMBER set -1000000000"),
+        refused("ZRANDMEMBER zset -1000000000"),
+        refused("HRANDFIELD fields -1000000000"),
+        refused("SRANDMEMBER long-set -10000"),
+        one("SMISMEMBER set", numbers(LONG), Success),
+        one("ZMSCORE zset", numbers(LONG), Success),
+        one("XREAD STREAMS", repeat_n("stream", 1000).chain(repeat_n("0", 1000)), Either),
+        transaction("LPOS list missing", 1000, Either),
+        transaction("SMEMBERS set", 1000, Either),
+        // Patterns.
+        one("SSCAN long-set 0 MATCH", [&slow_pattern], Refusal("the pattern takes too long")),
+        one("ZSCAN long-zset 0 MATCH", [&slow_pattern], Refusal("the pattern takes too long")),
+        // Large writes.
+        one("SADD set", numbers(LONG), Success),
+        one("SADD other", numbers(300_000), Refusal("--max-value-bytes")),
+        one("ZADD zset", numbers(20_000).flat_map(|it| [it.clone(), it]), Success),
+        one("XADD stream *", pairs(10_000), Success),
+        one("INCRBYFLOAT float", ["1".repeat(LARGE)], Refusal("float")),
+        one("HINCRBYFLOAT hash float", ["1e-4000"], Either),
+        row("rename", ["RENAME zset moved", "RENAME moved zset"].repeat(20).into_iter().map(command), Success),
+    ];
+    rows.extend(["LPUSH", "LPUSHX", "RPUSH", "RPUSHX"].map(|name| one(&format!("{name} queue"), repeat_n("", LONG), Success)));
+    // Each names the same long collection many times.
+    let of_sets = ["SUNION", "SINTER", "SDIFF", "SINTERCARD 1000", "SUNIONSTORE copy", "SINTERSTORE copy", "SDIFFSTORE copy"];
+    rows.extend(of_sets.map(|words| one(words, repeat_n("set", 1000), Either)));
+    let of_sorted_sets = ["ZUNION", "ZINTER", "ZDIFF", "ZINTERCARD", "ZUNIONSTORE copy", "ZINTERSTORE copy", "ZDIFFSTORE copy"];
+    rows.extend(of_sorted_sets.map(|words| one(&format!("{words} 1000"), repeat_n("zset", 1000), Either)));
+    // Each waits for many keys.
+    let missing = || numbers(10_000).map(|number| format!("missing:{number}"));
+    let waits = |words: &str, last: &[&str]| one(words, missing().chain(last.iter().map(|&it| it.to_owned())), Success);
+    rows.extend(["BLPOP", "BRPOP", "BZPOPMIN", "BZPOPMAX"].map(|name| waits(name, &["0.1"])));
+    rows.extend([waits("BLMPOP 0.1 10000", &["LEFT"]), waits("BZMPOP 0.1 10000", &["MIN"])]);
+    // Each visits all or half of the elements.
+    let long = [
+        "LRANGE list 0 -1", "LPOS list missing", "LINSERT list BEFORE 25000 new", "LREM list 0 new", "SMEMBERS set",
+        "SSCAN set 0 COUNT 1000000", "SUNIONSTORE copy set", "ZRANGE zset 0 -1 WITHSCORES", "ZREVRANGE zset 0 -1",
+        "ZRANGEBYSCORE zset -inf +inf LIMIT 49999 1", "ZREVRANGEBYSCORE zset +inf -inf", "ZRANGEBYLEX zset - +",
+        "ZREVRANGEBYLEX zset + -", "ZCOUNT zset 1 +inf", "ZLEXCOUNT zset [1 +", "ZRANK zset 49999", "ZREVRANK zset 0",
+        "ZSCAN zset 0 COUNT 1000000", "ZRANGESTORE copy zset 0 -1", "XRANGE stream - +", "XREVRANGE stream + -",
+        "XREAD STREAMS stream 0",
+    ];
+    rows.extend(long.map(|words| repeated(words, 2)));
+    let short = [
+        "LLEN list", "LSET list 25000 v", "LMOVE heavy heavy LEFT RIGHT", "BLMOVE heavy heavy LEFT RIGHT 0",
+        "RPOPLPUSH heavy heavy", "BRPOPLPUSH heavy heavy 0", "SCARD set", "SISMEMBER set 1", "SMOVE set other 1",
+        "ZCARD zset", "ZSCORE zset 1", "ZINCRBY zset 1 1", "XLEN stream", "XINFO STREAM stream",
+        "XSETID stream 99999999999999", "INCRBYFLOAT float 0.1", "HINCRBYFLOAT hash sum 0.1",
+    ];
+    rows.extend(short.map(|words| repeated(words, 10)));
+    rows.extend(scripts());
+    rows.extend(messages());
+    rows.extend([one("SREM set", numbers(10_000), Success), one("ZREM zset", numbers(5000), Success)]);
+    rows.push(one("XDEL stream", numbers(5000), Success));
+    let removals = [
+        "LPOP list 20000", "RPOP list 20000", "LMPOP 1 list LEFT COUNT 1000000000", "LTRIM queue 0 100000",
+        "LTRIM queue 1 0", "SPOP set 1000000000", "ZPOPMIN zset 10000", "ZPOPMAX zset 10000",
+        "ZMPOP 1 zset MIN COUNT 10000", "ZREMRANGEBYRANK zset 0 5000", "ZREMRANGEBYLEX zset - +",
+        "ZREMRANGEBYSCORE copy -inf +inf", "XTRIM stream MAXLEN 0",
+    ];
+    rows.extend(removals.map(|words| repeated(words, 1)));
+    rows
+}

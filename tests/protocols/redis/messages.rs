@@ -1,0 +1,82 @@
+//! Subscribers and publishers on different members.
+
+use std::thread;
+
+use crate::harness::{
+    cluster::{Cluster, wait_for},
+    resp::{Client, command},
+};
+
+/// The number of messages from each member.
+const MESSAGES: usize = 50;
+
+fn subscribers(cluster: &Cluster) -> [Client; 3] {
+    [0, 1, 2].map(|index| {
+        let mut client = Client::connect(cluster.address(index));
+        assert_eq!(client.run("SUBSCRIBE news"), "[subscribe news 1]");
+        client
+    })
+}
+
+#[tokio::test]
+async fn all_members_deliver_messages_in_one_order() {
+    let cluster = Cluster::start(&[]).await;
+    let subscribers = subscribers(&cluster);
+    thread::scope(|scope| {
+        for index in 0..3 {
+            let mut client = Client::connect(cluster.address(index));
+            scope.spawn(move || {
+                for number in 0..MESSAGES {
+                    // It counts only the subscriber on this member.
+                    assert_eq!(client.run(&format!("PUBLISH news {index}:{number}")), "1");
+                }
+            });
+        }
+    });
+    let [first, second, third] =
+        subscribers.map(|mut client| Vec::from_iter((0..3 * MESSAGES).map(|_| client.receive())));
+    assert_eq!([&second, &third], [&first; 2]);
+    for index in 0..3 {
+        let start = format!("[message news {index}:");
+        let own = first.iter().filter_map(|it| it.strip_prefix(&start));
+        let sent = (0..MESSAGES).map(|number| format!("{number}]"));
+        assert_eq!(Vec::from_iter(own), Vec::from_iter(sent));
+    }
+}
+
+#[tokio::test]
+async fn only_a_transaction_that_runs_in_the_same_database_publishes() {
+    let cluster = Cluster::start(&[]).await;
+    let mut subscriber = Client::connect(cluster.address(0));
+    assert_eq!(subscriber.run("PSUBSCRIBE n*"), "[psubscribe n* 1]");
+    let mut client = Client::connect(cluster.address(1));
+    let mut last_reply = |commands: &str| {
+        let commands = Vec::from_iter(commands.split("; ").map(command));
+        client.pipeline(&commands).pop().expect("reply")
+    };
+    assert_eq!(
+        last_reply("WATCH k; SET k 1; MULTI; PUBLISH news aborted; EXEC"),
+        "nil"
+    );
+    assert_eq!(last_reply("SELECT 1; PUBLISH news foreign; SELECT 0"), "OK");
+    assert_eq!(
+        last_reply("MULTI; PUBLISH news a; INCR k; PUBLISH notes b; EXEC"),
+        "[0 2 0]"
+    );
+    assert_eq!(subscriber.receive(), "[pmessage n* news a]");
+    assert_eq!(subscriber.receive(), "[pmessage n* notes b]");
+}
+
+#[tokio::test]
+async fn pubsub_counts_the_subscribers_of_all_members() {
+    let cluster = Cluster::start(&[]).await;
+    let [_first, _second, third] = subscribers(&cluster);
+    let mut client = Client::connect(cluster.address(0));
+    let counted = client.run("PUBSUB NUMSUB news other; PUBSUB CHANNELS");
+    assert_eq!(counted, "[news 3 other 0]; [news]");
+    drop(third);
+    wait_for("a closed connection does not count", async || {
+        (client.run("PUBSUB NUMSUB news") == "[news 2]").then_some(())
+    })
+    .await;
+}
