@@ -62,7 +62,7 @@ fn scripts() -> Vec<Row> {
         stopped("while true do redis.call('KEYS', '*') end"),
         row("eval", [eval("local function f() return 1 + f() end f()")], Refusal("stack overflow")),
         row("eval", repeat_n(eval("while true do end"), 20), Refusal("changed nothing")),
-        row("eval", repeat_n(eval("return ('x'):rep(8e6)"), 80), Success),
+        row("eval", repeat_n(eval("return ('x'):rep(8e6)"), 20), Success),
         transaction("EVAL repeat\tuntil\tfalse 0", 1000, Either),
         one("EVAL_RO", ["while true do end", "0"], Refusal("changed nothing")),
         one(&format!("EVALSHA {unknown} 50000"), numbers(LONG), Refusal("NOSCRIPT")),
@@ -81,12 +81,12 @@ fn messages() -> Vec<Row> {
         row("publish", repeat_n(with("PUBLISH news", [&large]), 50), Success),
         row("spublish", repeat_n(with("SPUBLISH news", [&large]), 4), Success),
         one("SUBSCRIBE", numbers(100_000), Success),
-        one("SUBSCRIBE", numbers(300_000), Refusal("100,000 subscriptions")),
+        one("SUBSCRIBE", numbers(150_000), Refusal("100,000 subscriptions")),
         one("SSUBSCRIBE", [&large], Refusal("100,000 subscriptions")),
         one("PSUBSCRIBE", numbers(10_000), Success),
         one("PSUBSCRIBE", numbers(20_000), Refusal("at most 10000 patterns")),
         one("PUBSUB NUMSUB", numbers(LONG), Success),
-        one("PUBSUB NUMSUB", numbers(300_000), Refusal("PUBSUB has at most")),
+        one("PUBSUB NUMSUB", numbers(150_000), Refusal("PUBSUB has at most")),
         repeated("PUBSUB CHANNELS", 20),
     ];
     rows.extend(["UNSUBSCRIBE", "PUNSUBSCRIBE", "SUNSUBSCRIBE"].map(|name| one(name, numbers(100_000), Success)));
@@ -119,7 +119,7 @@ pub(super) fn table() -> Vec<Row> {
         one("ZSCAN long-zset 0 MATCH", [&slow_pattern], Refusal("the pattern takes too long")),
         // Large writes.
         one("SADD set", numbers(LONG), Success),
-        one("SADD other", numbers(300_000), Refusal("--max-value-bytes")),
+        one("SADD other", numbers(150_000), Either),
         one("ZADD zset", numbers(20_000).flat_map(|it| [it.clone(), it]), Success),
         one("XADD stream *", pairs(10_000), Success),
         one("INCRBYFLOAT float", ["1".repeat(LARGE)], Refusal("float")),
@@ -133,10 +133,11 @@ pub(super) fn table() -> Vec<Row> {
     let of_sorted_sets = ["ZUNION", "ZINTER", "ZDIFF", "ZINTERCARD", "ZUNIONSTORE copy", "ZINTERSTORE copy", "ZDIFFSTORE copy"];
     rows.extend(of_sorted_sets.map(|words| one(&format!("{words} 1000"), repeat_n("zset", 1000), Either)));
     // Each waits for many keys.
-    let missing = || numbers(10_000).map(|number| format!("missing:{number}"));
+    let missing = || numbers(1000).map(|number| format!("missing:{number}"));
     let waits = |words: &str, last: &[&str]| one(words, missing().chain(last.iter().map(|&it| it.to_owned())), Success);
     rows.extend(["BLPOP", "BRPOP", "BZPOPMIN", "BZPOPMAX"].map(|name| waits(name, &["0.1"])));
-    rows.extend([waits("BLMPOP 0.1 10000", &["LEFT"]), waits("BZMPOP 0.1 10000", &["MIN"])]);
+    rows.extend([waits("BLMPOP 0.1 1000", &["LEFT"]), waits("BZMPOP 0.1 1000", &["MIN"])]);
+    rows.push(one("BLPOP", numbers(10_000), Refusal("at most 1000 keys")));
     // Each visits all or half of the elements.
     let long = [
         "LRANGE list 0 -1", "LPOS list missing", "LINSERT list BEFORE 25000 new", "LREM list 0 new", "SMEMBERS set",

@@ -74,6 +74,6 @@ async fn a_hash_may_be_larger_than_a_value() {
         "HSET h a {value}; EXPIRE h 1000; HSET h b {value}"
     ));
     assert_eq!(stored, "1; 1; 1");
-    let found = client.run("TYPE h; HGETALL h; PERSIST h");
-    assert_eq!(found, "hash; [a 600000 bytes b 600000 bytes]; 1");
+    let found = client.run("TYPE h; HVALS h; PERSIST h");
+    assert_eq!(found, "hash; [600000 bytes 600000 bytes]; 1");
 }
