@@ -20,7 +20,7 @@ use super::{
     Action, Applier, Proposal, ScriptId, StoreError, applied,
     commands::{kv, run, script},
     cost::{self, MAX_REPLY},
-    proposal,
+    proposal, retry,
 };
 use crate::engine::{EngineError, Reader, Slice};
 
@@ -175,9 +175,14 @@ impl<'a> Rehearsal<'a> {
         let mut scratch = self.applier.scratch(self.index, &proposal)?;
         if let Action::Write {
             command: Command::Run(run),
+            tag,
             ..
         } = &mut proposal.action
         {
+            // A retry gets the first reply, and must not hold up the cluster again.
+            if tag.map_or(Ok(false), |tag| retry::is_answered(&scratch, tag))? {
+                run.steps.clear();
+            }
             run.steps = match take_all(&mut scratch, run, interpreter, has_time) {
                 Ok(steps) if !run.all_or_none || steps.len() == run.steps.len() => steps,
                 Err(StoreError::Engine(error)) => return Err(error),

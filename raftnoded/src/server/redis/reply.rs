@@ -52,6 +52,10 @@ impl Reply {
         matches!(self, Self::Error(message) if message.starts_with("OOM "))
     }
 
+    pub(super) fn is_wrong_type(&self) -> bool {
+        matches!(self, Self::Error(message) if message == WRONG_TYPE)
+    }
+
     pub(super) fn forgotten() -> Self {
         Self::Error("TRYAGAIN the leader changed and the value was lost; read it again".to_owned())
     }

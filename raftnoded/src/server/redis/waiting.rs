@@ -242,7 +242,8 @@ impl Connection<'_> {
                 .map(|key| hub.guard(&namespace, Bytes::copy_from_slice(key)));
             let guards = guards.collect();
             let reply = self.run_alone(draft.clone()).await?;
-            if !is_nothing(&reply) {
+            // A key of another type has no items for a command that already waits.
+            if !(is_nothing(&reply) || (place.is_some() && reply.is_wrong_type())) {
                 return Ok(reply);
             }
             let place = place.get_or_insert_with(|| self.server.lines.enter(Vec::new()));

@@ -69,18 +69,15 @@ impl Record {
 
     /// Returns the value of the entry. That of a Bloom filter starts with its id, which is never 0.
     pub(super) fn encode(&self) -> Bytes {
-        let mut value = Vec::with_capacity(64);
-        value.push(0);
-        let encoded = postcard::to_extend(self, value);
-        encoded.expect("numbers always fit in a vector").into()
+        Bytes::copy_from_slice(&record::encode(self))
     }
 
     /// Decodes the value of an entry with parts. Returns `None` for a Bloom filter.
     pub(crate) fn decode(key: Key<'_>, value: &[u8]) -> Result<Option<Self>, EngineError> {
-        let [0, rest @ ..] = value else {
-            return Ok(None);
-        };
-        postcard::from_bytes(rest).map_err(|error| record::corrupt(key, error.to_string()))
+        let is_collection = value.first() == Some(&0);
+        is_collection
+            .then(|| record::decode(key, value))
+            .transpose()
     }
 
     pub(super) fn has_names(&self) -> bool {

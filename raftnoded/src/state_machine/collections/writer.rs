@@ -307,8 +307,7 @@ impl<'a, 'b> Writer<'a, 'b> {
 
 /// Deletes the records of a short collection whose entry is gone.
 pub(crate) fn erase(applier: &mut Applier<'_>, record: &Record) -> Result<(), StoreError> {
-    // The work of the whole command is limited instead.
-    let meter = Meter::new(u64::MAX);
+    let meter = Meter::new(0);
     let (namespace, key, kind) = ("", &Bytes::new(), record.kind);
     let target = Target {
         meter: &meter,

@@ -1,4 +1,4 @@
-//! Retries: a command with a [`Tag`](common::types::Tag) is applied once, and a retry gets the first
+//! Retries: a command with a [`Tag`] is applied once, and a retry gets the first
 //! reply.
 //!
 //! The reply is stored in the batch that has the changes (Ongaro, "Consensus: Bridging Theory and
@@ -18,7 +18,7 @@ pub(super) mod session;
 
 use common::{
     protocol::Command,
-    types::{ONCE_RETENTION, Rejection},
+    types::{ONCE_RETENTION, Rejection, Tag},
 };
 use serde::{Deserialize, Serialize};
 
@@ -66,6 +66,20 @@ pub(super) struct Outcomes {
     /// No reply expires before this time. Scans start there, because an LSM tree would otherwise walk
     /// over its own tombstones.
     pub from: u64,
+}
+
+/// Returns whether an earlier attempt has left its reply.
+pub(super) fn is_answered(applier: &Applier<'_>, tag: Tag) -> Result<bool, EngineError> {
+    match tag {
+        Tag::Once(id) => Ok(applier.batch.get(&Key::Outcome(id).encode())?.is_some()
+            || recent::find(applier, id)?.is_some()),
+        Tag::Session { session, seq, .. } => {
+            let stored = applier.batch.get(&Key::Session(session).encode())?;
+            stored.map_or(Ok(false), |it| {
+                Ok(session::is_saved(&session::decode(session, &it)?.0, seq))
+            })
+        }
+    }
 }
 
 /// Applies a command with its own id, or returns the reply to an earlier attempt.

@@ -216,8 +216,7 @@ pub(crate) fn apply(
         return Ok(Err(Rejection::TagOutOfWindow { seq, low }));
     }
     let key = Key::Reply(id, seq);
-    let ahead = seq.wrapping_sub(session.low);
-    if ahead < SESSION_WINDOW && session.saved & 1 << ahead != 0 {
+    if is_saved(&session, seq) {
         if let Some((_, saved)) = small.iter().find(|(other, _)| *other == seq) {
             return decode_reply(key, saved, fingerprint);
         }
@@ -261,6 +260,11 @@ pub(crate) fn apply(
     }
     store(applier, id, &session, &kept);
     Ok(reply.unwrap_or(Err(Rejection::SessionRequired)))
+}
+
+pub(super) fn is_saved(session: &SessionRecord, seq: u64) -> bool {
+    let ahead = seq.wrapping_sub(session.low);
+    ahead < SESSION_WINDOW && session.saved & 1 << ahead != 0
 }
 
 /// Applies a command, and undoes it if its reply is large.

@@ -195,7 +195,7 @@ fn a_retry_of_a_run_gets_small_values_only_on_every_engine() {
         };
         let request = Request {
             tag: Some(Tag::Once(1)),
-            ..Request::new(0, work(run))
+            ..Request::new(0, work(Command::Run(run)))
         };
         let replies = store.run(&[request.clone(), request]);
         let results = |reply: &Reply| match reply {
@@ -233,10 +233,10 @@ fn a_run_with_all_steps_or_none_changes_nothing_if_its_reply_is_too_large_on_eve
             all_or_none: true,
             ..Run::default()
         };
-        let rejected = store.apply(&[work(run.clone())]).remove(0);
+        let rejected = store.apply(&[work(Command::Run(run.clone()))]).remove(0);
         assert!(matches!(rejected, Err(Rejection::ReplyTooLarge { .. })));
         run.steps = vec![rename("a", "d")];
-        let renamed = store.apply(&[work(run)]).remove(0);
+        let renamed = store.apply(&[work(Command::Run(run))]).remove(0);
         assert!(matches!(
             renamed,
             Ok(Outcome::Ran(RunReply { results: Some(results), .. }))

@@ -228,11 +228,11 @@ fn deleting_all_of_very_many_keys_is_recorded_if_there_is_room() {
     store.room = Some(1 << 30);
     let all = (0..=MANY_KEYS).map(|key| Step::Put(Put::new(DEFAULT, key.to_string(), "")));
     let (compare, steps) = (Vec::new(), all.collect());
-    store.one(work(Run {
+    store.one(work(Command::Run(Run {
         compare,
         steps,
         all_or_none: true,
-    }));
+    })));
     store.apply(&[limit(DEFAULT, LIMIT), delete_all()]);
     let deleted = store.index;
 

@@ -3,6 +3,7 @@
 mod basics;
 mod bloom;
 mod budget;
+mod collections;
 mod cost;
 mod damage;
 
@@ -14,6 +15,7 @@ mod model;
 mod proposal;
 mod random;
 mod recent;
+mod rehearsal;
 mod released;
 mod schedule;
 mod snapshot;

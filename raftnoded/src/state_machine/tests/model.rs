@@ -216,6 +216,7 @@ impl Model {
             Command::Undo(_) | Command::SetHistory(_) | Command::PurgeHistory(_) => {
                 unreachable!("the tests of histories have their own model")
             }
+            Command::SetLargeHashes(_) => unreachable!("collections have their own tests"),
             Command::Put(put) => Outcome::Put(self.put(put)?),
             Command::Delete(delete) => Outcome::Deleted(self.delete(delete)?),
             Command::DeletePrefix(delete) => Outcome::Deleted(self.delete_prefix(delete)?),

@@ -81,6 +81,10 @@ local function check_position(position)
 end
 
 local function unpack(list, first, last)
+  -- The arguments count towards the limit of 8,000 values.
+  if not (first or last) then
+    return raw_unpack(list)
+  end
   check_position(first)
   check_position(last)
   return raw_unpack(list, first, last)

@@ -1,0 +1,202 @@
+//! Collections against plain vectors. Redis's own tests cover the meaning of each command.
+
+use std::ops::Bound;
+
+use common::protocol::{AddRule, End, Mutation, OnCollection, Span};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
+
+use super::*;
+
+const DEFAULT: &str = "default";
+
+pub(super) fn mutate(key: &'static str, kind: CollectionKind, operation: Mutation) -> Step {
+    Step::Mutate(Box::new(OnCollection {
+        namespace: DEFAULT.to_owned(),
+        key: key.into(),
+        kind,
+        operation,
+    }))
+}
+
+pub(super) fn push(end: End, values: Vec<Bytes>) -> Step {
+    let only_existing = false;
+    mutate(
+        "list",
+        CollectionKind::List,
+        Mutation::Push {
+            end,
+            values,
+            only_existing,
+        },
+    )
+}
+
+fn alone(step: Step) -> Work {
+    work(Command::Run(Run {
+        steps: vec![step],
+        ..Run::default()
+    }))
+}
+
+/// Reads all pages.
+pub(super) fn elements(store: &Store, key: &'static str) -> Vec<Element> {
+    let (mut read, mut all) = (ReadElements::new(DEFAULT, key), Vec::new());
+    read.limit = 7;
+    loop {
+        let page = read_elements(&**store.engine(), &read, store.now).unwrap();
+        all.extend(page.elements);
+        read.page = page.next;
+        if read.page.is_none() {
+            return all;
+        }
+    }
+}
+
+fn change_list(random: &mut StdRng, list: &mut Vec<Bytes>) -> Step {
+    let value = Bytes::from(random.random_range(0..9).to_string());
+    let (end, count) = (
+        [End::Front, End::Back][random.random_range(0..2)],
+        random.random_range(0..6),
+    );
+    let (is_front, at) = (end == End::Front, list.iter().position(|it| *it == value));
+    let operation = match random.random_range(0..7) {
+        0 => {
+            let left = list.len().saturating_sub(count);
+            list.drain(if is_front {
+                0..list.len() - left
+            } else {
+                left..list.len()
+            });
+            Mutation::Pop {
+                others: Vec::new(),
+                end,
+                count: count as u64,
+            }
+        }
+        1 => {
+            list.splice(
+                at.map_or(0..0, |at| {
+                    at + usize::from(!is_front)..at + usize::from(!is_front)
+                }),
+                at.map(|_| "new".into()),
+            );
+            Mutation::Insert {
+                pivot: value,
+                side: end,
+                value: "new".into(),
+            }
+        }
+        2 => {
+            list.retain(|it| *it != value);
+            Mutation::RemoveValue {
+                value,
+                from: end,
+                limit: u64::MAX,
+            }
+        }
+        3 => {
+            list.truncate(40);
+            list.drain(..count.min(list.len()));
+            Mutation::Keep(count as i64, 39)
+        }
+        _ => {
+            let at = if is_front { 0 } else { list.len() };
+            list.splice(at..at, vec![value.clone(); count]);
+            return push(end, vec![value; count]);
+        }
+    };
+    mutate("list", CollectionKind::List, operation)
+}
+
+fn change_scores(random: &mut StdRng, sorted: &mut Vec<Element>) -> Step {
+    let score =
+        |random: &mut StdRng| Score::try_from(f64::from(random.random_range(-3..4)) / 2.0).unwrap();
+    // Names that share more than the 16 bytes of an edge.
+    let name = |random: &mut StdRng| {
+        Bytes::from(format!(
+            "{:\0>1$}",
+            random.random_range(0..30),
+            random.random_range(0..2) * 20
+        ))
+    };
+    let operation = match random.random_range(0..8) {
+        0 => {
+            sorted.truncate(sorted.len().saturating_sub(2));
+            Mutation::Pop {
+                others: Vec::new(),
+                end: End::Back,
+                count: 2,
+            }
+        }
+        1 => {
+            let gone = score(random);
+            sorted.retain(|it| it.score() != Some(gone));
+            Mutation::RemoveSpan(Span::Scores(Bound::Included(gone), Bound::Included(gone)))
+        }
+        _ => {
+            let new: Vec<_> = (0..3)
+                .map(|_| Element::Scored(name(random), score(random)))
+                .collect();
+            for element in &new {
+                sorted.retain(|it| it.name() != element.name());
+                sorted.push(element.clone());
+            }
+            sorted.sort_by_key(|it| (it.score(), it.name().clone()));
+            Mutation::Add(new, AddRule::default())
+        }
+    };
+    mutate("scores", CollectionKind::SortedSet, operation)
+}
+
+#[test]
+fn collections_follow_their_model_on_every_engine() {
+    for mut store in Store::on_every_engine() {
+        store.apply(&[raise(1), create(DEFAULT)]);
+        let (mut random, mut list, mut sorted) =
+            (StdRng::seed_from_u64(31), Vec::new(), Vec::new());
+        for round in 1..=400 {
+            let steps = [
+                change_list(&mut random, &mut list),
+                change_scores(&mut random, &mut sorted),
+            ];
+            store.apply(&steps.map(alone));
+            if round % 97 == 0 {
+                // A long collection is reclaimed later, and a short one at once.
+                store.apply(&[
+                    put(DEFAULT, b"scores", b"v"),
+                    work(Delete::new(DEFAULT, vec!["scores".into()])),
+                ]);
+                sorted.clear();
+            }
+            store.apply(&[reclaim(5)]);
+            let values: Vec<_> = list.iter().cloned().map(Element::Plain).collect();
+            assert_eq!(elements(&store, "list"), values, "round {round}");
+            assert_eq!(elements(&store, "scores"), sorted, "round {round}");
+            invariants::check(&**store.engine());
+        }
+        let snapshot = store.save();
+        store.apply(&[delete_namespace(DEFAULT), reclaim(1000), reclaim(1000)]);
+        let records = store
+            .engine()
+            .scan(Bound::Unbounded, Bound::Unbounded, false);
+        let mut places = records.map(|found| found.unwrap().0);
+        assert!(!places.any(|it| matches!(keys::Key::decode(&it), Ok(keys::Key::Element(..)))));
+        drop(places);
+        store.restore(&snapshot).unwrap();
+        assert_eq!(elements(&store, "scores"), sorted);
+    }
+}
+
+#[test]
+fn a_push_with_one_large_value_stores_none() {
+    let mut store = Store::on_every_engine().remove(0);
+    store.apply(&[raise(1), alone(push(End::Back, vec!["a".into()]))]);
+    let values = vec!["b".into(), vec![0; 2 * MAX_VALUE_BYTES as usize].into()];
+    let reply = store.apply(&[alone(push(End::Back, values))]).remove(0);
+    assert!(
+        matches!(&reply, Ok(Outcome::Ran(RunReply { results: Some(it), .. })) if matches!(it[..], [StepResult::Rejected(_)])),
+        "{reply:?}"
+    );
+    assert_eq!(elements(&store, "list"), [Element::Plain("a".into())]);
+    invariants::check(&**store.engine());
+}

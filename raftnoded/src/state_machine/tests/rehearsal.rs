@@ -1,0 +1,106 @@
+//! Scripts run on the leader, and the log has only their effects.
+
+use common::protocol::{End, Script};
+
+use super::{
+    collections::{elements, push},
+    *,
+};
+
+/// Pushes the number of its runs, which no member could repeat.
+#[derive(Default)]
+struct Counter {
+    runs: u32,
+    exceeds_limit: bool,
+}
+
+impl Interpreter for Counter {
+    fn run(&mut self, _: &Script, stage: &mut Stage<'_, '_>) -> Result<Bytes, Bytes> {
+        self.runs += 1;
+        let number = Bytes::from(self.runs.to_string());
+        stage
+            .take(&[push(End::Back, vec![number.clone()])])
+            .unwrap();
+        if self.exceeds_limit {
+            Err(number)
+        } else {
+            Ok(number)
+        }
+    }
+}
+
+fn start() -> Store {
+    let mut store = Store::on_every_engine().remove(0);
+    store.apply(&[raise(1), create("default")]);
+    store
+}
+
+fn rehearse(store: &Store, tag: u128, counter: &mut Counter) -> Vec<u8> {
+    let script = Script {
+        namespace: "default".to_owned(),
+        request: Vec::new(),
+        version: 2,
+    };
+    let command = Command::Run(Run {
+        steps: vec![Step::Script(script)],
+        ..Run::default()
+    });
+    let policy = Request::new(0, reclaim(0)).policy();
+    let entry = encode(&command, Some(Tag::Once(tag)), policy, Author::default());
+    let rehearsal = Rehearsal::new(&**store.engine()).unwrap();
+    rehearsal.rehearse(&entry, counter, |_| true).unwrap()
+}
+
+fn apply(store: &mut Store, entry: &[u8]) -> Reply {
+    store.index += 1;
+    let mut applier = Applier::new(&**store.engine()).unwrap();
+    let reply = applier.apply(store.index, Proposal::decode(entry).unwrap());
+    let position = Position {
+        term: 1,
+        index: store.index,
+    };
+    store
+        .engine()
+        .write(applier.finish(Some(position)).writes)
+        .unwrap();
+    reply.unwrap()
+}
+
+#[test]
+fn a_retry_gets_the_first_reply_without_running_the_script() {
+    let (mut store, mut counter) = (start(), Counter::default());
+    let first = rehearse(&store, 1, &mut counter);
+    assert_eq!(elements(&store, "list"), []);
+    let reply = apply(&mut store, &first);
+    let retry = rehearse(&store, 1, &mut counter);
+    assert_eq!((apply(&mut store, &retry), counter.runs), (reply, 1));
+    assert_eq!(elements(&store, "list"), [Element::Plain("1".into())]);
+}
+
+#[test]
+fn effects_at_another_index_change_nothing_and_keep_the_tag_free() {
+    let (mut store, mut counter) = (start(), Counter::default());
+    let late = rehearse(&store, 1, &mut counter);
+    store.apply(&[put("default", b"other", b"")]);
+    assert_eq!(apply(&mut store, &late), Ok(Outcome::Misplaced));
+    let again = rehearse(&store, 1, &mut counter);
+    apply(&mut store, &again).unwrap();
+    assert_eq!(elements(&store, "list"), [Element::Plain("2".into())]);
+}
+
+#[test]
+fn a_script_over_a_limit_has_a_reply_and_no_effects() {
+    let mut store = start();
+    let entry = rehearse(
+        &store,
+        1,
+        &mut Counter {
+            runs: 0,
+            exceeds_limit: true,
+        },
+    );
+    let results = Some(vec![StepResult::Scripted("1".into())]);
+    let (reply, revision) = (apply(&mut store, &entry), store.index);
+    assert_eq!(reply, Ok(Outcome::Ran(RunReply { revision, results })));
+    assert_eq!(elements(&store, "list"), []);
+}
