@@ -114,7 +114,11 @@ async fn redis_arrives_with_equal_keys_values_and_ttls() {
     let Some((server, mut redis)) = Redis::start(cluster.directory(), &[]).await else {
         return skip("this machine has no redis-server");
     };
-    let mut expected = vec![r#"cart={"tea":"2"}"#.to_owned(), "token=007".to_owned()];
+    let mut expected = vec![
+        r#"cart={"tea":"2"}"#.to_owned(),
+        "jobs=-".to_owned(),
+        "token=007".to_owned(),
+    ];
     for number in 0..500 {
         let key = format!("user/{number:03}");
         let set = cmd("SET").arg(&key).arg(&b"\xff\n"[..]).exec(&mut redis);
@@ -145,8 +149,7 @@ async fn redis_arrives_with_equal_keys_values_and_ttls() {
     import("s3cret").is(
         0,
         "",
-        "warning: skipped database 3; a URL that ends with /3 imports it\n\
-         warning: skipped 1 key of type list: \"jobs\"\n",
+        "warning: skipped database 3; a URL that ends with /3 imports it\n",
     );
     assert_eq!(pairs(&raftctl, "default"), expected);
     let ttl = |key| {
@@ -155,4 +158,6 @@ async fn redis_arrives_with_equal_keys_values_and_ttls() {
     };
     assert!(ttl("token").is_some_and(|ttl| (3_400_000..=3_600_000).contains(&ttl)));
     assert_eq!(ttl("cart"), None);
+    let jobs = raftctl.run(&["get", "default", "jobs", "-o", "plain"]);
+    jobs.prints("a\n");
 }

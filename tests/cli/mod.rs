@@ -1,6 +1,7 @@
 //! raftctl with pipes: exact stdout, stderr and exit codes.
 
 mod cluster;
+mod collections;
 mod contexts;
 mod data;
 mod docs;

@@ -12,8 +12,9 @@ use crate::{
         Query, QueryReply, Run, SetLargeHashes, Step, StepResult,
     },
     types::{
-        Comparison, Condition, Consistency, Delete, Element, ElementPage, Lifetime, LoadElements,
-        MAX_KEY_BYTES, Moment, ReadElements, Rename, Revision, Target, Touch, TouchWhen,
+        Comparison, Condition, Consistency, Delete, Element, ElementPage, Get, GetReply, Lifetime,
+        LoadElements, MAX_KEY_BYTES, Moment, ReadElements, Rejection, Rename, Revision, Target,
+        Touch, TouchWhen,
     },
 };
 
@@ -46,6 +47,40 @@ impl Client {
         match reply {
             QueryReply::Elements(page) => Ok(*page),
             _ => Err(mismatch()),
+        }
+    }
+
+    /// Reads a key. Returns the [description](crate::types::Entry::collection) of a collection that has no value.
+    ///
+    /// # Errors
+    /// See [`Client::read`] and [`Client::read_at`].
+    pub async fn get_or_describe(
+        &self,
+        get: &Get,
+        moment: Option<Moment>,
+        consistency: Consistency,
+    ) -> Result<GetReply, Error> {
+        let found = match moment {
+            Some(moment) => self.read_at(get.clone(), moment, consistency).await,
+            None => self.read(get.clone(), consistency).await,
+        };
+        let Err(Error::Rejected(Rejection::NoValue { .. } | Rejection::ReplyTooLarge { .. })) =
+            found
+        else {
+            return found;
+        };
+        let mut read = ReadElements::new(&get.namespace, get.key.clone());
+        read.limit = 1;
+        // Boxed, because the future of each get would have room for it.
+        match Box::pin(self.elements(read, moment, consistency)).await {
+            Ok(ElementPage {
+                entry: Some(entry), ..
+            }) if entry.collection().is_some() => Ok(GetReply {
+                revision: entry.revision,
+                entry: Some(entry),
+                staleness: None,
+            }),
+            _ => found,
         }
     }
 

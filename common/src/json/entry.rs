@@ -62,9 +62,9 @@ pub struct EntryState<'a> {
 impl<'a> From<&'a types::Entry> for EntryState<'a> {
     fn from(entry: &'a types::Entry) -> Self {
         Self {
-            value: match entry.bloom {
-                Some(_) => EntryValue::default(),
-                None => EntryValue::new(&entry.value),
+            value: match entry.bloom.is_some() || entry.collection().is_some() {
+                true => EntryValue::default(),
+                false => EntryValue::new(&entry.value),
             },
             bloom: entry.bloom.as_deref().map(Bloom::from),
             create_revision: entry.create_revision.into(),

@@ -8,19 +8,21 @@
 //! {"key_b64":"dXNlci//","value_b64":"gA==","ttl_ms":59000}
 //! {"key":"user/seen","bloom_b64":"..."}
 //! {"layer":0,"block":7,"bits_b64":"..."}
-//! {"end":true,"keys":"3"}
+//! {"key":"user/todo","collection":{"type":"list","length":1}}
+//! {"element":{"value":"call"}}
+//! {"end":true,"keys":"4"}
 //! ```
 //!
 //! The first line describes the export, and the last one shows that it is complete. The line of a Bloom
-//! filter has its shape, and its blocks follow.
+//! filter has its shape, and its blocks follow. The line of a collection has its length, and its elements follow.
 
 use std::borrow::Cow;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::{Id, millis, text_or_base64};
-use crate::types::{BloomBlock, Entry, Revision};
+use super::{Element, Id, millis, text_or_base64};
+use crate::types::{self, BloomBlock, Collection, Entry, Revision, StreamId};
 
 /// The version of the format. It changes if an older program would misread a newer file.
 pub const VERSION: u64 = 1;
@@ -63,6 +65,12 @@ pub struct Line<'a> {
     /// [`BloomFilter::to_bytes`]: crate::BloomFilter::to_bytes
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bloom_b64: Option<String>,
+    /// The type and length of a collection, which has no value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub collection: Option<Collection>,
+    /// The highest id that a stream ever had.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_id: Option<String>,
     /// The time until the key expires, at least 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
@@ -76,6 +84,10 @@ pub struct Line<'a> {
     /// The bits of a block, in base64. They mark the line of a block.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bits_b64: Option<String>,
+
+    /// An element of the last collection.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub element: Option<Element<'a>>,
 
     /// Whether this is the last line.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -103,9 +115,10 @@ impl<'a> Line<'a> {
     pub fn entry(entry: &'a Entry) -> Self {
         let (key, key_b64) = text_or_base64(&entry.key);
         let filter = entry.bloom.as_ref();
-        let (value, value_b64) = match filter {
-            Some(_) => (None, None),
-            None => text_or_base64(&entry.value),
+        let collection = entry.collection();
+        let (value, value_b64) = match filter.is_some() || collection.is_some() {
+            true => (None, None),
+            false => text_or_base64(&entry.value),
         };
         Self {
             key: key.map(Cow::Borrowed),
@@ -113,6 +126,7 @@ impl<'a> Line<'a> {
             value: value.map(Cow::Borrowed),
             value_b64,
             bloom_b64: filter.map(|filter| BASE64_STANDARD.encode(filter.to_bytes())),
+            collection,
             // A TTL of zero would be invalid.
             ttl_ms: entry.ttl.map(|ttl| millis(ttl).max(1)),
             ..Self::default()
@@ -125,6 +139,22 @@ impl<'a> Line<'a> {
             layer: Some(block.layer),
             block: Some(block.block),
             bits_b64: Some(BASE64_STANDARD.encode(&block.bits)),
+            ..Self::default()
+        }
+    }
+
+    /// Creates the line of a collection. Its elements must follow.
+    pub fn collection(entry: &'a Entry, last_id: Option<StreamId>) -> Self {
+        Self {
+            last_id: last_id.map(|id| id.to_string()),
+            ..Self::entry(entry)
+        }
+    }
+
+    /// Creates the line of an element. It belongs to the last collection before it.
+    pub fn element(element: &'a types::Element) -> Self {
+        Self {
+            element: Some(element.into()),
             ..Self::default()
         }
     }

@@ -8,6 +8,7 @@
 //! - New releases add fields, but never remove or rename them.
 
 mod bloom;
+mod collection;
 mod entry;
 pub mod export;
 mod history;
@@ -30,6 +31,7 @@ use utoipa::ToSchema;
 use crate::types::{self, Rejection};
 
 pub use bloom::Bloom;
+pub use collection::{Collection, DescribedEntry, Element};
 pub use entry::{Entry, EntryState, Staleness};
 pub use history::{Available, History, HistoryFailure, PastChange, Undone, UndoneKey};
 pub use lease::{AttachedKey, Lease, LeaseWithKeys};

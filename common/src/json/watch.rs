@@ -70,7 +70,8 @@ impl<'a> Change<'a> {
             WatchItem::Ready | WatchItem::Resync => bare,
             WatchItem::Entry(entry) => Self {
                 key: Some(Key::new(&entry.key)),
-                value: entry.bloom.is_none().then(|| EntryValue::new(&entry.value)),
+                value: (entry.bloom.is_none() && entry.collection().is_none())
+                    .then(|| EntryValue::new(&entry.value)),
                 revision: Some(Id(entry.revision)),
                 version: Some(entry.version),
                 create_revision: Some(Id(entry.create_revision)),

@@ -177,6 +177,7 @@ Grants:
   read:NS[/PREFIX]   read keys
   write:NS[/PREFIX]  read and write keys
   manage:NS          create, change and delete namespaces
+  script             run Lua scripts, with the other grants
   monitor            see the state of the members
   operate            manage the members, and monitor
   backup             save and schedule backups of everything, and monitor

@@ -4,12 +4,16 @@ use std::io::{self, IsTerminal};
 
 use common::{
     Client, Error,
-    json::Bloom,
+    json::{Bloom, Collection},
     types::{Consistency, Entry, Get, Moment, ReadQuery, Staleness},
 };
 use serde_json::json;
 
-use super::{Invocation, bloom, hll};
+use super::{
+    Invocation, bloom,
+    elements::{self, PageArgs},
+    hll,
+};
 use crate::{
     cli::args::{KeyArgs, PastArgs, ReadArgs},
     output::{
@@ -26,9 +30,15 @@ Plain output with --meta: KEY, VALUE, REVISION, VERSION, CREATE_REVISION, TTL_MS
 read adds APPLIED, the log index that the member had applied, and AGE_MS, the time since it last \
 heard from a leader.
 
+For a list, set, sorted set or stream, it prints 100 elements, and the token for --page on stderr. \
+--meta prints the key instead. A large hash is JSON up to 8 MiB, unless you add --limit or --all. \
+Plain output of an element: VALUE, with SCORE in a sorted set; FIELD, VALUE in a hash; ID and each \
+FIELD, VALUE in a stream.
+
 Examples:
   raftctl get default greeting
   raftctl get default greeting --at 10m
+  raftctl get default jobs --all -o json
   raftctl get default logo > logo.png
   raftctl get default greeting -o json | jq -r .value
   raftctl get default greeting --consistency stale --max-age 2s";
@@ -40,14 +50,16 @@ pub(crate) struct Args {
     #[command(flatten)]
     at: KeyArgs,
     /// Also print revision, version, TTL and lease
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["limit", "page", "all"])]
     meta: bool,
     /// Print the value in hexadecimal
-    #[arg(long, conflicts_with = "base64")]
+    #[arg(long, conflicts_with_all = ["base64", "limit", "page", "all"])]
     hex: bool,
     /// Print the value in base64
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["limit", "page", "all"])]
     base64: bool,
+    #[command(flatten)]
+    page: PageArgs,
     #[command(flatten)]
     past: PastArgs,
     #[command(flatten)]
@@ -60,7 +72,12 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let consistency = args.read.consistency()?;
     let client = invocation.connect().await?;
     let (get, moment) = (Get::new(namespace, key.clone()), args.past.moment());
-    let reply = read(&client, get, moment, consistency).await?;
+    let print_elements =
+        || elements::print(&args.page, &args.at, &client, (moment, consistency), output);
+    if args.page.is_given() {
+        return print_elements().await;
+    }
+    let reply = client.get_or_describe(&get, moment, consistency).await?;
     let Some(entry) = reply.entry else {
         let failure = Failure::key_not_found(namespace, key);
         if moment.is_none() {
@@ -69,6 +86,16 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         let message = format!("{failure} at revision {}", reply.revision);
         return Err(Failure::new(Exit::NOT_FOUND, failure.code(), message));
     };
+    if entry.collection().is_some() {
+        return match (args.meta, args.hex || args.base64) {
+            (true, _) => output.print(&self::entry(namespace, &entry)),
+            (false, false) => print_elements().await,
+            (false, true) => Err(Failure::usage(
+                "--hex and --base64 need a value, and the key is a collection",
+                "use -o json, which has any bytes of an element in base64",
+            )),
+        };
+    }
     let (name, value) = match (args.hex, args.base64) {
         (true, _) => ("value_hex", Value::Text(hex(&entry.value))),
         (_, true) => ("value_b64", Value::Text(base64(&entry.value))),
@@ -100,9 +127,9 @@ pub(super) async fn read<Q: ReadQuery>(
 
 /// Returns an entry as `raftctl ls` prints it.
 pub(super) fn entry(namespace: &str, entry: &Entry) -> Record {
-    let value = match entry.bloom {
-        Some(_) => Value::None,
-        None => Value::from(&entry.value),
+    let value = match entry.bloom.is_some() || entry.collection().is_some() {
+        true => Value::None,
+        false => Value::from(&entry.value),
     };
     entry_with(namespace, entry, "value", value)
 }
@@ -110,12 +137,14 @@ pub(super) fn entry(namespace: &str, entry: &Entry) -> Record {
 /// Returns an entry with another form of its value.
 fn entry_with(namespace: &str, entry: &Entry, name: &'static str, value: Value) -> Record {
     let filter = entry.bloom.as_deref().map(bloom::summary);
+    let collection = entry.collection();
+    let summary = filter.or_else(|| collection.map(elements::summary));
     Record::new()
         .json("namespace", namespace)
         .field("key", &entry.key)
         .tone(Tone::Accent)
         .field(name, value)
-        .shown(filter.or_else(|| hll::summary(&entry.value)))
+        .shown(summary.or_else(|| hll::summary(&entry.value)))
         .last()
         .field("revision", Value::Id(entry.revision))
         .field("version", entry.version)
@@ -128,6 +157,10 @@ fn entry_with(namespace: &str, entry: &Entry, name: &'static str, value: Value) 
                 .bloom
                 .as_deref()
                 .map(|filter| json!(Bloom::from(filter))),
+        )
+        .json(
+            "collection",
+            collection.map(|it| json!(Collection::from(it))),
         )
 }
 

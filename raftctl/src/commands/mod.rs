@@ -12,6 +12,7 @@ pub(crate) mod debug;
 pub(crate) mod del;
 pub(crate) mod edit;
 pub(crate) mod elect;
+pub(crate) mod elements;
 pub(crate) mod exec;
 pub(crate) mod export;
 pub(crate) mod get;

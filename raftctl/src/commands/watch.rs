@@ -216,7 +216,7 @@ fn parts(item: &WatchItem) -> Parts<'_> {
         WatchItem::Ready | WatchItem::Resync => Parts::default(),
         WatchItem::Entry(entry) => Parts {
             key: Some(&entry.key),
-            value: Some(&entry.value),
+            value: entry.collection().is_none().then_some(&entry.value),
             revision: Some(entry.revision),
             version: Some(entry.version),
             create_revision: Some(entry.create_revision),

@@ -11,12 +11,16 @@ use std::{
 use bytes::Bytes;
 use common::{
     BloomFilter,
-    json::export::{Line, VERSION},
-    types::{BLOOM_BLOCK_BYTES, BloomBlock, Entry, Lifetime, MAX_TTL, Revision},
+    json::{
+        self,
+        export::{Line, VERSION},
+    },
+    types::{BLOOM_BLOCK_BYTES, BloomBlock, Element, Entry, Lifetime, MAX_TTL, Revision, StreamId},
 };
 
 use super::{
     FilterPart, Item, MAX_RECORD_BYTES,
+    collection::Parts,
     read::{
         self, Sink,
         record::{Dialect, Object, cause},
@@ -50,6 +54,21 @@ impl Writer {
     /// Appends a block of the last Bloom filter.
     pub(crate) fn block(&mut self, block: &BloomBlock) -> Result<(), Failure> {
         self.line(&Line::block(block))
+    }
+
+    /// Appends a collection. Its elements must follow.
+    pub(crate) fn collection(
+        &mut self,
+        entry: &Entry,
+        last_id: Option<StreamId>,
+    ) -> Result<(), Failure> {
+        self.keys += 1;
+        self.line(&Line::collection(entry, last_id))
+    }
+
+    /// Appends an element of the last collection.
+    pub(crate) fn element(&mut self, element: &Element) -> Result<(), Failure> {
+        self.line(&Line::element(element))
     }
 
     /// Returns the number of keys so far.
@@ -98,6 +117,8 @@ struct Reader<R> {
     keys: u64,
     /// The Bloom filter whose blocks follow.
     filter: Option<Item>,
+    /// The collection whose elements follow, and its length.
+    collection: Option<(Parts, u64)>,
 }
 
 impl<R: BufRead> Reader<R> {
@@ -109,12 +130,18 @@ impl<R: BufRead> Reader<R> {
             has_ended: false,
             keys: 0,
             filter: None,
+            collection: None,
         }
     }
 
     fn run(&mut self, dialect: Option<Dialect>, sink: &mut Sink) -> Result<(), Failure> {
         loop {
             let text = self.text()?;
+            if self.collection.is_some() && (text.is_empty() || !text.trim_ascii().is_empty()) {
+                let line = (!text.is_empty()).then(|| self.parse(&text)).transpose()?;
+                self.element(line.and_then(|line| line.element), sink)?;
+                continue;
+            }
             if text.is_empty() {
                 let is_complete = !self.is_export || self.has_ended;
                 return match is_complete {
@@ -160,13 +187,49 @@ impl<R: BufRead> Reader<R> {
                 self.has_ended = true;
             } else if let Some(bits) = &line.bits_b64 {
                 sink.item(self.block(&line, bits)?)?;
+            } else if line.element.is_some() {
+                return Err(self.invalid("the element does not belong to a collection before it"));
             } else {
                 self.keys += 1;
+                let (collection, last_id) = (line.collection, self.last_id(&line)?);
                 let item = self.convert(line)?;
                 self.filter = item.filter.is_some().then(|| item.clone());
-                sink.item(item)?;
+                match collection.filter(|_| item.filter.is_none()) {
+                    Some(it) => {
+                        self.continue_with(Parts::new(item, it.kind, last_id), it.length, sink)?
+                    }
+                    None => sink.item(item)?,
+                }
             }
         }
+    }
+
+    /// Adds the element that the current collection expects.
+    fn element(&mut self, element: Option<json::Element>, sink: &mut Sink) -> Result<(), Failure> {
+        let Some(((mut parts, length), element)) = self.collection.take().zip(element) else {
+            return Err(self
+                .invalid("the collection before this line lacks elements")
+                .with_hint("`raftctl export` writes all elements"));
+        };
+        let element = element.parse(parts.so_far().kind);
+        parts.push(self.line, element.map_err(|it| self.invalid(it))?, sink)?;
+        self.continue_with(parts, length, sink)
+    }
+
+    /// Ends a collection that has its length, or waits for its next element.
+    fn continue_with(&mut self, parts: Parts, length: u64, sink: &mut Sink) -> Result<(), Failure> {
+        if parts.so_far().length == length {
+            return parts.finish(sink);
+        }
+        self.collection = Some((parts, length));
+        Ok(())
+    }
+
+    fn last_id(&self, line: &Line) -> Result<Option<StreamId>, Failure> {
+        let invalid = || self.invalid("`last_id` is not MILLISECONDS-SEQUENCE");
+        let text = line.collection.and(line.last_id.as_deref());
+        text.map(|text| StreamId::parse(text).ok_or_else(invalid))
+            .transpose()
     }
 
     /// Returns the next line, or nothing at the end of the input.
@@ -247,7 +310,7 @@ impl<R: BufRead> Reader<R> {
                 filter: found.ok_or_else(|| self.invalid("`bloom_b64` is not a Bloom filter"))?,
                 blocks: Vec::new(),
             });
-        } else {
+        } else if line.collection.is_none() {
             value = bytes("value", line.value, line.value_b64)?;
         }
         let lifetime = match line.ttl_ms.map(Duration::from_millis) {
@@ -266,6 +329,7 @@ impl<R: BufRead> Reader<R> {
             value,
             lifetime,
             filter,
+            collection: None,
         })
     }
 
@@ -431,6 +495,7 @@ pub(super) mod tests {
                 filter: filter.clone(),
                 blocks,
             }),
+            collection: None,
         };
         assert_eq!(
             items(&export),
@@ -447,6 +512,64 @@ pub(super) mod tests {
                 item(6, &entries[3], Lifetime::Ttl(minute), Some(vec![block])),
             ]
         );
+    }
+
+    #[test]
+    fn a_collection_is_read_back_in_parts() {
+        use common::types::{Collection, CollectionKind};
+        let list = Entry {
+            value: Collection::new(CollectionKind::List, 1001).to_value(0),
+            ..entry(b"jobs", b"", None)
+        };
+        let element = Element::Plain(Bytes::from_static(b"\xff"));
+        let mut writer = Writer::new("default", b"", 9).unwrap();
+        writer.collection(&list, None).unwrap();
+        for _ in 0..1001 {
+            writer.element(&element).unwrap();
+        }
+        writer.entry(&entry(b"next", b"", None)).unwrap();
+        let export = String::from_utf8(writer.finish().unwrap()).unwrap();
+        let expected = [
+            r#"{"key":"jobs","collection":{"type":"list","length":1001}}"#,
+            r#"{"element":{"value_b64":"/w=="}}"#,
+        ];
+        assert_eq!(export.lines().skip(1).take(2).collect::<Vec<_>>(), expected);
+        assert_eq!(
+            read(&export, 9),
+            (vec![vec![1002], vec![1003], vec![1004]], Ok(()))
+        );
+        let parts = items(export.as_bytes())
+            .into_iter()
+            .filter_map(|it| it.collection);
+        let parts: Vec<_> = parts.map(|it| (it.elements, it.is_last)).collect();
+        assert_eq!(
+            parts,
+            [(vec![element.clone(); 1000], false), (vec![element], true)]
+        );
+    }
+
+    #[test]
+    fn a_collection_must_have_its_length() {
+        let set = r#"{"key":"s","collection":{"type":"set","length":1}}"#;
+        let element = r#"{"element":{"value":"a"}}"#;
+        let lacks = "line 2: the collection before this line lacks elements";
+        for (rest, batches, message) in [
+            (String::new(), 0, lacks),
+            (lines(&["a"]), 0, lacks),
+            (r#"{"element":{}}"#.to_owned(), 0, "line 2: either `value`"),
+            (
+                format!("{element}\n{element}"),
+                1,
+                "line 3: the element does not belong",
+            ),
+        ] {
+            let (read, ended) = read(&format!("{set}\n{rest}"), 9);
+            let found = ended.unwrap_err();
+            assert!(
+                read.len() == batches && found.starts_with(message),
+                "{found}"
+            );
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! A reader yields [`Item`]s, and [`Batches`] groups them into transactions. A writer collects bytes, and the
 //! command decides where they go.
 
+mod collection;
 #[cfg(test)]
 mod fuzz;
 pub(crate) mod jsonl;
@@ -18,6 +19,8 @@ use common::{
     BloomFilter,
     types::{BloomBlock, Lifetime, MAX_DELETE_BYTES},
 };
+
+pub(crate) use collection::CollectionPart;
 
 /// No server accepts a key and value that need more text.
 const MAX_RECORD_BYTES: usize = 128 * 1024 * 1024;
@@ -38,6 +41,8 @@ pub(crate) struct Item {
     pub(crate) lifetime: Lifetime,
     /// A part of a Bloom filter, which has no value.
     pub(crate) filter: Option<FilterPart>,
+    /// A part of a collection, which has no value.
+    pub(crate) collection: Option<CollectionPart>,
 }
 
 /// A part of a Bloom filter: the first one has no blocks.
@@ -56,7 +61,18 @@ impl Item {
             value: value.into(),
             lifetime: Lifetime::Default,
             filter: None,
+            collection: None,
         }
+    }
+
+    /// Whether no further elements of the key follow.
+    pub(crate) fn ends_key(&self) -> bool {
+        self.collection.as_ref().is_none_or(|part| part.is_last)
+    }
+
+    /// Whether this needs a batch of its own, because no transaction can write it.
+    fn is_part(&self) -> bool {
+        self.filter.is_some() || self.collection.is_some()
     }
 
     /// Returns the size in a transaction that compares, writes or reads each key.
@@ -96,9 +112,8 @@ impl Batches {
             first.line = item.line;
             return None;
         }
-        let follows_filter = self.batch.first().is_some_and(|it| it.filter.is_some());
-        let fits = item.filter.is_none()
-            && !follows_filter
+        let fits = !item.is_part()
+            && !self.batch.first().is_some_and(Item::is_part)
             && self.batch.len() < self.limit
             && self.size + item.size() <= MAX_DELETE_BYTES
             && !self.keys.contains(&item.key);

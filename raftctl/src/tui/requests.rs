@@ -13,8 +13,8 @@ use common::{
     Client, Error,
     client::{Observer, Route, Start, UndoRequest, Watch, WatchItem, WatchOptions},
     types::{
-        ActivityRequest, Consistency, Cursor, Entry, Event, HistoryInfo, List, ListReply,
-        ReadQuery, Revision, WatchTarget, WhoAmI,
+        ActivityRequest, Consistency, Cursor, ElementPage, Entry, Event, HistoryInfo, List,
+        ListReply, ReadElements, ReadQuery, Revision, WatchTarget, WhoAmI,
     },
 };
 use futures::{StreamExt, TryStreamExt};
@@ -259,6 +259,21 @@ impl Requests {
             });
             it.browser.on_page(id, page, now);
         });
+    }
+
+    /// Reads a page of a collection.
+    pub(crate) fn elements(&self, id: u64, read: ReadElements) {
+        let page = move |client: Client, consistency| {
+            let read = read.clone();
+            async move { client.elements(read, None, consistency).await }
+        };
+        self.run(
+            read_anywhere(self.client.clone(), page),
+            move |it, page: Result<ElementPage, _>| {
+                let page = page.map_err(|error| reason(&error));
+                it.browser.on_elements(id, page, it.shared.monitor.now);
+            },
+        );
     }
 
     /// Reads a value to edit it. `text` is edited in its place, if there is one.

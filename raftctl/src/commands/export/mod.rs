@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use common::{
     Client, Error,
-    types::{CloseView, List, Moment, OpenView, ReadBlocks, Revision},
+    types::{CloseView, Entry, List, Moment, OpenView, ReadBlocks, ReadElements, Revision},
 };
 
 use super::{Invocation, get::read};
@@ -38,7 +38,7 @@ omitted, with a warning.
 Without --format, the first line describes the export, and the last one is {\"end\":true,\"keys\":\"N\"}. Each line \
 between them is a key: {\"key\":..,\"value\":..,\"ttl_ms\":..}. Bytes that are not UTF-8 are \
 base64, in key_b64 and value_b64. Keys that do not expire have no ttl_ms. A Bloom filter has \
-bloom_b64, and its blocks follow.
+bloom_b64, and its blocks follow. A collection has its type and length, and its elements follow.
 
 --format writes only names and values, and removes a prefix such as app/ from the names. env has \
 lines of NAME='text' for a shell, with the variables of `raftctl exec`. json and yaml are flat \
@@ -180,6 +180,12 @@ async fn export(
                 expired += 1;
                 continue;
             }
+            if entry.collection().is_some() {
+                let mut elements = ReadElements::new(&args.namespace, entry.key.clone());
+                elements.view = view;
+                write_collection(client, entry, elements, moment, file, &mut writer).await?;
+                continue;
+            }
             writer.entry(entry)?;
             if entry.bloom.is_some() {
                 let blocks = ReadBlocks {
@@ -212,6 +218,33 @@ async fn export(
         let _ = client.read(CloseView { view }, Default::default()).await;
     }
     Ok((keys, revision))
+}
+
+/// Writes a collection with its elements, and the lines before it.
+async fn write_collection(
+    client: &Client,
+    entry: &Entry,
+    mut read: ReadElements,
+    moment: Option<Moment>,
+    file: &mut Destination,
+    writer: &mut Writer,
+) -> Result<(), Failure> {
+    loop {
+        let page = client
+            .elements(read.clone(), moment, Default::default())
+            .await?;
+        if read.page.is_none() {
+            writer.collection(entry, page.last_id)?;
+        }
+        for element in &page.elements {
+            writer.element(element)?;
+        }
+        file.write(writer.take()).await?;
+        read.page = page.next;
+        if read.page.is_none() {
+            return Ok(());
+        }
+    }
 }
 
 /// Writes the blocks of a Bloom filter, and the lines before them.

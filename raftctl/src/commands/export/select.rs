@@ -59,6 +59,8 @@ impl<'a> Selection<'a> {
             let key = entry.key.slice(self.removed.len().min(entry.key.len())..);
             let reason = if entry.bloom.is_some() || HyperLogLog::parse(&entry.value).is_some() {
                 "it is a sketch"
+            } else if entry.collection().is_some() {
+                "it is a collection"
             } else if entry.ttl == Some(Duration::ZERO) {
                 "its TTL has passed"
             } else if key.is_empty() {

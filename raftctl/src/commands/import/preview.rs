@@ -8,7 +8,11 @@ use std::{
 use common::{Error, Rejection, client::Namespace, types::Lifetime};
 
 use super::{OnConflict, source::Reader};
-use crate::output::{Failure, Output, Record, Table, Tone, Value, text::counted};
+use crate::{
+    commands::elements::summary,
+    formats::Item,
+    output::{Failure, Output, Record, Table, Tone, Value, text::counted},
+};
 
 /// Lists the keys that an import would add or change.
 pub(super) async fn run(
@@ -23,6 +27,10 @@ pub(super) async fn run(
     let (hasher, mut earlier) = (RandomState::new(), HashMap::new());
     while let Some(mut batch) = reader.next(output).await? {
         batch.retain(|item| item.filter.as_ref().is_none_or(|it| it.blocks.is_empty()));
+        batch.retain(Item::ends_key);
+        if batch.is_empty() {
+            continue;
+        }
         let keys: Vec<_> = batch.iter().map(|item| item.key.clone()).collect();
         let entries = match space.get_many(keys).await {
             Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => vec![None; batch.len()],
@@ -37,7 +45,7 @@ pub(super) async fn run(
             let new = hasher.hash_one((&item.value, ttl.is_some()));
             let stored = entry.map(|it| hasher.hash_one((&it.value, it.ttl.is_some())));
             let old = earlier.insert(hasher.hash_one(&item.key), new).or(stored);
-            let is_same = old == Some(new) && item.filter.is_none();
+            let is_same = old == Some(new) && item.filter.is_none() && item.collection.is_none();
             let (count, action, tone) = match old {
                 None => (&mut added, "add", Tone::Good),
                 Some(_) if is_same || on_conflict == OnConflict::Skip => {
@@ -49,7 +57,8 @@ pub(super) async fn run(
             *count += 1;
             let record = Record::new().field("action", action).tone(tone);
             let record = record.field("key", &item.key).tone(Tone::Accent);
-            let record = record.field("value", &item.value).last();
+            let shown = item.collection.as_ref().map(|part| summary(part.so_far));
+            let record = record.field("value", &item.value).shown(shown).last();
             records.push(record.field("ttl_ms", ttl.map(Value::Millis)));
         }
         if !records.is_empty() {

@@ -86,7 +86,7 @@ impl Source {
             let counts_keys = !matches!(self, Self::Stream(_));
             let mut send = |event| {
                 if let (Event::Batch(batch), true) = (&event, counts_keys) {
-                    progress.inc(batch.len() as u64);
+                    progress.inc(batch.iter().filter(|item| item.ends_key()).count() as u64);
                 }
                 sender.blocking_send(event).is_ok()
             };

@@ -7,15 +7,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::{
     Client, Error, ErrorCode, Rejection,
+    client::Loader,
     types::{
-        Comparison, Condition, Get, LoadFilter, Operation, Put, Revision, Target, Txn, TxnResult,
+        Comparison, Condition, Get, LoadElements, LoadFilter, Operation, Put, ReadElements,
+        Revision, Target, Txn, TxnResult,
     },
 };
 use tokio::time::timeout;
 
 use super::{Args, OnConflict, source::Reader};
 use crate::{
-    formats::{FilterPart, Item},
+    formats::{CollectionPart, FilterPart, Item},
     output::{
         Exit, Failure, Output,
         text::{counted, grouped, quote},
@@ -44,6 +46,13 @@ pub(super) struct Import<'a> {
     expects_conflicts: bool,
     /// A Bloom filter whose blocks are skipped, too.
     skipped_filter: Option<Bytes>,
+    /// The collection whose further parts follow.
+    unfinished: Option<Unfinished>,
+}
+
+enum Unfinished {
+    Loading(Box<Loader>),
+    Skipped,
 }
 
 impl<'a> Import<'a> {
@@ -61,6 +70,7 @@ impl<'a> Import<'a> {
             created_namespace: false,
             expects_conflicts: false,
             skipped_filter: None,
+            unfinished: None,
         }
     }
 
@@ -98,6 +108,8 @@ impl<'a> Import<'a> {
                 self.in_doubt = None;
             }
             match written {
+                // A collection is stored with its last part.
+                Ok(None) if self.unfinished.is_some() => {}
                 Ok(None) => self.line = lines.1,
                 Ok(Some(existing)) => {
                     let (line, key) = (existing.line, quote(&existing.key));
@@ -140,6 +152,11 @@ impl<'a> Import<'a> {
             && let Some(part) = &item.filter
         {
             return self.write_filter(item, part).await;
+        }
+        if let [item] = &items[..]
+            && let Some(part) = &item.collection
+        {
+            return self.write_collection(item, part).await;
         }
         while !items.is_empty() {
             let condition = (!overwrite).then_some(Condition::Absent);
@@ -254,6 +271,53 @@ impl<'a> Import<'a> {
                 Ok(None)
             }
             Err(error) => Err(error),
+        }
+    }
+
+    /// Writes a part of a collection. Returns the item if another key is in the way.
+    async fn write_collection(
+        &mut self,
+        item: &Item,
+        part: &CollectionPart,
+    ) -> Result<Option<Item>, Error> {
+        let overwrite = self.on_conflict == OnConflict::Overwrite;
+        let loader = match self.unfinished.take() {
+            Some(Unfinished::Loading(loader)) => Some(loader),
+            Some(Unfinished::Skipped) => None,
+            // The last part would find the key, too, but only after all elements were sent.
+            None if !overwrite && !part.is_last && self.exists(&item.key).await? => None,
+            None => {
+                let mut load =
+                    LoadElements::new(self.namespace, item.key.clone(), part.so_far.kind);
+                (load.last_id, load.lifetime, load.overwrite) =
+                    (part.last_id, item.lifetime, overwrite);
+                Some(Box::new(self.client.load_elements(load)))
+            }
+        };
+        let revision = match loader {
+            Some(loader) if part.is_last => loader.finish(part.elements.clone()).await?,
+            Some(mut loader) => {
+                loader.add(part.elements.clone()).await?;
+                self.unfinished = Some(Unfinished::Loading(loader));
+                return Ok(None);
+            }
+            None => None,
+        };
+        match revision {
+            Some(_) => (self.revision, self.imported) = (revision, self.imported + 1),
+            None if self.on_conflict != OnConflict::Skip => return Ok(Some(item.clone())),
+            None if part.is_last => self.skipped += 1,
+            None => self.unfinished = Some(Unfinished::Skipped),
+        }
+        Ok(None)
+    }
+
+    async fn exists(&self, key: &Bytes) -> Result<bool, Error> {
+        let mut read = ReadElements::new(self.namespace, key.clone());
+        read.limit = 1;
+        match self.client.elements(read, None, Default::default()).await {
+            Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => Ok(false),
+            page => Ok(page?.entry.is_some()),
         }
     }
 

@@ -8,8 +8,8 @@ use bytesize::ByteSize;
 use common::{
     json::time::parse_ttl,
     types::{
-        Change, CreateNamespace, DeleteNamespace, DescribeNamespace, ListNamespaces, NamespaceInfo,
-        NamespaceSettings, SetNamespace,
+        Change, Consistency, CreateNamespace, DeleteNamespace, DescribeNamespace, ListNamespaces,
+        NamespaceInfo, NamespaceSettings, SetNamespace,
     },
 };
 
@@ -40,6 +40,9 @@ const SET: &str = "\
 Settings that are not named stay as they are. Existing keys stay, even beyond a new limit. A new \
 default TTL applies to later writes. --history and --history-bytes turn the history on. Lower \
 limits erase its oldest changes, and --history off erases all.
+
+With --large-hashes, a hash of a Redis client becomes a collection beyond 128 fields. Its changes \
+are then fast at any size, but watches and the history lack its fields.
 
 Examples:
   raftctl ns set cache --max-keys 200000
@@ -84,7 +87,7 @@ pub(crate) enum Command {
         group = clap::ArgGroup::new("change")
             .required(true)
             .multiple(true)
-            .args(["max_keys", "max_bytes", "max_value", "default_ttl", "history", "history_bytes"])
+            .args(["max_keys", "max_bytes", "max_value", "default_ttl", "history", "history_bytes", "large_hashes"])
     )]
     Set {
         /// Namespace
@@ -123,6 +126,17 @@ pub(crate) struct SettingsArgs {
     default_ttl: Option<Change<Duration>>,
     #[command(flatten)]
     history: HistoryArgs,
+    /// Store hashes with more than 128 fields as collections: on or off
+    #[arg(long, value_name = "on|off", num_args = 0..=1, default_missing_value = "on", value_parser = parse_switch)]
+    large_hashes: Option<bool>,
+}
+
+fn parse_switch(text: &str) -> Result<bool, &'static str> {
+    match text {
+        "on" => Ok(true),
+        "off" => Ok(false),
+        _ => Err("use on or off"),
+    }
 }
 
 fn parse_number(text: &str) -> Result<Change<u64>, String> {
@@ -188,10 +202,18 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
                 ));
                 return Err(error.into());
             }
+            let is_large = args.large_hashes == Some(true);
+            if is_large && let Err(error) = client.set_large_hashes(&info.name, true).await {
+                warning(&format!(
+                    "namespace {:?} was created, but without large hashes; `raftctl ns set` turns them on",
+                    info.name
+                ));
+                return Err(error.into());
+            }
             let histories = histories(Some(&info.name), Default::default()).await;
             let (name, id, revision) = (escape(&info.name), info.id, info.create_revision);
             output.done_as(
-                &namespace(&info, &histories),
+                &namespace(&info, &histories).extend(large_hashes(is_large)),
                 format!("created {name}  id {id}  revision {revision}"),
             )
         }
@@ -206,7 +228,10 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
                 .read(DescribeNamespace { name }, read.consistency()?)
                 .await?;
             let histories = histories(Some(&info.name), read.consistency()?).await;
-            output.print(&namespace(&info, &histories))
+            // This read needs a leader, and a stale read must work without one.
+            let is_large = read.consistency()? == Consistency::Linearizable
+                && client.has_large_hashes(&info.name).await?;
+            output.print(&namespace(&info, &histories).extend(large_hashes(is_large)))
         }
         Command::Set {
             name,
@@ -224,7 +249,20 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
                 .await?;
             // This is the write that an unfinished upgrade rejects, so it comes first.
             args.history.apply(name, &client).await?;
+            if let Some(is_on) = args.large_hashes {
+                client.set_large_hashes(name, is_on).await?;
+            }
             let info = client.write(set).await?;
+            let is_large = match args.large_hashes {
+                Some(is_on) => is_on,
+                // The write has succeeded, so a failed read must not report an error.
+                None => client.has_large_hashes(name).await.unwrap_or_default(),
+            };
+            let hashes = match (is_large, args.large_hashes) {
+                (true, _) => "  large-hashes on",
+                (false, Some(_)) => "  large-hashes off",
+                (false, None) => "",
+            };
             let histories = histories(Some(name), Default::default()).await;
             if quota(&info).is_some_and(|(used, _)| used > 100) {
                 output.note(&format!(
@@ -232,9 +270,9 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
                 ));
             }
             output.done_as(
-                &namespace(&info, &histories),
+                &namespace(&info, &histories).extend(large_hashes(is_large)),
                 format!(
-                    "{}  {}{}",
+                    "{}  {}{}{hashes}",
                     escape(name),
                     limits(&info.settings),
                     histories.limits(name)
@@ -270,6 +308,16 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             output.done_as(&record, text)
         }
     }
+}
+
+/// Returns the setting for large hashes if it is on. Plain output keeps its columns.
+fn large_hashes(is_on: bool) -> Record {
+    Record::new()
+        .table("large_hashes", is_on.then_some("on"))
+        .json(
+            "large_hashes",
+            is_on.then_some(serde_json::Value::Bool(true)),
+        )
 }
 
 /// Returns the settings as they are typed.

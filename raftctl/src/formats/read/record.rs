@@ -83,7 +83,9 @@ impl Object<'_> {
 
     /// Whether this is a key with a value, unlike the other lines of an export.
     pub(crate) fn is_record(&self) -> bool {
-        self.get("key").or(self.get("key_b64")).is_some() && self.get("bloom_b64").is_none()
+        let has = |name| self.get(name).is_some();
+        let is_collection = has("collection") && !has("value") && !has("value_b64");
+        (has("key") || has("key_b64")) && !has("bloom_b64") && !is_collection
     }
 
     fn dialect(&self) -> Dialect {

@@ -7,14 +7,14 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use common::types::{Count, Entry, Event, Get, Revision};
+use common::types::{Count, ElementPage, Entry, Event, Get, Revision};
 use ratatui::{
     buffer::Buffer,
     layout::Rect,
     text::{Line, Span},
 };
 
-use super::{View, history::Scope};
+use super::{View, elements::Elements, history::Scope};
 use crate::tui::{
     Shared,
     bindings::{Binding, Run, keys},
@@ -45,6 +45,8 @@ pub(super) const KEYS: &[Binding] = keys! {
     "Y"      ""         "copy value"  "copy the value"                          Run::View(|it| it.copy_value());
     "g Home" ""         ""            "first key"                               Run::View(|it| it.jump(PageStart::First));
     "G End"  ""         ""            "last key"                                Run::View(|it| it.jump(PageStart::Last));
+    "]"      ""         ""            "next page of a collection"               Run::View(|it| it.browser.turn(true));
+    "["      ""         ""            "previous page of a collection"           Run::View(|it| it.browser.turn(false));
 };
 
 const COLUMNS: &[Column] = &[
@@ -100,6 +102,7 @@ pub(crate) struct Browser {
     pub(crate) pane: Pane,
     form: Form,
     value: Option<LoadedValue>,
+    elements: Elements,
     /// The key and the revision whose value is being read.
     requested: Option<(Bytes, Revision)>,
     /// A text that was edited and not written: the next edit of the key continues with it. With the id
@@ -178,6 +181,21 @@ impl Browser {
         }) = &mut self.value
         {
             *lines = self.form.lines(bytes);
+        }
+    }
+
+    /// Shows the next or the previous page of the selected collection.
+    fn turn(&mut self, forward: bool) {
+        if let Some(key) = self.selected_key()
+            && self.elements.turn(&key, forward)
+        {
+            self.pane.rewind();
+        }
+    }
+
+    pub(crate) fn on_elements(&mut self, id: u64, page: Result<ElementPage, String>, now: Instant) {
+        if self.is_current(id) {
+            self.elements.on_page(page, now);
         }
     }
 
@@ -341,6 +359,7 @@ impl View for Browser {
         self.around = None;
         self.requested = None;
         self.count_at = None;
+        self.elements.leave();
     }
 
     fn update(&mut self, shared: &mut Shared) {
@@ -381,6 +400,15 @@ impl View for Browser {
                 let count = reply.map(|reply| reply.count);
                 it.browser.on_count(id, count, took, now);
             });
+        }
+        if let Some(entry) = self.entry().filter(|it| it.collection().is_some()).cloned() {
+            if !self.elements.is_about(&entry.key) {
+                self.pane.rewind();
+            }
+            if let Some(read) = self.elements.request(&namespace, &entry, now) {
+                shared.requests.elements(id, read);
+            }
+            return;
         }
         // A Bloom filter has no value, and the list describes it.
         let selected = self.entry().filter(|entry| entry.bloom.is_none());
@@ -522,6 +550,12 @@ impl Browser {
             Line::default(),
         ];
         let mut panel = Panel::new(text::key(&entry.key, width));
+        if let Some(collection) = entry.collection() {
+            lines.truncate(2);
+            lines.push(Line::default());
+            lines.extend(self.elements.lines(&entry.key, collection, width));
+            return self.pane.draw(buffer, area, panel, &lines);
+        }
         if let Some(filter) = &entry.bloom {
             let (items, capacity) = (grouped(filter.items()), grouped(filter.capacity()));
             let grows = match filter.expansion {

@@ -1,6 +1,7 @@
 //! The screens, one file each: its state, its keys, its drawing.
 
 pub(crate) mod browser;
+mod elements;
 pub(crate) mod history;
 pub(crate) mod members;
 pub(crate) mod namespaces;

@@ -1,5 +1,6 @@
 //! The dashboard as a user sees it: keys and replies go in, frames come out.
 
+mod collections;
 mod fuzz;
 pub(super) mod history;
 mod rights;

@@ -7,7 +7,7 @@ use std::io::{self, Write};
 
 use common::{
     json::export::Line,
-    types::{List, ReadBlocks},
+    types::{List, ReadBlocks, ReadElements},
 };
 use serde::Serialize;
 
@@ -51,6 +51,25 @@ pub(crate) fn extract(
         let page = page.map_err(|error| rejected(error, source))?;
         keys += page.entries.len() as u64;
         for entry in &page.entries {
+            if entry.collection().is_some() {
+                let mut read = ReadElements::new(namespace, entry.key.clone());
+                loop {
+                    let page = state_machine::read_elements(&state, &read, now);
+                    let page = page.map_err(|error| rejected(error, source))?;
+                    if read.page.is_none() {
+                        write(output, &Line::collection(entry, page.last_id))
+                            .map_err(unwritable)?;
+                    }
+                    for element in &page.elements {
+                        write(output, &Line::element(element)).map_err(unwritable)?;
+                    }
+                    read.page = page.next;
+                    if read.page.is_none() {
+                        break;
+                    }
+                }
+                continue;
+            }
             write(output, &Line::entry(entry)).map_err(unwritable)?;
             let mut read = ReadBlocks {
                 namespace: namespace.to_owned(),

@@ -21,6 +21,7 @@ use utoipa::{IntoParams, ToSchema};
 use super::{
     Gateway,
     conditions::etag,
+    elements::wrong_type,
     error::Problem,
     memory::JSON_GROWTH,
     openapi::{ConditionParameters, IdempotencyKey, ReadConditions},
@@ -74,22 +75,29 @@ pub(super) struct GetOptions {
 pub(super) async fn get(place: KeyPath, read: Read<GetOptions>) -> Result<Response, Problem> {
     let get = types::Get::new(&place.namespace, place.key.clone());
     let moment = moment(read.options.revision, read.options.at)?;
+    let find = || read.client.get_or_describe(&get, moment, read.consistency);
     if !read.options.meta {
-        let (reply, reservation) = read.run_at(get, moment, 1).await?;
+        let (reply, reservation) = read.fetch(1, find).await?;
         let entry = existing(&place, reply.entry)?;
+        if let Some(collection) = entry.collection() {
+            let (kind, length) = (collection.kind.as_str(), collection.length);
+            return Err(wrong_type(format!(
+                "the key is a {kind} of length {length}; GET /v1/elements/NS/KEY lists its elements"
+            )));
+        }
         let response = (etag(entry.revision), entry.value).into_response();
         return Ok(reservation.attach(with_age(response, reply.staleness)));
     }
     let encode = move |reply: GetReply| {
         let entry = existing(&place, reply.entry)?;
-        let mut object = json::Entry::new(&place.namespace, &entry);
-        object.staleness = reply.staleness.map(Into::into);
+        let mut object = json::DescribedEntry::new(&place.namespace, &entry);
+        object.entry.staleness = reply.staleness.map(Into::into);
         // The TTL changes while the ETag stays.
         let uncached = [(header::CACHE_CONTROL, "no-store")];
         let response = (etag(entry.revision), uncached, Json(object)).into_response();
         Ok(with_age(response, reply.staleness))
     };
-    read.encode(read.run_at(get, moment, JSON_GROWTH).await?, encode)
+    read.encode(read.fetch(JSON_GROWTH, find).await?, encode)
         .await
 }
 
@@ -293,7 +301,8 @@ pub(super) struct ListOptions {
 #[derive(Serialize, ToSchema)]
 pub(super) struct Page<'a> {
     /// The keys.
-    entries: Vec<json::Entry<'a>>,
+    #[schema(value_type = Vec<json::Entry>)]
+    entries: Vec<json::DescribedEntry<'a>>,
     /// Where the next page starts; absent at the end.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<String>,
@@ -362,9 +371,9 @@ pub(super) async fn list(
     let keys_only = options.keys_only;
     let encode = move |reply: ListReply| {
         let object = |entry| {
-            let mut object = json::Entry::new(&namespace, entry);
+            let mut object = json::DescribedEntry::new(&namespace, entry);
             if keys_only {
-                object.state.value = json::Value::default();
+                object.entry.state.value = json::Value::default();
             }
             object
         };

@@ -12,6 +12,7 @@
 
 mod conditions;
 mod connection;
+mod elements;
 mod error;
 mod guard;
 mod health;
@@ -54,6 +55,7 @@ fn router(gateway: Arc<Gateway>, origins: &[HeaderValue]) -> Router {
         .route("/v1/kv/{namespace}/{*key}", keys::methods())
         // An empty key, which is an error with a better explanation than "not found".
         .route("/v1/kv/{namespace}/", keys::methods())
+        .route("/v1/elements/{namespace}/{*key}", get(elements::list))
         .route("/v1/txn", post(transactions::run))
         .route("/v1/watch/{namespace}", get(watch::watch))
         .route(

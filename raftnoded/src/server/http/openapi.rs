@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 use utoipa::{IntoParams, OpenApi, ToSchema};
 
 use super::{
-    error::ProblemBody, health, history, keys, leases, locks, namespaces, operations, request,
-    transactions, undo, watch,
+    elements, error::ProblemBody, health, history, keys, leases, locks, namespaces, operations,
+    request, transactions, undo, watch,
 };
 
 #[derive(OpenApi)]
@@ -30,6 +30,7 @@ use super::{
         operations::run,
         keys::list,
         keys::delete_prefix,
+        elements::list,
         transactions::run,
         watch::watch,
         history::list,
@@ -109,6 +110,14 @@ fn describe() -> serde_json::Result<Value> {
     document["components"]["schemas"]["Namespace"]["properties"]["history"] = json!({
         "$ref": "#/components/schemas/History",
         "description": "The history; absent if it is off.",
+    });
+    document["components"]["schemas"]["Namespace"]["properties"]["large_hashes"] = json!({
+        "type": "boolean",
+        "description": "Whether large hashes become collections; absent if not, and in lists and stale reads.",
+    });
+    document["components"]["schemas"]["Entry"]["properties"]["collection"] = json!({
+        "$ref": "#/components/schemas/Collection",
+        "description": "The type and length, if the key is a collection.",
     });
     document["components"]["securitySchemes"]["token"] = json!({
         "type": "http",

@@ -12,7 +12,7 @@ use axum::{
 };
 use common::{
     Client, Error, ErrorCode, json,
-    protocol::{Command, SetHistory},
+    protocol::{Command, SetHistory, SetLargeHashes},
     types::{
         Consistency, CreateNamespace, DeleteNamespace, DescribeNamespace, HistoryInfo,
         ListNamespaces, NamespaceInfo, WriteCommand,
@@ -41,6 +41,8 @@ struct Described<'a> {
     namespace: json::Namespace<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
     history: Option<json::History>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    large_hashes: bool,
 }
 
 impl<'a> Described<'a> {
@@ -48,6 +50,7 @@ impl<'a> Described<'a> {
         Self {
             namespace: info.into(),
             history: history.map(Into::into),
+            large_hashes: false,
         }
     }
 }
@@ -121,7 +124,12 @@ pub(super) async fn describe(
         client.read(describe, consistency),
         histories(client, Some(&name), consistency)
     )?;
-    Ok(Json(Described::new(&info, history.first())).into_response())
+    let mut described = Described::new(&info, history.first());
+    // This read needs a leader, and a stale read must work without one.
+    if consistency == Consistency::Linearizable {
+        described.large_hashes = client.has_large_hashes(&name).await?;
+    }
+    Ok(Json(described).into_response())
 }
 
 /// Create a namespace
@@ -139,11 +147,13 @@ pub(super) async fn create(
     _: NoBody,
 ) -> Result<Response, Problem> {
     let (history, settings) = (options.history(&name), options.initial());
+    let large = large_hashes(&options, &name);
     let created = configure(
         &gateway,
         &steps,
         CreateNamespace { name, settings },
         history,
+        large,
     )
     .await?;
     Ok((StatusCode::CREATED, created).into_response())
@@ -166,22 +176,35 @@ pub(super) async fn change(
     _: NoBody,
 ) -> Result<Response, Problem> {
     let history = options.history(&name);
-    configure(&gateway, &steps, options.changes(name), history).await
+    let large = large_hashes(&options, &name);
+    configure(&gateway, &steps, options.changes(name), history, large).await
 }
 
-/// Applies a command to a namespace, then changes its history, and describes both.
+fn large_hashes(options: &Settings, name: &str) -> Option<SetLargeHashes> {
+    options.large_hashes.map(|is_on| SetLargeHashes {
+        namespace: name.to_owned(),
+        is_on,
+    })
+}
+
+/// Applies a command to a namespace, then changes its history and its hashes, and describes all.
 async fn configure(
     gateway: &Gateway,
     steps: &Steps,
     command: impl WriteCommand<Reply = NamespaceInfo>,
     set: Option<SetHistory>,
+    large: Option<SetLargeHashes>,
 ) -> Result<Response, Problem> {
-    // The two commands are not atomic, so an invalid second one must prevent the first.
+    // The commands are not atomic, so an invalid later one must prevent the first.
     if let Some(set) = &set {
         gateway
             .service
             .check_command(&Command::SetHistory(set.clone()))
             .await?;
+    }
+    if let Some(large) = &large {
+        let command = Command::SetLargeHashes(large.clone());
+        gateway.service.check_command(&command).await?;
     }
     let info = steps.main().write(command).await?;
     let history = match set {
@@ -190,7 +213,7 @@ async fn configure(
             space
                 .set_history(set.max_age, set.max_bytes)
                 .await
-                .map_err(partly_applied)?
+                .map_err(|error| partly_applied(error, "history"))?
         }
         // The write has succeeded, so a failed read must not report an error.
         None => steps
@@ -200,16 +223,26 @@ async fn configure(
             .await
             .unwrap_or_default(),
     };
-    Ok(Json(Described::new(&info, history.as_ref())).into_response())
+    let mut described = Described::new(&info, history.as_ref());
+    described.large_hashes = match large {
+        Some(SetLargeHashes { namespace, is_on }) => {
+            let client = steps.other("hashes", 0);
+            let set = client.set_large_hashes(&namespace, is_on).await;
+            set.map_err(|error| partly_applied(error, "hashes"))?;
+            is_on
+        }
+        None => (steps.client.has_large_hashes(&info.name).await).unwrap_or_default(),
+    };
+    Ok(Json(described).into_response())
 }
 
-/// Reports a failure after the first of two commands. The cause alone would promise that nothing was changed.
-fn partly_applied(error: Error) -> Problem {
+/// Reports a failure after the first command. The cause alone would promise that nothing was changed.
+fn partly_applied(error: Error, part: &str) -> Problem {
     if error.code() == ErrorCode::InvalidTag {
         return error.into();
     }
     let detail = format!(
-        "the namespace has its other settings, but perhaps not those of its history; set them again with PATCH \
+        "the namespace has its other settings, but perhaps not those of its {part}; set them again with PATCH \
          (cause: {error})"
     );
     Problem::new(

@@ -97,6 +97,8 @@ pub(in crate::server::http) struct Settings {
     /// The maximum size of the history, from 64 KiB to 1 GiB. It turns the history on.
     #[param(value_type = Option<HistoryBytes>)]
     history_bytes: Option<HistoryBytes>,
+    /// Whether hashes with more than 128 fields become collections.
+    pub(super) large_hashes: Option<bool>,
 }
 
 impl Settings {

@@ -1,6 +1,8 @@
-//! A running Redis. Its strings and hashes are read with their TTLs, and nothing is written to it.
+//! A running Redis. Its keys are read with their TTLs, and nothing is written to it.
 //!
 //! The copy is not a snapshot: `SCAN` may miss keys that are added while it runs. No message contains the password.
+
+mod collection;
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -8,15 +10,16 @@ use std::{
     time::Duration,
 };
 
-use common::types::{Lifetime, MAX_TTL};
+use common::types::{CollectionKind, Element, Lifetime, MAX_TTL};
 use redis::{
     Client, Connection, IntoConnectionInfo, RedisError, RedisResult, Value, cmd, from_redis_value,
     pipe,
 };
 
+use self::collection::{MAX_JSON_BYTES, Pages, stream_info, to_json, whole_hash};
 use super::Sink;
 use crate::{
-    formats::Item,
+    formats::{Item, collection::Parts},
     output::{
         Exit, Failure,
         text::{counted, quote},
@@ -99,10 +102,21 @@ impl Server {
                     _ => value,
                 };
                 match value {
-                    Ok(value) => {
+                    Ok(content) => {
                         number += 1;
-                        let item = Item::new(number, key, value);
-                        sink.item(Item { lifetime, ..item })?;
+                        let item = Item {
+                            lifetime,
+                            ..Item::new(number, key, "")
+                        };
+                        match content {
+                            Content::Value(value) => sink.item(Item {
+                                value: value.into(),
+                                ..item
+                            })?,
+                            Content::Collection(kind) => {
+                                self.copy(&mut connection, item, kind, sink)?
+                            }
+                        }
                     }
                     Err(reason) => {
                         let (count, names) = skipped.entry(reason).or_default();
@@ -122,6 +136,51 @@ impl Server {
             sink.warn(format!("skipped {count} {reason}: {names}{more}"));
         }
         Ok(())
+    }
+
+    /// Reads a collection. A hash becomes a value if it fits.
+    fn copy(
+        &self,
+        redis: &mut Connection,
+        item: Item,
+        kind: CollectionKind,
+        sink: &mut Sink,
+    ) -> Result<(), Failure> {
+        let (key, line) = (item.key.clone(), item.line);
+        let (last_id, has_groups) = match kind {
+            CollectionKind::Stream => stream_info(redis, &key),
+            _ => (None, false),
+        };
+        if has_groups {
+            sink.warn(format!("stream {} loses its consumer groups", quote(&key)));
+        }
+        let mut pages = Pages::new(&key, kind);
+        let mut next = || pages.read(redis).map_err(|error| self.failure(&error));
+        let (mut first, mut bytes) = (Vec::new(), 0);
+        while kind == CollectionKind::Hash && bytes <= MAX_JSON_BYTES {
+            let Some(page) = next()? else {
+                let Some(json) = to_json(&first) else { break };
+                return sink.item(Item {
+                    value: json.into(),
+                    ..item
+                });
+            };
+            let length = |field: &Element| match field {
+                Element::Field(name, value) => name.len() + value.len(),
+                _ => 0,
+            };
+            bytes += page.iter().map(length).sum::<usize>();
+            first.extend(page);
+        }
+        let mut parts = Parts::new(item, kind, last_id);
+        let mut page = Some(first);
+        while let Some(elements) = page {
+            for element in elements {
+                parts.push(line, element, sink)?;
+            }
+            page = next()?;
+        }
+        parts.finish(sink)
     }
 
     fn connect(&self) -> RedisResult<Connection> {
@@ -161,8 +220,15 @@ impl Server {
     }
 }
 
-/// A value or the reason to skip it, and the reply to `PTTL`.
-type Fetched = (Result<Vec<u8>, String>, i64);
+/// What a key holds.
+enum Content {
+    Value(Vec<u8>),
+    /// Its elements are not read yet.
+    Collection(CollectionKind),
+}
+
+/// The content of a key or the reason to skip it, and the reply to `PTTL`.
+type Fetched = (Result<Content, String>, i64);
 
 fn fetch(connection: &mut Connection, keys: &[Vec<u8>]) -> RedisResult<Vec<Fetched>> {
     if keys.is_empty() {
@@ -175,12 +241,18 @@ fn fetch(connection: &mut Connection, keys: &[Vec<u8>]) -> RedisResult<Vec<Fetch
     let types: Vec<String> = types.query(connection)?;
     let mut reads = pipe();
     for (key, kind) in keys.iter().zip(&types) {
-        let command = match kind.as_str() {
-            "string" => "GET",
-            "hash" => "HGETALL",
-            _ => "EXISTS",
+        match kind.as_str() {
+            "string" => reads.cmd("GET").arg(key),
+            // Most hashes fit into one page, and need no request of their own.
+            "hash" => reads
+                .cmd("HSCAN")
+                .arg(key)
+                .arg(0)
+                .arg("COUNT")
+                .arg(collection::PAGE),
+            _ => reads.cmd("EXISTS").arg(key),
         };
-        reads.cmd(command).arg(key).cmd("PTTL").arg(key);
+        reads.cmd("PTTL").arg(key);
     }
     let mut replies = reads.query::<Vec<Value>>(connection)?.into_iter();
     let mut fetched = Vec::new();
@@ -188,14 +260,15 @@ fn fetch(connection: &mut Connection, keys: &[Vec<u8>]) -> RedisResult<Vec<Fetch
         let reply = replies.next().unwrap_or(Value::Nil);
         let ttl = from_redis_value(replies.next().unwrap_or(Value::Nil))?;
         let value = match (kind.as_str(), reply) {
-            ("string", Value::BulkString(value)) => Ok(value),
+            ("string", Value::BulkString(value)) => Ok(Content::Value(value)),
             ("string" | "none", _) => Err("that changed during import".to_owned()),
-            // The Redis protocol of raftnode stores a hash as a JSON object.
-            ("hash", reply) => from_redis_value::<BTreeMap<String, String>>(reply)
-                .ok()
-                .and_then(|fields| serde_json::to_vec(&fields).ok())
-                .ok_or_else(|| "with a hash that is not UTF-8".to_owned()),
-            _ => Err(format!("of type {kind}")),
+            ("hash", reply) => match whole_hash(reply).and_then(|fields| to_json(&fields)) {
+                Some(json) => Ok(Content::Value(json)),
+                None => Ok(Content::Collection(CollectionKind::Hash)),
+            },
+            _ => CollectionKind::from_name(kind)
+                .map(Content::Collection)
+                .ok_or_else(|| format!("of type {kind}")),
         };
         fetched.push((value, ttl));
     }

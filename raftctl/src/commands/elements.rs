@@ -1,0 +1,119 @@
+//! How `raftctl get` prints the elements of a collection.
+
+use bytes::Bytes;
+use common::{
+    Client, json,
+    types::{Collection, CollectionKind, Consistency, Element, Moment, ReadElements},
+};
+
+use crate::{
+    cli::args::{KeyArgs, parse_page},
+    output::{
+        Exit, Failure, Format, Output, Record, Table, Tone,
+        text::{base64, escape, grouped, quote},
+    },
+};
+
+/// The number of elements that are printed by default.
+const PAGE: u64 = 100;
+
+/// The options that choose the elements of a collection.
+#[derive(clap::Args, Debug)]
+pub(super) struct PageArgs {
+    /// Print at most this many elements of a collection [default: 100]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    limit: Option<u64>,
+    /// Continue with the next elements of a collection
+    #[arg(long, value_name = "TOKEN", value_parser = parse_page)]
+    page: Option<Bytes>,
+    /// Print all elements of a collection
+    #[arg(long, conflicts_with = "limit")]
+    all: bool,
+}
+
+impl PageArgs {
+    pub(super) fn is_given(&self) -> bool {
+        self.limit.is_some() || self.page.is_some() || self.all
+    }
+}
+
+/// Describes a collection: `list of 3`.
+pub(crate) fn summary(collection: Collection) -> String {
+    let kind = match collection.kind {
+        CollectionKind::SortedSet => "sorted set",
+        kind => kind.as_str(),
+    };
+    format!("{kind} of {}", grouped(collection.length))
+}
+
+/// Formats the fields of an item in a stream, with escapes: `a=1 b=2`.
+pub(crate) fn fields(fields: &[(Bytes, Bytes)]) -> String {
+    let field = |(name, value): &(Bytes, Bytes)| format!("{}={}", escape(name), escape(value));
+    fields.iter().map(field).collect::<Vec<_>>().join(" ")
+}
+
+/// Prints elements, and the token of the next page if there is one.
+pub(super) async fn print(
+    args: &PageArgs,
+    KeyArgs { namespace, key }: &KeyArgs,
+    client: &Client,
+    (moment, consistency): (Option<Moment>, Consistency),
+    output: &Output,
+) -> Result<(), Failure> {
+    let mut read = ReadElements::new(namespace, key.clone());
+    read.page.clone_from(&args.page);
+    let mut left = (!args.all).then(|| args.limit.unwrap_or(PAGE));
+    let mut table = Table::default();
+    loop {
+        read.limit = u32::try_from(left.unwrap_or(0)).unwrap_or(u32::MAX);
+        let page = client.elements(read.clone(), moment, consistency).await?;
+        let Some(entry) = page.entry else {
+            return Err(Failure::key_not_found(namespace, key));
+        };
+        let Some(collection) = entry.collection() else {
+            let message = format!("key {} is not a collection", quote(key));
+            let failure = Failure::new(Exit::ERROR, "wrong_type", message);
+            return Err(failure.with_hint("omit --limit, --page and --all"));
+        };
+        let records = page.elements.iter().map(|it| record(it, output.format()));
+        output.list(&mut table, &records.collect::<Vec<_>>())?;
+        output.flush()?;
+        if collection.length == 0 && output.format() == Format::Table {
+            output.note("no elements");
+        }
+        left = left.map(|left| left.saturating_sub(page.elements.len() as u64));
+        let Some(next) = page.next else {
+            return Ok(());
+        };
+        if left == Some(0) {
+            output.next_page(&base64(&next));
+            return Ok(());
+        }
+        read.page = Some(next);
+    }
+}
+
+fn record(element: &Element, format: Format) -> Record {
+    let record = Record::new();
+    match element {
+        _ if format == Format::Json => record.with_json(&json::Element::from(element)),
+        Element::Scored(member, score) => {
+            let record = record.field("value", member).last();
+            record.field("score", score.to_string())
+        }
+        Element::Field(name, value) => {
+            let record = record.field("field", name).tone(Tone::Accent);
+            record.field("value", value).last()
+        }
+        Element::Item(id, pairs) => {
+            let record = record.field("id", id.to_string()).tone(Tone::Accent);
+            if format == Format::Table {
+                return record.field("fields", "").shown(fields(pairs)).last();
+            }
+            pairs.iter().fold(record, |record, (name, value)| {
+                record.field("field", name).field("value", value)
+            })
+        }
+        _ => record.field("value", element.name()).last(),
+    }
+}

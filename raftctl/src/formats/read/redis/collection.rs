@@ -1,0 +1,126 @@
+//! Reads a collection from Redis, a page at a time.
+
+use std::collections::{BTreeMap, HashMap};
+
+use bytes::Bytes;
+use common::types::{CollectionKind, Element, StreamId};
+use redis::{Connection, ErrorKind, RedisError, RedisResult, Value, cmd, from_redis_value};
+
+/// The number of elements that a request asks for.
+pub(super) const PAGE: u64 = 500;
+
+/// The default limit of a value. A larger hash becomes a collection.
+pub(super) const MAX_JSON_BYTES: usize = 1 << 20;
+
+/// The remaining pages of a collection.
+pub(super) struct Pages<'a> {
+    key: &'a [u8],
+    kind: CollectionKind,
+    /// The index, cursor or id of the next page.
+    next: Option<u128>,
+}
+
+impl<'a> Pages<'a> {
+    pub(super) fn new(key: &'a [u8], kind: CollectionKind) -> Self {
+        let next = Some(0);
+        Self { key, kind, next }
+    }
+
+    /// Returns the next page, or `None` at the end. A scan may return an element twice.
+    pub(super) fn read(&mut self, redis: &mut Connection) -> RedisResult<Option<Vec<Element>>> {
+        let Some(at) = self.next else {
+            return Ok(None);
+        };
+        let elements = match self.kind {
+            CollectionKind::List => self.list(redis, at as u64)?,
+            CollectionKind::Stream => self.stream(redis, at.into())?,
+            CollectionKind::Set => plain(self.scan(redis, "SSCAN", at as u64)?),
+            CollectionKind::Hash => {
+                let fields = pairs(self.scan(redis, "HSCAN", at as u64)?);
+                fields.map(|it| Element::Field(it.0, it.1)).collect()
+            }
+            _ => {
+                let scored = |(member, score): (Bytes, Bytes)| {
+                    let score = str::from_utf8(&score).ok().and_then(|it| it.parse().ok());
+                    let score = score.ok_or_else(|| unexpected("a score is not a number"))?;
+                    Ok(Element::Scored(member, score))
+                };
+                let members = pairs(self.scan(redis, "ZSCAN", at as u64)?);
+                members.map(scored).collect::<RedisResult<_>>()?
+            }
+        };
+        Ok(Some(elements))
+    }
+
+    fn list(&mut self, redis: &mut Connection, at: u64) -> RedisResult<Vec<Element>> {
+        let mut range = cmd("LRANGE");
+        range.arg(self.key).arg(at).arg(at + PAGE - 1);
+        let values: Vec<Vec<u8>> = range.query(redis)?;
+        self.next = (values.len() as u64 == PAGE).then(|| (at + PAGE).into());
+        Ok(plain(values))
+    }
+
+    fn scan(&mut self, redis: &mut Connection, name: &str, at: u64) -> RedisResult<Vec<Vec<u8>>> {
+        let mut scan = cmd(name);
+        scan.arg(self.key).arg(at).arg("COUNT").arg(PAGE);
+        let (next, words): (u64, Vec<Vec<u8>>) = scan.query(redis)?;
+        self.next = (next != 0).then(|| next.into());
+        Ok(words)
+    }
+
+    fn stream(&mut self, redis: &mut Connection, at: StreamId) -> RedisResult<Vec<Element>> {
+        let mut range = cmd("XRANGE");
+        range.arg(self.key).arg(at.to_string()).arg("+");
+        let replies: Vec<Value> = range.arg("COUNT").arg(PAGE).query(redis)?;
+        let (mut items, mut next) = (Vec::new(), None);
+        for reply in replies {
+            let (id, words): (String, Vec<Vec<u8>>) = from_redis_value(reply)?;
+            let id = StreamId::parse(&id).ok_or_else(|| unexpected("an item has no valid id"))?;
+            next = id.next();
+            items.push(Element::Item(id, pairs(words).collect()));
+        }
+        self.next = next.filter(|_| items.len() as u64 == PAGE).map(u128::from);
+        Ok(items)
+    }
+}
+
+/// Returns the last id of a stream, and whether it has consumer groups. A user may lack the right to ask.
+pub(super) fn stream_info(redis: &mut Connection, key: &[u8]) -> (Option<StreamId>, bool) {
+    let info = cmd("XINFO").arg("STREAM").arg(key).query(redis);
+    let mut info: HashMap<String, Value> = info.unwrap_or_default();
+    let mut text = |name: &str| from_redis_value::<String>(info.remove(name)?).ok();
+    let last_id = text("last-generated-id").and_then(|id| StreamId::parse(&id));
+    (last_id, text("groups").is_some_and(|groups| groups != "0"))
+}
+
+/// Returns a hash as the JSON object that the Redis protocol of raftnode stores, if a value can hold it.
+pub(super) fn to_json(fields: &[Element]) -> Option<Vec<u8>> {
+    let mut object = BTreeMap::new();
+    for field in fields {
+        if let Element::Field(name, value) = field {
+            object.insert(str::from_utf8(name).ok()?, str::from_utf8(value).ok()?);
+        }
+    }
+    let json = serde_json::to_vec(&object).ok();
+    json.filter(|json| json.len() <= MAX_JSON_BYTES && !object.is_empty())
+}
+
+/// Returns the fields of a hash, if this reply to `HSCAN` has all of them.
+pub(super) fn whole_hash(reply: Value) -> Option<Vec<Element>> {
+    let (next, words): (u64, Vec<Vec<u8>>) = from_redis_value(reply).ok()?;
+    (next == 0).then(|| pairs(words).map(|it| Element::Field(it.0, it.1)).collect())
+}
+
+fn plain(values: Vec<Vec<u8>>) -> Vec<Element> {
+    let values = values.into_iter();
+    values.map(|value| Element::Plain(value.into())).collect()
+}
+
+fn pairs(words: Vec<Vec<u8>>) -> impl Iterator<Item = (Bytes, Bytes)> {
+    let mut words = words.into_iter().map(Bytes::from);
+    std::iter::from_fn(move || words.next().zip(words.next()))
+}
+
+fn unexpected(reason: &'static str) -> RedisError {
+    (ErrorKind::UnexpectedReturnType, reason).into()
+}
