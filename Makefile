@@ -268,5 +268,10 @@ bench-history: setup-rocksdb ## Measure what a history costs, and the undo of a 
 	cargo build --locked --release $(PROGRAMS)
 	$(BENCHMARK) benchmarks::history::$(BENCH_ONLY)
 
+bench-collections: setup-rocksdb ## Compare collections and scripts with Redis, and age a queue
+	@$(prebuilt-rocksdb)
+	cargo build --locked --release $(PROGRAMS)
+	$(BENCHMARK) benchmarks::collections::$(BENCH_ONLY)
+
 screenshots: optimized ## Update the pictures of the README with the real program
 	@cargo test --locked --release -p tests -- --ignored --nocapture cli::pictures::

@@ -392,6 +392,7 @@ fn routes() -> Vec<(&'static str, &'static str, String, u16)> {
         ("post /v1/kv/{namespace}/{key}", "op=hll-merge", items("sketch", 10_000), 409),
         ("post /v1/kv/{namespace}/{key}", "op=hll-add", items("", 20_000), 409),
         ("post /v1/kv/{namespace}/{key}", "op=bloom-add", items("", 20_000), 400),
+        ("get /v1/elements/{namespace}/{key}", "", none(), 409),
         ("get /v1/kv/{namespace}", "prefix=many/", none(), 200),
         ("get /v1/kv/{namespace}/{key}", "meta=true&revision={past}", none(), 200),
         ("get /v1/kv/{namespace}", "prefix=many/&revision={past}", none(), 200),

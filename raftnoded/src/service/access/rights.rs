@@ -43,7 +43,7 @@ impl Rights<'_> {
     /// Checks that the user may write some key.
     pub(crate) fn write_anywhere(&self) -> Checked {
         self.any(
-            |grant| matches!(grant, Grant::Write(_)),
+            |grant| matches!(grant, Grant::Write(_)) && *grant != Grant::script(),
             || Grant::Write(DEFAULT_NAMESPACE.into()),
         )
     }

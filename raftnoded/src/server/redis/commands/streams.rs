@@ -22,6 +22,9 @@ const APPROXIMATE_LIMIT: u64 = 10_000;
 /// The most items that XREAD returns for a stream without COUNT. The client asks again for the others.
 const READ_LIMIT: u64 = 10_000;
 
+/// The most items that XREAD returns for several streams together, even with COUNT.
+const SHARED_LIMIT: u64 = 20_000;
+
 fn invalid_id() -> Reply {
     Reply::error("Invalid stream ID specified as stream command argument")
 }
@@ -286,6 +289,10 @@ impl Read {
 
 pub(super) fn xread(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
     let read = Read::parse(&request)?;
+    let limit = match read.streams as u64 {
+        0 | 1 => read.limit,
+        streams => read.limit.min(SHARED_LIMIT.div_ceil(streams)),
+    };
     let mut keys = Vec::new();
     for (after, key) in read.positions() {
         let selection = match &request[after][..] {
@@ -296,7 +303,7 @@ pub(super) fn xread(namespace: &str, request: Request, steps: &mut Vec<Step>) ->
                     .next()
                     .map_or(Span::NONE, |first| Span::Ids(first, StreamId::MAX));
                 Selection {
-                    limit: read.limit,
+                    limit,
                     ..span.into()
                 }
             }
