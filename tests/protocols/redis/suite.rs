@@ -1,6 +1,11 @@
 //! Redis's own tests, from Debian's source package. `suite.txt` lists those that do not apply.
 
-use std::{fs, path::PathBuf, process::Command};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+    sync::Mutex,
+};
 
 use crate::harness::{
     cluster::{Cluster, program},
@@ -11,19 +16,6 @@ use crate::harness::{
 /// The version in Debian 12, which any release of Debian can download.
 const ARCHIVE: &str = "redis_7.0.15.orig.tar.gz";
 const SHA256: &str = "4b1dc4ee6d622a09fff9c6777191209750fb5e5a725ef78ea012d6eef4c22982";
-
-/// Files with tests of supported commands.
-const FILES: [&str; 9] = [
-    "unit/type/string",
-    "unit/type/incr",
-    "unit/type/hash",
-    "unit/expire",
-    "unit/scan",
-    "unit/keyspace",
-    "unit/multi",
-    "unit/protocol",
-    "unit/hyperloglog",
-];
 
 /// Tests that need a Redis process, its replicas or files, or much time.
 const TAGS: &str = "-needs:debug -needs:pfdebug -needs:repl -needs:save -slow";
@@ -40,12 +32,14 @@ fn mirror() -> Option<String> {
     Some(format!("{}/debian", host.trim_start_matches('\'')))
 }
 
-/// Downloads the tests next to the test programs, unless an earlier run did so. Returns their directory.
+/// Downloads the source next to the test programs, unless an earlier run did so. Returns the archive.
 fn download(mirror: &str) -> PathBuf {
+    static ALONE: Mutex<()> = Mutex::new(());
+    let _alone = ALONE.lock();
     let target = program("raftnoded").with_file_name("redis-suite");
-    let unpacked = target.join("redis-7.0.15");
-    if unpacked.exists() {
-        return unpacked;
+    let archive = target.join(ARCHIVE);
+    if archive.exists() {
+        return archive;
     }
     let _ = fs::remove_dir_all(&target);
     fs::create_dir_all(target.join("lists/partial")).expect("directory");
@@ -66,34 +60,66 @@ fn download(mirror: &str) -> PathBuf {
     };
     run(apt().arg("update"));
     run(apt().args(["source", "--download-only", "redis"]));
-    let unpack = format!(
-        "echo {SHA256} {ARCHIVE} | sha256sum --check
-        tar -xf {ARCHIVE}
+    archive
+}
+
+/// Unpacks and adapts the tests. Returns their directory.
+fn unpack(archive: &Path, target: &Path) -> PathBuf {
+    let script = format!(
+        r#"echo {SHA256} "$1" | sha256sum --check
+        tar -xf "$1" redis-7.0.15/tests
         cd redis-7.0.15/tests
-        # These commands are not supported, and their effect does not matter.
-        sed -i '/r function flush/d' support/server.tcl
-        sed -i '/r config set hash-max/d; /memory_usage/d' unit/type/hash.tcl
-        # Fewer fields, because each command reads the whole hash.
-        sed -i 's/1024/100/' unit/type/hash.tcl
-        # Tens of thousands of commands, one after the other.
-        sed -i 's/x < 10000/x < 500/; s/j < 1000/j < 100/' unit/hyperloglog.tcl"
+        sh "$2""#
     );
     run(Command::new("sh")
-        .args(["-ec", &unpack])
-        .current_dir(&target));
-    unpacked
+        .args(["-ec", &script, "sh"])
+        .args([archive, &directory("protocols/redis").join("suite.sh")])
+        .current_dir(target));
+    target.join("redis-7.0.15")
 }
 
 #[tokio::test]
 #[ignore = "test-all: needs Tcl and the source of Redis"]
 async fn the_tests_of_redis_pass() {
+    let values = ["type/string", "type/incr", "type/hash", "hyperloglog"];
+    let others = [
+        "expire",
+        "scan",
+        "keyspace",
+        "multi",
+        "protocol",
+        "scripting",
+        "pubsub",
+    ];
+    pass(&[&values[..], &others].concat(), 300).await;
+}
+
+#[tokio::test]
+#[ignore = "test-all: needs Tcl and the source of Redis"]
+async fn the_tests_of_redis_for_collections_pass() {
+    pass(
+        &[
+            "type/list",
+            "type/list-3",
+            "type/set",
+            "type/zset",
+            "type/stream",
+        ],
+        500,
+    )
+    .await;
+}
+
+/// Runs files of unit tests, and expects at least this many to pass.
+async fn pass(files: &[&str], least: usize) {
     let Some(mirror) = mirror() else {
         return skip("this machine has no Debian mirror with the tests of Redis");
     };
-    let source = download(&mirror);
+    let archive = download(&mirror);
     // There are tens of thousands of writes, one after the other.
     let settings = ["--max-value-bytes", "8MiB", "--fsync", "never"];
     let cluster = Cluster::single(&settings).await;
+    let source = unpack(&archive, cluster.directory());
     let (host, port) = cluster.address(0).rsplit_once(':').expect("address");
 
     let reasons = fs::read_to_string(directory("protocols/redis").join("suite.txt")).expect("file");
@@ -110,7 +136,11 @@ async fn the_tests_of_redis_pass() {
         .args(["tests/test_helper.tcl", "--durable", "--ignore-encoding"])
         .args(["--host", host, "--port", port, "--tags", TAGS, "--skipfile"])
         .arg(file)
-        .args(FILES.iter().flat_map(|file| ["--single", file]))
+        .args(
+            files
+                .iter()
+                .flat_map(|file| ["--single".to_owned(), format!("unit/{file}")]),
+        )
         .current_dir(source);
     let output = tokio::task::spawn_blocking(move || suite.output());
     let output = output.await.expect("suite").expect("tclsh is installed");
@@ -120,7 +150,7 @@ async fn the_tests_of_redis_pass() {
         .filter(|line| !line.contains("skip\u{1b}[0m]: ") && !line.contains("ignore\u{1b}[0m]: "))
         .partition(|line| line.contains("ok\u{1b}[0m]: "));
     assert!(
-        output.status.success() && passed.len() > 150,
+        output.status.success() && passed.len() >= least,
         "{}, {} tests passed\n{}\n{}",
         output.status,
         passed.len(),

@@ -9,5 +9,6 @@ sed -i '/memory_usage/d' unit/type/hash.tcl
 sed -i 's/1024/100/' unit/type/hash.tcl
 # Tens of thousands of commands, one after the other.
 sed -i 's/x < 10000/x < 500/; s/j < 1000/j < 100/' unit/hyperloglog.tcl
+sed -i '/DIFF fuzzing/,/r del/ s/j < 100}/j < 10}/' unit/type/set.tcl unit/type/zset.tcl
 # The same tests again, with FUNCTION instead of EVAL.
 sed -i 's/^foreach is_eval {0 1}/foreach is_eval {1}/' unit/scripting.tcl
