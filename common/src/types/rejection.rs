@@ -76,7 +76,7 @@ pub enum Rejection {
         key: Bytes,
     },
     /// The key is a collection or a Bloom filter.
-    #[error("{} in namespace {namespace:?} is a collection or a Bloom filter, which has no value", .key.escape_ascii())]
+    #[error("{} in namespace {namespace:?} is a Bloom filter or a collection, which has no value", .key.escape_ascii())]
     NoValue {
         /// The namespace.
         namespace: String,

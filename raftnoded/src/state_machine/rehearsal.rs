@@ -27,6 +27,9 @@ use crate::engine::{EngineError, Reader, Slice};
 /// A run that may end early does so after this many bytes of effects and replies.
 const RUN_BYTES: u64 = 1 << 20;
 
+/// The largest entry with effects. It must fit in a frame between members.
+const MAX_ENTRY: usize = 78 << 20;
+
 /// Runs the scripts of one request.
 pub trait Interpreter: Send {
     /// Runs a command, and returns its reply. `Err` undoes its steps, and has the reply, too.
@@ -188,6 +191,17 @@ impl<'a> Rehearsal<'a> {
                 Err(StoreError::Engine(error)) => return Err(error),
                 Ok(_) | Err(_) => Vec::new(),
             };
+        }
+        let entry = proposal::encode_rehearsed(&proposal, self.index);
+        if entry.len() <= MAX_ENTRY {
+            return Ok(entry);
+        }
+        if let Action::Write {
+            command: Command::Run(run),
+            ..
+        } = &mut proposal.action
+        {
+            run.steps.clear();
         }
         Ok(proposal::encode_rehearsed(&proposal, self.index))
     }

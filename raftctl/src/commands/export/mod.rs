@@ -183,7 +183,8 @@ async fn export(
             if entry.collection().is_some() {
                 let mut elements = ReadElements::new(&args.namespace, entry.key.clone());
                 elements.view = view;
-                write_collection(client, entry, elements, moment, file, &mut writer).await?;
+                let written = write_collection(client, entry, elements, moment, file, &mut writer);
+                expired += u64::from(!written.await?);
                 continue;
             }
             writer.entry(entry)?;
@@ -220,7 +221,7 @@ async fn export(
     Ok((keys, revision))
 }
 
-/// Writes a collection with its elements, and the lines before it.
+/// Writes a collection with its elements, and the lines before it. Returns false if it has expired.
 async fn write_collection(
     client: &Client,
     entry: &Entry,
@@ -228,11 +229,14 @@ async fn write_collection(
     moment: Option<Moment>,
     file: &mut Destination,
     writer: &mut Writer,
-) -> Result<(), Failure> {
+) -> Result<bool, Failure> {
     loop {
         let page = client
             .elements(read.clone(), moment, Default::default())
             .await?;
+        if page.entry.is_none() {
+            return Ok(false);
+        }
         if read.page.is_none() {
             writer.collection(entry, page.last_id)?;
         }
@@ -242,7 +246,7 @@ async fn write_collection(
         file.write(writer.take()).await?;
         read.page = page.next;
         if read.page.is_none() {
-            return Ok(());
+            return Ok(true);
         }
     }
 }

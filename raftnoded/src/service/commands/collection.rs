@@ -61,13 +61,19 @@ impl<'a> Contents<'a> {
     }
 
     fn elements(elements: &[Element]) -> Self {
-        let values = measure(
-            elements
-                .iter()
-                .map(|it| (it.size() as usize).saturating_sub(16)),
-        );
+        let (mut count, mut bytes, mut largest) = (0, 0, 0);
+        for element in elements {
+            let parts = if let Element::Item(_, fields) = element {
+                1 + fields.len()
+            } else {
+                1
+            };
+            // Without the overhead for quotas, so that an import accepts what a command has stored.
+            let size = (element.size() as usize).saturating_sub(16 * parts);
+            (count, bytes, largest) = (count + parts, bytes + size, largest.max(size));
+        }
         Self {
-            values,
+            values: (count, bytes, largest),
             ..Self::default()
         }
     }

@@ -18,6 +18,9 @@ const WRITE_WORK: u64 = 2048;
 /// The work of writing a byte: a step writes at most 32 MiB.
 const BYTE_WORK: u64 = 16;
 
+/// The work of hashing a byte.
+const HASH_WORK: u64 = 4;
+
 /// The memory of an element without its size.
 const HELD_BYTES: u64 = 80;
 
@@ -64,6 +67,10 @@ impl Meter {
 
     pub(super) fn read(&self, bytes: usize) -> Result<(), Rejection> {
         self.spend(READ_WORK + bytes as u64)
+    }
+
+    pub(super) fn hash(&self, bytes: usize) -> Result<(), Rejection> {
+        self.spend(bytes as u64 * HASH_WORK)
     }
 
     pub(super) fn write(&self, bytes: usize) -> Result<(), Rejection> {

@@ -131,6 +131,8 @@ impl<'a> Elements<'a> {
     }
 
     pub(super) fn named(&self, name: &[u8]) -> Result<Option<Element>, StoreError> {
+        // Hashing the name is work, even if it is missing.
+        self.state.meter.hash(name.len())?;
         self.element(&self.record.named(name))
     }
 

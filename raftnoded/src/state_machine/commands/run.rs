@@ -1,6 +1,6 @@
 //! Several steps in one log entry or read, each with its own result.
 
-use common::protocol::{Fault, Outcome, Run, RunReply, Step, StepResult, StepsReply};
+use common::protocol::{Command, Fault, Outcome, Run, RunReply, Step, StepResult, StepsReply};
 
 use super::{bloom, delete, edit, float, put, script, txn};
 use crate::{
@@ -162,17 +162,21 @@ fn read(state: State<'_>, step: &Step, now: u64) -> Result<StepResult, StoreErro
 
 /// Removes large values that were read from a reply that is kept for a retry. Otherwise each pipeline
 /// that reads would write what it has read. Values that a step has replaced or removed stay, because the
-/// reply is their last copy. So do the replies of scripts.
-pub(crate) fn without_large_values(reply: &Reply) -> Option<Reply> {
+/// reply is their last copy. So do the replies of scripts, and the elements that a transaction has read: programs take
+/// a batch with a read and a trim.
+pub(crate) fn without_large_values(command: &Command, reply: &Reply) -> Option<Reply> {
     let Ok(Outcome::Ran(ran)) = reply else {
         return None;
     };
     let results = ran.results.as_ref()?;
-    let read_bytes =
-        |result: &StepResult| match matches!(result, StepResult::Entry(_) | StepResult::Found(_)) {
+    let may_take = matches!(command, Command::Run(run) if run.all_or_none) && !command.only_reads();
+    let read_bytes = |result: &StepResult| {
+        let is_found = matches!(result, StepResult::Found(_));
+        match matches!(result, StepResult::Entry(_)) || (is_found && !may_take) {
             true => result.size(),
             false => 0,
-        };
+        }
+    };
     if results.iter().map(read_bytes).sum::<u64>() <= MAX_KEPT {
         return None;
     }

@@ -18,6 +18,7 @@ use crate::{
         StoreError,
         apply::Applier,
         clock,
+        collections::format::Record,
         commands::{
             access, delete, expiry,
             put::{self, Content},
@@ -135,11 +136,13 @@ fn plan(log: &Log<'_>, undo: &Undo, clock: u64) -> Result<Plan, StoreError> {
             None => continue,
             Some(old) => {
                 let stored = replaced.read(log.reader, old)?;
-                let (head, _) = record::decode_entry(Key::Entry(log.space.id, &key), stored)?;
+                let place = Key::Entry(log.space.id, &key);
+                let (head, value) = record::decode_entry(place, stored)?;
                 if expiry::end_of(log.reader, head.life)?.is_some_and(|end| end <= clock) {
                     UndoEffect::SkipExpired
                 } else if head.sketch.is_some() {
-                    lost = lost.or((!changed.exists).then(|| (key.clone(), head.revision)));
+                    let may_have_moved = !changed.exists || Record::decode(place, value)?.is_some();
+                    lost = lost.or(may_have_moved.then(|| (key.clone(), head.revision)));
                     UndoEffect::SkipNotKept
                 } else {
                     plan.bytes += stored.len() as u64;
@@ -166,7 +169,7 @@ fn plan(log: &Log<'_>, undo: &Undo, clock: u64) -> Result<Plan, StoreError> {
             reply.keys.push((key, effect));
         }
     }
-    // The revision may have renamed that key. Its new name then has the only copy.
+    // The revision may have renamed that key, or moved its elements. Another key then has the only copy.
     if let Some((key, revision)) = lost.filter(|_| overwrites) {
         let namespace = undo.namespace.clone();
         return Err(Error::ValueNotKept {

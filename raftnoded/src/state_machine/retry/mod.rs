@@ -51,8 +51,8 @@ fn decode_reply(key: Key<'_>, stored: &[u8], fingerprint: u64) -> Result<Reply, 
     })
 }
 
-fn encode_reply(fingerprint: u64, reply: &Reply) -> Slice {
-    match run::without_large_values(reply) {
+fn encode_reply(fingerprint: u64, command: &Command, reply: &Reply) -> Slice {
+    match run::without_large_values(command, reply) {
         Some(reply) => record::encode(&(fingerprint, &reply)),
         None => record::encode(&(fingerprint, reply)),
     }
@@ -105,7 +105,7 @@ pub(super) fn once(
         once_recent(applier, id, fingerprint, command)?
     } else if all.bytes < MAX_ONCE_BYTES {
         let reply = applier.execute(command)?;
-        let stored = encode_reply(fingerprint, &reply);
+        let stored = encode_reply(fingerprint, command, &reply);
         all.bytes += size(&stored);
         applier.batch.put(key.encode(), stored);
         let end = Key::OutcomeEnd(expiry::after(applier.clock, ONCE_RETENTION), id);
@@ -133,7 +133,7 @@ fn once_recent(
         return Ok(Err(Rejection::SessionRequired));
     }
     let reply = applier.execute(command)?;
-    recent::store(applier, id, &encode_reply(fingerprint, &reply))?;
+    recent::store(applier, id, &encode_reply(fingerprint, command, &reply))?;
     Ok(reply)
 }
 

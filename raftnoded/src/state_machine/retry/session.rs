@@ -245,7 +245,7 @@ pub(crate) fn apply(
     if let Some(reply) = &reply
         && (applier.level == 0 || !command.only_reads())
     {
-        let saved = encode_reply(fingerprint, reply);
+        let saved = encode_reply(fingerprint, command, reply);
         if applier.level >= 1 && saved.len() <= SMALL_REPLY {
             SmallReplies::push(&mut kept, seq, &saved);
         } else if applier.level >= 1 && saved.len() > LARGE_REPLY {

@@ -2,7 +2,13 @@
 
 use std::ops::Bound;
 
-use common::protocol::{AddRule, End, Mutation, OnCollection, Span};
+use common::{
+    Error,
+    protocol::{
+        AddRule, Aggregate, Combination, End, Lookup, Mutation, OnCollection, SetOperator, Span,
+        Undo,
+    },
+};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
@@ -189,14 +195,110 @@ fn collections_follow_their_model_on_every_engine() {
 
 #[test]
 fn a_push_with_one_large_value_stores_none() {
-    let mut store = Store::on_every_engine().remove(0);
+    let mut store = Store::new(TestEngine::memory());
     store.apply(&[raise(1), alone(push(End::Back, vec!["a".into()]))]);
     let values = vec!["b".into(), vec![0; 2 * MAX_VALUE_BYTES as usize].into()];
     let reply = store.apply(&[alone(push(End::Back, values))]).remove(0);
-    assert!(
-        matches!(&reply, Ok(Outcome::Ran(RunReply { results: Some(it), .. })) if matches!(it[..], [StepResult::Rejected(_)])),
-        "{reply:?}"
-    );
+    assert!(matches!(results(reply)[..], [StepResult::Rejected(_)]));
     assert_eq!(elements(&store, "list"), [Element::Plain("a".into())]);
     invariants::check(&**store.engine());
+}
+
+fn results(reply: Reply) -> Vec<StepResult> {
+    match reply {
+        Ok(Outcome::Ran(ran)) => ran.results.unwrap(),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_retried_transaction_returns_the_elements_that_it_has_taken() {
+    let mut store = Store::new(TestEngine::memory());
+    store.apply(&[
+        raise(1),
+        alone(push(End::Back, vec![vec![7; 300].into(); 100])),
+    ]);
+    let read = Step::Lookup(Box::new(OnCollection {
+        namespace: DEFAULT.to_owned(),
+        key: "list".into(),
+        kind: CollectionKind::List,
+        operation: Lookup::Select(Span::ALL.into()),
+    }));
+    let steps = vec![
+        read,
+        mutate("list", CollectionKind::List, Mutation::Keep(100, -1)),
+    ];
+    let run = Command::Run(Run {
+        steps,
+        all_or_none: true,
+        ..Run::default()
+    });
+    let request = Request {
+        tag: Some(Tag::Once(1)),
+        ..Request::new(0, work(run))
+    };
+    let mut replies = store
+        .run(&[request.clone(), request])
+        .into_iter()
+        .map(results);
+    assert_eq!(replies.next(), replies.next());
+    assert_eq!(elements(&store, "list"), []);
+}
+
+#[test]
+fn the_names_that_a_step_looks_up_count_as_work() {
+    let mut store = Store::new(TestEngine::memory());
+    let members = (0..250)
+        .map(|it| Element::Plain(vec![it; 380].into()))
+        .collect();
+    let add = mutate(
+        "set",
+        CollectionKind::Set,
+        Mutation::Add(members, AddRule::default()),
+    );
+    store.apply(&[raise(1), alone(add)]);
+    // The lookups alone would be a third of the limit.
+    let combination = Combination {
+        operator: SetOperator::Difference,
+        others: vec!["none".into(); 1500],
+        weights: Vec::new(),
+        aggregate: Aggregate::Sum,
+    };
+    let difference = mutate(
+        "copy",
+        CollectionKind::Set,
+        Mutation::StoreCombination("set".into(), combination),
+    );
+    let results = results(store.apply(&[alone(difference)]).remove(0));
+    assert!(
+        matches!(results[..], [StepResult::Rejected(_)]),
+        "{results:?}"
+    );
+}
+
+#[test]
+fn an_undo_keeps_an_element_that_has_moved() {
+    let mut store = Store::new(TestEngine::memory());
+    store.room = Some(1 << 30);
+    store.apply(&[
+        raise(1),
+        alone(push(End::Back, vec!["a".into(), "b".into()])),
+    ]);
+    let moved = Mutation::Move {
+        from: End::Front,
+        to: "work".into(),
+        onto: End::Back,
+    };
+    store.apply(&[alone(mutate("list", CollectionKind::List, moved))]);
+    let undo = Undo {
+        namespace: DEFAULT.to_owned(),
+        target: WatchTarget::Prefix(Bytes::new()),
+        revision: Some(store.index),
+    };
+    let refused = store.apply(&[work(Command::Undo(undo))]).remove(0);
+    assert!(
+        matches!(&refused, Ok(Outcome::Refused(error)) if matches!(**error, Error::ValueNotKept { .. })),
+        "{refused:?}"
+    );
+    assert_eq!(elements(&store, "work"), [Element::Plain("a".into())]);
 }

@@ -30,7 +30,7 @@ impl Interpreter for Counter {
 }
 
 fn start() -> Store {
-    let mut store = Store::on_every_engine().remove(0);
+    let mut store = Store::new(TestEngine::memory());
     store.apply(&[raise(1), create("default")]);
     store
 }

@@ -204,7 +204,13 @@ function string.gsub(text, pattern, replacement, most)
   return concat(parts), count
 end
 
-string.find, string.gfind, string.dump = find, string.gmatch, nil
+function string.find(text, pattern, from, is_plain)
+  -- Lua searches for a pattern without special characters as plain text, and does not count ")" among them.
+  is_plain = is_plain or find(pattern, ")", 1, true) and not find(pattern, "[%^$*+?.([%%-]")
+  return find(text, pattern, from, is_plain)
+end
+
+string.gfind, string.dump = string.gmatch, nil
 getmetatable("").__metatable = sealed
 
 -- The generator of C is shared with other users, and starts alike in each process.

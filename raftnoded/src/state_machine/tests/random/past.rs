@@ -120,6 +120,13 @@ impl Game {
         event.kind == EventKind::Change || purged.is_some_and(|purge| *purge > event.revision)
     }
 
+    /// Such a hash becomes a collection, which the model does not have.
+    fn may_outgrow_hash(&self, request: &Request) -> bool {
+        let text = format!("{:?}", request.work);
+        (text.contains("SetFields") || text.contains("IncrementField"))
+            && format!("{:?}", self.play.model.clone().apply(request)).contains("ValueTooLarge")
+    }
+
     fn take(&mut self, turn: &Turn) {
         match turn {
             Turn::Move(Move::Apply(drafts)) => {
@@ -130,6 +137,9 @@ impl Game {
                         tag: None,
                         ..draft.clone()
                     });
+                    if self.may_outgrow_hash(&request) {
+                        continue;
+                    }
                     expected.push(self.play.model.apply(&request));
                     requests.push(request);
                 }
