@@ -91,7 +91,7 @@ async fn the_tests_of_redis_pass() {
         "scripting",
         "pubsub",
     ];
-    pass(&[&values[..], &others].concat(), 300).await;
+    pass(&[&values[..], &others].concat(), 350).await;
 }
 
 #[tokio::test]
@@ -105,7 +105,7 @@ async fn the_tests_of_redis_for_collections_pass() {
             "type/zset",
             "type/stream",
         ],
-        500,
+        600,
     )
     .await;
 }

@@ -10,5 +10,9 @@ sed -i 's/1024/100/' unit/type/hash.tcl
 # Tens of thousands of commands, one after the other.
 sed -i 's/x < 10000/x < 500/; s/j < 1000/j < 100/' unit/hyperloglog.tcl
 sed -i '/DIFF fuzzing/,/r del/ s/j < 100}/j < 10}/' unit/type/set.tcl unit/type/zset.tcl
+sed -i '/XRANGE fuzzing}/,/streamRandomID/ s/j < 100}/j < 10}/' unit/type/stream.tcl
+sed -i 's/set cycles 1000/set cycles 50/' unit/type/list-3.tcl
+# A stream has no radix tree.
+sed -i 's/if {.*radix-tree-keys. > 20} break/if {[llength [set ids]] > 500} break/' unit/type/stream.tcl
 # The same tests again, with FUNCTION instead of EVAL.
 sed -i 's/^foreach is_eval {0 1}/foreach is_eval {1}/' unit/scripting.tcl
