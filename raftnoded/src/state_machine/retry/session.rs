@@ -275,7 +275,7 @@ fn execute_if_small(
 ) -> Result<Option<Reply>, EngineError> {
     let result = applier.atomically(|applier| {
         let reply = applier.execute(command)?;
-        let kept = run::without_large_values(&reply);
+        let kept = run::without_large_values(command, &reply);
         match record::size(&(fingerprint, kept.as_ref().unwrap_or(&reply))) > LARGE_REPLY {
             true => Err(Rejection::SessionRequired.into()),
             false => Ok(reply),
