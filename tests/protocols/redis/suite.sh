@@ -3,6 +3,7 @@
 set -eu
 sed -i '/r function flush/d' support/server.tcl
 # These settings choose encodings and snapshots, so their effect does not matter.
+# shellcheck disable=SC2016
 sed -i '/^proc r {args} {/a if {[regexp {^config .et ((z?set|list|hash|stream)-|save)} $args]} {return {x 0}}' test_helper.tcl
 sed -i '/memory_usage/d' unit/type/hash.tcl
 # Fewer fields, because each command reads the whole hash.
