@@ -1,8 +1,8 @@
 //! Collections and scripts, beside one Redis that syncs each write. `redis-benchmark` sends the requests.
 //!
 //! ```text
-//! BENCH_SUBJECTS   `redis`, or see `Raftnode::start` ("redis memory rocksdb"; for the queue, "rocksdb")
-//! BENCH_ROUNDS     the number of turns of each subject (5)
+//! BENCH_SUBJECTS   `redis`, or see `Raftnode::start` (each benchmark has its own default)
+//! BENCH_ROUNDS     the number of turns of each subject (5, or 7 for the lengths)
 //! BENCH_REQUESTS   the requests of a turn (50000)
 //! BENCH_QUEUED     the values that pass through the queue (5000000)
 //! ```
@@ -138,8 +138,9 @@ async fn commands() {
 #[tokio::test]
 #[ignore = "a benchmark: run `make bench-collections`"]
 async fn short_and_long_collections() {
-    let subjects = Subject::start_all("redis memory rocksdb").await;
-    print_head(&subjects);
+    let subjects = Subject::start_all("memory rocksdb").await;
+    println!("\n| command | server | time at 1,000,000 over that at 1,000 |");
+    println!("|{}", " --- |".repeat(3));
     for words in ADDITIONS {
         let (name, element) = words.split_once(" KEY").expect("key");
         let fill = |subject: &Subject, key: &str, length: u64| {
@@ -157,17 +158,20 @@ async fn short_and_long_collections() {
             );
         };
         let add = |subject: &Subject, key: &str| subject.rate(&words.replace("KEY", key), 5000, 1);
-        // A turn is short, so that it does not make the collection a long one.
-        compare(&format!("{name} to 1,000"), &subjects, |it| {
-            fill(it, "short", 1000);
-            add(it, "short")
-        });
         for subject in &subjects {
             fill(subject, "long", 1_000_000);
+            // Both lengths take turns, so snapshots and compactions slow both. A turn is short, so that it does not
+            // make the short collection a long one.
+            let ratios = (0..variable("BENCH_ROUNDS", 7)).map(|_| {
+                fill(subject, "short", 1000);
+                add(subject, "short") / add(subject, "long")
+            });
+            let [low, ratio, high] = quartiles(ratios);
+            println!(
+                "| {name} | {} | {ratio:.2} ({low:.2} to {high:.2}) |",
+                subject.name
+            );
         }
-        compare(&format!("{name} to 1,000,000"), &subjects, |it| {
-            add(it, "long")
-        });
     }
 }
 
