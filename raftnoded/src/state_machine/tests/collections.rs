@@ -196,8 +196,17 @@ fn collections_follow_their_model_on_every_engine() {
 #[test]
 fn a_push_with_one_large_value_stores_none() {
     let mut store = Store::new(TestEngine::memory());
-    store.apply(&[raise(1), alone(push(End::Back, vec!["a".into()]))]);
-    let values = vec!["b".into(), vec![0; 2 * MAX_VALUE_BYTES as usize].into()];
+    let limited = SetNamespace {
+        name: DEFAULT.into(),
+        max_value_bytes: Change::Set(100),
+        ..SetNamespace::default()
+    };
+    store.apply(&[
+        raise(1),
+        work(limited),
+        alone(push(End::Back, vec!["a".into()])),
+    ]);
+    let values = vec!["b".into(), vec![0; 200].into()];
     let reply = store.apply(&[alone(push(End::Back, values))]).remove(0);
     assert!(matches!(results(reply)[..], [StepResult::Rejected(_)]));
     assert_eq!(elements(&store, "list"), [Element::Plain("a".into())]);

@@ -166,6 +166,9 @@ fn patterns_match_as_in_lua() {
             local pattern = ""
             for _ = 1, random(5) do pattern = pattern .. parts[random(#parts)] end
             local text = texts[random(#texts)]
+            -- Lua overlooks a reference to a position, and an open capture after one. Here they are errors.
+            local is_odd = pattern:find("%1", 1, true) or (pattern .. " "):find("%([^)]")
+            if is_odd and pattern:find("()", 1, true) then pattern = "()" end
             out[#out + 1] = "\n" .. pattern .. " in " .. text
             note(pcall(string.find, text, pattern, random(9) - 4))
             note(pcall(string.match, text, pattern))
