@@ -25,7 +25,7 @@ impl Client {
     /// Reads a page of a collection. With a `moment`, the collection must not have changed since then.
     ///
     /// # Errors
-    /// [`Rejection::InvalidPage`](crate::Rejection::InvalidPage) if another collection has replaced that of the
+    /// [`Rejection::InvalidPage`] if another collection has replaced that of the
     /// previous page. [`Error::ValueNotKept`] if it has changed since the moment. See [`Error`], too.
     pub async fn elements(
         &self,
