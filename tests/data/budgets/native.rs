@@ -321,7 +321,7 @@ fn commands(lease: LeaseId) -> Vec<Row<Command>> {
         (run(vec![publish], false), 100, OK),
         (run(vec![script("while true do end")], false), SOME, OK),
         (run(vec![script("while true do end"); 1000], false), 1, OK),
-        (run(vec![script("return ('x'):rep(8e6)")], false), SOME, OK),
+        (run(vec![script("return ('x'):rep(2e6)")], false), SOME, OK),
         (run(vec![Step::Effects(Effects::default())], false), SOME, INVALID),
         (Command::SetLargeHashes(SetLargeHashes { namespace: name(), is_on: false }), SOME, OK),
         (add_items().into(), SOME, OK),

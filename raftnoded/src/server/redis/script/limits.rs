@@ -18,6 +18,9 @@ const MAX_TIME: Duration = Duration::from_secs(2);
 /// The most memory of an interpreter.
 pub(super) const MAX_MEMORY: usize = 64 << 20;
 
+/// The largest reply. It is in the log entry, so each member holds several copies of it.
+pub(super) const MAX_REPLY: usize = 2 << 20;
+
 /// A limit that a script has exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Exceeded {
@@ -32,7 +35,7 @@ pub(super) enum Exceeded {
     )]
     Memory,
     #[error(
-        "the reply of the script is larger than 8 MiB, so the script changed nothing; return less"
+        "the reply of the script is larger than 2 MiB, so the script changed nothing; return less"
     )]
     Reply,
     #[error(

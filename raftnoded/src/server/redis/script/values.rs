@@ -5,12 +5,9 @@ use common::types::Score;
 use mlua::{IntoLua, Lua, Table, Value};
 
 use super::limits::{self, Exceeded};
-use crate::{
-    server::redis::{
-        reply::{Reply, Version, head},
-        request::Request,
-    },
-    state_machine::MAX_REPLY,
+use crate::server::redis::{
+    reply::{Reply, Version, head},
+    request::Request,
 };
 
 /// The deepest nesting of a reply.
@@ -172,7 +169,7 @@ impl Encoder<'_> {
 
     /// Fails unless the reply has room for more bytes.
     fn reserve(&self, bytes: usize) -> mlua::Result<()> {
-        match (self.out.len() + bytes) as u64 > MAX_REPLY {
+        match self.out.len() + bytes > limits::MAX_REPLY {
             true => Err(limits::stop(self.lua, Exceeded::Reply)),
             false => Ok(()),
         }
