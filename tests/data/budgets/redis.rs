@@ -202,6 +202,7 @@ async fn no_command_harms_a_member(limited: &mut Limited, member: usize) {
 
     let is_error = |reply: &&String| reply.starts_with('-') && reply.parse::<i64>().is_err();
     assert_eq!(client.pipeline(&data()).iter().find(is_error), None);
+    let mut wrong = Vec::new();
     for Row {
         name,
         commands,
@@ -210,15 +211,19 @@ async fn no_command_harms_a_member(limited: &mut Limited, member: usize) {
     {
         let replies = Client::connect(&address).pipeline(&commands);
         limited.assert_unharmed(&name).await;
+        let (error, last) = (
+            replies.iter().find(is_error),
+            replies.last().filter(is_error),
+        );
         match expected {
-            Success => assert_eq!(replies.iter().find(is_error), None, "{name}"),
-            Refusal(text) => {
-                let last = replies.last().filter(is_error);
-                assert!(last.is_some_and(|it| it.contains(text)), "{name}: {last:?}");
+            Success if error.is_some() => wrong.push(format!("{name}: {error:?}")),
+            Refusal(text) if !last.is_some_and(|it| it.contains(text)) => {
+                wrong.push(format!("{name}: {last:?} lacks {text:?}"))
             }
-            Either => {}
+            Success | Refusal(_) | Either => {}
         }
     }
+    assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
 #[tokio::test]
