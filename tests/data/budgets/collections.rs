@@ -1,12 +1,13 @@
-//! The rows of the Redis table for collections, scripts and messages.
+//! The Redis table for collections, scripts and messages. The data of both tables would not fit in one cluster.
 
 use std::iter::repeat_n;
 
 use ::redis::Cmd;
 
+use super::Limited;
 use super::redis::{
     Expected::{Either, Refusal, Success},
-    LARGE, Row, numbers, one, pairs, repeated, row, transaction, with,
+    LARGE, Row, no_row_harms_a_member, numbers, one, pairs, repeated, row, transaction, with,
 };
 use crate::harness::resp::{command, eval};
 
@@ -17,9 +18,9 @@ const LONG: usize = 50_000;
 const TOO_MUCH: &str = "needs too many elements";
 
 /// The keys that the table uses. `heavy` and `fields` are larger than a reply.
-pub(super) fn data() -> Vec<Cmd> {
+fn data() -> Vec<Cmd> {
     let large = "v".repeat(LARGE);
-    let mut commands = Vec::new();
+    let mut commands = vec![with("SET large", [&large])];
     for part in Vec::from_iter(numbers(LONG)).chunks(10_000) {
         let scored = part.iter().flat_map(|number| [number, number]);
         commands.extend([
@@ -98,7 +99,8 @@ fn messages() -> Vec<Row> {
 pub(super) fn table() -> Vec<Row> {
     let slow_pattern = format!("*{}b", "a".repeat(2000));
     let refused = |words: &str| one(words, [""; 0], Refusal(TOO_MUCH));
-    let mut rows = vec![
+    let mut rows = scripts();
+    rows.extend([
         // Replies that are much larger than their commands.
         repeated("LINDEX heavy 5", 600),
         repeated("LRANGE heavy 0 6", 80),
@@ -125,7 +127,7 @@ pub(super) fn table() -> Vec<Row> {
         one("INCRBYFLOAT float", ["1".repeat(LARGE)], Refusal("float")),
         one("HINCRBYFLOAT hash float", ["1e-4000"], Either),
         row("rename", ["RENAME zset moved", "RENAME moved zset"].repeat(20).into_iter().map(command), Success),
-    ];
+    ]);
     rows.extend(["LPUSH", "LPUSHX", "RPUSH", "RPUSHX"].map(|name| one(&format!("{name} queue"), repeat_n("", LONG), Success)));
     // Each names the same long collection many times.
     let of_sets = ["SUNION", "SINTER", "SDIFF", "SINTERCARD 1000", "SUNIONSTORE copy", "SINTERSTORE copy", "SDIFFSTORE copy"];
@@ -155,7 +157,6 @@ pub(super) fn table() -> Vec<Row> {
         "XSETID stream 99999999999999", "INCRBYFLOAT float 0.1", "HINCRBYFLOAT hash sum 0.1",
     ];
     rows.extend(short.map(|words| repeated(words, 10)));
-    rows.extend(scripts());
     rows.extend(messages());
     rows.extend([one("SREM set", numbers(10_000), Success), one("ZREM zset", numbers(5000), Success)]);
     rows.push(one("XDEL stream", numbers(5000), Success));
@@ -167,4 +168,20 @@ pub(super) fn table() -> Vec<Row> {
     ];
     rows.extend(removals.map(|words| repeated(words, 1)));
     rows
+}
+
+#[tokio::test]
+#[ignore = "test-all: heavy load"]
+async fn commands_at_the_leader_with_the_memory_store() {
+    let mut limited = Limited::start("memory").await;
+    let leader = limited.cluster.leader().await;
+    no_row_harms_a_member(&mut limited, leader, &data(), table()).await;
+}
+
+#[tokio::test]
+#[ignore = "test-all: needs RocksDB"]
+async fn commands_at_a_follower_with_rocksdb() {
+    let mut limited = Limited::start("rocksdb").await;
+    let follower = limited.cluster.follower().await;
+    no_row_harms_a_member(&mut limited, follower, &data(), table()).await;
 }

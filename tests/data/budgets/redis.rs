@@ -98,7 +98,6 @@ fn data() -> Vec<Cmd> {
         with("PFADD dense", numbers(20_000)),
     ];
     commands.extend((0..LONG_KEYS).map(|number| with("SET", [long_key(number), "v".to_owned()])));
-    commands.extend(collections::data());
     commands
 }
 
@@ -120,7 +119,7 @@ fn table() -> Vec<Row> {
         one("EXISTS", repeat_n("large", 1000), too_large()),
         one("TOUCH", repeat_n("large", 1000), too_large()),
         one("HMGET wide", repeat_n("f", 60), Success),
-        one("HMGET wide", repeat_n("f", 300_000), too_large()),
+        one("HMGET wide", repeat_n("f", 200_000), too_large()),
         one("PFCOUNT", repeat_n("dense", 150_000), Success),
         one("BF.MEXISTS filter", numbers(100_000), Success),
         row("watch", [with("WATCH", repeat_n("large", 16_384)), command("UNWATCH")], Success),
@@ -187,21 +186,31 @@ fn table() -> Vec<Row> {
         "CLIENT LIST", "DBSIZE", "INFO", "RESET", "ROLE", "TIME",
     ];
     rows.extend(others.map(|words| repeated(words, 20)));
-    rows.extend(collections::table());
     rows.extend(["FLUSHDB", "FLUSHALL"].map(|words| repeated(words, 1)));
     rows
 }
 
 async fn no_command_harms_a_member(limited: &mut Limited, member: usize) {
+    let listed = Client::connect(limited.cluster.address(member)).run("COMMAND LIST");
+    let listed: BTreeSet<_> = listed.trim_matches(['[', ']']).split(' ').collect();
+    let (table, others) = (table(), collections::table());
+    assert_eq!(
+        listed,
+        table.iter().chain(&others).map(|row| &*row.name).collect()
+    );
+    no_row_harms_a_member(limited, member, &data(), table).await;
+}
+
+pub(super) async fn no_row_harms_a_member(
+    limited: &mut Limited,
+    member: usize,
+    data: &[Cmd],
+    table: Vec<Row>,
+) {
     let address = limited.cluster.address(member).to_owned();
     let mut client = Client::connect(&address);
-    let table = table();
-    let listed = client.run("COMMAND LIST");
-    let listed: BTreeSet<_> = listed.trim_matches(['[', ']']).split(' ').collect();
-    assert_eq!(listed, table.iter().map(|row| &*row.name).collect());
-
     let is_error = |reply: &&String| reply.starts_with('-') && reply.parse::<i64>().is_err();
-    assert_eq!(client.pipeline(&data()).iter().find(is_error), None);
+    assert_eq!(client.pipeline(data).iter().find(is_error), None);
     let mut wrong = Vec::new();
     for Row {
         name,
