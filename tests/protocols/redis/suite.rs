@@ -91,7 +91,7 @@ async fn the_tests_of_redis_pass() {
         "scripting",
         "pubsub",
     ];
-    pass(&[&values[..], &others].concat(), 350).await;
+    pass(&[&values[..], &others].concat(), 350, "21111").await;
 }
 
 #[tokio::test]
@@ -106,12 +106,15 @@ async fn the_tests_of_redis_for_collections_pass() {
             "type/stream",
         ],
         600,
+        "21211",
     )
     .await;
 }
 
 /// Runs files of unit tests, and expects at least this many to pass.
-async fn pass(files: &[&str], least: usize) {
+///
+/// The runner listens just below `base_port`. Two with the same one would race for a port.
+async fn pass(files: &[&str], least: usize, base_port: &str) {
     let Some(mirror) = mirror() else {
         return skip("this machine has no Debian mirror with the tests of Redis");
     };
@@ -134,6 +137,7 @@ async fn pass(files: &[&str], least: usize) {
     let mut suite = Command::new("tclsh");
     suite
         .args(["tests/test_helper.tcl", "--durable", "--ignore-encoding"])
+        .args(["--baseport", base_port])
         .args(["--host", host, "--port", port, "--tags", TAGS, "--skipfile"])
         .arg(file)
         .args(
