@@ -289,8 +289,6 @@ fn commands(lease: LeaseId) -> Vec<Row<Command>> {
         grants: (0..1000).map(|n| Grant::Read(format!("{n:064}").as_str().into())).collect(),
         mode: GrantMode::Create,
     };
-    let remove = Step::Mutate(on_list(Mutation::RemoveValue { value: "missing".into(), from: End::Front, limit: u64::MAX }));
-    let publish = Step::Publish(Message { namespace: name(), channel: "news".into(), is_sharded: false, content: vec![0; MIB / 2].into() });
     vec![
         // Each copy reverts the one before.
         (Command::Undo(undo("gone/")), SOME, OK),
@@ -316,13 +314,6 @@ fn commands(lease: LeaseId) -> Vec<Row<Command>> {
         (run(create(), false), 1, OK),
         (run(create(), true), 1, TOO_LARGE),
         (run(vec![Step::Edit(set_field()); 200], false), 1, OK),
-        (run(vec![remove; 10_000], false), 2, OK),
-        (run(vec![push(same("", 50_000))], false), 2, OK),
-        (run(vec![publish], false), 100, OK),
-        (run(vec![script("while true do end")], false), SOME, OK),
-        (run(vec![script("while true do end"); 1000], false), 1, OK),
-        (run(vec![script("return ('x'):rep(2e6)")], false), SOME, OK),
-        (run(vec![Step::Effects(Effects::default())], false), SOME, INVALID),
         (Command::SetLargeHashes(SetLargeHashes { namespace: name(), is_on: false }), SOME, OK),
         (add_items().into(), SOME, OK),
         (load.into(), SOME, OK),
@@ -680,3 +671,32 @@ async fn no_request_harms_a_cluster(store: &str) {
 }
 
 on_both_stores!(no_request_harms_a_cluster, "test-all: heavy load");
+
+/// These fill the log, so they have a cluster of their own.
+#[rustfmt::skip]
+fn steps_of_redis() -> Vec<Row<Command>> {
+    let remove = Step::Mutate(on_list(Mutation::RemoveValue { value: "missing".into(), from: End::Front, limit: u64::MAX }));
+    let publish = Step::Publish(Message { namespace: DATA.to_owned(), channel: "news".into(), is_sharded: false, content: vec![0; MIB / 2].into() });
+    vec![
+        (run(vec![remove; 10_000], false), 2, OK),
+        (run(vec![push(same("", 50_000))], false), 2, OK),
+        (run(vec![publish], false), 100, OK),
+        (run(vec![script("while true do end")], false), SOME, OK),
+        (run(vec![script("while true do end"); 1000], false), 1, OK),
+        (run(vec![script("return ('x'):rep(2e6)")], false), SOME, OK),
+        (run(vec![Step::Effects(Effects::default())], false), SOME, INVALID),
+    ]
+}
+
+async fn no_step_of_redis_harms_a_cluster(store: &str) {
+    let mut limited = Limited::start(store).await;
+    fill(&limited.cluster.client().await.with_timeout(TIMEOUT)).await;
+    let write = |command| DataRequest::Write {
+        on_behalf_of: None,
+        tag: None,
+        command,
+    };
+    limited.send(steps_of_redis(), write).await;
+}
+
+on_both_stores!(no_step_of_redis_harms_a_cluster, "test-all: heavy load");
