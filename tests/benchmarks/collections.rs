@@ -184,7 +184,7 @@ async fn an_old_queue() {
     println!("\n| server | command | per second in the first tenth | in the last tenth |");
     println!("|{}", " --- |".repeat(4));
     for subject in Subject::start_all("rocksdb").await {
-        // An empty list would be deleted, and start anew.
+        // The list must never be empty: a new one would have no tombstones.
         subject.rate("RPUSH queue __rand_int__", TURN, 16);
         let commands = ["RPUSH queue __rand_int__", "LPOP queue"];
         let rates =

@@ -124,7 +124,7 @@ pub enum Mutation {
 }
 
 impl Lookup {
-    /// Returns the keys that it reads beside its own.
+    /// Returns the other keys that it reads.
     pub fn sources(&self) -> &[Bytes] {
         match self {
             Self::Combine(Combination { others, .. }) | Self::CountCommon { others, .. } => others,

@@ -87,7 +87,7 @@ pub struct Script {
     pub version: u8,
 }
 
-/// What a [`Script`] did on the leader.
+/// The writes and the reply of a [`Script`] that ran on the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Effects {
     pub texts: TextChange,

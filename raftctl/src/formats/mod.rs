@@ -70,7 +70,7 @@ impl Item {
         self.collection.as_ref().is_none_or(|part| part.is_last)
     }
 
-    /// Whether this needs a batch of its own, because no transaction can write it.
+    /// Whether this needs a separate batch, because no transaction can write it.
     fn is_part(&self) -> bool {
         self.filter.is_some() || self.collection.is_some()
     }

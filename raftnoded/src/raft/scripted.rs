@@ -1,6 +1,6 @@
 //! Prepares a batch of writes that has scripts. See [`Rehearsal`].
 //!
-//! Other writes wait meanwhile, so a batch has a budget of time. Scripts stop themselves at their limits. One that
+//! Scripts block other writes, so a batch has a time budget. Scripts stop themselves at their limits. One that
 //! is stuck in a library function is abandoned with its thread.
 
 use std::{

@@ -23,16 +23,16 @@ use crate::{
     state_machine::{MAX_REPLY, cost::estimate::DataUse},
 };
 
-/// The size that a request counts for each element and key beside its bytes.
+/// The overhead of each element and key in a request.
 const PART_BYTES: usize = 8;
 
-/// The size of the records of an element beside its bytes.
+/// The storage overhead of an element.
 const RECORD_BYTES: usize = 256;
 
 /// A read of more elements runs on another thread.
 const FEW_ELEMENTS: u64 = 100;
 
-/// What an operation names beside its key.
+/// The additional keys and the values of an operation.
 #[derive(Default)]
 struct Contents<'a> {
     /// Keys that it reads.

@@ -1,4 +1,4 @@
-//! Scripts and their effects. Each call of a script has the rules of its own steps; see [`script`](crate::service::script).
+//! Scripts and their effects. The commands of a script are checked while it runs; see [`script`](crate::service::script).
 
 use bytes::Bytes;
 use common::{
@@ -10,7 +10,7 @@ use common::{
 use super::{Audit, Bounds, Checked, CommandRules, Cost, Label, Place, Rights, Uses, of_step};
 use crate::service::limits::{check_name, invalid};
 
-/// The size that a request counts for each argument beside its bytes.
+/// The overhead of each argument in a request.
 const ARGUMENT_BYTES: usize = 8;
 
 impl CommandRules for Script {
@@ -24,7 +24,7 @@ impl CommandRules for Script {
     }
 
     fn rights(&self, user: &Rights<'_>) -> Checked {
-        // The interpreter is C code beside the keys of the member.
+        // The interpreter is C code in the process that holds the member's private keys.
         user.has(&Grant::script())
     }
 

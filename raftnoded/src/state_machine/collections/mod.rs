@@ -1,6 +1,6 @@
 //! Collections: lists, sets, sorted sets, large hashes and streams.
 //!
-//! The entry of a collection has its [`Record`](format::Record), and each element has records of its own. So a
+//! The entry of a collection has its [`Record`](format::Record), and each element is stored separately. So a
 //! change costs the same at any length. Each change also rewrites the entry, so revisions, watches, expiry and
 //! quotas treat a collection like any other key.
 //!

@@ -1,4 +1,4 @@
-//! The records of Bloom filters and collections beside their entries.
+//! The blocks of Bloom filters and the elements of collections.
 //!
 //! Their keys start with an id instead of the user's key, so a rename takes constant time. So does a delete: it marks
 //! the id as dropped, and the leader proposes [`Upkeep::Reclaim`](crate::state_machine::Upkeep::Reclaim) until the

@@ -23,7 +23,7 @@ use crate::{
 /// The maximum size of all texts.
 const MAX_TEXT_BYTES: u64 = 16 << 20;
 
-/// The size that a text counts beside its bytes.
+/// The storage overhead of a script.
 const OVERHEAD: u64 = 512;
 
 /// The SHA-1 of a script.

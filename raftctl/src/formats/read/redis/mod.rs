@@ -220,7 +220,7 @@ impl Server {
     }
 }
 
-/// What a key holds.
+/// The content of a key.
 enum Content {
     Value(Vec<u8>),
     /// Its elements are not read yet.
@@ -243,7 +243,7 @@ fn fetch(connection: &mut Connection, keys: &[Vec<u8>]) -> RedisResult<Vec<Fetch
     for (key, kind) in keys.iter().zip(&types) {
         match kind.as_str() {
             "string" => reads.cmd("GET").arg(key),
-            // Most hashes fit into one page, and need no request of their own.
+            // Most hashes fit into one page, and need no further request.
             "hash" => reads
                 .cmd("HSCAN")
                 .arg(key)

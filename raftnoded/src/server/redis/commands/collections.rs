@@ -1,4 +1,4 @@
-//! What the commands of all collections share. The state machine has their logic.
+//! Shared helpers for the commands on collections. The state machine implements the operations.
 
 use std::time::Duration;
 
@@ -281,7 +281,7 @@ pub(super) fn timeout(argument: &[u8]) -> Plan<Option<Duration>> {
     Ok((seconds > 0.0).then_some(timeout))
 }
 
-/// What a blocking command waits for.
+/// The keys and the timeout of a blocking command.
 pub(in crate::server::redis) struct Awaited {
     pub kind: CollectionKind,
     pub keys: Vec<Bytes>,

@@ -98,7 +98,7 @@ enum Handler {
 /// Commands that run in a transaction's place, not in it.
 const NEVER_QUEUED: [&str; 6] = ["multi", "exec", "discard", "watch", "reset", "quit"];
 
-/// Commands for a subscriber in version 2 of the protocol, beside those that change its subscriptions.
+/// Commands for a subscriber in version 2 of the protocol, besides those that change its subscriptions.
 const WHILE_LISTENING: [&str; 3] = ["ping", "quit", "reset"];
 
 /// How a command continues.

@@ -17,7 +17,7 @@ use crate::{
     state_machine::Stage,
 };
 
-/// The size of the keys that KEYS and DBSIZE visit in a script. All other writes wait meanwhile.
+/// The maximum size of the keys that KEYS and DBSIZE scan in a script. The scan blocks all other writes.
 const MAX_LISTED_BYTES: usize = 16 << 20;
 
 /// The size that a shorter key counts.

@@ -60,7 +60,7 @@ impl From<Halt> for Exceeded {
     }
 }
 
-/// What the current script has used.
+/// The resource usage of the current script.
 pub(super) struct Usage {
     began: Instant,
     instructions: Cell<u64>,
