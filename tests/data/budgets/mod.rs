@@ -53,5 +53,7 @@ impl Limited {
             });
             assert_eq!(status.await.term, self.term, "{after} causes an election");
         }
+        // Otherwise the next request could time out behind this one.
+        self.cluster.settled().await;
     }
 }

@@ -143,9 +143,18 @@ impl Reader for Pinned {
         }
         let mut options = self.options();
         // A snapshot stream reads everything once. It must not evict what requests need.
-        options.fill_cache(false);
+        options.fill_cache(is_narrow(start, end));
         Box::new(Rows::new(&self.handle.db, options, start, end, reverse))
     }
+}
+
+/// Returns whether all keys between the bounds start with the same byte.
+fn is_narrow(start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool {
+    let first = |bound: Bound<&[u8]>| match bound {
+        Bound::Included(key) | Bound::Excluded(key) => key.first().copied(),
+        Bound::Unbounded => None,
+    };
+    first(start).is_some_and(|byte| first(end) == Some(byte))
 }
 
 pub struct Rows<'a> {

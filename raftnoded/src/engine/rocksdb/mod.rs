@@ -28,9 +28,9 @@
 //! block cache of `CACHE_BYTES` that includes index and filter blocks, `RECENT_BYTES` of [`recent`] records, and
 //! the open tables. Memtables and caches shrink if they would take more than a quarter of `--max-memory`.
 //!
-//! A shard of the cache has 1 MiB and caches no larger block. The filter of a table with a million
-//! entries is larger, and each lookup would read it from disk. So indexes and filters are stored in
-//! partitions of `METADATA_BYTES`.
+//! A shard of the cache keeps no block that is larger than itself, and each lookup would read that block from
+//! disk. A large value shares its block with the small records before it, so there are few shards. Indexes and
+//! filters grow with their table, so they are stored in partitions of `METADATA_BYTES`.
 
 mod directory;
 mod handle;
@@ -56,6 +56,8 @@ use handle::{Handle, Pinned, Rows};
 const MEMTABLES: i32 = 3;
 const MEMTABLE_BYTES: usize = 32 << 20;
 const CACHE_BYTES: usize = 48 << 20;
+/// The cache has four shards.
+const CACHE_SHARD_BITS: i32 = 2;
 const RECENT_BYTES: usize = 64 << 20;
 /// The size of a partition of an index or filter.
 const METADATA_BYTES: usize = 4 << 10;
@@ -129,7 +131,7 @@ impl RocksDb {
         let directory = Directory::open(path)?;
         let generation = directory.current()?;
         directory.remove_all_but(generation)?;
-        let cache = rdb::Cache::new_lru_cache(sizes.cache);
+        let cache = block_cache(sizes.cache);
         let handle = Handle::open(
             &options(&cache, sizes)?,
             directory.database(generation),
@@ -282,6 +284,13 @@ impl Engine for RocksDb {
     fn disk_bytes(&self) -> u64 {
         self.directory.bytes()
     }
+}
+
+fn block_cache(bytes: usize) -> rdb::Cache {
+    let mut options = rdb::LruCacheOptions::default();
+    options.set_capacity(bytes);
+    options.set_num_shard_bits(CACHE_SHARD_BITS);
+    rdb::Cache::new_lru_cache_opts(&options)
 }
 
 fn options(cache: &rdb::Cache, sizes: Sizes) -> Result<rdb::Options, EngineError> {

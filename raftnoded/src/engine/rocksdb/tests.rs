@@ -251,3 +251,22 @@ fn lookups_in_a_table_of_many_small_entries_are_served_from_the_cache() {
         assert_eq!(misses_after_lookup(), first, "{number}");
     }
 }
+
+#[test]
+fn a_narrow_scan_caches_the_block_of_a_large_value() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksDb::open(dir.path()).unwrap();
+    let mut writes = Writes::default();
+    writes.set(&b"aa"[..], Some([1].into()));
+    writes.set(&b"ab"[..], Some(vec![2; 2 << 20].into()));
+    engine.write(writes).unwrap();
+    engine.persist().unwrap();
+    let cached_after = |end: Bound<&[u8]>| {
+        let view = engine.snapshot();
+        let mut records = view.scan(Bound::Included(b"aa"), end, false);
+        assert!(records.next().unwrap().is_ok());
+        engine.cache.get_usage()
+    };
+    assert!(cached_after(Bound::Unbounded) < 1 << 20);
+    assert!(cached_after(Bound::Excluded(b"ab")) > 2 << 20);
+}

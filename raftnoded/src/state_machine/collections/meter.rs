@@ -9,8 +9,11 @@ use common::{protocol::Answer, types::Rejection};
 
 use crate::state_machine::cost::{check_reply, max_changed, max_work};
 
-/// The work of reading a record, without its bytes: a step reads at most about a million.
+/// The work of reading a record, without its bytes: a step scans at most about a million.
 const READ_WORK: u64 = 400;
+
+/// The further work of finding a record, or the start of a scan. An LSM tree searches several tables for it.
+const SEARCH_WORK: u64 = 1200;
 
 /// The work of writing or deleting a record, without its bytes: a step changes at most about 250,000.
 const WRITE_WORK: u64 = 2048;
@@ -67,6 +70,10 @@ impl Meter {
 
     pub(super) fn read(&self, bytes: usize) -> Result<(), Rejection> {
         self.spend(READ_WORK + bytes as u64)
+    }
+
+    pub(super) fn search(&self) -> Result<(), Rejection> {
+        self.spend(SEARCH_WORK)
     }
 
     pub(super) fn hash(&self, bytes: usize) -> Result<(), Rejection> {

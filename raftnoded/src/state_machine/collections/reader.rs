@@ -116,7 +116,10 @@ impl<'a> Elements<'a> {
     pub(super) fn get(&self, place: &[u8]) -> Result<Option<Slice>, StoreError> {
         let stored = match self.len() {
             0 => None,
-            _ => self.state.reader.get(place)?,
+            _ => {
+                self.state.meter.search()?;
+                self.state.reader.get(place)?
+            }
         };
         self.state
             .meter
@@ -142,6 +145,9 @@ impl<'a> Elements<'a> {
             return Box::new(std::iter::empty());
         }
         let State { reader, meter, .. } = self.state;
+        if let Err(rejection) = meter.search() {
+            return Box::new(std::iter::once(Err(rejection.into())));
+        }
         let range = (Bound::Included(start), Bound::Excluded(end));
         Box::new(scan(reader, range, from == End::Back).map(|found| {
             let (place, stored) = found?;
