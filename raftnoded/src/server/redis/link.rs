@@ -8,8 +8,9 @@ use std::{
     collections::VecDeque,
     future::poll_fn,
     io,
+    mem::MaybeUninit,
     pin::Pin,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
@@ -17,7 +18,7 @@ use bytes::{Buf, BufMut, BytesMut};
 use common::transport::Socket;
 use futures::future::poll_immediate;
 use tokio::{
-    io::{AsyncWrite, AsyncWriteExt},
+    io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf},
     time::{Instant, sleep, timeout},
 };
 use tokio_util::io::poll_read_buf;
@@ -50,6 +51,9 @@ const MAX_UNSENT: usize = 16 << 20;
 
 /// The most bytes to read at once.
 const CHUNK: usize = 64 * 1024;
+
+/// The most bytes to read at once while little input is waiting.
+const SMALL_READ: usize = CHUNK / 4;
 
 /// A queue of bytes. It grows without copying, and frees what was taken.
 #[derive(Default)]
@@ -135,11 +139,22 @@ impl Stream {
     }
 
     fn poll_receive(&mut self, cx: &mut Context<'_>, wanted: usize) -> Poll<io::Result<usize>> {
-        let read = self.backlog.append(|chunk| {
-            let wanted = wanted.min(CHUNK - chunk.len());
-            chunk.reserve(wanted);
-            poll_read_buf(Pin::new(&mut self.socket), cx, &mut chunk.limit(wanted))
-        });
+        let socket = Pin::new(&mut self.socket);
+        let read = if wanted <= SMALL_READ {
+            // The stack is in the CPU's cache, and a command then keeps only its own bytes.
+            let mut buffer = [MaybeUninit::uninit(); SMALL_READ];
+            let mut buffer = ReadBuf::uninit(&mut buffer);
+            ready!(socket.poll_read(cx, &mut buffer))?;
+            let bytes = buffer.filled();
+            self.backlog.append(|chunk| chunk.extend_from_slice(bytes));
+            Poll::Ready(Ok(bytes.len()))
+        } else {
+            self.backlog.append(|chunk| {
+                let wanted = wanted.min(CHUNK - chunk.len());
+                chunk.reserve(wanted);
+                poll_read_buf(socket, cx, &mut chunk.limit(wanted))
+            })
+        };
         self.has_ended = matches!(read, Poll::Ready(Ok(0)));
         read
     }
@@ -270,9 +285,8 @@ impl Link {
             let waits_for_client = hoards || (!is_throttled && (is_sending || goal == Goal::Input));
             let is_between_commands = !is_sending && unparsed == 0;
             let has_limit = waits_for_client && (!is_between_commands || self.share.is_charged());
-            // Most commands are small, and each keeps the buffer in which it arrived.
             let wanted = if reads {
-                unparsed.clamp(CHUNK / 4, CHUNK)
+                unparsed.clamp(SMALL_READ, CHUNK)
             } else {
                 0
             };
@@ -285,7 +299,8 @@ impl Link {
                     Goal::Room => return Ok(()),
                     _ => 0,
                 },
-                () = sleep(TICK), if has_limit || is_throttled => 0,
+                // Lazy, because most waits need no timer.
+                () = async { sleep(TICK).await }, if has_limit || is_throttled => 0,
             };
             let waited = began.elapsed();
             // A transfer that needs no waiting belongs to the current time slice.
