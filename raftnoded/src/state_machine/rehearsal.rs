@@ -222,24 +222,27 @@ fn take_all(
     has_time: impl Fn(bool) -> bool,
 ) -> Result<Vec<Step>, StoreError> {
     let (mut steps, mut bytes, mut scripts) = (Vec::with_capacity(run.steps.len()), 0, 0);
-    run::take_all(scratch, run, |applier, step| {
-        let Step::Script(script) = step else {
-            steps.push(step.clone());
-            return run::take(applier, step).map(Some);
+    let mut joiner = run::Joiner::default();
+    run::take_all(scratch, run, |applier, rest, results| {
+        let Step::Script(script) = &rest[0] else {
+            let done = results.len();
+            joiner.take(applier, rest, results)?;
+            steps.extend_from_slice(&rest[..results.len() - done]);
+            return Ok(());
         };
         let is_full = match run.all_or_none {
             true => bytes > MAX_REPLY,
             false => bytes > RUN_BYTES,
         };
         if scripts > 0 && (is_full || !has_time(run.all_or_none)) {
-            return Ok(None);
+            return Ok(());
         }
         let effects = perform(applier, script, interpreter)?;
         bytes += (effects.steps.len() + effects.reply.len()) as u64;
         scripts += 1;
-        let result = StepResult::Scripted(effects.reply.clone());
+        results.push(StepResult::Scripted(effects.reply.clone()));
         steps.push(Step::Effects(effects));
-        Ok(Some(result))
+        Ok(())
     })?;
     Ok(steps)
 }

@@ -10,6 +10,7 @@
 //! | [`meter`] | Limits the work and memory of a step. |
 //! | [`reader`], [`writer`] | Read and change the records of one collection. |
 //! | [`list`], [`set`], [`stream`], [`hash`] | The operations of each type. [`set`] also has sorted sets. |
+//! | [`series`] | Takes consecutive steps on one collection as one change. |
 //! | [`combine`], [`sample`], [`page`] | Unions, random elements, and listings. |
 //!
 //! # Invariants
@@ -30,6 +31,7 @@ mod meter;
 pub(super) mod page;
 mod reader;
 mod sample;
+mod series;
 mod set;
 mod stream;
 mod writer;
@@ -45,6 +47,7 @@ use crate::engine::Reader;
 pub(super) use meter::Meter;
 pub(super) use reader::State;
 pub use sample::sample_positions;
+pub(super) use series::mutate_series;
 pub(super) use writer::erase;
 use writer::{Target, Writer};
 
@@ -135,13 +138,7 @@ pub(super) fn mutate(
         return Err(Fault::Unsupported.into());
     }
     metered(applier, |applier, meter| {
-        let target = Target {
-            meter,
-            namespace: &step.namespace,
-            key: &step.key,
-            kind: step.kind,
-        };
-        let answer = run(applier, target, &step.operation)?;
+        let answer = run(applier, Target::of(step, meter), &step.operation)?;
         Meter::check_reply(&answer)?;
         Ok(answer)
     })

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use common::{
-    protocol::{End, StreamCounters},
+    protocol::{End, Mutation, OnCollection, StreamCounters},
     types::{CollectionKind, Element, Lifetime, Put},
 };
 
@@ -35,6 +35,15 @@ pub(super) struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
+    pub(super) fn of(step: &'a OnCollection<Mutation>, meter: &'a Meter) -> Self {
+        Self {
+            meter,
+            namespace: &step.namespace,
+            key: &step.key,
+            kind: step.kind,
+        }
+    }
+
     pub(super) fn with_key(self, key: &'a Bytes) -> Self {
         Self { key, ..self }
     }

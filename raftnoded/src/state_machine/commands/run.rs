@@ -19,18 +19,22 @@ use crate::{
 const MAX_KEPT: u64 = 4096;
 
 pub(crate) fn run(applier: &mut Applier<'_>, run: &Run) -> Result<RunReply, StoreError> {
-    let results = take_all(applier, run, |applier, step| take(applier, step).map(Some))?;
+    let mut joiner = Joiner::default();
+    let results = take_all(applier, run, |applier, steps, results| {
+        joiner.take(applier, steps, results)
+    })?;
     Ok(RunReply {
         revision: applier.index,
         results,
     })
 }
 
-/// Takes the steps of a run, unless a comparison fails. The run ends when `take` returns no result.
+/// Takes the steps of a run, unless a comparison fails. `take` gets the remaining steps, and adds the results of
+/// the first ones. The run ends when it adds none.
 pub(crate) fn take_all(
     applier: &mut Applier<'_>,
     run: &Run,
-    mut take: impl FnMut(&mut Applier<'_>, &Step) -> Result<Option<StepResult>, StoreError>,
+    mut take: impl FnMut(&mut Applier<'_>, &[Step], &mut Vec<StepResult>) -> Result<(), StoreError>,
 ) -> Result<Option<Vec<StepResult>>, StoreError> {
     if !txn::all_hold(applier, &run.compare)? {
         return Ok(None);
@@ -39,19 +43,20 @@ pub(crate) fn take_all(
         let mut results = Vec::with_capacity(run.steps.len());
         let mut size = 0;
         let start = applier.cost.work();
-        for step in &run.steps {
+        while results.len() < run.steps.len() {
             if !run.all_or_none && (size > MAX_REPLY || applier.has_run_enough(start)) {
                 break;
             }
-            let Some(result) = take(applier, step)? else {
+            let done = results.len();
+            take(applier, &run.steps[done..], &mut results)?;
+            if results.len() == done {
                 break;
-            };
-            size += result.size();
+            }
+            size += results[done..].iter().map(StepResult::size).sum::<u64>();
             if run.all_or_none {
                 check_reply(size)?;
                 applier.check_cost()?;
             }
-            results.push(result);
         }
         Ok(Some(results))
     };
@@ -60,6 +65,37 @@ pub(crate) fn take_all(
     }
     applier.cost.track_changes();
     applier.atomically(in_order)
+}
+
+/// Takes the steps of one run, and joins those that are a [series](collections::mutate_series).
+#[derive(Default)]
+pub(crate) struct Joiner {
+    /// Further attempts could repeat the work of a failed series for each of its steps.
+    has_failed: bool,
+}
+
+impl Joiner {
+    /// Takes at least one of the steps, and adds the results.
+    pub(crate) fn take(
+        &mut self,
+        applier: &mut Applier<'_>,
+        steps: &[Step],
+        results: &mut Vec<StepResult>,
+    ) -> Result<(), StoreError> {
+        let done = results.len();
+        if !self.has_failed {
+            match collections::mutate_series(applier, steps) {
+                Ok(answers) => results.extend(answers.into_iter().map(StepResult::Mutated)),
+                Err(StoreError::Engine(error)) => return Err(error.into()),
+                // Single steps show which one fails.
+                Err(_) => self.has_failed = true,
+            }
+        }
+        if let Some(first) = steps.first().filter(|_| results.len() == done) {
+            results.push(take(applier, first)?);
+        }
+        Ok(())
+    }
 }
 
 /// Takes a step. A rejection is its result.

@@ -38,8 +38,12 @@ pub(super) fn push(end: End, values: Vec<Bytes>) -> Step {
 }
 
 fn alone(step: Step) -> Work {
+    together(vec![step])
+}
+
+fn together(steps: Vec<Step>) -> Work {
     work(Command::Run(Run {
-        steps: vec![step],
+        steps,
         ..Run::default()
     }))
 }
@@ -191,6 +195,55 @@ fn collections_follow_their_model_on_every_engine() {
         store.restore(&snapshot).unwrap();
         assert_eq!(elements(&store, "scores"), sorted);
     }
+}
+
+#[test]
+fn a_series_has_the_results_of_its_single_steps() {
+    let mut stores = [(); 2].map(|()| Store::new(TestEngine::memory()));
+    let limited = SetNamespace {
+        name: DEFAULT.into(),
+        max_value_bytes: Change::Set(100),
+        ..SetNamespace::default()
+    };
+    for store in &mut stores {
+        store.apply(&[raise(1), work(limited.clone())]);
+    }
+    let [joined, single] = &mut stores;
+    let mut random = StdRng::seed_from_u64(32);
+    for round in 0..400 {
+        let step = |_| match random.random_range(0..40) {
+            0 => push(End::Back, vec![vec![0; 200].into()]),
+            _ if round % 2 == 0 => change_scores(&mut random, &mut Vec::new()),
+            1..20 => change_list(&mut random, &mut Vec::new()),
+            count => {
+                let (others, end, count) = (Vec::new(), End::Front, count % 3);
+                let pop = Mutation::Pop { others, end, count };
+                mutate("list", CollectionKind::List, pop)
+            }
+        };
+        let steps = Vec::from_iter((0..12).map(step));
+        let expected = single.apply(&Vec::from_iter(steps.iter().cloned().map(alone)));
+        assert_eq!(
+            results(joined.apply(&[together(steps)]).remove(0)),
+            Vec::from_iter(expected.into_iter().flat_map(results)),
+            "round {round}"
+        );
+        for key in ["list", "scores"] {
+            assert_eq!(elements(joined, key), elements(single, key));
+        }
+        invariants::check(&**joined.engine());
+    }
+}
+
+#[test]
+fn a_series_is_one_change() {
+    let mut store = Store::new(TestEngine::memory());
+    let pushes = vec![push(End::Back, vec!["a".into()]); 10];
+    store.apply(&[raise(1), together(pushes)]);
+    let get = Step::Get(Get::new(DEFAULT, "list"));
+    let found = results(store.apply(&[alone(get)]).remove(0));
+    // The first push creates the list.
+    assert!(matches!(&found[..], [StepResult::Entry(Some(it))] if it.version == 2));
 }
 
 #[test]

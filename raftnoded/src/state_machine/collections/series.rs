@@ -1,0 +1,104 @@
+//! Consecutive steps that change one collection.
+//!
+//! The clients of a queue share a log entry. Most of the work of a push is its entry: the lookup, the quota, the
+//! history and the event. So a series of steps does that once. It is one change, with one version and one event.
+
+use common::{
+    protocol::{Answer, Mutation, OnCollection, Step},
+    types::CollectionKind,
+};
+
+use super::{
+    Meter, list, metered, number, set, stream,
+    writer::{Target, Writer},
+};
+use crate::state_machine::{StoreError, apply::Applier};
+
+/// A series ends after this much work. Its answers are then far below the limit of a reply.
+const MAX_WORK: u64 = 1 << 20;
+
+/// A step with more elements runs alone. It would gain nothing, and do its work twice if it fails.
+const MAX_ELEMENTS: usize = 100;
+
+/// Takes the first steps together, and returns their answers. Returns none if they are no series.
+///
+/// # Errors
+/// If any step fails. Nothing has changed then.
+pub(crate) fn mutate_series(
+    applier: &mut Applier<'_>,
+    steps: &[Step],
+) -> Result<Vec<Answer>, StoreError> {
+    let [Step::Mutate(first), Step::Mutate(second), ..] = steps else {
+        return Ok(Vec::new());
+    };
+    let belongs = |step: &OnCollection<Mutation>| {
+        (&step.key, &step.namespace, step.kind) == (&first.key, &first.namespace, first.kind)
+            && step.operation.suits(step.kind)
+    };
+    if !belongs(second) {
+        return Ok(Vec::new());
+    }
+    metered(applier, |applier, meter| {
+        Target::of(first, meter).change(applier, |writer| {
+            let mut answers = Vec::new();
+            // A step that creates the key decides its expiry, so it runs alone.
+            while writer.len() > 0
+                && meter.work() < MAX_WORK
+                && let Some(Step::Mutate(step)) = steps.get(answers.len())
+                && belongs(step)
+                && let Some(answer) = take(writer, &step.operation)?
+            {
+                Meter::check_reply(&answer)?;
+                answers.push(answer);
+            }
+            Ok(answers)
+        })
+    })
+}
+
+/// Changes a collection that has elements. Returns `None` for an operation that must run alone.
+fn take(writer: &mut Writer<'_, '_>, mutation: &Mutation) -> Result<Option<Answer>, StoreError> {
+    Ok(Some(match mutation {
+        Mutation::Push { end, values, .. } if values.len() <= MAX_ELEMENTS => {
+            list::push(writer, *end, values)?;
+            number(writer.len())
+        }
+        Mutation::Pop { end, count, .. }
+            if writer.kind() == CollectionKind::List && *count <= MAX_ELEMENTS as u64 =>
+        {
+            Answer::Numbered(0, list::pop(writer, *end, *count)?)
+        }
+        Mutation::Add(elements, rule) if elements.len() <= MAX_ELEMENTS => {
+            set::add(writer, elements, *rule)?
+        }
+        Mutation::AddScore(name, by, rule) => set::add_score(writer, name, *by, *rule)?,
+        Mutation::Remove(names) if names.len() <= MAX_ELEMENTS => {
+            number(set::remove(writer, names)?)
+        }
+        Mutation::Append {
+            id,
+            fields,
+            trim: None,
+            ..
+        } if fields.len() <= MAX_ELEMENTS => stream::append(writer, *id, fields, None)?,
+        Mutation::Push { .. }
+        | Mutation::Pop { .. }
+        | Mutation::Move { .. }
+        | Mutation::Replace { .. }
+        | Mutation::Insert { .. }
+        | Mutation::RemoveValue { .. }
+        | Mutation::Keep(..)
+        | Mutation::Add(..)
+        | Mutation::Remove(_)
+        | Mutation::RemoveSpan(_)
+        | Mutation::PopRandom(_)
+        | Mutation::MoveMember { .. }
+        | Mutation::StoreSelection(..)
+        | Mutation::StoreCombination(..)
+        | Mutation::Append { .. }
+        | Mutation::Trim(_)
+        | Mutation::RemoveItems(_)
+        | Mutation::SetCounters { .. }
+        | Mutation::Load { .. } => return Ok(None),
+    }))
+}
