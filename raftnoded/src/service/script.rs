@@ -28,6 +28,12 @@ impl Supervisor {
         self.permit.author().user
     }
 
+    /// Returns the memory that the process has left.
+    pub(crate) fn free_memory(&self) -> u64 {
+        let replica = self.service.replica();
+        replica.map_or(0, |it| it.consensus.free_space().memory().free())
+    }
+
     /// Checks the rights for a step, and that the cluster has room for it.
     ///
     /// The log entry has the access revision of the permit, so a later change of the rights repeats the script.

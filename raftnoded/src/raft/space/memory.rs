@@ -114,12 +114,16 @@ impl MemorySpace {
         self.data_level().max(self.process_level())
     }
 
+    /// Returns the memory that the process may still take before it counts as full.
+    pub(crate) fn free(&self) -> u64 {
+        (self.available / 10 * 9).saturating_sub(self.resident.load(Relaxed))
+    }
+
     /// Returns the memory that histories may take without causing an alarm.
     pub(super) fn room(&self) -> u64 {
         let data = (self.limit / 5 * 4).saturating_sub(self.used());
-        let process = (self.available / 10 * 9).saturating_sub(self.resident.load(Relaxed));
         // An engine on disk copies each write several times.
-        data.min(process) / if self.engine.may_block() { 4 } else { 1 }
+        data.min(self.free()) / if self.engine.may_block() { 4 } else { 1 }
     }
 
     /// Returns the memory that histories should give up.

@@ -8,7 +8,10 @@ use common::{
 };
 
 use super::{Audit, Bounds, Checked, CommandRules, Cost, Label, Place, Rights, Uses, of_step};
-use crate::service::limits::{check_name, invalid};
+use crate::{
+    service::limits::{check_name, invalid},
+    state_machine::cost::estimate::DataUse,
+};
 
 /// The overhead of each argument in a request.
 const ARGUMENT_BYTES: usize = 8;
@@ -28,7 +31,8 @@ impl CommandRules for Script {
         user.has(&Grant::script())
     }
 
-    fn cost(&self, _: Uses<'_, '_>) -> Cost {
+    fn cost(&self, uses: Uses<'_, '_>) -> Cost {
+        uses(DataUse::RunsScript);
         // A script may release a lock or finish a job in a full cluster. Only its calls that add data fail there.
         Cost::NO_GROWTH.with_parts(self.request.len())
     }

@@ -12,11 +12,14 @@ use common::{
 };
 
 use crate::{
-    engine::{EngineError, Reader},
+    engine::{EngineError, Reader, Slice},
     state_machine::{
         commands::{delete::replaces_namespace, namespace},
-        cost::{self, MAX_REPLY},
-        layout::keys::{self, Key},
+        cost::{self, MAX_REPLY, MAX_SCRIPT_REPLY},
+        layout::{
+            keys::{self, Key},
+            record,
+        },
         level, scan,
     },
 };
@@ -27,11 +30,16 @@ const DELETION_BYTES: u64 = 100;
 /// The maximum memory of the deletes by prefix in a command: enough for a million keys of 32 bytes.
 const MAX_DELETION_BYTES: u64 = 128 << 20;
 
+/// The default maximum size of a value.
+const VALUE_BYTES: usize = 1 << 20;
+
 /// A use of stored data, whose size a command does not show. Keys come with their namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DataUse<'a> {
     /// The reply may have the value of a key.
     Returns(&'a str, &'a Bytes),
+    /// The reply has that of a script.
+    RunsScript,
     /// The value of a key is written again, and then has at least this size.
     Rewrites(&'a str, &'a Bytes, u64),
     /// All keys with a prefix are deleted.
@@ -51,6 +59,7 @@ impl UseCounts {
     pub fn add(&mut self, used: DataUse<'_>) {
         match used {
             DataUse::Returns(..) => self.returned += 1,
+            DataUse::RunsScript => self.returned += MAX_SCRIPT_REPLY / VALUE_BYTES,
             DataUse::Rewrites(..) => self.rewritten += 1,
             DataUse::DeletesPrefix(_) => self.prefixes += 1,
         }
@@ -70,13 +79,26 @@ impl UseCounts {
 /// A key in a namespace.
 type Name<'a> = (&'a str, &'a Bytes);
 
+fn stored(reader: &dyn Reader, (namespace, key): Name<'_>) -> Result<Option<Slice>, EngineError> {
+    match namespace::find(reader, namespace)? {
+        Some(space) => reader.get(&Key::Entry(space.id, key).encode()),
+        None => Ok(None),
+    }
+}
+
 /// Returns the size of the record of a key, or 0.
-fn stored_bytes(reader: &dyn Reader, (namespace, key): Name<'_>) -> Result<u64, EngineError> {
-    let Some(space) = namespace::find(reader, namespace)? else {
+fn stored_bytes(reader: &dyn Reader, name: Name<'_>) -> Result<u64, EngineError> {
+    Ok(stored(reader, name)?.map_or(0, |stored| stored.len() as u64))
+}
+
+/// Returns the size of the value of a key, or what one of its elements may have.
+fn returned_bytes(reader: &dyn Reader, name: Name<'_>) -> Result<u64, EngineError> {
+    let Some(stored) = stored(reader, name)? else {
         return Ok(0);
     };
-    let stored = reader.get(&Key::Entry(space.id, key).encode())?;
-    Ok(stored.map_or(0, |stored| stored.len() as u64))
+    let (head, value) = record::decode_entry(Key::Entry(0, name.1), &stored)?;
+    let element = head.size(value).min(VALUE_BYTES as u64);
+    Ok(element.max(stored.len() as u64))
 }
 
 /// Returns the maximum size of a number of values in a reply.
@@ -88,9 +110,11 @@ pub fn largest_reply(values: usize, max_value_bytes: usize) -> usize {
 pub fn reply_bytes(reader: &dyn Reader, uses: &[DataUse<'_>]) -> Result<usize, EngineError> {
     let mut bytes = 0;
     for used in uses {
-        if let DataUse::Returns(namespace, key) = used {
-            bytes += stored_bytes(reader, (namespace, key))?;
-        }
+        bytes += match *used {
+            DataUse::Returns(namespace, key) => returned_bytes(reader, (namespace, key))?,
+            DataUse::RunsScript => MAX_SCRIPT_REPLY as u64,
+            DataUse::Rewrites(..) | DataUse::DeletesPrefix(_) => 0,
+        };
         if bytes > MAX_REPLY {
             break;
         }

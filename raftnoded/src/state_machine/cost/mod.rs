@@ -23,6 +23,9 @@ use crate::engine::{EngineError, Slice};
 /// The maximum size of the entries in the reply to a command.
 pub const MAX_REPLY: u64 = 8 << 20;
 
+/// The largest reply of a script. It is in the log entry, so each member holds several copies of it.
+pub const MAX_SCRIPT_REPLY: usize = 2 << 20;
+
 /// The work after which a run ends early. Its events then fit in the default history of watches.
 pub(super) const RUN_WORK: u64 = 8 << 20;
 

@@ -18,8 +18,11 @@ const MAX_TIME: Duration = Duration::from_secs(2);
 /// The most memory of an interpreter.
 pub(super) const MAX_MEMORY: usize = 64 << 20;
 
-/// The largest reply. It is in the log entry, so each member holds several copies of it.
-pub(super) const MAX_REPLY: usize = 2 << 20;
+/// The memory that a script gets in any case. It may release a lock in a full cluster.
+const MIN_MEMORY: usize = 2 << 20;
+
+/// The process may need this many times the memory that Lua counts: growing a buffer copies it.
+const COPIES: u64 = 3;
 
 /// A limit that a script has exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -34,6 +37,10 @@ pub(super) enum Exceeded {
         "the script needs more than 64 MiB of memory, and changed nothing; do less in one call"
     )]
     Memory,
+    #[error(
+        "the leader has too little free memory for the script, so it changed nothing; do less in one call, or give the members more memory"
+    )]
+    FreeMemory,
     #[error(
         "the reply of the script is larger than 2 MiB, so the script changed nothing; return less"
     )]
@@ -65,6 +72,32 @@ pub(super) struct Usage {
     began: Instant,
     instructions: Cell<u64>,
     exceeded: Cell<Option<Exceeded>>,
+}
+
+/// The memory limit of an interpreter, if it is below [`MAX_MEMORY`].
+struct Scarce(usize);
+
+/// Limits the memory of the next script to what the process has `free`.
+pub(super) fn fit_memory(lua: &Lua, free: u64) -> mlua::Result<()> {
+    let more = usize::try_from(free / COPIES).unwrap_or(usize::MAX);
+    let limit = lua.used_memory().saturating_add(more.max(MIN_MEMORY));
+    match limit < MAX_MEMORY {
+        true => drop(lua.set_app_data(Scarce(limit))),
+        false => drop(lua.remove_app_data::<Scarce>()),
+    }
+    lua.set_memory_limit(memory_limit(lua)).map(drop)
+}
+
+fn memory_limit(lua: &Lua) -> usize {
+    lua.app_data_ref::<Scarce>().map_or(MAX_MEMORY, |it| it.0)
+}
+
+/// Stops a script that has reached its memory limit.
+pub(super) fn out_of_memory(lua: &Lua) -> mlua::Error {
+    match memory_limit(lua) {
+        MAX_MEMORY => stop(lua, Exceeded::Memory),
+        _ => stop(lua, Exceeded::FreeMemory),
+    }
 }
 
 /// Starts to count for a new script.
@@ -109,8 +142,8 @@ pub(super) fn spend(lua: &Lua, instructions: u64) -> mlua::Result<()> {
 
 /// Fails if the text that a library function makes could not become a string.
 pub(super) fn check_size(lua: &Lua, bytes: usize) -> mlua::Result<()> {
-    match bytes > MAX_MEMORY / 2 {
-        true => Err(stop(lua, Exceeded::Memory)),
+    match bytes > memory_limit(lua) / 2 {
+        true => Err(out_of_memory(lua)),
         false => Ok(()),
     }
 }

@@ -82,6 +82,7 @@ impl Interpreter for Request {
         let user = self.supervisor.user();
         let kept = self.scripts.sandboxes.lock().pop(&user);
         let result = kept.map_or_else(Sandbox::new, Ok).and_then(|mut sandbox| {
+            sandbox.fit_memory(self.supervisor.free_memory())?;
             let result = self.dispatch(&mut sandbox, script, stage, version);
             if sandbox.is_reusable() {
                 self.scripts.sandboxes.lock().put(user, sandbox);

@@ -82,7 +82,7 @@ pub(super) fn message_of(lua: &Lua, error: &mlua::Error) -> String {
         mlua::Error::CallbackError { cause, .. } | mlua::Error::WithContext { cause, .. } => {
             message_of(lua, cause)
         }
-        mlua::Error::MemoryError(_) => limits::stop(lua, Exceeded::Memory).to_string(),
+        mlua::Error::MemoryError(_) => limits::out_of_memory(lua).to_string(),
         mlua::Error::RuntimeError(message) | mlua::Error::SyntaxError { message, .. } => {
             message.clone()
         }
@@ -148,6 +148,11 @@ impl Sandbox {
             })
         };
         create().map_err(|error| Reply::error(format!("Lua cannot start: {error}")).into())
+    }
+
+    /// See [`limits::fit_memory`].
+    pub(super) fn fit_memory(&self, free: u64) -> Result<(), Failure> {
+        limits::fit_memory(&self.lua, free).map_err(|error| self.failure("", &error))
     }
 
     /// Returns whether the interpreter is fit for another script. One that was stopped may hold all its memory.

@@ -81,6 +81,21 @@ fn no_script_escapes_its_limits() {
 }
 
 #[test]
+fn a_script_gets_only_the_memory_that_is_free() {
+    let large = "return #('x'):rep(1e7)";
+    for (free, text, fits) in [
+        (0, "return #('x'):rep(1e5)", true),
+        (12 << 20, large, false),
+        (u64::MAX, large, true),
+    ] {
+        let mut sandbox = Sandbox::new().unwrap();
+        sandbox.fit_memory(free).unwrap();
+        let expected = (!fits).then_some(Exceeded::FreeMemory.into());
+        assert_eq!(run_in(&mut sandbox, text).err(), expected, "{free}");
+    }
+}
+
+#[test]
 fn what_would_hang_or_crash_lua_is_an_error() {
     for (text, message) in [
         (

@@ -9,6 +9,7 @@ use crate::server::redis::{
     reply::{Reply, Version, head},
     request::Request,
 };
+use crate::state_machine::MAX_SCRIPT_REPLY;
 
 /// The deepest nesting of a reply.
 const MAX_DEPTH: usize = 200;
@@ -169,7 +170,7 @@ impl Encoder<'_> {
 
     /// Fails unless the reply has room for more bytes.
     fn reserve(&self, bytes: usize) -> mlua::Result<()> {
-        match self.out.len() + bytes > limits::MAX_REPLY {
+        match self.out.len() + bytes > MAX_SCRIPT_REPLY {
             true => Err(limits::stop(self.lua, Exceeded::Reply)),
             false => Ok(()),
         }

@@ -11,11 +11,7 @@ mod structs;
 use mlua::{IntoLua, LightUserData, Lua, LuaString, Table, Value, Variadic};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-use super::{
-    hex,
-    limits::{self, Exceeded},
-    sandbox::message_of,
-};
+use super::{hex, limits, sandbox::message_of};
 use crate::state_machine::script_id;
 
 /// The maximum size of a line that a script logs.
@@ -79,7 +75,7 @@ fn explain(lua: &Lua, problem: Value) -> mlua::Result<Value> {
     let explained = match problem {
         Value::Error(error) => message_of(lua, &error).into_lua(lua)?,
         Value::String(text) if text == "not enough memory" => {
-            return Err(limits::stop(lua, Exceeded::Memory));
+            return Err(limits::out_of_memory(lua));
         }
         other => other,
     };
