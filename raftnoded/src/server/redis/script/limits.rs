@@ -80,7 +80,9 @@ struct Scarce(usize);
 /// Limits the memory of the next script to what the process has `free`.
 pub(super) fn fit_memory(lua: &Lua, free: u64) -> mlua::Result<()> {
     let more = usize::try_from(free / COPIES).unwrap_or(usize::MAX);
-    let limit = lua.used_memory().saturating_add(more.max(MIN_MEMORY));
+    // Lua collects garbage only after its memory has doubled.
+    let used = lua.used_memory();
+    let limit = used.saturating_add(more.max(MIN_MEMORY).max(used));
     match limit < MAX_MEMORY {
         true => drop(lua.set_app_data(Scarce(limit))),
         false => drop(lua.remove_app_data::<Scarce>()),

@@ -63,12 +63,12 @@ local function after_xpcall(handler, ok, ...)
   if ok then
     return true, ...
   end
-  return false, (handler((...)))
+  return false, (handler((explain((...)))))
 end
 
 -- The handler runs after the stack is unwound. Before that, Lua may not be counting instructions.
 local function xpcall(body, handler)
-  return after_xpcall(handler, pcall(body))
+  return after_xpcall(handler, raw_pcall(body))
 end
 
 -- Tables

@@ -6,8 +6,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use mlua::{
-    Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState,
-    chunk::ChunkMode,
+    Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value, VmState, chunk::ChunkMode,
 };
 
 use super::{
@@ -24,13 +23,17 @@ use crate::{
 };
 
 /// The number of instructions between two checks of the limits.
-const HOOK_INSTRUCTIONS: u32 = 200;
+const HOOK_INSTRUCTIONS: u32 = 50;
 
 /// The number of instructions that a command counts.
 const CALL_INSTRUCTIONS: u64 = 20;
 
 /// The maximum number of compiled scripts.
 const MAX_COMPILED: usize = 500;
+
+/// The maximum number of `and`, `or`, `elseif` and `break` in a text. Lua compiles a chain of them in quadratic
+/// time, and nothing can stop it.
+const MAX_JUMPS: usize = 10_000;
 
 /// The most memory that an idle interpreter keeps.
 const IDLE_MEMORY: usize = 8 << 20;
@@ -125,6 +128,17 @@ fn split_shebang(text: &[u8]) -> Result<(&[u8], bool), Reply> {
     Ok((body, only_reads))
 }
 
+fn check_jumps(text: &[u8]) -> Result<(), Reply> {
+    let words = text.split(|it| !it.is_ascii_alphabetic());
+    let jumps = words.filter(|it| matches!(*it, b"and" | b"or" | b"elseif" | b"break"));
+    match jumps.count() > MAX_JUMPS {
+        true => Err(Reply::error(
+            "the script has more than 10,000 of the words and, or, elseif and break; split it",
+        )),
+        false => Ok(()),
+    }
+}
+
 impl Sandbox {
     pub(super) fn new() -> Result<Self, Failure> {
         let create = || {
@@ -177,6 +191,7 @@ impl Sandbox {
         }
         limits::reset(&self.lua);
         let (body, only_reads) = split_shebang(text)?;
+        check_jumps(body)?;
         let chunk = self
             .lua
             .load(body)
@@ -222,7 +237,8 @@ impl Sandbox {
                     values::to_lua(lua, reply, is_resp3)
                 },
             )?;
-            let strings = |all: &[Bytes]| lua.create_sequence_from(all.iter().map(LuaString::wrap));
+            let strings =
+                |all: &[Bytes]| values::sequence(lua, all.iter().cloned().map(Reply::Bytes), false);
             let (keys, arguments) = (strings(invocation.keys)?, strings(invocation.arguments)?);
             self.run
                 .call::<(Value, Option<Table>, bool)>((script, call, keys, arguments))

@@ -64,6 +64,7 @@ fn no_script_escapes_its_limits() {
         "local t, s = {}, ('x'):rep(1e6) for i = 1, 7000 do t[i] = s end redis.call(unpack(t))"
             .to_owned(),
         "return ('x'):rep(9e6)".to_owned(),
+        "local t = {} t[1] = t for i = 2, 1e6 do t[i] = 1 end return t".to_owned(),
     ];
     for text in scripts {
         let mut sandbox = Sandbox::new().unwrap();
@@ -96,8 +97,16 @@ fn a_script_gets_only_the_memory_that_is_free() {
 }
 
 #[test]
+fn the_handler_of_xpcall_gets_the_table_of_an_error() {
+    let handled = "xpcall(function() error({err = 'no'}) end, function(e) return e.err end)";
+    assert_eq!(value(&format!("select(2, {handled})")), "no");
+}
+
+#[test]
 fn what_would_hang_or_crash_lua_is_an_error() {
+    let chain = format!("local a return a{}", " or a".repeat(200_000));
     for (text, message) in [
+        (&*chain, "split it"),
         (
             "string.find(('a'):rep(3e5), ('a?'):rep(3e5))",
             "pattern too complex",

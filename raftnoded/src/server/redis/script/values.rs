@@ -62,7 +62,7 @@ fn tagged(lua: &Lua, tag: &str, content: impl IntoLua) -> mlua::Result<Value> {
     lua.create_table_from([(tag, content)]).map(Value::Table)
 }
 
-fn sequence(
+pub(super) fn sequence(
     lua: &Lua,
     items: impl IntoIterator<Item = Reply>,
     is_resp3: bool,
@@ -82,7 +82,11 @@ pub(super) fn to_lua(lua: &Lua, reply: Reply, is_resp3: bool) -> mlua::Result<Va
         Reply::Text(text) => tagged(lua, "ok", text),
         Reply::Error(message) => tagged(lua, "err", message),
         Reply::Integer(number) => Ok(Value::Number(number as f64)),
-        Reply::Bytes(bytes) | Reply::Encoded(bytes) => lua.create_string(bytes).map(Value::String),
+        Reply::Bytes(bytes) | Reply::Encoded(bytes) => {
+            // Lua hashes only some bytes of a long string, so many similar ones take quadratic time.
+            limits::spend(lua, 1)?;
+            lua.create_string(bytes).map(Value::String)
+        }
         Reply::Null | Reply::NullArray if is_resp3 => Ok(Value::Nil),
         Reply::Null | Reply::NullArray | Reply::EncodedArray(..) => Ok(Value::Boolean(false)),
         Reply::Double(score) if is_resp3 => tagged(lua, "double", f64::from(score)),
@@ -168,6 +172,12 @@ impl Encoder<'_> {
         self.out.put_slice(b"\r\n");
     }
 
+    /// Counts the items of a table. The table may contain itself, so that is work.
+    fn count(&self, items: impl Iterator) -> mlua::Result<usize> {
+        let count = items.count();
+        limits::spend(self.lua, count as u64).map(|()| count)
+    }
+
     /// Fails unless the reply has room for more bytes.
     fn reserve(&self, bytes: usize) -> mlua::Result<()> {
         match self.out.len() + bytes > MAX_SCRIPT_REPLY {
@@ -211,7 +221,7 @@ impl Encoder<'_> {
         } else if let Value::Table(text) = field("verbatim_string")? {
             self.value(&text.raw_get("string")?, depth)?;
         } else if let Value::Table(map) = field("map")? {
-            let count = map.pairs::<Value, Value>().count();
+            let count = self.count(map.pairs::<Value, Value>())?;
             head(
                 &mut self.out,
                 if is_three { b'%' } else { b'*' },
@@ -222,19 +232,13 @@ impl Encoder<'_> {
                     .and_then(|()| self.value(&value, depth))
             })?;
         } else if let Value::Table(set) = field("set")? {
-            head(
-                &mut self.out,
-                if is_three { b'~' } else { b'*' },
-                set.pairs::<Value, Value>().count(),
-            );
+            let count = self.count(set.pairs::<Value, Value>())?;
+            head(&mut self.out, if is_three { b'~' } else { b'*' }, count);
             set.for_each(|member: Value, _: Value| self.value(&member, depth))?;
         } else {
             // The array ends at its first nil.
-            head(
-                &mut self.out,
-                b'*',
-                table.sequence_values::<Value>().count(),
-            );
+            let count = self.count(table.sequence_values::<Value>())?;
+            head(&mut self.out, b'*', count);
             table
                 .sequence_values()
                 .try_for_each(|item| self.value(&item?, depth))?;
