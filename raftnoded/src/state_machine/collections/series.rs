@@ -1,7 +1,9 @@
-//! Consecutive steps that change one collection.
+//! Consecutive steps that change one collection in the same way.
 //!
 //! The clients of a queue share a log entry. Most of the work of a push is its entry: the lookup, the quota, the
 //! history and the event. So a series of steps does that once. It is one change, with one version and one event.
+
+use std::mem::discriminant;
 
 use common::{
     protocol::{Answer, Mutation, OnCollection, Step},
@@ -33,6 +35,8 @@ pub(crate) fn mutate_series(
     };
     let belongs = |step: &OnCollection<Mutation>| {
         (&step.key, &step.namespace, step.kind) == (&first.key, &first.namespace, first.kind)
+            // Quotas see only the sum of a series, so it must not both grow and shrink.
+            && discriminant(&step.operation) == discriminant(&first.operation)
             && step.operation.suits(step.kind)
     };
     if !belongs(second) {

@@ -203,6 +203,7 @@ fn a_series_has_the_results_of_its_single_steps() {
     let limited = SetNamespace {
         name: DEFAULT.into(),
         max_value_bytes: Change::Set(100),
+        max_bytes: Change::Set(1200),
         ..SetNamespace::default()
     };
     for store in &mut stores {
@@ -216,7 +217,7 @@ fn a_series_has_the_results_of_its_single_steps() {
             _ if round % 2 == 0 => change_scores(&mut random, &mut Vec::new()),
             1..20 => change_list(&mut random, &mut Vec::new()),
             count => {
-                let (others, end, count) = (Vec::new(), End::Front, count % 3);
+                let (others, end, count) = (Vec::new(), End::Front, count % 3 * 5);
                 let pop = Mutation::Pop { others, end, count };
                 mutate("list", CollectionKind::List, pop)
             }
