@@ -236,7 +236,12 @@ impl Connection<'_> {
                 .as_ref()
                 .map_or(Ok(None), Subscriber::take);
             match letter.map_err(|Lost| ended("a subscriber has missed messages"))? {
-                Some(letter) => Box::pin(self.write_message(&letter.message)).await?,
+                Some(letter) => {
+                    // A slow client must not keep the memory of the inboxes, where nobody could take it back.
+                    let message = letter.message.clone();
+                    drop(letter);
+                    Box::pin(self.write_message(&message)).await?;
+                }
                 None => break,
             }
         }

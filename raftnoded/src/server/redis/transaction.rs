@@ -34,7 +34,11 @@ use super::{
     reply::Reply,
     session::Transaction,
 };
-use crate::{service::returned_values, state_machine::MAX_REPLY, watch::Guard};
+use crate::{
+    service::returned_values,
+    state_machine::{MAX_REPLY, cost::estimate::largest_reply},
+    watch::Guard,
+};
 
 /// The maximum number of keys that a connection watches. A transaction has room for no more.
 pub(super) const MAX_WATCHED: usize = 16 * 1024;
@@ -328,14 +332,8 @@ impl Connection<'_> {
 
     /// Returns the size that the values in the results of steps can have.
     fn max_result_bytes(&self, steps: &[Step]) -> usize {
-        let values = steps.iter().map(|step| match step {
-            Step::Script(_) => 1,
-            step => returned_values(step),
-        });
-        let bytes = values
-            .sum::<usize>()
-            .saturating_mul(self.session.bounds.max_value_bytes);
-        bytes.min(MAX_REPLY as usize)
+        let values = steps.iter().map(returned_values).sum();
+        largest_reply(values, self.session.bounds.max_value_bytes)
     }
 
     /// Fails unless the quotas of a namespace have room for what the steps store in it.

@@ -103,7 +103,11 @@ fn returned_bytes(reader: &dyn Reader, name: Name<'_>) -> Result<u64, EngineErro
 
 /// Returns the maximum size of a number of values in a reply.
 pub fn largest_reply(values: usize, max_value_bytes: usize) -> usize {
-    (values * max_value_bytes).min(max_value_bytes.max(MAX_REPLY as usize))
+    // Scripts and collections count their replies in values of the default size.
+    let value = max_value_bytes.max(VALUE_BYTES);
+    values
+        .saturating_mul(value)
+        .min(value.max(MAX_REPLY as usize))
 }
 
 /// Returns the size of the values in the reply to a command.
