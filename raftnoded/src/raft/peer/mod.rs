@@ -2,6 +2,7 @@
 
 pub mod discovery;
 pub(super) mod network;
+mod pace;
 pub(super) mod protocol;
 pub(super) mod server;
 pub(super) mod standby;

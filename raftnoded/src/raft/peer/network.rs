@@ -36,6 +36,7 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
+    pace::Pace,
     protocol::{
         self, AppendConnection, Channel, ControlConnection, ControlReply, ControlRequest, Expected,
         Reply, Request, SnapshotFrame, SnapshotReply,
@@ -48,6 +49,7 @@ use crate::{
         StopReason, StopSender,
         codec::{Append, AppendReply, AppendResult},
         election::leader::{LeaderTerm, Leadership},
+        log::size_of,
         machine::{Progress, SnapshotData},
         types::{LogId, MemberId, MemberInfo, TypeConfig, Vote},
     },
@@ -61,10 +63,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long an append request may stay unanswered. A follower's disk may be slow, but a partition
 /// swallows a connection without an error.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// How long a commit waits for new entries to travel with. Under load, this saves two of four messages per
-/// batch and follower. Stale reads and watches of idle followers are that much later.
-const COMMIT_DELAY: Duration = Duration::from_millis(1);
 
 /// How long the receiver of a snapshot may accept no data. Other members wait for their turn.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -478,7 +476,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
                 requests: Requests {
                     input: stream::iter([first]).chain(input).fuse(),
                     commit: None,
-                    delay: Box::pin(tokio::time::sleep(COMMIT_DELAY)),
+                    delay: Box::pin(tokio::time::sleep(Duration::ZERO)),
+                    pace: Pace::default(),
                 },
                 unanswered: 0,
                 term: 0,
@@ -558,6 +557,7 @@ struct Requests<S> {
     /// A request without entries. A later request replaces it, because the reply to that counts for both.
     commit: Option<AppendEntriesRequest<TypeConfig>>,
     delay: Pin<Box<Sleep>>,
+    pace: Pace,
 }
 
 impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Requests<S> {
@@ -573,16 +573,20 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Requests<S> {
                 request = self.input.next() => match request {
                     Some(request) if request.entries.is_empty() => {
                         if self.commit.replace(request).is_none() {
-                            self.delay.as_mut().reset(Instant::now() + COMMIT_DELAY);
+                            self.delay.as_mut().reset(Instant::now() + self.pace.delay());
                         }
                     }
                     Some(request) => {
                         self.commit = None;
+                        self.pace.sent(request.entries.iter().map(size_of).sum(), Instant::now());
                         return Some(request);
                     }
                     None => return self.commit.take(),
                 },
-                () = &mut self.delay, if self.commit.is_some() => return self.commit.take(),
+                () = &mut self.delay, if self.commit.is_some() => {
+                    self.pace.expired();
+                    return self.commit.take();
+                }
             }
         }
     }

@@ -1,0 +1,77 @@
+//! Decides how long a commit waits for new entries to travel with.
+//!
+//! That saves two of four messages per batch and follower. The follower also applies one batch while it syncs the
+//! next. Its reads and watches are later by the wait, so it is long only under a steady load.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// The usual wait.
+const SHORT: Duration = Duration::from_millis(1);
+
+/// The wait under a steady load. Many clients need milliseconds to send their next writes.
+const LONG: Duration = Duration::from_millis(8);
+
+/// A load is steady after this many large batches in quick succession.
+const STEADY: u32 = 16;
+
+/// The size from which a batch is large.
+const LARGE_BYTES: usize = 512;
+
+/// The recent load of one follower.
+#[derive(Default)]
+pub(super) struct Pace {
+    last: Option<Instant>,
+    batches: u32,
+}
+
+impl Pace {
+    /// Notes a request with entries of this size.
+    pub(super) fn sent(&mut self, bytes: usize, now: Instant) {
+        let before = self.last.replace(now);
+        if before.is_none_or(|before| now - before > 2 * LONG) {
+            self.batches = 0;
+        }
+        self.batches = match bytes >= LARGE_BYTES {
+            true => (self.batches + 1).min(2 * STEADY),
+            false => self.batches.saturating_sub(1),
+        };
+    }
+
+    /// Returns how long the next commit waits.
+    pub(super) fn delay(&self) -> Duration {
+        if self.batches >= STEADY { LONG } else { SHORT }
+    }
+
+    /// Notes that a commit has waited in vain. The writers may be waiting for a read on the follower.
+    pub(super) fn expired(&mut self) {
+        if self.batches >= STEADY {
+            self.batches = 0;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_steady_load_makes_commits_wait_long() {
+        let start = Instant::now();
+        let after = |bytes, interval: Duration| {
+            let mut pace = Pace::default();
+            for number in 0..STEADY {
+                pace.expired();
+                pace.sent(bytes, start + interval * number);
+            }
+            pace
+        };
+        assert_eq!(after(LARGE_BYTES - 1, SHORT).delay(), SHORT);
+        assert_eq!(after(LARGE_BYTES, 3 * LONG).delay(), SHORT);
+        let mut steady = after(LARGE_BYTES, LONG);
+        assert_eq!(steady.delay(), LONG);
+        steady.expired();
+        assert_eq!(steady.delay(), SHORT);
+    }
+}
