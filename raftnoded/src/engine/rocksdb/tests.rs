@@ -265,6 +265,8 @@ fn a_narrow_scan_caches_the_block_of_a_large_value() {
         let view = engine.snapshot();
         let mut records = view.scan(Bound::Included(b"aa"), end, false);
         assert!(records.next().unwrap().is_ok());
+        // The block of an open scan counts in any case.
+        drop(records);
         engine.cache.get_usage()
     };
     assert!(cached_after(Bound::Unbounded) < 1 << 20);
