@@ -1,7 +1,7 @@
 //! Decides how long a commit waits for new entries to travel with.
 //!
 //! That saves two of four messages per batch and follower. The follower also applies one batch while it syncs the
-//! next. Its reads and watches are later by the wait, so it is long only under a steady load.
+//! next. The wait delays its reads and watches, so it is long only under a steady load.
 
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ impl Pace {
         if self.batches >= STEADY { LONG } else { SHORT }
     }
 
-    /// Notes that a commit has waited in vain. The writers may be waiting for a read on the follower.
+    /// Notes that a commit was sent without entries. The writers may be waiting for a read on the follower.
     pub(super) fn expired(&mut self) {
         if self.batches >= STEADY {
             self.batches = 0;

@@ -237,7 +237,7 @@ impl Connection<'_> {
                 .map_or(Ok(None), Subscriber::take);
             match letter.map_err(|Lost| ended("a subscriber has missed messages"))? {
                 Some(letter) => {
-                    // A slow client must not keep the memory of the inboxes, where nobody could take it back.
+                    // A letter counts towards the limit of all inboxes, so a slow client must not hold one.
                     let message = letter.message.clone();
                     drop(letter);
                     Box::pin(self.write_message(&message)).await?;

@@ -1,6 +1,6 @@
 //! Consecutive steps that change one collection in the same way.
 //!
-//! The clients of a queue share a log entry. Most of the work of a push is its entry: the lookup, the quota, the
+//! The clients of a queue share a log entry. Most of the work of a push is for the key: the lookup, the quota, the
 //! history and the event. So a series of steps does that once. It is one change, with one version and one event.
 
 use std::mem::discriminant;
@@ -22,7 +22,7 @@ const MAX_WORK: u64 = 1 << 20;
 /// A step with more elements runs alone. It would gain nothing, and do its work twice if it fails.
 const MAX_ELEMENTS: usize = 100;
 
-/// Takes the first steps together, and returns their answers. Returns none if they are no series.
+/// Takes the first steps together, and returns their answers. There are none unless the steps form a series.
 ///
 /// # Errors
 /// If any step fails. Nothing has changed then.

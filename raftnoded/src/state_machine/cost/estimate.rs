@@ -38,7 +38,7 @@ const VALUE_BYTES: usize = 1 << 20;
 pub enum DataUse<'a> {
     /// The reply may have the value of a key.
     Returns(&'a str, &'a Bytes),
-    /// The reply has that of a script.
+    /// The reply includes the result of a script.
     RunsScript,
     /// The value of a key is written again, and then has at least this size.
     Rewrites(&'a str, &'a Bytes, u64),
@@ -91,7 +91,7 @@ fn stored_bytes(reader: &dyn Reader, name: Name<'_>) -> Result<u64, EngineError>
     Ok(stored(reader, name)?.map_or(0, |stored| stored.len() as u64))
 }
 
-/// Returns the size of the value of a key, or what one of its elements may have.
+/// Returns the size of the value of a key. For a collection, it estimates the largest element.
 fn returned_bytes(reader: &dyn Reader, name: Name<'_>) -> Result<u64, EngineError> {
     let Some(stored) = stored(reader, name)? else {
         return Ok(0);
