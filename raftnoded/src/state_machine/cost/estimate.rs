@@ -198,3 +198,15 @@ fn deletion_bytes(
     }
     Ok(bytes)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_low_limit_of_values_leaves_room_for_the_reply_of_a_script() {
+        let mut counts = UseCounts::default();
+        counts.add(DataUse::RunsScript);
+        assert!(largest_reply(counts.returned, 1024) >= MAX_SCRIPT_REPLY);
+    }
+}

@@ -80,9 +80,9 @@ struct Scarce(usize);
 /// Limits the memory of the next script to what the process has `free`.
 pub(super) fn fit_memory(lua: &Lua, free: u64) -> mlua::Result<()> {
     let more = usize::try_from(free / COPIES).unwrap_or(usize::MAX);
-    // Lua collects garbage only after its memory has doubled.
+    // Lua starts to collect garbage after its memory has doubled, and the script allocates more meanwhile.
     let used = lua.used_memory();
-    let limit = used.saturating_add(more.max(MIN_MEMORY).max(used));
+    let limit = used.saturating_add(more.max(MIN_MEMORY).max(2 * used));
     match limit < MAX_MEMORY {
         true => drop(lua.set_app_data(Scarce(limit))),
         false => drop(lua.remove_app_data::<Scarce>()),

@@ -2,8 +2,9 @@ use bytes::Bytes;
 use mlua::Lua;
 
 use super::{
-    limits::Exceeded,
+    limits::{self, Exceeded},
     sandbox::{Failure, Invocation, Sandbox},
+    values,
 };
 use crate::{
     server::redis::reply::{Reply, Version},
@@ -94,6 +95,33 @@ fn a_script_gets_only_the_memory_that_is_free() {
         let expected = (!fits).then_some(Exceeded::FreeMemory.into());
         assert_eq!(run_in(&mut sandbox, text).err(), expected, "{free}");
     }
+}
+
+#[test]
+fn garbage_does_not_use_up_scarce_memory() {
+    let mut sandbox = Sandbox::new().unwrap();
+    // The constant stays with the compiled script, so Lua collects garbage late.
+    let large = format!("return #'{}'", "x".repeat(3 << 20));
+    run_in(&mut sandbox, &large).unwrap();
+    for round in 0..20 {
+        sandbox.fit_memory(0).unwrap();
+        let result = run_in(&mut sandbox, "for i = 1, 1e5 do local t = {} end");
+        assert_eq!(result.err(), None, "round {round}");
+    }
+}
+
+#[test]
+fn slow_instructions_reach_the_time_limit() {
+    let text = "local a = ('x'):rep(1e7) local b = a .. 'x' while a < b do end";
+    assert_eq!(run(text), Err(Exceeded::Time.into()));
+}
+
+#[test]
+fn each_string_of_a_reply_checks_the_limits() {
+    let lua = Lua::new();
+    limits::reset(&lua);
+    limits::stop(&lua, Exceeded::Time);
+    assert!(values::to_lua(&lua, Reply::Bytes("text".into()), false).is_err());
 }
 
 #[test]
