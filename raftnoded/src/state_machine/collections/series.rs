@@ -6,12 +6,14 @@
 use std::mem::discriminant;
 
 use common::{
-    protocol::{Answer, Mutation, OnCollection, Step},
+    protocol::{Answer, End, Mutation, OnCollection, Step},
     types::CollectionKind,
 };
 
 use super::{
-    Meter, list, metered, number, set, stream,
+    Meter, list, metered, number,
+    reader::to_usize,
+    set, stream,
     writer::{Target, Writer},
 };
 use crate::state_machine::{StoreError, apply::Applier};
@@ -42,22 +44,65 @@ pub(crate) fn mutate_series(
     if !belongs(second) {
         return Ok(Vec::new());
     }
+    let series = steps.iter().map_while(|step| match step {
+        Step::Mutate(step) if belongs(step) => Some(&step.operation),
+        _ => None,
+    });
     metered(applier, |applier, meter| {
         Target::of(first, meter).change(applier, |writer| {
-            let mut answers = Vec::new();
-            // A step that creates the key decides its expiry, so it runs alone.
-            while writer.len() > 0
-                && meter.work() < MAX_WORK
-                && let Some(Step::Mutate(step)) = steps.get(answers.len())
-                && belongs(step)
-                && let Some(answer) = take(writer, &step.operation)?
-            {
-                Meter::check_reply(&answer)?;
-                answers.push(answer);
-            }
+            let series = series.take_while(|_| meter.work() < MAX_WORK);
+            let answers = match first.operation {
+                Mutation::Pop { end, .. } if first.kind == CollectionKind::List => {
+                    pop_all(writer, end, series)?
+                }
+                _ => take_all(writer, series)?,
+            };
+            answers.iter().try_for_each(Meter::check_reply)?;
             Ok(answers)
         })
     })
+}
+
+/// Reads the values of all pops with one scan. On RocksDB, that is much faster than a lookup for each.
+fn pop_all<'a>(
+    list: &mut Writer<'_, '_>,
+    from: End,
+    series: impl Iterator<Item = &'a Mutation>,
+) -> Result<Vec<Answer>, StoreError> {
+    let (mut answers, mut popped) = (Vec::new(), Vec::new());
+    let values = list.read();
+    let mut records = values.all(from);
+    for mutation in series {
+        let count = match *mutation {
+            Mutation::Pop { end, count, .. } if end == from => to_usize(count),
+            _ => break,
+        };
+        // A pop from an empty list goes on to other keys.
+        if count > MAX_ELEMENTS || popped.len() as u64 == values.len() {
+            break;
+        }
+        let elements = values.collect(records.by_ref().take(count))?;
+        popped.extend_from_slice(&elements);
+        answers.push(Answer::Numbered(0, elements));
+    }
+    drop(records);
+    list.shorten(from, &popped)?;
+    Ok(answers)
+}
+
+fn take_all<'a>(
+    writer: &mut Writer<'_, '_>,
+    mut series: impl Iterator<Item = &'a Mutation>,
+) -> Result<Vec<Answer>, StoreError> {
+    let mut answers = Vec::new();
+    // A step that creates the key decides its expiry, so it runs alone.
+    while writer.len() > 0
+        && let Some(mutation) = series.next()
+        && let Some(answer) = take(writer, mutation)?
+    {
+        answers.push(answer);
+    }
+    Ok(answers)
 }
 
 /// Changes a collection that has elements. Returns `None` for an operation that must run alone.
@@ -66,11 +111,6 @@ fn take(writer: &mut Writer<'_, '_>, mutation: &Mutation) -> Result<Option<Answe
         Mutation::Push { end, values, .. } if values.len() <= MAX_ELEMENTS => {
             list::push(writer, *end, values)?;
             number(writer.len())
-        }
-        Mutation::Pop { end, count, .. }
-            if writer.kind() == CollectionKind::List && *count <= MAX_ELEMENTS as u64 =>
-        {
-            Answer::Numbered(0, list::pop(writer, *end, *count)?)
         }
         Mutation::Add(elements, rule) if elements.len() <= MAX_ELEMENTS => {
             set::add(writer, elements, *rule)?

@@ -275,6 +275,20 @@ impl<'a, 'b> Writer<'a, 'b> {
         Ok(removed)
     }
 
+    /// Removes values that were read from one end of a list.
+    pub(super) fn shorten(&mut self, end: End, values: &[Element]) -> Result<(), StoreError> {
+        for value in values {
+            let rank = match end {
+                End::Front => 0,
+                End::Back => self.len().saturating_sub(1),
+            };
+            self.delete(self.record.ranked(rank))?;
+            self.record.low += u128::from(end == End::Front);
+            self.count_removed(value);
+        }
+        Ok(())
+    }
+
     /// Finds the first and last ordered record again.
     fn find_edges(&mut self) -> Result<(), StoreError> {
         for (end, is_lost) in [End::Front, End::Back].into_iter().zip(self.lost_edges) {

@@ -217,7 +217,8 @@ fn a_series_has_the_results_of_its_single_steps() {
             _ if round % 2 == 0 => change_scores(&mut random, &mut Vec::new()),
             1..20 => change_list(&mut random, &mut Vec::new()),
             count => {
-                let (others, end, count) = (Vec::new(), End::Front, count % 3 * 5);
+                let end = [End::Front, End::Back][usize::from(count >= 30)];
+                let (others, count) = (Vec::new(), count % 3 * 5);
                 let pop = Mutation::Pop { others, end, count };
                 mutate("list", CollectionKind::List, pop)
             }
