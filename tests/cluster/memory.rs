@@ -103,6 +103,32 @@ async fn a_full_member_restarts_and_receives_a_snapshot_within_its_limit() {
 }
 
 #[tokio::test]
+#[ignore = "test-all: heavy load"]
+async fn a_full_member_survives_scripts_that_allocate_without_end() {
+    let mut cluster = Cluster::prepare(1, &[]);
+    cluster.member(0).limit_memory(AVAILABLE);
+    cluster.start_all();
+    fill(&cluster.client().await).await;
+    let mut client = redis::Client::connect(cluster.address(0));
+    // The allocator cannot use what one of them frees for the next.
+    for body in [
+        "all[i] = ('x'):rep(1e5) .. i",
+        "all[1] = (all[1] or 'x'):rep(2)",
+        "all[i] = {}",
+        "all[i] = i",
+    ] {
+        let script = redis::eval(&format!("local all = {{}} for i = 1, 1e9 do {body} end"));
+        for reply in client.pipeline(&[script.clone(), script]) {
+            assert!(reply.contains("too little free memory"), "{body}: {reply}");
+        }
+    }
+    assert_eq!(
+        client.pipeline(&[redis::eval("return redis.call('DEL', 'k0')")]),
+        ["1"]
+    );
+}
+
+#[tokio::test]
 #[ignore = "test-all: needs RocksDB"]
 async fn rocksdb_stores_more_than_its_memory() {
     let mut cluster = Cluster::prepare(1, &["--store", "rocksdb"]);

@@ -77,10 +77,28 @@ pub(crate) fn fit_allocator() {
 
 /// Returns the resident memory of this process, without files that the kernel can evict.
 pub(crate) fn resident() -> Option<u64> {
-    let pages = fs::read_to_string("/proc/self/statm").ok()?;
-    let mut pages = pages.split_whitespace().skip(1).map(str::parse::<u64>);
-    let (resident, shared) = (pages.next()?.ok()?, pages.next()?.ok()?);
-    Some(resident.saturating_sub(shared) * page_size() as u64)
+    let [_, resident, shared, ..] = sizes()?;
+    Some(resident.saturating_sub(shared))
+}
+
+/// Returns the memory that the process may map before it reaches 90 % of `ulimit -d` or `ulimit -v`.
+///
+/// These limits count pages that are not resident, which may be 100 MiB. An allocation beyond them ends the process.
+pub(crate) fn mappable() -> u64 {
+    let left = |resource, field: usize| {
+        let limit = getrlimit(resource).current? / 10 * 9;
+        Some(limit.saturating_sub(sizes()?[field]))
+    };
+    let both = [left(Resource::As, 0), left(Resource::Data, 5)];
+    both.into_iter().flatten().min().unwrap_or(u64::MAX)
+}
+
+/// Returns the first fields of `/proc/self/statm` in bytes: all mappings, resident, shared, code, unused, and data.
+fn sizes() -> Option<[u64; 6]> {
+    let text = fs::read_to_string("/proc/self/statm").ok()?;
+    let pages = text.split_whitespace().map_while(|it| it.parse().ok());
+    let bytes = Vec::from_iter(pages.map(|count: u64| count * page_size() as u64));
+    bytes.first_chunk().copied()
 }
 
 /// Returns the lowest limit of the groups in `/proc/self/cgroup` and of their parents.

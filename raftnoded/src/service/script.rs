@@ -9,7 +9,7 @@ use super::{
     access::{Need, Permit},
     commands,
 };
-use crate::state_machine::Interpreter;
+use crate::{process::memory, state_machine::Interpreter};
 
 /// Creates the interpreter for a request.
 pub(crate) type Interpreters = Box<dyn Fn(Supervisor) -> Box<dyn Interpreter> + Send + Sync>;
@@ -31,7 +31,8 @@ impl Supervisor {
     /// Returns the memory that the process has left.
     pub(crate) fn free_memory(&self) -> u64 {
         let replica = self.service.replica();
-        replica.map_or(0, |it| it.consensus.free_space().memory().free())
+        let free = replica.map_or(0, |it| it.consensus.free_space().memory().free());
+        free.min(memory::mappable())
     }
 
     /// Checks the rights for a step, and that the cluster has room for it.
