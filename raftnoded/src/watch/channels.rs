@@ -5,7 +5,7 @@
 //! # Invariants
 //!
 //! - A subscriber gets every message after its subscription, or learns that it is [`Lost`].
-//! - All inboxes together take at most [`MAX_BYTES`]. Beyond that, the subscriber with the largest one is lost.
+//! - All inboxes together take at most [`MAX_BYTES`]. Beyond that, the subscriber with the highest [`lag`](Queue::lag) is lost.
 //! - No pattern is matched here. A subscriber with patterns gets all messages of the namespace, so an expensive
 //!   pattern delays only its owner.
 
@@ -45,6 +45,8 @@ pub struct Topic {
 /// A message in one or more inboxes.
 pub struct Letter {
     pub message: Message,
+    /// Counts the delivered messages.
+    number: u64,
     used: Arc<AtomicUsize>,
 }
 
@@ -77,6 +79,17 @@ struct Queue {
     is_lost: bool,
     /// The number of the last message, so that a channel and a pattern deliver it once.
     last: u64,
+}
+
+impl Queue {
+    /// Returns the size times the age. A new message may be as large as the inbox of a stalled subscriber.
+    fn lag(&self, delivered: u64) -> u64 {
+        let age = self
+            .letters
+            .front()
+            .map_or(0, |it| delivered - it.number + 1);
+        age.saturating_mul(self.bytes as u64)
+    }
 }
 
 type Inboxes = HashMap<u64, Arc<Inbox>>;
@@ -139,12 +152,13 @@ impl Channels {
                 .values()
                 .filter(|_| kind == TopicKind::Channel);
             let inboxes = named.into_iter().flat_map(Inboxes::values);
+            state.delivered += 1;
             let letter = Arc::new(Letter {
                 message,
+                number: state.delivered,
                 used: Arc::clone(used),
             });
             used.fetch_add(letter.size(), Relaxed);
-            state.delivered += 1;
             for inbox in inboxes.chain(matching.map(|(inbox, _)| inbox)) {
                 let mut queue = inbox.queue.lock();
                 if !queue.is_lost && queue.last != state.delivered {
@@ -163,13 +177,14 @@ impl Channels {
         if self.0.used.load(Relaxed) <= MAX_BYTES {
             return;
         }
-        let sizes = state.inboxes.values().map(|it| (it.queue.lock().bytes, it));
-        let mut sizes: Vec<_> = sizes.filter(|(bytes, _)| *bytes > 0).collect();
-        sizes.sort_unstable_by_key(|(bytes, _)| *bytes);
+        let inboxes = state.inboxes.values();
+        let lags = inboxes.map(|it| (it.queue.lock().lag(state.delivered), it));
+        let mut lags: Vec<_> = lags.filter(|(lag, _)| *lag > 0).collect();
+        lags.sort_unstable_by_key(|(lag, _)| *lag);
         while self.0.used.load(Relaxed) > MAX_BYTES
-            && let Some((_, largest)) = sizes.pop()
+            && let Some((_, slowest)) = lags.pop()
         {
-            self.lose(largest);
+            self.lose(slowest);
         }
     }
 
@@ -359,14 +374,40 @@ impl Drop for Subscriber {
 mod tests {
     use super::*;
 
+    fn topic(kind: TopicKind, name: &str) -> Topic {
+        Topic {
+            namespace: "n".to_owned(),
+            kind,
+            name: name.to_owned().into(),
+        }
+    }
+
+    fn message(channel: &str, bytes: usize) -> Vec<Message> {
+        vec![Message {
+            namespace: "n".to_owned(),
+            channel: channel.to_owned().into(),
+            is_sharded: false,
+            content: vec![0; bytes].into(),
+        }]
+    }
+
+    #[test]
+    fn many_stalled_subscribers_leave_room_for_a_large_message() {
+        let channels = Channels::default();
+        let subscribe = |channel: &str, bytes| {
+            let subscriber = channels.subscriber();
+            subscriber.add(&topic(TopicKind::Channel, channel));
+            channels.deliver(message(channel, bytes));
+            subscriber
+        };
+        let stalled = (0..MAX_BYTES >> 18).map(|number| subscribe(&number.to_string(), 1 << 18));
+        let _stalled = Vec::from_iter(stalled);
+        assert!(subscribe("news", 1 << 20).take().unwrap().is_some());
+    }
+
     #[test]
     fn only_the_slow_subscriber_is_lost() {
         let channels = Channels::default();
-        let topic = |kind, name: &'static str| Topic {
-            namespace: "n".to_owned(),
-            kind,
-            name: name.into(),
-        };
         let topics = [
             topic(TopicKind::Channel, "news"),
             topic(TopicKind::Pattern, "n*"),
@@ -376,14 +417,8 @@ mod tests {
             slow.add(topic);
             quick.add(topic);
         }
-        let message = Message {
-            namespace: "n".to_owned(),
-            channel: "news".into(),
-            is_sharded: false,
-            content: vec![0; 1 << 20].into(),
-        };
         for _ in 0..=MAX_BYTES >> 20 {
-            channels.deliver(vec![message.clone()]);
+            channels.deliver(message("news", 1 << 20));
             assert!(quick.take().unwrap().is_some());
             assert!(
                 quick.take().unwrap().is_none(),

@@ -1,6 +1,11 @@
 //! The commands of the Redis protocol.
 
-use std::{collections::BTreeSet, io::Write, iter::repeat_n, thread};
+use std::{
+    collections::BTreeSet,
+    io::Write,
+    iter::{repeat_n, repeat_with},
+    thread,
+};
 
 use ::redis::Cmd;
 
@@ -289,4 +294,27 @@ async fn clients_that_do_not_read_share_one_budget() {
     }
     assert_eq!(client.run("STRLEN large"), LARGE.to_string());
     limited.assert_unharmed("replies that nobody reads").await;
+}
+
+#[tokio::test]
+#[ignore = "test-all: heavy load"]
+async fn subscribers_that_do_not_read_share_one_budget() {
+    // They exceed the buffers of a socket. A copy of one for each subscriber is then larger than the free memory.
+    const MESSAGES: usize = 8;
+    let mut limited = Limited::start("memory").await;
+    let address = limited.cluster.address(0).to_owned();
+    let subscribe = || {
+        let mut client = Client::connect(&address);
+        assert_eq!(client.run("SUBSCRIBE news"), "[subscribe news 1]");
+        client
+    };
+    let _stuck = Vec::from_iter(repeat_with(subscribe).take(400));
+    let mut reading = subscribe();
+    let mut publisher = Client::connect(limited.cluster.address(1));
+    for _ in 0..MESSAGES {
+        let publish = with("PUBLISH news", ["v".repeat(LARGE)]);
+        assert_eq!(publisher.pipeline(&[publish]), ["0"]);
+        assert_eq!(reading.receive(), format!("[message news {LARGE} bytes]"));
+    }
+    limited.assert_unharmed("messages that nobody reads").await;
 }

@@ -224,6 +224,7 @@ impl Link {
             if !self.has_reached(Goal::Output) {
                 self.wait(Goal::Output).await?;
             }
+            self.report_buffers();
             self.share.pace().await;
             next = rest.pop();
         }
@@ -252,6 +253,15 @@ impl Link {
         timeout(PAUSE, self.stream.socket.shutdown()).await?
     }
 
+    fn unparsed(&self) -> usize {
+        self.input.len() + self.stream.backlog.len
+    }
+
+    fn report_buffers(&mut self) {
+        let bytes = self.unparsed() + self.stream.output.len;
+        self.share.hold(Use::Buffers, bytes);
+    }
+
     fn has_reached(&self, goal: Goal) -> bool {
         let (backlog, unsent) = (self.stream.backlog.len, self.stream.output.len);
         match goal {
@@ -268,13 +278,11 @@ impl Link {
     async fn wait(&mut self, goal: Goal) -> io::Result<()> {
         let mut paused = Duration::ZERO;
         loop {
-            let unparsed = self.input.len() + self.stream.backlog.len;
-            let buffered = unparsed + self.stream.output.len;
-            self.share.hold(Use::Buffers, buffered);
+            self.report_buffers();
             if self.has_reached(goal) {
                 return Ok(());
             }
-            let is_sending = self.stream.is_sending();
+            let (unparsed, is_sending) = (self.unparsed(), self.stream.is_sending());
             let reads_ahead =
                 self.reads_ahead && (is_sending || goal == Goal::Closed) && unparsed < MAX_BACKLOG;
             let wants_input = !self.stream.has_ended && (goal == Goal::Input || reads_ahead);

@@ -228,7 +228,11 @@ impl Connection<'_> {
             return Err(ended("the member of a subscriber has no leader"));
         }
         // One more finds out whether the subscriber is lost.
-        for _ in 0..=waiting {
+        for number in 0..=waiting {
+            // Subscribers share a message until each copies it into its output.
+            if number < waiting {
+                self.link.room().await?;
+            }
             let letter = self
                 .session
                 .subscriptions
@@ -240,7 +244,10 @@ impl Connection<'_> {
                     // A letter counts towards the limit of all inboxes, so a slow client must not hold one.
                     let message = letter.message.clone();
                     drop(letter);
+                    let bytes = message.channel.len() + message.content.len();
+                    self.link.share.hold(Use::Reply, bytes);
                     Box::pin(self.write_message(&message)).await?;
+                    self.link.share.hold(Use::Reply, 0);
                 }
                 None => break,
             }
