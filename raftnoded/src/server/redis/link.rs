@@ -60,11 +60,14 @@ const SMALL_READ: usize = CHUNK / 4;
 struct Chunks {
     parts: VecDeque<BytesMut>,
     len: usize,
+    /// The bytes that were taken from the first part. Their memory stays until its end.
+    taken: usize,
 }
 
 impl Chunks {
     fn append<T>(&mut self, write: impl FnOnce(&mut BytesMut) -> T) -> T {
-        let has_room = self.parts.back().is_some_and(|last| last.len() < CHUNK);
+        let is_begun = self.taken > 0 && self.parts.len() == 1;
+        let has_room = !is_begun && self.parts.back().is_some_and(|last| last.len() < CHUNK);
         let last = has_room.then(|| self.parts.pop_back());
         let mut last = last.flatten().unwrap_or_default();
         let before = last.len();
@@ -78,8 +81,23 @@ impl Chunks {
 
     fn pop(&mut self) -> Option<BytesMut> {
         let first = self.parts.pop_front()?;
-        self.len -= first.len();
+        (self.len, self.taken) = (self.len - first.len(), 0);
         Some(first)
+    }
+
+    /// Drops bytes of the first part.
+    fn advance(&mut self, count: usize) {
+        if let Some(first) = self.parts.front_mut() {
+            first.advance(count);
+            (self.len, self.taken) = (self.len - count, self.taken + count);
+            if first.is_empty() {
+                self.pop();
+            }
+        }
+    }
+
+    fn memory(&self) -> usize {
+        self.len + self.taken
     }
 }
 
@@ -116,17 +134,13 @@ impl Stream {
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let mut progress = Poll::Pending;
         let mut sent = 0;
-        while let Some(first) = self.output.parts.front_mut()
+        while let Some(first) = self.output.parts.front()
             && let Poll::Ready(length) = Pin::new(&mut self.socket).poll_write(cx, first)?
         {
             if length == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
-            first.advance(length);
-            if first.is_empty() {
-                self.output.parts.pop_front();
-            }
-            self.output.len -= length;
+            self.output.advance(length);
             self.needs_flush = true;
             sent += length;
             progress = Poll::Ready(Ok(sent));
@@ -258,7 +272,7 @@ impl Link {
     }
 
     fn report_buffers(&mut self) {
-        let bytes = self.unparsed() + self.stream.output.len;
+        let bytes = self.unparsed() + self.stream.output.memory();
         self.share.hold(Use::Buffers, bytes);
     }
 
@@ -341,5 +355,21 @@ impl Link {
             *time += waited;
         }
         *time >= SHORT_PAUSE
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_part_takes_its_memory_until_its_end() {
+        let mut chunks = Chunks::default();
+        chunks.append(|chunk| chunk.put_bytes(0, 1000));
+        chunks.advance(999);
+        chunks.append(|chunk| chunk.put_bytes(0, 10));
+        assert_eq!((chunks.len, chunks.memory()), (11, 1010));
+        chunks.advance(1);
+        assert_eq!((chunks.len, chunks.memory()), (10, 10));
     }
 }
