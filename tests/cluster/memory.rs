@@ -119,7 +119,7 @@ async fn a_full_member_survives_scripts_that_allocate_without_end() {
     ] {
         let script = redis::eval(&format!("local all = {{}} for i = 1, 1e9 do {body} end"));
         for reply in client.pipeline(&[script.clone(), script]) {
-            assert!(reply.contains("too little free memory"), "{body}: {reply}");
+            assert!(reply.contains("changed nothing"), "{body}: {reply}");
         }
     }
     assert_eq!(

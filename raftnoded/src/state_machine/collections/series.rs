@@ -44,18 +44,21 @@ pub(crate) fn mutate_series(
     if !belongs(second) {
         return Ok(Vec::new());
     }
-    let series = steps.iter().map_while(|step| match step {
-        Step::Mutate(step) if belongs(step) => Some(&step.operation),
-        _ => None,
+    let series = steps.iter().map_while(|step| {
+        let Step::Mutate(step) = step else {
+            return None;
+        };
+        belongs(step).then_some(&step.operation)
     });
     metered(applier, |applier, meter| {
         Target::of(first, meter).change(applier, |writer| {
             let series = series.take_while(|_| meter.work() < MAX_WORK);
-            let answers = match first.operation {
-                Mutation::Pop { end, .. } if first.kind == CollectionKind::List => {
-                    pop_all(writer, end, series)?
-                }
-                _ => take_all(writer, series)?,
+            let answers = if let Mutation::Pop { end, .. } = first.operation
+                && first.kind == CollectionKind::List
+            {
+                pop_all(writer, end, series)?
+            } else {
+                take_all(writer, series)?
             };
             answers.iter().try_for_each(Meter::check_reply)?;
             Ok(answers)
@@ -67,21 +70,18 @@ pub(crate) fn mutate_series(
 fn pop_all<'a>(
     list: &mut Writer<'_, '_>,
     from: End,
-    series: impl Iterator<Item = &'a Mutation>,
+    mut series: impl Iterator<Item = &'a Mutation>,
 ) -> Result<Vec<Answer>, StoreError> {
     let (mut answers, mut popped) = (Vec::new(), Vec::new());
     let values = list.read();
     let mut records = values.all(from);
-    for mutation in series {
-        let count = match *mutation {
-            Mutation::Pop { end, count, .. } if end == from => to_usize(count),
-            _ => break,
-        };
-        // A pop from an empty list goes on to other keys.
-        if count > MAX_ELEMENTS || popped.len() as u64 == values.len() {
-            break;
-        }
-        let elements = values.collect(records.by_ref().take(count))?;
+    // A pop from an empty list goes on to other keys, so it runs alone.
+    while (popped.len() as u64) < values.len()
+        && let Some(&Mutation::Pop { end, count, .. }) = series.next()
+        && end == from
+        && to_usize(count) <= MAX_ELEMENTS
+    {
+        let elements = values.collect(records.by_ref().take(to_usize(count)))?;
         popped.extend_from_slice(&elements);
         answers.push(Answer::Numbered(0, elements));
     }
