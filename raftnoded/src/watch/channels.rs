@@ -5,7 +5,7 @@
 //! # Invariants
 //!
 //! - A subscriber gets every message after its subscription, or learns that it is [`Lost`].
-//! - All inboxes together take at most [`MAX_BYTES`]. Beyond that, the subscriber with the highest [`lag`](Queue::lag) is lost.
+//! - All inboxes together take at most [`MAX_BYTES`]. Beyond that, the subscriber that lags most is lost.
 //! - No pattern is matched here. A subscriber with patterns gets all messages of the namespace, so an expensive
 //!   pattern delays only its owner.
 
@@ -45,7 +45,7 @@ pub struct Topic {
 /// A message in one or more inboxes.
 pub struct Letter {
     pub message: Message,
-    /// Counts the delivered messages.
+    /// Its position among the delivered messages.
     number: u64,
     used: Arc<AtomicUsize>,
 }
