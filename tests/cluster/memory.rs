@@ -110,7 +110,7 @@ async fn a_full_member_survives_scripts_that_allocate_without_end() {
     cluster.start_all();
     fill(&cluster.client().await).await;
     let mut client = redis::Client::connect(cluster.address(0));
-    // The allocator cannot use what one of them frees for the next.
+    // Each script allocates other sizes, so it cannot reuse the memory of the one before.
     for body in [
         "all[i] = ('x'):rep(1e5) .. i",
         "all[1] = (all[1] or 'x'):rep(2)",

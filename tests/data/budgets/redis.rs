@@ -299,7 +299,7 @@ async fn clients_that_do_not_read_share_one_budget() {
 #[tokio::test]
 #[ignore = "test-all: heavy load"]
 async fn subscribers_that_do_not_read_share_one_budget() {
-    // They exceed the buffers of a socket. A copy of one for each subscriber is then larger than the free memory.
+    // Enough to fill the buffers of a socket. One more copy for each subscriber would not fit into memory.
     const MESSAGES: usize = 8;
     let mut limited = Limited::start("memory").await;
     let address = limited.cluster.address(0).to_owned();

@@ -142,7 +142,7 @@ impl Reader for Pinned {
             return Box::new(std::iter::empty());
         }
         let mut options = self.options();
-        // A snapshot stream reads everything once. It must not evict what requests need. Their scans are narrow.
+        // A snapshot stream reads everything once. It must not evict the blocks of requests, whose scans are narrow.
         options.fill_cache(is_narrow(start, end));
         Box::new(Rows::new(&self.handle.db, options, start, end, reverse))
     }

@@ -60,7 +60,7 @@ const SMALL_READ: usize = CHUNK / 4;
 struct Chunks {
     parts: VecDeque<BytesMut>,
     len: usize,
-    /// The bytes that were taken from the first part. Their memory stays until its end.
+    /// The bytes that were taken from the first part. They stay allocated until that part is dropped.
     taken: usize,
 }
 

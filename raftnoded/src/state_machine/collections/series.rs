@@ -66,7 +66,7 @@ pub(crate) fn mutate_series(
     })
 }
 
-/// Reads the values of all pops with one scan. On RocksDB, that is much faster than a lookup for each.
+/// Reads the values of all pops with one scan. On RocksDB, that is faster than a lookup for each.
 fn pop_all<'a>(
     list: &mut Writer<'_, '_>,
     from: End,
@@ -90,6 +90,7 @@ fn pop_all<'a>(
     Ok(answers)
 }
 
+/// Takes steps until one must run alone.
 fn take_all<'a>(
     writer: &mut Writer<'_, '_>,
     mut series: impl Iterator<Item = &'a Mutation>,

@@ -80,7 +80,7 @@ struct Scarce(usize);
 /// Limits the memory of the next script to what the process has `free`.
 pub(super) fn fit_memory(lua: &Lua, free: u64) -> mlua::Result<()> {
     let more = usize::try_from(free / COPIES).unwrap_or(usize::MAX);
-    // Lua starts to collect garbage after its memory has doubled, and the script allocates more meanwhile.
+    // A collection cycle starts when the heap has doubled. It is incremental, so the heap grows further.
     let used = lua.used_memory();
     let limit = used.saturating_add(more.max(MIN_MEMORY).max(2 * used));
     match limit < MAX_MEMORY {
