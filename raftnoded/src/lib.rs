@@ -11,35 +11,33 @@
 //! | [`service`] | Runs requests, and has all their rules: rights, limits, budgets and audit. |
 //! | [`config`] | Defines and checks the settings. |
 //! | [`data_dir`] | Identifies, opens and migrates a data directory. |
+//! | [`backup`] | Stores backups, and calculates when they are due and which are kept. |
 //! | [`raft`] | Replicates the log, elects a leader, and changes the members. Only it uses openraft. |
 //! | [`watch`] | Keeps recent changes, and wakes watchers. |
-//! | [`backup`] | Stores backups, and calculates when they are due and which are kept. |
 //! | [`state_machine`] | Applies commands, with the same result on every member. |
 //! | [`engine`] | Stores ordered bytes in memory or in RocksDB. |
 //! | [`wal`] | Writes and recovers the write-ahead log. |
 //! | [`tls`] | Manages the certificate authority and the keys of a member. |
 //! | [`process`] | Manages connections, disk, memory, tasks, logging and metrics. |
 //!
+//! The layers from [`raft`] down are in three crates of their own, so that an edit compiles less:
+//! [`raftnoded_raft`], [`raftnoded_state`] and [`raftnoded_base`].
+//!
 //! A write enters at [`server`], and [`service`] checks it. [`raft`] appends it to the [`wal`] and
 //! replicates it. When a majority has synced it, [`state_machine`] applies it to the [`engine`]. The
 //! client then gets the outcome, and [`watch`] gets the event.
 
-#[macro_use]
-mod process;
-
 mod backup;
 mod config;
 mod data_dir;
-mod engine;
 mod node;
 pub mod program;
-mod raft;
 mod server;
 mod service;
-mod state_machine;
-mod tls;
-mod wal;
-mod watch;
+
+use raftnoded_base::{engine, process, tls, wal};
+use raftnoded_raft::raft;
+use raftnoded_state::{state_machine, watch};
 
 #[cfg(test)]
 mod tests {
@@ -122,9 +120,10 @@ mod tests {
     #[test]
     fn imports_point_down_and_only_raft_uses_openraft() {
         let mut wrong = Vec::new();
-        let files = sources(Path::new("src"));
+        let files = ["src", "raft/src", "state/src", "base/src"].map(Path::new);
+        let files = files.map(sources).concat();
         for file in &files {
-            let path = file.strip_prefix("src").unwrap().to_str().unwrap();
+            let (_, path) = file.to_str().unwrap().split_once("src/").unwrap();
             if !["lib.rs", "main.rs", "faulty.rs"].contains(&path) {
                 let code = fs::read_to_string(file).unwrap();
                 let names = forbidden(path, &code).into_iter();

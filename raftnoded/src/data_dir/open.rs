@@ -4,7 +4,7 @@ use std::{path::Path, sync::Arc};
 
 use super::identity::Store;
 use crate::{
-    engine::{Batch, Engine, EngineError, Memory},
+    engine::{Batch, Engine, Memory},
     process::failure::{DATA, Failure, SETTINGS},
     raft::{log::LogStore, machine::files::SnapshotFiles},
     state_machine,
@@ -96,16 +96,4 @@ pub(crate) fn open(
         purged.unwrap_or(0)
     );
     Err(Failure::new(DATA, message))
-}
-
-impl From<EngineError> for Failure {
-    fn from(error: EngineError) -> Self {
-        Self::new(DATA, error)
-    }
-}
-
-impl From<state_machine::OpenError> for Failure {
-    fn from(error: state_machine::OpenError) -> Self {
-        Self::new(DATA, error)
-    }
 }

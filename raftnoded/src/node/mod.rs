@@ -504,7 +504,7 @@ async fn listen(address: SocketAddr, setting: &str) -> Result<TcpListener, Failu
 
 /// Limits the client connections to what the limit of open files allows.
 fn affordable_connections(wanted: usize) -> usize {
-    let limit = Files::new().clients;
+    let limit = Files::of_process().clients;
     if wanted > limit {
         tracing::warn!(
             wanted,

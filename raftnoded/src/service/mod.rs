@@ -53,7 +53,6 @@ use crate::{
     engine::{Engine, EngineError, View},
     process::disk::Disk,
     raft::{Consensus, RequiredLevel},
-    state_machine::StoreError,
     tls::{GivenCertificate, Keys},
     watch::Hub,
 };
@@ -79,9 +78,6 @@ pub(crate) use script::Supervisor;
 
 /// The longest time that a greeting waits for a leader.
 const MAX_LEADER_WAIT: Duration = Duration::from_secs(1);
-
-/// When a client should retry while the member loads a snapshot.
-const LOADING: Duration = Duration::from_millis(100);
 
 /// The fixed properties of a member.
 #[derive(Clone, Debug)]
@@ -363,28 +359,5 @@ impl Service {
 fn internal(error: impl std::fmt::Display) -> Error {
     Error::Internal {
         message: error.to_string(),
-    }
-}
-
-impl From<StoreError> for Error {
-    fn from(error: StoreError) -> Self {
-        match error {
-            StoreError::Rejected(rejection) => rejection.into(),
-            StoreError::Refused(error) => *error,
-            StoreError::Failed(fault) => fault.into(),
-            StoreError::Engine(error) => error.into(),
-        }
-    }
-}
-
-impl From<EngineError> for Error {
-    fn from(error: EngineError) -> Self {
-        if let EngineError::Released = error {
-            return Self::Overloaded {
-                reason: error.to_string(),
-                retry_after: LOADING,
-            };
-        }
-        internal(error)
     }
 }

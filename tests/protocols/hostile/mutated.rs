@@ -106,7 +106,7 @@ async fn mutated_handshakes_and_frames_do_no_harm() {
     let [client, peer] = ports(&cluster, 0);
     let greeting = |service| Some(message(&Hello::new(service, true)));
     // Members trust each other's Raft messages, but verify snapshots.
-    let snapshots = frames("raftnoded", "channel")
+    let snapshots = frames("raftnoded/raft", "channel")
         .into_iter()
         .filter(|it| it[4] == 0);
     let on_clients = [
@@ -126,7 +126,7 @@ async fn mutated_handshakes_and_frames_do_no_harm() {
     let on_members = [
         Attack {
             greeting: None,
-            frames: without_addresses(frames("raftnoded", "greeting")),
+            frames: without_addresses(frames("raftnoded/raft", "greeting")),
         },
         Attack {
             greeting: Some(snapshot_greeting(&status.cluster_id)),

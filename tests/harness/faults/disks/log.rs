@@ -1,6 +1,6 @@
 //! Damages the log of a stopped member.
 //!
-//! This is a second implementation of the format in `raftnoded/src/wal/record.rs`: a header page, and
+//! This is a second implementation of the format in `raftnoded/base/src/wal/record.rs`: a header page, and
 //! records with checksums that cover the segment and the offset. Old records in a recycled file are
 //! therefore invalid.
 

@@ -1,6 +1,6 @@
 //! Faults inside a member: it exits, fails or waits at a failpoint, or has a deliberate bug.
 //!
-//! The members run `raftnoded-faulty`, which is built with failpoints (`raftnoded/src/process/failpoint/`).
+//! The members run `raftnoded-faulty`, which is built with failpoints (`raftnoded/base/src/process/failpoint/`).
 //! They read their failpoints from an environment variable at startup.
 
 #[cfg(test)]

@@ -1,0 +1,252 @@
+//! A set of writes that reads its own writes.
+//!
+//! Several commands are applied as one write to the engine, and each must see the ones before it.
+//! So a batch merges its writes with the content of the engine.
+//!
+//! A batch also counts its work: the bytes that it reads and writes, and [`RECORD_WORK`] for each record. That
+//! is a measure of both its time and its memory.
+
+use std::collections::{BTreeMap, btree_map};
+use std::ops::Bound;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use super::{EngineError, Reader, Record, Scan, Slice, is_empty_range, key::Key};
+
+/// The work of finding or writing a record, without its bytes.
+const RECORD_WORK: u64 = 256;
+
+/// Puts and deletes, at most one per key.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub struct Writes(BTreeMap<Key, Option<Slice>>);
+
+impl Writes {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Returns the writes in key order. `None` deletes.
+    pub fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&Slice>)> {
+        self.0.iter().map(|(key, value)| (&**key, value.as_ref()))
+    }
+
+    /// Puts or deletes a key, instead of an earlier write of it.
+    pub fn set(&mut self, key: impl Into<Slice>, value: Option<Slice>) {
+        self.0.insert(Key::new(key.into()), value);
+    }
+}
+
+impl IntoIterator for Writes {
+    type Item = (Key, Option<Slice>);
+    type IntoIter = btree_map::IntoIter<Key, Option<Slice>>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.0.into_iter()
+    }
+}
+
+/// Collects writes over a reader, and reads as if they were written already.
+pub struct Batch<'a> {
+    base: &'a dyn Reader,
+    writes: Writes,
+    /// For each savepoint, what `writes` had then for the keys that changed since.
+    savepoints: Vec<BTreeMap<Key, Option<Option<Slice>>>>,
+    work: AtomicU64,
+    max_work: u64,
+}
+
+impl<'a> Batch<'a> {
+    pub fn new(base: &'a dyn Reader) -> Self {
+        Self {
+            base,
+            writes: Writes::default(),
+            savepoints: Vec::new(),
+            work: AtomicU64::new(0),
+            max_work: u64::MAX,
+        }
+    }
+
+    /// Returns the work so far.
+    pub fn work(&self) -> u64 {
+        self.work.load(Relaxed)
+    }
+
+    /// Makes reads fail with [`EngineError::Interrupted`] after this much work.
+    pub fn interrupt_at(&mut self, work: u64) {
+        self.max_work = work;
+    }
+
+    /// Counts work.
+    ///
+    /// # Errors
+    /// [`EngineError::Interrupted`]
+    pub fn spend(&self, work: u64) -> Result<(), EngineError> {
+        match self.work.fetch_add(work, Relaxed) + work > self.max_work {
+            true => Err(EngineError::Interrupted),
+            false => Ok(()),
+        }
+    }
+
+    pub fn put(&mut self, key: impl Into<Slice>, value: impl Into<Slice>) {
+        self.set(key.into(), Some(value.into()));
+    }
+
+    pub fn delete(&mut self, key: impl Into<Slice>) {
+        self.set(key.into(), None);
+    }
+
+    fn set(&mut self, key: Slice, value: Option<Slice>) {
+        *self.work.get_mut() += key.len() as u64 + work_of(value.as_ref());
+        let key = Key::new(key);
+        match self.savepoints.last_mut() {
+            None => drop(self.writes.0.insert(key, value)),
+            Some(undo) => {
+                let before = self.writes.0.insert(key.clone(), value);
+                undo.entry(key).or_insert(before);
+            }
+        }
+    }
+
+    /// Sets a savepoint.
+    pub fn set_savepoint(&mut self) {
+        self.savepoints.push(BTreeMap::new());
+    }
+
+    /// Undoes everything since the last savepoint, and removes it.
+    pub fn roll_back(&mut self) {
+        for (key, before) in self.savepoints.pop().unwrap_or_default() {
+            match before {
+                Some(value) => self.writes.0.insert(key, value),
+                None => self.writes.0.remove(&key),
+            };
+        }
+    }
+
+    /// Removes the last savepoint and keeps the writes.
+    pub fn release_savepoint(&mut self) {
+        let released = self.savepoints.pop().unwrap_or_default();
+        if let Some(undo) = self.savepoints.last_mut() {
+            for (key, before) in released {
+                undo.entry(key).or_insert(before);
+            }
+        }
+    }
+
+    pub fn writes(&self) -> &Writes {
+        &self.writes
+    }
+
+    /// Returns the writes for [`Engine::write`](super::Engine::write).
+    pub fn into_writes(self) -> Writes {
+        self.writes
+    }
+}
+
+impl Reader for Batch<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
+        let found = match self.writes.0.get(&Key::new(key)) {
+            Some(written) => written.clone(),
+            None => self.base.get(key)?,
+        };
+        self.spend(work_of(found.as_ref()))?;
+        Ok(found)
+    }
+
+    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, reverse: bool) -> Scan<'_> {
+        if is_empty_range(start, end) {
+            return Box::new(std::iter::empty());
+        }
+        // Also counts the records that the batch hides.
+        let base = Box::new(self.base.scan(start, end, reverse).map(|found| {
+            let (key, value) = found?;
+            self.spend(work_of(Some(&value)))?;
+            Ok((key, value))
+        }));
+        let written = self.writes.0.range::<[u8], _>((start, end)).inspect(|_| {
+            self.work.fetch_add(RECORD_WORK, Relaxed);
+        });
+        if reverse {
+            Box::new(Merge::new(base, written.rev(), true))
+        } else {
+            Box::new(Merge::new(base, written, false))
+        }
+    }
+}
+
+fn work_of(value: Option<&Slice>) -> u64 {
+    RECORD_WORK + value.map_or(0, |value| value.len() as u64)
+}
+
+/// Merges the records of `base` with the writes. A write hides the record of its key.
+struct Merge<'a, W> {
+    base: Scan<'a>,
+    written: W,
+    next_base: Option<Record>,
+    next_written: Option<(&'a Key, &'a Option<Slice>)>,
+    reverse: bool,
+    started: bool,
+    failed: bool,
+}
+
+impl<'a, W: Iterator<Item = (&'a Key, &'a Option<Slice>)>> Merge<'a, W> {
+    fn new(base: Scan<'a>, written: W, reverse: bool) -> Self {
+        Self {
+            base,
+            written,
+            next_base: None,
+            next_written: None,
+            reverse,
+            started: false,
+            failed: false,
+        }
+    }
+
+    fn advance(&mut self) -> Result<Option<Record>, EngineError> {
+        if !self.started {
+            self.started = true;
+            self.next_base = self.base.next().transpose()?;
+            self.next_written = self.written.next();
+        }
+        loop {
+            let written_is_due = match (&self.next_base, self.next_written) {
+                (None, None) => return Ok(None),
+                (None, Some(_)) => true,
+                (Some(_), None) => false,
+                (Some((below, _)), Some((above, _))) => {
+                    if below[..] == above[..] {
+                        self.next_base = self.base.next().transpose()?;
+                        true
+                    } else {
+                        (above[..] < below[..]) != self.reverse
+                    }
+                }
+            };
+            if !written_is_due {
+                let following = self.base.next().transpose()?;
+                return Ok(std::mem::replace(&mut self.next_base, following));
+            }
+            if let Some((key, value)) =
+                std::mem::replace(&mut self.next_written, self.written.next())
+                && let Some(value) = value
+            {
+                return Ok(Some((key.to_slice(), value.clone())));
+            }
+        }
+    }
+}
+
+impl<'a, W: Iterator<Item = (&'a Key, &'a Option<Slice>)>> Iterator for Merge<'a, W> {
+    type Item = Result<Record, EngineError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.failed {
+            return None;
+        }
+        let step = self.advance();
+        self.failed = step.is_err();
+        step.transpose()
+    }
+}

@@ -1,0 +1,182 @@
+//! Ordered byte storage for the state machine: one trait, two engines.
+//!
+//! An engine maps byte strings to byte strings, in order. It knows nothing about namespaces,
+//! commands or Raft.
+//!
+//! # Invariants
+//!
+//! - A write is atomic, also after a crash.
+//! - After a crash, the engine has everything up to some write, and nothing after it.
+//!   [`Engine::persist`] makes all earlier writes survive a crash.
+//! - A [`View`] never changes.
+//! - Engines with the same content return the same scans.
+//!
+//! # Caveats
+//!
+//! - There is no write-ahead log here. The applied position is written with the data, and the Raft
+//!   log replays what a crash removed. So the log may be purged only up to a finished `persist`.
+//! - There is one writer. Reads may run on any thread.
+//! - The memory engine persists nothing. The caller writes snapshot files.
+
+mod batch;
+mod key;
+pub mod memory;
+#[cfg(feature = "rocksdb")]
+pub mod rocksdb;
+pub mod testing;
+#[cfg(test)]
+mod tests;
+
+use std::ops::{Bound, Range};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::process::failure::{DATA, Failure};
+pub use batch::{Batch, Writes};
+pub use memory::Memory;
+#[cfg(feature = "rocksdb")]
+pub use rocksdb::RocksDb;
+
+/// When a client should retry while the member loads a snapshot.
+const LOADING: Duration = Duration::from_millis(100);
+
+/// A shared byte string.
+pub type Slice = Arc<[u8]>;
+
+/// A key and its value.
+pub type Record = (Slice, Slice);
+
+/// The records of a range, in key order. An error ends it.
+pub type Scan<'a> = Box<dyn Iterator<Item = Result<Record, EngineError>> + 'a>;
+
+/// The content of an engine at one moment.
+pub type View = Arc<dyn Reader>;
+
+/// Reads of an engine, of a pinned [`View`] of it, or of a [`Batch`] laid over either.
+pub trait Reader: Send + Sync {
+    fn get(&self, key: &[u8]) -> Result<Option<Slice>, EngineError>;
+
+    /// Returns the records between the bounds, ascending, or descending if `reverse`. Later writes
+    /// are not visible.
+    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, reverse: bool) -> Scan<'_>;
+}
+
+/// An ordered key-value engine.
+pub trait Engine: Reader {
+    /// Returns the value of `--store`.
+    fn name(&self) -> &'static str;
+
+    /// Writes all of `writes` or nothing. A crash may undo it. Errors are permanent: the member
+    /// must stop.
+    fn write(&self, writes: Writes) -> Result<(), EngineError>;
+
+    /// Returns the current content, in constant time.
+    fn snapshot(&self) -> View;
+
+    /// Makes all earlier writes survive a crash, if the engine has files.
+    fn persist(&self) -> Result<(), EngineError>;
+
+    /// Replaces the whole content, atomically and durably. Views keep the old content. After an
+    /// error, the engine does, too.
+    fn replace(
+        &self,
+        records: &mut dyn Iterator<Item = Result<Record, Aborted>>,
+    ) -> Result<(), ReplaceError>;
+
+    /// Frees the memory of the records whose keys start with one of these bytes, ahead of a
+    /// [`replace`](Self::replace). Until then, reading them may fail with [`EngineError::Released`].
+    fn release(&self, _first_bytes: Range<u8>) {}
+
+    /// Returns the memory that the engine takes, approximately. Views may take more.
+    fn memory_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Returns the memory that the engine would take for this many records and bytes.
+    fn memory_for(&self, _records: u64, _bytes: u64) -> u64 {
+        self.memory_bytes()
+    }
+
+    /// Returns whether reads and writes may wait for a disk.
+    fn may_block(&self) -> bool;
+
+    /// Returns the bytes of the engine's files, approximately.
+    fn disk_bytes(&self) -> u64;
+}
+
+/// The source of an [`Engine::replace`] gave up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Aborted;
+
+/// Why the content was not replaced.
+#[derive(Debug, thiserror::Error)]
+pub enum ReplaceError {
+    #[error("reading the records failed; the old content was kept")]
+    Aborted,
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+}
+
+/// A fault of the storage. The member must stop, because its state may differ from that of the
+/// others.
+#[derive(Debug, thiserror::Error)]
+pub enum EngineError {
+    #[cfg(feature = "rocksdb")]
+    #[error("cannot {action} {}: {source}; check the disk and its permissions, then restart", path.display())]
+    Io {
+        action: &'static str,
+        path: std::path::PathBuf,
+        source: std::io::Error,
+    },
+    #[cfg(feature = "rocksdb")]
+    #[error(
+        "rocksdb failed to {action}: {message}; check disk space and disk health, then restart"
+    )]
+    RocksDb {
+        action: &'static str,
+        message: String,
+    },
+    /// Stored bytes are invalid.
+    #[error("damaged data in {what}: {reason}; restore this member from the others or a backup")]
+    Corrupt { what: String, reason: String },
+    /// The records make room for a snapshot. Only readers get this error, and it is not permanent.
+    #[error("the member is loading a snapshot")]
+    Released,
+    /// An earlier write failed.
+    #[error("the {engine} engine stopped after an earlier error; restart the node")]
+    Stopped { engine: &'static str },
+    /// No fault: a batch has reached the limit that its owner set with [`Batch::interrupt_at`].
+    #[error("the batch has reached its limit of work")]
+    Interrupted,
+}
+
+impl From<EngineError> for common::Error {
+    fn from(error: EngineError) -> Self {
+        if let EngineError::Released = error {
+            return Self::Overloaded {
+                reason: error.to_string(),
+                retry_after: LOADING,
+            };
+        }
+        Self::Internal {
+            message: error.to_string(),
+        }
+    }
+}
+
+impl From<EngineError> for Failure {
+    fn from(error: EngineError) -> Self {
+        Self::new(DATA, error)
+    }
+}
+
+/// Returns whether no key can be between the bounds. `BTreeMap::range` panics on such ranges.
+pub(crate) fn is_empty_range(start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool {
+    match (start, end) {
+        (Bound::Unbounded, Bound::Excluded(end)) => end.is_empty(),
+        (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,
+        (Bound::Included(start), Bound::Included(end)) => start > end,
+        (Bound::Included(start) | Bound::Excluded(start), Bound::Excluded(end))
+        | (Bound::Excluded(start), Bound::Included(end)) => start >= end,
+    }
+}

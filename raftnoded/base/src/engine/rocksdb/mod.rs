@@ -1,0 +1,338 @@
+//! An engine on RocksDB, for state larger than memory. Only this folder uses the crate.
+//!
+//! # Files
+//!
+//! ```text
+//! CURRENT      the name of the current directory, one line
+//! db-N/        a RocksDB database
+//! ```
+//!
+//! [`Engine::replace`] loads the new content into `db-N+1` and syncs it. Then it replaces `CURRENT`
+//! atomically. The next open deletes what a crash left.
+//!
+//! # Durability
+//!
+//! RocksDB's write-ahead log is off, because the Raft log has everything. A batch is part of one
+//! memtable, and memtables are flushed in order, so a crash leaves everything up to some batch and
+//! nothing after it. [`Engine::persist`] flushes the memtables and waits.
+//!
+//! # Errors
+//!
+//! By default, RocksDB retries a failed flush forever, while acknowledged writes fill the memory.
+//! Here it does not retry, and an error in the background fails the next write. After a failed
+//! write, the engine rejects all others.
+//!
+//! # Memory
+//!
+//! The limits do not depend on the size of the data: `MEMTABLES` memtables of `MEMTABLE_BYTES`, a
+//! block cache of `CACHE_BYTES` that includes index and filter blocks, `RECENT_BYTES` of [`recent`] records, and
+//! the open tables. Memtables and caches shrink if they would take more than a quarter of `--max-memory`.
+//!
+//! A shard of the cache keeps no block that is larger than itself, and each lookup would read that block from
+//! disk. A large value shares its block with the small records before it, so there are few shards. Indexes and
+//! filters grow with their table, so they are stored in partitions of `METADATA_BYTES`.
+
+mod directory;
+mod handle;
+mod recent;
+
+use std::ops::Bound;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use ::rocksdb as rdb;
+use parking_lot::{Mutex, RwLock};
+
+use super::{
+    Aborted, Engine, EngineError, Reader, Record, ReplaceError, Scan, Slice, View, Writes,
+    is_empty_range,
+};
+use crate::process::open_files::Files;
+use directory::Directory;
+use handle::{Handle, Pinned, Rows};
+
+/// The most memtables: one is written to, the others are being flushed.
+const MEMTABLES: i32 = 3;
+const MEMTABLE_BYTES: usize = 32 << 20;
+const CACHE_BYTES: usize = 48 << 20;
+/// The cache has four shards.
+const CACHE_SHARD_BITS: i32 = 2;
+const RECENT_BYTES: usize = 64 << 20;
+/// The size of a partition of an index or filter.
+const METADATA_BYTES: usize = 4 << 10;
+/// Bloom filter bits per key. With 10, about 1 % of the lookups of absent keys read a block.
+const BLOOM_BITS: f64 = 10.0;
+/// The part of a memtable for its Bloom filter. It speeds up the lookup of absent keys, which every
+/// new key needs.
+const MEMTABLE_BLOOM: f64 = 0.05;
+/// The number of level 0 tables that starts a compaction. They are often small, because the state is
+/// flushed before a memtable is full.
+const LEVEL_0_TABLES: i32 = 8;
+/// The size of level 1. A merge from level 0 rewrites all of it.
+const LEVEL_1_BYTES: u64 = 64 << 20;
+/// The size of a batch when a snapshot is loaded.
+const LOAD_BATCH_BYTES: usize = 4 << 20;
+
+pub struct RocksDb {
+    directory: Directory,
+    cache: rdb::Cache,
+    sizes: Sizes,
+    current: RwLock<Arc<Handle>>,
+    /// Locked during every change, so that a replacement loses no write.
+    writer: Mutex<Writer>,
+    stopped: AtomicBool,
+}
+
+/// The bytes of a memtable and of the caches.
+#[derive(Clone, Copy)]
+struct Sizes {
+    memtable: usize,
+    cache: usize,
+    recent: usize,
+}
+
+impl Sizes {
+    const FULL: Self = Self {
+        memtable: MEMTABLE_BYTES,
+        cache: CACHE_BYTES,
+        recent: RECENT_BYTES,
+    };
+
+    fn within(memory: u64) -> Self {
+        let full = Self::FULL.total();
+        let shrink = |size: usize| (size as u64 * full.min(memory / 4) / full) as usize;
+        Self {
+            memtable: shrink(MEMTABLE_BYTES),
+            cache: shrink(CACHE_BYTES),
+            recent: shrink(RECENT_BYTES),
+        }
+    }
+
+    fn total(self) -> u64 {
+        (MEMTABLES as usize * self.memtable + self.cache + self.recent) as u64
+    }
+}
+
+struct Writer {
+    /// The `N` of the current directory.
+    generation: u64,
+}
+
+impl RocksDb {
+    pub fn open(path: &Path) -> Result<Self, EngineError> {
+        Self::open_within(path, u64::MAX)
+    }
+
+    /// Opens the engine in a directory, or creates it. No other process may use the directory.
+    pub fn open_within(path: &Path, memory: u64) -> Result<Self, EngineError> {
+        let sizes = Sizes::within(memory);
+        let directory = Directory::open(path)?;
+        let generation = directory.current()?;
+        directory.remove_all_but(generation)?;
+        let cache = block_cache(sizes.cache);
+        let handle = Handle::open(
+            &options(&cache, sizes)?,
+            directory.database(generation),
+            sizes.recent,
+        )?;
+        directory.sync()?;
+        Ok(Self {
+            directory,
+            cache,
+            sizes,
+            current: RwLock::new(Arc::new(handle)),
+            writer: Mutex::new(Writer { generation }),
+            stopped: AtomicBool::new(false),
+        })
+    }
+
+    fn handle(&self) -> Arc<Handle> {
+        self.current.read().clone()
+    }
+
+    fn check(&self) -> Result<(), EngineError> {
+        if self.stopped.load(Ordering::Acquire) {
+            return Err(EngineError::Stopped { engine: "rocksdb" });
+        }
+        Ok(())
+    }
+
+    /// Stops the engine after a failed change, because the state on disk is unknown.
+    fn stop_on_error<T>(&self, result: Result<T, EngineError>) -> Result<T, EngineError> {
+        if result.is_err() {
+            self.stopped.store(true, Ordering::Release);
+        }
+        result
+    }
+
+    /// Loads records into a new database and syncs it.
+    fn load(
+        &self,
+        generation: u64,
+        records: &mut dyn Iterator<Item = Result<Record, Aborted>>,
+    ) -> Result<Handle, ReplaceError> {
+        self.directory.remove(generation)?;
+        let handle = Handle::open(
+            &options(&self.cache, self.sizes)?,
+            self.directory.database(generation),
+            self.sizes.recent,
+        )?;
+        let loaded = fill(&handle, records);
+        if loaded.is_err() {
+            handle.make_obsolete();
+        }
+        loaded.map(|()| handle)
+    }
+}
+
+fn fill(
+    handle: &Handle,
+    records: &mut dyn Iterator<Item = Result<Record, Aborted>>,
+) -> Result<(), ReplaceError> {
+    let mut batch = rdb::WriteBatch::default();
+    for record in records {
+        let (key, value) = record.map_err(|Aborted| ReplaceError::Aborted)?;
+        batch.put(&key, &value);
+        if batch.size_in_bytes() >= LOAD_BATCH_BYTES {
+            handle.write(std::mem::take(&mut batch))?;
+        }
+    }
+    handle.write(batch)?;
+    handle.flush()?;
+    Ok(())
+}
+
+impl Reader for RocksDb {
+    fn get(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
+        let handle = self.handle();
+        handle
+            .recent
+            .get(key, || handle.get(key, &rdb::ReadOptions::default()))
+    }
+
+    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, reverse: bool) -> Scan<'_> {
+        if is_empty_range(start, end) {
+            return Box::new(std::iter::empty());
+        }
+        Box::new(Rows::owned(self.handle(), start, end, reverse))
+    }
+}
+
+impl Engine for RocksDb {
+    fn name(&self) -> &'static str {
+        "rocksdb"
+    }
+
+    fn write(&self, writes: Writes) -> Result<(), EngineError> {
+        let _writer = self.writer.lock();
+        self.check()?;
+        let mut batch = rdb::WriteBatch::default();
+        for (key, value) in writes.iter() {
+            match value {
+                Some(value) => batch.put(key, value),
+                None => batch.delete(key),
+            }
+        }
+        let handle = self.handle();
+        let write = || handle.check_background().and_then(|()| handle.write(batch));
+        self.stop_on_error(handle.recent.write(writes.iter(), write))
+    }
+
+    fn snapshot(&self) -> View {
+        Arc::new(Pinned::new(self.handle()))
+    }
+
+    fn persist(&self) -> Result<(), EngineError> {
+        self.check()?;
+        let handle = self.handle();
+        self.stop_on_error(handle.flush().and_then(|()| handle.check_background()))
+    }
+
+    fn replace(
+        &self,
+        records: &mut dyn Iterator<Item = Result<Record, Aborted>>,
+    ) -> Result<(), ReplaceError> {
+        let mut writer = self.writer.lock();
+        self.check()?;
+        let generation = writer.generation + 1;
+        let fresh = self.load(generation, records)?;
+        if let Err(error) = self.directory.switch(generation) {
+            // The rename may be durable or not. So both directories stay, and nothing more is
+            // written.
+            return self.stop_on_error(Err(error)).map_err(ReplaceError::Engine);
+        }
+        writer.generation = generation;
+        let old = {
+            let mut current = self.current.write();
+            std::mem::replace(&mut *current, Arc::new(fresh))
+        };
+        // The last view deletes the files.
+        old.make_obsolete();
+        Ok(())
+    }
+
+    fn memory_bytes(&self) -> u64 {
+        self.sizes.total()
+    }
+
+    fn may_block(&self) -> bool {
+        true
+    }
+
+    fn disk_bytes(&self) -> u64 {
+        self.directory.bytes()
+    }
+}
+
+fn block_cache(bytes: usize) -> rdb::Cache {
+    let mut options = rdb::LruCacheOptions::default();
+    options.set_capacity(bytes);
+    options.set_num_shard_bits(CACHE_SHARD_BITS);
+    rdb::Cache::new_lru_cache_opts(&options)
+}
+
+fn options(cache: &rdb::Cache, sizes: Sizes) -> Result<rdb::Options, EngineError> {
+    // The crate has no setter for this option.
+    let mut options = rdb::Options::default()
+        .get_options_from_string("max_bgerror_resume_count=0")
+        .map_err(|error| handle::fault("set its options", error))?;
+    options.create_if_missing(true);
+    options.set_write_buffer_size(sizes.memtable);
+    options.set_max_write_buffer_number(MEMTABLES);
+    let open_files = i32::try_from(Files::of_process().tables).unwrap_or(i32::MAX);
+    options.set_max_open_files(open_files);
+    options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM);
+    options.set_memtable_whole_key_filtering(true);
+    options.set_level_zero_file_num_compaction_trigger(LEVEL_0_TABLES);
+    options.set_max_bytes_for_level_base(LEVEL_1_BYTES);
+    options.set_max_background_jobs(2);
+    options.set_bytes_per_sync(1 << 20);
+    options.set_level_compaction_dynamic_level_bytes(true);
+    // Zstandard for the last level would take a quarter of the CPU time of a busy member.
+    options.set_compression_type(rdb::DBCompressionType::Lz4);
+    // A queue deletes at one end. Scans from that end would read all tombstones, so files with many
+    // of them are compacted at once.
+    options.add_compact_on_deletion_collector_factory(8192, 4096, 0.5);
+    options.set_log_level(rdb::LogLevel::Warn);
+    options.set_max_log_file_size(4 << 20);
+    options.set_keep_log_file_num(3);
+    options.set_stats_dump_period_sec(0);
+    options.set_stats_persist_period_sec(0);
+    let mut tables = rdb::BlockBasedOptions::default();
+    tables.set_block_cache(cache);
+    tables.set_bloom_filter(BLOOM_BITS, false);
+    tables.set_optimize_filters_for_memory(true);
+    tables.set_index_type(rdb::BlockBasedIndexType::TwoLevelIndexSearch);
+    tables.set_partition_filters(true);
+    tables.set_metadata_block_size(METADATA_BYTES);
+    tables.set_cache_index_and_filter_blocks(true);
+    tables.set_cache_index_and_filter_blocks_with_high_priority(true);
+    tables.set_pin_l0_filter_and_index_blocks_in_cache(true);
+    tables.set_pin_top_level_index_and_filter(true);
+    options.set_block_based_table_factory(&tables);
+    Ok(options)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,112 @@
+//! Failpoints: places in the code where a test kills the process, injects an error or delays it.
+//!
+//! Only the program `raftnoded-faulty` has them. Without the feature `failpoints`, `failpoint!`
+//! expands to nothing. The variable `RAFTNODED_FAILPOINTS` sets them at the start:
+//!
+//! ```text
+//! wal.sync.before=eio@10; log.vote.after=kill; apply.before=delay(200ms); wal.unsynced
+//! ```
+//!
+//! - A point (see `names.rs`) has an action. With `@N`, it acts only when the place is reached for
+//!   the N-th time. It logs `failpoint reached` when it first acts.
+//! - A switch changes the behaviour of the process, or enables a deliberate bug.
+//!
+//! Unknown names are an error. The crate `fail` ignores them, and a fault that is never injected
+//! proves nothing.
+
+#[cfg(any(test, feature = "failpoints"))]
+mod names;
+#[cfg(any(test, feature = "failpoints"))]
+mod settings;
+
+#[cfg(feature = "failpoints")]
+pub use enabled::*;
+
+/// Marks a point in a function that returns a `Result`. The second argument converts an
+/// [`io::Error`](std::io::Error). With `async`, a delay blocks only the task.
+#[macro_export]
+macro_rules! failpoint {
+    ($point:ident) => {
+        #[cfg(feature = "failpoints")]
+        $crate::process::failpoint::reach($crate::process::failpoint::Point::$point)?;
+    };
+    ($point:ident, $error:expr) => {
+        #[cfg(feature = "failpoints")]
+        $crate::process::failpoint::reach($crate::process::failpoint::Point::$point)
+            .map_err($error)?;
+    };
+    (async $point:ident) => {
+        #[cfg(feature = "failpoints")]
+        $crate::process::failpoint::reach_waiting($crate::process::failpoint::Point::$point)
+            .await?;
+    };
+}
+
+#[cfg(feature = "failpoints")]
+mod enabled {
+    use std::{io, sync::OnceLock, time::Duration};
+
+    use rustix::process::{Signal, getpid, kill_process};
+
+    pub use super::names::{Point, Switch};
+    use super::settings::{Action, Settings, SettingsError};
+
+    /// The variable that sets them.
+    pub const VARIABLE: &str = "RAFTNODED_FAILPOINTS";
+
+    /// Not set in unit tests.
+    static SETTINGS: OnceLock<Settings> = OnceLock::new();
+
+    /// Reads the variable.
+    pub fn begin() -> Result<(), SettingsError> {
+        let text = std::env::var_os(VARIABLE).unwrap_or_default();
+        let settings = Settings::parse(&text.to_string_lossy())?;
+        let _ = SETTINGS.set(settings);
+        Ok(())
+    }
+
+    pub fn is_on(switch: Switch) -> bool {
+        SETTINGS.get().is_some_and(|settings| settings.has(switch))
+    }
+
+    /// Kills the process, delays it, or returns an error, if the point says so.
+    pub fn reach(point: Point) -> io::Result<()> {
+        if let Some(delay) = delay(point)? {
+            std::thread::sleep(delay);
+        }
+        Ok(())
+    }
+
+    /// [`reach`] in an asynchronous task.
+    pub async fn reach_waiting(point: Point) -> io::Result<()> {
+        if let Some(delay) = delay(point)? {
+            tokio::time::sleep(delay).await;
+        }
+        Ok(())
+    }
+
+    fn delay(point: Point) -> io::Result<Option<Duration>> {
+        let Some(hit) = SETTINGS.get().and_then(|settings| settings.hit(point)) else {
+            return Ok(None);
+        };
+        if hit.first {
+            tracing::warn!(
+                point = point.name(),
+                action = %hit.action,
+                time = hit.time,
+                "failpoint reached"
+            );
+        }
+        match hit.action {
+            Action::Kill => die(),
+            Action::Fail(error) => Err(error.into()),
+            Action::Delay(delay) => Ok(Some(delay)),
+        }
+    }
+
+    /// SIGKILL: no destructor runs, no buffer is written out.
+    fn die() -> ! {
+        let _ = kill_process(getpid(), Signal::KILL);
+        std::process::abort()
+    }
+}

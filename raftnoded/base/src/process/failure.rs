@@ -1,0 +1,51 @@
+//! Why the process ends: a message for the operator, and an exit code.
+
+use std::{fmt::Display, io, path::Path};
+
+/// A settings or command line error.
+pub const SETTINGS: u8 = 2;
+/// A file or directory cannot be used.
+pub const DATA: u8 = 3;
+/// An address cannot be used now. A later start may succeed.
+pub const PORT: u8 = 4;
+/// The cluster rejects this node.
+pub const REJECTED: u8 = 5;
+/// This member was removed from its cluster.
+pub const REMOVED: u8 = 6;
+
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct Failure {
+    message: String,
+    pub exit_code: u8,
+}
+
+impl Failure {
+    pub fn new(exit_code: u8, message: impl Display) -> Self {
+        Self {
+            message: message.to_string(),
+            exit_code,
+        }
+    }
+
+    /// Returns a function that adds to an I/O error what failed, as in "cannot `action` `path`".
+    pub fn io<'a>(action: &'a str, path: &'a Path) -> impl FnOnce(io::Error) -> Self + use<'a> {
+        move |error| {
+            let path = path.display();
+            let message =
+                format!("cannot {action} {path}: {error}; check that it exists and is yours");
+            Self::new(DATA, message)
+        }
+    }
+
+    /// Returns a failed write to the log.
+    pub fn log(reason: impl Display) -> Self {
+        Self::new(
+            1,
+            format!(
+                "the log could not be written or synced: {reason}; acknowledged writes are safe, but this \
+                 member must stop. Check the disk, then restart"
+            ),
+        )
+    }
+}

@@ -1,0 +1,167 @@
+//! How much memory the process may take, and how much of it is for data.
+//!
+//! The kernel ends a process that takes too much, without a warning. So data gets only a part of the
+//! available memory by default. The rest is for requests, the newest log entries and watches.
+
+use std::{
+    ffi::{c_int, c_long},
+    fs,
+    path::Path,
+};
+
+use rustix::{
+    param::page_size,
+    process::{Resource, getrlimit},
+};
+
+/// The lowest `--max-memory`.
+pub const MIN_LIMIT: u64 = 16 << 20;
+
+/// The memory that is not for data, unless that is more than half or less than a quarter.
+const RESERVE: u64 = 256 << 20;
+
+/// Returns the lowest limit of the machine, the cgroups and the process, in bytes.
+pub fn available() -> u64 {
+    let system = rustix::system::sysinfo();
+    #[allow(clippy::useless_conversion)] // It has 32 bits on some targets.
+    let machine = u64::from(system.totalram).saturating_mul(system.mem_unit.into());
+    let process = [Resource::Data, Resource::As].map(|resource| getrlimit(resource).current);
+    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let group = cgroup_limit(&groups, Path::new("/sys/fs/cgroup"));
+    let limits = process.into_iter().flatten().chain(group);
+    limits.fold(machine, u64::min)
+}
+
+/// Returns the default of `--max-memory` for this much available memory.
+pub fn default_limit(available: u64) -> u64 {
+    let reserve = RESERVE.clamp(available / 4, available / 2);
+    // Whole mebibytes are easier to read.
+    ((available - reserve) >> 20 << 20).max(MIN_LIMIT)
+}
+
+/// Lets the allocators take and return memory in small steps if the process has a limit. Call it before
+/// anything else.
+///
+/// Such limits count memory that was never used. mimalloc would take 128 MiB to 1 GiB at once, and leave
+/// nothing for RocksDB and for stacks. Both it and glibc would also keep each large block that was freed.
+#[allow(unsafe_code)]
+pub fn fit_allocator() {
+    // The crate does not export these, but links them.
+    use mimalloc as _;
+    unsafe extern "C" {
+        // They only store a number.
+        safe fn mi_option_set(option: c_int, value: c_long);
+        #[cfg(target_env = "gnu")]
+        safe fn mallopt(parameter: c_int, value: c_int) -> c_int;
+    }
+    const ARENA_EAGER_COMMIT: c_int = 4;
+    const ARENA_RESERVE_KIB: c_int = 23;
+    const ARENA_MAX_OBJECT_KIB: c_int = 45;
+
+    let is_limited = |resource| getrlimit(resource).current.is_some();
+    if is_limited(Resource::As) {
+        mi_option_set(ARENA_RESERVE_KIB, 32 << 10);
+    } else if !is_limited(Resource::Data) {
+        return;
+    }
+    mi_option_set(ARENA_EAGER_COMMIT, 0);
+    mi_option_set(ARENA_MAX_OBJECT_KIB, 6 << 10);
+    #[cfg(target_env = "gnu")]
+    {
+        const M_MMAP_THRESHOLD: c_int = -3;
+        const M_ARENA_MAX: c_int = -8;
+        mallopt(M_MMAP_THRESHOLD, 256 << 10);
+        mallopt(M_ARENA_MAX, 2);
+    }
+}
+
+/// Returns the resident memory of this process, without files that the kernel can evict.
+pub fn resident() -> Option<u64> {
+    let [_, resident, shared, ..] = sizes()?;
+    Some(resident.saturating_sub(shared))
+}
+
+/// Returns the memory that the process may map before it reaches 90 % of `ulimit -d` or `ulimit -v`.
+///
+/// These limits count pages that are not resident, which may be 100 MiB. An allocation beyond them ends the process.
+pub fn mappable() -> u64 {
+    let left = |resource, field: usize| {
+        let limit = getrlimit(resource).current? / 10 * 9;
+        Some(limit.saturating_sub(sizes()?[field]))
+    };
+    let both = [left(Resource::As, 0), left(Resource::Data, 5)];
+    both.into_iter().flatten().min().unwrap_or(u64::MAX)
+}
+
+/// Returns the first fields of `/proc/self/statm` in bytes: all mappings, resident, shared, code, unused, and data.
+fn sizes() -> Option<[u64; 6]> {
+    let text = fs::read_to_string("/proc/self/statm").ok()?;
+    let pages = text.split_whitespace().map_while(|it| it.parse().ok());
+    let bytes = Vec::from_iter(pages.map(|count: u64| count * page_size() as u64));
+    bytes.first_chunk().copied()
+}
+
+/// Returns the lowest limit of the groups in `/proc/self/cgroup` and of their parents.
+///
+/// In a container, `root` may be the group itself. It is found as a parent then.
+fn cgroup_limit(groups: &str, root: &Path) -> Option<u64> {
+    let limit = |line: &str| {
+        let mut parts = line.splitn(3, ':').skip(1);
+        let (controllers, group) = (parts.next()?, parts.next()?);
+        let (root, names): (_, &[&str]) = match controllers {
+            // Above `memory.high`, the kernel nearly stops the process.
+            "" => (root.to_owned(), &["memory.max", "memory.high"]),
+            _ if controllers.split(',').any(|name| name == "memory") => {
+                (root.join("memory"), &["memory.limit_in_bytes"])
+            }
+            _ => return None,
+        };
+        let groups = Path::new(group.trim_start_matches('/')).ancestors();
+        let files = groups.flat_map(|group| names.iter().map(move |name| group.join(name)));
+        let read = |file| {
+            fs::read_to_string(root.join(file))
+                .ok()?
+                .trim()
+                .parse()
+                .ok()
+        };
+        files.filter_map(read).min()
+    };
+    groups.lines().filter_map(limit).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_limit_of_a_group_and_its_parents_counts() {
+        let root = tempfile::tempdir().unwrap();
+        for (file, limit) in [
+            ("a/memory.max", "900\n"),
+            ("a/b/memory.max", "max\n"),
+            ("a/c/memory.high", "700\n"),
+            ("memory/memory.limit_in_bytes", "500\n"),
+        ] {
+            let file = root.path().join(file);
+            fs::create_dir_all(file.parent().unwrap()).unwrap();
+            fs::write(file, limit).unwrap();
+        }
+        for (groups, limit) in [
+            ("0::/a/b\n", Some(900)),
+            ("0::/a/c\n", Some(700)),
+            ("0::/\n", None),
+            ("3:cpu:/a\n4:memory:/docker/1f\n0::/\n", Some(500)),
+            ("nonsense", None),
+        ] {
+            assert_eq!(cgroup_limit(groups, root.path()), limit, "{groups}");
+        }
+    }
+
+    #[test]
+    fn the_default_leaves_a_reserve() {
+        let limits = [8, 300, 512, 800, 4096].map(|available| default_limit(available << 20) >> 20);
+        assert_eq!(limits, [16, 150, 256, 544, 3072]);
+        assert!((1..available()).contains(&resident().unwrap()));
+    }
+}

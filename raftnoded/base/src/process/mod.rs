@@ -1,0 +1,14 @@
+//! Resources of the process, and small parts that all layers use.
+
+#[macro_use]
+pub mod failpoint;
+
+pub mod connections;
+pub mod disk;
+pub mod failure;
+pub mod logging;
+pub mod memory;
+pub mod metrics;
+pub mod open_files;
+pub mod shell;
+pub mod tasks;

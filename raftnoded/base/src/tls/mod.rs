@@ -1,0 +1,344 @@
+//! The keys of a member of a closed cluster, and the TLS connections that use them.
+//!
+//! ```text
+//! tls/member.key   the private key of the member; it never leaves the machine
+//! tls/ca.key       key and certificate of the cluster's CA; a node gets them when it is admitted
+//! tls/ca.pem       only its certificates, for clients such as curl
+//! tls/local.token  a token with all rights on this member, new at each start; see [`Credentials::local`]
+//! ```
+//!
+//! Members know each other by their keys, which are in the membership. Only clients and joining nodes
+//! need the CA. See [`ca`].
+
+pub mod ca;
+mod given;
+mod handshakes;
+
+use std::{
+    fmt, fs,
+    io::{self, Write},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use chrono::Utc;
+use common::{
+    token::{KeyHash, Token, TokenHash, TokenKind},
+    transport::Credentials,
+};
+use parking_lot::RwLock;
+use rcgen::KeyPair;
+use rustls::{
+    SignatureScheme,
+    client::ResolvesClientCert,
+    crypto::aws_lc_rs::sign::any_ecdsa_type,
+    pki_types::CertificateDer,
+    server::{ClientHello, ResolvesServerCert},
+    sign::{CertifiedKey, SigningKey},
+};
+
+use crate::process::failure::{DATA, Failure, SETTINGS};
+use ca::{Authority, AuthorityFile, Validity, Warning, pem};
+
+pub use given::GivenCertificate;
+pub use handshakes::Handshakes;
+
+/// The source of the CA.
+pub enum Origin {
+    /// The data directory.
+    Stored,
+    /// The file of `--ca`.
+    File(PathBuf),
+    /// This member creates it.
+    New,
+    /// The cluster that this node joins.
+    Cluster(KeyHash),
+}
+
+/// The keys of this member.
+pub struct Keys {
+    directory: PathBuf,
+    member: KeyPair,
+    ca: KeyHash,
+    /// Names and IP addresses by which clients may call this member.
+    names: Vec<String>,
+    authority: RwLock<Option<Adopted>>,
+    certificate: Arc<Certificate>,
+    credentials: Credentials,
+    join_token: Option<Token>,
+    local_token: TokenHash,
+}
+
+/// The CA that a member uses.
+struct Adopted {
+    file: AuthorityFile,
+    validity: Option<Validity>,
+    /// Why clients reject its certificates. The member runs anyway, because other members accept them.
+    fault: Option<String>,
+}
+
+impl fmt::Debug for Keys {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Keys({})", self.key())
+    }
+}
+
+impl Keys {
+    /// Reads or creates the keys in a data directory, and replaces the local token. `join_token` lets the
+    /// node join a cluster, and `address` is for clients.
+    pub fn open(
+        data_dir: &Path,
+        origin: Origin,
+        join_token: Option<Token>,
+        address: &str,
+        names: Vec<String>,
+    ) -> Result<Self, Failure> {
+        let directory = data_dir.join("tls");
+        fs::create_dir_all(&directory).map_err(Failure::io("create", &directory))?;
+        let path = directory.join("member.key");
+        let member = match read(&path)? {
+            Some(pem) => ca::read_key(&pem).map_err(|error| damaged(&path, &error))?,
+            None => {
+                let key = ca::new_key().map_err(broken)?;
+                write(&path, &key.serialize_pem())?;
+                key
+            }
+        };
+        let (ca, authority) = match origin {
+            Origin::Cluster(ca) => (ca, None),
+            Origin::Stored => {
+                let path = directory.join("ca.key");
+                let file = read(&path)?.map(AuthorityFile).ok_or_else(|| {
+                    let message = format!(
+                        "{} is missing; copy it from the same place on another member",
+                        path.display()
+                    );
+                    Failure::new(DATA, message)
+                })?;
+                let authority = Authority::read(&file).map_err(|error| damaged(&path, &error))?;
+                (authority.hash(), Some(file))
+            }
+            Origin::File(path) => {
+                let file = pem::read_file(&path).map_err(Failure::io("read", &path))?;
+                let file = AuthorityFile(file);
+                let authority = Authority::read_new(&file)
+                    .and_then(|authority| authority.check(&names).map(|()| authority));
+                let authority = authority.map_err(|error| {
+                    let message = format!(
+                        "--ca: cannot use {}: {error}. The file needs the private key and the certificate \
+                         of a CA; `raftnoded ca new` creates one",
+                        path.display()
+                    );
+                    Failure::new(SETTINGS, message)
+                })?;
+                (authority.hash(), Some(file))
+            }
+            Origin::New => {
+                let file = AuthorityFile::generate().map_err(broken)?;
+                let authority = Authority::read(&file).map_err(broken)?;
+                (authority.hash(), Some(file))
+            }
+        };
+        let certificate = ca::uncertified(&member).map_err(broken)?;
+        let certificate = Arc::new(Certificate::new(&member, certificate)?);
+        let local = Token::generate(TokenKind::Client, ca);
+        let text = format!("{}\n{address}\n{}\n", local.reveal(), ca::hash_of(&member));
+        write(&directory.join("local.token"), &text)?;
+        let keys = Self {
+            directory,
+            member,
+            ca,
+            names,
+            authority: RwLock::new(None),
+            credentials: Credentials::member(ca, Arc::clone(&certificate) as _),
+            certificate,
+            join_token,
+            local_token: local.hash(),
+        };
+        if let Some(authority) = authority {
+            keys.adopt(authority)?;
+        }
+        Ok(keys)
+    }
+
+    /// Returns whether a data directory has a CA.
+    pub fn has_authority(data_dir: &Path) -> bool {
+        data_dir.join("tls/ca.key").exists()
+    }
+
+    /// Stores the CA of the cluster, and uses a certificate of it from now on.
+    pub fn adopt(&self, file: AuthorityFile) -> Result<(), Failure> {
+        let path = self.directory.join("ca.key");
+        let damaged = |error: String| damaged(&path, &error);
+        let authority = Authority::read(&file).map_err(damaged)?;
+        let chain = authority.certify(&self.member, &self.names);
+        let chain = chain.map_err(damaged)?;
+        if read(&path)?.as_ref() != Some(&file.0) {
+            write(&path, &file.0)?;
+        }
+        self.publish(&authority.certificates())?;
+        self.certificate.replace(chain);
+        *self.authority.write() = Some(Adopted {
+            file,
+            validity: authority.validity(),
+            fault: authority.check(&self.names).err(),
+        });
+        log_alarms(self.warnings());
+        Ok(())
+    }
+
+    /// Makes these certificates the only content of `ca.pem`.
+    fn publish(&self, certificates: &str) -> Result<(), Failure> {
+        let path = self.directory.join("ca.pem");
+        let found = pem::read_file(&path).unwrap_or_default();
+        if found != certificates {
+            write(&path, certificates)?;
+        }
+        if pem::has_key(&found) {
+            tracing::warn!(
+                file = %path.display(),
+                "removed the private key of the CA from the file for clients. Everybody with an older copy \
+                 can pose as a member. If you gave one away, restore a backup into a new cluster with \
+                 another CA"
+            );
+        }
+        Ok(())
+    }
+
+    /// Returns what is wrong with the CA.
+    pub fn warnings(&self) -> Vec<Warning> {
+        let Some(adopted) = &*self.authority.read() else {
+            return Vec::new();
+        };
+        let name = "the CA certificate in tls/ca.key";
+        let advice = "renew it for the same key, replace it in that file, and restart the member";
+        let now = Utc::now().timestamp();
+        let expiry = adopted
+            .validity
+            .and_then(|it| it.warning(now, name, advice));
+        let fault = adopted.fault.as_ref();
+        let fault = fault.map(|it| Warning::Alarm(format!("clients cannot use tls/ca.key: {it}")));
+        expiry.into_iter().chain(fault).collect()
+    }
+
+    /// Returns when the CA expires, in seconds since 1970.
+    pub fn expiry(&self) -> Option<i64> {
+        self.authority.read().as_ref()?.validity?.expiry()
+    }
+
+    /// Returns the hash of the member's public key.
+    pub fn key(&self) -> KeyHash {
+        ca::hash_of(&self.member)
+    }
+
+    /// Returns the hash of the CA's public key.
+    pub fn ca(&self) -> KeyHash {
+        self.ca
+    }
+
+    /// Returns the CA for a node that is admitted.
+    pub fn authority(&self) -> Option<AuthorityFile> {
+        Some(self.authority.read().as_ref()?.file.clone())
+    }
+
+    /// Returns the token with which this node joins a cluster.
+    pub fn join_token(&self) -> Option<&Token> {
+        self.join_token.as_ref()
+    }
+
+    /// Returns whether a token is the one in `local.token`.
+    pub fn is_local(&self, token: &TokenHash) -> bool {
+        self.local_token == *token
+    }
+
+    /// Returns how this member identifies itself to others.
+    pub fn credentials(&self) -> &Credentials {
+        &self.credentials
+    }
+}
+
+/// The certificate that this member presents.
+#[derive(Debug)]
+struct Certificate {
+    key: Arc<dyn SigningKey>,
+    current: RwLock<Arc<CertifiedKey>>,
+}
+
+impl Certificate {
+    fn new(member: &KeyPair, chain: Vec<CertificateDer<'static>>) -> Result<Self, Failure> {
+        let key = any_ecdsa_type(&member.serialize_der().try_into().map_err(broken)?);
+        let key = key.map_err(broken)?;
+        Ok(Self {
+            current: RwLock::new(Arc::new(CertifiedKey::new(chain, Arc::clone(&key)))),
+            key,
+        })
+    }
+
+    fn replace(&self, chain: Vec<CertificateDer<'static>>) {
+        *self.current.write() = Arc::new(CertifiedKey::new(chain, Arc::clone(&self.key)));
+    }
+}
+
+impl ResolvesServerCert for Certificate {
+    fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        Some(Arc::clone(&self.current.read()))
+    }
+}
+
+impl ResolvesClientCert for Certificate {
+    fn resolve(
+        &self,
+        _issuers: &[&[u8]],
+        _schemes: &[SignatureScheme],
+    ) -> Option<Arc<CertifiedKey>> {
+        Some(Arc::clone(&self.current.read()))
+    }
+
+    fn has_certs(&self) -> bool {
+        true
+    }
+}
+
+fn log_alarms(warnings: Vec<Warning>) {
+    for warning in warnings {
+        if let Warning::Alarm(alarm) = warning {
+            tracing::warn!("{alarm}");
+        }
+    }
+}
+
+fn broken(error: impl fmt::Display) -> Failure {
+    Failure::new(1, format!("cannot use the key of this member: {error}"))
+}
+
+fn damaged(path: &Path, error: &str) -> Failure {
+    let message = format!(
+        "{} is damaged: {error}; put a copy of it back",
+        path.display()
+    );
+    Failure::new(DATA, message)
+}
+
+fn read(path: &Path) -> Result<Option<String>, Failure> {
+    match common::text::read_file(path) {
+        Ok(text) => Ok(Some(text)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(Failure::io("read", path)(error)),
+    }
+}
+
+/// Replaces a file atomically. Only the owner can read it.
+pub fn write(path: &Path, text: &str) -> Result<(), Failure> {
+    let replace = || -> io::Result<()> {
+        let directory = match path.parent() {
+            Some(parent) if parent != Path::new("") => parent,
+            _ => Path::new("."),
+        };
+        let mut file = tempfile::NamedTempFile::new_in(directory)?;
+        file.write_all(text.as_bytes())?;
+        file.as_file().sync_all()?;
+        file.persist(path).map_err(|error| error.error)?;
+        fs::File::open(directory)?.sync_all()
+    };
+    replace().map_err(Failure::io("write", path))
+}

@@ -1,0 +1,14 @@
+//! The consensus of `raftnoded`.
+//!
+//! This crate has no stable interface. `raftnoded/src/lib.rs` lists the layers of the daemon.
+
+// An item is public only so that the layers above can use it.
+#![allow(missing_docs)]
+
+#[macro_use(failpoint)]
+extern crate raftnoded_base;
+
+pub mod raft;
+
+use raftnoded_base::{engine, process, tls, wal};
+use raftnoded_state::{state_machine, watch};

@@ -1,0 +1,493 @@
+//! Consensus: one ordered log of commands on a majority of the members (Ongaro and Ousterhout, "In
+//! Search of an Understandable Consensus Algorithm", 2014), by openraft. Only this folder names
+//! openraft.
+//!
+//! # Writes
+//!
+//! [`Consensus::propose`] queues a command. [`batching`] gives all waiting commands to openraft as
+//! one batch. [`log`] appends it to the write-ahead log while [`peer::network`] sends it to the other
+//! members. After a majority has synced it, [`machine`] applies it, and the caller gets the reply.
+//!
+//! # Reads
+//!
+//! [`Consensus::read_barrier`] returns when a majority has confirmed that this member leads, and
+//! when the state contains everything acknowledged before the call. Then the caller reads the
+//! engine. A stale read skips this. A follower gets its read index as a [`witness`].
+//!
+//! # Invariants
+//!
+//! ```text
+//! purged <= snapshot <= applied <= committed <= last log      (indexes on one member)
+//! ```
+//!
+//! - The state that survives a restart is never behind `purged` ([`machine`]).
+//! - A node id belongs to one data directory ([`membership::formation`]) and one process ([`peer::discovery`]), and
+//!   is never reused.
+//! - A member votes only after it has caught up ([`membership`]).
+//! - The log has only entries that every member can apply ([`upgrade`]).
+//!
+//! # Caveats
+//!
+//! - openraft 0.10 is an alpha, so its version is exact.
+//! - Reads use the read index and not leases. A lease needs clocks with bounded drift, and a
+//!   restarted member of openraft has forgotten it.
+
+mod batching;
+pub mod clock;
+mod codec;
+mod election;
+#[cfg(test)]
+mod fuzz;
+pub mod log;
+pub mod machine;
+pub mod membership;
+pub mod peer;
+#[cfg(test)]
+mod released;
+#[cfg(not(test))]
+mod runtime;
+pub mod salvage;
+mod scripted;
+#[cfg(test)]
+mod simulation;
+mod space;
+mod status;
+#[cfg(test)]
+mod tests;
+pub mod types;
+mod upgrade;
+mod witness;
+
+use std::{
+    collections::BTreeMap,
+    io,
+    sync::{Arc, atomic::Ordering},
+    time::{Duration, Instant},
+};
+
+use common::{
+    Error,
+    token::{KeyHash, Token, TokenKind},
+};
+use openraft::{
+    Config, Raft, SnapshotPolicy, async_runtime::WatchReceiver, metrics::RaftServerMetrics,
+};
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, watch};
+
+use crate::{
+    engine::Engine,
+    process::{failure::Failure, tasks::essential},
+    state_machine::{self, Interpreter, Outcome, Rejection},
+    tls::Keys,
+};
+use batching::{Batcher, ReadIndex};
+use clock::Clock;
+use election::{failover::VoteRequests, leader::Leadership};
+use log::LogStore;
+use machine::{Machine, Progress, files::SnapshotFiles};
+use membership::Changes;
+use peer::{
+    discovery::StopSender,
+    network::{Context, Factory},
+    server::Phase,
+    standby::Standby,
+    table::{LogSamples, Peers},
+};
+use types::{MemberId, MemberInfo, TypeConfig};
+use upgrade::Levels;
+
+pub use codec::is_closed;
+pub use log::{Content, EntryInfo, compaction::Compaction};
+pub use peer::protocol::{is_from_node, redirect};
+pub use peer::{
+    discovery::StopReason,
+    protocol::{Admission, JoinRequest, NodeInfo, NodeState, PEER_PROTOCOL},
+    server::PeerServer,
+};
+pub use space::{free::FreeSpace, memory::MemorySpace};
+pub use upgrade::{RequiredLevel, UpgradeStep};
+
+type RaftHandle = Raft<TypeConfig, Machine>;
+
+/// Why a command was not applied, or may not have been. Only [`Unknown`](Self::Unknown) leaves it
+/// open.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ProposeError {
+    #[error("this member does not lead")]
+    NotLeader,
+    #[error("too many writes are waiting")]
+    Overloaded,
+    /// No majority confirmed the writes before this one in time.
+    #[error("no majority has acknowledged the earlier writes")]
+    NoQuorum,
+    #[error("the leader rejected the write")]
+    Rejected(Error),
+    #[error("this member is stopping")]
+    Stopped,
+    /// The command may have been written.
+    #[error("{reason}")]
+    Unknown { reason: String },
+}
+
+/// Why a read would not be linearizable.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ReadError {
+    #[error("this member does not lead")]
+    NotLeader,
+    #[error("no majority answered")]
+    NoQuorum,
+    #[error("this member is stopping")]
+    Stopped,
+}
+
+#[derive(Clone, Debug)]
+pub struct Settings {
+    pub member: MemberId,
+    /// See [`NodeInfo::boot`].
+    pub boot: u64,
+    pub client_address: String,
+    pub peer_address: String,
+    /// Addresses where other members may be, besides those in the membership.
+    pub hints: Vec<String>,
+    /// The keys of this member, if the cluster is closed.
+    pub keys: Option<Arc<Keys>>,
+    /// The keys of other members, as last known.
+    pub member_keys: Vec<(u64, KeyHash)>,
+    pub heartbeat: Duration,
+    /// The shortest time without a leader after which a member runs for leader. The longest is
+    /// twice that.
+    pub election_timeout: Duration,
+    /// How many append requests may be unanswered on one connection.
+    pub append_in_flight: usize,
+    pub compaction: Compaction,
+}
+
+impl Settings {
+    /// Returns the time after which a silent member is considered down: longer than any election.
+    fn silence(&self) -> Duration {
+        self.election_timeout * 4
+    }
+
+    fn to_config(&self) -> Result<Config, Failure> {
+        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let election = millis(self.election_timeout);
+        let config = Config {
+            cluster_name: format!("{:032x}", self.member.cluster),
+            heartbeat_interval: millis(self.heartbeat),
+            election_timeout_min: election,
+            election_timeout_max: election.saturating_mul(2),
+            enable_pre_vote: Some(true),
+            quorum_loss_probe_interval: Some(election.saturating_mul(4)),
+            max_payload_entries: 4096,
+            // A restarted leader that continued its old term would not know what is committed, and
+            // reads could miss acknowledged writes.
+            enable_leader_restore: Some(false),
+            // `compaction` triggers snapshots and purges by bytes.
+            snapshot_policy: SnapshotPolicy::Never,
+            max_in_snapshot_log_to_keep: u64::MAX,
+            purge_batch_size: 1,
+            install_snapshot_timeout: 600_000,
+            ..Config::default()
+        };
+        config
+            .validate()
+            .map_err(|error| Failure::new(1, format!("the Raft settings are invalid: {error}")))
+    }
+}
+
+/// A running member.
+#[derive(Clone)]
+pub struct Consensus {
+    id: MemberId,
+    settings: Arc<Settings>,
+    raft: RaftHandle,
+    log: LogStore,
+    files: SnapshotFiles,
+    space: Arc<FreeSpace>,
+    progress: Arc<Progress>,
+    clock: Clock,
+    batcher: Batcher,
+    read_index: ReadIndex,
+    peers: Peers,
+    standby: Arc<Standby>,
+    leadership: Arc<Leadership>,
+    samples: Arc<LogSamples>,
+    changes: Arc<Changes>,
+    levels: Arc<Levels>,
+    vote_requests: Arc<VoteRequests>,
+    /// The keys of members that this one does not have in its membership yet. Other members named them.
+    new_keys: Arc<Mutex<BTreeMap<u64, KeyHash>>>,
+    /// A node of another cluster at an address in the settings.
+    stranger: Arc<Mutex<Option<peer::discovery::Stranger>>>,
+    engine: Arc<dyn Engine>,
+    stop: StopSender,
+}
+
+impl Consensus {
+    /// Starts consensus with an open log and state machine, and answers other members through
+    /// `server`.
+    pub async fn start(
+        settings: Settings,
+        log: LogStore,
+        mut machine: Machine,
+        files: SnapshotFiles,
+        space: Arc<FreeSpace>,
+        server: &PeerServer,
+    ) -> Result<Self, Failure> {
+        let id = settings.member;
+        let (progress, clock) = (machine.progress(), machine.clock());
+        let peers = Peers::default();
+        let standby = Arc::default();
+        let leadership = Arc::new(Leadership::new(id.node, settings.election_timeout));
+        let stop = watch::Sender::new(None);
+        let factory = Factory::new(Context {
+            id,
+            keys: settings.keys.clone(),
+            in_flight: settings.append_in_flight.max(1),
+            peers: peers.clone(),
+            standby: Arc::clone(&standby),
+            leadership: Arc::clone(&leadership),
+            progress: Arc::clone(&progress),
+            stop: stop.clone(),
+            snapshot_slot: Semaphore::new(1),
+        });
+        let config = Arc::new(settings.to_config()?);
+        let engine = machine.engine();
+        let replayed = machine::replay::replay(log.clone(), &mut machine).await;
+        replayed.map_err(start_failure)?;
+        let raft = Raft::new(id.node, config, factory, log.clone(), machine).await;
+        let raft = raft.map_err(start_failure)?;
+        let new_keys = settings.member_keys.iter().copied().collect();
+        let consensus = Self {
+            id,
+            batcher: Batcher::start(
+                raft.clone(),
+                clock.clone(),
+                Arc::clone(&space),
+                Arc::clone(&engine),
+            ),
+            read_index: ReadIndex::start(raft.clone(), Arc::clone(&leadership)),
+            settings: Arc::new(settings),
+            raft,
+            log,
+            files,
+            space,
+            progress,
+            clock,
+            peers,
+            standby,
+            leadership,
+            samples: Arc::default(),
+            changes: Arc::default(),
+            levels: Arc::new(Levels::new(Arc::clone(&server.required))),
+            vote_requests: Arc::default(),
+            new_keys: Arc::new(Mutex::new(new_keys)),
+            stranger: Arc::default(),
+            engine,
+            stop,
+        };
+        server.set_phase(Phase::Member(Arc::new(consensus.clone())));
+        consensus.spawn_tasks();
+        Ok(consensus)
+    }
+
+    /// Spawns the tasks that run until consensus stops.
+    fn spawn_tasks(&self) {
+        let (raft, peers) = (self.raft.clone(), self.peers.clone());
+        let silence = self.settings.silence();
+        essential(
+            "leadership",
+            Arc::clone(&self.leadership).follow(raft, peers, silence),
+        );
+        essential(
+            "replication lag",
+            Arc::clone(&self.samples).run(self.raft.clone()),
+        );
+        essential("log compaction", self.clone().compact_regularly());
+        essential("failover", self.clone().watch_leader_process());
+        essential(
+            "standby connections",
+            self.clone().keep_standby_connections(),
+        );
+        essential("disk space and memory", self.clone().watch_free_space());
+        essential("membership", self.clone().watch_membership());
+        essential("other clusters", self.clone().watch_strangers());
+        essential("membership changes", self.clone().reconcile_membership());
+        essential("the feature level", self.clone().watch_level());
+    }
+
+    /// Writes the first log entry of a new cluster, whose members have the ids 1, 2, ... All
+    /// founders write the same.
+    pub async fn initialize(&self, founders: Vec<MemberInfo>) -> Result<(), Failure> {
+        let founders: BTreeMap<u64, MemberInfo> = (1..).zip(founders).collect();
+        self.raft.initialize(founders).await.map_err(start_failure)
+    }
+
+    /// Returns the current vote, leader and memberships.
+    fn metrics(&self) -> RaftServerMetrics<TypeConfig> {
+        self.raft.server_metrics().borrow_watched().clone()
+    }
+
+    /// Returns whether consensus runs and has not stopped because of a fault.
+    fn is_running(&self) -> bool {
+        self.raft.metrics().borrow_watched().running_state.is_ok()
+    }
+
+    /// Returns the keys of this member, if the cluster is closed.
+    fn keys(&self) -> Option<&Keys> {
+        self.settings.keys.as_deref()
+    }
+
+    /// Returns the key of a member, if it has one and was not removed.
+    fn key_of(&self, id: u64) -> Option<KeyHash> {
+        match self.metrics().membership_config.get_node(&id) {
+            Some(info) => info.key,
+            None if self.applied_members().removed(id) => None,
+            None => self.new_keys.lock().get(&id).copied(),
+        }
+    }
+
+    /// Returns the keys of the members of a closed cluster.
+    pub fn member_keys(&self) -> Vec<(u64, KeyHash)> {
+        let members = self.effective_members().into_iter();
+        members
+            .filter_map(|(id, info)| Some((id, info.key?)))
+            .collect()
+    }
+
+    /// Returns whether a current member has this key.
+    pub fn is_member_key(&self, key: KeyHash) -> bool {
+        let new: Vec<u64> = self.new_keys.lock().keys().copied().collect();
+        let members = self.metrics().membership_config;
+        let mut ids = members.nodes().map(|(id, _)| *id).chain(new);
+        ids.any(|id| self.key_of(id) == Some(key))
+    }
+
+    /// Waits until no current member has this key.
+    pub async fn key_revoked(&self, key: KeyHash) {
+        let mut metrics = self.raft.server_metrics();
+        while self.is_member_key(key) {
+            let membership = metrics.borrow_watched().membership_config.clone();
+            let is_listed = membership.nodes().any(|(_, info)| info.key == Some(key));
+            // Other keys are valid until the removal is applied, which the metrics do not report.
+            if !is_listed || metrics.changed().await.is_err() {
+                tokio::time::sleep(self.settings.heartbeat).await;
+            }
+        }
+    }
+
+    /// Returns whether this member knows a token of this kind, and the token has not expired.
+    pub fn has_token(&self, token: &Token, kind: TokenKind) -> bool {
+        // A restored state contains the tokens of the old cluster, which name the old CA.
+        if self.keys().map(Keys::ca) != Some(token.ca()) {
+            return false;
+        }
+        let (hash, joins) = (token.hash(), kind == TokenKind::Join);
+        // If the state cannot be read, the member stops when it applies the next entry.
+        state_machine::has_token(&*self.engine, &hash, joins, self.clock.now()).unwrap_or(false)
+    }
+
+    /// Returns the access revision of the state, or a later one that is being applied.
+    pub fn access_revision(&self) -> u64 {
+        self.progress.access.load(Ordering::Acquire)
+    }
+
+    pub fn node_id(&self) -> u64 {
+        self.id.node
+    }
+
+    /// Replicates a command and returns the result of applying it.
+    pub async fn propose(
+        &self,
+        command: Vec<u8>,
+        until: Instant,
+    ) -> Result<Result<Outcome, Rejection>, ProposeError> {
+        self.propose_with(command, None, until).await
+    }
+
+    /// The same, with an interpreter if the command has scripts.
+    pub async fn propose_with(
+        &self,
+        command: Vec<u8>,
+        interpreter: Option<Box<dyn Interpreter>>,
+        until: Instant,
+    ) -> Result<Result<Outcome, Rejection>, ProposeError> {
+        if !self.is_at_level(state_machine::level_of(&command)) {
+            // Boxed, because the future of each write has room for it.
+            return Box::pin(self.propose_during_upgrade(command, interpreter, until)).await;
+        }
+        self.batcher.propose(command, interpreter, until).await
+    }
+
+    /// Waits until a read of the engine is linearizable.
+    pub async fn read_barrier(&self) -> Result<(), ReadError> {
+        self.read_index.wait().await
+    }
+
+    /// Returns whether this member was elected and knows of no later leader.
+    pub fn leads(&self) -> bool {
+        self.raft.server_metrics().borrow_watched().current_leader == Some(self.id.node)
+    }
+
+    /// Returns whether this member leads, but no majority has replied for longer than an election
+    /// takes. A write would only time out.
+    pub fn has_lost_quorum(&self) -> bool {
+        self.leadership.has_lost_quorum()
+    }
+
+    pub fn log(&self) -> &LogStore {
+        &self.log
+    }
+
+    pub fn free_space(&self) -> &FreeSpace {
+        &self.space
+    }
+
+    /// Waits until consensus has stopped because of a fault, and returns the reason.
+    pub async fn stopped(&self) -> String {
+        let mut metrics = self.raft.server_metrics();
+        while metrics.changed().await.is_ok() {}
+        match &self.raft.metrics().borrow_watched().running_state {
+            Err(fatal) => fatal.to_string(),
+            Ok(()) => "the consensus task ended".to_owned(),
+        }
+    }
+
+    /// Waits until other members have a reason for this one to stop.
+    pub async fn must_stop(&self) -> StopReason {
+        let mut reason = self.stop.subscribe();
+        let reason = reason.wait_for(Option::is_some).await.ok();
+        match reason.and_then(|reason| reason.clone()) {
+            Some(reason) => reason,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Stops consensus and closes the log.
+    pub async fn shutdown(&self) -> io::Result<()> {
+        // An earlier fault was reported by `stopped`.
+        let _ = self.raft.shutdown().await;
+        let log = self.log.clone();
+        run_blocking(move || log.close()).await?
+    }
+}
+
+fn start_failure(error: impl std::fmt::Display) -> Failure {
+    let message = format!("cannot start from the log and state on disk: {error}");
+    Failure::new(1, message)
+}
+
+/// Runs work on a thread that may block, so that other members get their replies in time.
+async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    // In the simulation, another thread would finish at a random moment.
+    #[cfg(test)]
+    if simulation::runtime::is_simulated() {
+        return Ok(work());
+    }
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(io::Error::other)
+}

@@ -1,0 +1,671 @@
+//! Calls to other members, in the form that openraft needs.
+//!
+//! Entries and heartbeats each have a connection per member that stays open. Votes and leadership
+//! transfers share another one, and a snapshot opens its own. Append requests are pipelined: some
+//! may be sent before the first is answered.
+
+use std::{
+    collections::HashMap,
+    future::Future,
+    io,
+    pin::Pin,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use common::{
+    transport::{Connection, Wire, exchange},
+    types::TransferDirection,
+};
+use futures::{FutureExt, SinkExt, Stream, StreamExt, stream, stream::Fuse};
+use openraft::{
+    base::{BoxFuture, BoxStream},
+    errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
+    network::{Backoff, RPCOption, RaftNetworkFactory, v2::RaftNetworkV2},
+    raft::{
+        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
+        StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+        VoteResponse,
+    },
+};
+use tokio::{
+    sync::{Mutex, Semaphore, mpsc},
+    time::{Instant, Sleep},
+};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{
+    pace::Pace,
+    protocol::{
+        self, AppendConnection, Channel, ControlConnection, ControlReply, ControlRequest, Expected,
+        Reply, Request, SnapshotFrame, SnapshotReply,
+    },
+    standby::Standby,
+    table::Peers,
+};
+use crate::{
+    raft::{
+        StopReason, StopSender,
+        codec::{Append, AppendReply, AppendResult},
+        election::leader::{LeaderTerm, Leadership},
+        log::size_of,
+        machine::{Progress, SnapshotData},
+        types::{LogId, MemberId, MemberInfo, TypeConfig, Vote},
+    },
+    state_machine::SnapshotWriter,
+    tls::Keys,
+};
+
+/// How long opening a connection may take.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How long an append request may stay unanswered. A follower's disk may be slow, but a partition
+/// swallows a connection without an error.
+const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long the receiver of a snapshot may accept no data. Other members wait for their turn.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long installing a snapshot may take.
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
+
+type RaftSnapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
+type RpcError = RPCError<TypeConfig>;
+
+/// The shared state of all clients.
+pub struct Context {
+    pub id: MemberId,
+    pub keys: Option<Arc<Keys>>,
+    /// How many append requests may be unanswered on one connection.
+    pub(crate) in_flight: usize,
+    pub peers: Peers,
+    pub(crate) standby: Arc<Standby>,
+    pub leadership: Arc<Leadership>,
+    pub progress: Arc<Progress>,
+    pub stop: StopSender,
+    /// Lets one snapshot be sent at a time.
+    pub(crate) snapshot_slot: Semaphore,
+}
+
+/// Creates the clients of openraft.
+pub(crate) struct Factory {
+    context: Arc<Context>,
+    links: HashMap<u64, Arc<Link>>,
+}
+
+impl Factory {
+    pub fn new(context: Context) -> Self {
+        Self {
+            context: Arc::new(context),
+            links: HashMap::new(),
+        }
+    }
+}
+
+impl RaftNetworkFactory<TypeConfig> for Factory {
+    type Network = Network;
+
+    async fn new_client(&mut self, target: u64, info: &MemberInfo) -> Network {
+        let known = self.links.get(&target).filter(|link| link.info == *info);
+        let link = known.cloned().unwrap_or_else(|| {
+            Arc::new(Link {
+                context: Arc::clone(&self.context),
+                id: target,
+                info: info.clone(),
+                control: Mutex::new(None),
+            })
+        });
+        self.links.insert(target, Arc::clone(&link));
+        Network {
+            link,
+            connection: None,
+            connecting: None,
+        }
+    }
+}
+
+/// The shared state of the clients of one member.
+struct Link {
+    context: Arc<Context>,
+    id: u64,
+    info: MemberInfo,
+    control: Mutex<Option<ControlConnection>>,
+}
+
+impl Link {
+    /// Looks the address up at every call: openraft keeps a client when the member has moved.
+    fn address(&self) -> String {
+        let known = self.context.peers.address(self.id);
+        known.unwrap_or_else(|| self.info.peer_address.clone())
+    }
+
+    async fn connect<In: Wire, Out: Wire>(
+        &self,
+        channel: Channel,
+    ) -> io::Result<Connection<In, Out>> {
+        let request = Request::Open {
+            from: self.context.id,
+            to: self.id,
+            channel,
+        };
+        let (address, name) = (self.address(), &self.info.name);
+        let (keys, expected) = (self.context.keys.as_deref(), Expected::member(&self.info));
+        let called = self
+            .context
+            .standby
+            .call(keys, &address, expected, request, CONNECT_TIMEOUT)
+            .await;
+        let peers = &self.context.peers;
+        peers.log_reachable(self.id, name, called.as_ref().err());
+        let (connection, reply) = called?;
+        let rejection = match reply {
+            Reply::Welcome { incarnation, .. } if incarnation == self.info.incarnation => {
+                return Ok(protocol::open(connection));
+            }
+            Reply::Welcome { .. } => format!(
+                "{name} answers at {address} with a different data directory than the one that joined; if \
+                 that directory is lost, replace the member"
+            ),
+            Reply::Refused { message } => message,
+            Reply::Removed { by } => return Err(self.removed(by)),
+            _ => {
+                return Err(io::Error::new(
+                    io::ErrorKind::ConnectionRefused,
+                    "it has not joined the cluster yet",
+                ));
+            }
+        };
+        peers.log_rejection(self.id, name, &rejection);
+        Err(io::Error::new(io::ErrorKind::PermissionDenied, rejection))
+    }
+
+    fn removed(&self, by: String) -> io::Error {
+        let reason = StopReason::Removed { by: Some(by) };
+        self.context.stop.send_replace(Some(reason));
+        io::Error::new(
+            io::ErrorKind::PermissionDenied,
+            "this member was removed from the cluster",
+        )
+    }
+
+    /// Takes a follower's reply to the leader of a term.
+    #[expect(
+        clippy::result_large_err,
+        reason = "openraft's error has room for a member"
+    )]
+    fn replied(
+        &self,
+        term: u64,
+        reply: AppendReply,
+    ) -> Result<StreamAppendResult<TypeConfig>, RpcError> {
+        let peers = &self.context.peers;
+        peers.replied(self.id, reply.disk);
+        Ok(match reply.result {
+            AppendResult::Matching(matching) => {
+                let matching: Option<LogId> = matching.map(Into::into);
+                if let Some(last) = matching {
+                    peers.acknowledged(self.id, term, last);
+                }
+                Ok(matching)
+            }
+            AppendResult::Conflict(entry) => {
+                let entry: LogId = entry.into();
+                if let Some(lost) = peers.lacks(self.id, term, entry) {
+                    if lost.new {
+                        tracing::error!(
+                            peer = self.id,
+                            name = self.info.name,
+                            acknowledged = lost.acknowledged.index(),
+                            lacks = entry.index(),
+                            "a member has lost acknowledged log entries: replace it"
+                        );
+                    }
+                    self.report_lost_log(term, lost.acknowledged);
+                    // openraft must not know: it would send the entries again.
+                    return Err(unreachable(&io::Error::other(
+                        "it has lost acknowledged log entries",
+                    )));
+                }
+                Err(StreamAppendError::Conflict(entry))
+            }
+            AppendResult::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote.into())),
+            // openraft waits before it tries an unreachable member again.
+            AppendResult::DiskFull => {
+                return Err(unreachable(&io::Error::new(
+                    io::ErrorKind::StorageFull,
+                    "its disk or memory is full",
+                )));
+            }
+        })
+    }
+
+    /// Tells a member that its log was truncated, so that it stops.
+    fn report_lost_log(&self, term: u64, acknowledged: LogId) {
+        let own = self.context.id;
+        let request = Request::LogLost {
+            member: MemberId {
+                cluster: own.cluster,
+                node: self.id,
+                incarnation: self.info.incarnation,
+            },
+            leader: own.node,
+            term,
+            acknowledged: acknowledged.into(),
+        };
+        let (address, keys) = (self.address(), self.context.keys.clone());
+        let expected = Expected::member(&self.info);
+        tokio::spawn(async move {
+            protocol::ask(
+                keys.as_deref(),
+                &address,
+                expected,
+                request,
+                CONNECT_TIMEOUT,
+            )
+            .await
+        });
+    }
+
+    /// Sends one request on the shared control connection.
+    async fn control(
+        &self,
+        request: ControlRequest,
+        timeout: Duration,
+    ) -> Result<ControlReply, RpcError> {
+        let exchange = async {
+            let mut slot = self.control.lock().await;
+            // Not in the slot while in use: after a timeout, the reply to this request is still to
+            // come.
+            if let Some(mut connection) = slot.take()
+                && let Ok(reply) = exchange(&mut connection, request).await
+            {
+                *slot = Some(connection);
+                return Ok(reply);
+            }
+            // The member may have restarted. All requests can be repeated.
+            let mut connection = self.connect(Channel::Control).await?;
+            let reply = exchange(&mut connection, request).await?;
+            *slot = Some(connection);
+            Ok(reply)
+        };
+        let reply = tokio::time::timeout(timeout, exchange).await;
+        match reply.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
+            Ok(ControlReply::Removed { by }) => Err(unreachable(&self.removed(by))),
+            Ok(reply) => Ok(reply),
+            Err(error) => Err(unreachable(&error)),
+        }
+    }
+
+    async fn vote(
+        &self,
+        request: VoteRequest<TypeConfig>,
+        pre_vote: bool,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        let request = ControlRequest::Vote {
+            vote: request.vote.into(),
+            last: request.last_log_id.map(Into::into),
+            transfer: request.leadership_transfer,
+            pre_vote,
+        };
+        match self.control(request, option.soft_ttl()).await? {
+            ControlReply::Vote {
+                vote,
+                last,
+                granted,
+            } => {
+                let vote: Vote = vote.into();
+                Ok(VoteResponse::new(vote, last.map(Into::into), granted))
+            }
+            _ => Err(broken(&io::ErrorKind::InvalidData.into())),
+        }
+    }
+
+    /// Streams a snapshot and waits until it is installed. Returns the member's vote.
+    async fn send_snapshot(&self, vote: Vote, snapshot: RaftSnapshot) -> io::Result<Vote> {
+        let context = &self.context;
+        let slot = context.snapshot_slot.acquire().await;
+        let _slot = slot.map_err(io::Error::other)?;
+        let SnapshotData::View(view) = snapshot.snapshot else {
+            return Err(io::Error::other("only a view can be sent"));
+        };
+        let mut connection: Connection<SnapshotReply, SnapshotFrame> =
+            self.connect(Channel::Snapshot).await?;
+        let covered = snapshot.meta.last_log_id;
+        tracing::info!(
+            peer = self.id,
+            name = self.info.name,
+            index = covered.map(|id| id.index()),
+            "sending a snapshot"
+        );
+        let bytes = context.progress.snapshot_bytes.load(Ordering::Relaxed);
+        let direction = TransferDirection::Sending;
+        let transfer = context.peers.begin_transfer(self.id, direction, bytes);
+        let begin = SnapshotFrame::Begin {
+            vote: vote.into(),
+            bytes,
+        };
+        send_in_time(&mut connection, begin).await?;
+
+        // Reading the view may block, and encoding it keeps a core busy.
+        let (chunks, mut receive) = mpsc::channel::<io::Result<Bytes>>(2);
+        let cluster_id = context.id.cluster;
+        tokio::task::spawn_blocking(move || {
+            let encode = || -> io::Result<()> {
+                let mut writer = SnapshotWriter::new(view, cluster_id).map_err(io::Error::other)?;
+                while let Some(chunk) = writer.next_chunk().map_err(io::Error::other)? {
+                    if chunks.blocking_send(Ok(chunk.into())).is_err() {
+                        break;
+                    }
+                }
+                Ok(())
+            };
+            if let Err(error) = encode() {
+                let _ = chunks.blocking_send(Err(error));
+            }
+        });
+        while let Some(chunk) = receive.recv().await {
+            let chunk = chunk?;
+            let bytes = chunk.len();
+            send_in_time(&mut connection, SnapshotFrame::Chunk(chunk)).await?;
+            transfer.add(bytes);
+        }
+        send_in_time(&mut connection, SnapshotFrame::End).await?;
+        let reply = tokio::time::timeout(INSTALL_TIMEOUT, connection.next()).await;
+        match reply?.unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()))? {
+            SnapshotReply::Installed(answer) => {
+                let answer: Vote = answer.into();
+                if let Some(covered) = covered.filter(|_| answer == vote) {
+                    let term = vote.leader_id.term;
+                    context.peers.acknowledged(self.id, term, covered);
+                }
+                Ok(answer)
+            }
+            SnapshotReply::Failed { message } => Err(io::Error::other(message)),
+        }
+    }
+}
+
+async fn send_in_time(
+    connection: &mut Connection<SnapshotReply, SnapshotFrame>,
+    frame: SnapshotFrame,
+) -> io::Result<()> {
+    tokio::time::timeout(CHUNK_TIMEOUT, connection.send(frame)).await?
+}
+
+fn unreachable(error: &io::Error) -> RpcError {
+    RPCError::Unreachable(Unreachable::new(error))
+}
+
+fn broken(error: &io::Error) -> RpcError {
+    RPCError::Network(NetworkError::new(error))
+}
+
+/// A client for one member, with its own append connection.
+pub(crate) struct Network {
+    link: Arc<Link>,
+    connection: Option<AppendConnection>,
+    /// A connection that is being opened. openraft drops a heartbeat after one interval, and on a
+    /// slow network opening takes longer.
+    connecting: Option<AbortOnDropHandle<io::Result<AppendConnection>>>,
+}
+
+impl Network {
+    async fn take_connection(&mut self) -> io::Result<AppendConnection> {
+        if let Some(connection) = self.connection.take() {
+            return Ok(connection);
+        }
+        let connecting = self.connecting.get_or_insert_with(|| {
+            let link = Arc::clone(&self.link);
+            AbortOnDropHandle::new(tokio::spawn(
+                async move { link.connect(Channel::Append).await },
+            ))
+        });
+        let connected = connecting.await;
+        self.connecting = None;
+        connected.map_err(io::Error::other)?
+    }
+}
+
+impl RaftNetworkV2<TypeConfig> for Network {
+    type SnapshotData = SnapshotData;
+
+    /// openraft itself uses only [`stream_append`](Self::stream_append).
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+        let mut replies = self.stream_append(stream::iter([request]), option).await?;
+        let Some(reply) = replies.next().await else {
+            return Err(broken(&io::ErrorKind::UnexpectedEof.into()));
+        };
+        Ok(match reply? {
+            Ok(matching) => AppendEntriesResponse::PartialSuccess(matching),
+            Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
+            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
+        })
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        mut input: S,
+        _option: RPCOption,
+    ) -> BoxFuture<
+        's,
+        Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>,
+    >
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>>
+            + openraft::OptionalSend
+            + Unpin
+            + 'static,
+    {
+        Box::pin(async move {
+            // Before connecting: openraft applies its backoff when it creates the first request.
+            let Some(first) = input.next().await else {
+                let nothing: BoxStream<'s, _> = Box::pin(stream::empty());
+                return Ok(nothing);
+            };
+            let connection = self.take_connection().await;
+            let pipeline = Pipeline {
+                connection: Some(connection.map_err(|error| unreachable(&error))?),
+                home: &mut self.connection,
+                link: &self.link,
+                requests: Requests {
+                    input: stream::iter([first]).chain(input).fuse(),
+                    commit: None,
+                    delay: Box::pin(tokio::time::sleep(Duration::ZERO)),
+                    pace: Pace::default(),
+                },
+                unanswered: 0,
+                term: 0,
+                timeout: Box::pin(tokio::time::sleep(APPEND_TIMEOUT)),
+            };
+            let replies: BoxStream<'s, _> = Box::pin(stream::unfold(
+                pipeline,
+                async |mut pipeline: Pipeline<'s, _>| Some((pipeline.next().await?, pipeline)),
+            ));
+            Ok(replies)
+        })
+    }
+
+    async fn vote(
+        &mut self,
+        request: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        self.link.vote(request, false, option).await
+    }
+
+    async fn pre_vote(
+        &mut self,
+        request: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        self.link.vote(request, true, option).await
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: RaftSnapshot,
+        cancel: impl Future<Output = ReplicationClosed> + openraft::OptionalSend + 'static,
+        _option: RPCOption,
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        tokio::select! {
+            sent = self.link.send_snapshot(vote, snapshot) => match sent {
+                Ok(answer) => Ok(SnapshotResponse::new(answer)),
+                Err(error) => {
+                    tracing::warn!(peer = self.link.id, %error, "snapshot not sent");
+                    Err(StreamingError::Unreachable(Unreachable::new(&error)))
+                }
+            },
+            closed = cancel => Err(StreamingError::Closed(closed)),
+        }
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
+        let leader = LeaderTerm::from(request.from_leader());
+        self.link.context.leadership.handed_over(leader);
+        let request = ControlRequest::Transfer {
+            from: (*request.from_leader()).into(),
+            to: *request.to_node_id(),
+            last: request.last_log_id().map(|id| (*id).into()),
+        };
+        match self.link.control(request, option.soft_ttl()).await? {
+            ControlReply::Done => Ok(Ok(())),
+            _ => Err(broken(&io::Error::other("it rejected the transfer"))),
+        }
+    }
+
+    fn backoff(&self) -> Option<Backoff> {
+        // A refused connection costs little, and a member that returns is noticed soon.
+        let pauses = [20, 50, 100].into_iter().chain(std::iter::repeat(200));
+        Some(Backoff::new(pauses.map(Duration::from_millis)))
+    }
+}
+
+/// The append requests for a follower.
+struct Requests<S> {
+    input: Fuse<S>,
+    /// A request without entries. A later request replaces it, because the reply to that counts for both.
+    commit: Option<AppendEntriesRequest<TypeConfig>>,
+    delay: Pin<Box<Sleep>>,
+    pace: Pace,
+}
+
+impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Requests<S> {
+    fn are_done(&self) -> bool {
+        self.input.is_done() && self.commit.is_none()
+    }
+
+    /// Returns the next request to send.
+    async fn next(&mut self) -> Option<AppendEntriesRequest<TypeConfig>> {
+        loop {
+            tokio::select! {
+                biased;
+                request = self.input.next() => match request {
+                    Some(request) if request.entries.is_empty() => {
+                        if self.commit.replace(request).is_none() {
+                            self.delay.as_mut().reset(Instant::now() + self.pace.delay());
+                        }
+                    }
+                    Some(request) => {
+                        self.commit = None;
+                        self.pace.sent(request.entries.iter().map(size_of).sum(), Instant::now());
+                        return Some(request);
+                    }
+                    None => return self.commit.take(),
+                },
+                () = &mut self.delay, if self.commit.is_some() => {
+                    self.pace.expired();
+                    return self.commit.take();
+                }
+            }
+        }
+    }
+}
+
+/// Sends append requests on one connection, some of them before earlier ones are answered.
+struct Pipeline<'s, S> {
+    /// `None` after an error.
+    connection: Option<AppendConnection>,
+    /// Where the connection goes when all requests are answered.
+    home: &'s mut Option<AppendConnection>,
+    link: &'s Link,
+    requests: Requests<S>,
+    unanswered: usize,
+    /// The term of the requests. All are from one leader.
+    term: u64,
+    timeout: Pin<Box<Sleep>>,
+}
+
+impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S> {
+    /// Returns the next reply, in the order of the requests.
+    async fn next(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>, RpcError>> {
+        // The follower closes the connection after a rejection, so it is kept only after a success.
+        let mut connection = self.connection.take()?;
+        loop {
+            let is_done = self.requests.are_done();
+            if self.unanswered == 0 && is_done {
+                *self.home = Some(connection);
+                return None;
+            }
+            let may_send = self.unanswered < self.link.context.in_flight && !is_done;
+            tokio::select! {
+                biased;
+                reply = connection.next(), if self.unanswered > 0 => {
+                    let reply = reply.unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()));
+                    let result = match reply {
+                        Ok(reply) => self.link.replied(self.term, reply),
+                        Err(error) => Err(broken(&error)),
+                    };
+                    self.unanswered -= 1;
+                    self.timeout.as_mut().reset(Instant::now() + APPEND_TIMEOUT);
+                    if matches!(result, Ok(Ok(_))) {
+                        self.connection = Some(connection);
+                    }
+                    return Some(result);
+                }
+                request = self.requests.next(), if may_send => {
+                    let sending = self.send(&mut connection, request);
+                    let sent = tokio::time::timeout(APPEND_TIMEOUT, sending).await;
+                    if let Err(error) = sent.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+                        return Some(Err(broken(&error)));
+                    }
+                }
+                () = &mut self.timeout, if self.unanswered > 0 => {
+                    return Some(Err(broken(&io::ErrorKind::TimedOut.into())));
+                }
+            }
+        }
+    }
+
+    /// Sends a request, and those that follow it immediately.
+    async fn send(
+        &mut self,
+        connection: &mut AppendConnection,
+        mut next: Option<AppendEntriesRequest<TypeConfig>>,
+    ) -> io::Result<()> {
+        if self.unanswered == 0 {
+            self.timeout.as_mut().reset(Instant::now() + APPEND_TIMEOUT);
+        }
+        while let Some(request) = next {
+            self.term = request.vote.leader_id.term;
+            connection.feed(Append(request)).await?;
+            self.unanswered += 1;
+            next = if self.unanswered < self.link.context.in_flight {
+                self.requests.next().now_or_never().flatten()
+            } else {
+                None
+            };
+        }
+        connection.flush().await
+    }
+}

@@ -1,0 +1,67 @@
+//! The messages of each channel, after the handshake.
+
+use bytes::Bytes;
+use common::transport::Connection;
+use serde::{Deserialize, Serialize};
+
+use crate::raft::codec::{Append, AppendReply, WireLogId, WireVote};
+
+/// A request on a control connection.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum ControlRequest {
+    Vote {
+        vote: WireVote,
+        last: Option<WireLogId>,
+        transfer: bool,
+        pre_vote: bool,
+    },
+    Transfer {
+        from: WireVote,
+        to: u64,
+        last: Option<WireLogId>,
+    },
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum ControlReply {
+    Vote {
+        vote: WireVote,
+        last: Option<WireLogId>,
+        granted: bool,
+    },
+    /// The receiver accepted the transfer.
+    Done,
+    Failed,
+    /// The sender was removed from the cluster.
+    Removed {
+        by: String,
+    },
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum SnapshotFrame {
+    Begin {
+        vote: WireVote,
+        /// The approximate size; 0 if unknown.
+        bytes: u64,
+    },
+    Chunk(Bytes),
+    End,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum SnapshotReply {
+    Installed(WireVote),
+    Failed { message: String },
+}
+
+common::wire_as_postcard!(
+    AppendReply,
+    ControlRequest,
+    ControlReply,
+    SnapshotFrame,
+    SnapshotReply
+);
+
+pub(crate) type AppendConnection = Connection<AppendReply, Append>;
+pub(crate) type ControlConnection = Connection<ControlReply, ControlRequest>;

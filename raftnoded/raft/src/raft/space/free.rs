@@ -1,0 +1,369 @@
+//! Which writes a leader accepts when disks or memory are full or a disk hangs, and who should lead then.
+//!
+//! Followers report their disk [`Level`] with each reply. From that and its own level, the leader
+//! decides:
+//!
+//! - If its own disk is full and a majority has space, it hands leadership over.
+//! - Otherwise, if its own disk is full or those of a majority are, it accepts only writes that
+//!   free space, such as deletes.
+//! - If even the reserve of its own disk or of a majority is nearly used up, it accepts nothing.
+//!
+//! It rejects writes before they are queued, so they certainly have no effect. A follower accepts
+//! all entries until its reserve is nearly used up. Then it rejects entries with commands, and gets
+//! them again later. Votes, heartbeats and membership changes go into the log file that is
+//! allocated already.
+//!
+//! Full memory counts as a full disk, see [`MemorySpace`].
+//!
+//! A disk that hangs does not fail a write; it never returns. A leader whose log write takes longer
+//! than [`HANG_TIMEOUT`] hands leadership over, too.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::{Duration, Instant},
+};
+
+use bytesize::ByteSize;
+use common::{Error, protocol::Command};
+use openraft::EntryPayload;
+use parking_lot::Mutex;
+
+use crate::{
+    process::{
+        disk::{Disk, Level},
+        tasks,
+    },
+    raft::{
+        Consensus, MemorySpace,
+        log::LogStore,
+        types::{Entry, Proposal},
+    },
+    state_machine::{self, Action},
+};
+
+/// The interval between two decisions. The reserve has room for what is written in between.
+const DECIDE_EVERY: Duration = Duration::from_millis(200);
+
+/// A disk hangs if one write or sync takes longer.
+const HANG_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a leader's memory must be full before another member should lead. With equal limits, the
+/// followers become full a moment later.
+const MEMORY_GRACE: Duration = Duration::from_secs(2);
+
+/// How long a handover may take.
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// When a client should retry during a handover.
+const HANDING_OVER: Duration = Duration::from_millis(20);
+
+/// The pause between two handovers. It doubles, up to the maximum.
+const MIN_PAUSE: Duration = Duration::from_secs(10);
+const MAX_PAUSE: Duration = Duration::from_secs(300);
+
+/// The writes that a leader accepts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Accepts {
+    All,
+    /// Nothing until another member leads.
+    HandingOver,
+    /// Writes that free space.
+    Deletes,
+    Nothing,
+}
+
+/// The free disk space and memory of this member, and the writes that it accepts.
+pub struct FreeSpace {
+    disk: Arc<Disk>,
+    log: LogStore,
+    memory: MemorySpace,
+    /// Tells commands that add data from those that free space.
+    adds_data: fn(&Command) -> bool,
+    /// The writes that this member accepts as a leader, and why it rejects others.
+    accepts: Mutex<(Accepts, String)>,
+    snapshot_postponed: AtomicBool,
+}
+
+impl FreeSpace {
+    pub fn new(
+        disk: Arc<Disk>,
+        log: LogStore,
+        memory: MemorySpace,
+        adds_data: fn(&Command) -> bool,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            disk,
+            log,
+            memory,
+            adds_data,
+            accepts: Mutex::new((Accepts::All, String::new())),
+            snapshot_postponed: AtomicBool::new(false),
+        })
+    }
+
+    pub fn memory(&self) -> &MemorySpace {
+        &self.memory
+    }
+
+    /// Returns the memory that a history or an undo may take for the next write.
+    pub fn room(&self) -> u64 {
+        if self.is_full() {
+            0
+        } else {
+            self.memory.room()
+        }
+    }
+
+    /// Returns the bytes that histories should give up, so that they make no write fail.
+    pub fn shortage(&self) -> u64 {
+        if self.is_full() {
+            u64::MAX
+        } else {
+            self.memory.shortage()
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.accepts.lock().0 >= Accepts::Deletes
+    }
+
+    /// Returns how full this member is, for the leader.
+    pub fn level(&self) -> Level {
+        self.disk_level().max(self.memory.level())
+    }
+
+    /// Returns whether a follower has room for these entries. The leader has committed those up to an index.
+    pub(crate) fn can_store(&self, entries: &[Entry], committed: Option<u64>) -> bool {
+        let mut commands = entries.iter().filter_map(|entry| match &entry.payload {
+            EntryPayload::Normal(command) => Some((entry.log_id.index(), command)),
+            _ => None,
+        });
+        if self.disk_level() == Level::Exhausted {
+            return commands.next().is_none();
+        }
+        if !self.memory.is_above_ceiling() {
+            return true;
+        }
+        let first = commands.find(|(_, command)| self.grows_with(command));
+        first.is_none_or(|(index, _)| Some(index) > committed && self.memory.is_needed_for(index))
+    }
+
+    fn grows_with(&self, command: &Proposal) -> bool {
+        match state_machine::Proposal::decode(&command.0).map(|it| it.action) {
+            Ok(Action::Write { command, .. }) => (self.adds_data)(&command),
+            Ok(Action::Upkeep(_)) | Err(_) => false,
+        }
+    }
+
+    /// Returns how full this member's disk is. A log that could not allocate its next file counts
+    /// as exhausted, whatever the file system reports.
+    fn disk_level(&self) -> Level {
+        if self.log.is_space_low() {
+            Level::Exhausted
+        } else {
+            self.disk.level()
+        }
+    }
+
+    /// Asks the file system whether this many more bytes fit.
+    pub fn has(&self, bytes: u64) -> bool {
+        self.disk.has_room(bytes)
+    }
+
+    /// Checks whether a leader accepts a write. `frees_space` is for writes such as deletes.
+    pub fn accepts(&self, frees_space: bool) -> Result<(), Error> {
+        let has_space = self.disk_level() < Level::Exhausted;
+        let (accepts, reason) = &*self.accepts.lock();
+        match accepts {
+            Accepts::All if has_space => Ok(()),
+            Accepts::All | Accepts::HandingOver => Err(Error::Overloaded {
+                reason: "its disk is full, and another member is about to lead".to_owned(),
+                retry_after: HANDING_OVER,
+            }),
+            Accepts::Deletes if has_space && frees_space => Ok(()),
+            Accepts::Deletes | Accepts::Nothing => Err(Error::ReadOnly {
+                reason: match reason.is_empty() {
+                    true => self.describe(),
+                    false => reason.clone(),
+                },
+            }),
+        }
+    }
+
+    /// Returns why this member rejects writes, if it does.
+    pub fn read_only(&self) -> Option<String> {
+        self.own_reason().or_else(|| {
+            let (_, reason) = &*self.accepts.lock();
+            (!reason.is_empty()).then(|| reason.clone())
+        })
+    }
+
+    /// Returns what is full on this member, if anything is.
+    fn own_reason(&self) -> Option<String> {
+        match self.disk_level() >= Level::Full {
+            true => Some(self.describe()),
+            false => self.memory.read_only(),
+        }
+    }
+
+    /// Returns the problems that an operator should solve.
+    pub fn alarms(&self) -> Vec<String> {
+        let mut alarms = Vec::new();
+        if let Some(reason) = self.read_only() {
+            alarms.push(format!("rejects writes: {reason}"));
+        } else if self.disk_level() == Level::Low {
+            alarms.push(format!("disk space is low: {}", self.figures()));
+        }
+        alarms.extend(self.memory.alarms());
+        let waiting = self.log.waiting();
+        if waiting >= HANG_TIMEOUT {
+            alarms.push(format!(
+                "the disk hangs: a write to the log has taken {} s so far",
+                waiting.as_secs()
+            ));
+        }
+        if self.snapshot_postponed.load(Relaxed) {
+            alarms.push(format!(
+                "no space for a snapshot, so the log grows: {}",
+                self.figures()
+            ));
+        }
+        alarms
+    }
+
+    pub(crate) fn set_snapshot_postponed(&self, postponed: bool) {
+        self.snapshot_postponed.store(postponed, Relaxed);
+    }
+
+    fn describe(&self) -> String {
+        if self.log.is_space_low() {
+            format!("the log has no space for its next file: {}", self.figures())
+        } else {
+            format!("the disk is full: {}", self.figures())
+        }
+    }
+
+    fn figures(&self) -> String {
+        format!(
+            "{} of {} are free, and {} are kept in reserve (--disk-reserve)",
+            ByteSize(self.disk.free()),
+            ByteSize(self.disk.total()),
+            ByteSize(self.disk.reserve())
+        )
+    }
+
+    fn set(&self, accepts: Accepts, reason: String) {
+        let rejects = accepts > Accepts::HandingOver;
+        let mut current = self.accepts.lock();
+        let before = current.0 > Accepts::HandingOver;
+        if rejects && !before {
+            tracing::warn!(reason, "taking no writes");
+        } else if before && !rejects {
+            tracing::info!("taking writes again");
+        }
+        *current = (accepts, reason);
+    }
+}
+
+/// Limits how often leadership is handed over.
+#[derive(Default)]
+struct Backoff {
+    last: Option<Instant>,
+    pause: Duration,
+}
+
+impl Consensus {
+    /// Decides regularly what this member accepts, until consensus stops.
+    pub(crate) async fn watch_free_space(self) {
+        let mut backoff = Backoff::default();
+        let mut had_memory = Instant::now();
+        while self.is_running() {
+            if self.log.is_space_low() {
+                self.log.make_room();
+            }
+            self.space.memory.check();
+            if self.space.memory.level() < Level::Full {
+                had_memory = Instant::now();
+            }
+            let own = match had_memory.elapsed() < MEMORY_GRACE {
+                true => self.space.disk_level(),
+                false => self.space.level(),
+            };
+            let hangs = self.log.waiting() >= HANG_TIMEOUT;
+            if own < Level::Full && !hangs {
+                backoff = Backoff::default();
+            }
+            let (accepts, reason) = if self.leads() {
+                if hangs {
+                    self.begin_hand_over(&mut backoff, "the disk hangs");
+                }
+                self.decide(own, &mut backoff)
+            } else {
+                (Accepts::All, String::new())
+            };
+            self.space.set(accepts, reason);
+            tokio::time::sleep(DECIDE_EVERY).await;
+        }
+    }
+
+    /// Starts a handover if it is time for one. Returns whether one is in progress.
+    fn begin_hand_over(&self, backoff: &mut Backoff, reason: &str) -> bool {
+        let elapsed = backoff.last.map(|at| at.elapsed());
+        if elapsed.is_some_and(|elapsed| elapsed < backoff.pause) {
+            return elapsed < Some(HAND_OVER_TIMEOUT);
+        }
+        backoff.last = Some(Instant::now());
+        backoff.pause = (backoff.pause * 2).clamp(MIN_PAUSE, MAX_PAUSE);
+        tracing::warn!("{reason}: another member should lead");
+        let consensus = self.clone();
+        tasks::essential("a handover", async move {
+            consensus.hand_over(None, HAND_OVER_TIMEOUT).await
+        });
+        true
+    }
+
+    fn decide(&self, own: Level, backoff: &mut Backoff) -> (Accepts, String) {
+        let membership = self.metrics().membership_config;
+        let levels: Vec<(u64, Level)> = membership
+            .voter_ids()
+            .map(|id| match id == self.id.node {
+                true => (id, own),
+                false => (id, self.peers.disk(id)),
+            })
+            .collect();
+        let majority = levels.len() / 2 + 1;
+        let below = |bound| levels.iter().filter(|(_, level)| *level < bound).count();
+        let majority_has_space = below(Level::Full) >= majority;
+        if own < Level::Full && majority_has_space {
+            return (Accepts::All, String::new());
+        }
+        if majority_has_space && self.begin_hand_over(backoff, "the disk or memory is full") {
+            return match own {
+                Level::Exhausted => (Accepts::HandingOver, String::new()),
+                _ => (Accepts::All, String::new()),
+            };
+        }
+        let accepts = if own == Level::Exhausted || below(Level::Exhausted) < majority {
+            Accepts::Nothing
+        } else {
+            Accepts::Deletes
+        };
+        if let Some(reason) = self.space.own_reason() {
+            return (accepts, reason);
+        }
+        let full = levels.iter().filter(|(_, level)| *level >= Level::Full);
+        let names = full.map(|(id, _)| match membership.get_node(id) {
+            Some(info) => info.name.clone(),
+            None => id.to_string(),
+        });
+        let reason = format!(
+            "the disk or memory of {} is full, and {majority} of {} voters must store each write",
+            names.collect::<Vec<_>>().join(", "),
+            levels.len()
+        );
+        (accepts, reason)
+    }
+}

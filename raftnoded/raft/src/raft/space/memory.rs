@@ -1,0 +1,288 @@
+//! How full the memory of a member is, and which writes still fit.
+//!
+//! The engine counts its bytes, so a delete frees memory at once. The allocator may keep it for a
+//! while.
+//!
+//! ```text
+//! data >  70 % of --max-memory           the leader trims histories
+//! data >= 80 % of --max-memory    low    an alarm
+//! data >= --max-memory            full   as a leader, it accepts only deletes
+//! data >  the ceiling             full   as a follower, it stores only deletes, too
+//! ```
+//!
+//! A follower reaches the ceiling only if the leader has a higher limit. It then lags, and stays alive.
+//! But it stores an entry that no majority takes without it, because deletes would wait behind that forever.
+//!
+//! The engine does not count views, connections and requests. So the same levels apply when the whole
+//! process takes 80 % and 90 % of the available memory.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use bytesize::ByteSize;
+use common::Error;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::{
+    engine::Engine,
+    process::{disk::Level, memory},
+};
+
+/// The least room between the limit and the ceiling. It takes the last write before the limit.
+const MIN_OVERSHOOT: u64 = 36 << 20;
+
+/// When a client should retry if earlier writes may fill the memory.
+const RETRY_AFTER: Duration = Duration::from_millis(20);
+
+/// How long the other members have to commit an entry without this one.
+const NEEDED_AFTER: Duration = Duration::from_secs(1);
+
+/// The memory for a member's data.
+pub struct MemorySpace {
+    engine: Arc<dyn Engine>,
+    /// `--max-memory`.
+    limit: u64,
+    /// See [`memory::available`].
+    available: u64,
+    /// The memory of the process at the last check.
+    resident: AtomicU64,
+    /// The growth of the writes that were accepted and are not applied yet.
+    reserved: AtomicU64,
+    /// The size of a snapshot that was too large, or 0.
+    refused: AtomicU64,
+    /// The index of the last uncommitted entry that did not fit, and when it first arrived.
+    waiting: Mutex<Option<(u64, Instant)>>,
+}
+
+/// Memory for one write, until this is dropped.
+pub struct Reservation<'a> {
+    reserved: &'a AtomicU64,
+    bytes: u64,
+}
+
+impl Drop for Reservation<'_> {
+    fn drop(&mut self) {
+        self.reserved.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
+impl MemorySpace {
+    pub fn new(engine: Arc<dyn Engine>, limit: u64, available: u64) -> Self {
+        Self {
+            engine,
+            limit,
+            available,
+            resident: AtomicU64::new(0),
+            reserved: AtomicU64::new(0),
+            refused: AtomicU64::new(0),
+            waiting: Mutex::default(),
+        }
+    }
+
+    /// Returns the memory that the data takes.
+    fn used(&self) -> u64 {
+        self.engine.memory_bytes()
+    }
+
+    /// Measures the memory of the process.
+    pub fn check(&self) {
+        let resident = memory::resident().unwrap_or(0);
+        self.resident.store(resident, Relaxed);
+    }
+
+    fn ceiling(&self) -> u64 {
+        self.limit.saturating_add(MIN_OVERSHOOT.max(self.limit / 8))
+    }
+
+    fn data_level(&self) -> Level {
+        level_of(self.used(), self.limit / 5 * 4, self.limit)
+    }
+
+    fn process_level(&self) -> Level {
+        let tenth = self.available / 10;
+        level_of(self.resident.load(Relaxed), tenth * 8, tenth * 9)
+    }
+
+    /// Returns how full the memory is. It is never exhausted, because a delete always fits.
+    pub fn level(&self) -> Level {
+        self.data_level().max(self.process_level())
+    }
+
+    /// Returns the memory that the process may still take before it counts as full.
+    pub fn free(&self) -> u64 {
+        (self.available / 10 * 9).saturating_sub(self.resident.load(Relaxed))
+    }
+
+    /// Returns the memory that histories may take without causing an alarm.
+    pub(super) fn room(&self) -> u64 {
+        let data = (self.limit / 5 * 4).saturating_sub(self.used());
+        // An engine on disk copies each write several times.
+        data.min(self.free()) / if self.engine.may_block() { 4 } else { 1 }
+    }
+
+    /// Returns the memory that histories should give up.
+    pub(super) fn shortage(&self) -> u64 {
+        self.used().saturating_sub(self.limit / 10 * 7)
+    }
+
+    /// Returns whether a follower must reject entries that add data.
+    pub(crate) fn is_above_ceiling(&self) -> bool {
+        self.used() > self.ceiling()
+    }
+
+    /// Notes an uncommitted entry that does not fit. Returns whether it has waited for this member.
+    pub(crate) fn is_needed_for(&self, index: u64) -> bool {
+        let mut waiting = self.waiting.lock();
+        waiting.take_if(|(other, _)| *other != index);
+        waiting.get_or_insert((index, Instant::now())).1.elapsed() >= NEEDED_AFTER
+    }
+
+    /// Checks whether a snapshot with this many records and bytes fits.
+    pub(crate) fn admit_snapshot(&self, records: u64, bytes: u64) -> Result<(), String> {
+        let needed = self.engine.memory_for(records, bytes);
+        let fits = needed <= self.ceiling();
+        self.refused.store(if fits { 0 } else { needed }, Relaxed);
+        self.refusal().map_or(Ok(()), Err)
+    }
+
+    fn refusal(&self) -> Option<String> {
+        let needed = self.refused.load(Relaxed);
+        (needed > 0).then(|| {
+            let (needed, limit) = (ByteSize(needed), ByteSize(self.limit));
+            format!(
+                "the leader's snapshot needs {needed} of memory, and --max-memory is {limit}; delete \
+                 keys, or give this member more memory"
+            )
+        })
+    }
+
+    /// Reserves memory for a write that may add this many bytes.
+    pub fn reserve(&self, bytes: u64) -> Result<Reservation<'_>, Error> {
+        if let Some(reason) = self.read_only() {
+            return Err(Error::ReadOnly { reason });
+        }
+        let used = self.used();
+        if used.saturating_add(bytes) > self.ceiling() {
+            let (bytes, figures) = (ByteSize(bytes), self.figures());
+            let reason = format!("this write may take {bytes} of memory, and {figures}");
+            return Err(Error::ReadOnly { reason });
+        }
+        let before = used + self.reserved.fetch_add(bytes, Relaxed);
+        let reserved = &self.reserved;
+        let reservation = Reservation { reserved, bytes };
+        if before >= self.limit || before + bytes > self.ceiling() {
+            return Err(Error::Overloaded {
+                reason: "earlier writes may fill its memory".to_owned(),
+                retry_after: RETRY_AFTER,
+            });
+        }
+        Ok(reservation)
+    }
+
+    /// Returns why this member rejects writes that add data, if it does.
+    pub fn read_only(&self) -> Option<String> {
+        (self.level() == Level::Full).then(|| format!("memory is full: {}", self.figures()))
+    }
+
+    /// Returns the problems that an operator should solve, except for [`read_only`](Self::read_only).
+    pub fn alarms(&self) -> impl Iterator<Item = String> {
+        let low = (self.level() == Level::Low).then(|| {
+            let figures = self.figures();
+            format!("memory is low: {figures}; delete keys, or give this member more memory")
+        });
+        low.into_iter().chain(self.refusal())
+    }
+
+    fn figures(&self) -> String {
+        if self.process_level() > self.data_level() {
+            let (resident, available) = (self.resident.load(Relaxed), self.available);
+            let (resident, available) = (ByteSize(resident), ByteSize(available));
+            return format!("the process takes {resident} of the available {available}");
+        }
+        let (used, limit) = (ByteSize(self.used()), ByteSize(self.limit));
+        format!("the data takes {used} of {limit} (--max-memory)")
+    }
+}
+
+fn level_of(bytes: u64, low: u64, full: u64) -> Level {
+    match bytes {
+        _ if bytes >= full => Level::Full,
+        _ if bytes >= low => Level::Low,
+        _ => Level::Ok,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::{Batch, Memory};
+
+    const MIB: u64 = 1 << 20;
+
+    fn space() -> MemorySpace {
+        MemorySpace::new(Arc::new(Memory::new()), 10 * MIB, 1000 * MIB)
+    }
+
+    /// Replaces the only record by one of this many bytes.
+    fn store(space: &MemorySpace, bytes: u64) {
+        let mut batch = Batch::new(&*space.engine);
+        batch.put(&b"k"[..], vec![0; bytes as usize]);
+        space.engine.write(batch.into_writes()).unwrap();
+    }
+
+    #[test]
+    fn the_level_follows_the_data_and_the_process() {
+        let space = space();
+        for (bytes, level) in [
+            (6, Level::Ok),
+            (8, Level::Low),
+            (10, Level::Full),
+            (1, Level::Ok),
+        ] {
+            store(&space, bytes * MIB);
+            assert_eq!(space.level(), level, "{bytes} MiB");
+            assert_eq!(space.alarms().count(), usize::from(level == Level::Low));
+            assert_eq!(space.reserve(1).is_err(), level == Level::Full);
+        }
+        space.resident.store(900 * MIB, Relaxed);
+        assert!(space.read_only().unwrap().contains("the process takes"));
+    }
+
+    #[test]
+    fn writes_in_progress_count() {
+        let space = space();
+        let first = space.reserve(10 * MIB).unwrap();
+        assert!(matches!(space.reserve(1), Err(Error::Overloaded { .. })));
+        drop(first);
+        assert!(matches!(
+            space.reserve(50 * MIB),
+            Err(Error::ReadOnly { .. })
+        ));
+        assert!(space.reserve(1).is_ok());
+        assert_eq!(space.reserved.load(Relaxed), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_entry_that_stays_uncommitted_needs_this_member() {
+        let space = space();
+        assert!(!space.is_needed_for(7));
+        tokio::time::advance(NEEDED_AFTER).await;
+        assert!(space.is_needed_for(7));
+        assert!(!space.is_needed_for(8));
+    }
+
+    #[test]
+    fn a_snapshot_that_is_too_large_causes_an_alarm_until_one_fits() {
+        let space = space();
+        assert!(space.admit_snapshot(1_000_000, MIB).is_err());
+        assert_eq!(space.alarms().count(), 1);
+        assert_eq!(space.admit_snapshot(10, 10 * MIB), Ok(()));
+        assert_eq!(space.alarms().count(), 0);
+    }
+}

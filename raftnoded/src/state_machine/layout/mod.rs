@@ -1,7 +1,0 @@
-//! The stored form of the state. Released bytes never change; see `docs/compatibility.md`.
-
-pub(super) mod entry;
-pub(super) mod fields;
-pub(crate) mod keys;
-pub(super) mod pieces;
-pub(crate) mod record;

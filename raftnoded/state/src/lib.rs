@@ -1,0 +1,11 @@
+//! The data of `raftnoded`: what each command does, and who hears of it.
+//!
+//! This crate has no stable interface. `raftnoded/src/lib.rs` lists the layers of the daemon.
+
+// An item is public only so that the layers above can use it.
+#![allow(missing_docs)]
+
+pub mod state_machine;
+pub mod watch;
+
+use raftnoded_base::{engine, process};

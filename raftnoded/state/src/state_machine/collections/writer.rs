@@ -1,0 +1,350 @@
+//! Changes the records of a collection. The caller undoes the changes after an error.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use common::{
+    protocol::{End, Mutation, OnCollection, StreamCounters},
+    types::{CollectionKind, Element, Lifetime, Put},
+};
+
+use super::{
+    Meter, State,
+    format::{self, Record},
+    reader::Elements,
+};
+use crate::{
+    engine::Slice,
+    state_machine::{
+        StoreError,
+        apply::Applier,
+        commands::{
+            delete, parts,
+            put::{self, Content},
+        },
+    },
+};
+
+/// The key that a step changes.
+#[derive(Clone, Copy)]
+pub(super) struct Target<'a> {
+    pub meter: &'a Meter,
+    pub namespace: &'a str,
+    pub key: &'a Bytes,
+    pub kind: CollectionKind,
+}
+
+impl<'a> Target<'a> {
+    pub(super) fn of(step: &'a OnCollection<Mutation>, meter: &'a Meter) -> Self {
+        Self {
+            meter,
+            namespace: &step.namespace,
+            key: &step.key,
+            kind: step.kind,
+        }
+    }
+
+    pub(super) fn with_key(self, key: &'a Bytes) -> Self {
+        Self { key, ..self }
+    }
+
+    pub(super) fn read<'r>(self, applier: &'r Applier<'_>) -> Result<Elements<'r>, StoreError>
+    where
+        'a: 'r,
+    {
+        let state = State::of(applier, self.meter);
+        state.elements(state.find(self.namespace, self.key)?.as_ref(), self.kind)
+    }
+
+    /// Changes the collection. The key keeps its expiry.
+    pub(super) fn change<T>(
+        self,
+        applier: &mut Applier<'_>,
+        change: impl FnOnce(&mut Writer<'_, '_>) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        let mut writer = Writer::open(applier, self)?;
+        let result = change(&mut writer)?;
+        writer.finish(Lifetime::Keep)?;
+        Ok(result)
+    }
+}
+
+/// A collection while a step changes it. A new one takes its id at the end, so only one may be open.
+pub(super) struct Writer<'a, 'b> {
+    applier: &'a mut Applier<'b>,
+    target: Target<'a>,
+    record: Record,
+    is_new: bool,
+    is_changed: bool,
+    /// The size of the largest element that was added.
+    largest: u64,
+    /// Whether the first or the last ordered record may have been removed.
+    lost_edges: [bool; 2],
+}
+
+impl<'a, 'b> Writer<'a, 'b> {
+    /// Opens a collection. A missing one is stored if it changes.
+    pub(super) fn open(
+        applier: &'a mut Applier<'b>,
+        target: Target<'a>,
+    ) -> Result<Self, StoreError> {
+        let record = target.read(applier)?.record;
+        let mut writer = Self::new(applier, target, record);
+        if record.id == 0 {
+            writer.restart()?;
+            writer.is_changed = false;
+        }
+        Ok(writer)
+    }
+
+    /// Starts a collection that replaces a key of any type.
+    pub(super) fn replacing(
+        applier: &'a mut Applier<'b>,
+        target: Target<'a>,
+    ) -> Result<Self, StoreError> {
+        let mut writer = Self::new(applier, target, Record::new(0, target.kind));
+        writer.restart()?;
+        Ok(writer)
+    }
+
+    fn new(applier: &'a mut Applier<'b>, target: Target<'a>, record: Record) -> Self {
+        Self {
+            applier,
+            target,
+            record,
+            is_new: false,
+            is_changed: false,
+            largest: 0,
+            lost_edges: [false; 2],
+        }
+    }
+
+    /// Removes all elements in constant time. The old id is dropped with the old entry.
+    ///
+    /// Only a long collection may have changed before. The entry of a short one must name all its records.
+    pub(super) fn restart(&mut self) -> Result<(), StoreError> {
+        self.record = Record {
+            counters: self.record.counters,
+            ..Record::new(parts::next_id(&self.applier.batch)?, self.record.kind)
+        };
+        (self.is_new, self.is_changed) = (true, true);
+        Ok(())
+    }
+
+    /// Returns whether the collection did not exist, or was restarted.
+    pub(super) fn is_new(&self) -> bool {
+        self.is_new
+    }
+
+    pub(super) fn len(&self) -> u64 {
+        self.record.length
+    }
+
+    pub(super) fn kind(&self) -> CollectionKind {
+        self.record.kind
+    }
+
+    /// Returns the date of the log entry.
+    pub(super) fn date(&self) -> u64 {
+        self.applier.date
+    }
+
+    /// Returns the counters of a stream to change them.
+    pub(super) fn counters(&mut self) -> &mut StreamCounters {
+        self.is_changed = true;
+        &mut self.record.counters
+    }
+
+    pub(super) fn read(&self) -> Elements<'_> {
+        Elements {
+            state: State::of(self.applier, self.target.meter),
+            record: self.record,
+        }
+    }
+
+    fn put(&mut self, place: Slice, stored: Slice) -> Result<(), StoreError> {
+        self.target.meter.write(place.len() + stored.len())?;
+        self.applier.batch.put(place, stored);
+        Ok(())
+    }
+
+    fn delete(&mut self, place: Slice) -> Result<(), StoreError> {
+        self.target.meter.write(0)?;
+        self.applier.batch.delete(place);
+        Ok(())
+    }
+
+    fn count_added(&mut self, element: &Element) {
+        self.record.length += 1;
+        self.record.bytes += element.size();
+        self.largest = self.largest.max(element.size());
+        self.is_changed = true;
+    }
+
+    fn count_removed(&mut self, element: &Element) {
+        self.record.length = self.record.length.saturating_sub(1);
+        self.record.bytes = self.record.bytes.saturating_sub(element.size());
+        self.is_changed = true;
+    }
+
+    /// Adds an element that the collection lacks. Lists have [`splice`](Self::splice) instead.
+    pub(super) fn insert(&mut self, element: &Element) -> Result<(), StoreError> {
+        let stored = format::encode(element);
+        if self.record.has_names() {
+            self.put(self.record.named(element.name()), Slice::clone(&stored))?;
+        }
+        if let Some((place, has_value)) = self.record.ordered(element) {
+            let (record, edge) = (&mut self.record, format::edge(&place));
+            (record.low, record.high) = match record.length {
+                0 => (edge, edge),
+                _ => (record.low.min(edge), record.high.max(edge)),
+            };
+            self.put(place, if has_value { stored } else { Slice::from([]) })?;
+        }
+        self.count_added(element);
+        Ok(())
+    }
+
+    /// Removes an element that the collection has.
+    pub(super) fn remove(&mut self, element: &Element) -> Result<(), StoreError> {
+        if self.record.has_names() {
+            self.delete(self.record.named(element.name()))?;
+        }
+        if let Some((place, _)) = self.record.ordered(element) {
+            let edge = format::edge(&place);
+            self.lost_edges[0] |= edge == self.record.low;
+            self.lost_edges[1] |= edge == self.record.high;
+            self.delete(place)?;
+        }
+        self.count_removed(element);
+        Ok(())
+    }
+
+    /// Adds an element, or replaces that with its name. Returns whether it is new.
+    pub(super) fn set(&mut self, element: &Element) -> Result<bool, StoreError> {
+        let old = self.read().named(element.name())?;
+        if let Some(old) = &old {
+            self.remove(old)?;
+        }
+        self.insert(element)?;
+        Ok(old.is_none())
+    }
+
+    /// Replaces values of a list, and returns them. It moves the shorter side to make or close a gap.
+    pub(super) fn splice(
+        &mut self,
+        ranks: Range<u64>,
+        new: &[Element],
+    ) -> Result<Vec<Element>, StoreError> {
+        let old = self.record;
+        let removed = self.read().ranked(ranks.clone())?;
+        let (before, after) = (0..ranks.start, ranks.end..old.length);
+        let (added, gone) = (new.len() as u64, removed.len() as u64);
+        let moves_front = before.end <= after.end - after.start;
+        let moved = match moves_front {
+            _ if added == gone => 0..0,
+            true => before,
+            false => after,
+        };
+        let mut records = Vec::new();
+        for found in self.read().listed(moved) {
+            let (_, stored) = found?;
+            self.target.meter.hold(1, stored.len() as u64)?;
+            records.push(stored);
+        }
+        let spare = gone.saturating_sub(added);
+        let (mut unused, mut rank) = (old.length - spare..old.length, ranks.start + added);
+        if moves_front {
+            self.record.low = (old.low as u64)
+                .wrapping_add(gone)
+                .wrapping_sub(added)
+                .into();
+            (unused, rank) = (0..spare, 0);
+        }
+        for rank in unused {
+            self.delete(old.ranked(rank))?;
+        }
+        for (rank, stored) in (rank..).zip(records) {
+            self.put(self.record.ranked(rank), stored)?;
+        }
+        for (rank, element) in (ranks.start..).zip(new) {
+            self.put(self.record.ranked(rank), format::encode(element))?;
+            self.count_added(element);
+        }
+        removed.iter().for_each(|it| self.count_removed(it));
+        Ok(removed)
+    }
+
+    /// Removes values that were read from one end of a list.
+    pub(super) fn shorten(&mut self, end: End, values: &[Element]) -> Result<(), StoreError> {
+        for value in values {
+            let rank = match end {
+                End::Front => 0,
+                End::Back => self.len().saturating_sub(1),
+            };
+            self.delete(self.record.ranked(rank))?;
+            self.record.low += u128::from(end == End::Front);
+            self.count_removed(value);
+        }
+        Ok(())
+    }
+
+    /// Finds the first and last ordered record again.
+    fn find_edges(&mut self) -> Result<(), StoreError> {
+        for (end, is_lost) in [End::Front, End::Back].into_iter().zip(self.lost_edges) {
+            let found = is_lost.then(|| self.read().all(end).next()).flatten();
+            match (found.transpose()?, end) {
+                (Some((place, _)), End::Front) => self.record.low = format::edge(&place),
+                (Some((place, _)), End::Back) => self.record.high = format::edge(&place),
+                (None, _) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores the entry, or deletes it if no elements are left.
+    pub(super) fn finish(mut self, lifetime: Lifetime) -> Result<(), StoreError> {
+        let Target { namespace, key, .. } = self.target;
+        if !self.is_changed {
+            return Ok(());
+        }
+        if self.len() == 0 && self.kind() != CollectionKind::Stream {
+            return delete::without_parts(self.applier, namespace, key, Some(self.record.id));
+        }
+        self.find_edges()?;
+        if self.is_new {
+            parts::take_id(self.applier, self.record.id);
+        }
+        let put = Put {
+            lifetime,
+            ..Put::new(namespace, key.clone(), self.record.encode())
+        };
+        let content = Content::Parts {
+            id: self.record.id,
+            size: self.record.bytes,
+            largest: self.largest,
+        };
+        put::store(self.applier, &put, content, None).map(drop)
+    }
+}
+
+/// Deletes the records of a short collection whose entry is gone.
+pub fn erase(applier: &mut Applier<'_>, record: &Record) -> Result<(), StoreError> {
+    let meter = Meter::new(0);
+    let (namespace, key, kind) = ("", &Bytes::new(), record.kind);
+    let target = Target {
+        meter: &meter,
+        namespace,
+        key,
+        kind,
+    };
+    let mut writer = Writer::new(applier, target, *record);
+    if kind == CollectionKind::List {
+        (0..record.length).try_for_each(|rank| writer.delete(record.ranked(rank)))?;
+    } else {
+        let elements = writer.read().ranked(0..record.length)?;
+        elements.iter().try_for_each(|it| writer.remove(it))?;
+    }
+    applier.cost.add(meter.work());
+    Ok(())
+}

@@ -1,0 +1,318 @@
+//! Users, roles and tokens of a closed cluster. The state has only the hashes of tokens.
+//!
+//! The service checks the rights of a user before it proposes a command. In between, they may change. So the
+//! log entry has the access revision of the check: the log index of the last change of a user, role or
+//! token. If it is not the current one, the command is not applied, and the service checks again.
+//!
+//! # Invariants
+//!
+//! - No command is applied after a change of the rights of its author that the check did not see.
+//! - The user of each token exists. A removed user's id is not reused, so nobody inherits its leases.
+
+use std::collections::BTreeMap;
+
+use common::{
+    token::{TokenHash, TokenId},
+    types::{
+        AccessList, ChangeAccess, CreateToken, Grant, GrantMode, Grantee, GranteeInfo, Rejection,
+        Revision, SetGrants, TokenInfo,
+    },
+};
+use serde::{Deserialize, Serialize};
+
+use super::expiry;
+use crate::{
+    engine::{EngineError, Reader},
+    state_machine::{
+        StoreError,
+        apply::Applier,
+        layout::{
+            keys::{self, Due, Key},
+            record::{self, GranteeRecord, TokenRecord},
+        },
+        scan,
+    },
+};
+
+/// The author of a command.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Author {
+    /// The id of the user. 0 is the cluster itself, which has all rights.
+    pub user: u64,
+    /// Whether the user may use the leases of others.
+    pub is_admin: bool,
+    /// The access revision at which the rights were checked.
+    pub access: u64,
+}
+
+impl Author {
+    /// Returns whether the author may use a lease of this user.
+    pub fn may_use_lease_of(self, owner: u64) -> bool {
+        self.user == 0 || self.is_admin || self.user == owner
+    }
+}
+
+/// The user of a token, as it was at one access revision.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Account {
+    /// The token.
+    pub token: TokenId,
+    /// The id of the user. It is never reused.
+    pub user: u64,
+    /// The name of the user.
+    pub name: String,
+    /// Its grants, with those of its roles.
+    pub grants: Vec<Grant>,
+    /// When the token expires, by the clock.
+    pub ends: Option<u64>,
+    /// The access revision.
+    pub access: u64,
+}
+
+/// Returns the access revision.
+pub fn access_revision(reader: &dyn Reader) -> Result<u64, EngineError> {
+    Ok(find(reader, Key::Access)?.unwrap_or(0))
+}
+
+/// Returns the user of a token, even if the token has expired. `reader` must not change.
+pub fn account(reader: &dyn Reader, token: TokenId) -> Result<Option<Account>, EngineError> {
+    let Some(TokenRecord {
+        user: Some(name),
+        ends,
+        ..
+    }) = find(reader, Key::Token(token.0))?
+    else {
+        return Ok(None);
+    };
+    let key = Key::User(&name);
+    let user: GranteeRecord =
+        find(reader, key)?.ok_or_else(|| record::corrupt(key, "it has tokens and is missing"))?;
+    let mut grants = Vec::new();
+    for grant in user.grants {
+        if let Grant::Role(role) = grant {
+            let role: Option<GranteeRecord> = find(reader, Key::Role(&role))?;
+            grants.extend(role.into_iter().flat_map(|role| role.grants));
+        } else {
+            grants.push(grant);
+        }
+    }
+    Ok(Some(Account {
+        token,
+        user: user.id,
+        name,
+        grants,
+        ends,
+        access: access_revision(reader)?,
+    }))
+}
+
+/// Returns the names of users by their ids, and `#ID` for a removed one. The cluster itself has no name.
+pub(crate) fn user_names(
+    reader: &dyn Reader,
+    ids: impl IntoIterator<Item = u64>,
+) -> Result<BTreeMap<u64, String>, EngineError> {
+    let ids = ids.into_iter().filter(|id| *id != 0);
+    let mut names: BTreeMap<_, _> = ids.map(|id| (id, format!("#{id}"))).collect();
+    if !names.is_empty() {
+        for found in scan(reader, keys::users(), false) {
+            let (place, stored) = found?;
+            let key = Key::decode(&place)?;
+            let user: GranteeRecord = record::decode(key, &stored)?;
+            if let (Key::User(name), Some(known)) = (key, names.get_mut(&user.id)) {
+                name.clone_into(known);
+            }
+        }
+    }
+    Ok(names)
+}
+
+/// Returns whether a token exists and has not expired at `now`. It is for a node that joins, or else for a
+/// client.
+pub fn has_token(
+    reader: &dyn Reader,
+    hash: &TokenHash,
+    joins: bool,
+    now: u64,
+) -> Result<bool, EngineError> {
+    let found: Option<TokenRecord> = find(reader, Key::Token(TokenId::from(hash).0))?;
+    Ok(found.is_some_and(|token| {
+        token.hash == *hash && token.user.is_none() == joins && !token.has_expired(now)
+    }))
+}
+
+/// Returns all users, roles and tokens.
+pub fn access_list(reader: &dyn Reader, now: u64) -> Result<AccessList, EngineError> {
+    let mut list = AccessList::default();
+    for found in scan(reader, keys::access(), false) {
+        let (place, bytes) = found?;
+        let key = Key::decode(&place)?;
+        #[expect(clippy::wildcard_enum_match_arm, reason = "any other key is damage")]
+        let grantee = match key {
+            Key::User(name) => Grantee::User(name.to_owned()),
+            Key::Role(name) => Grantee::Role(name.to_owned()),
+            Key::Token(id) => {
+                let token: TokenRecord = record::decode(key, &bytes)?;
+                if !token.has_expired(now) {
+                    list.tokens.push(TokenInfo {
+                        id: TokenId(id),
+                        user: token.user,
+                        label: token.label,
+                        ttl: token.ttl,
+                        remaining: token.ends.map(|ends| expiry::until(ends, now)),
+                    });
+                }
+                continue;
+            }
+            other => return Err(record::corrupt(other, "it is among the users")),
+        };
+        let GranteeRecord { id, grants } = record::decode(key, &bytes)?;
+        list.grantees.push(GranteeInfo {
+            grantee,
+            id,
+            grants,
+        });
+    }
+    Ok(list)
+}
+
+fn find<T: for<'a> Deserialize<'a>>(
+    reader: &dyn Reader,
+    key: Key<'_>,
+) -> Result<Option<T>, EngineError> {
+    match reader.get(&key.encode())? {
+        Some(bytes) => record::decode(key, &bytes).map(Some),
+        None => Ok(None),
+    }
+}
+
+fn key(grantee: &Grantee) -> Key<'_> {
+    match grantee {
+        Grantee::User(name) => Key::User(name),
+        Grantee::Role(name) => Key::Role(name),
+    }
+}
+
+/// Returns the record of a user or role.
+fn require(reader: &dyn Reader, grantee: &Grantee) -> Result<GranteeRecord, StoreError> {
+    find(reader, key(grantee))?.ok_or_else(|| not_found(grantee))
+}
+
+fn not_found(what: impl std::fmt::Display) -> StoreError {
+    let what = what.to_string();
+    Rejection::AccessNotFound { what }.into()
+}
+
+pub fn change(applier: &mut Applier<'_>, change: &ChangeAccess) -> Result<Revision, StoreError> {
+    match change {
+        ChangeAccess::SetGrants(set) => set_grants(applier, set)?,
+        ChangeAccess::Remove(grantee) => {
+            require(&applier.batch, grantee)?;
+            applier.batch.delete(key(grantee).encode());
+            if let Grantee::User(name) = grantee {
+                remove_tokens_of(applier, name)?;
+            }
+        }
+        ChangeAccess::CreateToken(create) => create_token(applier, create)?,
+        ChangeAccess::RemoveToken(id) => {
+            if !remove_token(applier, id.0)? {
+                return Err(not_found(format_args!("token {id}")));
+            }
+        }
+    }
+    let revision = applier.index;
+    applier
+        .batch
+        .put(Key::Access.encode(), record::encode(&revision));
+    applier.access = Some(revision);
+    Ok(revision)
+}
+
+fn set_grants(applier: &mut Applier<'_>, set: &SetGrants) -> Result<(), StoreError> {
+    let found: Option<GranteeRecord> = find(&applier.batch, key(&set.to))?;
+    let mut record = match (found, set.mode, &set.to) {
+        (Some(_), GrantMode::Create, _) => {
+            let what = set.to.to_string();
+            return Err(Rejection::AccessExists { what }.into());
+        }
+        (Some(record), ..) => record,
+        (None, GrantMode::Replace | GrantMode::Add, Grantee::User(_)) => {
+            return Err(not_found(&set.to));
+        }
+        (None, ..) => GranteeRecord {
+            id: applier.index,
+            grants: Vec::new(),
+        },
+    };
+    if set.mode == GrantMode::Replace {
+        record.grants.clear();
+    }
+    for grant in &set.grants {
+        if let Grant::Role(name) = grant {
+            require(&applier.batch, &Grantee::Role(name.clone()))?;
+        }
+        if !record.grants.contains(grant) {
+            record.grants.push(grant.clone());
+        }
+    }
+    applier
+        .batch
+        .put(key(&set.to).encode(), record::encode(&record));
+    Ok(())
+}
+
+/// Creates a token, or replaces it.
+fn create_token(applier: &mut Applier<'_>, create: &CreateToken) -> Result<(), StoreError> {
+    if let Some(name) = &create.user {
+        require(&applier.batch, &Grantee::User(name.clone()))?;
+    }
+    let TokenId(id) = TokenId::from(&create.hash);
+    remove_token(applier, id)?;
+    let token = TokenRecord {
+        hash: create.hash,
+        user: create.user.clone(),
+        label: create.label.clone(),
+        ttl: create.ttl,
+        ends: create.ttl.map(|ttl| expiry::after(applier.clock, ttl)),
+    };
+    if let Some(ends) = token.ends {
+        let due = Key::Deadline(ends, Due::Token(id)).encode();
+        applier.batch.put(due, &[][..]);
+    }
+    applier
+        .batch
+        .put(Key::Token(id).encode(), record::encode(&token));
+    Ok(())
+}
+
+/// Removes a token. Returns whether it existed.
+pub(crate) fn remove_token(applier: &mut Applier<'_>, id: u64) -> Result<bool, EngineError> {
+    let found: Option<TokenRecord> = find(&applier.batch, Key::Token(id))?;
+    let Some(token) = found else {
+        return Ok(false);
+    };
+    if let Some(ends) = token.ends {
+        let due = Key::Deadline(ends, Due::Token(id)).encode();
+        applier.batch.delete(due);
+    }
+    applier.batch.delete(Key::Token(id).encode());
+    Ok(true)
+}
+
+fn remove_tokens_of(applier: &mut Applier<'_>, name: &str) -> Result<(), EngineError> {
+    let mut doomed = Vec::new();
+    for found in scan(&applier.batch, keys::tokens(), false) {
+        let (place, bytes) = found?;
+        let key = Key::decode(&place)?;
+        let Key::Token(id) = key else {
+            return Err(record::corrupt(key, "it is among the tokens"));
+        };
+        let token: TokenRecord = record::decode(key, &bytes)?;
+        if token.user.as_deref() == Some(name) {
+            doomed.push(id);
+        }
+    }
+    for id in doomed {
+        remove_token(applier, id)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,210 @@
+//! Commands that change a part of a value, or the name of a key.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use common::{
+    HyperLogLog,
+    types::{Edit, EditReply, Rejection, Rename, RenameReply, ValueChange},
+};
+
+use super::{
+    delete, namespace,
+    put::{self, Content, number},
+};
+use crate::state_machine::{
+    StoreError,
+    apply::Applier,
+    collections::hash,
+    cost::SKETCH_WORK,
+    layout::{entry, keys::Key},
+};
+
+/// A new value, unless it stays the same, and the result of the edit.
+type Edited = (Option<(Vec<u8>, Content)>, i64);
+
+pub fn edit(applier: &mut Applier<'_>, edit: &Edit) -> Result<EditReply, StoreError> {
+    let (namespace, key) = (&edit.namespace, &edit.key);
+    let limit = applier.policy.max_value_bytes;
+    let result = match &edit.change {
+        ValueChange::Append(bytes) => rewrite(applier, edit, |_, old| {
+            Ok(splice(
+                old,
+                old.map_or(0, <[u8]>::len) as u64,
+                bytes,
+                limit,
+            )?)
+        }),
+        ValueChange::Overwrite { offset, bytes } => {
+            rewrite(applier, edit, |_, old| match bytes.is_empty() {
+                true => Ok((None, signed(old.map_or(0, <[u8]>::len)))),
+                false => Ok(splice(old, *offset, bytes, limit)?),
+            })
+        }
+        // A released command without fields stores the object again.
+        ValueChange::SetFields {
+            fields,
+            only_new: false,
+        } if fields.is_empty() => rewrite(applier, edit, |applier, old| {
+            let json = hash::parse(applier, namespace, key, old)?.to_json();
+            check_size(json.len() as u64, old.map_or(0, <[u8]>::len) as u64, limit)?;
+            Ok((Some((json, Content::Value)), 0))
+        }),
+        ValueChange::SetFields { fields, only_new } => {
+            hash::change(applier, namespace, key, |hash| {
+                let mut added = 0;
+                for (name, value) in fields {
+                    if !*only_new || hash.get(name)?.is_none() {
+                        added += i64::from(hash.set(name, value.clone())?);
+                    }
+                }
+                Ok(added)
+            })
+        }
+        ValueChange::RemoveFields(names) => hash::change(applier, namespace, key, |hash| {
+            Ok(hash.remove(names)?.cast_signed())
+        }),
+        ValueChange::IncrementField { field, by } => {
+            hash::change(applier, namespace, key, |hash| {
+                let current = hash.get(field)?.map_or(Some(0), |value| number(&value));
+                let current = current.ok_or_else(|| Rejection::NotAnInteger {
+                    namespace: namespace.clone(),
+                    key: key.clone(),
+                })?;
+                let (by, sum) = (*by, current.checked_add(*by));
+                let sum = sum.ok_or(Rejection::IntegerOverflow { current, by })?;
+                hash.set(field, sum.to_string().into()).map(|_| sum)
+            })
+        }
+        ValueChange::Merge(other) => rewrite(applier, edit, |applier, old| {
+            merge(applier, edit, old, parse(edit, key, other))
+        }),
+        ValueChange::MergeKeys(keys) => {
+            let others = union(applier, edit, keys)?;
+            rewrite(applier, edit, |applier, old| {
+                merge(applier, edit, old, others)
+            })
+        }
+    };
+    Ok(EditReply {
+        revision: applier.index,
+        result: result?,
+    })
+}
+
+/// Computes a new value from the old one. Returns the result of the edit.
+fn rewrite(
+    applier: &mut Applier<'_>,
+    edit: &Edit,
+    compute: impl FnOnce(&Applier<'_>, Option<&[u8]>) -> Result<Edited, StoreError>,
+) -> Result<i64, StoreError> {
+    let (namespace, key) = (&edit.namespace, &edit.key);
+    let found = entry::shown(applier, namespace, key)?;
+    let old = found.as_ref().map(|found| found.value(namespace, key));
+    let (new, result) = compute(applier, old.transpose()?)?;
+    if let Some((value, content)) = new {
+        put::keep(applier, namespace, key, value.into(), content)?;
+    }
+    Ok(result)
+}
+
+/// A HyperLogLog, or why a value is none.
+type Parsed = Result<HyperLogLog, Rejection>;
+
+fn parse(edit: &Edit, key: &Bytes, value: &[u8]) -> Parsed {
+    HyperLogLog::parse(value).ok_or_else(|| Rejection::NotAHyperLogLog {
+        namespace: edit.namespace.clone(),
+        key: key.clone(),
+    })
+}
+
+/// Merges the HyperLogLogs of keys, with one in memory at a time. The inner rejection is for a caller that has
+/// no other.
+fn union(applier: &Applier<'_>, edit: &Edit, keys: &[Bytes]) -> Result<Parsed, StoreError> {
+    let mut union = Ok(HyperLogLog::new());
+    let mut seen = BTreeSet::new();
+    for key in keys.iter().filter(|key| seen.insert(*key)) {
+        let Some(found) = entry::shown(applier, &edit.namespace, key)? else {
+            continue;
+        };
+        let value = found.value(&edit.namespace, key)?;
+        applier.charge(SKETCH_WORK)?;
+        union = union.and_then(|mut union| {
+            union.merge(&parse(edit, key, value)?);
+            Ok(union)
+        });
+    }
+    Ok(union)
+}
+
+/// Merges a HyperLogLog into the value. A missing value counts as empty.
+fn merge(
+    applier: &Applier<'_>,
+    edit: &Edit,
+    old: Option<&[u8]>,
+    other: Parsed,
+) -> Result<Edited, StoreError> {
+    applier.charge(SKETCH_WORK)?;
+    let mut all = match old {
+        Some(value) => parse(edit, &edit.key, value)?,
+        None => HyperLogLog::new(),
+    };
+    if !all.merge(&other?) && old.is_some() {
+        return Ok((None, 0));
+    }
+    let (value, limit) = (all.to_bytes(), applier.policy.max_value_bytes);
+    check_size(value.len() as u64, old.map_or(0, <[u8]>::len) as u64, limit)?;
+    Ok((Some((value, Content::HyperLogLog)), 1))
+}
+
+/// Overwrites bytes from an offset on. The result is the new length.
+fn splice(old: Option<&[u8]>, offset: u64, bytes: &[u8], limit: u64) -> Result<Edited, Rejection> {
+    let old = old.unwrap_or_default();
+    let end = offset.saturating_add(bytes.len() as u64);
+    // Before the memory is allocated.
+    check_size(end, old.len() as u64, limit)?;
+    let end = usize::try_from(end).unwrap_or(usize::MAX);
+    let mut value = Vec::with_capacity(old.len().max(end));
+    value.extend_from_slice(old);
+    value.resize(old.len().max(end), 0);
+    value[end - bytes.len()..end].copy_from_slice(bytes);
+    let length = signed(value.len());
+    Ok((Some((value, Content::Value)), length))
+}
+
+/// Rejects a value that is too large, unless it was as large before.
+pub fn check_size(size: u64, before: u64, limit: u64) -> Result<(), Rejection> {
+    match size > limit && size > before {
+        true => Err(Rejection::ValueTooLarge { size, limit }),
+        false => Ok(()),
+    }
+}
+
+fn signed(count: usize) -> i64 {
+    i64::try_from(count).unwrap_or(i64::MAX)
+}
+
+pub fn rename(applier: &mut Applier<'_>, rename: &Rename) -> Result<RenameReply, StoreError> {
+    let Rename {
+        namespace,
+        from,
+        to,
+        condition,
+    } = rename;
+    let space = namespace::require(&applier.batch, namespace)?;
+    let source = entry::find_live(applier, Key::Entry(space.id, from))?;
+    let target = entry::find_live(applier, Key::Entry(space.id, to))?;
+    if let Some(source) = &source {
+        entry::check(*condition, namespace, to, target.as_ref())?;
+        if from != to {
+            applier.atomically(|applier| {
+                delete::without_parts(applier, namespace, from, source.parts_id())?;
+                put::moved(applier, namespace, to, source)
+            })?;
+        }
+    }
+    Ok(RenameReply {
+        revision: applier.index,
+        found: source.is_some(),
+    })
+}

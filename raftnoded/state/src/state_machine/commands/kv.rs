@@ -1,0 +1,239 @@
+//! Reads of entries: get, list, count.
+
+use std::ops::Bound;
+
+use bytes::Bytes;
+use common::types::{Count, Entry, Get, List, ListReply, MAX_GET_KEYS, Rejection};
+
+use super::namespace;
+use crate::{
+    engine::{Engine, EngineError, Reader, Record, Slice},
+    state_machine::{
+        StoreError, applied, clock,
+        collections::hash,
+        layout::{
+            entry::Found,
+            keys::{self, Key, NamespaceId},
+        },
+        scan,
+    },
+};
+
+/// The format of page tokens: this byte, the direction, and the last key of the page.
+const TOKEN_FORM: u8 = 1;
+
+/// The maximum number of entries in a page.
+const MAX_PAGE: usize = 10_000;
+
+/// Returns an entry, with its TTL from `now` on.
+///
+/// # Errors
+/// [`Rejection::NamespaceNotFound`], [`Rejection::NoValue`]
+pub fn get(reader: &dyn Reader, get: &Get, now: u64) -> Result<Option<Entry>, StoreError> {
+    let Some(found) = find(reader, get)? else {
+        return Ok(None);
+    };
+    // Most keys never expire, and need no look at the clock.
+    match found.expires() {
+        Some(end) if end <= clock(reader)? => Ok(None),
+        _ => hash::with_value(reader, &found, get, now).map(Some),
+    }
+}
+
+/// Does the same while writes are applied, except for a large hash.
+///
+/// It looks up entry, lease and clock one after the other. If they show an expired entry, its TTL may
+/// have changed in between, and only a snapshot can tell.
+///
+/// # Errors
+/// [`Rejection::NamespaceNotFound`]
+pub fn get_live(engine: &dyn Engine, get: &Get, now: u64) -> Result<Option<Entry>, StoreError> {
+    let Some(found) = find(engine, get)? else {
+        return Ok(None);
+    };
+    match found.expires() {
+        Some(end) if end <= clock(engine)? => self::get(&*engine.snapshot(), get, now),
+        _ => {
+            found.value(&get.namespace, &get.key)?;
+            Ok(Some(found.entry(get.key.clone(), false, now)))
+        }
+    }
+}
+
+/// Returns the entries of the first keys: as many as fit in `max_bytes`, at most [`MAX_GET_KEYS`], and at least
+/// one. In a missing namespace, no key exists.
+pub fn get_many(
+    reader: &dyn Reader,
+    keys: &[Get],
+    max_bytes: u64,
+    now: u64,
+) -> Result<Vec<Option<Entry>>, EngineError> {
+    let clock = clock(reader)?;
+    let keys = &keys[..keys.len().min(MAX_GET_KEYS)];
+    let mut entries = Vec::new();
+    let mut bytes = 0;
+    let mut space: Option<(&str, Option<NamespaceId>)> = None;
+    for get in keys {
+        let id = match space {
+            Some((name, id)) if name == get.namespace => id,
+            _ => namespace::find(reader, &get.namespace)?.map(|space| space.id),
+        };
+        space = Some((&get.namespace, id));
+        let mut entry = None;
+        if let Some(id) = id {
+            let key = Key::Entry(id, &get.key);
+            if let Some(stored) = reader.get(&key.encode())? {
+                let found = Found::read(reader, key, stored)?;
+                if found.is_live(clock) {
+                    entry = Some(found.answer(reader, get, now)?);
+                }
+            }
+        }
+        if let Some(entry) = &entry {
+            let layers = entry
+                .bloom
+                .as_ref()
+                .map_or(0, |it| size_of_val(&*it.layers));
+            bytes += (entry.value.len() + layers) as u64;
+        }
+        if bytes > max_bytes && !entries.is_empty() {
+            break;
+        }
+        entries.push(entry);
+    }
+    Ok(entries)
+}
+
+fn find(reader: &dyn Reader, get: &Get) -> Result<Option<Found>, StoreError> {
+    let id = namespace::require(reader, &get.namespace)?.id;
+    let key = Key::Entry(id, &get.key);
+    match reader.get(&key.encode())? {
+        Some(stored) => Ok(Some(Found::read(reader, key, stored)?)),
+        None => Ok(None),
+    }
+}
+
+/// Returns a page of entries with at most `max_bytes` of keys and values, but at least one entry.
+/// Their TTLs are from `now` on.
+///
+/// # Errors
+/// [`Rejection::NamespaceNotFound`]; [`Rejection::InvalidPage`] if the token is from a listing in the
+/// other direction.
+pub fn list(
+    reader: &dyn Reader,
+    list: &List,
+    max_bytes: usize,
+    now: u64,
+) -> Result<ListReply, StoreError> {
+    let id = namespace::require(reader, &list.namespace)?.id;
+    let clock = clock(reader)?;
+    let read = |found: Result<Record, EngineError>| {
+        let (place, stored) = found?;
+        let (_, key) = namespace::entry_key(&place)?;
+        let found = Found::read(reader, Key::Entry(id, key), stored)?;
+        let entry = || found.entry(Bytes::copy_from_slice(key), list.keys_only, now);
+        Ok(found.is_live(clock).then(entry))
+    };
+    let stored = scan(reader, range(id, list)?, list.reverse);
+    let revision = applied(reader)?.map_or(0, |position| position.index);
+    page(
+        list,
+        stored.map(read).filter_map(Result::transpose),
+        max_bytes,
+        revision,
+    )
+}
+
+/// Returns the maximum number of entries in a page.
+pub(crate) fn page_limit(list: &List) -> usize {
+    match list.limit as usize {
+        0 => MAX_PAGE,
+        limit => limit.min(MAX_PAGE),
+    }
+}
+
+/// Returns the first entries as a page.
+pub fn page(
+    list: &List,
+    entries: impl Iterator<Item = Result<Entry, StoreError>>,
+    max_bytes: usize,
+    revision: u64,
+) -> Result<ListReply, StoreError> {
+    let mut reply = ListReply {
+        entries: Vec::new(),
+        next: None,
+        revision,
+        staleness: None,
+    };
+    let mut bytes = 0;
+    for entry in entries {
+        bytes += entry.as_ref().map_or(0, |it| {
+            let layers = it.bloom.as_ref().map_or(0, |it| size_of_val(&*it.layers));
+            it.key.len() + it.value.len() + layers
+        });
+        if let Some(last) = reply.entries.last()
+            && (reply.entries.len() >= page_limit(list) || bytes > max_bytes)
+        {
+            let token = [&[TOKEN_FORM, u8::from(list.reverse)], &last.key[..]];
+            reply.next = Some(token.concat().into());
+            break;
+        }
+        reply.entries.push(entry?);
+    }
+    Ok(reply)
+}
+
+/// Counts keys. Without a prefix, the cost is constant.
+///
+/// # Errors
+/// [`Rejection::NamespaceNotFound`]
+pub fn count(reader: &dyn Reader, count: &Count) -> Result<u64, StoreError> {
+    if count.prefix.is_empty() {
+        return Ok(namespace::describe(reader, &count.namespace)?.keys);
+    }
+    let id = namespace::require(reader, &count.namespace)?.id;
+    let clock = clock(reader)?;
+    let mut keys = 0;
+    for found in scan(reader, keys::entries(id, &count.prefix), false) {
+        let (place, stored) = found?;
+        let found = Found::read(reader, Key::decode(&place)?, stored)?;
+        keys += u64::from(found.is_live(clock));
+    }
+    Ok(keys)
+}
+
+/// Returns the range of the engine's keys for a page.
+pub fn range(id: NamespaceId, list: &List) -> Result<keys::Range, Rejection> {
+    let (mut start, mut end) = keys::entries(id, &list.prefix);
+    let place = |key: &[u8]| Key::Entry(id, key).encode();
+    let mut raise = |bound: Slice, inclusive: bool| {
+        if matches!(&start, Bound::Included(now) if *now <= bound) {
+            start = match inclusive {
+                true => Bound::Included(bound),
+                false => Bound::Excluded(bound),
+            };
+        }
+    };
+    let mut lower = |bound: Slice| {
+        if matches!(&end, Bound::Excluded(now) if *now > bound) {
+            end = Bound::Excluded(bound);
+        }
+    };
+    if let Some(key) = &list.start {
+        raise(place(key), true);
+    }
+    if let Some(key) = &list.end {
+        lower(place(key));
+    }
+    match list.page.as_deref() {
+        None => {}
+        Some([TOKEN_FORM, reverse, last @ ..]) if *reverse == u8::from(list.reverse) => {
+            match list.reverse {
+                true => lower(place(last)),
+                false => raise(place(last), false),
+            }
+        }
+        Some(_) => return Err(Rejection::InvalidPage),
+    }
+    Ok((start, end))
+}

@@ -1,0 +1,336 @@
+//! Namespaces: separate key spaces, each with exact counts.
+//!
+//! A name leads to a record with an id, and the keys of entries start with the id. Deleting a
+//! namespace removes its name and marks its id as dropped, in constant time. The leader then proposes
+//! [`Upkeep::Reclaim`](crate::state_machine::Upkeep::Reclaim) until all entries are removed.
+
+use std::ops::Bound;
+
+use bytes::Bytes;
+use common::types::{
+    CreateNamespace, DeleteNamespace, DeleteReply, EventKind, NamespaceInfo, NamespaceSettings,
+    Rejection, SetNamespace,
+};
+
+use super::{expiry, parts};
+use crate::{
+    engine::{Batch, EngineError, Reader, Slice},
+    state_machine::{
+        DEFAULT_NAMESPACE, StoreError,
+        apply::Applier,
+        clock,
+        collections::hash,
+        history,
+        layout::{
+            entry::Found,
+            keys::{self, Key, NamespaceId},
+            record::{self, DroppedRecord, NamespaceRecord},
+        },
+        quota::{self, Hidden},
+        retry::recent,
+        scan,
+    },
+};
+
+const DEFAULT_ID: NamespaceId = 1;
+
+fn info(name: &str, record: &NamespaceRecord, hidden: Hidden) -> NamespaceInfo {
+    NamespaceInfo {
+        name: name.to_owned(),
+        id: record.id,
+        create_revision: record.create_revision,
+        keys: record.keys.saturating_sub(hidden.keys),
+        bytes: record.bytes.saturating_sub(hidden.bytes),
+        settings: record.settings,
+    }
+}
+
+/// Returns a namespace.
+///
+/// # Errors
+/// [`Rejection::NamespaceNotFound`]
+pub fn describe(reader: &dyn Reader, name: &str) -> Result<NamespaceInfo, StoreError> {
+    let record = require(reader, name)?;
+    let hidden = quota::hidden(reader, record.id, clock(reader)?, usize::MAX)?;
+    Ok(info(name, &record, hidden))
+}
+
+/// Whether a namespace exists.
+pub fn exists(reader: &dyn Reader, name: &str) -> Result<bool, EngineError> {
+    find(reader, name).map(|found| found.is_some())
+}
+
+/// Returns all namespaces, ordered by name.
+pub fn namespaces(reader: &dyn Reader) -> Result<Vec<NamespaceInfo>, EngineError> {
+    let hidden = quota::all_hidden(reader, clock(reader)?)?;
+    let mut all = Vec::new();
+    for found in scan(reader, keys::namespaces(), false) {
+        let (key, value) = found?;
+        let key = Key::decode(&key)?;
+        let Key::Namespace(name) = key else {
+            return Err(record::corrupt(key, "it is among the namespaces"));
+        };
+        let record: NamespaceRecord = record::decode(key, &value)?;
+        let hidden = hidden.get(&record.id).copied().unwrap_or_default();
+        all.push(info(name, &record, hidden));
+    }
+    Ok(all)
+}
+
+/// Whether entries of deleted namespaces are left, parts of deleted keys, or expired replies.
+pub fn has_dropped(reader: &dyn Reader) -> Result<bool, EngineError> {
+    let namespaces = scan(reader, keys::dropped(), false);
+    let first = namespaces
+        .chain(scan(reader, keys::dropped_parts(), false))
+        .next();
+    Ok(first.transpose()?.is_some() || recent::has_expired(reader)?)
+}
+
+pub fn initialize(batch: &mut Batch<'_>) {
+    let next = record::encode_number(DEFAULT_ID + 1);
+    batch.put(Key::NextNamespaceId.encode(), next);
+    let record = NamespaceRecord {
+        id: DEFAULT_ID,
+        create_revision: 0,
+        keys: 0,
+        bytes: 0,
+        settings: NamespaceSettings::default(),
+    };
+    batch.put(Key::Name(DEFAULT_ID).encode(), DEFAULT_NAMESPACE.as_bytes());
+    store(batch, DEFAULT_NAMESPACE, &record);
+}
+
+/// Returns the namespace `default` if it is empty, and no other one was ever created.
+pub(crate) fn of_new_cluster(reader: &dyn Reader) -> Result<Option<NamespaceRecord>, EngineError> {
+    let is_only = next_id(reader)? == DEFAULT_ID + 1;
+    Ok(find(reader, DEFAULT_NAMESPACE)?.filter(|space| is_only && space.keys == 0))
+}
+
+fn next_id(reader: &dyn Reader) -> Result<NamespaceId, EngineError> {
+    let key = Key::NextNamespaceId;
+    let next = reader.get(&key.encode())?;
+    let next = next.ok_or_else(|| record::corrupt(key, "the data was never initialized"))?;
+    record::decode_number(key, &next)
+}
+
+pub fn find(reader: &dyn Reader, name: &str) -> Result<Option<NamespaceRecord>, EngineError> {
+    let key = Key::Namespace(name);
+    match reader.get(&key.encode())? {
+        Some(bytes) => record::decode(key, &bytes).map(Some),
+        None => Ok(None),
+    }
+}
+
+pub fn require(reader: &dyn Reader, name: &str) -> Result<NamespaceRecord, StoreError> {
+    find(reader, name)?.ok_or_else(|| not_found(name))
+}
+
+pub fn not_found(name: &str) -> StoreError {
+    let namespace = name.to_owned();
+    Rejection::NamespaceNotFound { namespace }.into()
+}
+
+/// Returns name and record of a namespace, unless it was deleted.
+pub(crate) fn by_id(
+    reader: &dyn Reader,
+    id: NamespaceId,
+) -> Result<Option<(String, NamespaceRecord)>, EngineError> {
+    let key = Key::Name(id);
+    let Some(name) = reader.get(&key.encode())? else {
+        return Ok(None);
+    };
+    let name = String::from_utf8(name.to_vec())
+        .map_err(|error| record::corrupt(key, error.to_string()))?;
+    let record =
+        find(reader, &name)?.ok_or_else(|| record::corrupt(key, "no namespace has the name"))?;
+    Ok(Some((name, record)))
+}
+
+pub fn store(batch: &mut Batch<'_>, name: &str, record: &NamespaceRecord) {
+    batch.put(Key::Namespace(name).encode(), record::encode(record));
+}
+
+/// Returns the record of a new namespace. It writes nothing; [`start`] does.
+pub fn draft(
+    applier: &Applier<'_>,
+    settings: NamespaceSettings,
+) -> Result<NamespaceRecord, StoreError> {
+    let id = next_id(&applier.batch)?;
+    if id == NamespaceId::MAX {
+        return Err(Rejection::NamespacesExhausted.into());
+    }
+    Ok(NamespaceRecord {
+        id,
+        create_revision: applier.index,
+        keys: 0,
+        bytes: 0,
+        settings,
+    })
+}
+
+/// Gives a new namespace its id and its history. The caller stores its record.
+pub fn start(applier: &mut Applier<'_>, name: &str, space: &NamespaceRecord) {
+    reserve_id(applier, name, space);
+    history::limits::start(applier, space);
+}
+
+fn reserve_id(applier: &mut Applier<'_>, name: &str, space: &NamespaceRecord) {
+    let next = record::encode_number(space.id + 1);
+    applier.batch.put(Key::NextNamespaceId.encode(), next);
+    applier
+        .batch
+        .put(Key::Name(space.id).encode(), name.as_bytes());
+}
+
+pub fn create(
+    applier: &mut Applier<'_>,
+    create: &CreateNamespace,
+) -> Result<NamespaceInfo, StoreError> {
+    let name = &create.name;
+    if find(&applier.batch, name)?.is_some() {
+        let namespace = name.clone();
+        return Err(Rejection::NamespaceExists { namespace }.into());
+    }
+    let space = draft(applier, create.settings)?;
+    start(applier, name, &space);
+    store(&mut applier.batch, name, &space);
+    Ok(info(name, &space, Hidden::default()))
+}
+
+pub fn set(applier: &mut Applier<'_>, set: &SetNamespace) -> Result<NamespaceInfo, StoreError> {
+    let mut space = require(&applier.batch, &set.name)?;
+    let settings = &mut space.settings;
+    set.max_keys.apply(&mut settings.max_keys);
+    set.max_bytes.apply(&mut settings.max_bytes);
+    set.max_value_bytes.apply(&mut settings.max_value_bytes);
+    set.default_ttl.apply(&mut settings.default_ttl);
+    store(&mut applier.batch, &set.name, &space);
+    let hidden = quota::hidden(&applier.batch, space.id, applier.clock, usize::MAX)?;
+    Ok(info(&set.name, &space, hidden))
+}
+
+pub fn delete(
+    applier: &mut Applier<'_>,
+    delete: &DeleteNamespace,
+) -> Result<DeleteReply, StoreError> {
+    let name = &delete.name;
+    let space = require(&applier.batch, name)?;
+    let hidden = quota::hidden(&applier.batch, space.id, applier.clock, usize::MAX)?;
+    let keys = space.keys.saturating_sub(hidden.keys);
+    if delete.only_if_empty && keys > 0 {
+        let namespace = name.clone();
+        return Err(Rejection::NamespaceNotEmpty { namespace, keys }.into());
+    }
+    applier.batch.delete(Key::Namespace(name).encode());
+    applier.batch.delete(Key::Name(space.id).encode());
+    hash::forget_setting(applier, name)?;
+    let nothing = Slice::from([]);
+    applier.emit(EventKind::NamespaceDeleted, name, nothing, None, None);
+    applier.recorder.skip(space.id);
+    if space.keys > 0 {
+        store_dropped(&mut applier.batch, space.id, None);
+    }
+    Ok(DeleteReply {
+        deleted: keys,
+        revision: applier.index,
+        previous: Vec::new(),
+    })
+}
+
+/// Empties a namespace in constant time: it gets a new id, and the old one is dropped. Returns the number of
+/// its keys.
+pub fn replace(
+    applier: &mut Applier<'_>,
+    name: &str,
+    old: &NamespaceRecord,
+) -> Result<u64, StoreError> {
+    let hidden = quota::hidden(&applier.batch, old.id, applier.clock, usize::MAX)?;
+    let new = NamespaceRecord {
+        create_revision: old.create_revision,
+        ..draft(applier, old.settings)?
+    };
+    applier.batch.delete(Key::Name(old.id).encode());
+    store_dropped(&mut applier.batch, old.id, None);
+    reserve_id(applier, name, &new);
+    store(&mut applier.batch, name, &new);
+    history::limits::restart(applier, old.id, new.id)?;
+    applier.skip_events();
+    Ok(old.keys.saturating_sub(hidden.keys))
+}
+
+fn store_dropped(batch: &mut Batch<'_>, id: NamespaceId, reclaimed_to: Option<Bytes>) {
+    let record = record::encode(&DroppedRecord { reclaimed_to });
+    batch.put(Key::Dropped(id).encode(), record);
+}
+
+/// Removes entries of dropped namespaces and dropped parts, at most `limit`, lowest id
+/// first. Also removes as many records of expired replies.
+pub fn reclaim(applier: &mut Applier<'_>, limit: u32) -> Result<(), EngineError> {
+    let dropped = scan(&applier.batch, keys::dropped(), false)
+        .take(limit as usize)
+        .collect::<Result<Vec<_>, _>>()?;
+    let mut left = limit as usize;
+    for (place, state) in &dropped {
+        if left == 0 {
+            break;
+        }
+        let key = Key::decode(place)?;
+        let Key::Dropped(id) = key else {
+            return Err(record::corrupt(key, "it is among the dropped namespaces"));
+        };
+        left -= reclaim_from(applier, id, record::decode(key, state)?, left)?;
+    }
+    parts::reclaim(applier, left)?;
+    recent::reclaim(applier, limit as usize)
+}
+
+/// Removes entries of one dropped namespace, and its mark if none are left. Returns their number.
+fn reclaim_from(
+    applier: &mut Applier<'_>,
+    id: NamespaceId,
+    state: DroppedRecord,
+    limit: usize,
+) -> Result<usize, EngineError> {
+    let (mut start, end) = keys::entries(id, &[]);
+    if let Some(last) = state.reclaimed_to {
+        start = Bound::Excluded(Key::Entry(id, &last).encode());
+    }
+    // One more than is removed, to learn whether more are left.
+    let mut doomed = scan(&applier.batch, (start, end), false)
+        .take(limit + 1)
+        // Without the values, which may be large.
+        .map(|found| {
+            let (place, stored) = found?;
+            let found = Found::read(&applier.batch, Key::decode(&place)?, stored)?;
+            Ok::<_, EngineError>((place, found.head.life, found.parts_id()))
+        })
+        .collect::<Result<Vec<_>, _>>()?;
+    let more = doomed.len() > limit;
+    doomed.truncate(limit);
+    match doomed.last() {
+        Some((last, ..)) if more => {
+            let (_, last) = entry_key(last)?;
+            let last = Bytes::copy_from_slice(last);
+            store_dropped(&mut applier.batch, id, Some(last));
+        }
+        _ => applier.batch.delete(Key::Dropped(id).encode()),
+    }
+    for (place, life, parts_id) in &doomed {
+        let (_, key) = entry_key(place)?;
+        expiry::untrack(applier, id, key, *life)?;
+        if let Some(parts_id) = parts_id {
+            parts::store_dropped(applier, *parts_id, None);
+        }
+        applier.batch.delete(place.clone());
+    }
+    Ok(doomed.len())
+}
+
+/// Returns the namespace and the user's key of an entry.
+pub(crate) fn entry_key(place: &[u8]) -> Result<(NamespaceId, &[u8]), EngineError> {
+    let decoded = Key::decode(place)?;
+    let Key::Entry(id, key) = decoded else {
+        return Err(record::corrupt(decoded, "it is among the entries"));
+    };
+    Ok((id, key))
+}

@@ -1,0 +1,335 @@
+//! Commands that write one entry: put, touch, increment.
+//!
+//! All checks come before the first write.
+
+use bytes::Bytes;
+use common::types::{
+    EventKind, Increment, IncrementReply, Lifetime, NamespaceSettings, Put, PutReply, Rejection,
+    Touch, TouchReply, TouchWhen,
+};
+
+use super::{expiry, lease, namespace, parts};
+use crate::{
+    engine::{EngineError, Slice},
+    state_machine::{
+        StoreError,
+        apply::Applier,
+        layout::{
+            entry::{self, Found},
+            keys::Key,
+            record::{self, EntryHead, Life, NamespaceRecord},
+        },
+        quota,
+    },
+};
+
+/// The content of a write.
+#[derive(Clone, Copy)]
+pub enum Content {
+    Value,
+    /// A value that changes too often for a copy of it in each event, or in the history.
+    HyperLogLog,
+    /// The record of a Bloom filter or collection, which stands for its [`parts`].
+    Parts {
+        id: u64,
+        size: u64,
+        /// The size that counts as one value in a quota.
+        largest: u64,
+    },
+}
+
+pub fn put(applier: &mut Applier<'_>, put: &Put) -> Result<PutReply, StoreError> {
+    store(applier, put, Content::Value, None)
+}
+
+/// Replaces a value. The key keeps its expiry.
+pub fn keep(
+    applier: &mut Applier<'_>,
+    namespace: &str,
+    key: &Bytes,
+    value: Bytes,
+    content: Content,
+) -> Result<PutReply, StoreError> {
+    let put = Put {
+        lifetime: Lifetime::Keep,
+        ..Put::new(namespace, key.clone(), value)
+    };
+    store(applier, &put, content, None)
+}
+
+/// Stores the value of another entry, with its expiry.
+pub fn moved(
+    applier: &mut Applier<'_>,
+    namespace: &str,
+    key: &Bytes,
+    from: &Found,
+) -> Result<PutReply, StoreError> {
+    let value = Bytes::copy_from_slice(from.stored_value());
+    let put = Put::new(namespace, key.clone(), value);
+    let size = from.size();
+    let largest = if from.collection().is_some() { 0 } else { size };
+    let content = from
+        .parts_id()
+        .map_or(Content::Value, |id| Content::Parts { id, size, largest });
+    store(applier, &put, content, Some(from.head.life))
+}
+
+pub fn store(
+    applier: &mut Applier<'_>,
+    put: &Put,
+    content: Content,
+    life: Option<Life>,
+) -> Result<PutReply, StoreError> {
+    let (name, key) = (&put.namespace, &put.key);
+    let existing = namespace::find(&applier.batch, name)?;
+    let namespace_created = existing.is_none();
+    let mut space = match existing {
+        Some(space) => space,
+        None if applier.policy.create_namespaces => {
+            namespace::draft(applier, NamespaceSettings::default())?
+        }
+        None => return Err(namespace::not_found(name)),
+    };
+    let usage = (space.keys, space.bytes);
+    let place = Key::Entry(space.id, key);
+    let encoded = place.encode();
+    let found = entry::find(applier, place)?;
+    let clock = applier.clock;
+    let live = found.as_ref().filter(|found| found.is_live(clock));
+    entry::check(put.condition, name, key, live)?;
+    let before = live.map(|found| found.head.life);
+    let life = match life {
+        Some(life) => life,
+        None => self::life(applier, put.lifetime, before, &space.settings)?,
+    };
+    let length = put.value.len() as u64;
+    let (sketch, parts_id, largest) = match content {
+        Content::Parts { id, size, largest } => (Some(size), Some(id), largest),
+        Content::Value | Content::HyperLogLog => (None, None, length),
+    };
+    let size = sketch.unwrap_or(length);
+    quota::check(
+        applier,
+        (name, key),
+        (size, largest),
+        &space,
+        found.as_ref(),
+    )?;
+    let mut previous = None;
+    if let Some(found) = live.filter(|_| put.previous) {
+        found.value(name, key)?;
+        previous = Some(found.entry(key.clone(), false, clock));
+    }
+    let head = EntryHead {
+        create_revision: live.map_or(applier.index, |found| found.head.create_revision),
+        revision: applier.index,
+        version: live.map_or(0, |found| found.head.version) + 1,
+        life,
+        sketch,
+    };
+    if namespace_created {
+        namespace::start(applier, name, &space);
+    }
+    let stored = record::encode_entry(&head, &put.value);
+    track(applier, &mut space, key, size, life, found.as_ref())?;
+    if let Some(found) = &found
+        && found.parts_id() != parts_id
+    {
+        parts::abandon(applier, found)?;
+    }
+    applier.put_value(Slice::clone(&encoded), Slice::clone(&stored));
+    if usage != (space.keys, space.bytes) {
+        namespace::store(&mut applier.batch, name, &space);
+    }
+    let replaced = match found {
+        Some(found) if found.is_live(clock) => Some(found.stored),
+        Some(expired) => {
+            let place = Slice::clone(&encoded);
+            applier.record(space.id, EventKind::Expire, &place, Some(&expired.stored))?;
+            applier.emit(EventKind::Expire, name, place, None, Some(expired.stored));
+            None
+        }
+        None => None,
+    };
+    match content {
+        Content::Value => {
+            applier.record(space.id, EventKind::Put, &encoded, replaced.as_ref())?;
+            applier.emit(EventKind::Put, name, encoded, Some(stored), replaced);
+        }
+        Content::HyperLogLog => {
+            let replaced = replaced.map(|it| record::brief(place, &it)).transpose()?;
+            applier.record(space.id, EventKind::Change, &encoded, replaced.as_ref())?;
+            let brief = record::brief(place, &stored)?;
+            applier.emit(EventKind::Change, name, encoded, Some(brief), None);
+        }
+        Content::Parts { .. } => {
+            applier.record(space.id, EventKind::Change, &encoded, replaced.as_ref())?;
+            applier.emit(EventKind::Change, name, encoded, Some(stored), None);
+        }
+    }
+    Ok(PutReply {
+        revision: applier.index,
+        version: head.version,
+        namespace_created,
+        previous,
+    })
+}
+
+/// Updates counts and indexes for an entry that replaces `found`. The caller stores the entry and the
+/// record of the namespace.
+fn track(
+    applier: &mut Applier<'_>,
+    space: &mut NamespaceRecord,
+    key: &[u8],
+    size: u64,
+    life: Life,
+    found: Option<&Found>,
+) -> Result<(), EngineError> {
+    if let Some(found) = found {
+        entry::subtract_usage(space, key, found)?;
+    }
+    space.keys += 1;
+    space.bytes += key.len() as u64 + size;
+    let before = found.map_or(Life::Forever, |found| found.head.life);
+    if before != life {
+        expiry::untrack(applier, space.id, key, before)?;
+        if let Life::Lease(lease) = life {
+            lease::recount(applier, lease, 1)?;
+        }
+    }
+    expiry::track(applier, space.id, key, life, size);
+    Ok(())
+}
+
+fn life(
+    applier: &Applier<'_>,
+    lifetime: Lifetime,
+    before: Option<Life>,
+    settings: &NamespaceSettings,
+) -> Result<Life, StoreError> {
+    let until = |ttl| Life::Until(expiry::after(applier.clock, ttl));
+    let default = || settings.default_ttl.map_or(Life::Forever, until);
+    Ok(match lifetime {
+        Lifetime::Default => default(),
+        Lifetime::Keep => before.unwrap_or_else(default),
+        Lifetime::Forever => Life::Forever,
+        Lifetime::Ttl(ttl) => until(ttl),
+        Lifetime::Initial(ttl) => before.unwrap_or_else(|| until(ttl)),
+        Lifetime::Lease(id) => {
+            lease::live(&applier.batch, applier.author, id, applier.clock)?;
+            Life::Lease(id)
+        }
+    })
+}
+
+/// Changes the life of an entry, and nothing else. There is no event.
+pub fn touch(applier: &mut Applier<'_>, touch: &Touch) -> Result<TouchReply, StoreError> {
+    let (name, key) = (&touch.namespace, &touch.key);
+    let mut space = namespace::require(&applier.batch, name)?;
+    let place = Key::Entry(space.id, key);
+    let found = entry::find_live(applier, place)?;
+    let mut changed = false;
+    if let Some(found) = &found {
+        let before = Some(found.head.life);
+        let life = life(applier, touch.lifetime, before, &space.settings)?;
+        // Nothing expires later than never.
+        let end = |at: Option<u64>| at.unwrap_or(u64::MAX);
+        let (old, new) = (found.expires(), expiry::end_of(&applier.batch, life)?);
+        changed = match touch.when {
+            TouchWhen::Always => true,
+            TouchWhen::Forever => old.is_none(),
+            TouchWhen::Expires => old.is_some(),
+            TouchWhen::Later => end(new) > end(old),
+            TouchWhen::Earlier => end(new) < end(old),
+        };
+        if !changed {
+            return Ok(TouchReply {
+                revision: applier.index,
+                found: true,
+                changed,
+            });
+        }
+        let head = EntryHead { life, ..found.head };
+        track(applier, &mut space, key, found.size(), life, Some(found))?;
+        let stored = record::encode_entry(&head, found.stored_value());
+        applier.put_value(place.encode(), stored);
+        if before != Some(life) {
+            applier.emit_touch(name, place.encode());
+        }
+    }
+    Ok(TouchReply {
+        revision: applier.index,
+        found: found.is_some(),
+        changed,
+    })
+}
+
+pub fn increment(
+    applier: &mut Applier<'_>,
+    increment: &Increment,
+) -> Result<IncrementReply, StoreError> {
+    let Increment {
+        namespace,
+        key,
+        by,
+        lifetime,
+    } = increment;
+    let current = match entry::shown(applier, namespace, key)? {
+        None => 0,
+        Some(found) => {
+            number(found.value(namespace, key)?).ok_or_else(|| Rejection::NotAnInteger {
+                namespace: namespace.clone(),
+                key: key.clone(),
+            })?
+        }
+    };
+    let by = *by;
+    let sum = current.checked_add(by);
+    let value = sum.ok_or(Rejection::IntegerOverflow { current, by })?;
+    let sum = Put {
+        lifetime: *lifetime,
+        ..Put::new(namespace, key.clone(), value.to_string())
+    };
+    let stored = put(applier, &sum)?;
+    Ok(IncrementReply {
+        revision: stored.revision,
+        version: stored.version,
+        namespace_created: stored.namespace_created,
+        value,
+    })
+}
+
+/// Parses an optional minus sign and digits. It ignores ASCII whitespace around them, because a value
+/// that was written with an editor or through a pipe usually ends in a newline.
+pub fn number(value: &[u8]) -> Option<i64> {
+    let text = std::str::from_utf8(value.trim_ascii()).ok()?;
+    let digits = text.strip_prefix('-').unwrap_or(text);
+    digits
+        .bytes()
+        .all(|byte| byte.is_ascii_digit())
+        .then(|| text.parse().ok())?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::number;
+
+    #[test]
+    fn a_number_has_digits_and_maybe_a_minus_sign() {
+        for (text, expected) in [
+            ("0", Some(0)),
+            (" -12\r\n", Some(-12)),
+            ("007", Some(7)),
+            ("-9223372036854775808", Some(i64::MIN)),
+            ("9223372036854775808", None),
+            ("+1", None),
+            ("1 2", None),
+            ("1.0", None),
+            ("", None),
+            ("-", None),
+        ] {
+            assert_eq!(number(text.as_bytes()), expected, "{text:?}");
+        }
+        assert_eq!(number(b"\xff"), None);
+    }
+}

@@ -1,0 +1,232 @@
+//! Several steps in one log entry or read, each with its own result.
+
+use common::protocol::{Command, Fault, Outcome, Run, RunReply, Step, StepResult, StepsReply};
+
+use super::{bloom, delete, edit, float, put, script, txn};
+use crate::{
+    engine::{EngineError, Reader},
+    state_machine::{
+        StoreError,
+        apply::{Applier, Reply},
+        clock,
+        collections::{self, Meter, State},
+        cost::{MAX_REPLY, RUN_WORK, check_reply},
+        layout::entry,
+    },
+};
+
+/// The maximum size of the values that were read and are kept for a retry.
+const MAX_KEPT: u64 = 4096;
+
+pub fn run(applier: &mut Applier<'_>, run: &Run) -> Result<RunReply, StoreError> {
+    let mut joiner = Joiner::default();
+    let results = take_all(applier, run, |applier, steps, results| {
+        joiner.take(applier, steps, results)
+    })?;
+    Ok(RunReply {
+        revision: applier.index,
+        results,
+    })
+}
+
+/// Takes the steps of a run, unless a comparison fails. `take` gets the remaining steps, and adds the results of
+/// the first ones. The run ends when it adds none.
+pub(crate) fn take_all(
+    applier: &mut Applier<'_>,
+    run: &Run,
+    mut take: impl FnMut(&mut Applier<'_>, &[Step], &mut Vec<StepResult>) -> Result<(), StoreError>,
+) -> Result<Option<Vec<StepResult>>, StoreError> {
+    if !txn::all_hold(applier, &run.compare)? {
+        return Ok(None);
+    }
+    let mut in_order = |applier: &mut Applier<'_>| {
+        let mut results = Vec::with_capacity(run.steps.len());
+        let mut size = 0;
+        let start = applier.cost.work();
+        while results.len() < run.steps.len() {
+            if !run.all_or_none && (size > MAX_REPLY || applier.has_run_enough(start)) {
+                break;
+            }
+            let done = results.len();
+            take(applier, &run.steps[done..], &mut results)?;
+            if results.len() == done {
+                break;
+            }
+            size += results[done..].iter().map(StepResult::size).sum::<u64>();
+            if run.all_or_none {
+                check_reply(size)?;
+                applier.check_cost()?;
+            }
+        }
+        Ok(Some(results))
+    };
+    if !run.all_or_none {
+        return in_order(applier);
+    }
+    applier.cost.track_changes();
+    applier.atomically(in_order)
+}
+
+/// Takes the steps of one run, and joins those that are a [series](collections::mutate_series).
+#[derive(Default)]
+pub(crate) struct Joiner {
+    /// Further attempts could repeat the work of a failed series for each of its steps.
+    has_failed: bool,
+}
+
+impl Joiner {
+    /// Takes at least one of the steps, and adds the results.
+    pub fn take(
+        &mut self,
+        applier: &mut Applier<'_>,
+        steps: &[Step],
+        results: &mut Vec<StepResult>,
+    ) -> Result<(), StoreError> {
+        let done = results.len();
+        if !self.has_failed {
+            match collections::mutate_series(applier, steps) {
+                Ok(answers) => results.extend(answers.into_iter().map(StepResult::Mutated)),
+                Err(StoreError::Engine(error)) => return Err(error.into()),
+                // Single steps show which one fails.
+                Err(_) => self.has_failed = true,
+            }
+        }
+        if let Some(first) = steps.first().filter(|_| results.len() == done) {
+            results.push(take(applier, first)?);
+        }
+        Ok(())
+    }
+}
+
+/// Takes a step. A rejection is its result.
+pub fn take(applier: &mut Applier<'_>, step: &Step) -> Result<StepResult, StoreError> {
+    as_result(attempt(applier, step))
+}
+
+fn as_result(attempt: Result<StepResult, StoreError>) -> Result<StepResult, StoreError> {
+    match attempt {
+        Err(StoreError::Rejected(rejection)) => Ok(StepResult::Rejected(rejection)),
+        Err(StoreError::Failed(fault)) => Ok(StepResult::Failed(fault)),
+        other @ (Ok(_) | Err(StoreError::Refused(_) | StoreError::Engine(_))) => other,
+    }
+}
+
+fn attempt(applier: &mut Applier<'_>, step: &Step) -> Result<StepResult, StoreError> {
+    Ok(match step {
+        Step::Get(get) => {
+            bloom::charge(applier, &get.items)?;
+            let found = entry::shown(applier, &get.namespace, &get.key)?;
+            let answer = found.map(|found| found.answer(&applier.batch, get, applier.clock));
+            StepResult::Entry(answer.transpose()?)
+        }
+        Step::Put(put) => StepResult::Put(put::put(applier, put)?),
+        Step::Delete(delete) => StepResult::Deleted(delete::delete(applier, delete)?),
+        Step::Touch(touch) => StepResult::Touched(put::touch(applier, touch)?),
+        Step::Increment(add) => StepResult::Incremented(put::increment(applier, add)?),
+        Step::Edit(edit) => StepResult::Edited(edit::edit(applier, edit)?),
+        Step::Rename(rename) => StepResult::Renamed(edit::rename(applier, rename)?),
+        Step::AddItems(add) => StepResult::ItemsAdded(bloom::add(applier, add)?),
+        Step::Lookup(lookup) => {
+            let meter = Meter::new(applier.policy.max_value_bytes);
+            let result = collections::look_up(State::of(applier, &meter), lookup);
+            applier.cost.add(meter.work());
+            result?
+        }
+        Step::Mutate(mutation) => StepResult::Mutated(collections::mutate(applier, mutation)?),
+        Step::AddFloat(add) => StepResult::Float(float::add(applier, add)?),
+        Step::TouchValue(touch) => {
+            if let Some(found) = entry::shown(applier, &touch.namespace, &touch.key)? {
+                found.value(&touch.namespace, &touch.key)?;
+            }
+            StepResult::Touched(put::touch(applier, touch)?)
+        }
+        Step::Publish(message) => {
+            applier.cost.add(message.content.len() as u64);
+            applier.messages.push(message.clone());
+            StepResult::Published
+        }
+        Step::Script(_) => return Err(Fault::Unsupported.into()),
+        Step::Effects(effects) => StepResult::Scripted(script::apply(applier, effects)?),
+    })
+}
+
+/// Takes the first steps that only read, until their results have `max_bytes`. TTLs are from `now` on.
+pub fn read_steps(
+    reader: &dyn Reader,
+    steps: &[Step],
+    max_bytes: u64,
+    now: u64,
+) -> Result<StepsReply, StoreError> {
+    let clock = clock(reader)?;
+    let (mut results, mut has_expired) = (Vec::new(), false);
+    let (mut bytes, mut work) = (0, 0);
+    for step in steps {
+        if bytes > max_bytes || work > RUN_WORK {
+            break;
+        }
+        let meter = &Meter::new(0);
+        let result = as_result(read(
+            State {
+                reader,
+                clock,
+                meter,
+            },
+            step,
+            now,
+        ))?;
+        has_expired |= meter.has_expired(now);
+        (bytes, work) = (bytes + result.size(), work + meter.work());
+        results.push(result);
+    }
+    Ok(StepsReply {
+        results,
+        has_expired,
+    })
+}
+
+fn read(state: State<'_>, step: &Step, now: u64) -> Result<StepResult, StoreError> {
+    if let Step::Lookup(lookup) = step {
+        return collections::look_up(state, lookup);
+    }
+    let Step::Get(get) = step else {
+        return Err(Fault::Unsupported.into());
+    };
+    let found = state.find(&get.namespace, &get.key)?;
+    let entry: Option<Result<_, EngineError>> = found.map(|it| it.answer(state.reader, get, now));
+    Ok(StepResult::Entry(entry.transpose()?))
+}
+
+/// Removes large values that were read from a reply that is kept for a retry. Otherwise each pipeline
+/// that reads would write what it has read. Values that a step has replaced or removed stay, because the
+/// reply is their last copy. So do the replies of scripts, and the elements that a transaction has read: programs take
+/// a batch with a read and a trim.
+pub(crate) fn without_large_values(command: &Command, reply: &Reply) -> Option<Reply> {
+    let Ok(Outcome::Ran(ran)) = reply else {
+        return None;
+    };
+    let results = ran.results.as_ref()?;
+    let may_take = matches!(command, Command::Run(run) if run.all_or_none) && !command.only_reads();
+    let read_bytes = |result: &StepResult| {
+        let is_found = matches!(result, StepResult::Found(_));
+        match matches!(result, StepResult::Entry(_)) || (is_found && !may_take) {
+            true => result.size(),
+            false => 0,
+        }
+    };
+    if results.iter().map(read_bytes).sum::<u64>() <= MAX_KEPT {
+        return None;
+    }
+    let mut size = 0;
+    let kept = results.iter().map(|result| {
+        let bytes = read_bytes(result);
+        size += bytes;
+        match bytes > 0 && size > MAX_KEPT {
+            true => StepResult::Forgotten,
+            false => result.clone(),
+        }
+    });
+    Some(Ok(Outcome::Ran(RunReply {
+        revision: ran.revision,
+        results: Some(kept.collect()),
+    })))
+}

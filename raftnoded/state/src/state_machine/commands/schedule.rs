@@ -1,0 +1,212 @@
+//! Schedules of backups: what is due, which member works on it, and the last result.
+//!
+//! A member that wants to make a backup claims it first. The claim is in the state, so a new leader
+//! changes nothing. A member that works on a backup renews its claim; without that, another member can
+//! claim the backup after [`CLAIM_TTL`].
+//!
+//! Scheduled times are dates. Members may have wrong clocks, so only the date of the log entry counts,
+//! which is the leader's.
+
+use std::time::Duration;
+
+use common::types::{
+    ChangeSchedule, FailedBackup, FeatureLevel, FinishedBackup, Rejection, RunningBackup, Schedule,
+    ScheduleChange, ScheduleSettings,
+};
+
+use crate::{
+    engine::{EngineError, Reader, Record},
+    state_machine::{
+        StoreError,
+        apply::Applier,
+        layout::{
+            keys::{self, Key},
+            record,
+        },
+        level, scan,
+    },
+};
+
+/// How long a claim lasts without being renewed.
+pub const CLAIM_TTL: Duration = Duration::from_secs(20);
+
+/// A leader whose clock was this far ahead had a wrong clock, in milliseconds.
+const WRONG_CLOCK: u64 = 60 * 60 * 1000;
+
+/// Returns all schedules, ordered by name.
+pub fn schedules(reader: &dyn Reader) -> Result<Vec<Schedule>, EngineError> {
+    let records = scan(reader, keys::schedules(), false);
+    let schedules = records.map(|found| {
+        let (place, bytes) = found?;
+        record::decode(Key::decode(&place)?, &bytes)
+    });
+    schedules.collect()
+}
+
+/// Returns a schedule.
+///
+/// # Errors
+/// [`Rejection::ScheduleNotFound`]
+pub fn schedule(reader: &dyn Reader, name: &str) -> Result<Schedule, StoreError> {
+    let key = Key::Schedule(name);
+    match reader.get(&key.encode())? {
+        Some(bytes) => Ok(record::decode(key, &bytes)?),
+        None => Err(Rejection::ScheduleNotFound { name: name.into() }.into()),
+    }
+}
+
+/// Returns the record of a paused schedule for that of a schedule, and other records as they are. The
+/// state of a new cluster needs this: a test restore must not write to the storage of the old cluster.
+pub fn paused((place, bytes): Record) -> Record {
+    let Ok(key @ Key::Schedule(_)) = Key::decode(&place) else {
+        return (place, bytes);
+    };
+    // A damaged record stays as it is. It is reported when it is used.
+    let Ok(schedule) = record::decode::<Schedule>(key, &bytes) else {
+        return (place, bytes);
+    };
+    let schedule = Schedule {
+        paused: true,
+        requested: None,
+        running: None,
+        ..schedule
+    };
+    let bytes = record::encode(&schedule);
+    (place, bytes)
+}
+
+/// Returns whether a backup is wanted for a time. Times of a paused schedule are never wanted, unless
+/// somebody requests a backup.
+pub fn is_wanted(schedule: &Schedule, due: u64, now: u64) -> bool {
+    let is_missing = schedule.done_until < due || schedule.done_until > now + WRONG_CLOCK;
+    schedule.requested == Some(due) || (!schedule.paused && is_missing && due <= now)
+}
+
+/// Returns whether a member may claim a backup: no other member works on it. `clock` is that of the
+/// cluster.
+pub fn is_free(schedule: &Schedule, member: u64, clock: u64) -> bool {
+    schedule.running.as_ref().is_none_or(|running| {
+        let silent = clock.saturating_sub(running.renewed);
+        // A member makes one backup of a schedule at a time, so it has given up this one.
+        running.member == member || silent > CLAIM_TTL.as_millis() as u64
+    })
+}
+
+pub fn change(
+    applier: &mut Applier<'_>,
+    ChangeSchedule { name, change }: &ChangeSchedule,
+) -> Result<Box<Schedule>, StoreError> {
+    let date = applier.date;
+    let mut schedule = match (schedule(&applier.batch, name), change) {
+        (
+            Err(StoreError::Rejected(Rejection::ScheduleNotFound { .. })),
+            ScheduleChange::Set(settings),
+        ) => new(name, settings, date),
+        (found, _) => found?,
+    };
+    match change {
+        ScheduleChange::Set(settings) => {
+            schedule = set(schedule, settings, date, level(&applier.batch)?);
+        }
+        ScheduleChange::Pause => schedule.paused = true,
+        ScheduleChange::Resume => {
+            schedule.paused = false;
+            schedule.done_until = date;
+        }
+        ScheduleChange::Delete => {
+            applier.batch.delete(Key::Schedule(name).encode());
+            return Ok(Box::new(schedule));
+        }
+        ScheduleChange::Run => schedule.requested = Some(date),
+        ScheduleChange::Claim { member, due } => {
+            if !is_wanted(&schedule, *due, date) || !is_free(&schedule, *member, applier.clock) {
+                return Err(Rejection::BackupTaken.into());
+            }
+            schedule.running = Some(RunningBackup {
+                claim: applier.index,
+                member: *member,
+                due: *due,
+                began: date,
+                renewed: applier.clock,
+                bytes: 0,
+            });
+        }
+        ScheduleChange::Progress { claim, bytes } => {
+            schedule.running = Some(RunningBackup {
+                renewed: applier.clock,
+                bytes: *bytes,
+                ..claimed(&mut schedule, *claim)?
+            });
+        }
+        ScheduleChange::Finish {
+            claim,
+            file,
+            warning,
+        } => {
+            let due = claimed(&mut schedule, *claim)?.due;
+            // After a wrong clock, this returns to real dates.
+            schedule.done_until = schedule.done_until.min(date).max(due);
+            schedule.requested = schedule.requested.filter(|requested| *requested > due);
+            schedule.failures.clear();
+            schedule.last = Some(FinishedBackup {
+                due,
+                finished: date,
+                file: file.clone(),
+                warning: warning.clone(),
+            });
+        }
+        ScheduleChange::Fail { claim, reason } => {
+            let RunningBackup { member, due, .. } = claimed(&mut schedule, *claim)?;
+            schedule.failures.retain(|failure| failure.member != member);
+            schedule.failures.push(FailedBackup {
+                member,
+                due,
+                at: date,
+                reason: reason.clone(),
+            });
+        }
+    }
+    let stored = record::encode(&schedule);
+    applier.batch.put(Key::Schedule(name).encode(), stored);
+    Ok(Box::new(schedule))
+}
+
+/// Returns a schedule with other settings. From level 1 on, only a backup ends an alarm about the same URL,
+/// and equal settings change nothing: deployment tools set them at each run.
+fn set(old: Schedule, settings: &ScheduleSettings, date: u64, level: FeatureLevel) -> Schedule {
+    let mut schedule = new(&old.name, settings, date);
+    if old.settings.url != settings.url {
+        return schedule;
+    }
+    if level >= 1 {
+        if old.settings == *settings {
+            return old;
+        }
+        schedule.failures = old.failures;
+        if old.settings.timing == settings.timing && !old.paused {
+            schedule.done_until = old.done_until;
+        }
+    }
+    schedule.last = old.last;
+    schedule
+}
+
+fn new(name: &str, settings: &ScheduleSettings, date: u64) -> Schedule {
+    Schedule {
+        name: name.to_owned(),
+        settings: settings.clone(),
+        paused: false,
+        done_until: date,
+        requested: None,
+        running: None,
+        last: None,
+        failures: Vec::new(),
+    }
+}
+
+/// Removes the claim from the schedule, and returns it.
+fn claimed(schedule: &mut Schedule, claim: u64) -> Result<RunningBackup, Rejection> {
+    let running = schedule.running.take();
+    let running = running.filter(|running| running.claim == claim);
+    running.ok_or(Rejection::BackupTaken)
+}

@@ -1,0 +1,110 @@
+//! Transactions: comparisons, then one of two lists of operations, completely or not at all.
+
+use std::cmp::Ordering;
+
+use common::types::{Comparison, Operation, Operator, Target, Txn, TxnReply, TxnResult};
+
+use super::{delete, put};
+use crate::state_machine::{
+    StoreError,
+    apply::Applier,
+    cost::check_reply,
+    layout::{entry, record::EntryHead},
+};
+
+pub fn run(applier: &mut Applier<'_>, txn: &Txn) -> Result<TxnReply, StoreError> {
+    let succeeded = all_hold(applier, &txn.compare)?;
+    let operations = match succeeded {
+        true => &txn.then,
+        false => &txn.otherwise,
+    };
+    let results = applier.atomically(|applier| run_all(applier, operations))?;
+    Ok(TxnReply {
+        revision: applier.index,
+        succeeded,
+        results,
+    })
+}
+
+pub(crate) fn all_hold(
+    applier: &Applier<'_>,
+    comparisons: &[Comparison],
+) -> Result<bool, StoreError> {
+    for comparison in comparisons {
+        if !holds(applier, comparison)? {
+            return Ok(false);
+        }
+        applier.check_cost()?;
+    }
+    Ok(true)
+}
+
+fn run_all(
+    applier: &mut Applier<'_>,
+    operations: &[Operation],
+) -> Result<Vec<TxnResult>, StoreError> {
+    let mut results = Vec::with_capacity(operations.len());
+    let mut bytes = 0;
+    for operation in operations {
+        let result = match operation {
+            Operation::Put(put) => TxnResult::Put(put::put(applier, put)?),
+            Operation::Get(get) => {
+                let found = entry::shown(applier, &get.namespace, &get.key)?;
+                if let Some(found) = &found {
+                    found.value(&get.namespace, &get.key)?;
+                }
+                let entry = found.map(|found| found.entry(get.key.clone(), false, applier.clock));
+                TxnResult::Get(entry)
+            }
+            Operation::Delete(delete) => TxnResult::Deleted(delete::delete(applier, delete)?),
+            Operation::DeletePrefix(delete) => {
+                TxnResult::Deleted(delete::delete_prefix(applier, delete)?)
+            }
+        };
+        let entries = match &result {
+            TxnResult::Put(reply) => reply.previous.as_slice(),
+            TxnResult::Get(entry) => entry.as_slice(),
+            TxnResult::Deleted(reply) => &reply.previous,
+        };
+        bytes += entries.iter().map(|entry| entry.size).sum::<u64>();
+        check_reply(bytes)?;
+        applier.check_cost()?;
+        results.push(result);
+    }
+    Ok(results)
+}
+
+fn holds(applier: &Applier<'_>, comparison: &Comparison) -> Result<bool, StoreError> {
+    let found = entry::shown(applier, &comparison.namespace, &comparison.key)?;
+    let number = |number: fn(&EntryHead) -> u64| found.as_ref().map_or(0, |it| number(&it.head));
+    Ok(match &comparison.target {
+        Target::Exists(wanted) => found.is_some() == *wanted,
+        Target::Value(operator, wanted) => match &found {
+            Some(found) => {
+                let value = found.value(&comparison.namespace, &comparison.key)?;
+                compares(*operator, value.cmp(wanted))
+            }
+            None => *operator == Operator::NotEqual,
+        },
+        Target::Version(operator, wanted) => {
+            compares(*operator, number(|head| head.version).cmp(wanted))
+        }
+        Target::CreateRevision(operator, wanted) => {
+            compares(*operator, number(|head| head.create_revision).cmp(wanted))
+        }
+        Target::Revision(operator, wanted) => {
+            compares(*operator, number(|head| head.revision).cmp(wanted))
+        }
+    })
+}
+
+fn compares(operator: Operator, found: Ordering) -> bool {
+    match operator {
+        Operator::Equal => found.is_eq(),
+        Operator::NotEqual => found.is_ne(),
+        Operator::Less => found.is_lt(),
+        Operator::LessOrEqual => found.is_le(),
+        Operator::Greater => found.is_gt(),
+        Operator::GreaterOrEqual => found.is_ge(),
+    }
+}

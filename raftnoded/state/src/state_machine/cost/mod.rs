@@ -1,0 +1,137 @@
+//! The cost of a command: what it does with stored values, which its own size does not show.
+//!
+//! A step of 30 bytes can rewrite a value of 1 MiB, and a command can have thousands of steps. So the applier
+//! counts *work*: the bytes of the values that a command reads and writes, and more for those that it parses.
+//! From feature level 1 on, a [`Run`](common::types::Run) ends early when it has done enough work, and an
+//! atomic command with too much work is rejected.
+//!
+//! # Invariants
+//!
+//! - The work depends only on the command and the state, not on the engine or on batches. All numbers here decide
+//!   results, so a change to them needs a new feature level.
+//! - Limits are checked after each step, not within one.
+
+pub mod estimate;
+
+use std::{cell::Cell, collections::BTreeMap};
+
+use common::types::Rejection;
+
+use super::apply::Applier;
+use crate::engine::{EngineError, Slice};
+
+/// The maximum size of the entries in the reply to a command.
+pub const MAX_REPLY: u64 = 8 << 20;
+
+/// The largest reply of a script. It is in the log entry, so each member holds several copies of it.
+pub const MAX_SCRIPT_REPLY: usize = 2 << 20;
+
+/// The work after which a run ends early. Its events then fit in the default history of watches.
+pub(super) const RUN_WORK: u64 = 8 << 20;
+
+/// The maximum work of an atomic command.
+const MAX_WORK: u64 = 512 << 20;
+
+/// The maximum size of the values that an atomic command leaves changed. They are in memory together.
+const MAX_CHANGED: u64 = 32 << 20;
+
+/// The work of parsing and formatting one byte of a value with fields.
+pub(super) const FIELDS_WORK: u64 = 6;
+
+/// The work of unpacking a HyperLogLog, however short its value is.
+pub(super) const SKETCH_WORK: u64 = 16 << 10;
+
+/// The work of reading one record of an index, or of sorting one key.
+pub(super) const INDEX_WORK: u64 = 128;
+
+/// The cost of the current command so far.
+#[derive(Default)]
+pub(super) struct Spent {
+    work: Cell<u64>,
+    /// The latest size of each changed value, if the command can change more than it contains.
+    sizes: Option<BTreeMap<Slice, u64>>,
+    changed: u64,
+}
+
+impl Spent {
+    /// Returns no cost, and [tracks changes](Self::track_changes).
+    pub(super) fn tracking() -> Self {
+        let mut spent = Self::default();
+        spent.track_changes();
+        spent
+    }
+
+    pub(super) fn work(&self) -> u64 {
+        self.work.get()
+    }
+
+    /// Counts work that is done.
+    pub(super) fn add(&self, work: u64) {
+        self.work.set(self.work().saturating_add(work));
+    }
+
+    /// Counts the size of changed values from now on.
+    pub(super) fn track_changes(&mut self) {
+        self.sizes = Some(BTreeMap::new());
+    }
+}
+
+/// Returns the maximum size of the values that an atomic command leaves changed.
+pub(super) fn max_changed(max_value_bytes: u64) -> u64 {
+    MAX_CHANGED.max(max_value_bytes.saturating_mul(2))
+}
+
+/// Returns the maximum work of an atomic command.
+pub(super) fn max_work(max_value_bytes: u64) -> u64 {
+    MAX_WORK.max(max_value_bytes.saturating_mul(32))
+}
+
+/// Rejects a reply that is too large.
+pub(super) fn check_reply(size: u64) -> Result<(), Rejection> {
+    if size > MAX_REPLY {
+        let limit = MAX_REPLY;
+        return Err(Rejection::ReplyTooLarge { size, limit });
+    }
+    Ok(())
+}
+
+impl Applier<'_> {
+    /// Counts work, if possible before it is done.
+    ///
+    /// # Errors
+    /// [`EngineError::Interrupted`]
+    pub(super) fn charge(&self, work: u64) -> Result<(), EngineError> {
+        self.cost.add(work);
+        self.batch.spend(work)
+    }
+
+    /// Writes a record with data of a user, and counts it.
+    pub(super) fn put_value(&mut self, place: Slice, stored: Slice) {
+        let (cost, size) = (&mut self.cost, stored.len() as u64);
+        cost.work.set(cost.work() + size);
+        if let Some(sizes) = &mut cost.sizes {
+            cost.changed += size;
+            cost.changed -= sizes.insert(Slice::clone(&place), size).unwrap_or(0);
+        }
+        self.batch.put(place, stored);
+    }
+
+    /// Whether a run that started at this work should leave its other steps to another command.
+    pub(super) fn has_run_enough(&self, start: u64) -> bool {
+        self.level >= 1 && self.cost.work() - start > RUN_WORK
+    }
+
+    /// Rejects an atomic command that costs too much.
+    pub(super) fn check_cost(&self) -> Result<(), Rejection> {
+        let max_value = self.policy.max_value_bytes;
+        for (size, limit) in [
+            (self.cost.work(), max_work(max_value)),
+            (self.cost.changed, max_changed(max_value)),
+        ] {
+            if self.level >= 1 && size > limit {
+                return Err(Rejection::ReplyTooLarge { size, limit });
+            }
+        }
+        Ok(())
+    }
+}

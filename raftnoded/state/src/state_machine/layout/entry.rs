@@ -1,0 +1,251 @@
+//! Entries as the engine stores them, and as users see them.
+
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use common::types::{Collection, Condition, Current, Entry, Get, Rejection};
+
+use super::{
+    keys::Key,
+    record::{self, EntryHead, Life, NamespaceRecord},
+};
+use crate::{
+    engine::{EngineError, Reader, Slice},
+    state_machine::{
+        apply::Applier,
+        collections::format::Record,
+        commands::{
+            bloom::{self, FilterRecord},
+            expiry, namespace,
+        },
+    },
+};
+
+/// A stored entry. It may have expired.
+pub struct Found {
+    pub head: EntryHead,
+    /// The record.
+    pub stored: Slice,
+    /// Where the value starts in the record.
+    value_at: usize,
+    /// When the entry expires, by the clock of the cluster.
+    expires: Option<u64>,
+    parts: Option<Box<Parts>>,
+}
+
+/// The content of an entry that stands for other records.
+enum Parts {
+    Filter(FilterRecord),
+    Collection(Record),
+}
+
+impl Found {
+    pub fn read(reader: &dyn Reader, key: Key<'_>, stored: Slice) -> Result<Self, EngineError> {
+        let (head, value) = record::decode_entry(key, &stored)?;
+        let parts = match head.sketch {
+            Some(_) if !value.is_empty() => Some(Box::new(match Record::decode(key, value)? {
+                Some(collection) => Parts::Collection(collection),
+                None => Parts::Filter(bloom::decode(key, value)?),
+            })),
+            _ => None,
+        };
+        Ok(Self {
+            parts,
+            value_at: stored.len() - value.len(),
+            expires: expiry::end_of(reader, head.life)?,
+            head,
+            stored,
+        })
+    }
+
+    pub fn expires(&self) -> Option<u64> {
+        self.expires
+    }
+
+    pub(crate) fn is_live(&self, clock: u64) -> bool {
+        self.expires.is_none_or(|at| clock < at)
+    }
+
+    /// Returns the value, or the record of a Bloom filter or collection.
+    pub(crate) fn stored_value(&self) -> &[u8] {
+        &self.stored[self.value_at..]
+    }
+
+    /// Returns the value.
+    ///
+    /// # Errors
+    /// [`Rejection::NoValue`]
+    pub fn value(&self, namespace: &str, key: &Bytes) -> Result<&[u8], Rejection> {
+        match self.parts {
+            None => Ok(self.stored_value()),
+            Some(_) => Err(Rejection::NoValue {
+                namespace: namespace.to_owned(),
+                key: key.clone(),
+            }),
+        }
+    }
+
+    /// Returns the Bloom filter.
+    ///
+    /// # Errors
+    /// [`Rejection::NotABloomFilter`]
+    pub fn filter(&self, namespace: &str, key: &Bytes) -> Result<&FilterRecord, Rejection> {
+        self.as_filter().ok_or_else(|| not_a_filter(namespace, key))
+    }
+
+    fn as_filter(&self) -> Option<&FilterRecord> {
+        match self.parts.as_deref()? {
+            Parts::Filter(filter) => Some(filter),
+            Parts::Collection(_) => None,
+        }
+    }
+
+    /// Returns the collection, if it is one.
+    pub fn collection(&self) -> Option<&Record> {
+        match self.parts.as_deref()? {
+            Parts::Filter(_) => None,
+            Parts::Collection(collection) => Some(collection),
+        }
+    }
+
+    /// Returns the id of the Bloom filter or collection, if it is one.
+    pub(crate) fn parts_id(&self) -> Option<u64> {
+        self.parts.as_deref().map(|parts| match parts {
+            Parts::Filter(filter) => filter.id,
+            Parts::Collection(collection) => collection.id,
+        })
+    }
+
+    /// Returns the size of the value, or of all blocks or elements.
+    pub fn size(&self) -> u64 {
+        self.head.size(self.stored_value())
+    }
+
+    /// Returns the entry as users see it, with its TTL from `now` on. The value shares the memory of
+    /// the engine.
+    pub fn entry(&self, key: Bytes, keys_only: bool, now: u64) -> Entry {
+        let value = match self.collection() {
+            Some(it) => Collection::new(it.kind, it.length).to_value(self.size()),
+            None if keys_only || self.parts.is_some() => Bytes::new(),
+            None => {
+                let mut record = Bytes::from_owner(Slice::clone(&self.stored));
+                record.advance(self.value_at);
+                record
+            }
+        };
+        Entry {
+            key,
+            value,
+            size: self.size(),
+            create_revision: self.head.create_revision,
+            revision: self.head.revision,
+            version: self.head.version,
+            ttl: self
+                .expires
+                .map(|at| Duration::from_millis(at.saturating_sub(now))),
+            lease: match self.head.life {
+                Life::Lease(id) => Some(id),
+                Life::Forever | Life::Until(_) => None,
+            },
+            bloom: self.as_filter().map(|it| Box::new(it.filter.clone())),
+        }
+    }
+
+    /// Returns the entry for a read, with what the Bloom filter says about the items of the read.
+    pub fn answer(&self, reader: &dyn Reader, get: &Get, now: u64) -> Result<Entry, EngineError> {
+        let mut entry = self.entry(get.key.clone(), false, now);
+        if let Some(filter) = self.as_filter() {
+            entry.value = bloom::look_up(reader, filter, &get.items)?;
+        }
+        Ok(entry)
+    }
+}
+
+pub(crate) fn not_a_filter(namespace: &str, key: &Bytes) -> Rejection {
+    Rejection::NotABloomFilter {
+        namespace: namespace.to_owned(),
+        key: key.clone(),
+    }
+}
+
+/// Returns an entry, even if it has expired.
+pub fn find(applier: &Applier<'_>, key: Key<'_>) -> Result<Option<Found>, EngineError> {
+    let Some(stored) = applier.batch.get(&key.encode())? else {
+        return Ok(None);
+    };
+    applier.charge(stored.len() as u64)?;
+    Found::read(&applier.batch, key, stored).map(Some)
+}
+
+/// Returns an entry that is known to be stored.
+pub fn require(applier: &Applier<'_>, key: Key<'_>) -> Result<Found, EngineError> {
+    find(applier, key)?.ok_or_else(|| record::corrupt(key, "it is missing"))
+}
+
+/// Returns an entry, unless it has expired.
+pub(crate) fn find_live(applier: &Applier<'_>, key: Key<'_>) -> Result<Option<Found>, EngineError> {
+    Ok(find(applier, key)?.filter(|found| found.is_live(applier.clock)))
+}
+
+/// Returns an entry, unless it has expired. In a missing namespace, no key exists.
+pub fn shown(
+    applier: &Applier<'_>,
+    namespace: &str,
+    key: &[u8],
+) -> Result<Option<Found>, EngineError> {
+    match namespace::find(&applier.batch, namespace)? {
+        Some(space) => find_live(applier, Key::Entry(space.id, key)),
+        None => Ok(None),
+    }
+}
+
+/// Checks the condition of a write.
+pub fn check(
+    condition: Option<Condition>,
+    namespace: &str,
+    key: &Bytes,
+    live: Option<&Found>,
+) -> Result<(), Rejection> {
+    let head = live.map(|found| &found.head);
+    let holds = match condition {
+        None => true,
+        Some(Condition::Absent) => head.is_none(),
+        Some(Condition::Present) => head.is_some(),
+        Some(Condition::Version(version)) => head.is_some_and(|head| head.version == version),
+        Some(Condition::Revision(revision)) => head.is_some_and(|head| head.revision == revision),
+    };
+    if holds {
+        return Ok(());
+    }
+    Err(Rejection::ConditionFailed {
+        namespace: namespace.to_owned(),
+        key: key.clone(),
+        current: head.map(|head| Current {
+            version: head.version,
+            revision: head.revision,
+        }),
+    })
+}
+
+/// Subtracts an entry from the counts of its namespace.
+pub(crate) fn subtract_usage(
+    space: &mut NamespaceRecord,
+    key: &[u8],
+    found: &Found,
+) -> Result<(), EngineError> {
+    let keys = space.keys.checked_sub(1);
+    let bytes = space.bytes.checked_sub(size(key, found));
+    let (Some(keys), Some(bytes)) = (keys, bytes) else {
+        return Err(EngineError::Corrupt {
+            what: format!("the counts of namespace {}", space.id),
+            reason: "they are smaller than the content".into(),
+        });
+    };
+    (space.keys, space.bytes) = (keys, bytes);
+    Ok(())
+}
+
+/// Returns what an entry adds to the bytes of its namespace.
+pub fn size(key: &[u8], found: &Found) -> u64 {
+    key.len() as u64 + found.size()
+}

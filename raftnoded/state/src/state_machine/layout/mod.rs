@@ -1,0 +1,7 @@
+//! The stored form of the state. Released bytes never change; see `docs/compatibility.md`.
+
+pub(super) mod entry;
+pub(super) mod fields;
+pub mod keys;
+pub(super) mod pieces;
+pub mod record;

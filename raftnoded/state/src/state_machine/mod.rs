@@ -1,0 +1,238 @@
+//! The state machine: namespaces of ordered keys, changed only by the replicated log.
+//!
+//! It is a function of the log: it reads no clock, no random numbers and no files. All members that
+//! apply the same log have the same bytes, whichever engine they use; `hash` compares them.
+//!
+//! # Invariants
+//!
+//! - [`initialize`] runs first, and gives each member the same state: the empty namespace `default`.
+//! - The revision of a change is the log index of its command. For each entry,
+//!   `create_revision <= revision <= applied index`, and `version` starts at 1.
+//! - The record of a namespace counts its stored entries and their bytes. Some entries may have
+//!   expired; [`quota`] subtracts them.
+//! - An id is never reused. A namespace that is created again does not show old entries.
+//! - Each entry belongs to a namespace, or to a dropped one that is being reclaimed.
+//! - All entries, leases and sessions that can expire are in the index of deadlines or of their lease,
+//!   and nothing else is.
+//! - A rejected command changes nothing except the reply that is stored for its retries, and has no
+//!   events.
+//! - The cost of a log entry is limited by its size, its `limit`, or [`cost`]. Exceptions are deletes by prefix,
+//!   which [`cost::estimate`] limits, commands for namespaces, which grow with the expired keys that are not
+//!   removed yet, and commands for a [`history`], which grow with its size.
+//!
+//! # Caveats
+//!
+//! - A [`Rejection`] is a reply, the same on all members. After an [`EngineError`], the node must stop.
+//! - The service checks names and sizes before it proposes a command. The state machine checks only
+//!   what depends on the state.
+
+#![deny(clippy::disallowed_methods)]
+// A wildcard would decide for a variant that is added later.
+#![cfg_attr(
+    not(test),
+    deny(
+        clippy::wildcard_enum_match_arm,
+        clippy::match_wildcard_for_single_variants
+    )
+)]
+
+mod apply;
+mod collections;
+mod commands;
+pub mod cost;
+mod event;
+#[cfg(test)]
+mod fuzz;
+mod history;
+pub mod layout;
+mod level;
+mod proposal;
+mod quota;
+mod rehearsal;
+mod retry;
+mod snapshot;
+#[cfg(test)]
+mod tests;
+
+pub use apply::{Applied, Applier};
+pub use collections::{hash::has_large_hashes, length, page::read_elements, sample_positions};
+pub use commands::{
+    access::{Account, Author, access_list, access_revision, account, has_token},
+    bloom::read_blocks,
+    expiry::{next_deadline, next_end},
+    kv::{count, get, get_live, get_many, list},
+    lease::{describe_lease, leases},
+    namespace::{describe, exists, has_dropped, namespaces},
+    run::read_steps,
+    schedule::{is_free, is_wanted, schedule, schedules},
+    script::{ScriptId, script_id},
+};
+pub use common::{
+    protocol::Outcome,
+    snapshot::{LAYOUT_VERSION, Position},
+    types::{EventKind, Rejection},
+};
+pub use cost::{MAX_REPLY, MAX_SCRIPT_REPLY};
+pub use event::Event;
+pub use history::{
+    changes::{events, list_changes},
+    describe_histories,
+    limits::{Purge, due_trims},
+    past::Past,
+    undo::plan_undo,
+};
+pub use layout::fields::Fields;
+pub use level::{SUPPORTED_LEVEL, level};
+pub use proposal::{Action, COMMAND_VERSION, Policy, Proposal, Upkeep, encode, level_of, stamp};
+pub use rehearsal::{Halt, Interpreter, Rehearsal, Stage};
+pub use snapshot::{
+    CopyError, FormatError, Header, SnapshotError, SnapshotWriter, Summary, copy_as, records_of,
+    restore, restore_as, verify,
+};
+
+use crate::engine::{Batch, EngineError, Reader, Slice};
+use crate::process::failure::{DATA, Failure};
+use layout::keys::Key;
+
+/// The namespace that exists from the start.
+pub const DEFAULT_NAMESPACE: &str = "default";
+
+/// Why a command or a read failed.
+#[derive(Debug, thiserror::Error)]
+pub enum StoreError {
+    /// The state does not allow it. This is a reply for the client.
+    #[error(transparent)]
+    Rejected(#[from] Rejection),
+    /// The same, for a reason that [`Rejection`] lacks. Released programs know all its variants.
+    #[error(transparent)]
+    Refused(Box<common::Error>),
+    /// The same, for a step of a run.
+    #[error(transparent)]
+    Failed(#[from] common::protocol::Fault),
+    /// The engine failed. The node must stop.
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+}
+
+impl From<common::Error> for StoreError {
+    fn from(error: common::Error) -> Self {
+        Self::Refused(Box::new(error))
+    }
+}
+
+impl From<StoreError> for common::Error {
+    fn from(error: StoreError) -> Self {
+        match error {
+            StoreError::Rejected(rejection) => rejection.into(),
+            StoreError::Refused(error) => *error,
+            StoreError::Failed(fault) => fault.into(),
+            StoreError::Engine(error) => error.into(),
+        }
+    }
+}
+
+impl From<OpenError> for Failure {
+    fn from(error: OpenError) -> Self {
+        Self::new(DATA, error)
+    }
+}
+
+/// Why the data of a node cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    /// Another version of the program wrote the data.
+    #[error(
+        "the data has layout version {found}, but this program (raftnode {}) reads version \
+         {LAYOUT_VERSION}; run the program that wrote it, or start with a new --data-dir",
+        env!("CARGO_PKG_VERSION")
+    )]
+    OtherLayout {
+        /// The version of the data.
+        found: u32,
+    },
+    /// The engine failed.
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+}
+
+/// Writes the first state into an empty engine, or checks the layout version of its data.
+///
+/// # Errors
+/// [`OpenError::OtherLayout`]. Nothing was changed.
+pub fn initialize(batch: &mut Batch<'_>) -> Result<(), OpenError> {
+    if let Some(bytes) = batch.get(&Key::Layout.encode())? {
+        return match layout::record::decode_number(Key::Layout, &bytes)? {
+            LAYOUT_VERSION => Ok(()),
+            found => Err(OpenError::OtherLayout { found }),
+        };
+    }
+    batch.put(
+        Key::Layout.encode(),
+        layout::record::encode_number(LAYOUT_VERSION),
+    );
+    commands::namespace::initialize(batch);
+    Ok(())
+}
+
+/// Returns the position of the last applied log entry.
+pub fn applied(reader: &dyn Reader) -> Result<Option<Position>, EngineError> {
+    match reader.get(&Key::Applied.encode())? {
+        Some(bytes) => layout::record::decode(Key::Applied, &bytes).map(Some),
+        None => Ok(None),
+    }
+}
+
+/// Returns the clock of the cluster in milliseconds: the latest time in an applied log entry.
+pub fn clock(reader: &dyn Reader) -> Result<u64, EngineError> {
+    match reader.get(&Key::Clock.encode())? {
+        Some(bytes) => layout::record::decode(Key::Clock, &bytes),
+        None => Ok(0),
+    }
+}
+
+/// Returns the last membership, in the format of the Raft layer.
+pub fn membership(reader: &dyn Reader) -> Result<Option<Slice>, EngineError> {
+    reader.get(&Key::Membership.encode())
+}
+
+/// Returns the number of leases and the number of sessions. It reads all of them.
+pub fn count_leases_and_sessions(reader: &dyn Reader) -> [usize; 2] {
+    [layout::keys::leases(None), layout::keys::sessions()]
+        .map(|range| scan(reader, range, false).map_while(Result::ok).count())
+}
+
+/// Returns a hash of the replicated data, without the applied position and the membership. Members
+/// that applied the same log entries have the same hash.
+///
+/// It is FNV-1a with 64 bits over the records in key order, each part with its length. It finds
+/// members that differ by accident, and does not resist an attacker. It reads all data.
+pub fn hash(reader: &dyn Reader) -> Result<u64, EngineError> {
+    const OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+    const PRIME: u64 = 0x0000_0100_0000_01b3;
+    fn feed(hash: u64, bytes: &[u8]) -> u64 {
+        bytes.iter().fold(hash, |hash, byte| {
+            (hash ^ u64::from(*byte)).wrapping_mul(PRIME)
+        })
+    }
+    let mut hash = OFFSET_BASIS;
+    for record in scan(reader, layout::keys::data(), false) {
+        let (key, value) = record?;
+        for part in [&key, &value] {
+            hash = feed(hash, &(part.len() as u64).to_le_bytes());
+            hash = feed(hash, part);
+        }
+    }
+    Ok(hash)
+}
+
+fn scan(
+    reader: &dyn Reader,
+    (start, end): layout::keys::Range,
+    reverse: bool,
+) -> crate::engine::Scan<'_> {
+    reader.scan(
+        start.as_ref().map(AsRef::as_ref),
+        end.as_ref().map(AsRef::as_ref),
+        reverse,
+    )
+}

@@ -1,0 +1,286 @@
+//! Sessions: the replies to the numbered commands of a client.
+//!
+//! # Invariants
+//!
+//! - A session has replies only for the numbers from `low` to `low + SESSION_WINDOW - 1`. `low` never
+//!   falls, and numbers outside of the window are rejected. The window wraps around after the highest number.
+//! - An unknown session is rejected and never created, because its replies are lost. To other users, a
+//!   session is unknown.
+//! - A session expires when it was not used for its TTL. A retry does not count as a use.
+//!
+//! From feature level 1 on:
+//!
+//! - A session keeps no reply to a command that only reads.
+//! - [Small replies](SmallReplies) are part of the record of their session. Separate records would make a put
+//!   four writes to the engine instead of two.
+//! - The large replies in the sessions of a user take at most [`MAX_SESSION_BYTES`].
+
+use std::{iter, time::Duration};
+
+use common::{
+    protocol::Command,
+    types::{Rejection, SESSION_WINDOW},
+};
+
+use super::{decode_reply, encode_reply};
+use crate::{
+    engine::{EngineError, Reader},
+    state_machine::{
+        StoreError,
+        apply::{Applier, Reply},
+        commands::{expiry, run},
+        layout::{
+            keys::{Due, Key},
+            pieces,
+            record::{self, SessionRecord},
+        },
+    },
+};
+
+/// The size up to which a reply in a session is small.
+const SMALL_REPLY: usize = 48;
+
+/// The size above which a reply in a session is large.
+const LARGE_REPLY: usize = 16 << 10;
+
+/// The maximum size of the large replies in the sessions of a user.
+const MAX_SESSION_BYTES: u64 = 32 << 20;
+
+/// The bytes after a [`SessionRecord`]. Each reply is stored as the low byte of its number, its length, and its bytes.
+#[derive(Clone, Copy)]
+pub(crate) struct SmallReplies<'a> {
+    bytes: &'a [u8],
+    /// The lowest number of the window.
+    low: u64,
+    /// Which numbers of the window are here: bit 0 for `low`.
+    present: u64,
+}
+
+impl<'a> SmallReplies<'a> {
+    /// Returns the replies with their numbers.
+    pub fn iter(self) -> impl Iterator<Item = (u64, &'a [u8])> {
+        let mut rest = self.bytes;
+        iter::from_fn(move || {
+            let ([low_byte, length], after) = rest.split_first_chunk()?;
+            let reply;
+            (reply, rest) = after.split_at_checked(usize::from(*length))?;
+            let ahead = low_byte.wrapping_sub(self.low as u8);
+            Some((self.low.wrapping_add(ahead.into()), reply))
+        })
+    }
+
+    fn push(bytes: &mut Vec<u8>, seq: u64, reply: &[u8]) {
+        bytes.extend([seq as u8, reply.len() as u8]);
+        bytes.extend_from_slice(reply);
+    }
+}
+
+/// Decodes the record of a session.
+pub fn decode(id: u64, stored: &[u8]) -> Result<(SessionRecord, SmallReplies<'_>), EngineError> {
+    let key = Key::Session(id);
+    let (session, bytes): (SessionRecord, _) = record::split(key, stored)?;
+    let mut small = SmallReplies {
+        bytes,
+        low: session.low,
+        present: 0,
+    };
+    let mut length = 0;
+    for (seq, reply) in small.iter() {
+        let ahead = seq.wrapping_sub(session.low);
+        if ahead < SESSION_WINDOW {
+            small.present |= 1 << ahead;
+            length += 2 + reply.len();
+        }
+    }
+    match length == bytes.len() && small.present & !session.saved == 0 {
+        true => Ok((session, small)),
+        false => Err(record::corrupt(key, "its replies are invalid")),
+    }
+}
+
+pub fn open(applier: &mut Applier<'_>, ttl: Duration) -> u64 {
+    let id = applier.index;
+    let session = SessionRecord {
+        owner: applier.author.user,
+        ttl,
+        used: applier.clock,
+        due: expiry::after(applier.clock, ttl),
+        low: 1,
+        saved: 0,
+    };
+    let due = Key::Deadline(session.due, Due::Session(id)).encode();
+    applier.batch.put(due, &[][..]);
+    store(applier, id, &session, &[]);
+    id
+}
+
+fn store(applier: &mut Applier<'_>, id: u64, session: &SessionRecord, small: &[u8]) {
+    let stored = record::encode_with_tail(session, small);
+    applier.batch.put(Key::Session(id).encode(), stored);
+}
+
+/// Returns the size of the large replies in the sessions of a user. It is 0 at level 0.
+fn session_bytes(applier: &Applier<'_>, user: u64) -> Result<u64, EngineError> {
+    let key = Key::SessionBytes(user);
+    match applier.batch.get(&key.encode())? {
+        Some(stored) => record::decode(key, &stored),
+        None => Ok(0),
+    }
+}
+
+fn set_session_bytes(applier: &mut Applier<'_>, user: u64, bytes: u64) {
+    let place = Key::SessionBytes(user).encode();
+    match bytes {
+        0 => applier.batch.delete(place),
+        _ => applier.batch.put(place, record::encode(&bytes)),
+    }
+}
+
+/// Removes the records of the replies to the first `count` numbers of the window. Returns the new [`session_bytes`].
+fn remove_replies(
+    applier: &mut Applier<'_>,
+    id: u64,
+    session: &SessionRecord,
+    small: SmallReplies<'_>,
+    count: u64,
+) -> Result<u64, EngineError> {
+    let before = session_bytes(applier, session.owner)?;
+    let mut bytes = before;
+    for ahead in 0..count.min(SESSION_WINDOW) {
+        if session.saved & !small.present & 1 << ahead != 0 {
+            let seq = session.low.wrapping_add(ahead);
+            let key = Key::LargeReply(id, seq);
+            if bytes > 0
+                && let Some(size) = applier.batch.get(&key.encode())?
+            {
+                let size = record::decode(key, &size)?;
+                let left = bytes.checked_sub(size);
+                bytes = left.ok_or_else(|| record::corrupt(key, "it exceeds the total"))?;
+                let piece = |piece| Key::ReplyPiece(id, seq, piece);
+                pieces::delete(&mut applier.batch, piece, size);
+                applier.batch.delete(key.encode());
+            } else {
+                applier.batch.delete(Key::Reply(id, seq).encode());
+            }
+        }
+    }
+    if bytes != before {
+        set_session_bytes(applier, session.owner, bytes);
+    }
+    Ok(bytes)
+}
+
+/// Removes a session at its deadline, or moves the deadline if the session was used. So a use does
+/// not have to update the index.
+pub fn expire(applier: &mut Applier<'_>, id: u64) -> Result<(), EngineError> {
+    let key = Key::Session(id);
+    let stored = applier.batch.get(&key.encode())?;
+    let stored = stored.ok_or_else(|| record::corrupt(key, "it is missing"))?;
+    let (mut session, small) = decode(id, &stored)?;
+    let due = |at| Key::Deadline(at, Due::Session(id)).encode();
+    applier.batch.delete(due(session.due));
+    session.due = expiry::after(session.used, session.ttl);
+    if session.due <= applier.clock {
+        remove_replies(applier, id, &session, small, SESSION_WINDOW)?;
+        applier.batch.delete(key.encode());
+    } else {
+        applier.batch.put(due(session.due), &[][..]);
+        store(applier, id, &session, small.bytes);
+    }
+    Ok(())
+}
+
+/// Applies a command of a session, or returns the reply to an earlier attempt.
+pub fn apply(
+    applier: &mut Applier<'_>,
+    id: u64,
+    (seq, first_unacked): (u64, u64),
+    fingerprint: u64,
+    command: &Command,
+) -> Result<Reply, EngineError> {
+    let key = Key::Session(id);
+    let expired = Ok(Err(Rejection::SessionExpired { session: id }));
+    let Some(stored) = applier.batch.get(&key.encode())? else {
+        return expired;
+    };
+    let (mut session, small) = decode(id, &stored)?;
+    let has_expired = expiry::after(session.used, session.ttl) <= applier.clock;
+    if has_expired || session.owner != applier.author.user {
+        return expired;
+    }
+    let low = session.low.max(first_unacked);
+    if seq.wrapping_sub(low) >= SESSION_WINDOW {
+        return Ok(Err(Rejection::TagOutOfWindow { seq, low }));
+    }
+    let key = Key::Reply(id, seq);
+    if is_saved(&session, seq) {
+        if let Some((_, saved)) = small.iter().find(|(other, _)| *other == seq) {
+            return decode_reply(key, saved, fingerprint);
+        }
+        let saved = match applier.batch.get(&key.encode())? {
+            None => pieces::get(&applier.batch, |piece| Key::ReplyPiece(id, seq, piece))?,
+            whole => whole,
+        };
+        let saved = saved.ok_or_else(|| record::corrupt(key, "it is missing"))?;
+        return decode_reply(key, &saved, fingerprint);
+    }
+    let acknowledged = low - session.low;
+    let bytes = remove_replies(applier, id, &session, small, acknowledged)?;
+    let mut kept = Vec::with_capacity(small.bytes.len() + 2 + SMALL_REPLY);
+    let is_unacked = |seq: u64| seq.wrapping_sub(session.low) >= acknowledged;
+    for (seq, saved) in small.iter().filter(|(seq, _)| is_unacked(*seq)) {
+        SmallReplies::push(&mut kept, seq, saved);
+    }
+    let shift = u32::try_from(acknowledged).unwrap_or(u32::MAX);
+    session.saved = session.saved.checked_shr(shift).unwrap_or(0);
+    session.low = low;
+    session.used = applier.clock;
+    let reply = match bytes < MAX_SESSION_BYTES || command.only_reads() {
+        true => Some(applier.execute(command)?),
+        false => execute_if_small(applier, fingerprint, command)?,
+    };
+    if let Some(reply) = &reply
+        && (applier.level == 0 || !command.only_reads())
+    {
+        let saved = encode_reply(fingerprint, command, reply);
+        if applier.level >= 1 && saved.len() <= SMALL_REPLY {
+            SmallReplies::push(&mut kept, seq, &saved);
+        } else if applier.level >= 1 && saved.len() > LARGE_REPLY {
+            let (batch, size) = (&mut applier.batch, saved.len() as u64);
+            batch.put(Key::LargeReply(id, seq).encode(), record::encode(&size));
+            pieces::put(batch, |piece| Key::ReplyPiece(id, seq, piece), &saved);
+            set_session_bytes(applier, session.owner, bytes + size);
+        } else {
+            applier.batch.put(key.encode(), saved);
+        }
+        session.saved |= 1 << seq.wrapping_sub(low);
+    }
+    store(applier, id, &session, &kept);
+    Ok(reply.unwrap_or(Err(Rejection::SessionRequired)))
+}
+
+pub(super) fn is_saved(session: &SessionRecord, seq: u64) -> bool {
+    let ahead = seq.wrapping_sub(session.low);
+    ahead < SESSION_WINDOW && session.saved & 1 << ahead != 0
+}
+
+/// Applies a command, and undoes it if its reply is large.
+fn execute_if_small(
+    applier: &mut Applier<'_>,
+    fingerprint: u64,
+    command: &Command,
+) -> Result<Option<Reply>, EngineError> {
+    let result = applier.atomically(|applier| {
+        let reply = applier.execute(command)?;
+        let kept = run::without_large_values(command, &reply);
+        match record::size(&(fingerprint, kept.as_ref().unwrap_or(&reply))) > LARGE_REPLY {
+            true => Err(Rejection::SessionRequired.into()),
+            false => Ok(reply),
+        }
+    });
+    match result {
+        Ok(reply) => Ok(Some(reply)),
+        Err(StoreError::Rejected(_) | StoreError::Refused(_) | StoreError::Failed(_)) => Ok(None),
+        Err(StoreError::Engine(error)) => Err(error),
+    }
+}
