@@ -61,11 +61,23 @@ fn parse(level: &str) -> Result<EnvFilter, String> {
         return Err("filters by span or field are not supported; use TARGET=LEVEL".to_owned());
     }
     let directives = match level.contains(['=', ',']) {
-        true => format!("{level},audit=info"),
-        // This includes `raftnoded`.
+        true => format!("{},audit=info", in_every_crate(level)),
+        // A target is a prefix, so this includes all crates of the daemon.
         false => format!("warn,audit=info,raftnode={level},openraft=error,tarpc=off"),
     };
     EnvFilter::try_new(directives).map_err(|error| error.to_string())
+}
+
+/// Repeats each directive about a layer for all crates of the daemon. Users name a layer as in
+/// `raftnoded::raft=debug`, but the target of an event starts with the name of its crate.
+fn in_every_crate(directives: &str) -> String {
+    let mut all = directives.to_owned();
+    for directive in directives.split(',') {
+        if let Some(rest) = directive.trim().strip_prefix("raftnoded::") {
+            all.extend(["base", "state", "raft"].map(|part| format!(",raftnoded_{part}::{rest}")));
+        }
+    }
+    all
 }
 
 /// Starts the log, and returns its format.
@@ -166,5 +178,23 @@ impl io::Write for Recent {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::{Level, enabled, subscriber::with_default};
+
+    use super::*;
+
+    #[test]
+    fn a_directive_names_a_layer_without_its_crate() {
+        let filter = parse("warn,raftnoded::process=debug,raftnoded::raft::peer=off").unwrap();
+        with_default(tracing_subscriber::registry().with(filter), || {
+            assert!(enabled!(Level::DEBUG));
+            assert!(!enabled!(target: "raftnoded_base::wal", Level::DEBUG));
+            assert!(!enabled!(target: "raftnoded_raft::raft::peer::server", Level::WARN));
+            assert!(enabled!(target: "raftnoded_raft::raft::log", Level::WARN));
+        });
     }
 }
