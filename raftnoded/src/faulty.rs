@@ -1,4 +1,4 @@
-//! `raftnoded-faulty`: `raftnoded` with failpoints, for tests; see `raftnoded::failpoint`.
+//! `raftnoded-faulty`: `raftnoded` with failpoints, for tests. `process::failpoint` describes them.
 
 use std::process::ExitCode;
 
@@ -7,5 +7,5 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    raftnoded::program::main()
+    raftnoded::program::main_with_failpoints("RAFTNODED_FAILPOINTS")
 }

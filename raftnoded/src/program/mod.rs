@@ -109,10 +109,20 @@ enum CaCommand {
 
 /// Runs the program and returns its exit code: 0 after an orderly stop, else see `failure`.
 pub fn main() -> ExitCode {
+    main_with(None)
+}
+
+/// Like [`main`], but first arms the failpoints that an environment variable names.
+#[cfg(feature = "failpoints")]
+pub fn main_with_failpoints(variable: &str) -> ExitCode {
+    main_with(Some(variable))
+}
+
+fn main_with(failpoints: Option<&str>) -> ExitCode {
     memory::fit_allocator();
     // Only the owner can read new files.
     rustix::process::umask(Mode::from_raw_mode(0o077));
-    match execute(Arguments::parse()) {
+    match execute(Arguments::parse(), failpoints) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             let _ = writeln!(std::io::stderr(), "error: {failure}");
@@ -121,10 +131,15 @@ pub fn main() -> ExitCode {
     }
 }
 
-fn execute(arguments: Arguments) -> Result<(), Failure> {
+/// Runs a command line. `failpoints` is the name of the variable that arms them, if the program has one.
+fn execute(arguments: Arguments, failpoints: Option<&str>) -> Result<(), Failure> {
     #[cfg(feature = "failpoints")]
-    crate::process::failpoint::begin().map_err(|error| Failure::new(SETTINGS, error))?;
-    check_environment()?;
+    if let Some(variable) = failpoints {
+        let text = std::env::var_os(variable).unwrap_or_default();
+        let armed = crate::process::failpoint::arm(&text.to_string_lossy());
+        armed.map_err(|error| Failure::new(SETTINGS, format!("{variable}: {error}")))?;
+    }
+    check_environment(failpoints)?;
     let mut given = arguments.options;
     if let Some(path) = &arguments.config {
         given = given.or(Options::read(&expand_home("config", path)?)?);
@@ -164,12 +179,11 @@ fn execute(arguments: Arguments) -> Result<(), Failure> {
     Ok(())
 }
 
-fn check_environment() -> Result<(), Failure> {
+fn check_environment(failpoints: Option<&str>) -> Result<(), Failure> {
     let arguments = Arguments::command();
     let known = arguments.get_arguments().filter_map(|it| it.get_env());
-    let known: Vec<String> = known.map(|it| it.to_string_lossy().into_owned()).collect();
-    #[cfg(feature = "failpoints")]
-    let known = [known, vec![crate::process::failpoint::VARIABLE.to_owned()]].concat();
+    let mut known: Vec<String> = known.map(|it| it.to_string_lossy().into_owned()).collect();
+    known.extend(failpoints.map(str::to_owned));
     let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
     let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
     environment::check(variables, &known).map_err(|error| Failure::new(SETTINGS, error))

@@ -91,7 +91,7 @@ pub fn start(
 ) -> Result<LogFormat, String> {
     let (filter, handle) = reload::Layer::new(parse(level)?);
     let is_terminal = io::stderr().is_terminal();
-    let writer = if cfg!(feature = "failpoints") {
+    let writer = if super::failpoint::is_armed() {
         // A failpoint must be logged before it kills the process.
         BoxMakeWriter::new(io::stderr)
     } else {

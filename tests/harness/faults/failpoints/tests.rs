@@ -45,7 +45,7 @@ async fn a_member_is_killed_at_its_failpoint() {
 
 #[test]
 #[ignore = "test-all: needs failpoints"]
-fn the_release_program_has_no_failpoints() {
+fn only_the_faulty_program_reads_the_variable() {
     let contains = |name| {
         let bytes = fs::read(program(name)).expect("program");
         let mut windows = bytes.windows(VARIABLE.len());

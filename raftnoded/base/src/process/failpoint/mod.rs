@@ -1,7 +1,8 @@
 //! Failpoints: places in the code where a test kills the process, injects an error or delays it.
 //!
-//! Only the program `raftnoded-faulty` has them. Without the feature `failpoints`, `failpoint!`
-//! expands to nothing. The variable `RAFTNODED_FAILPOINTS` sets them at the start:
+//! Without the feature `failpoints`, `failpoint!` expands to nothing. With it, they still do nothing
+//! until they are armed, so that tests need only one build of the daemon. Only the program
+//! `raftnoded-faulty` arms them, from the variable `RAFTNODED_FAILPOINTS`:
 //!
 //! ```text
 //! wal.sync.before=eio@10; log.vote.after=kill; apply.before=delay(200ms); wal.unsynced
@@ -21,6 +22,11 @@ mod settings;
 
 #[cfg(feature = "failpoints")]
 pub use enabled::*;
+
+#[cfg(not(feature = "failpoints"))]
+pub(crate) fn is_armed() -> bool {
+    false
+}
 
 /// Marks a point in a function that returns a `Result`. The second argument converts an
 /// [`io::Error`](std::io::Error). With `async`, a delay blocks only the task.
@@ -51,18 +57,16 @@ mod enabled {
     pub use super::names::{Point, Switch};
     use super::settings::{Action, Settings, SettingsError};
 
-    /// The variable that sets them.
-    pub const VARIABLE: &str = "RAFTNODED_FAILPOINTS";
-
-    /// Not set in unit tests.
     static SETTINGS: OnceLock<Settings> = OnceLock::new();
 
-    /// Reads the variable.
-    pub fn begin() -> Result<(), SettingsError> {
-        let text = std::env::var_os(VARIABLE).unwrap_or_default();
-        let settings = Settings::parse(&text.to_string_lossy())?;
-        let _ = SETTINGS.set(settings);
+    /// Arms the failpoints and switches that `text` names.
+    pub fn arm(text: &str) -> Result<(), SettingsError> {
+        let _ = SETTINGS.set(Settings::parse(text)?);
         Ok(())
+    }
+
+    pub(crate) fn is_armed() -> bool {
+        SETTINGS.get().is_some()
     }
 
     pub fn is_on(switch: Switch) -> bool {

@@ -66,13 +66,13 @@ pub struct Settings {
 
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "RAFTNODED_FAILPOINTS: \"{part}\" is not understood. Parts are separated by \";\": a switch ({}), or \
+    "\"{part}\" is not understood. Parts are separated by \";\": a switch ({}), or \
      POINT=ACTION or POINT=ACTION@N, where the action is kill, eio, enospc or delay(TIME), N counts \
      from 1, and the point, given once, is one of {}",
     list(Switch::ALL.iter().map(|one| one.name())),
     list(Point::ALL.iter().map(|one| one.name()))
 )]
-pub(crate) struct SettingsError {
+pub struct SettingsError {
     part: String,
 }
 
