@@ -34,7 +34,7 @@ setup:
 	$(call install,command -v cc,gcc libc6-dev)
 	if [ "$$(cat $(CARGO_TARGET_DIR)/checkout 2>/dev/null)" != "$(CURDIR)" ]; then
 	  for profile in dev demo release; do
-	    cargo clean --quiet --locked --profile $$profile -p raftnode $(PROGRAMS) -p tests -p fuzzing -p checker
+	    cargo clean --quiet --locked --profile $$profile --workspace
 	  done
 	  mkdir -p $(CARGO_TARGET_DIR)
 	  echo "$(CURDIR)" >$(CARGO_TARGET_DIR)/checkout
@@ -135,67 +135,67 @@ demo-stop: ## Stop the members of the demo; their data stays
 
 CORES := $(shell getconf _NPROCESSORS_ONLN)
 
-# Both tiers build the whole workspace with the same features of dependencies, so they share all but the daemon.
-FIRST_TIER := --locked --workspace $(NO_ROCKSDB)
-SECOND_TIER := --locked --workspace
+# All tests use one build of the whole workspace, with or without RocksDB. Clippy compiles it, so that one pass
+# both lints and builds.
+CARGO := RUSTC_WORKSPACE_WRAPPER=clippy-driver cargo
+WITH_ROCKSDB := --locked --workspace --features raftnoded/failpoints
+WITHOUT_ROCKSDB := --locked --workspace $(NO_ROCKSDB),raftnoded/failpoints
+
+# The build for `make test`. With test-all among the goals, both tiers share one.
+HAS_ROCKSDB := $(filter test-all,$(MAKECMDGOALS))
+FIRST_TIER := $(if $(HAS_ROCKSDB),$(WITH_ROCKSDB),$(WITHOUT_ROCKSDB))
 
 # These ignored tests have their own commands.
 SKIP_ON_REQUEST := $(addprefix --skip ,benchmarks:: pictures:: soak:: rolling:: ::record the_debian_package)
 
+# Cargo repeats the warnings of a finished build. Denying them here lets `make test-one` use the same build.
 # The tests of the first tier mostly wait. Those of the second keep a core busy.
-test: setup ## Check format and lints, and run the first tier of tests (no RocksDB, no root)
+test: $(if $(HAS_ROCKSDB),setup-rocksdb,setup) ## Check format and lints, and run the first tier of tests (no RocksDB, no root)
 	@command -v curl >/dev/null || { echo "please install curl" >&2; exit 1; }
+	$(if $(HAS_ROCKSDB),$(prebuilt-rocksdb))
 	cargo fmt --all --check
-	cargo clippy $(FIRST_TIER) --all-targets -- -D warnings
-	cargo build $(FIRST_TIER) --all-targets
-	RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(CORES) < 6 ? 3 * $(CORES) : 16))} cargo test $(FIRST_TIER) --no-fail-fast
+	$(CARGO) build $(FIRST_TIER) --all-targets
+	messages=$$($(CARGO) build $(FIRST_TIER) --all-targets --quiet --message-format json)
+	[[ $$messages != *'"level":"warning"'* ]] || { echo "please fix the warnings above; try make fix" >&2; exit 1; }
+	export RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(CORES) < 6 ? 3 * $(CORES) : 16))}
+	$(CARGO) test $(FIRST_TIER) --no-fail-fast
 
-# The program with failpoints needs a separate build: a feature is on for all that is built with it.
-define build-all
-	$(prebuilt-rocksdb)
-	cargo build $(SECOND_TIER) --bins
-	cargo build $(SECOND_TIER) --all-features --bin raftnoded-faulty
-endef
-
-test-all: test second-tier ## Run make test, and add RocksDB, fault scenarios and real client libraries
-
-second-tier: setup-all
+test-all: test setup-all ## Run make test, and add RocksDB, fault scenarios and real client libraries
 	@.ci/lint-scripts
 	cargo fetch --quiet --locked
 	.ci/tool cargo-deny --offline --locked check bans licenses sources
 	$(prebuilt-rocksdb)
-	cargo clippy $(SECOND_TIER) --all-features --all-targets -- -D warnings
-	RUSTDOCFLAGS="-D warnings" cargo doc $(SECOND_TIER) --no-deps --document-private-items
-	$(build-all)
+	# This lints the code for a daemon without RocksDB and failpoints.
+	cargo clippy --locked --workspace $(NO_ROCKSDB) -- -D warnings
+	RUSTDOCFLAGS="-D warnings" cargo doc $(WITH_ROCKSDB) --no-deps --document-private-items
 	export RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(CORES) < 8 ? $(CORES) : 8))}
-	failed=0
-	cargo test $(SECOND_TIER) --lib -- rocksdb every_engine || failed=1
-	cargo test $(SECOND_TIER) --test tests -- --ignored $(SKIP_ON_REQUEST) || failed=1
-	exit $$failed
+	$(CARGO) test $(WITH_ROCKSDB) --test tests -- --ignored $(SKIP_ON_REQUEST)
 
 test-one: setup ## Run the tests whose names contain NAME, in the tier that they need
 	@name=$${NAME:?usage: make test-one NAME=part_of_a_name}
-	count() { cargo test --quiet $(FIRST_TIER) "$$@" --list "$$name" | awk '/: test$$/ { n++ } END { print n + 0 }'; }
-	all=$$(count --tests --)
-	second=$$(count --test tests -- --ignored $(SKIP_ON_REQUEST))
-	if [[ $$second != 0 || $$name == *rocksdb* ]]; then
+	count() { $(CARGO) test --quiet "$$@" --list "$$name" | awk '/: test$$/ { n++ } END { print n + 0 }'; }
+	crate=$$(cd raftnoded; ls -d {base,state,raft}/src/"$${name%%::*}" 2>/dev/null | cut -d / -f 1 || true)
+	if [[ $$name != *rocksdb* && $$crate ]]; then
+	  # Only one crate is built. The other packages give its dependencies the features that they have in `make test`.
+	  build=(--locked --lib -p "raftnoded-$$crate" -p tests -p raftctl --features tests/daemon)
+	elif [[ $$name == *rocksdb* || $$(count $(WITHOUT_ROCKSDB) --test tests -- --ignored $(SKIP_ON_REQUEST)) != 0 ]]; then
 	  $(MAKE) --no-print-directory setup-all
-	  $(build-all)
-	  cargo build $(SECOND_TIER) --examples
-	  cargo test $(SECOND_TIER) --lib --bins -- "$$name"
-	  cargo test $(SECOND_TIER) --test tests -- --include-ignored $(SKIP_ON_REQUEST) "$$name"
-	elif [[ $$all != 0 ]]; then
-	  cargo build $(FIRST_TIER) --bins --examples
-	  cargo test $(FIRST_TIER) --tests -- "$$name"
+	  $(prebuilt-rocksdb)
+	  $(CARGO) build $(WITH_ROCKSDB) --bins --examples
+	  $(CARGO) test $(WITH_ROCKSDB) --lib --bins -- "$$name"
+	  $(CARGO) test $(WITH_ROCKSDB) --test tests -- --include-ignored $(SKIP_ON_REQUEST) "$$name"
+	  exit
 	else
-	  echo "no test has \"$$name\" in its name" >&2
-	  exit 1
+	  $(CARGO) build $(WITHOUT_ROCKSDB) --bins --examples
+	  build=($(WITHOUT_ROCKSDB) --tests)
 	fi
+	[[ $$(count "$${build[@]}" --) != 0 ]] || { echo "no test has \"$$name\" in its name" >&2; exit 1; }
+	$(CARGO) test "$${build[@]}" -- "$$name"
 
 test-deb: setup-rocksdb ## Install the Debian package into a new Debian system and start it there
 	@$(call install,PATH=$$PATH:/usr/sbin; command -v debootstrap && command -v lintian,debootstrap lintian)
-	env -u ROCKSDB_LIB_DIR cargo build $(SECOND_TIER) --bins
-	cargo test $(SECOND_TIER) --test tests -- --ignored --nocapture the_debian_package
+	env -u ROCKSDB_LIB_DIR cargo build $(WITH_ROCKSDB) --bins
+	cargo test $(WITH_ROCKSDB) --test tests -- --ignored --nocapture the_debian_package
 
 PREVIOUS := 3b6a2a9
 PREVIOUS_BIN := $(CACHE)/releases/$(PREVIOUS)
@@ -213,27 +213,26 @@ test-upgrade: setup-rocksdb ## Upgrade clusters of the previous release under lo
 	  install -D -t "$$source/bin" $(CARGO_TARGET_DIR)/debug/{raftnoded,raftctl}
 	  mv "$$source/bin" $(PREVIOUS_BIN)
 	fi
-	cargo build $(SECOND_TIER) --bins
-	RAFTNODE_PROGRAMS=$(PREVIOUS_BIN) cargo test $(SECOND_TIER) --test tests -- --ignored --nocapture compatibility::rolling::
+	cargo build $(WITH_ROCKSDB) --bins
+	RAFTNODE_PROGRAMS=$(PREVIOUS_BIN) cargo test $(WITH_ROCKSDB) --test tests -- --ignored --nocapture compatibility::rolling::
 
 FUZZ_MINUTES ?= 10
 
 # A failing input ends only its own target.
 fuzz: setup ## Feed mutated input to every parser (FUZZ_MINUTES=10 in all)
-	@targets() { cargo test --quiet $(FIRST_TIER) --no-fail-fast --lib --bins -- fuzz:: "$$@"; }
+	@targets() { $(CARGO) test --quiet $(FIRST_TIER) --no-fail-fast --lib --bins -- fuzz:: "$$@"; }
 	count=$$(targets --list | grep -c ': test$$')
 	FUZZ_SECONDS=$$(($(FUZZ_MINUTES) * 60 / count)) targets --nocapture --test-threads 1
 
 SOAK_STORE ?= memory
 SOAK_MINUTES ?= 60
-SOAK_BUILD := $(if $(filter rocksdb,$(SOAK_STORE)),$(SECOND_TIER),$(FIRST_TIER))
+SOAK_BUILD := $(if $(filter rocksdb,$(SOAK_STORE)),$(WITH_ROCKSDB),$(WITHOUT_ROCKSDB))
 
 soak: setup-all ## Inject faults at random and check every answer (SOAK_MINUTES=60, SOAK_STORE=memory, SOAK_REPORT=FILE)
 	@$(prebuilt-rocksdb)
-	cargo build $(SOAK_BUILD) --bins
-	cargo build $(SOAK_BUILD) --features raftnoded/failpoints --bin raftnoded-faulty
+	$(CARGO) build $(SOAK_BUILD) --bins
 	export SOAK_STORE=$(SOAK_STORE) SOAK_MINUTES=$(SOAK_MINUTES) SOAK_REPORT=$(abspath $(SOAK_REPORT))
-	cargo test $(SOAK_BUILD) --test tests -- --ignored --nocapture scenarios::soak::
+	$(CARGO) test $(SOAK_BUILD) --test tests -- --ignored --nocapture scenarios::soak::
 
 fix: setup ## Format, and apply the fixes of clippy
 	@cargo clippy $(FIRST_TIER) --all-targets --fix --allow-dirty --allow-staged

@@ -48,13 +48,6 @@ impl TestEngine {
 
 /// Returns an empty engine of each kind in this build.
 pub fn engines() -> Vec<TestEngine> {
-    let thread = std::thread::current();
-    assert!(
-        thread
-            .name()
-            .is_some_and(|test| test.contains("every_engine")),
-        "end the name of this test with `_on_every_engine`, so that `make test-all` runs it with RocksDB"
-    );
     vec![
         TestEngine::memory(),
         #[cfg(feature = "rocksdb")]
