@@ -47,6 +47,8 @@
 //! A crash alone never looks like damage, and a torn write never holds an acknowledged record.
 //! [`Wal::close`] appends a mark that proves that all records were durable.
 //!
+//! Recovery holds one record and 64 KiB in memory, whatever the size of the files.
+//!
 //! # Caveats
 //!
 //! - After a kill, damage to the last synced batch looks like a torn write: no later record proves
@@ -68,6 +70,7 @@ mod space;
 mod stats;
 #[cfg(any(test, feature = "failpoints"))]
 mod unsynced;
+mod window;
 mod writer;
 
 use std::io;

@@ -7,9 +7,10 @@ use std::sync::Arc;
 
 use super::Visit;
 use super::error::OpenError;
-use super::record::{Header, RecordPosition, Role};
+use super::record::{HEADER, Header, RecordPosition, Role};
 use super::segment::{IoHook, Name, NoHook, PAGE, Segment, segment_path, spare_path, sync_dir};
 use super::space::SPARES;
+use super::window::Window;
 
 pub(super) struct Recovered {
     pub segments: BTreeMap<u32, Arc<Segment>>,
@@ -108,12 +109,8 @@ fn list(dir: &Path) -> Result<(Vec<u32>, Vec<PathBuf>), OpenError> {
 
 /// Visits every record, sets each segment's end, and returns the index of the active segment.
 fn scan(segments: &[Segment], visit: &mut Visit<'_>) -> Result<usize, OpenError> {
-    let mut buffer = Vec::new();
     for (at, segment) in segments.iter().enumerate() {
-        segment
-            .read_all(&mut buffer)
-            .map_err(OpenError::io("read", &segment.path))?;
-        let end = scan_segment(segment, &buffer, visit)?;
+        let end = scan_segment(segment, visit)?;
         segment.set_end(end);
         if at == 0 && segment.sequence > 1 && end == PAGE {
             // Older segments were released only when this one's link was durable.
@@ -124,7 +121,7 @@ fn scan(segments: &[Segment], visit: &mut Visit<'_>) -> Result<usize, OpenError>
             });
         }
         let Some(next) = segments.get(at + 1) else {
-            classify_damage(segment, end, &buffer, &[], segment, end)?;
+            classify_damage(segment, end, &[], segment, end)?;
             return Ok(at);
         };
         let link = next
@@ -139,17 +136,18 @@ fn scan(segments: &[Segment], visit: &mut Visit<'_>) -> Result<usize, OpenError>
             Some(_) => (segment, end),
             None => (next, PAGE),
         };
-        classify_damage(segment, end, &buffer, &segments[at + 1..], bad, offset)?;
+        classify_damage(segment, end, &segments[at + 1..], bad, offset)?;
         return Ok(at);
     }
     Ok(0)
 }
 
 /// Visits the records of one segment and returns where they end.
-fn scan_segment(segment: &Segment, bytes: &[u8], visit: &mut Visit<'_>) -> Result<u32, OpenError> {
+fn scan_segment(segment: &Segment, visit: &mut Visit<'_>) -> Result<u32, OpenError> {
+    let mut window = Window::new(segment);
     let mut offset = PAGE;
-    while let Some(rest) = bytes.get(offset as usize..) {
-        let Some(header) = Header::decode(rest, segment.seed, offset) else {
+    while let Some(header) = window.header(offset)? {
+        let Some(rest) = window.get(offset, header.size())? else {
             break;
         };
         // Exactly the first record is a link.
@@ -171,12 +169,10 @@ fn scan_segment(segment: &Segment, bytes: &[u8], visit: &mut Visit<'_>) -> Resul
 }
 
 /// Decides whether a log that stops at `end` of `segment` has a torn write there (`Ok`) or damage.
-/// `bytes` is the content of that segment, and `later` are those after it. The bad record is at
-/// `offset` of `bad`.
+/// `later` are the segments after it. The bad record is at `offset` of `bad`.
 fn classify_damage(
     segment: &Segment,
     end: u32,
-    bytes: &[u8],
     later: &[Segment],
     bad: &Segment,
     offset: u32,
@@ -188,10 +184,9 @@ fn classify_damage(
             evidence: format!("the record at offset {at} of {}", proof.path.display()),
         })
     };
-    if let Some(at) = find_synced_above(segment, bytes, end, end) {
+    if let Some(at) = find_synced_above(segment, end, end)? {
         return damaged(segment, end, segment, at);
     }
-    let mut buffer = Vec::new();
     for proof in later {
         // A `synced_upto` in a later segment includes all earlier segments, unless it is 0.
         let floor = if proof.sequence == bad.sequence {
@@ -199,16 +194,12 @@ fn classify_damage(
         } else {
             PAGE - 1
         };
-        proof
-            .read_all(&mut buffer)
-            .map_err(OpenError::io("read", &proof.path))?;
-        if let Some(at) = find_synced_above(proof, &buffer, PAGE, floor) {
+        if let Some(at) = find_synced_above(proof, PAGE, floor)? {
             return damaged(bad, offset, proof, at);
         }
     }
     // Other bytes may be from before the file was recycled.
-    let torn = bytes.get(end as usize..);
-    if torn.is_some_and(|rest| Header::decode(rest, segment.seed, end).is_some()) {
+    if Window::new(segment).header(end)?.is_some() {
         tracing::warn!(
             path = %segment.path.display(),
             offset = end,
@@ -219,9 +210,17 @@ fn classify_damage(
 }
 
 /// Returns the offset of the first valid header from `from` on with `synced_upto > floor`.
-fn find_synced_above(segment: &Segment, bytes: &[u8], from: u32, floor: u32) -> Option<u32> {
-    (from..bytes.len() as u32).step_by(8).find(|&offset| {
-        Header::decode(&bytes[offset as usize..], segment.seed, offset)
-            .is_some_and(|header| header.synced_upto > floor)
-    })
+fn find_synced_above(segment: &Segment, from: u32, floor: u32) -> Result<Option<u32>, OpenError> {
+    let mut window = Window::new(segment);
+    let mut offset = from;
+    while let Some(bytes) = window.get(offset, HEADER)? {
+        for candidate in bytes.windows(HEADER).step_by(8) {
+            let header = Header::decode(candidate, segment.seed, offset);
+            if header.is_some_and(|header| header.synced_upto > floor) {
+                return Ok(Some(offset));
+            }
+            offset += 8;
+        }
+    }
+    Ok(None)
 }

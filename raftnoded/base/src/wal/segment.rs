@@ -224,17 +224,6 @@ impl Segment {
             .filter(|h| h.role == Role::Link && h.payload_matches(&bytes)))
     }
 
-    pub fn read_all(&self, buffer: &mut Vec<u8>) -> io::Result<()> {
-        let length = self.filled() as usize;
-        if length > buffer.capacity() {
-            // Growing would double the buffer, and keep the old one during the copy.
-            *buffer = Vec::new();
-            buffer.reserve_exact(length);
-        }
-        buffer.resize(length, 0);
-        self.file.read_exact_at(buffer, 0)
-    }
-
     pub fn read_at(&self, buffer: &mut [u8], offset: u32) -> io::Result<()> {
         #[cfg(feature = "failpoints")]
         if failpoint::is_on(Switch::Unsynced) {

@@ -67,7 +67,7 @@ fn boundaries(sample: &Sample, sequence: u32) -> Vec<u32> {
 
 /// Opens an image that must be repaired to exactly `expected`, and goes on from there: what was
 /// cut must not come back.
-fn assert_repaired(damaged: &Image, expected: &[(RecordPosition, Owned)], what: &str) {
+pub(super) fn assert_repaired(damaged: &Image, expected: &[(RecordPosition, Owned)], what: &str) {
     let dir = materialize(damaged);
     let (wal, seen) = open(dir.path(), SMALL);
     assert_eq!(seen, expected, "{what}");
@@ -81,7 +81,7 @@ fn assert_repaired(damaged: &Image, expected: &[(RecordPosition, Owned)], what: 
 }
 
 /// Opens an image that must be refused, naming this place, and left as it is.
-fn assert_refused(damaged: &Image, at: RecordPosition, what: &str) {
+pub(super) fn assert_refused(damaged: &Image, at: RecordPosition, what: &str) {
     let dir = materialize(damaged);
     match try_open(dir.path(), SMALL, Arc::new(NoHook)) {
         Err(error @ OpenError::Damaged { .. }) => {

@@ -3,6 +3,7 @@
 mod commit;
 mod crash;
 mod damage;
+mod window;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
