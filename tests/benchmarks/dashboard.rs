@@ -8,7 +8,7 @@ use std::{
 use common::types::{Lifetime, Operation, Put, Txn};
 
 use super::{processor_time, resident_mib};
-use crate::harness::cluster::{Cluster, Kind, Screen, wait_for};
+use crate::harness::cluster::{Cluster, FAST_ELECTIONS, Kind, Screen, wait_for};
 
 /// Duration of each measurement.
 const DURATION: Duration = Duration::from_secs(10);
@@ -183,7 +183,7 @@ async fn a_million_keys() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a benchmark: run `make bench-dashboard`"]
 async fn time_until_a_failover_appears() {
-    let mut cluster = Cluster::start(&[]).await;
+    let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
     let mut screen = Screen::open(&cluster.endpoints(), &[], &Kind::default());
     let mut seen = Vec::new();
     for _ in 0..FAILOVERS {

@@ -3,7 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use crate::harness::{
-    cluster::{Cluster, Raftctl},
+    cluster::{Cluster, FAST_ELECTIONS, Raftctl},
     faults::links::{Delay, Links},
 };
 
@@ -74,7 +74,9 @@ impl Raftnode {
     pub(super) async fn start(setup: &str) -> Self {
         let mut words = setup.split(',');
         let (store, options) = (words.next().unwrap_or_default(), Options::parse(words));
-        let (count, settings) = (options.members.unwrap_or(3), ["--store", store]);
+        let count = options.members.unwrap_or(3);
+        // The figures are those of the default settings.
+        let settings = [["--store", store], FAST_ELECTIONS].concat();
         let (mut cluster, links) = match options.round_trip {
             Some(time) => {
                 let (cluster, links) = Cluster::prepare_behind_links(count, &settings, 0);

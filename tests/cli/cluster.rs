@@ -8,7 +8,7 @@ use std::{
 use common::{transport::LATEST_PROTOCOL, types::MemberStatus};
 
 use super::{put, single};
-use crate::harness::cluster::{Cluster, Raftctl, STEADY, finish, free_port, wait_for};
+use crate::harness::cluster::{Cluster, Raftctl, finish, free_port, wait_for};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -172,7 +172,7 @@ async fn status_commands_with_a_single_member() {
 
 #[tokio::test]
 async fn every_member_reports_the_whole_cluster() {
-    let mut cluster = Cluster::start(&STEADY).await;
+    let mut cluster = Cluster::start(&[]).await;
     cluster.settled().await;
     let leader = cluster.leader().await;
     let name = format!("n{}", leader + 1);

@@ -3,7 +3,7 @@
 use common::ErrorCode;
 
 use super::{put, single};
-use crate::harness::cluster::{Cluster, Raftctl, STEADY, finish, free_port, wait_for};
+use crate::harness::cluster::{Cluster, FAST_ELECTIONS, Raftctl, finish, free_port, wait_for};
 
 #[tokio::test]
 async fn missing_keys_and_namespaces_are_exit_code_3() {
@@ -69,7 +69,7 @@ async fn a_misspelled_namespace_gets_a_hint() {
 
 #[tokio::test]
 async fn without_a_majority_only_stale_reads_succeed() {
-    let mut cluster = Cluster::start(&[]).await;
+    let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
     cluster
         .direct(0)
         .await
@@ -137,7 +137,7 @@ async fn without_a_majority_only_stale_reads_succeed() {
 
 #[tokio::test]
 async fn an_unknown_outcome_is_exit_code_7() {
-    let mut cluster = Cluster::start(&STEADY).await;
+    let mut cluster = Cluster::start(&[]).await;
     let leader = cluster.leader().await;
     let followers: Vec<usize> = (0..3).filter(|index| *index != leader).collect();
     for index in &followers {

@@ -5,7 +5,7 @@ use std::{
     process::Stdio,
 };
 
-use crate::harness::cluster::{Access, Cluster, Raftctl, free_port, wait_for};
+use crate::harness::cluster::{Access, Cluster, FAST_ELECTIONS, Raftctl, free_port, wait_for};
 
 /// Starts `health --wait`, and starts the members after its first check has failed.
 fn wait_for_start(raftctl: &Raftctl, cluster: &mut Cluster) {
@@ -52,7 +52,7 @@ async fn waiting_survives_a_restart_of_a_closed_cluster_but_not_a_missing_token(
 
 #[tokio::test]
 async fn after_the_time_limit_the_exit_code_is_that_of_the_last_check() {
-    let mut cluster = Cluster::start(&[]).await;
+    let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
     let raftctl = cluster.raftctl(0);
     for (index, code, health, reason) in [
         (2, 1, "degraded: ", "n3 unreachable"),

@@ -1,7 +1,7 @@
 //! Adding, removing and replacing members, and transferring leadership.
 
 use crate::{
-    harness::cluster::{Cluster, Raftctl, Run, STEADY, Terminal, free_port, wait_for},
+    harness::cluster::{Cluster, Raftctl, Run, Terminal, free_port, wait_for},
     security::closed,
 };
 
@@ -228,7 +228,7 @@ async fn a_dead_member_does_not_count_when_another_one_is_added() {
 
 #[tokio::test]
 async fn leadership_can_be_transferred() {
-    let cluster = Cluster::start(&STEADY).await;
+    let cluster = Cluster::start(&[]).await;
     cluster.settled().await;
     let old = cluster.leader().await;
     let new = cluster.follower().await;

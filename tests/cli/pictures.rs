@@ -6,7 +6,7 @@ use std::{fs, path::PathBuf, time::Duration};
 use common::types::{Get, Lifetime, Put};
 use tokio::task::JoinSet;
 
-use crate::harness::cluster::{Cluster, Kind, Screen, wait_at_most};
+use crate::harness::cluster::{Cluster, FAST_ELECTIONS, Kind, Screen, wait_at_most};
 
 /// Columns and lines of a screenshot.
 const SIZE: (u16, u16) = (112, 32);
@@ -69,7 +69,7 @@ async fn load(cluster: &Cluster) -> JoinSet<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "writes into the checkout: run `make screenshots`"]
 async fn draw() {
-    let mut cluster = Cluster::start(&[]).await;
+    let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
     let load = load(&cluster).await;
     let client = cluster.client().await;
     for (key, value) in [("checkout/timeout", "30s"), ("features/search", "on")] {

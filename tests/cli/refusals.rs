@@ -1,11 +1,11 @@
 //! Membership changes that are rejected or need confirmation.
 
 use super::single;
-use crate::harness::cluster::{Cluster, STEADY, free_port, wait_for};
+use crate::harness::cluster::{Cluster, FAST_ELECTIONS, free_port, wait_for};
 
 #[tokio::test]
 async fn without_a_terminal_a_destructive_change_needs_yes() {
-    let cluster = Cluster::start(&STEADY).await;
+    let cluster = Cluster::start(&[]).await;
     cluster.settled().await;
     let leader = cluster.leader().await;
     let follower = cluster.follower().await;
@@ -137,7 +137,7 @@ async fn a_node_of_another_cluster_is_rejected() {
 
 #[tokio::test]
 async fn without_a_quorum_the_membership_does_not_change() {
-    let mut cluster = Cluster::start(&[]).await;
+    let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
     let last = cluster.leader().await;
     for index in (0..3).filter(|index| *index != last) {
         cluster.member(index).kill();

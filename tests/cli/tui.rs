@@ -4,7 +4,7 @@ use std::{ffi::OsStr, fs, os::unix::fs::PermissionsExt};
 
 use common::types::{Change, Consistency, Put};
 
-use crate::harness::cluster::{Cluster, Kind, STEADY, Screen, wait_for};
+use crate::harness::cluster::{Cluster, Kind, Screen, wait_for};
 
 fn open(cluster: &Cluster, arguments: &[&str]) -> Screen {
     Screen::open(&cluster.endpoints(), arguments, &Kind::default())
@@ -57,7 +57,7 @@ async fn expect_leader(cluster: &Cluster, screen: &Screen) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_session_with_a_failover_and_a_transfer() {
-    let mut cluster = Cluster::start(&STEADY).await;
+    let mut cluster = Cluster::start(&[]).await;
     let client = cluster.client().await;
     let put = async |key: &'static str, value: &'static str| {
         let request = Put::new("sessions", key, value);

@@ -9,7 +9,7 @@ use common::{
 use tokio::net::TcpStream;
 
 use crate::harness::{
-    cluster::{Cluster, Direct, STEADY, wait_at_most, wait_for},
+    cluster::{Cluster, Direct, FAST_ELECTIONS, wait_at_most, wait_for},
     journal::{Journal, Load},
 };
 
@@ -21,7 +21,7 @@ const SEED: u64 = 1;
 
 #[tokio::test]
 async fn a_leader_survives_broken_connections() {
-    let (mut cluster, links) = Cluster::prepare_behind_links(3, &STEADY, SEED);
+    let (mut cluster, links) = Cluster::prepare_behind_links(3, &[], SEED);
     cluster.start_all();
     let leader = cluster.leader().await;
     let term = cluster.status(leader).await.expect("status").term;
@@ -42,7 +42,7 @@ async fn a_leader_survives_broken_connections() {
 /// A refused connection tells survivors that the process is gone, even behind the proxies.
 #[tokio::test]
 async fn survivors_detect_that_the_leader_process_is_gone() {
-    let (mut cluster, links) = Cluster::prepare_behind_links(3, &[], SEED);
+    let (mut cluster, links) = Cluster::prepare_behind_links(3, &FAST_ELECTIONS, SEED);
     cluster.start_all();
     let load = Load::start(&cluster, "gone").await;
     for round in 0..3 {
@@ -76,7 +76,7 @@ async fn survivors_detect_that_the_leader_process_is_gone() {
 /// A leader without a majority redirects its clients instead of letting them wait for a timeout.
 #[tokio::test]
 async fn an_isolated_leader_redirects_its_clients() {
-    let (mut cluster, links) = Cluster::prepare_behind_links(3, &[], SEED);
+    let (mut cluster, links) = Cluster::prepare_behind_links(3, &FAST_ELECTIONS, SEED);
     cluster.start_all();
     let cut_off = cluster.leader().await;
     let address = cluster.address(cut_off);
@@ -157,7 +157,7 @@ async fn one_false_alarm_does_not_depose_the_leader() {
 /// The follower with missing entries runs first, and must lose.
 #[tokio::test]
 async fn a_member_with_missing_entries_does_not_become_leader() {
-    let mut cluster = Cluster::start(&[]).await;
+    let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
     let mut journal = Journal::default();
     for round in 0..3 {
         let leader = cluster.leader().await;
@@ -222,7 +222,7 @@ async fn every_member_stops_on_sigterm_and_sigint() {
 
 #[tokio::test]
 async fn a_second_signal_exits_immediately() {
-    let mut cluster = Cluster::start(&STEADY).await;
+    let mut cluster = Cluster::start(&[]).await;
     let leader = cluster.leader().await;
     let direct = cluster.direct(leader).await;
     for index in (0..3).filter(|index| *index != leader) {

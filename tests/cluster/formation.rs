@@ -8,7 +8,7 @@ use common::{
     types::{Activity, ActivityRequest, Consistency, Role},
 };
 
-use crate::harness::cluster::{Cluster, client_of, daemon, finish, wait_for};
+use crate::harness::cluster::{Cluster, FAST_ELECTIONS, client_of, daemon, finish, wait_for};
 
 /// Start orders with n1 first, in the middle and last.
 const ORDERS: [[usize; 3]; 3] = [[0, 1, 2], [1, 0, 2], [2, 1, 0]];
@@ -35,7 +35,7 @@ async fn write_and_read(cluster: &Cluster, through: usize, key: &str) {
 #[tokio::test]
 async fn members_form_one_cluster_in_any_start_order() {
     for order in ORDERS {
-        let mut cluster = Cluster::prepare(3, &[]);
+        let mut cluster = Cluster::prepare(3, &FAST_ELECTIONS);
         for index in order {
             cluster.member(index).start();
             // Start the next member only when this one responds.

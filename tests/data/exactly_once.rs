@@ -13,7 +13,7 @@ use common::{
     types::{Condition, Consistency, Get, Increment, Lifetime, OpenSession, Put, Tag},
 };
 
-use crate::harness::cluster::{Cluster, Member, wait_for};
+use crate::harness::cluster::{Cluster, FAST_ELECTIONS, Member, wait_for};
 
 const KEY: &str = "counter";
 
@@ -59,7 +59,7 @@ async fn count(client: Client, counted: Arc<Counted>) {
 /// Increments a counter with eight clients while leaders are killed and paused.
 #[tokio::test]
 async fn increments_are_applied_once_while_leaders_fail() {
-    let mut cluster = Cluster::start(&[]).await;
+    let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
     let counted = Arc::new(Counted::default());
     let mut clients = Vec::new();
     for _ in 0..8 {

@@ -9,11 +9,11 @@ use common::{
 };
 use tarpc::client::Config;
 
-use crate::harness::cluster::{Cluster, STEADY, greet, wait_for, within};
+use crate::harness::cluster::{Cluster, greet, wait_for, within};
 
 #[tokio::test]
 async fn a_follower_shows_each_acknowledged_write_even_if_it_lags() {
-    let (cluster, links) = Cluster::prepare_behind_links(3, &STEADY, 1);
+    let (cluster, links) = Cluster::prepare_behind_links(3, &[], 1);
     let cluster = cluster.started().await;
     let (client, follower) = (cluster.client().await, cluster.follower().await);
     let direct = cluster.direct(follower).await;

@@ -16,7 +16,7 @@ use common::{
 };
 use futures::{StreamExt, TryStreamExt};
 
-use crate::harness::cluster::{Cluster, DEFAULT_TIMEOUT, STEADY, rpc_result, wait_for, within};
+use crate::harness::cluster::{Cluster, DEFAULT_TIMEOUT, rpc_result, wait_for, within};
 
 async fn put(space: &Namespace, key: &'static str, value: &'static str) -> Revision {
     space.put(key, value).await.expect("put").revision
@@ -57,7 +57,7 @@ async fn changes_on(
 
 #[tokio::test]
 async fn a_follower_serves_past_reads_changes_undo_and_purge() {
-    let cluster = Cluster::start(&STEADY).await;
+    let cluster = Cluster::start(&[]).await;
     let space = cluster.client().await.namespace("default");
     let good = put(&space, "k", "good").await;
     let bad = put(&space, "k", "bad").await;

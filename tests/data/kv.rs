@@ -8,11 +8,11 @@ use common::{
     types::{Consistency, Delete, DeletePrefix, Get, List, Put},
 };
 
-use crate::harness::cluster::{Cluster, Direct, STEADY, contents, wait_for};
+use crate::harness::cluster::{Cluster, Direct, FAST_ELECTIONS, contents, wait_for};
 
 #[tokio::test]
 async fn every_member_serves_reads_and_writes() {
-    let cluster = Cluster::start(&STEADY).await;
+    let cluster = Cluster::start(&[]).await;
     for index in 0..3 {
         let client = cluster.client_of(index).await;
         assert_eq!(client.members().len(), 3, "discovered from one endpoint");
@@ -68,7 +68,7 @@ async fn every_member_serves_reads_and_writes() {
 
 #[tokio::test]
 async fn a_client_that_follows_the_leader_is_redirected() {
-    let cluster = Cluster::start(&STEADY).await;
+    let cluster = Cluster::start(&[]).await;
     let follower = cluster.follower().await;
     let leader = cluster.leader().await;
     let (direct, welcomed) = wait_for("a welcome that names the leader", async || {
@@ -113,7 +113,7 @@ async fn replied<T>(request: impl AsyncFn() -> Result<T, Error>) -> Result<T, Er
 
 #[tokio::test]
 async fn without_a_majority_only_stale_reads_work() {
-    let mut cluster = Cluster::start(&[]).await;
+    let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
     let client = cluster.client().await;
     client
         .write(Put::new("default", "k", "v"))
@@ -302,7 +302,7 @@ async fn lists_have_bounds_pages_and_both_directions() {
 
 #[tokio::test]
 async fn deletes_return_counts_and_reset_versions() {
-    let cluster = Cluster::start(&STEADY).await;
+    let cluster = Cluster::start(&[]).await;
     let follower = cluster.follower().await;
     let direct = cluster.direct(follower).await;
     for key in ["a/1", "a/2", "a/3", "b/1"] {

@@ -10,13 +10,13 @@ use common::{
 };
 use futures::future::join_all;
 
-use crate::harness::cluster::{Cluster, Direct, STEADY, greet, wait_for};
+use crate::harness::cluster::{Cluster, Direct, greet, wait_for};
 
 const MIB: usize = 1024 * 1024;
 
 #[tokio::test]
 async fn a_value_above_the_limit_is_rejected_before_the_log() {
-    let cluster = Cluster::start(&STEADY).await;
+    let cluster = Cluster::start(&[]).await;
     for index in 0..3 {
         let direct = cluster.direct(index).await;
         let value: Bytes = (0..MIB).map(|place| (place % 251) as u8).collect();
@@ -119,7 +119,7 @@ async fn connections_above_the_limit_are_rejected_with_a_reason() {
 
 #[tokio::test]
 async fn requests_above_the_concurrency_limit_wait() {
-    let mut cluster = Cluster::start(&[["--max-in-flight", "16"], STEADY].concat()).await;
+    let mut cluster = Cluster::start(&["--max-in-flight", "16"]).await;
     let leader = cluster.leader().await;
     let direct = cluster.direct(leader).await;
     let puts = (0..400).map(|number| direct.put("default", format!("k{number:03}"), "v"));
@@ -136,7 +136,7 @@ async fn requests_above_the_concurrency_limit_wait() {
 
 #[tokio::test]
 async fn a_write_that_times_out_has_an_unknown_outcome() {
-    let mut cluster = Cluster::start(&STEADY).await;
+    let mut cluster = Cluster::start(&[]).await;
     let leader = cluster.leader().await;
     let direct = cluster.direct(leader).await;
     direct.put("default", "k", "v").await.expect("put");

@@ -17,7 +17,7 @@ use common::{
     },
 };
 
-use crate::harness::cluster::{Cluster, Direct, STEADY, Slot, wait_for};
+use crate::harness::cluster::{Cluster, Direct, Slot, wait_for};
 
 async fn create(client: &Client, name: &str) -> Result<NamespaceInfo, Error> {
     let request = CreateNamespace {
@@ -35,7 +35,7 @@ async fn describe(direct: &Direct, name: &str) -> Result<NamespaceInfo, Error> {
 
 #[tokio::test]
 async fn namespaces_can_be_managed_through_every_member() {
-    let cluster = Cluster::start(&STEADY).await;
+    let cluster = Cluster::start(&[]).await;
     let client = cluster.client().await;
     let created = create(&client, "orders").await.expect("namespace");
     assert_eq!(

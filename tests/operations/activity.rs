@@ -14,7 +14,7 @@ use common::{
     },
 };
 
-use crate::harness::cluster::{Cluster, STEADY, client_of, wait_for, within};
+use crate::harness::cluster::{Cluster, client_of, wait_for, within};
 
 /// Far more than a leader change takes on a busy machine.
 const SOON: Duration = Duration::from_secs(20);
@@ -91,7 +91,7 @@ async fn in_namespace(cluster: &Cluster, name: &str) -> (u64, u64) {
 
 #[tokio::test]
 async fn requests_are_counted_where_they_are_executed() {
-    let cluster = Cluster::start(&STEADY).await;
+    let cluster = Cluster::start(&[]).await;
     let leader = cluster.leader().await;
     let follower = cluster.follower().await;
     let (near, far) = (cluster.direct(leader).await, cluster.direct(follower).await);
@@ -143,7 +143,7 @@ async fn requests_are_counted_where_they_are_executed() {
 
 #[tokio::test]
 async fn statistics_of_a_deleted_namespace_are_removed() {
-    let cluster = Cluster::start(&STEADY).await;
+    let cluster = Cluster::start(&[]).await;
     let client = cluster.client().await;
     for name in ["shop", "depot"] {
         let create = CreateNamespace {
@@ -293,7 +293,7 @@ async fn every_member_reports_the_cause_of_an_election() {
 
 #[tokio::test]
 async fn a_paused_leader_is_reported_as_silent() {
-    let mut cluster = Cluster::start(&STEADY).await;
+    let mut cluster = Cluster::start(&[]).await;
     cluster.settled().await;
     let (paused, _) = lead(&cluster).await;
     cluster.member(paused).pause();

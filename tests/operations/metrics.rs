@@ -11,7 +11,7 @@ use std::{
 use serde_json::Value;
 
 use crate::harness::{
-    cluster::{Cluster, STEADY, free_port, wait_for},
+    cluster::{Cluster, free_port, wait_for},
     curl::curl,
     packages,
 };
@@ -106,7 +106,7 @@ async fn metrics_count_namespaces_and_their_content() {
 #[tokio::test]
 #[ignore = "test-all: needs promtool"]
 async fn dashboard_and_alerts_use_only_metrics_that_exist() {
-    let cluster = Cluster::start(&STEADY).await;
+    let cluster = Cluster::start(&[]).await;
     let leader = cluster.leader().await;
     let put = cluster.raftctl(leader).run(&["put", "default", "k", "v"]);
     assert_eq!(put.code, 0, "{}", put.stderr);

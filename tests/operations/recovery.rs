@@ -9,9 +9,7 @@ use std::{
 
 use common::types::{Consistency, Put};
 
-use crate::harness::cluster::{
-    Access, Cluster, Run, STEADY, Terminal, contents, daemon, finish, wait_for,
-};
+use crate::harness::cluster::{Access, Cluster, Run, Terminal, contents, daemon, finish, wait_for};
 
 fn recover(data: &Path, more: &[&str]) -> Run {
     let mut command = daemon();
@@ -39,9 +37,7 @@ fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 async fn a_survivor_becomes_a_new_cluster(access: Access, store: &str) {
-    let mut cluster = access
-        .start(3, &[STEADY, ["--store", store]].concat())
-        .await;
+    let mut cluster = access.start(3, &["--store", store]).await;
     let client = cluster.client().await;
     for number in 0..200 {
         let put = Put::new("default", format!("k{number:03}"), number.to_string());

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use crate::harness::{
-    cluster::{Cluster, STEADY, wait_for},
+    cluster::{Cluster, wait_for},
     packages::run,
     wire::connect,
 };
@@ -42,7 +42,7 @@ async fn the_log_level_changes_without_a_restart_and_returns() {
 
 #[tokio::test]
 async fn a_debug_bundle_has_slow_requests_and_no_secrets() {
-    let mut cluster = Cluster::prepare(3, &[STEADY, ["--slow-request", "0ms"]].concat());
+    let mut cluster = Cluster::prepare(3, &["--slow-request", "0ms"]);
     cluster.close();
     cluster.start_all();
     let leader = cluster.leader().await;

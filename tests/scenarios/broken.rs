@@ -49,7 +49,7 @@ fn plan() -> Plan {
 
 /// Writes are acknowledged before they are synced, and all members lose power.
 async fn power_cut(broken: bool) {
-    let plan = plan();
+    let plan = plan().with_fast_elections();
     let mut cluster = plan.prepare();
     set_all(&mut cluster, &[UNSYNCED]);
     let mut run = Run::start_prepared(cluster, plan).await;

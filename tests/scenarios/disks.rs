@@ -24,8 +24,7 @@ const RESERVE: [&str; 2] = ["--disk-reserve", "16MiB"];
 const ROUNDS: usize = 3;
 
 /// Starts a run on separate disks. Returns `None` and prints a message if this machine cannot do that.
-async fn start(store: &'static str, what: &str) -> Option<(Disks, Run)> {
-    let mut plan = Plan::new(store);
+async fn start(mut plan: Plan, what: &str) -> Option<(Disks, Run)> {
     plan.settings.extend(RESERVE.map(str::to_owned));
     let mut cluster = plan.prepare();
     match Disks::under(&mut cluster, DISK) {
@@ -42,7 +41,8 @@ async fn start(store: &'static str, what: &str) -> Option<(Disks, Run)> {
 
 /// Scenario 6: one, two and all members lose power under load.
 async fn s06_power_is_cut(store: &'static str) {
-    let Some((disks, mut run)) = start(store, "power cuts").await else {
+    let plan = Plan::new(store).with_fast_elections();
+    let Some((disks, mut run)) = start(plan, "power cuts").await else {
         return;
     };
     for _ in 0..ROUNDS {
@@ -69,7 +69,7 @@ async fn s06_power_is_cut(store: &'static str) {
 
 /// Scenario 9: the disk of one member is full, then those of a majority. No member exits.
 async fn s09_disks_are_full(store: &'static str) {
-    let Some((disks, mut run)) = start(store, "full disks").await else {
+    let Some((disks, mut run)) = start(Plan::new(store), "full disks").await else {
         return;
     };
     let processes = processes(&run);

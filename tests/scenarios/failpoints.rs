@@ -40,6 +40,8 @@ const SETTINGS: [&str; 8] = [
 async fn start(store: &'static str) -> Run {
     let mut plan = Plan::new(store);
     plan.settings = SETTINGS.map(str::to_owned).to_vec();
+    // A member that is killed during an election leaves the others waiting for their timeouts.
+    let plan = plan.with_fast_elections();
     let mut cluster = plan.prepare();
     set_all(&mut cluster, &[UNSYNCED]);
     Run::start_prepared(cluster, plan).await

@@ -292,7 +292,7 @@ async fn inject(run: &mut Run, fault: Fault, writer: &Writer) {
 }
 
 async fn s16_past_lists_and_events_fit_together(store: &'static str) {
-    let mut plan = Plan::new(store);
+    let mut plan = Plan::new(store).with_fast_elections();
     plan.links = true;
     plan.settings.extend(SETTINGS.map(str::to_owned));
     let mut run = Run::start(plan).await;

@@ -47,7 +47,7 @@ const HALF_OPEN_PER_PORT: usize = 1000;
 /// The start of a TLS handshake.
 const CLIENT_HELLO: [u8; 11] = [22, 3, 1, 2, 0, 1, 0, 1, 252, 3, 3];
 
-/// Clients and members share two cores, so use ten times the default election timeout. The flood exceeds
+/// Clients and members share two cores, so use an even longer election timeout. The flood exceeds
 /// the watch history.
 const SETTINGS: [&str; 4] = ["--watch-history", "1MiB", "--election-timeout", "3s"];
 

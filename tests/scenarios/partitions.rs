@@ -44,7 +44,7 @@ async fn another_leader(run: &Run, old: usize) -> usize {
 /// Scenario 3: the leader is cut off, with clients on both sides. It serves no linearizable reads and
 /// acknowledges no writes.
 async fn s03_leader_is_cut_off(store: &'static str) {
-    let plan = Plan::new(store);
+    let plan = Plan::new(store).with_fast_elections();
     let (cluster, links) = plan.prepare_behind_links();
     let mut run = Run::start_prepared(cluster, plan).await;
     for round in 0..3 {
@@ -94,7 +94,7 @@ scenario!(s03_leader_is_cut_off);
 /// Scenario 4: first a follower receives nothing from the leader, which must stay leader. Then the leader
 /// receives nothing from the followers, and must step down.
 async fn s04_one_way_cuts(store: &'static str) {
-    let plan = Plan::new(store);
+    let plan = Plan::new(store).with_fast_elections();
     let (cluster, links) = plan.prepare_behind_links();
     let mut run = Run::start_prepared(cluster, plan).await;
     for _ in 0..2 {
@@ -153,7 +153,7 @@ scenario!(s04_one_way_cuts);
 async fn s04_bridge_between_two_halves(store: &'static str) {
     let plan = Plan {
         members: 5,
-        ..Plan::new(store)
+        ..Plan::new(store).with_fast_elections()
     };
     let (cluster, links) = plan.prepare_behind_links();
     let mut run = Run::start_prepared(cluster, plan).await;

@@ -28,7 +28,7 @@ scenario!(s01_leader_is_killed);
 /// Scenario 2: pauses the leader for 2 to 4 s, long enough for an election. Clients keep sending reads to
 /// all members. When the old leader resumes, it must not serve them from its own state.
 async fn s02_leader_is_paused(store: &'static str) {
-    let mut run = Run::start(Plan::new(store)).await;
+    let mut run = Run::start(Plan::new(store).with_fast_elections()).await;
     run.probe_reads().await;
     for _ in 0..3 {
         run.wait_for_calls(CALLS).await;
@@ -50,7 +50,7 @@ scenario!(s02_leader_is_paused);
 /// Scenario 7: two members are paused, and the third is cut off or killed. Then they return in random
 /// order.
 async fn s07_majority_is_unavailable(store: &'static str) {
-    let mut plan = Plan::new(store);
+    let mut plan = Plan::new(store).with_fast_elections();
     plan.links = true;
     let mut run = Run::start(plan).await;
     for third in 0..3 {

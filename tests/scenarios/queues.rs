@@ -194,7 +194,7 @@ fn check(accounts: &[(Form, Account)], [waiting, moved, copies]: [Vec<u64>; 3]) 
 }
 
 async fn s17_numbers_move_between_lists(store: &'static str) {
-    let mut cluster = Cluster::start(&Plan::new(store).arguments()).await;
+    let mut cluster = Cluster::start(&Plan::new(store).with_fast_elections().arguments()).await;
     let running = Running(Arc::new(AtomicBool::new(true)));
     let mut workers = Vec::new();
     for form in [Form::Plain, Form::Transaction, Form::Script] {

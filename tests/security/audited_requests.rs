@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 use hyper::Method;
 
 use super::closed::{local, start, wait_for_level};
-use crate::harness::cluster::{Http, STEADY, wait_for};
+use crate::harness::cluster::{Http, wait_for};
 
 /// Returns some fields of each audit line, sorted. Returns `None` while a line is incomplete.
 fn lines(file: impl AsRef<Path>, names: &[&str]) -> Option<Vec<String>> {
@@ -62,7 +62,7 @@ async fn changes_of_a_history_are_audited() {
     let file = directory.path().join("audit.log");
     let audited = ["--audit-log", file.to_str().expect("path")];
     // A request that is repeated at a new leader has more lines.
-    let cluster = start(3, &[STEADY, audited].concat()).await;
+    let cluster = start(3, &audited).await;
     wait_for_level(&cluster).await;
     let added = local(
         &cluster,

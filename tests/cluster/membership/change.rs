@@ -6,11 +6,11 @@ use common::{
 };
 
 use super::{add_waiting, joined, members, operator, put, set, wait_for_members};
-use crate::harness::cluster::{Access, Cluster, STEADY, free_port, wait_for};
+use crate::harness::cluster::{Access, Cluster, FAST_ELECTIONS, free_port, wait_for};
 
 #[tokio::test]
 async fn a_leader_can_be_demoted_and_promoted_again() {
-    let cluster = Cluster::start(&STEADY).await;
+    let cluster = Cluster::start(&[]).await;
     let client = operator(&cluster).await;
     for _ in 0..2 {
         let index = cluster.leader().await;
@@ -76,7 +76,7 @@ async fn members_with_new_addresses_update_the_cluster() {
 }
 
 async fn members_that_move_at_the_same_time_find_each_other(access: Access) {
-    let mut cluster = access.start(3, &[]).await;
+    let mut cluster = access.start(3, &FAST_ELECTIONS).await;
     let fresh = || format!("127.0.0.1:{}", free_port());
     for round in 0..3 {
         // The leader reports addresses before they are committed. A later write commits them.
@@ -109,6 +109,7 @@ async fn members_that_move_at_the_same_time_find_each_other(access: Access) {
         for (index, (client, peer)) in new.iter().enumerate() {
             let member = cluster.member(index);
             member.forget_settings();
+            member.set(&FAST_ELECTIONS);
             member.set(&settings.iter().map(String::as_str).collect::<Vec<_>>());
             cluster.move_to(index, client, peer);
         }

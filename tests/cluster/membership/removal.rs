@@ -6,7 +6,7 @@ use common::{
 };
 
 use super::{add_waiting, operator, put, remove, set, wait_for_members};
-use crate::harness::cluster::{Access, Cluster, STEADY};
+use crate::harness::cluster::{Access, Cluster};
 
 /// Waits until a removed member exits, and asserts that it does not start again.
 async fn exits_after_removal(cluster: &mut Cluster, index: usize) {
@@ -26,7 +26,7 @@ async fn exits_after_removal(cluster: &mut Cluster, index: usize) {
 
 #[tokio::test]
 async fn a_leader_can_be_removed() {
-    let mut cluster = Cluster::start(&STEADY).await;
+    let mut cluster = Cluster::start(&[]).await;
     let client = operator(&cluster).await;
     let index = cluster.leader().await;
     client
@@ -96,7 +96,7 @@ open_and_closed!(a_member_that_was_down_learns_of_its_removal);
 
 #[tokio::test]
 async fn a_removal_that_risks_the_majority_is_rejected() {
-    let mut cluster = Cluster::start(&STEADY).await;
+    let mut cluster = Cluster::start(&[]).await;
     let client = operator(&cluster).await;
     let leader = cluster.leader().await;
     let others: Vec<usize> = (0..3).filter(|index| *index != leader).collect();
@@ -154,7 +154,7 @@ async fn ids_are_never_reused() {
 
 #[tokio::test]
 async fn leadership_can_be_transferred() {
-    let mut cluster = Cluster::start(&STEADY).await;
+    let mut cluster = Cluster::start(&[]).await;
     let index = cluster.add(&["--wait", "--learner"]);
     cluster.member(index).start();
     add_waiting(&cluster, index).await;

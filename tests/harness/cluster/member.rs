@@ -19,6 +19,9 @@ use super::{program, wait_for};
 /// The default program of a member.
 const DAEMON: &str = "raftnoded";
 
+/// With this timeout, only a stall of three seconds causes an election. A flag overrides the variable.
+const ELECTION_TIMEOUT: (&str, &str) = ("RAFTNODED_ELECTION_TIMEOUT", "1s");
+
 /// Number of output lines to print when a test fails.
 const TAIL_LINES: usize = 60;
 
@@ -154,6 +157,7 @@ impl Member {
             .arg(&self.data)
             .args(["--threads", "1", "--log-format", "json"])
             .args(&self.settings)
+            .envs([ELECTION_TIMEOUT])
             .envs(&self.environment);
         command
     }

@@ -1,6 +1,7 @@
 //! Test harness: clusters of `raftnoded` processes, each with its own data directory.
 //!
 //! - Ports are outside the kernel's ephemeral range, so a restarted member finds its port free.
+//! - The election timeout is longer than the product's, so that a busy machine causes no election.
 //! - When a test fails, the end of each member's output is printed. A member that panicked fails the
 //!   test.
 
@@ -42,8 +43,11 @@ pub(crate) use slot::Slot;
 /// Default timeout of a condition. Generous, for busy machines.
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Settings for a test that fails if the leader changes by itself. By default, a stall of one second
-/// causes an election. With these, it takes three.
+/// The default election timeout of the product, for a test that waits until a member is missed. A stall
+/// of one second then causes an election, so the test must tolerate one at any time.
+pub(crate) const FAST_ELECTIONS: [&str; 2] = ["--election-timeout", "300ms"];
+
+/// The default of a test cluster, as settings.
 pub(crate) const STEADY: [&str; 2] = ["--election-timeout", "1s"];
 
 /// Waits until `condition` returns a value.

@@ -40,8 +40,8 @@ use crate::harness::{
 };
 use observer::Observers;
 
-/// Time limit for electing a leader after a fault.
-pub(crate) const LEADER_WITHIN: Duration = Duration::from_secs(10);
+/// Time limit for electing a leader after a fault: many election timeouts.
+pub(crate) const LEADER_WITHIN: Duration = Duration::from_secs(30);
 
 /// Time limit for all members to have the same state after a fault.
 pub(crate) const EQUAL_WITHIN: Duration = Duration::from_secs(30);

@@ -1,6 +1,6 @@
 //! The configuration of a run.
 
-use crate::harness::cluster::Cluster;
+use crate::harness::cluster::{Cluster, FAST_ELECTIONS};
 
 /// The environment variable for the seed.
 const SEED: &str = "RAFTNODE_SEED";
@@ -52,6 +52,12 @@ impl Plan {
             settings: SETTINGS.map(str::to_owned).to_vec(),
             seed,
         }
+    }
+
+    /// Uses [`FAST_ELECTIONS`], for a scenario whose faults are noticed only by the election timeout.
+    pub(crate) fn with_fast_elections(mut self) -> Self {
+        self.settings.extend(FAST_ELECTIONS.map(str::to_owned));
+        self
     }
 
     /// Returns the arguments of every member.

@@ -18,7 +18,7 @@ use common::{
 };
 
 use crate::harness::{
-    cluster::{Cluster, Raftctl, Run, STEADY, contents, daemon, finish, free_port, wait_for},
+    cluster::{Cluster, Raftctl, Run, contents, daemon, finish, free_port, wait_for},
     curl::curl,
     packages,
 };
@@ -144,7 +144,7 @@ fn ok(raftctl: &Raftctl, arguments: &[&str]) -> Run {
 async fn a_backup_is_made_although_its_member_the_leader_and_the_connection_fail() {
     let server = Server::start().await;
     let wire = Wire::to(server.port).await;
-    let mut cluster = start(3, &STEADY, &s3_environment(wire.port())).await;
+    let mut cluster = start(3, &[], &s3_environment(wire.port())).await;
     let client = cluster.client().await;
     fill(&client, 20, 1_000_000).await;
     wire.set(Fault::Hold);
@@ -290,7 +290,7 @@ async fn a_schedule_makes_backups_and_reports_when_they_are_overdue() {
     let directory = tempfile::tempdir().expect("directory");
     let shared = directory.path().join("shared");
     let settings = ["--backup-dir", shared.to_str().unwrap()];
-    let cluster = start(3, &[STEADY, settings].concat(), &[]).await;
+    let cluster = start(3, &settings, &[]).await;
     let client = cluster.client().await;
     fill(&client, 3, 10).await;
     let raftctl = cluster.raftctl(0);

@@ -13,7 +13,7 @@ use common::{
 
 use crate::harness::background::BackgroundClient;
 use crate::harness::{
-    cluster::{Cluster, STEADY, greet},
+    cluster::{Cluster, greet},
     wire::{Noise, connect, frame, greeted, is_closed, put, read_frame, request},
 };
 
@@ -44,7 +44,7 @@ pub(crate) fn memory_bytes(cluster: &Cluster) -> u64 {
 
 #[tokio::test]
 async fn random_bytes_close_only_their_own_connection() {
-    let cluster = Cluster::start(&STEADY).await;
+    let cluster = Cluster::start(&[]).await;
     let leader = cluster.leader().await;
     let term = cluster.status(leader).await.expect("status").term;
     let background = BackgroundClient::start(cluster.client().await);
@@ -89,7 +89,7 @@ async fn random_bytes_close_only_their_own_connection() {
 
 #[tokio::test]
 async fn extreme_deadlines_are_accepted() {
-    let cluster = Cluster::start(&STEADY).await;
+    let cluster = Cluster::start(&[]).await;
     let background = BackgroundClient::start(cluster.client().await);
     for index in 0..3 {
         let address = cluster.address(index).to_owned();

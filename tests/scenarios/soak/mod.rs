@@ -68,7 +68,7 @@ async fn random_faults() {
         "rocksdb" => "rocksdb",
         other => panic!("SOAK_STORE={other} is neither memory nor rocksdb"),
     };
-    let mut plan = Plan::new(store);
+    let mut plan = Plan::new(store).with_fast_elections();
     plan.command = format!("SOAK_MINUTES={minutes} SOAK_STORE={store} make soak");
     plan.settings.extend(devices::RESERVE.map(str::to_owned));
     let (mut cluster, links) = plan.prepare_behind_links();

@@ -28,10 +28,10 @@ use common::{
 use operations::{Connections, EVERYWHERE, GRANTS, PLACES, control, data};
 
 use super::closed::wait_for_level;
-use crate::harness::cluster::{Cluster, Direct, Raftctl, Run, STEADY, finish, wait_for};
+use crate::harness::cluster::{Cluster, Direct, Raftctl, Run, finish, wait_for};
 
 async fn start() -> Cluster {
-    let mut cluster = Cluster::prepare(3, &STEADY);
+    let mut cluster = Cluster::prepare(3, &[]);
     cluster.close();
     cluster.start_all();
     cluster.leader().await;

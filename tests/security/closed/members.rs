@@ -10,7 +10,7 @@ use rustls::{
 };
 
 use super::{invite, local, openssl, start, wait_for_voters};
-use crate::harness::cluster::{Cluster, STEADY, client_of, wait_for};
+use crate::harness::cluster::{Cluster, client_of, wait_for};
 
 #[tokio::test]
 async fn three_members_are_set_up_with_the_printed_commands_while_the_leader_is_killed() {
@@ -119,7 +119,7 @@ fn callers(address: &str) -> BTreeSet<u16> {
 
 #[tokio::test]
 async fn members_and_clients_fail_over_on_standby_connections() {
-    let mut cluster = start(3, &[STEADY, ["--log-level", "debug"]].concat()).await;
+    let mut cluster = start(3, &["--log-level", "debug"]).await;
     let leader = cluster.leader().await;
     let [one, other] = [1, 2].map(|step| (leader + step) % 3);
     let token = local(&cluster, leader, &["user", "add", "app", "write:default"]).text();
