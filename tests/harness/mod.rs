@@ -11,10 +11,12 @@ pub(crate) mod packages;
 pub(crate) mod redis_server;
 pub(crate) mod resp;
 pub(crate) mod run;
+mod seed;
 mod skip;
 mod variable;
 pub(crate) mod wire;
 pub(crate) mod workload;
 
+pub(crate) use seed::{SEED, seed};
 pub(crate) use skip::skip;
 pub(crate) use variable::variable;

@@ -1,4 +1,4 @@
-//! Settings of long runs and benchmarks.
+//! Settings from the environment.
 
 use std::{env, str::FromStr};
 

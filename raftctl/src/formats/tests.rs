@@ -5,7 +5,6 @@ use std::{collections::BTreeMap, fs};
 use proptest::{
     collection::{btree_map, vec},
     prelude::*,
-    test_runner::RngSeed,
 };
 
 use super::{
@@ -45,7 +44,6 @@ fn read_back(text: &str, format: Format) -> Vec<Pair> {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        rng_seed: RngSeed::Fixed(1),
         failure_persistence: None,
         ..ProptestConfig::default()
     })]

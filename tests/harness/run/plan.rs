@@ -1,9 +1,10 @@
 //! The configuration of a run.
 
-use crate::harness::cluster::{Cluster, FAST_ELECTIONS};
-
-/// The environment variable for the seed.
-const SEED: &str = "RAFTNODE_SEED";
+use crate::harness::{
+    SEED,
+    cluster::{Cluster, FAST_ELECTIONS},
+    seed,
+};
 
 /// Default settings of the members. They take snapshots and purge logs within seconds, and keep the
 /// evidence of a failed run small.
@@ -34,13 +35,13 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Returns a plan for three members. The seed comes from `RAFTNODE_SEED` or is random, and is
-    /// printed.
+    /// Returns a plan for three members, with the fixed [`seed`].
     pub(crate) fn new(store: &'static str) -> Self {
-        let seed = match std::env::var(SEED) {
-            Ok(given) => given.parse().expect("RAFTNODE_SEED is a number"),
-            Err(_) => rand::random_range(0..1_000_000_000),
-        };
+        Self::with_seed(store, seed())
+    }
+
+    /// Returns a plan for three members, and prints the seed.
+    pub(crate) fn with_seed(store: &'static str, seed: u64) -> Self {
         eprintln!("seed {seed}");
         let thread = std::thread::current();
         let test = thread.name().unwrap_or("a test");

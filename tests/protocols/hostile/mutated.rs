@@ -13,14 +13,12 @@ use fuzzing::Mutator;
 use super::{BackgroundClient, blocking, memory_bytes, ports};
 use crate::harness::{
     cluster::Cluster,
+    seed,
     wire::{connect, frame, message, reset},
 };
 
 /// Connections to each port.
 const CONNECTIONS: usize = 1000;
-
-/// The mutations are the same in every run.
-const SEED: u64 = 0x5eed_f00d;
 
 /// Time to wait for a reply. Some mutated requests wait, such as watches.
 const READ_TIMEOUT: Duration = Duration::from_millis(100);
@@ -137,7 +135,7 @@ async fn mutated_handshakes_and_frames_do_no_harm() {
     let background = BackgroundClient::start_in("background", cluster.client().await);
     background.makes_progress().await;
     let before = memory_bytes(&cluster);
-    let mut mutator = Mutator::new(SEED);
+    let mut mutator = Mutator::new(seed());
     for (address, attacks) in [(client, &on_clients[..]), (peer, &on_members[..])] {
         for part in 0..10 {
             let streams: Vec<_> = (0..CONNECTIONS / 10)
@@ -145,7 +143,7 @@ async fn mutated_handshakes_and_frames_do_no_harm() {
                 .collect();
             let address = address.clone();
             blocking(move || {
-                let mut mutator = Mutator::new(SEED + part);
+                let mut mutator = Mutator::new(seed().wrapping_add(part));
                 for stream in &streams {
                     send(&address, stream, &mut mutator);
                 }

@@ -2,7 +2,7 @@
 
 use std::{fs, process::Command};
 
-use crate::harness::{cluster::Cluster, curl::curl, packages};
+use crate::harness::{cluster::Cluster, curl::curl, packages, seed};
 
 #[tokio::test]
 #[ignore = "test-all: needs Python"]
@@ -19,6 +19,8 @@ async fn the_openapi_document_is_correct() {
         python
             .args(["-B", "-m", module])
             .env("PYTHONPATH", &installed)
+            // The order of a set decides which requests are generated.
+            .env("PYTHONHASHSEED", "0")
             // schemathesis stores its state here.
             .current_dir(cluster.directory());
         python
@@ -28,6 +30,7 @@ async fn the_openapi_document_is_correct() {
         python("schemathesis.cli")
             .args(["--no-color", "--config-file"])
             .arg(packages::directory("protocols/http").join("schemathesis.toml"))
-            .args(["run", &url, "--max-examples", "20", "--seed", "1"]),
+            .args(["run", &url, "--max-examples", "20"])
+            .args(["--seed", &seed().to_string()]),
     );
 }

@@ -8,9 +8,10 @@ use std::{
 };
 
 use crate::harness::{
+    SEED,
     cluster::{Cluster, program},
     packages::{directory, run},
-    skip,
+    seed, skip,
 };
 
 /// The version in Debian 12, which any release of Debian can download.
@@ -145,6 +146,7 @@ async fn pass(files: &[&str], least: usize, base_port: &str) {
                 .iter()
                 .flat_map(|file| ["--single".to_owned(), format!("unit/{file}")]),
         )
+        .env(SEED, seed().to_string())
         .current_dir(source);
     let output = tokio::task::spawn_blocking(move || suite.output());
     let output = output.await.expect("suite").expect("tclsh is installed");

@@ -2,6 +2,9 @@
 # Adapts the tests of Redis in the current directory.
 set -eu
 sed -i '/r function flush/d' support/server.tcl
+# Tcl would take its seed from the clock.
+# shellcheck disable=SC2016
+sed -i '1i expr {srand($::env(RAFTNODE_SEED))}' test_helper.tcl
 # These settings choose encodings and snapshots, so their effect does not matter.
 # shellcheck disable=SC2016
 sed -i '/^proc r {args} {/a if {[regexp {^config .et ((z?set|list|hash|stream)-|save)} $args]} {return {x 0}}' test_helper.tcl

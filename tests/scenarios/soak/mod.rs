@@ -7,7 +7,7 @@
 //! SOAK_MINUTES     duration (60)
 //! SOAK_STORE       memory or rocksdb (memory)
 //! SOAK_REPORT      file for the report, in Markdown
-//! RAFTNODE_SEED    seed of all random choices
+//! RAFTNODE_SEED    seed of all random choices (a new one)
 //! ```
 
 mod devices;
@@ -21,6 +21,7 @@ use std::{
 use rand::{RngExt, seq::SliceRandom};
 
 use crate::harness::{
+    SEED,
     run::{Plan, Run},
     variable,
 };
@@ -68,7 +69,8 @@ async fn random_faults() {
         "rocksdb" => "rocksdb",
         other => panic!("SOAK_STORE={other} is neither memory nor rocksdb"),
     };
-    let mut plan = Plan::new(store).with_fast_elections();
+    let seed = variable(SEED, rand::random_range(0..1_000_000_000));
+    let mut plan = Plan::with_seed(store, seed).with_fast_elections();
     plan.command = format!("SOAK_MINUTES={minutes} SOAK_STORE={store} make soak");
     plan.settings.extend(devices::RESERVE.map(str::to_owned));
     let (mut cluster, links) = plan.prepare_behind_links();
