@@ -7,7 +7,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use common::{
@@ -19,7 +19,7 @@ use hyper::Method;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
 use crate::harness::{
-    cluster::{Cluster, Http, Slot, wait_for},
+    cluster::{Cluster, Direct, Http, Slot, wait_for},
     faults::disks::{Disks, Filler},
     skip,
 };
@@ -203,6 +203,8 @@ async fn a_leader_with_a_hanging_disk_transfers_leadership() {
             .entry
     };
     assert!(read().await.is_some());
+    let direct = Direct::open(small.cluster.address(leader), true).await;
+    let direct = direct.expect("connection");
     let frozen = small.disks.of(leader).freeze();
     let mut number = 0;
     wait_for("another member leads", async || {
@@ -214,10 +216,15 @@ async fn a_leader_with_a_hanging_disk_transfers_leadership() {
         (now != leader).then_some(())
     })
     .await;
-    // This client is still connected to the old leader, which must redirect it.
-    let began = Instant::now();
+    // These clients are still connected to the old leader, which must not let them wait.
+    let reply = direct
+        .get("default", "before", Consistency::Linearizable)
+        .await;
+    assert!(
+        matches!(reply, Ok(_) | Err(Error::NotLeader { .. })),
+        "{reply:?}"
+    );
     assert!(read().await.is_some());
-    assert!(began.elapsed() < Duration::from_secs(10));
     wait_for("the member reports that its disk hangs", async || {
         let alarms = small.cluster.status(leader).await?.alarms;
         let hangs = |alarm: &String| alarm.contains("the disk hangs");

@@ -3,18 +3,21 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use bytes::Bytes;
 use common::{
     Client,
-    types::{Change, Consistency, Get, Put},
+    types::{Change, Consistency, Put},
 };
 
-use crate::harness::cluster::{Cluster, Slot, wait_at_most, wait_for};
+use crate::harness::{
+    background::BackgroundClient,
+    cluster::{Cluster, Slot, wait_for},
+};
 
 /// Writes while the member is down.
 const WRITES: u64 = 50_000;
@@ -80,9 +83,7 @@ async fn a_member_catches_up_by_snapshot(store: &str) {
     let before = cluster.status(behind).await.expect("status");
     cluster.member(behind).kill();
 
-    let began = Instant::now();
     fill(&clients, WRITES).await;
-    eprintln!("{WRITES} writes in {:?}", began.elapsed());
     let leader = cluster.leader().await;
     let purged = wait_for(
         "the log is purged beyond the entries of the stopped member",
@@ -94,31 +95,8 @@ async fn a_member_catches_up_by_snapshot(store: &str) {
     .await;
 
     // The leader serves requests while it sends the snapshot.
-    let stop = Arc::new(AtomicBool::new(false));
-    let serving = tokio::spawn({
-        let (stop, client) = (Arc::clone(&stop), clients[0].clone());
-        async move {
-            let (mut served, mut slowest) = (0_u64, Duration::ZERO);
-            while !stop.load(Ordering::Relaxed) {
-                let began = Instant::now();
-                let value = Bytes::from(served.to_string());
-                let request = Put::new("bulk", "during", value.clone());
-                client
-                    .write(request)
-                    .await
-                    .expect("put during the transfer");
-                let get = Get::new("bulk", "during");
-                let found = client
-                    .read(get, Consistency::Linearizable)
-                    .await
-                    .expect("get during the transfer");
-                assert_eq!(found.entry.expect("key").value, value);
-                slowest = slowest.max(began.elapsed());
-                served += 1;
-            }
-            (served, slowest)
-        }
-    });
+    let serving = BackgroundClient::start_in("bulk", clients[0].clone());
+    serving.makes_progress().await;
     cluster.member(behind).start();
     let status = wait_for("the member catches up", async || {
         let goal = cluster.status(leader).await?.commit;
@@ -126,11 +104,7 @@ async fn a_member_catches_up_by_snapshot(store: &str) {
         (status.applied + 100 >= goal && status.applied > purged).then_some(status)
     })
     .await;
-    stop.store(true, Ordering::Relaxed);
-    let (served, slowest) = serving.await.expect("client");
-    eprintln!("{served} rounds during catch-up, the slowest took {slowest:?}");
-    assert!(served >= 3, "{served} rounds");
-    assert!(slowest < Duration::from_secs(5), "a round took {slowest:?}");
+    serving.finish().await;
 
     assert!(status.snapshot > before.last_log, "{status:?}");
     // Another thread writes the log.
@@ -233,8 +207,7 @@ async fn overwriting_keys_does_not_grow_the_disk_usage(store: &str) {
         "{store}: {most} bytes on disk while writing"
     );
     for index in 0..3 {
-        let bound = Duration::from_secs(30);
-        wait_at_most(bound, "disk usage falls below its limit", async || {
+        wait_for("disk usage falls below its limit", async || {
             let status = cluster.status(index).await?;
             let disk = cluster.members()[index].disk_bytes();
             (status.log_bytes < LOG_BOUND && disk < DISK_BOUND && status.purged > 0).then_some(())

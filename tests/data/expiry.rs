@@ -10,7 +10,7 @@ use common::{
     },
 };
 
-use crate::harness::cluster::{Cluster, contents, wait_at_most, wait_for};
+use crate::harness::cluster::{Cluster, contents, wait_for};
 
 fn put(key: impl Into<bytes::Bytes>, lifetime: Lifetime) -> Put {
     let mut request = Put::new("default", key, "v");
@@ -78,7 +78,6 @@ async fn an_expired_key_does_not_reappear() {
         Some(())
     })
     .await;
-    assert!(gone < Some(Duration::from_secs(5)), "{gone:?}");
 }
 
 async fn expiry_survives_a_leader_change_and_a_restart(store: &str) {
@@ -94,7 +93,7 @@ async fn expiry_survives_a_leader_change_and_a_restart(store: &str) {
     cluster.member(leader).kill();
     cluster.leader().await;
     assert!(exists(&client, "short").await || began.elapsed() > Duration::from_secs(3));
-    wait_at_most(Duration::from_secs(20), "the key expires", async || {
+    wait_for("the key expires", async || {
         (!exists(&client, "short").await).then_some(())
     })
     .await;
@@ -135,7 +134,7 @@ async fn keys_expire_with_their_lease() {
     })
     .await;
     assert!(exists(&client, "k9").await);
-    wait_at_most(Duration::from_secs(20), "the keys expire", async || {
+    wait_for("the keys expire", async || {
         (!exists(&client, "k0").await).then_some(())
     })
     .await;

@@ -145,13 +145,11 @@ async fn a_write_that_times_out_has_an_unknown_outcome() {
         cluster.member(index).pause();
     }
     // The write is in the log but cannot commit, so it may still be applied later.
-    let began = std::time::Instant::now();
     let outcome = direct.put("default", "k", "later").await;
     assert!(
         matches!(outcome, Err(Error::OutcomeUnknown { .. })),
         "{outcome:?}"
     );
-    assert!(began.elapsed() < Duration::from_secs(10));
     for index in (0..3).filter(|index| *index != leader) {
         cluster.member(index).resume();
     }

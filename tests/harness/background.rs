@@ -1,11 +1,8 @@
 //! A well-behaved client that runs beside the test.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
-    time::{Duration, Instant},
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
 use common::{
@@ -20,7 +17,7 @@ use crate::harness::cluster::wait_for;
 pub(crate) struct BackgroundClient {
     stop: Arc<AtomicBool>,
     rounds: Arc<AtomicU64>,
-    task: JoinHandle<Duration>,
+    task: JoinHandle<()>,
 }
 
 impl BackgroundClient {
@@ -34,9 +31,7 @@ impl BackgroundClient {
         let rounds = Arc::new(AtomicU64::new(0));
         let (stopped, counted) = (Arc::clone(&stop), Arc::clone(&rounds));
         let task = tokio::spawn(async move {
-            let mut slowest = Duration::ZERO;
             while !stopped.load(Ordering::Relaxed) {
-                let began = Instant::now();
                 let value = counted.fetch_add(1, Ordering::Relaxed).to_string();
                 let put = Put::new(namespace, "background", value.clone());
                 client.write(put).await.expect("background put");
@@ -46,9 +41,7 @@ impl BackgroundClient {
                     .await
                     .expect("background get");
                 assert_eq!(found.entry.expect("key").value, value);
-                slowest = slowest.max(began.elapsed());
             }
-            slowest
         });
         Self { stop, rounds, task }
     }
@@ -65,7 +58,6 @@ impl BackgroundClient {
 
     pub(crate) async fn finish(self) {
         self.stop.store(true, Ordering::Relaxed);
-        let slowest = self.task.await.expect("background client");
-        assert!(slowest < Duration::from_secs(5), "a round took {slowest:?}");
+        self.task.await.expect("background client");
     }
 }

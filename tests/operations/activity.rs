@@ -1,6 +1,6 @@
 //! What members report about themselves: request counts, latencies, election causes and the log tail.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use common::{
@@ -14,10 +14,7 @@ use common::{
     },
 };
 
-use crate::harness::cluster::{Cluster, client_of, wait_for, within};
-
-/// Far more than a leader change takes on a busy machine.
-const SOON: Duration = Duration::from_secs(20);
+use crate::harness::cluster::{Cluster, DEFAULT_TIMEOUT, client_of, wait_for, within};
 
 const EVERYTHING: ActivityRequest = ActivityRequest {
     log_tail: 500,
@@ -91,6 +88,7 @@ async fn in_namespace(cluster: &Cluster, name: &str) -> (u64, u64) {
 
 #[tokio::test]
 async fn requests_are_counted_where_they_are_executed() {
+    let began = Instant::now();
     let cluster = Cluster::start(&[]).await;
     let leader = cluster.leader().await;
     let follower = cluster.follower().await;
@@ -124,7 +122,7 @@ async fn requests_are_counted_where_they_are_executed() {
     let puts = total(&cluster, OperationKind::Put).await;
     assert_eq!(puts.count(), 30);
     let p99 = puts.quantile(0.99).expect("p99");
-    assert!(p99 > Duration::ZERO && p99 < SOON, "{p99:?}");
+    assert!(p99 > Duration::ZERO && p99 < began.elapsed(), "{p99:?}");
     // The rejected read is counted, but not in a namespace.
     assert_eq!(total(&cluster, OperationKind::Get).await.count(), 13);
     assert_eq!(in_namespace(&cluster, "default").await, (30, 12));
@@ -217,6 +215,7 @@ fn id(index: usize) -> u64 {
 
 #[tokio::test]
 async fn every_member_reports_the_cause_of_an_election() {
+    let began = Instant::now();
     // None of these elections waits for the timeout. A new leader that stalls must not cause another one.
     let mut cluster = Cluster::start(&["--election-timeout", "5s"]).await;
     cluster.settled().await;
@@ -240,7 +239,7 @@ async fn every_member_reports_the_cause_of_an_election() {
             "n{}: {reported:?}",
             id(index)
         );
-        assert!(reported.leaderless < SOON, "{reported:?}");
+        assert!(reported.leaderless < began.elapsed(), "{reported:?}");
     }
     cluster.member(first).start();
     cluster.settled().await;
@@ -267,7 +266,7 @@ async fn every_member_reports_the_cause_of_an_election() {
             "n{}: {reported:?}",
             id(index)
         );
-        assert!(reported.leaderless < SOON, "{reported:?}");
+        assert!(reported.leaderless < began.elapsed(), "{reported:?}");
     }
 
     // A stopping leader transfers leadership, too. A new leader first needs contact with the others.
@@ -417,7 +416,10 @@ async fn reads_without_values_report_sizes() {
             keys_only,
             max_wait: Duration::ZERO,
         };
-        let reply = direct.data.watch(within(SOON), None, watch).await;
+        let reply = direct
+            .data
+            .watch(within(DEFAULT_TIMEOUT), None, watch)
+            .await;
         let events = reply.expect("reply").expect("reply").events;
         let reported: Vec<_> = events
             .iter()

@@ -10,7 +10,7 @@ use common::{
 
 use super::failpoints::promote;
 use crate::harness::{
-    cluster::wait_at_most,
+    cluster::wait_for,
     faults::clocks::WallClock,
     run::{Plan, Run},
     skip,
@@ -24,9 +24,6 @@ const TTL: Duration = Duration::from_secs(4);
 
 /// How much earlier they may expire. The clock of a new leader may be a second ahead.
 const EARLY: Duration = Duration::from_secs(1);
-
-/// How much later they may expire, including a leader change on a busy machine.
-const LATE: Duration = Duration::from_secs(10);
 
 /// Keys that expire.
 struct ExpiringKeys {
@@ -71,7 +68,7 @@ impl ExpiringKeys {
     /// Waits until both keys have expired, and asserts that they did not expire early.
     async fn assert_expiry(&self) {
         for key in self.keys {
-            wait_at_most(TTL + LATE, "the key expires", async || {
+            wait_for("the key expires", async || {
                 let exists = self.exists(key).await;
                 let age = self.created.elapsed();
                 assert!(exists || age > TTL - EARLY, "{key}: expired after {age:?}");

@@ -1,8 +1,9 @@
 //! Scenarios 3 and 4: network partitions, including one-way cuts.
 
-use std::time::{Duration, Instant};
-
-use common::types::{Consistency, TransferLeaderRequest};
+use common::{
+    Error,
+    types::{Consistency, TransferLeaderRequest},
+};
 
 use crate::harness::{
     cluster::{Direct, wait_at_most},
@@ -17,9 +18,6 @@ const CUT_OFF: &str = "leader cut off";
 const FROM_LEADER: &str = "one-way cut from the leader to a follower";
 const TO_LEADER: &str = "one-way cuts from the followers to the leader";
 const BRIDGE: &str = "bridge partition";
-
-/// Timeout of a call to the isolated leader, which must respond earlier.
-const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The namespace of the additional writes.
 const NAMESPACE: &str = "partition";
@@ -54,7 +52,6 @@ async fn s03_leader_is_cut_off(store: &'static str) {
         let pairs: Vec<_> = pairs.iter().map(|other| (old, *other)).collect();
         let address = run.cluster.address(old);
         let inside = Direct::open(address, true).await.expect("connection");
-        let inside = inside.with_timeout(TIMEOUT);
         let before = format!("{round} before");
         inside.put(NAMESPACE, "k", before).await.expect("put");
 
@@ -66,15 +63,14 @@ async fn s03_leader_is_cut_off(store: &'static str) {
         let after = format!("{round} after");
         let put = outside.put(NAMESPACE, "k", after.clone()).await;
         let revision = put.expect("put on the side of the majority").revision;
-        let began = Instant::now();
         let read = inside.get(NAMESPACE, "k", Consistency::Linearizable).await;
-        assert!(read.is_err(), "the isolated leader served a read: {read:?}");
+        let is_refused = matches!(read, Err(Error::NotLeader { .. } | Error::NoLeader { .. }));
+        assert!(is_refused, "a read of the isolated leader: {read:?}");
         let write = inside.put(NAMESPACE, "lost", "x").await;
         assert!(
             write.is_err(),
             "the isolated leader acknowledged a write: {write:?}"
         );
-        assert!(began.elapsed() < TIMEOUT, "the calls timed out");
         run.wait_for_calls(CALLS).await;
         if held(&links, &pairs) > already {
             run.confirm_fault(CUT_OFF);

@@ -6,7 +6,7 @@ mod collections;
 mod native;
 mod redis;
 
-use crate::harness::cluster::{Cluster, Slot, wait_for};
+use crate::harness::cluster::{Cluster, FAST_ELECTIONS, Slot, wait_for};
 
 /// The memory of each member.
 const MEMORY: u64 = 512 << 20;
@@ -22,7 +22,8 @@ struct Limited {
 impl Limited {
     async fn start(store: &str) -> Self {
         let alone = Slot::alone();
-        let mut cluster = Cluster::prepare(3, &["--store", store]);
+        // No command may cause an election with the default settings of the product.
+        let mut cluster = Cluster::prepare(3, &[["--store", store], FAST_ELECTIONS].concat());
         for member in cluster.members_mut() {
             member.limit_memory(MEMORY);
         }

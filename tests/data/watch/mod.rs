@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use crate::harness::{
-    cluster::{Cluster, contents, wait_for, within},
+    cluster::{Cluster, DEFAULT_TIMEOUT, FAST_ELECTIONS, contents, wait_for, within},
     journal::{Load, NAMESPACE},
 };
 use http::Watcher;
@@ -492,33 +492,42 @@ async fn a_watch_leaves_a_paused_member() {
 #[tokio::test]
 async fn a_stopping_member_does_not_wait_for_watchers() {
     let mut cluster = Cluster::single(&[]).await;
-    let client = cluster.client().await;
-    let watched = Collector::start(&client, everything("default", Start::Initial));
-    watched.ready().await;
-    let began = std::time::Instant::now();
-    cluster.member(0).terminate();
-    let status = cluster.member(0).exited().await;
+    let direct = cluster.direct(0).await;
+    let stopping = async {
+        // The member reads the requests of a connection in order, so the poll waits after this one.
+        direct.put("default", "other", "v").await.expect("put");
+        cluster.member(0).terminate();
+        cluster.member(0).exited().await
+    };
+    let poll = long_poll(DEFAULT_TIMEOUT);
+    let polling = direct.data.watch(within(DEFAULT_TIMEOUT), None, poll);
+    let (reply, status) = futures::join!(polling, stopping);
+    assert_eq!(reply.expect("reply"), Err(Error::ShuttingDown));
     assert_eq!(status.code(), Some(0));
-    assert!(began.elapsed() < Duration::from_secs(4));
 }
 
-#[tokio::test]
-async fn a_long_poll_of_a_single_member_lasts_as_long_as_requested() {
-    let cluster = Cluster::single(&[]).await;
-    let direct = cluster.direct(0).await;
-    let wait = Duration::from_secs(3);
-    let request = WatchRequest {
+/// Returns a request for a change that never happens.
+fn long_poll(max_wait: Duration) -> WatchRequest {
+    WatchRequest {
         namespace: "default".to_owned(),
         target: WatchTarget::Key("k".into()),
         from: Cursor::at(1_000_000),
         previous: false,
         keys_only: false,
-        max_wait: wait,
-    };
+        max_wait,
+    }
+}
+
+#[tokio::test]
+async fn a_long_poll_of_a_single_member_lasts_as_long_as_requested() {
+    // The poll outlasts the time after which a member without contact knows no leader.
+    let cluster = Cluster::single(&FAST_ELECTIONS).await;
+    let direct = cluster.direct(0).await;
+    let wait = Duration::from_secs(3);
     let began = std::time::Instant::now();
     let reply = direct
         .data
-        .watch(within(Duration::from_secs(30)), None, request)
+        .watch(within(DEFAULT_TIMEOUT), None, long_poll(wait))
         .await;
     let reply = reply.expect("reply").expect("reply");
     assert!(reply.in_contact && reply.events.is_empty(), "{reply:?}");

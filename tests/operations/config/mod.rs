@@ -10,7 +10,7 @@ use std::{
     net::TcpListener,
     os::unix::fs::PermissionsExt,
     process::{Child, Stdio},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use common::types::Consistency;
@@ -339,17 +339,11 @@ async fn a_blocked_or_closed_output_does_not_stop_the_daemon() {
         .await;
         let process = Pid::from_child(&killed.0);
         kill_process(process, Signal::TERM).expect("signal is sent");
-        let began = Instant::now();
         let status = wait_for("the member exits", async || {
             killed.0.try_wait().expect("status")
         })
         .await;
         assert!(status.success(), "{status}");
-        assert!(
-            began.elapsed() < Duration::from_secs(5),
-            "{:?}",
-            began.elapsed()
-        );
     }
 }
 

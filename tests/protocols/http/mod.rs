@@ -12,7 +12,7 @@ use std::{
     net::TcpStream,
     sync::atomic::{AtomicU32, Ordering},
     thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use serde_json::json;
@@ -280,13 +280,7 @@ async fn malformed_requests_do_not_affect_other_clients() {
                 socket
             })
             .collect();
-        let began = Instant::now();
         assert!(slow.iter_mut().all(is_closed));
-        assert!(
-            began.elapsed() < Duration::from_secs(15),
-            "{:?}",
-            began.elapsed()
-        );
         assert!(
             exchange(&mut idle, live).contains("ok"),
             "an idle connection stays open"

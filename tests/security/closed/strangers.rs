@@ -11,7 +11,9 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::{net::TcpStream, task::JoinSet};
 
 use super::{local, start};
-use crate::harness::cluster::{Cluster, DEFAULT_TIMEOUT, Raftctl, Slot, client_of, wait_for};
+use crate::harness::cluster::{
+    Cluster, DEFAULT_TIMEOUT, FAST_ELECTIONS, Raftctl, Slot, client_of, wait_for,
+};
 
 #[tokio::test]
 async fn strangers_get_an_error_that_says_what_to_do() {
@@ -143,9 +145,9 @@ fn exchange(address: &str, request: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn silent_connections_and_a_flood_of_handshakes_do_not_delay_heartbeats() {
-    // The load of other tests could cause an election, too.
+    // This must hold with the timeout of the product, at which other tests could cause an election, too.
     let _alone = Slot::alone();
-    let cluster = start(3, &[]).await;
+    let cluster = start(3, &FAST_ELECTIONS).await;
     let leader = cluster.leader().await;
     let term = cluster.status(leader).await.expect("status").term;
     let ports = [cluster.address(leader), cluster.members()[leader].peer()];

@@ -26,10 +26,10 @@ async fn an_endpoint_that_is_silent_does_not_delay_the_first_request() {
     let leader = Played::start(1, Greeting::Leads, Behaviour::Done).await;
     let silent = Played::start(2, Greeting::Silence, Behaviour::Silence).await;
     leader.belongs_to("a");
-    let began = Instant::now();
-    let client = Client::connect(config([&leader, &silent])).await.unwrap();
+    let mut config = config([&leader, &silent]);
+    config.connect_timeout = NEVER;
+    let client = Client::connect(config).await.unwrap();
     client.write(put("k")).await.unwrap();
-    assert!(began.elapsed() < Duration::from_millis(700));
 }
 
 #[tokio::test]

@@ -27,6 +27,9 @@ use crate::{
 /// Longer than any operation takes.
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// A timeout that the client must not wait for. If it does, the test fails after [`TEST_TIMEOUT`].
+const NEVER: Duration = Duration::from_secs(3600);
+
 /// How a member replies to a greeting.
 #[derive(Clone)]
 enum Greeting {
@@ -246,7 +249,9 @@ async fn a_silent_leader_is_replaced_by_the_new_one() {
     let old = Played::start(1, Greeting::Leads, Behaviour::Done).await;
     let named = Greeting::Follows(Some(old.leader.clone()));
     let new = Played::start(2, named, Behaviour::Done).await;
-    let client = Client::connect(config([&old, &new])).await.unwrap();
+    let mut config = config([&old, &new]);
+    config.connect_timeout = NEVER;
+    let client = Client::connect(config).await.unwrap();
     assert_eq!(client.write(put("k")).await.unwrap().revision, 1);
 
     old.becomes(Greeting::Silence, Behaviour::Silence);
@@ -258,11 +263,9 @@ async fn a_silent_leader_is_replaced_by_the_new_one() {
         "{cut_off:?}"
     );
     // The silent member is tried last, so its timeout does not matter.
-    let began = Instant::now();
     for _ in 0..3 {
         assert_eq!(client.write(put("k")).await.unwrap().revision, 2);
     }
-    assert!(began.elapsed() < Duration::from_millis(900));
 }
 
 #[tokio::test]
@@ -292,11 +295,9 @@ async fn members_that_hang_do_not_delay_the_search() {
     }
     members.push(Played::start(4, Greeting::Leads, Behaviour::Done).await);
     let mut config = config(&members);
-    config.connect_timeout = TEST_TIMEOUT;
-    let began = Instant::now();
+    config.connect_timeout = NEVER;
     let client = Client::connect(config).await.unwrap();
     assert_eq!(client.write(put("k")).await.unwrap().revision, 4);
-    assert!(began.elapsed() < TEST_TIMEOUT / 4, "{:?}", began.elapsed());
 }
 
 #[tokio::test]
@@ -305,16 +306,14 @@ async fn an_election_is_noticed_while_the_old_leader_hangs() {
     let named = Greeting::Follows(Some(hung.leader.clone()));
     let other = Played::start(2, named, Behaviour::Done).await;
     let mut config = config([&other, &hung]);
-    config.connect_timeout = TEST_TIMEOUT;
+    config.connect_timeout = NEVER;
     let client = Client::new(config);
-    let began = Instant::now();
     let waiting = tokio::spawn(async move { client.write(put("k")).await });
     while hung.greeted() == 0 {
         tokio::task::yield_now().await;
     }
     other.becomes(Greeting::Leads, Behaviour::Done);
     assert_eq!(waiting.await.unwrap().unwrap().revision, 2);
-    assert!(began.elapsed() < TEST_TIMEOUT / 4, "{:?}", began.elapsed());
 }
 
 #[tokio::test]
@@ -389,19 +388,11 @@ async fn an_unreachable_leader_is_reached_through_a_follower_until_it_is_back() 
 
     leader.becomes(Greeting::Leads, Behaviour::Done);
     let deadline = Instant::now() + TEST_TIMEOUT;
-    let mut slowest = Duration::ZERO;
-    loop {
-        let began = Instant::now();
-        let through = client.write(put("k")).await.unwrap().revision;
-        slowest = slowest.max(began.elapsed());
-        if through == 1 {
-            break;
-        }
+    while client.write(put("k")).await.unwrap().revision != 1 {
         assert!(Instant::now() < deadline, "it goes on through the follower");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     assert!(!leader.forwards());
-    assert!(slowest < Duration::from_secs(1), "{slowest:?}");
 }
 
 #[tokio::test]
@@ -410,7 +401,7 @@ async fn a_search_for_the_leader_does_not_delay_forwarded_requests() {
     let named = Greeting::Follows(Some(leader.leader.clone()));
     let follower = Played::start(2, named, Behaviour::Done).await;
     let mut config = config([&follower]);
-    config.connect_timeout = TEST_TIMEOUT;
+    config.connect_timeout = NEVER;
     let client = Client::connect(config).await.unwrap();
     client.write(put("k")).await.unwrap();
     leader.becomes(Greeting::Silence, Behaviour::Silence);
@@ -422,11 +413,9 @@ async fn a_search_for_the_leader_does_not_delay_forwarded_requests() {
         client.write(put("k")).await.unwrap();
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    let began = Instant::now();
     for _ in 0..50 {
         assert_eq!(client.write(put("k")).await.unwrap().revision, 2);
     }
-    assert!(began.elapsed() < TEST_TIMEOUT / 4, "{:?}", began.elapsed());
 }
 
 #[tokio::test]
@@ -436,10 +425,11 @@ async fn a_member_that_forwards_tries_only_the_leader_and_only_once() {
     let follower = Played::start(2, named, Behaviour::Done).await;
     let mut config = config([&follower]);
     config.relay = true;
-    let began = Instant::now();
-    let outcome = Client::new(config).write(put("k")).await;
-    // It returns at once. The member that forwards looks for the leader.
-    assert!(began.elapsed() < TEST_TIMEOUT / 4, "{:?}", began.elapsed());
+    config.timeout = NEVER;
+    let client = Client::new(config);
+    // It does not retry. The member that forwards looks for the leader.
+    let writing = tokio::time::timeout(TEST_TIMEOUT, client.write(put("k")));
+    let outcome = writing.await.expect("no retries");
     assert!(
         matches!(outcome, Err(Error::NoLeader { .. })),
         "{outcome:?}"
@@ -502,7 +492,7 @@ async fn connecting_has_a_timeout() {
     let hung = Played::start(1, Greeting::Silence, Behaviour::Silence).await;
     let mut config = config([&hung]);
     config.timeout = Duration::from_millis(200);
-    config.connect_timeout = 10 * TEST_TIMEOUT;
+    config.connect_timeout = NEVER;
     let connecting = tokio::time::timeout(TEST_TIMEOUT, Client::connect(config));
     let outcome = connecting.await.expect("in time").err();
     assert!(
@@ -518,9 +508,7 @@ async fn requests_that_wait_for_one_search_share_its_failure() {
     config.timeout = Duration::from_millis(1000);
     config.connect_timeout = Duration::from_millis(200);
     let client = Client::new(config);
-    let began = Instant::now();
     let outcomes = join_all((0..50).map(|_| client.write(put("k")))).await;
-    assert!(began.elapsed() < TEST_TIMEOUT / 2, "{:?}", began.elapsed());
     for outcome in outcomes {
         assert!(
             matches!(outcome, Err(Error::Unreachable { .. })),

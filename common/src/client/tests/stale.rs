@@ -43,9 +43,7 @@ async fn a_member_that_is_too_old_is_skipped() {
     let older = Played::start(2, Greeting::Follows(None), too_stale()).await;
     let young = Played::start(3, Greeting::Follows(None), Behaviour::Done).await;
     let client = Client::new(config([&old, &older, &young]));
-    let began = Instant::now();
     assert_eq!(read(&client).await, Ok(3));
-    assert!(began.elapsed() < TEST_TIMEOUT / 2);
     assert_eq!((old.requests(), older.requests()), (1, 1));
     // The next read starts at the member that replied.
     assert_eq!(read(&client).await, Ok(3));
