@@ -2,6 +2,7 @@
 
 mod clusters;
 mod exactly_once;
+mod local;
 mod stale;
 
 use std::{
