@@ -1,5 +1,7 @@
 //! Exit codes and error messages.
 
+use std::thread;
+
 use common::ErrorCode;
 
 use super::{put, single};
@@ -91,12 +93,22 @@ async fn without_a_majority_only_stale_reads_succeed() {
         .prints("v");
     let hint = "hint: a majority of the voters must be up and reach each other; see `raftctl \
                 status`\n";
-    for arguments in [
-        &["get", "default", "k"][..],
-        &["count", "default"],
-        &["ls", "default"],
-    ] {
-        let run = raftctl.run(&[&["--timeout", "2s"], arguments].concat());
+    // Each waits for its timeout, so they run at the same time.
+    let [runs @ .., (_, as_json)] = thread::scope(|scope| {
+        let raftctl = &raftctl;
+        [
+            &["get", "default", "k"][..],
+            &["count", "default"],
+            &["ls", "default"],
+            &["get", "default", "k", "-o", "json"],
+        ]
+        .map(|arguments| {
+            let timed = [&["--timeout", "2s"], arguments].concat();
+            scope.spawn(move || (arguments, raftctl.run(&timed)))
+        })
+        .map(|running| running.join().expect("raftctl runs"))
+    });
+    for (arguments, run) in runs {
         assert_eq!(run.code, 6, "{arguments:?}: {}", run.stderr);
         assert_eq!(run.text(), "", "{arguments:?}");
         assert!(
@@ -106,8 +118,7 @@ async fn without_a_majority_only_stale_reads_succeed() {
         );
         assert!(run.stderr.ends_with(hint), "{}", run.stderr);
     }
-    let run = raftctl.run(&["--timeout", "2s", "get", "default", "k", "-o", "json"]);
-    let object: serde_json::Value = serde_json::from_str(&run.stderr).expect("JSON object");
+    let object: serde_json::Value = serde_json::from_str(&as_json.stderr).expect("JSON object");
     assert_eq!(object["code"], ErrorCode::NoLeader.as_str());
     assert_eq!(object["retryable"], true);
     let health = raftctl.run(&["health"]);

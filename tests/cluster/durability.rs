@@ -1,14 +1,13 @@
 //! Acknowledged writes survive SIGKILL of all members.
 
 use crate::harness::{
-    cluster::{Cluster, Slot},
+    cluster::{Cluster, FAST_ELECTIONS},
     journal::{Journal, Load},
 };
 
 /// Kills all members repeatedly while they take snapshots and purge the log.
 async fn members_killed_during_compaction_lose_nothing(store: &str) {
     // Small segments and snapshots, so that a few seconds of load contain many of both.
-    let _alone = Slot::alone();
     let settings = [
         "--store",
         store,
@@ -18,7 +17,7 @@ async fn members_killed_during_compaction_lose_nothing(store: &str) {
         "0",
     ];
     let small = ["--log-segment", "2MiB"];
-    let mut cluster = Cluster::start(&[&settings[..], &small[..]].concat()).await;
+    let mut cluster = Cluster::start(&[&settings[..], &small, &FAST_ELECTIONS].concat()).await;
     let mut journal = Journal::default();
     for round in 0..4 {
         let load = Load::start(&cluster, &format!("round {round}")).await;

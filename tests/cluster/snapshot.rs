@@ -19,16 +19,16 @@ use crate::harness::{
     cluster::{Cluster, Slot, wait_for},
 };
 
-/// Writes while the member is down.
-const WRITES: u64 = 50_000;
+/// Writes while the member is down. They fill more than one segment.
+const WRITES: u64 = 10_000;
 
 /// Concurrent writers, and the connections that they share.
 const TASKS: u64 = 256;
 const CONNECTIONS: usize = 4;
 
-/// Returns the value of a key: its number with 100 digits.
+/// Returns the value of a key: its number with 700 digits.
 fn value_of(number: u64) -> Bytes {
-    format!("{number:0>100}").into()
+    format!("{number:0>700}").into()
 }
 
 fn key_of(number: u64) -> Bytes {
@@ -60,7 +60,6 @@ async fn fill(clients: &[Client], count: u64) {
 }
 
 async fn a_member_catches_up_by_snapshot(store: &str) {
-    let _alone = Slot::alone();
     let sizes = [
         "--snapshot-every",
         "2MiB",

@@ -130,7 +130,7 @@ async fn a_holder_that_is_paused_for_too_long_loses_the_lock() {
     let cluster = Cluster::start(&[]).await;
     let [first, second] = files(&cluster);
     // The lease must last until the script has written its token.
-    let stopped = lock(&cluster, &first, "5s", HOLD_INDIRECTLY);
+    let stopped = lock(&cluster, &first, "3s", HOLD_INDIRECTLY);
     let one = token(&first).await;
     stopped.signal(Signal::STOP);
     let other = lock(&cluster, &second, "10s", HOLD);
@@ -147,8 +147,9 @@ async fn a_holder_that_is_paused_for_too_long_loses_the_lock() {
 async fn a_killed_holder_releases_the_lock_and_a_killed_leader_does_not() {
     let mut cluster = Cluster::start(&[]).await;
     let [first, second] = files(&cluster);
-    let mut holder = lock(&cluster, &first, "10s", HOLD_INDIRECTLY);
+    let mut holder = lock(&cluster, &first, "5s", HOLD_INDIRECTLY);
     let one = token(&first).await;
+    cluster.followers_connected().await;
     // The lease must survive a leader change.
     let leader = cluster.leader().await;
     cluster.member(leader).kill();

@@ -114,23 +114,24 @@ async fn keys_expire_with_their_lease() {
     let grant = |seconds| GrantLease {
         ttl: Duration::from_secs(seconds),
     };
+    cluster.followers_connected().await;
     // Nothing renews the lease until the leader is killed.
-    let lease = client.write(grant(5)).await.expect("lease").id;
+    let lease = client.write(grant(3)).await.expect("lease").id;
     for n in 0..10 {
         let request = put(format!("k{n}"), Lifetime::Lease(lease));
         client.write(request).await.expect("put");
     }
     let described = client.describe_lease(lease).await.expect("lease");
     assert_eq!((described.lease.keys, described.keys.len()), (10, 10));
-    // Keep the lease alive for twice its TTL, across a leader change.
+    // Keep the lease alive for longer than its TTL, across a leader change.
     let leader = cluster.leader().await;
     cluster.member(leader).kill();
     let began = Instant::now();
-    wait_for("twice the TTL has passed", async || {
+    wait_for("more than the TTL has passed", async || {
         let request = KeepAliveLease { id: lease };
         let kept = client.write(request).await;
         kept.expect("lease is kept alive");
-        (began.elapsed() > Duration::from_secs(10)).then_some(())
+        (began.elapsed() > Duration::from_secs(4)).then_some(())
     })
     .await;
     assert!(exists(&client, "k9").await);

@@ -139,17 +139,6 @@ async fn without_a_majority_only_stale_reads_work() {
         cluster.status(last).await?.leader.is_none().then_some(())
     })
     .await;
-    let refused =
-        replied(async || direct.get("default", "k", Consistency::Linearizable).await).await;
-    assert!(
-        matches!(refused, Err(Error::NoLeader { .. })),
-        "{refused:?}"
-    );
-    let refused = replied(async || direct.put("default", "k", "other").await).await;
-    assert!(
-        matches!(refused, Err(Error::NoLeader { .. })),
-        "{refused:?}"
-    );
 
     // A client with one endpoint finds the survivor even though there is no leader.
     let mut config = ClientConfig::new([cluster.address(last)]);
@@ -161,12 +150,19 @@ async fn without_a_majority_only_stale_reads_work() {
         .await
         .expect("stale read");
     assert_eq!(found.entry.expect("key").value, "v");
-    let fresh = Get::new("default", "k");
-    let refused = client.read(fresh, Consistency::Linearizable).await;
-    assert!(
-        matches!(refused, Err(Error::NoLeader { .. })),
-        "{refused:?}"
+
+    // Each waits for its timeout, so they run at the same time.
+    let (read, written, retried) = tokio::join!(
+        replied(async || direct.get("default", "k", Consistency::Linearizable).await),
+        replied(async || direct.put("default", "k", "other").await),
+        client.read(Get::new("default", "k"), Consistency::Linearizable),
     );
+    for refused in [read.map(drop), written.map(drop), retried.map(drop)] {
+        assert!(
+            matches!(refused, Err(Error::NoLeader { .. })),
+            "{refused:?}"
+        );
+    }
 
     // The rejected write was not applied, and the cluster works again with a second member.
     cluster.member(leader).start();

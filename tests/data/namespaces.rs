@@ -14,7 +14,7 @@ use common::{
     },
 };
 
-use crate::harness::cluster::{Cluster, Direct, Slot, wait_for};
+use crate::harness::cluster::{Cluster, Direct, wait_for};
 
 async fn create(client: &Client, name: &str) -> Result<NamespaceInfo, Error> {
     let request = CreateNamespace {
@@ -120,7 +120,6 @@ const VALUE_BYTES: usize = 300;
 
 /// The tests of the state machine show that the work is done in small pieces.
 async fn deleting_a_large_namespace_does_not_block_writes(store: &str) {
-    let _alone = Slot::alone();
     let sizes = [
         "--snapshot-every",
         "4MiB",

@@ -22,7 +22,7 @@ use common::{
 use parking_lot::Mutex;
 
 use crate::harness::cluster::{
-    Access, Cluster, Raftctl, Run, Slot, contents, daemon, finish, wait_for, within,
+    Access, Cluster, Raftctl, Run, contents, daemon, finish, wait_for, within,
 };
 
 /// Default distance between the revisions of the old and the restored cluster.
@@ -87,7 +87,6 @@ async fn start_restored(file: &Path, settings: &[&str]) -> Cluster {
 
 #[tokio::test]
 async fn a_backup_contains_exactly_the_writes_before_it() {
-    let _alone = Slot::alone();
     let mut cluster = Cluster::start(&[]).await;
     let stop = Arc::new(AtomicBool::new(false));
     let acknowledged = Acknowledged::default();
@@ -168,7 +167,6 @@ async fn a_backup_contains_exactly_the_writes_before_it() {
 }
 
 async fn a_restored_cluster_continues_with_higher_revisions(store: &str) {
-    let _alone = Slot::alone();
     let cluster = Cluster::start(&[]).await;
     let client = cluster.client().await;
     let lease = client

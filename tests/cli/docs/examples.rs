@@ -9,6 +9,8 @@
 
 use std::{env, fs, net::TcpListener, os::unix::fs::symlink, path::PathBuf, process::Command};
 
+use futures::future::join_all;
+
 use super::{Page, shell::Shell};
 use crate::harness::{
     cluster::{Cluster, program},
@@ -146,12 +148,16 @@ async fn each_page_works_on_its_own() {
     let mut pages: Vec<_> = Page::all().iter().map(steps).collect();
     pages.retain(|steps| !steps.is_empty());
     assert!(!pages.is_empty());
-    for steps in pages.into_iter().filter(|steps| steps.iter().all(can_run)) {
-        let cluster = demo().await;
-        let mut shell = Shell::start(&path, cluster.address(0));
-        for mut step in steps {
-            step.command = step.command.replace(DEMO, cluster.address(0));
-            step.check(&mut shell);
+    pages.retain(|steps| steps.iter().all(can_run));
+    // A new cluster waits for its first election, so several start at the same time.
+    for group in pages.chunks_mut(4) {
+        let clusters = join_all(group.iter().map(|_| demo())).await;
+        for (steps, cluster) in group.iter_mut().zip(&clusters) {
+            let mut shell = Shell::start(&path, cluster.address(0));
+            for step in steps {
+                step.command = step.command.replace(DEMO, cluster.address(0));
+                step.check(&mut shell);
+            }
         }
     }
 }

@@ -15,7 +15,7 @@ use common::{
 use tokio::task::JoinHandle;
 
 use super::{add, add_waiting, members, operator, put, remove, wait_for_members};
-use crate::harness::cluster::{Cluster, wait_for};
+use crate::harness::cluster::{Cluster, FAST_ELECTIONS, wait_for};
 
 /// Writers in the background. None of their writes may fail.
 struct Writers {
@@ -76,8 +76,8 @@ impl Writers {
 }
 
 /// Starts a node with `--wait`, and returns its index.
-async fn waiting(cluster: &mut Cluster) -> usize {
-    let index = cluster.add(&["--wait"]);
+async fn waiting(cluster: &mut Cluster, settings: &[&str]) -> usize {
+    let index = cluster.add(&[&["--wait"], settings].concat());
     cluster.member(index).start();
     wait_for("the node waits", async || {
         let status = cluster.status(index).await?;
@@ -94,7 +94,7 @@ async fn a_cluster_grows_to_seven_members_and_shrinks_without_a_failed_write() {
     let names = ["n1", "n2", "n3", "n4", "n5", "n6", "n7"];
     for goal in [3, 5, 7] {
         while cluster.members().len() < goal {
-            let index = waiting(&mut cluster).await;
+            let index = waiting(&mut cluster, &[]).await;
             add_waiting(&cluster, index).await;
         }
         wait_for_members(&cluster, &names[..goal], &[]).await;
@@ -149,8 +149,8 @@ async fn members_without_pending_change(cluster: &Cluster) -> Option<Vec<u64>> {
     (!pending).then(|| members.iter().map(|member| member.id).collect())
 }
 
-/// Kills all processes that are not members.
-async fn kill_other_nodes(cluster: &mut Cluster) {
+/// Kills all processes that are not members. Returns the ids of the members.
+async fn kill_other_nodes(cluster: &mut Cluster) -> Vec<u64> {
     let ids = wait_for("no change is pending", async || {
         stable_members(cluster).await
     })
@@ -175,20 +175,19 @@ async fn kill_other_nodes(cluster: &mut Cluster) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
+    ids
 }
 
 /// Kills the leader shortly after it received a change. The next leader finishes or undoes the change.
 async fn leader_killed_during(kind: &str, delays: &[u64]) {
-    let mut cluster = Cluster::start(&[]).await;
+    // A member that restarts during the election leaves the others waiting for their timeouts.
+    let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
+    let mut before = vec![1, 2, 3];
     for delay in delays {
-        let before = wait_for("no change is pending", async || {
-            stable_members(&cluster).await
-        })
-        .await;
         let leader = cluster.leader().await;
         let id = cluster.status(leader).await.expect("status").id;
         let other = *before.iter().find(|one| **one != id).expect("another one");
-        let node = waiting(&mut cluster).await;
+        let node = waiting(&mut cluster, &FAST_ELECTIONS).await;
         let address = cluster.members()[node].peer().to_owned();
         let client = operator(&cluster).await;
         let changing = async {
@@ -257,12 +256,8 @@ async fn leader_killed_during(kind: &str, delays: &[u64]) {
         if kind == "remove" && after.len() < before.len() {
             add_waiting(&cluster, node).await;
         }
-        kill_other_nodes(&mut cluster).await;
+        before = kill_other_nodes(&mut cluster).await;
     }
-    wait_for("no change is pending", async || {
-        stable_members(&cluster).await
-    })
-    .await;
 }
 
 #[tokio::test]
