@@ -54,13 +54,12 @@ async fn no_secret_is_in_logs_backups_or_the_files_of_others() {
         texts.push((member.name().to_owned(), member.stderr().into_bytes()));
         texts.push((member.name().to_owned(), member.stdout().into_bytes()));
     }
-    for secret in &secrets {
-        assert!(secret.len() >= 20, "{secret}");
-        for (place, text) in &texts {
-            let found = text
-                .windows(secret.len())
-                .any(|part| part == secret.as_bytes());
-            assert!(!found, "{secret} is in {place}");
+    for (place, bytes) in &texts {
+        // The secrets are ASCII, and a search in a string is much faster than one in bytes.
+        let text = String::from_utf8_lossy(bytes);
+        for secret in &secrets {
+            assert!(secret.len() >= 20 && secret.is_ascii(), "{secret}");
+            assert!(!text.contains(secret), "{secret} is in {place}");
         }
     }
     assert_ne!(key(0, "member.key"), key(1, "member.key"));
