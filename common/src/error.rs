@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    protocol::WITH_LEVELS,
+    protocol::Feature,
     types::{Grant, Leader, Moment, NodeId, Rejection, Revision},
 };
 
@@ -402,21 +402,24 @@ impl Error {
     }
 
     /// Returns an error that a client with this protocol version can decode, with the same retry meaning.
-    /// There is no wildcard, so a new error cannot be forgotten.
     pub(crate) fn downgrade(self, protocol: u32) -> Self {
+        match self.feature().in_protocol(protocol) {
+            true => self,
+            false => Self::Invalid {
+                message: self.to_string(),
+            },
+        }
+    }
+
+    /// Returns the feature that brought this error. There is no wildcard, so a new error cannot be forgotten.
+    fn feature(&self) -> Feature {
         match self {
-            Self::UpgradeRequired { .. }
-            | Self::UpgradeBlocked { .. }
-            | Self::NoHistory { .. }
+            Self::UpgradeRequired { .. } | Self::UpgradeBlocked { .. } => Feature::Levels,
+            Self::NoHistory { .. }
             | Self::RevisionUnavailable { .. }
             | Self::ValueNotKept { .. }
             | Self::UndoConflict { .. }
-            | Self::ChangeNotFound { .. } => match protocol {
-                WITH_LEVELS.. => self,
-                _ => Self::Invalid {
-                    message: self.to_string(),
-                },
-            },
+            | Self::ChangeNotFound { .. } => Feature::Histories,
             Self::NotLeader { .. }
             | Self::NoLeader { .. }
             | Self::OutcomeUnknown { .. }
@@ -442,7 +445,7 @@ impl Error {
             | Self::Forbidden { .. }
             | Self::OtherCluster { .. }
             | Self::Unreachable { .. }
-            | Self::Internal { .. } => self,
+            | Self::Internal { .. } => Feature::Base,
         }
     }
 

@@ -17,8 +17,8 @@ use super::{
 use crate::{
     error::{Error, format_duration},
     protocol::{
-        Command, DataClient, HistoryQuery, HistoryReply, Outcome, Query, QueryReply, ReadIndex,
-        Retry, WITH_LEVELS, Witness,
+        Command, DataClient, Feature, HistoryQuery, HistoryReply, Outcome, Payload, Query,
+        QueryReply, ReadIndex, Retry, Since, Witness, mismatch,
     },
     transport::{OversizedMessage, context_until},
     types::{
@@ -114,6 +114,26 @@ impl Client {
         .await
     }
 
+    /// Like [`Client::read`], for the payload of any query.
+    pub(super) async fn ask<P: Payload<Query>>(
+        &self,
+        payload: P,
+        consistency: Consistency,
+    ) -> Result<P::Reply, Error> {
+        let query = payload.into_request();
+        P::reply(self.query(&query, consistency).await?)
+    }
+
+    /// Like [`Client::read`], for the payload of any query of a history.
+    pub(super) async fn ask_history<P: Payload<HistoryQuery>>(
+        &self,
+        payload: P,
+        consistency: Consistency,
+    ) -> Result<P::Reply, Error> {
+        let query = payload.into_request();
+        P::reply(self.run_history(&query, consistency).await?)
+    }
+
     /// Runs any query of a history. Only `raftnoded` may use it.
     #[doc(hidden)]
     pub async fn run_history(
@@ -121,7 +141,7 @@ impl Client {
         query: &HistoryQuery,
         consistency: Consistency,
     ) -> Result<HistoryReply, Error> {
-        self.send_read(WITH_LEVELS, consistency, |data, context| {
+        self.send_read(query.since(), consistency, |data, context| {
             let query = query.clone();
             async move {
                 data.history(context, self.on_behalf_of, consistency, query)
@@ -137,14 +157,18 @@ impl Client {
         let ask = |data: DataClient<Line>, context| async move {
             data.read_index(context, witness).await
         };
-        self.send_read(WITH_LEVELS, Consistency::Linearizable, ask)
-            .await
+        self.send_read(
+            Feature::FollowerReads.into(),
+            Consistency::Linearizable,
+            ask,
+        )
+        .await
     }
 
-    /// Sends a read that needs this version of the protocol.
+    /// Sends a read to a member that has its features.
     async fn send_read<T, F, Fut>(
         &self,
-        protocol: u32,
+        since: Since,
         consistency: Consistency,
         read: F,
     ) -> Result<T, Error>
@@ -166,7 +190,7 @@ impl Client {
             deadline,
             Kind::Read(consistency),
             |link, context| async move {
-                match require(&link, protocol) {
+                match require(&link, since) {
                     Ok(()) => read(link.data, context).await,
                     Err(error) => Ok(Err(error)),
                 }
@@ -191,10 +215,14 @@ impl Client {
     /// [`Error::UpgradeBlocked`] or [`Error::UpgradeRequired`] unless all members run and support the
     /// level. See [`Client::write`], too.
     pub async fn finish_upgrade(&self, level: FeatureLevel) -> Result<FeatureLevel, Error> {
-        match self.submit(&Command::RaiseLevel(level)).await? {
-            Outcome::Level(level) => Ok(level),
-            _ => Err(mismatch()),
-        }
+        self.request(level).await
+    }
+
+    /// Like [`Client::write`], for the payload of any command. Only `raftnoded` may use it.
+    #[doc(hidden)]
+    pub async fn request<P: Payload<Command>>(&self, payload: P) -> Result<P::Reply, Error> {
+        let command = payload.into_request();
+        P::reply(self.submit(&command).await?)
     }
 
     /// See [`Client::apply`]. Only `raftnoded` may use it.
@@ -253,8 +281,7 @@ impl Client {
         let opening = sessions.ticket(|ttl| async move {
             let open = Command::OpenSession(OpenSession { ttl });
             match self.send(deadline, Kind::Idempotent, None, &open).await {
-                Ok(Outcome::Session(id)) => Ok(id),
-                Ok(_) => Err(mismatch()),
+                Ok(outcome) => <OpenSession as Payload<Command>>::reply(outcome),
                 // The write itself was not sent.
                 Err(Error::OutcomeUnknown { reason }) => Err(Error::NoLeader { reason }),
                 Err(error) => Err(error),
@@ -274,8 +301,7 @@ impl Client {
         self.call(deadline, kind, |link, context| {
             let command = command.clone();
             async move {
-                let (protocol, _) = command.since();
-                if let Err(error) = require(&link, protocol) {
+                if let Err(error) = require(&link, command.since()) {
                     return Ok(Err(error));
                 }
                 let write = link.data.write(context, self.on_behalf_of, tag, command);
@@ -470,15 +496,9 @@ impl Client {
     }
 }
 
-pub(super) fn mismatch() -> Error {
-    Error::Internal {
-        message: "the reply belongs to another request".to_owned(),
-    }
-}
-
-/// Fails if a member lacks a version of the protocol.
-fn require(link: &Link, protocol: u32) -> Result<(), Error> {
-    if protocol > link.protocol() {
+/// Fails if a member lacks the protocol version of a request.
+fn require(link: &Link, since: Since) -> Result<(), Error> {
+    if since.protocol > link.protocol() {
         let reason = format!("the member at {} runs an older release", link.address());
         return Err(Error::UpgradeRequired { reason });
     }

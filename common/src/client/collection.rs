@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Client, call::mismatch};
+use super::Client;
 use crate::{
     error::Error,
     protocol::{
-        Command, HasLargeHashes, HistoryQuery, HistoryReply, Mutation, OnCollection, Outcome,
-        Query, QueryReply, Run, SetLargeHashes, Step, StepResult,
+        HasLargeHashes, Mutation, OnCollection, Payload, Run, SetLargeHashes, Step, StepResult,
     },
     types::{
         Comparison, Condition, Consistency, Delete, Element, ElementPage, Get, GetReply, Lifetime,
@@ -33,21 +32,14 @@ impl Client {
         moment: Option<Moment>,
         consistency: Consistency,
     ) -> Result<ElementPage, Error> {
-        let query = Query::Elements(read);
-        let reply = match moment {
-            None => self.query(&query, consistency).await?,
+        let page = match moment {
+            None => self.ask(read, consistency).await?,
             Some(moment) => {
-                let query = HistoryQuery::At(moment, query);
-                match self.run_history(&query, consistency).await? {
-                    HistoryReply::At(reply) => reply,
-                    _ => return Err(mismatch()),
-                }
+                let past = (moment, read.into_request());
+                ReadElements::reply(self.ask_history(past, consistency).await?)?
             }
         };
-        match reply {
-            QueryReply::Elements(page) => Ok(*page),
-            _ => Err(mismatch()),
-        }
+        Ok(*page)
     }
 
     /// Reads a key. Returns the [description](crate::types::Entry::collection) of a collection that has no value.
@@ -100,8 +92,7 @@ impl Client {
     /// See [`Client::write`].
     pub async fn set_large_hashes(&self, namespace: &str, is_on: bool) -> Result<(), Error> {
         let namespace = namespace.to_owned();
-        let command = Command::SetLargeHashes(SetLargeHashes { namespace, is_on });
-        self.submit(&command).await.map(drop)
+        self.request(SetLargeHashes { namespace, is_on }).await
     }
 
     /// Returns the setting of [`set_large_hashes`](Self::set_large_hashes).
@@ -110,12 +101,10 @@ impl Client {
     /// See [`Error`].
     pub async fn has_large_hashes(&self, namespace: &str) -> Result<bool, Error> {
         let namespace = namespace.to_owned();
-        let query = Query::LargeHashes(HasLargeHashes { namespace });
-        match self.query(&query, Consistency::Linearizable).await {
-            Ok(QueryReply::LargeHashes(is_on)) => Ok(is_on),
-            Ok(_) => Err(mismatch()),
+        let query = HasLargeHashes { namespace };
+        match self.ask(query, Consistency::Linearizable).await {
             Err(Error::UpgradeRequired { .. }) => Ok(false),
-            Err(error) => Err(error),
+            result => result,
         }
     }
 }
@@ -219,9 +208,7 @@ impl Loader {
             steps,
             all_or_none: true,
         };
-        let Outcome::Ran(reply) = self.client.submit(&Command::Run(run)).await? else {
-            return Err(mismatch());
-        };
+        let reply = self.client.request(run).await?;
         let Some(results) = reply.results else {
             return Ok(None);
         };

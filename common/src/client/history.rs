@@ -5,13 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, future::BoxFuture, stream};
 
-use super::{Client, Namespace, call::mismatch};
+use super::{Client, Namespace};
 use crate::{
     error::Error,
-    protocol::{
-        Command, HistoryQuery, HistoryReply, ListChanges, Outcome, PurgeHistory, Query, SetHistory,
-        Undo,
-    },
+    protocol::{ListChanges, PurgeHistory, Query, SetHistory, Undo, mismatch},
     types::{
         Change, Consistency, HistoryInfo, HistoryPage, Moment, PastChange, ReadQuery, Revision,
         UndoReply, WatchTarget,
@@ -74,15 +71,12 @@ impl Namespace {
         max_age: Change<Duration>,
         max_bytes: Change<u64>,
     ) -> Result<Option<HistoryInfo>, Error> {
-        let set = Command::SetHistory(SetHistory {
+        let set = SetHistory {
             namespace: self.name.clone(),
             max_age,
             max_bytes,
-        });
-        match self.client.submit(&set).await? {
-            Outcome::History(info) => Ok(info),
-            _ => Err(mismatch()),
-        }
+        };
+        self.client.request(set).await
     }
 
     /// Erases the whole history. Returns the revision of the purge. Current values stay.
@@ -103,11 +97,7 @@ impl Namespace {
 
     async fn purge(&self, key: Option<Bytes>) -> Result<Revision, Error> {
         let namespace = self.name.clone();
-        let purge = Command::PurgeHistory(PurgeHistory { namespace, key });
-        match self.client.submit(&purge).await? {
-            Outcome::Purged(revision) => Ok(revision),
-            _ => Err(mismatch()),
-        }
+        self.client.request(PurgeHistory { namespace, key }).await
     }
 }
 
@@ -123,11 +113,9 @@ impl Client {
         moment: impl Into<Moment>,
         consistency: Consistency,
     ) -> Result<Q::Reply, Error> {
-        let query = HistoryQuery::At(moment.into(), Query::from(query));
-        match self.run_history(&query, consistency).await? {
-            HistoryReply::At(reply) => reply.into_public().and_then(Q::reply).ok_or_else(mismatch),
-            _ => Err(mismatch()),
-        }
+        let past = (moment.into(), Query::from(query));
+        let reply = self.ask_history(past, consistency).await?;
+        reply.into_public().and_then(Q::reply).ok_or_else(mismatch)
     }
 
     /// Describes the history of one namespace, or of all, ordered by name. Those that are off are omitted.
@@ -139,11 +127,7 @@ impl Client {
         namespace: Option<String>,
         consistency: Consistency,
     ) -> Result<Vec<HistoryInfo>, Error> {
-        let query = HistoryQuery::Describe(namespace);
-        match self.run_history(&query, consistency).await? {
-            HistoryReply::Histories(all) => Ok(all),
-            _ => Err(mismatch()),
-        }
+        self.ask_history(namespace, consistency).await
     }
 }
 
@@ -230,13 +214,7 @@ impl IntoFuture for HistoryRequest {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move {
-            let query = HistoryQuery::Changes(self.query);
-            match self.client.run_history(&query, self.consistency).await? {
-                HistoryReply::Changes(page) => Ok(page),
-                _ => Err(mismatch()),
-            }
-        })
+        Box::pin(async move { self.client.ask_history(self.query, self.consistency).await })
     }
 }
 
@@ -285,16 +263,11 @@ impl IntoFuture for UndoRequest {
         Box::pin(async move {
             let client = self.client;
             if self.is_dry_run {
-                let plan = HistoryQuery::PlanUndo(self.undo);
-                return match client.run_history(&plan, Consistency::Linearizable).await? {
-                    HistoryReply::Plan(reply) => Ok(reply),
-                    _ => Err(mismatch()),
-                };
+                return client
+                    .ask_history(self.undo, Consistency::Linearizable)
+                    .await;
             }
-            match client.submit(&Command::Undo(self.undo)).await? {
-                Outcome::Undone(reply) => Ok(*reply),
-                _ => Err(mismatch()),
-            }
+            Ok(*client.request(self.undo).await?)
         })
     }
 }

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     error::{Error, format_duration},
-    protocol::{FIRST_COMMAND_VERSION, ListTopics, WITH_LEVELS},
+    protocol::{FIRST_COMMAND_VERSION, Feature, ListTopics},
     transport::{Credentials, context_until},
     types::{
         Activity, ActivityRequest, ConnectedClient, FeatureLevel, MemberDetails, MemberStatus,
@@ -36,7 +36,8 @@ pub struct Report {
 impl Control {
     async fn report(&self, deadline: Instant) -> Result<Report, Error> {
         let context = context_until(deadline);
-        let details = (self.protocol >= WITH_LEVELS).then(|| self.client.details(context));
+        let has_details = Feature::Levels.in_protocol(self.protocol);
+        let details = has_details.then(|| self.client.details(context));
         let (status, details) =
             futures::join!(self.client.status(context), OptionFuture::from(details));
         let status = status.map_err(broken)??;
@@ -94,7 +95,7 @@ impl Client {
     ) -> Result<Vec<ConnectedClient>, Error> {
         let context = context_until(Instant::now() + timeout);
         let control = link::control(&route.into(), self.credentials(), timeout).await?;
-        if control.protocol < WITH_LEVELS {
+        if !Feature::ClientList.in_protocol(control.protocol) {
             let reason = "the member runs an older release".to_owned();
             return Err(Error::UpgradeRequired { reason });
         }
@@ -181,7 +182,7 @@ impl Observer {
         timeout: Duration,
     ) -> Result<Vec<(Bytes, u64)>, Error> {
         self.ask(timeout, |control, deadline| async move {
-            if control.protocol < WITH_LEVELS {
+            if !Feature::Messages.in_protocol(control.protocol) {
                 return Ok(Vec::new());
             }
             let topics = control

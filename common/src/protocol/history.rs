@@ -5,8 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Query, QueryReply};
-use crate::types::*;
+use super::{
+    Feature, Payload, Query, QueryReply, Request, Since,
+    generate::{payload, second},
+    mismatch,
+};
+use crate::{error::Error, types::*};
 
 /// A read of a history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +32,39 @@ pub enum HistoryReply {
     Plan(UndoReply),
     /// Namespaces without a history are omitted.
     Histories(Vec<HistoryInfo>),
+}
+
+impl HistoryQuery {
+    /// Returns the first protocol version and the first feature level that have this query.
+    pub fn since(&self) -> Since {
+        match self {
+            Self::At(_, query) => query.since().and(Feature::Histories),
+            Self::Changes(_) | Self::PlanUndo(_) | Self::Describe(_) => Feature::Histories.into(),
+        }
+    }
+}
+
+impl Request for HistoryQuery {
+    type Replies = HistoryReply;
+}
+
+payload!(HistoryQuery::Changes(ListChanges) -> Changes(HistoryPage));
+payload!(HistoryQuery::PlanUndo(Undo) -> Plan(UndoReply));
+payload!(HistoryQuery::Describe(Option<String>) -> Histories(Vec<HistoryInfo>));
+
+impl Payload<HistoryQuery> for (Moment, Query) {
+    type Reply = QueryReply;
+
+    fn into_request(self) -> HistoryQuery {
+        HistoryQuery::At(self.0, self.1)
+    }
+
+    fn reply(reply: HistoryReply) -> Result<QueryReply, Error> {
+        let HistoryReply::At(reply) = reply else {
+            return Err(mismatch());
+        };
+        Ok(reply)
+    }
 }
 
 /// Lists changes, newest first.

@@ -13,10 +13,7 @@
 //! member replaces newer errors by older ones. raftnode 0.1 refuses any version but its own, so the client
 //! then connects again.
 //!
-//! | version | release | additions |
-//! | --- | --- | --- |
-//! | 8 | 0.1 | |
-//! | 9 | 0.2 | [`Command::RaiseLevel`], [`Control::details`], [`Control::clients`], [`Data::read_index`], [`Control::topics`], histories, collections, scripts, messages, and their errors |
+//! [`Feature`] lists what each version brings, and the [`table`] has all commands, steps and queries.
 
 // A wildcard would decide for a variant that is added later.
 #![cfg_attr(
@@ -28,11 +25,13 @@
 )]
 
 mod collection;
-mod command;
+mod feature;
+mod generate;
 mod history;
 mod query;
 mod run;
 mod services;
+mod table;
 #[cfg(test)]
 mod tests;
 
@@ -41,14 +40,14 @@ use tarpc::{client::RpcError, context::Context};
 
 use crate::transport::Welcome;
 pub use collection::*;
-pub use command::*;
+pub use feature::*;
+pub(crate) use generate::mismatch;
+pub use generate::{FromPayload, Payload, Request, Retry};
 pub use history::*;
 pub use query::*;
 pub use run::*;
 pub use services::*;
-
-/// The first version with feature levels.
-pub const WITH_LEVELS: u32 = 9;
+pub use table::*;
 
 /// The version of the log entries at feature level 0. Each level adds 1.
 pub const FIRST_COMMAND_VERSION: u8 = 5;

@@ -1,10 +1,13 @@
-//! Runs with all steps. Append new variants at the end.
+//! Runs, and the payloads of their newer steps.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, Fault, Lookup, Mutation, OnCollection};
-use crate::types::{self, *};
+use super::{Step, StepResult, mismatch};
+use crate::{
+    error::Error,
+    types::{self, Comparison, Revision},
+};
 
 /// A [`types::Run`] that can have newer steps.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -12,30 +15,6 @@ pub struct Run {
     pub compare: Vec<Comparison>,
     pub steps: Vec<Step>,
     pub all_or_none: bool,
-}
-
-/// The variants of [`types::Step`], then those of feature level 1.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Step {
-    Get(Get),
-    Put(Put),
-    Delete(Delete),
-    Touch(Touch),
-    Increment(Increment),
-    Edit(Edit),
-    Rename(Rename),
-    AddItems(AddItems),
-    /// Reads a collection. For a hash, a key with a value returns its entry.
-    Lookup(Box<OnCollection<Lookup>>),
-    Mutate(Box<OnCollection<Mutation>>),
-    AddFloat(Box<AddFloat>),
-    /// Like `Touch`, but a key without a value is rejected.
-    TouchValue(Touch),
-    Publish(Message),
-    /// The leader replaces it by its [`Effects`], so it is never in the log.
-    Script(Script),
-    /// Only the leader creates it.
-    Effects(Effects),
 }
 
 /// Adds to a decimal number. The key keeps its expiry.
@@ -113,58 +92,6 @@ pub struct RunReply {
     pub results: Option<Vec<StepResult>>,
 }
 
-/// The variants of [`types::StepResult`], then newer ones.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum StepResult {
-    Entry(Option<Entry>),
-    Put(PutReply),
-    Deleted(DeleteReply),
-    Touched(TouchReply),
-    Incremented(IncrementReply),
-    Edited(EditReply),
-    Renamed(RenameReply),
-    Rejected(Rejection),
-    Forgotten,
-    ItemsAdded(AddItemsReply),
-    Found(Answer),
-    Mutated(Answer),
-    /// The sum as text.
-    Float(Bytes),
-    Published,
-    /// See [`Effects::reply`].
-    Scripted(Bytes),
-    /// The step changed nothing.
-    Failed(Fault),
-}
-
-impl Step {
-    /// Returns whether the step needs no log entry. This is part of `apply`.
-    pub fn only_reads(&self) -> bool {
-        matches!(self, Self::Get(_) | Self::Lookup(_))
-    }
-
-    /// Returns whether feature level 0 has the step.
-    pub fn is_released(&self) -> bool {
-        match self {
-            Self::Get(_)
-            | Self::Put(_)
-            | Self::Delete(_)
-            | Self::Touch(_)
-            | Self::Increment(_)
-            | Self::Edit(_)
-            | Self::Rename(_)
-            | Self::AddItems(_) => true,
-            Self::Lookup(_)
-            | Self::Mutate(_)
-            | Self::AddFloat(_)
-            | Self::TouchValue(_)
-            | Self::Publish(_)
-            | Self::Script(_)
-            | Self::Effects(_) => false,
-        }
-    }
-}
-
 impl StepResult {
     /// Returns the size of the values and elements.
     pub fn size(&self) -> u64 {
@@ -186,42 +113,6 @@ impl StepResult {
             | Self::Failed(_) => &[],
         };
         entries.iter().map(|entry| entry.value.len() as u64).sum()
-    }
-
-    fn into_public(self) -> Option<types::StepResult> {
-        Some(match self {
-            Self::Entry(it) => types::StepResult::Entry(it),
-            Self::Put(it) => types::StepResult::Put(it),
-            Self::Deleted(it) => types::StepResult::Deleted(it),
-            Self::Touched(it) => types::StepResult::Touched(it),
-            Self::Incremented(it) => types::StepResult::Incremented(it),
-            Self::Edited(it) => types::StepResult::Edited(it),
-            Self::Renamed(it) => types::StepResult::Renamed(it),
-            Self::Rejected(it) => types::StepResult::Rejected(it),
-            Self::Forgotten => types::StepResult::Forgotten,
-            Self::ItemsAdded(it) => types::StepResult::ItemsAdded(it),
-            Self::Found(_)
-            | Self::Mutated(_)
-            | Self::Float(_)
-            | Self::Published
-            | Self::Scripted(_)
-            | Self::Failed(_) => return None,
-        })
-    }
-}
-
-impl From<types::Step> for Step {
-    fn from(step: types::Step) -> Self {
-        match step {
-            types::Step::Get(it) => Self::Get(it),
-            types::Step::Put(it) => Self::Put(it),
-            types::Step::Delete(it) => Self::Delete(it),
-            types::Step::Touch(it) => Self::Touch(it),
-            types::Step::Increment(it) => Self::Increment(it),
-            types::Step::Edit(it) => Self::Edit(it),
-            types::Step::Rename(it) => Self::Rename(it),
-            types::Step::AddItems(it) => Self::AddItems(it),
-        }
     }
 }
 
@@ -254,18 +145,18 @@ impl Effects {
     }
 }
 
-impl RunReply {
-    pub(super) fn into_public(self) -> Option<types::RunReply> {
-        let results = match self.results {
-            Some(results) => {
-                let public = results.into_iter().map(StepResult::into_public);
-                Some(public.collect::<Option<_>>()?)
-            }
-            None => None,
-        };
-        Some(types::RunReply {
-            revision: self.revision,
-            results,
+/// It fails if a result is newer than the public types.
+impl TryFrom<RunReply> for types::RunReply {
+    type Error = Error;
+
+    fn try_from(reply: RunReply) -> Result<Self, Error> {
+        let results = reply.results.map(|results| {
+            let public = results.into_iter().map(StepResult::into_public);
+            public.collect::<Option<_>>().ok_or_else(mismatch)
+        });
+        Ok(Self {
+            revision: reply.revision,
+            results: results.transpose()?,
         })
     }
 }

@@ -8,7 +8,7 @@ use std::{
 use bytes::Bytes;
 use common::{
     Error,
-    protocol::{Control, ControlRequest, ControlResponse, ListTopics, QueryReply, WITH_LEVELS},
+    protocol::{Control, ControlRequest, ControlResponse, Feature, ListTopics, QueryReply},
     token::TokenId,
     transport::Welcome,
     types::{
@@ -121,7 +121,7 @@ struct Allowed(RpcConnection);
 impl Control for Allowed {
     async fn status(self, _: Context) -> Result<MemberStatus, Error> {
         let mut status = self.0.service.status();
-        if self.0.protocol < WITH_LEVELS {
+        if !Feature::Levels.in_protocol(self.0.protocol) {
             status.notices.extend(self.0.service.upgrade_notice());
         }
         Ok(status)

@@ -5,7 +5,7 @@
 
 use common::{
     Error,
-    protocol::{Command, DataRequest, DataResponse, Outcome, Query, QueryReply, WITH_LEVELS},
+    protocol::{Command, DataRequest, DataResponse, Feature, Outcome, Query, QueryReply},
     transport::{AwaitLeader, Welcome},
 };
 use futures::future::{Either, ready};
@@ -118,7 +118,7 @@ impl RpcConnection {
 
     /// Stops the export of a client that predates collections. It would save their descriptions as values.
     fn check_export(&self, query: &Query, reply: QueryReply) -> Result<QueryReply, Error> {
-        if self.protocol < WITH_LEVELS
+        if !Feature::Collections.in_protocol(self.protocol)
             && let (Query::List(list), QueryReply::Entries(page)) = (query, &reply)
             && list.view.is_some()
             && !list.keys_only

@@ -101,7 +101,7 @@ impl Service {
     /// Checks the limits and the feature level of a command, without proposing it.
     pub(crate) async fn check_command(&self, command: &Command) -> Result<(), Error> {
         commands::of_command(command).limits(&self.node.bounds)?;
-        let (needed, consensus) = (command.since().1, &self.replica()?.consensus);
+        let (needed, consensus) = (command.since().level, &self.replica()?.consensus);
         if !consensus.has_level(needed) {
             self.catch_up().await?;
         }

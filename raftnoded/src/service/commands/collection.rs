@@ -245,7 +245,7 @@ fn of_mutation(mutation: &Mutation) -> (Contents<'_>, bool) {
     }
 }
 
-impl CommandRules for OnCollection<Lookup> {
+impl CommandRules for Box<OnCollection<Lookup>> {
     fn limits(&self, bounds: &Bounds) -> Result<usize, Error> {
         of_lookup(&self.operation).check(&self.namespace, &self.key, bounds.max_value_bytes)
     }
@@ -273,7 +273,7 @@ impl CommandRules for OnCollection<Lookup> {
     }
 }
 
-impl CommandRules for OnCollection<Mutation> {
+impl CommandRules for Box<OnCollection<Mutation>> {
     fn limits(&self, bounds: &Bounds) -> Result<usize, Error> {
         if !self.operation.suits(self.kind) {
             return Err(invalid(format!(

@@ -90,7 +90,7 @@ fn json_size(fields: &[(Bytes, Bytes)]) -> usize {
     bytes.map(|byte| if *byte < b' ' { 6 } else { 1 }).sum()
 }
 
-impl CommandRules for AddFloat {
+impl CommandRules for Box<AddFloat> {
     fn limits(&self, bounds: &Bounds) -> Result<usize, Error> {
         check_key(&self.namespace, &self.key)?;
         let size = self.field.as_ref().map_or(0, Bytes::len) + self.by.len();

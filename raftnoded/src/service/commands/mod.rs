@@ -4,15 +4,7 @@
 //! rest of the service asks these traits, and knows no single command. [`control`] has the rules of the requests
 //! to a member itself.
 //!
-//! No rule has a default, and no match has a wildcard. So a command does not compile until it has all rules.
-//!
-//! # Adding a command
-//!
-//! 1. Append a variant to [`Command`], and to its methods `since` and `retry`.
-//! 2. Implement [`CommandRules`] for its payload in this folder, and name it in [`of_command`].
-//! 3. Write its effect in a file of `state_machine/commands`, and name it in `run` there.
-//! 4. Add a method to the client.
-//!
+//! No rule has a default, so a new row in the table of operations does not compile until its payload has all rules.
 //! A payload has the same rules alone, in a transaction and in a run.
 //!
 //! # Caveats
@@ -45,7 +37,7 @@ mod txn;
 
 use common::{
     Error,
-    protocol::{Command, Query, Step},
+    protocol::{Command, FromPayload, Query, Step},
     types::{Get, Operation, ViewId},
 };
 
@@ -124,55 +116,26 @@ pub(crate) enum Plan<'a> {
     CloseView(ViewId),
 }
 
+impl<P: CommandRules + 'static> FromPayload<P> for dyn CommandRules {
+    fn from_payload(payload: &P) -> &Self {
+        payload
+    }
+}
+
+impl<P: QueryRules + 'static> FromPayload<P> for dyn QueryRules {
+    fn from_payload(payload: &P) -> &Self {
+        payload
+    }
+}
+
 /// Returns the rules of a command.
 pub(super) fn of_command(command: &Command) -> &dyn CommandRules {
-    match command {
-        Command::Put(it) => it,
-        Command::Delete(it) => it,
-        Command::DeletePrefix(it) => it,
-        Command::Touch(it) => it,
-        Command::Increment(it) => it,
-        Command::Edit(it) => it,
-        Command::Rename(it) => it,
-        Command::Txn(it) => it,
-        Command::Run(it) => it,
-        Command::CreateNamespace(it) => it,
-        Command::SetNamespace(it) => it,
-        Command::DeleteNamespace(it) => it,
-        Command::GrantLease(it) => it,
-        Command::KeepAliveLease(it) => it,
-        Command::RevokeLease(it) => it,
-        Command::OpenSession(it) => it,
-        Command::ChangeSchedule(it) => it,
-        Command::AddItems(it) => it,
-        Command::LoadFilter(it) => it,
-        Command::ChangeAccess(it) => it,
-        Command::RaiseLevel(it) => it,
-        Command::Undo(it) => it,
-        Command::SetHistory(it) => it,
-        Command::PurgeHistory(it) => it,
-        Command::SetLargeHashes(it) => it,
-    }
+    command.payload::<dyn CommandRules>()
 }
 
 /// Returns the rules of a step of a run.
 pub(super) fn of_step(step: &Step) -> &dyn CommandRules {
-    match step {
-        Step::Get(it) => it,
-        Step::Put(it) => it,
-        Step::Delete(it) => it,
-        Step::Touch(it) | Step::TouchValue(it) => it,
-        Step::Increment(it) => it,
-        Step::Edit(it) => it,
-        Step::Rename(it) => it,
-        Step::AddItems(it) => it,
-        Step::Lookup(it) => &**it,
-        Step::Mutate(it) => &**it,
-        Step::AddFloat(it) => &**it,
-        Step::Publish(it) => it,
-        Step::Script(it) => it,
-        Step::Effects(it) => it,
-    }
+    step.payload::<dyn CommandRules>()
 }
 
 /// Returns the rules of an operation of a transaction.
@@ -187,24 +150,5 @@ pub(super) fn of_operation(operation: &Operation) -> &dyn CommandRules {
 
 /// Returns the rules of a query.
 pub(super) fn of_query(query: &Query) -> &dyn QueryRules {
-    match query {
-        Query::Get(it) => it,
-        Query::GetMany(it) => it,
-        Query::List(it) => it,
-        Query::Count(it) => it,
-        Query::DescribeNamespace(it) => it,
-        Query::ListNamespaces(it) => it,
-        Query::ListLeases(it) => it,
-        Query::DescribeLease(it) => it,
-        Query::GetRevision(it) => it,
-        Query::OpenView(it) => it,
-        Query::CloseView(it) => it,
-        Query::ListSchedules(it) => it,
-        Query::ReadBlocks(it) => it,
-        Query::ListAccess(it) => it,
-        Query::WhoAmI(it) => it,
-        Query::Steps(it) => it,
-        Query::Elements(it) => it,
-        Query::LargeHashes(it) => it,
-    }
+    query.payload::<dyn QueryRules>()
 }

@@ -101,7 +101,7 @@ impl Upkeep {
 /// Returns the log entry of a command, without time and date. See [`stamp`].
 pub fn encode(command: &Command, tag: Option<Tag>, policy: Policy, author: Author) -> Vec<u8> {
     let size = postcard::serialize_with_flavor(command, Size::default()).unwrap_or_default();
-    let (_, level) = command.since();
+    let level = command.since().level;
     let (head, level) = match policy.room {
         None => (
             Head::Write {

@@ -1,0 +1,117 @@
+//! The features that each protocol version and feature level brings.
+//!
+//! Code tests for a feature, never for a number. A connection has a feature from its protocol version on. The log
+//! and `apply` have it from its feature level on. The numbers of a released feature never change.
+
+use crate::{
+    transport::{LATEST_PROTOCOL, PROTOCOL_VERSION},
+    types::FeatureLevel,
+};
+
+/// Defines [`Feature`] from one group for each release.
+macro_rules! features {
+    ($(protocol $protocol:literal, level $level:literal { $($(#[$doc:meta])* $name:ident,)* })*) => {
+        /// A part of the protocol, or a behaviour of `apply`, that began with some release.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Feature {
+            $($($(#[$doc])* $name,)*)*
+        }
+
+        impl Feature {
+            /// A feature of the latest release.
+            pub const LATEST: Self = *[$($(Self::$name,)*)*].last().unwrap();
+
+            /// Returns the first protocol version that has the feature.
+            pub const fn protocol(self) -> u32 {
+                match self {
+                    $($(Self::$name)|* => $protocol,)*
+                }
+            }
+
+            /// Returns the first feature level that has the feature.
+            pub const fn level(self) -> FeatureLevel {
+                match self {
+                    $($(Self::$name)|* => $level,)*
+                }
+            }
+        }
+    };
+}
+
+features! {
+    protocol 8, level 0 {
+        /// Everything in release 0.1.
+        Base,
+    }
+    protocol 9, level 1 {
+        /// Feature levels themselves: raising one, its errors, and the details in the status of a member.
+        Levels,
+        /// A member lists its connected clients.
+        ClientList,
+        /// A follower asks for the read index, and answers reads itself.
+        FollowerReads,
+        /// Histories, reads of the past, and undo. A log entry has the leader's free memory for them.
+        Histories,
+        /// Lists, sets, sorted sets, streams and large hashes.
+        Collections,
+        /// Increments by a decimal number.
+        Floats,
+        /// Messages to the subscribers of a channel.
+        Messages,
+        /// Lua scripts, and the log entries with their effects.
+        Scripts,
+        /// `apply` limits the work of a command, and the size of its changes.
+        CostLimits,
+        /// Deleting all keys of a very large namespace takes constant time.
+        FastClear,
+        /// The replies for retries share records. A session keeps no reply to a command that only reads.
+        CompactReplies,
+        /// Setting a schedule of backups again keeps its alarm and its progress.
+        StableSchedules,
+        /// A log entry may be larger than a log file.
+        LargeEntries,
+    }
+}
+
+const _: () = assert!(Feature::Base.protocol() == PROTOCOL_VERSION);
+const _: () = assert!(Feature::LATEST.protocol() <= LATEST_PROTOCOL);
+
+impl Feature {
+    /// Returns whether a connection with this protocol version has the feature.
+    pub const fn in_protocol(self, protocol: u32) -> bool {
+        protocol >= self.protocol()
+    }
+
+    /// Returns whether a cluster at this feature level has the feature.
+    pub const fn at_level(self, level: FeatureLevel) -> bool {
+        level >= self.level()
+    }
+}
+
+/// The first protocol version and the first feature level that have all features of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Since {
+    pub protocol: u32,
+    pub level: FeatureLevel,
+}
+
+impl Since {
+    /// Returns the first version and level that have both `self` and `other`.
+    #[must_use]
+    pub fn and(self, other: impl Into<Self>) -> Self {
+        let other = other.into();
+        Self {
+            protocol: self.protocol.max(other.protocol),
+            level: self.level.max(other.level),
+        }
+    }
+}
+
+impl From<Feature> for Since {
+    fn from(feature: Feature) -> Self {
+        Self {
+            protocol: feature.protocol(),
+            level: feature.level(),
+        }
+    }
+}
