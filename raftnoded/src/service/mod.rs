@@ -39,8 +39,9 @@ use std::{
 
 use common::{
     Error,
+    protocol::Feature,
     transport::{AwaitLeader, Welcome},
-    types::{FeatureLevel, Leader, Role, Tag},
+    types::{Leader, Role, Tag},
 };
 use parking_lot::Mutex;
 use tokio_util::{
@@ -317,11 +318,11 @@ impl Service {
         self.node.keys.as_deref()
     }
 
-    /// Returns whether the cluster has a feature level, as far as this member knows.
-    pub(crate) fn has_level(&self, level: FeatureLevel) -> bool {
+    /// Returns whether the cluster has a feature, as far as this member knows.
+    pub(crate) fn has(&self, feature: Feature) -> bool {
         self.replica
             .get()
-            .is_some_and(|it| it.consensus.has_level(level))
+            .is_some_and(|it| it.consensus.has(feature))
     }
 
     /// Returns whether this member knows a leader that has a majority.

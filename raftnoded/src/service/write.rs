@@ -2,7 +2,7 @@
 
 use common::{
     Error,
-    protocol::{Command, Outcome},
+    protocol::{Command, Feature, Outcome},
     types::{Rejection, Tag},
 };
 use sha2::{Digest, Sha256};
@@ -54,7 +54,7 @@ impl Service {
                 let policy = Policy {
                     create_namespaces: self.node.config.auto_create_namespaces,
                     max_value_bytes: self.node.bounds.max_value_bytes as u64,
-                    room: replica.consensus.has_level(1).then(|| space.room()),
+                    room: replica.consensus.has(Feature::Histories).then(|| space.room()),
                 };
                 let mut line = None;
                 loop {
@@ -144,7 +144,7 @@ impl Service {
         }
         // Members of raftnode 0.1 stop at an entry that is larger than their log files.
         let limit = (self.node.config.log_segment.0 as usize).saturating_sub(SEGMENT_OVERHEAD);
-        if size > limit && replica.consensus.level() == 0 {
+        if size > limit && !replica.consensus.has(Feature::LargeEntries) {
             return Err(Error::too_large("request", size, limit, "--log-segment"));
         }
         Ok(())

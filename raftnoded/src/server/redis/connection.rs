@@ -5,6 +5,7 @@ use std::{future::pending, io, pin::pin, sync::Arc};
 use bytes::Bytes;
 use common::{
     Error,
+    protocol::Feature,
     token::{InvalidToken, Token},
     transport::{MAX_HANDSHAKE_BYTES, Socket},
     types::MAX_LISTED_CLIENTS,
@@ -303,7 +304,7 @@ impl<'a> Connection<'a> {
         } else {
             draft.add_to(steps, namespace, &bounds)
         };
-        if !self.server.gateway.service.has_level(1) {
+        if !self.server.gateway.service.has(Feature::Collections) {
             steps.downgrade(before);
         }
         Ok(call.map_or_else(Pending::Ready, Pending::Waiting))

@@ -3,7 +3,7 @@
 use std::borrow::Borrow;
 
 use common::{
-    protocol::{Command, Message, Outcome},
+    protocol::{Command, Feature, Message, Outcome},
     types::{FeatureLevel, Rejection, Tag},
 };
 
@@ -194,6 +194,11 @@ impl<'a> Applier<'a> {
                 first_unacked,
             }) => retry::session::apply(self, session, (seq, first_unacked), fingerprint, command),
         }
+    }
+
+    /// Returns whether the feature level of the state has a feature.
+    pub(super) fn has(&self, feature: Feature) -> bool {
+        feature.at_level(self.level)
     }
 
     /// Returns an applier on top of this one that is ready for the command of an entry.

@@ -1,10 +1,10 @@
 //! The feature level: which commands the log may contain, and how they are applied.
 //!
 //! Members of different releases must come to the same state. So a change to what `apply` does must
-//! depend on [`level`], and the old behaviour stays for lower levels. Level 0 has no record, because
+//! depend on a [`Feature`], and the old behaviour stays for lower levels. Level 0 has no record, because
 //! raftnode 0.1 rejects unknown keys. All changes between two releases share one level.
 
-use common::types::FeatureLevel;
+use common::{protocol::Feature, types::FeatureLevel};
 
 use super::{
     Applier, FormatError,
@@ -25,16 +25,18 @@ pub fn level(reader: &dyn Reader) -> Result<FeatureLevel, EngineError> {
     }
 }
 
+const _: () = assert!(Feature::LATEST.at_level(SUPPORTED_LEVEL));
+
 pub(super) fn raise(
     applier: &mut Applier<'_>,
     to: FeatureLevel,
 ) -> Result<FeatureLevel, EngineError> {
     if to > applier.level {
-        let had_histories = applier.level >= 1;
+        let had_histories = applier.has(Feature::Histories);
         applier.level = to;
         applier.batch.put(Key::Level.encode(), record::encode(&to));
         // A new cluster starts at level 0, too.
-        if !had_histories && let Some(space) = namespace::of_new_cluster(&applier.batch)? {
+        if !had_histories && applier.has(Feature::Histories) && let Some(space) = namespace::of_new_cluster(&applier.batch)? {
             history::limits::start(applier, &space);
         }
     }

@@ -12,7 +12,7 @@
 //! 1970, which users see in watches.
 
 use common::{
-    protocol::{Command, FIRST_COMMAND_VERSION},
+    protocol::{Command, FIRST_COMMAND_VERSION, Feature},
     types::{FeatureLevel, Tag},
 };
 use postcard::ser_flavors::Size;
@@ -35,14 +35,14 @@ enum Head {
         author: Author,
     },
     Upkeep(Upkeep),
-    /// A write with [`Policy::room`], from feature level 1 on.
+    /// A write with [`Policy::room`]. It needs [`Feature::Histories`].
     WriteWithRoom {
         tag: Option<Tag>,
         policy: Policy,
         author: Author,
         room: u64,
     },
-    /// A write with the effects of scripts, from feature level 1 on. See [`rehearsal`](super::rehearsal).
+    /// A write with the effects of scripts. It needs [`Feature::Scripts`]; see [`rehearsal`](super::rehearsal).
     Rehearsed {
         tag: Option<Tag>,
         policy: Policy,
@@ -60,7 +60,7 @@ pub struct Policy {
     pub create_namespaces: bool,
     /// The maximum size of a value that an [`Edit`](common::types::Edit) makes.
     pub max_value_bytes: u64,
-    /// The free memory that a history or an undo may take. It needs feature level 1.
+    /// The free memory that a history or an undo may take. It needs [`Feature::Histories`].
     #[serde(skip)]
     pub room: Option<u64>,
 }
@@ -90,11 +90,11 @@ pub enum Upkeep {
 impl Upkeep {
     /// Returns the log entry, without time and date. See [`stamp`].
     pub fn encode(self) -> Vec<u8> {
-        let level = match self {
-            Self::Reclaim { .. } | Self::Expire { .. } => 0,
-            Self::Trim { .. } => 1,
+        let feature = match self {
+            Self::Reclaim { .. } | Self::Expire { .. } => Feature::Base,
+            Self::Trim { .. } => Feature::Histories,
         };
-        encode_head(level, &Head::Upkeep(self), 0)
+        encode_head(feature.level(), &Head::Upkeep(self), 0)
     }
 }
 
@@ -118,7 +118,7 @@ pub fn encode(command: &Command, tag: Option<Tag>, policy: Policy, author: Autho
                 author,
                 room,
             },
-            level.max(1),
+            level.max(Feature::Histories.level()),
         ),
     };
     extend(encode_head(level, &head, size), command)
@@ -142,7 +142,8 @@ pub(super) fn encode_rehearsed(proposal: &Proposal, index: u64) -> Vec<u8> {
                 fingerprint: *fingerprint,
                 index,
             };
-            extend(encode_head(1, &head, 0), command)
+            let level = command.since().and(Feature::Scripts).level;
+extend(encode_head(level, &head, 0), command)
         }
     };
     stamp(&mut encoded, proposal.now, proposal.date);

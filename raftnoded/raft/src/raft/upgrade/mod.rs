@@ -24,7 +24,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use common::{Error, protocol::Command, types::FeatureLevel};
+use common::{Error, protocol::{Command, Feature}, types::FeatureLevel};
 use parking_lot::Mutex;
 use strum::{IntoStaticStr, VariantArray};
 use tokio::sync::MutexGuard;
@@ -88,6 +88,11 @@ impl Consensus {
     /// Returns whether the state has a feature level. It reads the state only until it does.
     pub fn has_level(&self, level: FeatureLevel) -> bool {
         level <= self.levels.known.load(Ordering::Relaxed) || level <= self.level()
+    }
+
+    /// Returns whether the level of the state has a feature.
+    pub fn has(&self, feature: Feature) -> bool {
+        self.has_level(feature.level())
     }
 
     /// Returns whether the cluster has a level, and no upgrade waits to be resumed.
@@ -166,7 +171,7 @@ impl Consensus {
     /// Takes the first two steps for a node that joins.
     pub(super) async fn check_new_member(&self, node: &MemberInfo) -> Result<(), Error> {
         let level = self.levels.required.get().max(self.level());
-        if level == 0 {
+        if !Feature::Levels.at_level(level) {
             return Ok(());
         }
         let required = nodes::require(self.keys(), std::slice::from_ref(node), level).await;

@@ -1,11 +1,11 @@
 //! Hashes. A hash is a JSON value while it can be, because released programs read and watch it as one.
 //!
-//! From feature level 1 on, it becomes a collection when it would exceed the maximum size of a value, or when it
+//! With [`Feature::Collections`], it becomes a collection when it would exceed the maximum size of a value, or when it
 //! has more than [`MANY_FIELDS`] in a namespace with large hashes. It stays one until it is empty.
 
 use bytes::Bytes;
 use common::{
-    protocol::{End, SetLargeHashes},
+    protocol::{End, Feature, SetLargeHashes},
     types::{CollectionKind, Element, Entry, Get, Lifetime, Rejection},
 };
 
@@ -161,7 +161,7 @@ fn store(
     let json = fields.to_json();
     let fits = check_size(json.len() as u64, before, applier.policy.max_value_bytes);
     let has_many = fields.0.len() > MANY_FIELDS;
-    if applier.level == 0 || (fits.is_ok() && !(has_many && is_on(&applier.batch, namespace)?)) {
+    if !applier.has(Feature::Collections) || (fits.is_ok() && !(has_many && is_on(&applier.batch, namespace)?)) {
         fits?;
         return put::keep(applier, namespace, key, json.into(), Content::Value).map(drop);
     }

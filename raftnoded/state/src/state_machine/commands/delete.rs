@@ -5,7 +5,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use common::types::{Delete, DeletePrefix, DeleteReply, EventKind, FeatureLevel};
+use common::{protocol::Feature, types::{Delete, DeletePrefix, DeleteReply, EventKind, FeatureLevel}};
 
 use super::{expiry, namespace, parts};
 use crate::{
@@ -117,7 +117,7 @@ pub(crate) fn replaces_namespace(
     delete: &DeletePrefix,
     space: &NamespaceRecord,
 ) -> bool {
-    level >= 1 && delete.prefix.is_empty() && space.keys > MANY_KEYS
+    Feature::FastClear.at_level(level) && delete.prefix.is_empty() && space.keys > MANY_KEYS
 }
 
 /// Returns the first records of a range, about [`PIECE_BYTES`], and whether there are no others.

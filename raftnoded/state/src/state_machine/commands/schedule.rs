@@ -9,10 +9,10 @@
 
 use std::time::Duration;
 
-use common::types::{
+use common::{protocol::Feature, types::{
     ChangeSchedule, FailedBackup, FeatureLevel, FinishedBackup, Rejection, RunningBackup, Schedule,
     ScheduleChange, ScheduleSettings,
-};
+}};
 
 use crate::{
     engine::{EngineError, Reader, Record},
@@ -171,14 +171,14 @@ pub fn change(
     Ok(Box::new(schedule))
 }
 
-/// Returns a schedule with other settings. From level 1 on, only a backup ends an alarm about the same URL,
-/// and equal settings change nothing: deployment tools set them at each run.
+/// Returns a schedule with other settings. With [`Feature::StableSchedules`], only a backup ends an alarm about the
+/// same URL, and equal settings change nothing: deployment tools set them at each run.
 fn set(old: Schedule, settings: &ScheduleSettings, date: u64, level: FeatureLevel) -> Schedule {
     let mut schedule = new(&old.name, settings, date);
     if old.settings.url != settings.url {
         return schedule;
     }
-    if level >= 1 {
+    if Feature::StableSchedules.at_level(level) {
         if old.settings == *settings {
             return old;
         }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use common::{
     Error,
+    protocol::Feature,
     types::{DeletePrefix, FeatureLevel},
 };
 
@@ -72,7 +73,7 @@ impl UseCounts {
         level: impl FnOnce() -> FeatureLevel,
     ) -> bool {
         let most_changed = self.rewritten * max_value_bytes;
-        self.prefixes > 0 || (most_changed > cost::max_changed(max_value_bytes) && level() == 0)
+        self.prefixes > 0 || (most_changed > cost::max_changed(max_value_bytes) && !Feature::CostLimits.at_level(level()))
     }
 }
 
@@ -147,7 +148,7 @@ pub fn check_memory(
         return Ok(Some(error));
     }
     // Later levels limit this in `apply`.
-    if level == 0 {
+    if !Feature::CostLimits.at_level(level) {
         let limit = cost::max_changed(max_value_bytes);
         let mut sizes = BTreeMap::new();
         for used in uses {

@@ -2,7 +2,7 @@
 //!
 //! A step of 30 bytes can rewrite a value of 1 MiB, and a command can have thousands of steps. So the applier
 //! counts *work*: the bytes of the values that a command reads and writes, and more for those that it parses.
-//! From feature level 1 on, a [`Run`](common::types::Run) ends early when it has done enough work, and an
+//! With [`Feature::CostLimits`], a [`Run`](common::types::Run) ends early when it has done enough work, and an
 //! atomic command with too much work is rejected.
 //!
 //! # Invariants
@@ -15,7 +15,7 @@ pub mod estimate;
 
 use std::{cell::Cell, collections::BTreeMap};
 
-use common::types::Rejection;
+use common::{protocol::Feature, types::Rejection};
 
 use super::apply::Applier;
 use crate::engine::{EngineError, Slice};
@@ -118,7 +118,7 @@ impl Applier<'_> {
 
     /// Whether a run that started at this work should leave its other steps to another command.
     pub(super) fn has_run_enough(&self, start: u64) -> bool {
-        self.level >= 1 && self.cost.work() - start > RUN_WORK
+        self.has(Feature::CostLimits) && self.cost.work() - start > RUN_WORK
     }
 
     /// Rejects an atomic command that costs too much.
@@ -128,7 +128,7 @@ impl Applier<'_> {
             (self.cost.work(), max_work(max_value)),
             (self.cost.changed, max_changed(max_value)),
         ] {
-            if self.level >= 1 && size > limit {
+            if self.has(Feature::CostLimits) && size > limit {
                 return Err(Rejection::ReplyTooLarge { size, limit });
             }
         }

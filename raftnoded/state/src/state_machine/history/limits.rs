@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use common::{
-    protocol::{PurgeHistory, SetHistory},
+    protocol::{Feature, PurgeHistory, SetHistory},
     types::{Change, DEFAULT_HISTORY_AGE, HistoryInfo, SHARED_HISTORY_BYTES},
 };
 
@@ -63,7 +63,7 @@ fn new(floor: u64, date: u64) -> HistoryRecord {
 
 /// Gives a new namespace its history, unless its keys are meant to expire.
 pub fn start(applier: &mut Applier<'_>, space: &NamespaceRecord) {
-    if applier.level >= 1 && space.settings.default_ttl.is_none() {
+    if applier.has(Feature::Histories) && space.settings.default_ttl.is_none() {
         // The command that creates the namespace may also write to it.
         let history = new(applier.index.saturating_sub(1), applier.date);
         store(&mut applier.batch, space.id, &history);

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, btree_map};
 
-use common::types::EventKind;
+use common::{protocol::Feature, types::EventKind};
 
 use super::{
     HistoryRecord,
@@ -245,10 +245,10 @@ impl Applier<'_> {
         place: &Slice,
         old: Option<&Slice>,
     ) -> Result<(), EngineError> {
-        let recorder = &mut self.recorder;
-        if self.level == 0 || recorder.open(&self.batch, id)?.is_none() {
+        if !self.has(Feature::Histories) || self.recorder.open(&self.batch, id)?.is_none() {
             return Ok(());
         }
+        let recorder = &mut self.recorder;
         let old = old.cloned();
         recorder.bytes +=
             CHANGE_BYTES + (place.len() + old.as_ref().map_or(0, |it| it.len())) as u64;

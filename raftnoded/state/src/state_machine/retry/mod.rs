@@ -8,16 +8,16 @@
 //!
 //! The reply to a single command is kept for [`ONCE_RETENTION`], and never removed early.
 //!
-//! From feature level 1 on, [`recent`] has the replies to single commands.
+//! With [`Feature::CompactReplies`], [`recent`] has the replies to single commands.
 //!
-//! At level 0, each reply to a single command has a record, which later single commands remove. If these replies take
+//! Without it, each reply to a single command has a record, which later single commands remove. If these replies take
 //! [`MAX_ONCE_BYTES`], new ids are rejected.
 
 pub(super) mod recent;
 pub(super) mod session;
 
 use common::{
-    protocol::Command,
+    protocol::{Command, Feature},
     types::{ONCE_RETENTION, Rejection, Tag},
 };
 use serde::{Deserialize, Serialize};
@@ -93,7 +93,7 @@ pub(super) fn once(
         Some(stored) => record::decode(Key::Outcomes, &stored)?,
         None => Outcomes::default(),
     };
-    if applier.level >= 1 && all.bytes == 0 {
+    if applier.has(Feature::CompactReplies) && all.bytes == 0 {
         return once_recent(applier, id, fingerprint, command);
     }
     let key = Key::Outcome(id);
@@ -101,7 +101,7 @@ pub(super) fn once(
         return decode_reply(key, &stored, fingerprint);
     }
     remove_expired(applier, &mut all)?;
-    let reply = if applier.level >= 1 {
+    let reply = if applier.has(Feature::CompactReplies) {
         once_recent(applier, id, fingerprint, command)?
     } else if all.bytes < MAX_ONCE_BYTES {
         let reply = applier.execute(command)?;

@@ -8,7 +8,7 @@
 //!   session is unknown.
 //! - A session expires when it was not used for its TTL. A retry does not count as a use.
 //!
-//! From feature level 1 on:
+//! With [`Feature::CompactReplies`]:
 //!
 //! - A session keeps no reply to a command that only reads.
 //! - [Small replies](SmallReplies) are part of the record of their session. Separate records would make a put
@@ -18,7 +18,7 @@
 use std::{iter, time::Duration};
 
 use common::{
-    protocol::Command,
+    protocol::{Command, Feature},
     types::{Rejection, SESSION_WINDOW},
 };
 
@@ -239,13 +239,14 @@ pub fn apply(
         true => Some(applier.execute(command)?),
         false => execute_if_small(applier, fingerprint, command)?,
     };
+    let is_compact = applier.has(Feature::CompactReplies);
     if let Some(reply) = &reply
-        && (applier.level == 0 || !command.only_reads())
+        && (!is_compact || !command.only_reads())
     {
         let saved = encode_reply(fingerprint, command, reply);
-        if applier.level >= 1 && saved.len() <= SMALL_REPLY {
+        if is_compact && saved.len() <= SMALL_REPLY {
             SmallReplies::push(&mut kept, seq, &saved);
-        } else if applier.level >= 1 && saved.len() > LARGE_REPLY {
+        } else if is_compact && saved.len() > LARGE_REPLY {
             let (batch, size) = (&mut applier.batch, saved.len() as u64);
             batch.put(Key::LargeReply(id, seq).encode(), record::encode(&size));
             pieces::put(batch, |piece| Key::ReplyPiece(id, seq, piece), &saved);
