@@ -3,7 +3,7 @@
 use common::{
     Error,
     protocol::{Command, Feature, Outcome},
-    types::{Rejection, Tag},
+    types::Tag,
 };
 use sha2::{Digest, Sha256};
 
@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     raft::ProposeError,
-    state_machine::{self, Interpreter, Policy, cost::estimate},
+    state_machine::{self, Interpreter, Policy, Reply, cost::estimate},
 };
 
 /// The bytes of a log file that cannot hold an entry, rounded up.
@@ -54,7 +54,10 @@ impl Service {
                 let policy = Policy {
                     create_namespaces: self.node.config.auto_create_namespaces,
                     max_value_bytes: self.node.bounds.max_value_bytes as u64,
-                    room: replica.consensus.has(Feature::Histories).then(|| space.room()),
+                    room: replica
+                        .consensus
+                        .has(Feature::Histories)
+                        .then(|| space.room()),
                 };
                 let mut line = None;
                 loop {
@@ -72,7 +75,7 @@ impl Service {
                     let author = permit.author();
                     let tag = tag_of(author.user, call.tag, command);
                     let entry = state_machine::encode(command, tag, policy, author);
-                    let result = match self.check_entry(replica, entry.len()) {
+                    let proposed = match self.check_entry(replica, entry.len()) {
                         Ok(()) => {
                             let has_scripts =
                                 matches!(command, Command::Run(run) if run.has_scripts());
@@ -82,13 +85,14 @@ impl Service {
                         }
                         Err(error) => Err(error),
                     };
-                    match &result {
-                        Err(Error::Rejected(Rejection::AccessChanged)) | Ok(Outcome::Misplaced) => {
-                            continue;
-                        }
-                        // The next leader audits it.
-                        Err(Error::NotLeader { .. }) => {}
-                        _ => self.audit_result(line, result.as_ref().err()),
+                    let result = match proposed {
+                        Ok(Err(refusal)) if refusal.is_outdated() => continue,
+                        Ok(reply) => reply.map_err(Error::from),
+                        Err(error) => Err(error),
+                    };
+                    // After `NotLeader`, the next leader audits it.
+                    if !matches!(result, Err(Error::NotLeader { .. })) {
+                        self.audit_result(line, result.as_ref().err());
                     }
                     return result;
                 }
@@ -157,7 +161,7 @@ impl Service {
         call: &Call,
         entry: Vec<u8>,
         interpreter: Option<Box<dyn Interpreter>>,
-    ) -> Result<Outcome, Error> {
+    ) -> Result<Reply, Error> {
         let until = call.reply_deadline();
         Err(
             match self
@@ -166,9 +170,7 @@ impl Service {
                 .propose_with(entry, interpreter, until)
                 .await
             {
-                Ok(Ok(Outcome::Refused(error))) => *error,
-                Ok(Ok(outcome)) => return Ok(outcome),
-                Ok(Err(rejection)) => rejection.into(),
+                Ok(reply) => return Ok(reply),
                 Err(ProposeError::NotLeader) => Error::NotLeader { leader: None },
                 Err(ProposeError::Overloaded) => Error::Overloaded {
                     reason: "too many writes are waiting for the disks".to_owned(),

@@ -39,7 +39,7 @@ use super::{
 use crate::{
     engine::Engine,
     process::tasks,
-    state_machine::{self, Interpreter, Outcome, Rejection},
+    state_machine::{self, Interpreter, Refusal, Reply},
 };
 
 /// The most writes in one batch.
@@ -57,7 +57,7 @@ const COPIES: usize = 2;
 /// The most bytes of waiting writes. Further writes are rejected.
 const MAX_WAITING_BYTES: usize = 32 << 20;
 
-pub(super) type Answer = Result<Result<Outcome, Rejection>, ProposeError>;
+pub(super) type Answer = Result<Reply, ProposeError>;
 
 struct Waiting {
     command: Vec<u8>,
@@ -216,7 +216,7 @@ async fn rehearse(rehearsals: &Rehearsals, batch: &mut Vec<Waiting>) {
             match entries.as_mut().map(|entries| entries.next().flatten()) {
                 Ok(Some(entry)) => write.command = entry,
                 left_out => {
-                    let answer = left_out.map(|_| Ok(Outcome::Misplaced));
+                    let answer = left_out.map(|_| Err(Refusal::Misplaced));
                     let _ = write.answer.send(answer.map_err(|error| error.clone()));
                     continue;
                 }

@@ -78,7 +78,7 @@ use tokio::sync::{Semaphore, watch};
 use crate::{
     engine::Engine,
     process::{failure::Failure, tasks::essential},
-    state_machine::{self, Interpreter, Outcome, Rejection},
+    state_machine::{self, Interpreter, Reply},
     tls::Keys,
 };
 use batching::{Batcher, ReadIndex};
@@ -398,11 +398,7 @@ impl Consensus {
     }
 
     /// Replicates a command and returns the result of applying it.
-    pub async fn propose(
-        &self,
-        command: Vec<u8>,
-        until: Instant,
-    ) -> Result<Result<Outcome, Rejection>, ProposeError> {
+    pub async fn propose(&self, command: Vec<u8>, until: Instant) -> Result<Reply, ProposeError> {
         self.propose_with(command, None, until).await
     }
 
@@ -412,7 +408,7 @@ impl Consensus {
         command: Vec<u8>,
         interpreter: Option<Box<dyn Interpreter>>,
         until: Instant,
-    ) -> Result<Result<Outcome, Rejection>, ProposeError> {
+    ) -> Result<Reply, ProposeError> {
         if !self.is_at_level(state_machine::level_of(&command)) {
             // Boxed, because the future of each write has room for it.
             return Box::pin(self.propose_during_upgrade(command, interpreter, until)).await;

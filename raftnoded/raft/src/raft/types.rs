@@ -14,7 +14,7 @@ use super::runtime::Runtime;
 /// The simulation controls openraft's random numbers and tasks.
 #[cfg(test)]
 use super::simulation::runtime::Runtime;
-use crate::state_machine::{Outcome, Position, Rejection};
+use crate::state_machine::{self, Position};
 
 /// An encoded [`Command`](common::protocol::Command), as it is stored in the log.
 #[derive(Clone, PartialEq, Eq)]
@@ -34,7 +34,7 @@ impl fmt::Display for Proposal {
 }
 
 /// The result of applying an entry; `None` for entries without a command.
-pub type Reply = Option<Result<Outcome, Rejection>>;
+pub type Reply = Option<state_machine::Reply>;
 
 /// Identifies a member by its cluster, its id and its data directory. Every handshake between
 /// members compares it.

@@ -8,7 +8,7 @@ use common::{
 };
 
 use super::{
-    Position, StoreError,
+    Position, Refusal, Reply, StoreError,
     commands::{
         self,
         access::{self, Author},
@@ -25,9 +25,6 @@ use super::{
 use crate::engine::{Batch, EngineError, Reader, Writes};
 #[cfg(feature = "failpoints")]
 use crate::process::failpoint::{self, Switch};
-
-/// The reply to a command. Every member comes to the same one.
-pub type Reply = Result<Outcome, Rejection>;
 
 /// Applies log entries, in their order, to one batch.
 pub struct Applier<'a> {
@@ -149,7 +146,7 @@ impl<'a> Applier<'a> {
             .index
             .is_some_and(|expected| expected != self.index)
         {
-            return Ok(Ok(Outcome::Misplaced));
+            return Ok(Err(Refusal::Misplaced));
         }
         let (tag, fingerprint, command) = match proposal.action {
             Action::Write {
@@ -161,7 +158,7 @@ impl<'a> Applier<'a> {
                 let author = proposal.author;
                 // Before the tag, so that a retry with the same tag is applied.
                 if author.user != 0 && author.access != self.access_revision()? {
-                    return Ok(Err(Rejection::AccessChanged));
+                    return Ok(Err(Rejection::AccessChanged.into()));
                 }
                 (self.policy, self.author) = (policy, author);
                 self.recorder.begin(author.user, policy.room);
@@ -229,9 +226,7 @@ impl<'a> Applier<'a> {
     pub(super) fn execute(&mut self, command: &Command) -> Result<Reply, EngineError> {
         match commands::run(self, command) {
             Ok(outcome) => Ok(Ok(outcome)),
-            Err(StoreError::Rejected(rejection)) => Ok(Err(rejection)),
-            Err(StoreError::Refused(error)) => Ok(Ok(Outcome::Refused(error))),
-            Err(StoreError::Failed(fault)) => Ok(Ok(Outcome::Refused(Box::new(fault.into())))),
+            Err(StoreError::Refused(refusal)) => Ok(Err(refusal)),
             Err(StoreError::Engine(error)) => Err(error),
         }
     }
@@ -241,11 +236,20 @@ impl<'a> Applier<'a> {
         &mut self,
         change: impl FnOnce(&mut Self) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
+        self.tentatively(change, Result::is_ok)
+    }
+
+    /// Undoes the changes and events of `change`, unless `keeps` accepts its result.
+    pub(super) fn tentatively<T>(
+        &mut self,
+        change: impl FnOnce(&mut Self) -> T,
+        keeps: impl FnOnce(&T) -> bool,
+    ) -> T {
         let (events, event_bytes) = (self.events.len(), self.event_bytes);
         let (recorded, messages) = (self.recorder.savepoint(), self.messages.len());
         self.batch.set_savepoint();
         let result = change(self);
-        if result.is_ok() {
+        if keeps(&result) {
             self.batch.release_savepoint();
         } else {
             self.batch.roll_back();

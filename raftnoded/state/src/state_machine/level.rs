@@ -36,7 +36,10 @@ pub(super) fn raise(
         applier.level = to;
         applier.batch.put(Key::Level.encode(), record::encode(&to));
         // A new cluster starts at level 0, too.
-        if !had_histories && applier.has(Feature::Histories) && let Some(space) = namespace::of_new_cluster(&applier.batch)? {
+        if !had_histories
+            && applier.has(Feature::Histories)
+            && let Some(space) = namespace::of_new_cluster(&applier.batch)?
+        {
             history::limits::start(applier, &space);
         }
     }

@@ -14,7 +14,7 @@
 //! - Each entry belongs to a namespace, or to a dropped one that is being reclaimed.
 //! - All entries, leases and sessions that can expire are in the index of deadlines or of their lease,
 //!   and nothing else is.
-//! - A rejected command changes nothing except the reply that is stored for its retries, and has no
+//! - A refused command changes nothing except the reply that is stored for its retries, and has no
 //!   events.
 //! - The cost of a log entry is limited by its size, its `limit`, or [`cost`]. Exceptions are deletes by prefix,
 //!   which [`cost::estimate`] limits, commands for namespaces, which grow with the expired keys that are not
@@ -22,7 +22,7 @@
 //!
 //! # Caveats
 //!
-//! - A [`Rejection`] is a reply, the same on all members. After an [`EngineError`], the node must stop.
+//! - A [`Refusal`] is a reply, the same on all members. After an [`EngineError`], the node must stop.
 //! - The service checks names and sizes before it proposes a command. The state machine checks only
 //!   what depends on the state.
 
@@ -48,6 +48,7 @@ pub mod layout;
 mod level;
 mod proposal;
 mod quota;
+mod refusal;
 mod rehearsal;
 mod retry;
 mod snapshot;
@@ -84,6 +85,7 @@ pub use history::{
 pub use layout::fields::Fields;
 pub use level::{SUPPORTED_LEVEL, level};
 pub use proposal::{Action, COMMAND_VERSION, Policy, Proposal, Upkeep, encode, level_of, stamp};
+pub use refusal::{Refusal, Reply, StoredReply};
 pub use rehearsal::{Halt, Interpreter, Rehearsal, Stage};
 pub use snapshot::{
     CopyError, FormatError, Header, SnapshotError, SnapshotWriter, Summary, copy_as, records_of,
@@ -102,30 +104,22 @@ pub const DEFAULT_NAMESPACE: &str = "default";
 pub enum StoreError {
     /// The state does not allow it. This is a reply for the client.
     #[error(transparent)]
-    Rejected(#[from] Rejection),
-    /// The same, for a reason that [`Rejection`] lacks. Released programs know all its variants.
-    #[error(transparent)]
-    Refused(Box<common::Error>),
-    /// The same, for a step of a run.
-    #[error(transparent)]
-    Failed(#[from] common::protocol::Fault),
+    Refused(Refusal),
     /// The engine failed. The node must stop.
     #[error(transparent)]
     Engine(#[from] EngineError),
 }
 
-impl From<common::Error> for StoreError {
-    fn from(error: common::Error) -> Self {
-        Self::Refused(Box::new(error))
+impl<R: Into<Refusal>> From<R> for StoreError {
+    fn from(refusal: R) -> Self {
+        Self::Refused(refusal.into())
     }
 }
 
 impl From<StoreError> for common::Error {
     fn from(error: StoreError) -> Self {
         match error {
-            StoreError::Rejected(rejection) => rejection.into(),
-            StoreError::Refused(error) => *error,
-            StoreError::Failed(fault) => fault.into(),
+            StoreError::Refused(refusal) => refusal.into(),
             StoreError::Engine(error) => error.into(),
         }
     }

@@ -143,7 +143,7 @@ pub(super) fn encode_rehearsed(proposal: &Proposal, index: u64) -> Vec<u8> {
                 index,
             };
             let level = command.since().and(Feature::Scripts).level;
-extend(encode_head(level, &head, 0), command)
+            extend(encode_head(level, &head, 0), command)
         }
     };
     stamp(&mut encoded, proposal.now, proposal.date);

@@ -41,7 +41,7 @@ pub(super) fn check(
 ) -> Result<(), StoreError> {
     let exceeded = |quota, wanted, limit| {
         let namespace = name.to_owned();
-        Err(StoreError::Rejected(Rejection::QuotaExceeded {
+        Err(StoreError::from(Rejection::QuotaExceeded {
             namespace,
             quota,
             wanted,

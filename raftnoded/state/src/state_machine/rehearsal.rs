@@ -17,7 +17,7 @@ use common::{
 };
 
 use super::{
-    Action, Applier, Proposal, ScriptId, StoreError, applied,
+    Action, Applier, Proposal, Refusal, ScriptId, StoreError, applied,
     commands::{kv, run, script},
     cost::{self, MAX_REPLY},
     proposal, retry,
@@ -90,7 +90,7 @@ impl Stage<'_, '_> {
         } else {
             take_all(self.applier)
         } {
-            Err(StoreError::Rejected(rejection)) => {
+            Err(StoreError::Refused(Refusal::Rejected(rejection))) => {
                 results = vec![StepResult::Rejected(rejection); steps.len()]
             }
             taken => self.or_halt(taken)?,
@@ -117,7 +117,7 @@ impl Stage<'_, '_> {
             RUN_BYTES as usize,
             self.applier.clock,
         ) {
-            Err(StoreError::Rejected(_)) => Ok(None),
+            Err(StoreError::Refused(_)) => Ok(None),
             page => page.map(Some),
         };
         self.or_halt(page)
@@ -189,7 +189,7 @@ impl<'a> Rehearsal<'a> {
             run.steps = match take_all(&mut scratch, run, interpreter, has_time) {
                 Ok(steps) if !run.all_or_none || steps.len() == run.steps.len() => steps,
                 Err(StoreError::Engine(error)) => return Err(error),
-                Ok(_) | Err(_) => Vec::new(),
+                Ok(_) | Err(StoreError::Refused(_)) => Vec::new(),
             };
         }
         let entry = proposal::encode_rehearsed(&proposal, self.index);
@@ -247,15 +247,13 @@ fn take_all(
     Ok(steps)
 }
 
+/// Runs a script. If it fails, its steps are undone, but it still has a reply and may change the stored texts.
 fn perform(
     applier: &mut Applier<'_>,
     script: &Script,
     interpreter: &mut dyn Interpreter,
-) -> Result<Effects, StoreError> {
-    let mut effects = Effects::default();
-    // A script has the limits of a transaction. Its reads are not in the log, so they do not count for the run.
-    let spent = std::mem::replace(&mut applier.cost, cost::Spent::tracking());
-    let performed = applier.atomically(|applier| {
+) -> Result<Effects, EngineError> {
+    let play = |applier: &mut Applier<'_>| {
         let mut stage = Stage {
             applier,
             steps: Vec::new(),
@@ -263,19 +261,30 @@ fn perform(
             error: None,
         };
         let reply = interpreter.run(script, &mut stage);
-        stage.error.map_or(Ok(()), Err)?;
-        effects.texts = stage.texts;
-        let (Ok(text) | Err(text)) = &reply;
-        effects.reply = text.clone();
-        // Any rejection undoes the steps.
-        reply.map_err(|_| Rejection::AccessChanged)?;
-        effects.steps = stage.steps.into();
-        Ok(())
-    });
+        let texts = stage.texts;
+        let (steps, reply, has_succeeded) = match (stage.error, reply) {
+            (Some(error), _) => return Err(error),
+            (None, Ok(reply)) => (stage.steps.into(), reply, true),
+            (None, Err(reply)) => (Bytes::new(), reply, false),
+        };
+        Ok((
+            Effects {
+                texts,
+                steps,
+                reply,
+            },
+            has_succeeded,
+        ))
+    };
+    // A script has the limits of a transaction. Its reads are not in the log, so they do not count for the run.
+    let spent = std::mem::replace(&mut applier.cost, cost::Spent::tracking());
+    let played = applier.tentatively(play, |played| matches!(played, Ok((_, true))));
     applier.cost = spent;
-    if let Err(StoreError::Engine(error)) = performed {
-        return Err(error.into());
-    }
+    let effects = match played {
+        Ok((effects, _)) => effects,
+        Err(StoreError::Refused(_)) => Effects::default(),
+        Err(StoreError::Engine(error)) => return Err(error),
+    };
     script::change_texts(applier, &effects.texts)?;
     Ok(effects)
 }

@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     raft::{ProposeError, ReadError},
-    state_machine::{self, Author, DEFAULT_NAMESPACE, Outcome, Policy, Rejection},
+    state_machine::{self, Author, DEFAULT_NAMESPACE, Outcome, Policy, Reply},
 };
 
 /// How long a client waits for a reply.
@@ -40,7 +40,7 @@ const SHARED_KEYS: u64 = 8;
 
 /// The result of a call.
 pub(super) enum Answer {
-    Write(Result<Result<Outcome, Rejection>, ProposeError>),
+    Write(Result<Reply, ProposeError>),
     /// The number that was read.
     Read(Result<u64, ReadError>),
     /// The member stopped before it replied.
@@ -266,7 +266,7 @@ impl Client {
         let id = self.id;
         match (call, answer) {
             (call, Answer::Write(Ok(Ok(outcome)))) => self.wrote(world, &call, outcome),
-            (call, Answer::Write(Ok(Err(Rejection::AccessChanged)))) => {
+            (call, Answer::Write(Ok(Err(refusal)))) if refusal.is_outdated() => {
                 world
                     .with(|inner| inner.note(format_args!("client {id}: the rights have changed")));
                 self.call = Some(call).filter(|call| !matches!(call, Call::Put(_)));

@@ -14,7 +14,7 @@ use tokio::{
 };
 
 use super::{invariants::Property, plan::Timed, run::Run, world::Event};
-use crate::state_machine::{self, Author, DEFAULT_NAMESPACE, Outcome, Policy, Rejection};
+use crate::state_machine::{self, Author, DEFAULT_NAMESPACE, Outcome, Policy, Reply};
 
 // All times are in milliseconds.
 
@@ -51,7 +51,7 @@ struct Key {
 /// A write that waits for its reply.
 struct Call {
     sent: u64,
-    reply: oneshot::Receiver<Result<Outcome, Rejection>>,
+    reply: oneshot::Receiver<Reply>,
 }
 
 #[derive(Default)]
@@ -80,7 +80,7 @@ impl Timer {
     }
 
     /// Writes one key after another, and checks when each one expires.
-    fn follow_key(&mut self, run: &Run, reply: Option<(u64, Result<Outcome, Rejection>)>) {
+    fn follow_key(&mut self, run: &Run, reply: Option<(u64, Reply)>) {
         let (now, term) = (run.now(), self.available_term(run));
         let before = std::mem::replace(&mut self.term, term);
         let name = |sent: u64| format!("ticket-{sent}");
@@ -124,7 +124,7 @@ impl Timer {
     }
 
     /// Renews a lease as the client crate does: after a third of its TTL, until it succeeds.
-    fn renew_lease(&mut self, run: &Run, reply: Option<(u64, Result<Outcome, Rejection>)>) {
+    fn renew_lease(&mut self, run: &Run, reply: Option<(u64, Reply)>) {
         match reply {
             Some((sent, Ok(Outcome::Lease(lease)))) => {
                 (self.lease, self.renew_at) = (Some(lease.id), sent + LEASE_TTL / 3);
@@ -180,7 +180,7 @@ impl Timer {
     }
 
     /// Returns the reply to the write in progress, and when that was sent.
-    fn reply(&mut self, run: &Run) -> Option<(u64, Result<Outcome, Rejection>)> {
+    fn reply(&mut self, run: &Run) -> Option<(u64, Reply)> {
         let mut call = self.call.take()?;
         match call.reply.try_recv() {
             Ok(reply) => return Some((call.sent, reply)),

@@ -24,7 +24,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use common::{Error, protocol::{Command, Feature}, types::FeatureLevel};
+use common::{
+    Error,
+    protocol::{Command, Feature},
+    types::FeatureLevel,
+};
 use parking_lot::Mutex;
 use strum::{IntoStaticStr, VariantArray};
 use tokio::sync::MutexGuard;

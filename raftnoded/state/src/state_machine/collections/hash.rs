@@ -161,7 +161,9 @@ fn store(
     let json = fields.to_json();
     let fits = check_size(json.len() as u64, before, applier.policy.max_value_bytes);
     let has_many = fields.0.len() > MANY_FIELDS;
-    if !applier.has(Feature::Collections) || (fits.is_ok() && !(has_many && is_on(&applier.batch, namespace)?)) {
+    if !applier.has(Feature::Collections)
+        || (fits.is_ok() && !(has_many && is_on(&applier.batch, namespace)?))
+    {
         fits?;
         return put::keep(applier, namespace, key, json.into(), Content::Value).map(drop);
     }

@@ -159,7 +159,7 @@ pub fn add(applier: &mut Applier<'_>, add: &AddItems) -> Result<AddItemsReply, S
         }
         let is_full = |layer: &BloomLayer| layer.items >= layer.capacity;
         if filter.layers.last().is_none_or(is_full) && !filter.grow() {
-            return Err(StoreError::Rejected(Rejection::FilterFull {
+            return Err(StoreError::from(Rejection::FilterFull {
                 namespace: name.clone(),
                 key: key.clone(),
                 capacity: filter.capacity(),

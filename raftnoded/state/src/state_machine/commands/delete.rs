@@ -5,7 +5,10 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use common::{protocol::Feature, types::{Delete, DeletePrefix, DeleteReply, EventKind, FeatureLevel}};
+use common::{
+    protocol::Feature,
+    types::{Delete, DeletePrefix, DeleteReply, EventKind, FeatureLevel},
+};
 
 use super::{expiry, namespace, parts};
 use crate::{

@@ -130,7 +130,7 @@ pub fn live(
 ) -> Result<LeaseRecord, StoreError> {
     let is_usable = |lease: &LeaseRecord| clock < lease.ends && user.may_use_lease_of(lease.owner);
     let lease = find(reader, id)?.filter(is_usable);
-    lease.ok_or(StoreError::Rejected(Rejection::LeaseNotFound { id }))
+    Ok(lease.ok_or(Rejection::LeaseNotFound { id })?)
 }
 
 /// Returns the entries of a lease that are left, in the order of their removal.

@@ -56,7 +56,7 @@ pub(crate) fn abandon(applier: &mut Applier<'_>, found: &Found) -> Result<(), En
         match collections::erase(applier, record) {
             Ok(()) => return Ok(()),
             Err(StoreError::Engine(error)) => return Err(error),
-            Err(StoreError::Rejected(_) | StoreError::Refused(_) | StoreError::Failed(_)) => {}
+            Err(StoreError::Refused(_)) => {}
         }
     }
     if let Some(id) = found.parts_id() {

@@ -7,7 +7,7 @@ use crate::{
     engine::{EngineError, Reader},
     state_machine::{
         StoreError,
-        apply::{Applier, Reply},
+        apply::Applier,
         clock,
         collections::{self, Meter, State},
         cost::{MAX_REPLY, RUN_WORK, check_reply},
@@ -88,7 +88,7 @@ impl Joiner {
                 Ok(answers) => results.extend(answers.into_iter().map(StepResult::Mutated)),
                 Err(StoreError::Engine(error)) => return Err(error.into()),
                 // Single steps show which one fails.
-                Err(_) => self.has_failed = true,
+                Err(StoreError::Refused(_)) => self.has_failed = true,
             }
         }
         if let Some(first) = steps.first().filter(|_| results.len() == done) {
@@ -98,16 +98,15 @@ impl Joiner {
     }
 }
 
-/// Takes a step. A rejection is its result.
+/// Takes a step. A refusal is its result.
 pub fn take(applier: &mut Applier<'_>, step: &Step) -> Result<StepResult, StoreError> {
     as_result(attempt(applier, step))
 }
 
 fn as_result(attempt: Result<StepResult, StoreError>) -> Result<StepResult, StoreError> {
     match attempt {
-        Err(StoreError::Rejected(rejection)) => Ok(StepResult::Rejected(rejection)),
-        Err(StoreError::Failed(fault)) => Ok(StepResult::Failed(fault)),
-        other @ (Ok(_) | Err(StoreError::Refused(_) | StoreError::Engine(_))) => other,
+        Err(StoreError::Refused(refusal)) => Ok(refusal.into_step_result()?),
+        other @ (Ok(_) | Err(StoreError::Engine(_))) => other,
     }
 }
 
@@ -200,8 +199,8 @@ fn read(state: State<'_>, step: &Step, now: u64) -> Result<StepResult, StoreErro
 /// that reads would write what it has read. Values that a step has replaced or removed stay, because the
 /// reply is their last copy. So do the replies of scripts, and the elements that a transaction has read: programs take
 /// a batch with a read and a trim.
-pub(crate) fn without_large_values(command: &Command, reply: &Reply) -> Option<Reply> {
-    let Ok(Outcome::Ran(ran)) = reply else {
+pub(crate) fn without_large_values(command: &Command, outcome: &Outcome) -> Option<Outcome> {
+    let Outcome::Ran(ran) = outcome else {
         return None;
     };
     let results = ran.results.as_ref()?;
@@ -225,8 +224,8 @@ pub(crate) fn without_large_values(command: &Command, reply: &Reply) -> Option<R
             false => result.clone(),
         }
     });
-    Some(Ok(Outcome::Ran(RunReply {
+    Some(Outcome::Ran(RunReply {
         revision: ran.revision,
         results: Some(kept.collect()),
-    })))
+    }))
 }

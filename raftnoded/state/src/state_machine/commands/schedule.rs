@@ -9,15 +9,18 @@
 
 use std::time::Duration;
 
-use common::{protocol::Feature, types::{
-    ChangeSchedule, FailedBackup, FeatureLevel, FinishedBackup, Rejection, RunningBackup, Schedule,
-    ScheduleChange, ScheduleSettings,
-}};
+use common::{
+    protocol::Feature,
+    types::{
+        ChangeSchedule, FailedBackup, FeatureLevel, FinishedBackup, Rejection, RunningBackup,
+        Schedule, ScheduleChange, ScheduleSettings,
+    },
+};
 
 use crate::{
     engine::{EngineError, Reader, Record},
     state_machine::{
-        StoreError,
+        Refusal, StoreError,
         apply::Applier,
         layout::{
             keys::{self, Key},
@@ -99,7 +102,7 @@ pub fn change(
     let date = applier.date;
     let mut schedule = match (schedule(&applier.batch, name), change) {
         (
-            Err(StoreError::Rejected(Rejection::ScheduleNotFound { .. })),
+            Err(StoreError::Refused(Refusal::Rejected(Rejection::ScheduleNotFound { .. }))),
             ScheduleChange::Set(settings),
         ) => new(name, settings, date),
         (found, _) => found?,

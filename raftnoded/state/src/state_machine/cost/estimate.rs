@@ -73,7 +73,9 @@ impl UseCounts {
         level: impl FnOnce() -> FeatureLevel,
     ) -> bool {
         let most_changed = self.rewritten * max_value_bytes;
-        self.prefixes > 0 || (most_changed > cost::max_changed(max_value_bytes) && !Feature::CostLimits.at_level(level()))
+        self.prefixes > 0
+            || (most_changed > cost::max_changed(max_value_bytes)
+                && !Feature::CostLimits.at_level(level()))
     }
 }
 

@@ -16,6 +16,8 @@
 pub(super) mod recent;
 pub(super) mod session;
 
+use std::borrow::Cow;
+
 use common::{
     protocol::{Command, Feature},
     types::{ONCE_RETENTION, Rejection, Tag},
@@ -23,13 +25,14 @@ use common::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    apply::{Applier, Reply},
+    Reply, StoredReply,
+    apply::Applier,
     commands::{expiry, run},
     layout::{
         keys::{self, Key},
         record,
     },
-    scan,
+    refusal, scan,
 };
 use crate::engine::{EngineError, Reader, Slice};
 
@@ -44,18 +47,26 @@ const MAX_REMOVED: usize = 4;
 
 /// Returns the stored reply to an earlier attempt.
 fn decode_reply(key: Key<'_>, stored: &[u8], fingerprint: u64) -> Result<Reply, EngineError> {
-    let (first, reply): (u64, Reply) = record::decode(key, stored)?;
+    let (first, reply): (u64, StoredReply) = record::decode(key, stored)?;
     Ok(match first == fingerprint {
-        true => reply,
-        false => Err(Rejection::TagReused),
+        true => refusal::from_stored(reply),
+        false => Err(Rejection::TagReused.into()),
     })
 }
 
+/// Returns the record that keeps a reply for retries.
+fn kept_reply<'a>(
+    fingerprint: u64,
+    command: &Command,
+    reply: &'a Reply,
+) -> impl Serialize + use<'a> {
+    let kept = refusal::to_stored(reply)
+        .map(|outcome| run::without_large_values(command, &outcome).map_or(outcome, Cow::Owned));
+    (fingerprint, kept)
+}
+
 fn encode_reply(fingerprint: u64, command: &Command, reply: &Reply) -> Slice {
-    match run::without_large_values(command, reply) {
-        Some(reply) => record::encode(&(fingerprint, &reply)),
-        None => record::encode(&(fingerprint, reply)),
-    }
+    record::encode(&kept_reply(fingerprint, command, reply))
 }
 
 /// The totals of the replies to single commands.
@@ -112,7 +123,7 @@ pub(super) fn once(
         applier.batch.put(end.encode(), &[][..]);
         reply
     } else {
-        Err(Rejection::SessionRequired)
+        Err(Rejection::SessionRequired.into())
     };
     applier
         .batch
@@ -130,7 +141,7 @@ fn once_recent(
         return decode_reply(key, &stored, fingerprint);
     }
     if !recent::has_room(applier)? {
-        return Ok(Err(Rejection::SessionRequired));
+        return Ok(Err(Rejection::SessionRequired.into()));
     }
     let reply = applier.execute(command)?;
     recent::store(applier, id, &encode_reply(fingerprint, command, &reply))?;

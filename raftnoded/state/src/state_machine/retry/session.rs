@@ -22,13 +22,13 @@ use common::{
     types::{Rejection, SESSION_WINDOW},
 };
 
-use super::{decode_reply, encode_reply};
+use super::{decode_reply, encode_reply, kept_reply};
 use crate::{
     engine::{EngineError, Reader},
     state_machine::{
-        StoreError,
-        apply::{Applier, Reply},
-        commands::{expiry, run},
+        Reply,
+        apply::Applier,
+        commands::expiry,
         layout::{
             keys::{Due, Key},
             pieces,
@@ -199,7 +199,7 @@ pub fn apply(
     command: &Command,
 ) -> Result<Reply, EngineError> {
     let key = Key::Session(id);
-    let expired = Ok(Err(Rejection::SessionExpired { session: id }));
+    let expired = Ok(Err(Rejection::SessionExpired { session: id }.into()));
     let Some(stored) = applier.batch.get(&key.encode())? else {
         return expired;
     };
@@ -210,7 +210,7 @@ pub fn apply(
     }
     let low = session.low.max(first_unacked);
     if seq.wrapping_sub(low) >= SESSION_WINDOW {
-        return Ok(Err(Rejection::TagOutOfWindow { seq, low }));
+        return Ok(Err(Rejection::TagOutOfWindow { seq, low }.into()));
     }
     let key = Key::Reply(id, seq);
     if is_saved(&session, seq) {
@@ -257,7 +257,7 @@ pub fn apply(
         session.saved |= 1 << seq.wrapping_sub(low);
     }
     store(applier, id, &session, &kept);
-    Ok(reply.unwrap_or(Err(Rejection::SessionRequired)))
+    Ok(reply.unwrap_or_else(|| Err(Rejection::SessionRequired.into())))
 }
 
 pub(super) fn is_saved(session: &SessionRecord, seq: u64) -> bool {
@@ -271,17 +271,10 @@ fn execute_if_small(
     fingerprint: u64,
     command: &Command,
 ) -> Result<Option<Reply>, EngineError> {
-    let result = applier.atomically(|applier| {
+    let execute = |applier: &mut Applier<'_>| {
         let reply = applier.execute(command)?;
-        let kept = run::without_large_values(command, &reply);
-        match record::size(&(fingerprint, kept.as_ref().unwrap_or(&reply))) > LARGE_REPLY {
-            true => Err(Rejection::SessionRequired.into()),
-            false => Ok(reply),
-        }
-    });
-    match result {
-        Ok(reply) => Ok(Some(reply)),
-        Err(StoreError::Rejected(_) | StoreError::Refused(_) | StoreError::Failed(_)) => Ok(None),
-        Err(StoreError::Engine(error)) => Err(error),
-    }
+        let size = record::size(&kept_reply(fingerprint, command, &reply));
+        Ok((size <= LARGE_REPLY).then_some(reply))
+    };
+    applier.tentatively(execute, |result| matches!(result, Ok(Some(_))))
 }

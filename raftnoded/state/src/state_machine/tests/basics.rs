@@ -84,7 +84,10 @@ fn numbers_of_namespaces_run_out_without_reuse_on_every_engine() {
         let writes = batch.into_writes();
         store.engine().write(writes).unwrap();
         for work in [put("m", b"a", b"1"), create("n")] {
-            assert_eq!(store.apply(&[work]), [Err(Rejection::NamespacesExhausted)]);
+            assert_eq!(
+                store.apply(&[work]),
+                [Err(Rejection::NamespacesExhausted.into())]
+            );
         }
     }
 }
@@ -150,7 +153,10 @@ fn replies_with_entries_have_a_limit() {
         (work(delete(&keys)), work(delete(&keys[..2]))),
     ] {
         let rejected = store.apply(&[all]).remove(0);
-        assert!(matches!(rejected, Err(Rejection::ReplyTooLarge { .. })));
+        assert!(matches!(
+            rejected,
+            Err(Refusal::Rejected(Rejection::ReplyTooLarge { .. }))
+        ));
         store.apply(&[two]).remove(0).unwrap();
     }
 }
@@ -171,7 +177,9 @@ fn a_page_token_belongs_to_one_direction() {
     let rejected = list(engine, &page, 100, 0);
     assert!(matches!(
         rejected,
-        Err(StoreError::Rejected(Rejection::InvalidPage))
+        Err(StoreError::Refused(Refusal::Rejected(
+            Rejection::InvalidPage
+        )))
     ));
 }
 
@@ -234,7 +242,10 @@ fn a_run_with_all_steps_or_none_changes_nothing_if_its_reply_is_too_large_on_eve
             ..Run::default()
         };
         let rejected = store.apply(&[work(Command::Run(run.clone()))]).remove(0);
-        assert!(matches!(rejected, Err(Rejection::ReplyTooLarge { .. })));
+        assert!(matches!(
+            rejected,
+            Err(Refusal::Rejected(Rejection::ReplyTooLarge { .. }))
+        ));
         run.steps = vec![rename("a", "d")];
         let renamed = store.apply(&[work(Command::Run(run))]).remove(0);
         assert!(matches!(

@@ -96,7 +96,10 @@ fn an_atomic_command_that_costs_too_much_changes_nothing() {
         run(vec![Step::Put(get_and_fail); 600], true),
     ] {
         let (reply, applied) = try_out(&store, &command);
-        assert!(matches!(reply, Err(Rejection::ReplyTooLarge { .. })));
+        assert!(matches!(
+            reply,
+            Err(Refusal::Rejected(Rejection::ReplyTooLarge { .. }))
+        ));
         assert!(applied.writes.is_empty() && applied.events.is_empty());
         assert_eq!(applied.skipped, None);
     }

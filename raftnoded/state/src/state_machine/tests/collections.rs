@@ -361,7 +361,7 @@ fn an_undo_keeps_an_element_that_has_moved() {
     };
     let refused = store.apply(&[work(Command::Undo(undo))]).remove(0);
     assert!(
-        matches!(&refused, Ok(Outcome::Refused(error)) if matches!(**error, Error::ValueNotKept { .. })),
+        matches!(&refused, Err(Refusal::Other(error)) if matches!(**error, Error::ValueNotKept { .. })),
         "{refused:?}"
     );
     assert_eq!(elements(&store, "work"), [Element::Plain("a".into())]);

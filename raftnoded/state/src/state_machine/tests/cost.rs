@@ -92,7 +92,10 @@ fn what_is_due_costs_only_what_removes_it() {
     costs.apply(0, set_quota("t", MANY)).0.unwrap();
     // Nothing has expired.
     let full = costs.within(20, 50, put("t", b"new", b"v"));
-    assert!(matches!(full, Err(Rejection::QuotaExceeded { .. })));
+    assert!(matches!(
+        full,
+        Err(Refusal::Rejected(Rejection::QuotaExceeded { .. }))
+    ));
     // All of it is due, and none removed: what is counted out is enough for this one.
     costs.within(3000, 100, put("t", b"new", b"v")).unwrap();
     costs.within(20, 100, put("default", b"new", b"v")).unwrap();
@@ -110,7 +113,10 @@ fn a_backlog_takes_room_where_it_is_too_long_to_be_counted() {
     costs.fill("t", Lifetime::Ttl(ms(100)));
     costs.apply(0, set_quota("t", 10)).0.unwrap();
     let refused = costs.within(3000, 100, put("t", b"new", b"v"));
-    assert!(matches!(refused, Err(Rejection::QuotaExceeded { .. })));
+    assert!(matches!(
+        refused,
+        Err(Refusal::Rejected(Rejection::QuotaExceeded { .. }))
+    ));
     // The counts are correct nevertheless.
     assert_eq!(describe(&costs.counting, "t").unwrap().keys, 0);
     costs.apply(100, expire(u32::MAX)).0.unwrap();

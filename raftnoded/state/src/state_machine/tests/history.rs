@@ -64,6 +64,10 @@ impl Store {
         self.apply(&[work]).remove(0).unwrap()
     }
 
+    fn refused(&mut self, work: Work) -> Error {
+        self.apply(&[work]).remove(0).unwrap_err().into()
+    }
+
     /// Applies the steps that a leader would propose.
     fn trim(&mut self, needed: u64) {
         for _ in 0..1000 {
@@ -199,8 +203,8 @@ fn without_room_only_a_few_small_revisions_are_kept() {
         (store.keys(), history.oldest, history.bytes),
         (0, store.index, 0)
     );
-    let refused = store.one(undo(store.index));
-    assert!(matches!(refused, Outcome::Refused(error) if error.code().as_str() == "compacted"));
+    let refused = store.refused(undo(store.index));
+    assert_eq!(refused.code().as_str(), "compacted");
 }
 
 #[test]
@@ -237,8 +241,8 @@ fn deleting_all_of_very_many_keys_is_recorded_if_there_is_room() {
     let deleted = store.index;
 
     store.room = Some(0);
-    let refused = store.one(undo(deleted));
-    assert!(matches!(refused, Outcome::Refused(error) if error.code().as_str() == "too_large"));
+    let refused = store.refused(undo(deleted));
+    assert_eq!(refused.code().as_str(), "too_large");
     store.room = Some(1 << 30);
     store.one(undo(deleted));
     assert_eq!(store.keys(), MANY_KEYS + 1);
@@ -352,10 +356,8 @@ fn a_bloom_filter_has_a_past_but_no_past_blocks() {
         to,
         condition: None,
     }));
-    let refused = store.one(undo(store.index));
-    assert!(
-        matches!(refused, Outcome::Refused(error) if matches!(*error, Error::ValueNotKept { .. }))
-    );
+    let refused = store.refused(undo(store.index));
+    assert!(matches!(refused, Error::ValueNotKept { .. }));
 
     store.one(delete_all());
     let Outcome::Undone(reply) = store.one(undo(store.index)) else {

@@ -221,7 +221,10 @@ fn read(reader: &dyn Reader) -> Walk {
             }
             Key::Outcomes => walk.all_outcomes = record::decode(key, &value).unwrap(),
             Key::Outcome(id) => {
-                assert!(record::decode::<(u64, Reply)>(key, &value).is_ok(), "{key}");
+                assert!(
+                    record::decode::<(u64, StoredReply)>(key, &value).is_ok(),
+                    "{key}"
+                );
                 walk.outcomes.insert(id);
                 walk.outcome_bytes += retry::size(&value);
             }
@@ -235,13 +238,19 @@ fn read(reader: &dyn Reader) -> Walk {
             Key::Session(id) => {
                 let (session, small) = retry::session::decode(id, &value).unwrap();
                 for (seq, reply) in small.iter() {
-                    assert!(record::decode::<(u64, Reply)>(key, reply).is_ok(), "{key}");
+                    assert!(
+                        record::decode::<(u64, StoredReply)>(key, reply).is_ok(),
+                        "{key}"
+                    );
                     assert!(walk.replies.insert((id, seq)), "{key}");
                 }
                 walk.sessions.insert(id, session);
             }
             Key::Reply(id, seq) => {
-                assert!(record::decode::<(u64, Reply)>(key, &value).is_ok(), "{key}");
+                assert!(
+                    record::decode::<(u64, StoredReply)>(key, &value).is_ok(),
+                    "{key}"
+                );
                 assert!(walk.replies.insert((id, seq)), "{key}");
             }
         }

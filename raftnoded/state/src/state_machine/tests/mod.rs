@@ -34,7 +34,6 @@ use common::{
 
 use super::{
     Event,
-    apply::Reply,
     commands::{expiry, namespace},
     layout::{keys, record},
     *,

@@ -136,7 +136,7 @@ impl Model {
         };
         self.author = request.author;
         if self.author.user != 0 && self.author.access != self.access {
-            return Err(Rejection::AccessChanged);
+            return Err(Rejection::AccessChanged.into());
         }
         match request.tag {
             None => self.execute(command),
@@ -153,7 +153,7 @@ impl Model {
         if let Some((_, (first, reply))) = self.single.iter().find(|((_, one), _)| *one == id) {
             return match first == command {
                 true => reply.clone(),
-                false => Err(Rejection::TagReused),
+                false => Err(Rejection::TagReused.into()),
             };
         }
         for _ in 0..4 {
@@ -175,16 +175,16 @@ impl Model {
         let live =
             |session: &&Session| session.owner == user && now < after(session.used, session.ttl);
         let Some(session) = self.sessions.get(&id).filter(live) else {
-            return Err(Rejection::SessionExpired { session: id });
+            return Err(Rejection::SessionExpired { session: id }.into());
         };
         let low = session.low.max(first_unacked);
         if seq < low || seq - low >= SESSION_WINDOW {
-            return Err(Rejection::TagOutOfWindow { seq, low });
+            return Err(Rejection::TagOutOfWindow { seq, low }.into());
         }
         if let Some((first, reply)) = session.replies.get(&seq) {
             return match first == command {
                 true => reply.clone(),
-                false => Err(Rejection::TagReused),
+                false => Err(Rejection::TagReused.into()),
             };
         }
         let reply = self.execute(command);
@@ -198,14 +198,14 @@ impl Model {
 
     fn execute(&mut self, command: &Command) -> Reply {
         let before = self.clone();
-        let reply = self.run(command);
+        let reply = self.run(command).map_err(Refusal::from);
         if reply.is_err() {
             *self = before;
         }
         reply
     }
 
-    fn run(&mut self, command: &Command) -> Reply {
+    fn run(&mut self, command: &Command) -> Result<Outcome, Rejection> {
         let revision = self.index;
         let deleted = |deleted| DeleteReply {
             deleted,
@@ -213,10 +213,6 @@ impl Model {
             previous: Vec::new(),
         };
         Ok(match command {
-            Command::Undo(_) | Command::SetHistory(_) | Command::PurgeHistory(_) => {
-                unreachable!("the tests of histories have their own model")
-            }
-            Command::SetLargeHashes(_) => unreachable!("collections have their own tests"),
             Command::Put(put) => Outcome::Put(self.put(put)?),
             Command::Delete(delete) => Outcome::Deleted(self.delete(delete)?),
             Command::DeletePrefix(delete) => Outcome::Deleted(self.delete_prefix(delete)?),
@@ -308,13 +304,7 @@ impl Model {
                 self.access = revision;
                 Outcome::Access(revision)
             }
-            // Levels and schedules have tests of their own, and nothing else depends on them.
-            Command::RaiseLevel(_) | Command::ChangeSchedule(_) => {
-                unreachable!("no history has one")
-            }
-            Command::AddItems(_) | Command::LoadFilter(_) => {
-                unreachable!("Bloom filters have a test of their own")
-            }
+            _ => unreachable!("{command:?} has tests of its own"),
         })
     }
 
@@ -1068,7 +1058,7 @@ impl Model {
             let read = |key: &Bytes| get(engine, &Get::new(*name, key.clone()), self.clock);
             let Some(entries) = self.entries(name) else {
                 let missing = read(&Bytes::new());
-                assert!(matches!(missing, Err(StoreError::Rejected(_))));
+                assert!(matches!(missing, Err(StoreError::Refused(_))));
                 continue;
             };
             for key in self.spaces[*name].items.keys() {

@@ -72,7 +72,7 @@ fn a_reply_is_kept_for_its_retention_and_then_reclaimed_on_every_engine() {
         assert!(store.run(&requests(end)) == first);
         assert!(!has_dropped(&**store.engine()).unwrap());
         let other = once(end, 0, 1, put("default", b"k", b"v"));
-        assert_eq!(send(&mut store, &other), Err(Rejection::TagReused));
+        assert_eq!(send(&mut store, &other), Err(Rejection::TagReused.into()));
 
         store.now = end + MINUTE;
         store.apply(&[expire(0)]);
@@ -122,7 +122,7 @@ fn users_who_fill_their_room_block_no_other_user() {
     let mut store = upgraded(TestEngine::memory());
     for user in 1..=3 {
         let mut replies = (0..10).map(|id| send(&mut store, &once(0, user, id, large_reply(true))));
-        assert!(replies.any(|reply| reply == Err(Rejection::SessionRequired)));
+        assert!(replies.any(|reply| reply == Err(Rejection::SessionRequired.into())));
         send(&mut store, &once(0, 10 + user, 1, increment())).unwrap();
     }
     // Retries still work, and there is room again later.
@@ -209,7 +209,7 @@ fn sessions_keep_few_large_replies() {
     }
     // `send` checks that a rejected command changes nothing.
     let rejected = send(&mut store, &numbered(31, 1, large_reply(true)));
-    assert_eq!(rejected, Err(Rejection::SessionRequired));
+    assert_eq!(rejected, Err(Rejection::SessionRequired.into()));
     send(&mut store, &numbered(32, 1, increment())).unwrap();
     send(&mut store, &numbered(33, 33, large_reply(true))).unwrap();
     store.now = 2 * MINUTE;
@@ -274,7 +274,7 @@ proptest! {
                 ..Request::new(now, work(put))
             };
             let [old, new] = stores.each_mut().map(|store| send(store, &request));
-            prop_assert!(matches!(old, Ok(_) | Err(Rejection::TagOutOfWindow { .. })), "{old:?}");
+            prop_assert!(matches!(old, Ok(_) | Err(Refusal::Rejected(Rejection::TagOutOfWindow { .. }))), "{old:?}");
             prop_assert_eq!(old, new);
             invariants::check(&**stores[1].engine());
         }

@@ -82,7 +82,7 @@ fn effects_at_another_index_change_nothing_and_keep_the_tag_free() {
     let (mut store, mut counter) = (start(), Counter::default());
     let late = rehearse(&store, 1, &mut counter);
     store.apply(&[put("default", b"other", b"")]);
-    assert_eq!(apply(&mut store, &late), Ok(Outcome::Misplaced));
+    assert_eq!(apply(&mut store, &late), Err(Refusal::Misplaced));
     let again = rehearse(&store, 1, &mut counter);
     apply(&mut store, &again).unwrap();
     assert_eq!(elements(&store, "list"), [Element::Plain("2".into())]);

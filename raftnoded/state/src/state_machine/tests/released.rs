@@ -67,7 +67,8 @@ fn apply(
     let reply = applier
         .apply(index, Proposal::decode(entry).unwrap())
         .unwrap();
-    let reply = reply.map(|outcome| outcome.into_public().unwrap());
+    let reply = refusal::to_stored(&reply).map_err(Clone::clone);
+    let reply = reply.map(|outcome| outcome.into_owned().into_public().unwrap());
     (reply, applier.finish(None))
 }
 

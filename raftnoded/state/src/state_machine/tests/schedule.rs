@@ -15,8 +15,9 @@ fn change(store: &mut Store, date: u64, change: ScheduleChange) -> Result<Schedu
     let reply = applier.apply(store.index, Proposal::decode(&entry).unwrap());
     let applied = applier.finish(None);
     store.engine().write(applied.writes).unwrap();
-    match reply.unwrap()? {
-        Outcome::Schedule(schedule) => Ok(*schedule),
+    match reply.unwrap() {
+        Ok(Outcome::Schedule(schedule)) => Ok(*schedule),
+        Err(Refusal::Rejected(rejection)) => Err(rejection),
         other => panic!("{other:?}"),
     }
 }

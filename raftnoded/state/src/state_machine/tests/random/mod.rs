@@ -241,7 +241,7 @@ fn check_list(store: &Store, model: &Model, mut request: List, max_bytes: usize)
     let now = clock(engine).unwrap();
     let Some(mut expected) = model.entries(&request.namespace) else {
         let missing = list(engine, &request, max_bytes, now);
-        assert!(matches!(missing, Err(StoreError::Rejected(_))));
+        assert!(matches!(missing, Err(StoreError::Refused(_))));
         return;
     };
     expected.retain(|entry| {

@@ -236,10 +236,7 @@ impl Game {
                 revision,
             },
         };
-        assert_eq!(
-            self.apply(work(Command::Undo(undo))),
-            Ok(Outcome::Refused(Box::new(refusal)))
-        );
+        assert_eq!(self.apply(work(Command::Undo(undo))), Err(refusal.into()));
     }
 
     fn revert(&mut self, name: &str, undone: u64, first: &BTreeMap<Bytes, &Event>, undo: &Undo) {
