@@ -41,6 +41,7 @@ mod collections;
 mod commands;
 pub mod cost;
 mod event;
+mod executor;
 #[cfg(test)]
 mod fuzz;
 mod history;

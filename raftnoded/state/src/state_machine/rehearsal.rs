@@ -20,6 +20,7 @@ use super::{
     Action, Applier, Proposal, Refusal, ScriptId, StoreError, applied,
     commands::{kv, run, script},
     cost::{self, MAX_REPLY},
+    executor::{Mode, execute},
     proposal, retry,
 };
 use crate::engine::{EngineError, Reader, Slice};
@@ -66,35 +67,31 @@ impl Stage<'_, '_> {
     /// Takes the steps of a command, which have passed their limits and rights. If a quota rejects one of several,
     /// none has an effect.
     pub fn take(&mut self, steps: &[Step]) -> Result<Vec<StepResult>, Halt> {
-        let mut results = Vec::with_capacity(steps.len());
-        let mut take_all = |applier: &mut Applier<'_>| {
-            let mut size = 0;
-            for step in steps {
-                let result = run::take(applier, step)?;
-                size += result.size();
-                if steps.len() > 1 {
-                    if let StepResult::Rejected(rejection @ Rejection::QuotaExceeded { .. }) =
-                        result
-                    {
-                        return Err(rejection.into());
-                    }
-                    cost::check_reply(size)?;
-                    applier.check_cost()?;
+        let is_atomic = steps.len() > 1;
+        let mode = Mode::atomic_if(is_atomic);
+        let taken = execute(
+            self.applier,
+            steps,
+            mode,
+            StepResult::size,
+            |applier, rest, results| {
+                let result = run::take(applier, &rest[0])?;
+                if is_atomic
+                    && let StepResult::Rejected(quota @ Rejection::QuotaExceeded { .. }) = result
+                {
+                    return Err(quota.into());
                 }
                 results.push(result);
-            }
-            Ok(())
-        };
-        match if steps.len() > 1 {
-            self.applier.atomically(take_all)
-        } else {
-            take_all(self.applier)
-        } {
+                Ok(())
+            },
+        );
+        let results = match taken {
             Err(StoreError::Refused(Refusal::Rejected(rejection))) => {
-                results = vec![StepResult::Rejected(rejection); steps.len()]
+                vec![StepResult::Rejected(rejection); steps.len()]
             }
             taken => self.or_halt(taken)?,
-        }
+        };
+        debug_assert_eq!(results.len(), steps.len());
         for (step, result) in steps.iter().zip(&results) {
             if !step.only_reads()
                 && !matches!(result, StepResult::Rejected(_) | StepResult::Failed(_))

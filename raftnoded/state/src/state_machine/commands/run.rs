@@ -10,7 +10,8 @@ use crate::{
         apply::Applier,
         clock,
         collections::{self, Meter, State},
-        cost::{MAX_REPLY, RUN_WORK, check_reply},
+        cost::RUN_WORK,
+        executor::{Mode, execute},
         layout::entry,
     },
 };
@@ -29,42 +30,20 @@ pub fn run(applier: &mut Applier<'_>, run: &Run) -> Result<RunReply, StoreError>
     })
 }
 
-/// Takes the steps of a run, unless a comparison fails. `take` gets the remaining steps, and adds the results of
-/// the first ones. The run ends when it adds none.
+/// Takes the steps of a run, unless a comparison fails. See [`execute`] for `take`.
 pub(crate) fn take_all(
     applier: &mut Applier<'_>,
     run: &Run,
-    mut take: impl FnMut(&mut Applier<'_>, &[Step], &mut Vec<StepResult>) -> Result<(), StoreError>,
+    take: impl FnMut(&mut Applier<'_>, &[Step], &mut Vec<StepResult>) -> Result<(), StoreError>,
 ) -> Result<Option<Vec<StepResult>>, StoreError> {
     if !txn::all_hold(applier, &run.compare)? {
         return Ok(None);
     }
-    let mut in_order = |applier: &mut Applier<'_>| {
-        let mut results = Vec::with_capacity(run.steps.len());
-        let mut size = 0;
-        let start = applier.cost.work();
-        while results.len() < run.steps.len() {
-            if !run.all_or_none && (size > MAX_REPLY || applier.has_run_enough(start)) {
-                break;
-            }
-            let done = results.len();
-            take(applier, &run.steps[done..], &mut results)?;
-            if results.len() == done {
-                break;
-            }
-            size += results[done..].iter().map(StepResult::size).sum::<u64>();
-            if run.all_or_none {
-                check_reply(size)?;
-                applier.check_cost()?;
-            }
-        }
-        Ok(Some(results))
-    };
-    if !run.all_or_none {
-        return in_order(applier);
+    if run.all_or_none {
+        applier.cost.track_changes();
     }
-    applier.cost.track_changes();
-    applier.atomically(in_order)
+    let mode = Mode::atomic_if(run.all_or_none);
+    execute(applier, &run.steps, mode, StepResult::size, take).map(Some)
 }
 
 /// Takes the steps of one run, and joins those that are a [series](collections::mutate_series).

@@ -8,7 +8,7 @@ use super::{delete, put};
 use crate::state_machine::{
     StoreError,
     apply::Applier,
-    cost::check_reply,
+    executor::{Mode, execute},
     layout::{entry, record::EntryHead},
 };
 
@@ -18,7 +18,16 @@ pub fn run(applier: &mut Applier<'_>, txn: &Txn) -> Result<TxnReply, StoreError>
         true => &txn.then,
         false => &txn.otherwise,
     };
-    let results = applier.atomically(|applier| run_all(applier, operations))?;
+    let results = execute(
+        applier,
+        operations,
+        Mode::Atomic,
+        size,
+        |applier, rest, results| {
+            results.push(take(applier, &rest[0])?);
+            Ok(())
+        },
+    )?;
     Ok(TxnReply {
         revision: applier.index,
         succeeded,
@@ -39,39 +48,31 @@ pub(crate) fn all_hold(
     Ok(true)
 }
 
-fn run_all(
-    applier: &mut Applier<'_>,
-    operations: &[Operation],
-) -> Result<Vec<TxnResult>, StoreError> {
-    let mut results = Vec::with_capacity(operations.len());
-    let mut bytes = 0;
-    for operation in operations {
-        let result = match operation {
-            Operation::Put(put) => TxnResult::Put(put::put(applier, put)?),
-            Operation::Get(get) => {
-                let found = entry::shown(applier, &get.namespace, &get.key)?;
-                if let Some(found) = &found {
-                    found.value(&get.namespace, &get.key)?;
-                }
-                let entry = found.map(|found| found.entry(get.key.clone(), false, applier.clock));
-                TxnResult::Get(entry)
+fn take(applier: &mut Applier<'_>, operation: &Operation) -> Result<TxnResult, StoreError> {
+    Ok(match operation {
+        Operation::Put(put) => TxnResult::Put(put::put(applier, put)?),
+        Operation::Get(get) => {
+            let found = entry::shown(applier, &get.namespace, &get.key)?;
+            if let Some(found) = &found {
+                found.value(&get.namespace, &get.key)?;
             }
-            Operation::Delete(delete) => TxnResult::Deleted(delete::delete(applier, delete)?),
-            Operation::DeletePrefix(delete) => {
-                TxnResult::Deleted(delete::delete_prefix(applier, delete)?)
-            }
-        };
-        let entries = match &result {
-            TxnResult::Put(reply) => reply.previous.as_slice(),
-            TxnResult::Get(entry) => entry.as_slice(),
-            TxnResult::Deleted(reply) => &reply.previous,
-        };
-        bytes += entries.iter().map(|entry| entry.size).sum::<u64>();
-        check_reply(bytes)?;
-        applier.check_cost()?;
-        results.push(result);
-    }
-    Ok(results)
+            TxnResult::Get(found.map(|found| found.entry(get.key.clone(), false, applier.clock)))
+        }
+        Operation::Delete(delete) => TxnResult::Deleted(delete::delete(applier, delete)?),
+        Operation::DeletePrefix(delete) => {
+            TxnResult::Deleted(delete::delete_prefix(applier, delete)?)
+        }
+    })
+}
+
+/// Returns the size of the entries in a result.
+fn size(result: &TxnResult) -> u64 {
+    let entries = match result {
+        TxnResult::Put(reply) => reply.previous.as_slice(),
+        TxnResult::Get(entry) => entry.as_slice(),
+        TxnResult::Deleted(reply) => &reply.previous,
+    };
+    entries.iter().map(|entry| entry.size).sum()
 }
 
 fn holds(applier: &Applier<'_>, comparison: &Comparison) -> Result<bool, StoreError> {

@@ -1,0 +1,74 @@
+//! The loop that runs the operations of a transaction, the steps of a run, and the calls of a script.
+//!
+//! Its callers differ in what follows. Each difference decides results at released levels, so it must stay.
+//!
+//! | | transaction | run | call of a script |
+//! | --- | --- | --- | --- |
+//! | mode | atomic | as the run says | atomic if it has several steps |
+//! | a refused operation | fails all | is a result | is a result, but a quota fails all |
+//! | an entry in the reply counts | [`Entry::size`](common::types::Entry::size) | the length of its value | as in a run |
+//! | the size of changes is limited | no | if atomic | for the whole script |
+//! | steps on one collection are joined | | yes | no |
+
+use super::{
+    Applier, StoreError,
+    cost::{MAX_REPLY, check_reply},
+};
+
+/// What happens when operations return or cost too much.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// All operations are undone. An error undoes them, too.
+    Atomic,
+    /// The remaining operations do not run. The first one always does.
+    Partial,
+}
+
+impl Mode {
+    pub(super) fn atomic_if(is_atomic: bool) -> Self {
+        if is_atomic {
+            Self::Atomic
+        } else {
+            Self::Partial
+        }
+    }
+}
+
+/// Runs operations in order, and returns their results.
+///
+/// `take` gets the remaining operations. It runs the first ones, and adds a result for each. The loop ends when it
+/// adds none. `size_of` returns what a result counts against [`MAX_REPLY`].
+pub(super) fn execute<O, R>(
+    applier: &mut Applier<'_>,
+    operations: &[O],
+    mode: Mode,
+    size_of: impl Fn(&R) -> u64,
+    mut take: impl FnMut(&mut Applier<'_>, &[O], &mut Vec<R>) -> Result<(), StoreError>,
+) -> Result<Vec<R>, StoreError> {
+    let mut in_order = |applier: &mut Applier<'_>| {
+        let mut results = Vec::with_capacity(operations.len());
+        let (mut size, start) = (0, applier.cost.work());
+        while results.len() < operations.len() {
+            let done = results.len();
+            take(applier, &operations[done..], &mut results)?;
+            debug_assert!((done..=operations.len()).contains(&results.len()));
+            if results.len() == done {
+                break;
+            }
+            size += results[done..].iter().map(&size_of).sum::<u64>();
+            match mode {
+                Mode::Atomic => {
+                    check_reply(size)?;
+                    applier.check_cost()?;
+                }
+                Mode::Partial if size > MAX_REPLY || applier.has_run_enough(start) => break,
+                Mode::Partial => {}
+            }
+        }
+        Ok(results)
+    };
+    match mode {
+        Mode::Atomic => applier.atomically(in_order),
+        Mode::Partial => in_order(applier),
+    }
+}
