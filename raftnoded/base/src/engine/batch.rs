@@ -115,6 +115,11 @@ impl<'a> Batch<'a> {
         self.savepoints.push(BTreeMap::new());
     }
 
+    /// Returns whether a savepoint is set.
+    pub fn has_savepoint(&self) -> bool {
+        !self.savepoints.is_empty()
+    }
+
     /// Undoes everything since the last savepoint, and removes it.
     pub fn roll_back(&mut self) {
         for (key, before) in self.savepoints.pop().unwrap_or_default() {

@@ -129,8 +129,10 @@ impl<'a> Applier<'a> {
         index: u64,
         proposal: impl Borrow<Proposal>,
     ) -> Result<Reply, EngineError> {
+        debug_assert!(index >= self.index, "entries are applied in order");
         (self.index, self.cost, self.event_bytes) = (index, Spent::default(), 0);
         let reply = self.perform(proposal.borrow())?;
+        debug_assert!(!self.batch.has_savepoint());
         self.append_changes()?;
         if self.event_bytes > self.max_event_bytes {
             self.events.clear();
@@ -224,11 +226,31 @@ impl<'a> Applier<'a> {
     }
 
     pub(super) fn execute(&mut self, command: &Command) -> Result<Reply, EngineError> {
-        match commands::run(self, command) {
-            Ok(outcome) => Ok(Ok(outcome)),
+        match self.checked(|applier| commands::run(applier, command)) {
+            Ok(outcome) => {
+                debug_assert!(command.expects(&outcome), "{outcome:?} is not in the table");
+                Ok(Ok(outcome))
+            }
             Err(StoreError::Refused(refusal)) => Ok(Err(refusal)),
             Err(StoreError::Engine(error)) => Err(error),
         }
+    }
+
+    /// Runs a command or a step, and asserts that a refusal leaves nothing for watchers. So `change` must make all
+    /// checks before its first write, or work [`atomically`](Self::atomically).
+    #[inline]
+    pub(super) fn checked<T>(
+        &mut self,
+        change: impl FnOnce(&mut Self) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        let announced = |it: &Self| (it.event_bytes, it.messages.len(), it.purges.len());
+        let before = announced(self);
+        let result = change(self);
+        debug_assert!(
+            !matches!(result, Err(StoreError::Refused(_))) || announced(self) == before,
+            "a refusal has no events, messages or purges"
+        );
+        result
     }
 
     /// Undoes the changes and events of `change` if it fails.

@@ -188,6 +188,7 @@ impl<'a> Rehearsal<'a> {
                 Err(StoreError::Engine(error)) => return Err(error),
                 Ok(_) | Err(StoreError::Refused(_)) => Vec::new(),
             };
+            debug_assert!(!run.has_scripts(), "no script is in the log");
         }
         let entry = proposal::encode_rehearsed(&proposal, self.index);
         if entry.len() <= MAX_ENTRY {

@@ -16,10 +16,12 @@ use super::{
     set, stream,
     writer::{Target, Writer},
 };
-use crate::state_machine::{StoreError, apply::Applier};
+use crate::state_machine::{MAX_REPLY, StoreError, apply::Applier};
 
 /// A series ends after this much work. Its answers are then far below the limit of a reply.
 const MAX_WORK: u64 = 1 << 20;
+
+const _: () = assert!(MAX_WORK < MAX_REPLY);
 
 /// A step with more elements runs alone. It would gain nothing, and do its work twice if it fails.
 const MAX_ELEMENTS: usize = 100;

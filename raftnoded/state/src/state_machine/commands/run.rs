@@ -79,7 +79,12 @@ impl Joiner {
 
 /// Takes a step. A refusal is its result.
 pub fn take(applier: &mut Applier<'_>, step: &Step) -> Result<StepResult, StoreError> {
-    as_result(attempt(applier, step))
+    let result = applier.checked(|applier| attempt(applier, step));
+    debug_assert!(
+        result.iter().all(|it| step.expects(it)),
+        "{result:?} is not in the table"
+    );
+    as_result(result)
 }
 
 fn as_result(attempt: Result<StepResult, StoreError>) -> Result<StepResult, StoreError> {

@@ -44,6 +44,9 @@ pub(super) const SKETCH_WORK: u64 = 16 << 10;
 /// The work of reading one record of an index, or of sorting one key.
 pub(super) const INDEX_WORK: u64 = 128;
 
+// The reply of a script fits in that of its run. A run that may end early does so before an atomic one is rejected.
+const _: () = assert!(MAX_SCRIPT_REPLY as u64 <= MAX_REPLY && RUN_WORK < MAX_WORK);
+
 /// The cost of the current command so far.
 #[derive(Default)]
 pub(super) struct Spent {

@@ -84,6 +84,7 @@ pub(crate) struct Savepoint(usize, usize, u64);
 impl Recorder {
     /// Starts a log entry.
     pub fn begin(&mut self, user: u64, room: Option<u64>) {
+        debug_assert!(self.waiting.is_empty() && self.gaps.is_empty());
         (self.user, self.room, self.bytes) = (user, room.unwrap_or(DEFAULT_ROOM), 0);
     }
 
@@ -107,6 +108,7 @@ impl Recorder {
     }
 
     pub(crate) fn roll_back(&mut self, Savepoint(waiting, gaps, bytes): Savepoint) {
+        debug_assert!(waiting <= self.waiting.len() && gaps <= self.gaps.len());
         self.waiting.truncate(waiting);
         self.gaps.truncate(gaps);
         self.bytes = bytes;
@@ -146,6 +148,8 @@ impl Recorder {
     pub fn flush(&mut self, batch: &mut Batch<'_>) {
         for (id, open) in std::mem::take(&mut self.open) {
             if let Some(mut open) = open.filter(|open| open.is_changed) {
+                // A rollback would lose the changes of earlier entries.
+                debug_assert!(!batch.has_savepoint());
                 open.write_chunk(batch, id);
                 batch.put(Key::History(id).encode(), record::encode(&open.history));
             }

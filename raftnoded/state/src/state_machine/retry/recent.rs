@@ -61,6 +61,10 @@ const MAX_BYTES: u64 = 256 << 20;
 /// The size of replies that a user may have, whatever the others do.
 const MIN_USER_BYTES: u64 = 4 << 20;
 
+// The number of a bucket and the length of a reply in it have two bytes each.
+const _: () = assert!(BUCKETS <= 1 << 16 && SMALL_REPLY <= u16::MAX as usize);
+const _: () = assert!(MIN_USER_BYTES < MAX_USER_BYTES && MAX_USER_BYTES <= MAX_BYTES);
+
 /// The user whose tables have only the usage of all users. The ids of real users are log indexes.
 const EVERYONE: u64 = u64::MAX;
 
@@ -151,6 +155,7 @@ pub fn has_room(applier: &Applier<'_>) -> Result<bool, EngineError> {
 
 /// Stores the reply to a command of the current author.
 pub fn store(applier: &mut Applier<'_>, id: u128, reply: &[u8]) -> Result<(), EngineError> {
+    debug_assert!(!reply.is_empty(), "an empty reply stands for pieces");
     let (minute, user) = (applier.clock / MINUTE, applier.author.user);
     let place = Key::Recent(minute, user, bucket_of(id)).encode();
     let bucket = applier.batch.get(&place)?;

@@ -46,6 +46,10 @@ const LARGE_REPLY: usize = 16 << 10;
 /// The maximum size of the large replies in the sessions of a user.
 const MAX_SESSION_BYTES: u64 = 32 << 20;
 
+// A small reply has one byte for its length, and each number of the window has one bit of a `u64`.
+const _: () = assert!(SMALL_REPLY <= u8::MAX as usize && SMALL_REPLY < LARGE_REPLY);
+const _: () = assert!(SESSION_WINDOW <= u64::BITS as u64);
+
 /// The bytes after a [`SessionRecord`]. Each reply is stored as the low byte of its number, its length, and its bytes.
 #[derive(Clone, Copy)]
 pub(crate) struct SmallReplies<'a> {
@@ -70,6 +74,7 @@ impl<'a> SmallReplies<'a> {
     }
 
     fn push(bytes: &mut Vec<u8>, seq: u64, reply: &[u8]) {
+        debug_assert!(reply.len() <= usize::from(u8::MAX));
         bytes.extend([seq as u8, reply.len() as u8]);
         bytes.extend_from_slice(reply);
     }
@@ -255,6 +260,7 @@ pub fn apply(
             applier.batch.put(key.encode(), saved);
         }
         session.saved |= 1 << seq.wrapping_sub(low);
+        debug_assert!(is_saved(&session, seq));
     }
     store(applier, id, &session, &kept);
     Ok(reply.unwrap_or_else(|| Err(Rejection::SessionRequired.into())))
