@@ -15,7 +15,7 @@ use std::{
 
 use common::{
     Client, Error, Rejection,
-    protocol::{Command, Outcome, Query, QueryReply, ReadSteps, Run, Step, StepResult},
+    protocol::{Command, Payload, Query, ReadSteps, Run, Step, StepResult},
     types::{Comparison, Consistency, GetMany, Operation, Txn, TxnResult},
 };
 use tokio::sync::{Mutex, mpsc, oneshot};
@@ -187,9 +187,6 @@ async fn perform(client: &Client, steps: Vec<Step>, is_atomic: bool) -> (Ran, Ve
             Err(error) => (Err(error), steps),
         };
     }
-    let mismatch = || Error::Internal {
-        message: "the reply belongs to another request".to_owned(),
-    };
     // A leader of release 0.1 has only this read.
     if steps.iter().all(|step| matches!(step, Step::Get(_))) {
         let keys = steps.into_iter().filter_map(|step| match step {
@@ -200,12 +197,9 @@ async fn perform(client: &Client, steps: Vec<Step>, is_atomic: bool) -> (Ran, Ve
             keys: keys.collect(),
         });
         let read = client.query(&query, Consistency::Linearizable).await;
-        let results = read.and_then(|reply| match reply {
-            QueryReply::Found(found) => {
-                Ok(found.entries.into_iter().map(StepResult::Entry).collect())
-            }
-            _ => Err(mismatch()),
-        });
+        let results = read
+            .and_then(GetMany::reply)
+            .map(|found| found.entries.into_iter().map(StepResult::Entry).collect());
         let done = results.as_ref().map_or(0, Vec::len);
         let rest = match query {
             Query::GetMany(many) => many.keys.into_iter().skip(done).map(Step::Get).collect(),
@@ -215,11 +209,8 @@ async fn perform(client: &Client, steps: Vec<Step>, is_atomic: bool) -> (Ran, Ve
     }
     if only_read(&steps) {
         let query = Query::Steps(ReadSteps(steps));
-        let results = match client.query(&query, Consistency::Linearizable).await {
-            Ok(QueryReply::Steps(reply)) => Ok(reply.results),
-            Ok(_) => Err(mismatch()),
-            Err(error) => Err(error),
-        };
+        let read = client.query(&query, Consistency::Linearizable).await;
+        let results = read.and_then(ReadSteps::reply).map(|it| it.results);
         let done = results.as_ref().map_or(0, Vec::len);
         return match query {
             Query::Steps(ReadSteps(steps)) => (results, steps.into_iter().skip(done).collect()),
@@ -230,11 +221,8 @@ async fn perform(client: &Client, steps: Vec<Step>, is_atomic: bool) -> (Ran, Ve
         steps,
         ..Run::default()
     });
-    let results = match client.submit(&command).await {
-        Ok(Outcome::Ran(reply)) => Ok(reply.results.unwrap_or_default()),
-        Ok(_) => Err(mismatch()),
-        Err(error) => Err(error),
-    };
+    let ran = client.submit(&command).await.and_then(Run::reply);
+    let results = ran.map(|it| it.results.unwrap_or_default());
     let done = results.as_ref().map_or(0, Vec::len);
     match command {
         Command::Run(run) => (results, run.steps.into_iter().skip(done).collect()),

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use common::{
     Rejection,
-    protocol::{Command, Run, Step, StepResult},
+    protocol::{Run, Step, StepResult},
     types::{
         Comparison, Consistency, DescribeNamespace, Get, MAX_DELETE_BYTES, NamespaceInfo, Operator,
         Quota, Revision, Target,
@@ -27,7 +27,7 @@ use super::{
     Backend, MAX_COMMAND_BYTES, Outcome,
     batch::{Batch, Pending},
     budget::Use,
-    commands::{self, Draft, Planned, Results, Steps, mismatch, results_size},
+    commands::{self, Draft, Planned, Results, Steps, results_size},
     connection::Connection,
     existing,
     pipeline::store_if,
@@ -316,12 +316,7 @@ impl Connection<'_> {
 
     async fn submit(&mut self, run: Run) -> Outcome<Option<Vec<StepResult>>> {
         let count = run.steps.len();
-        let common::protocol::Outcome::Ran(reply) =
-            self.backend.client.submit(&Command::Run(run)).await?
-        else {
-            return Err(mismatch().into());
-        };
-        let results = reply.results;
+        let results = self.backend.client.request(run).await?.results;
         if results.as_ref().is_some_and(|it| it.len() < count) {
             return Err(Reply::error("the scripts of the transaction are too slow or too large, so it changed nothing; split it").into());
         }

@@ -3,13 +3,11 @@
 use bytes::Bytes;
 use common::{
     BloomFilter, Error, Rejection,
-    protocol::{Step, StepResult},
+    protocol::Step,
     types::{AddItems, AddItemsReply, Condition, Get, MAX_ITEMS},
 };
 
-use super::{
-    Answer, Plan, Reply, Request, Results, get as read, integer, mismatch, option, syntax_error,
-};
+use super::{Answer, Plan, Reply, Request, Results, get as read, integer, option, syntax_error};
 use crate::server::redis::reply::WRONG_TYPE;
 
 fn add(
@@ -29,10 +27,7 @@ fn add(
 }
 
 fn added(results: &mut Results) -> Result<AddItemsReply, Reply> {
-    match results.next()? {
-        StepResult::ItemsAdded(reply) => Ok(reply),
-        _ => Err(mismatch()),
-    }
+    results.of::<AddItems>()
 }
 
 fn flag(flag: bool) -> Reply {

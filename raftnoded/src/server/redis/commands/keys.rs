@@ -5,13 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::{
     Rejection,
-    protocol::{Step, StepResult},
+    protocol::Step,
     types::{Condition, Delete, Entry, Lifetime, Rename, Touch, TouchWhen},
 };
 
 use super::{
     Answer, MAX_OPTION_BYTES, Plan, Reply, Request, Results, Session, Unbatched, distinct,
-    get as read, get_all, integer, mismatch, option, syntax_error,
+    get as read, get_all, integer, option, syntax_error,
 };
 use crate::{
     server::redis::{
@@ -26,11 +26,8 @@ fn delete(namespace: &str, keys: Vec<Bytes>) -> Step {
 }
 
 fn deleted(results: &mut Results) -> Result<Reply, Reply> {
-    match results.existing()? {
-        Some(StepResult::Deleted(reply)) => Ok(Reply::Integer(reply.deleted.cast_signed())),
-        None => Ok(Reply::Integer(0)),
-        Some(_) => Err(mismatch()),
-    }
+    let deleted = results.existing::<Delete>()?.map_or(0, |it| it.deleted);
+    Ok(Reply::Integer(deleted.cast_signed()))
 }
 
 pub(super) fn del(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
@@ -101,10 +98,9 @@ fn rename_to(
 }
 
 fn renamed(results: &mut Results) -> Result<(), Reply> {
-    match results.existing()? {
-        Some(StepResult::Renamed(reply)) if reply.found => Ok(()),
-        Some(StepResult::Renamed(_)) | None => Err(Reply::error("no such key")),
-        Some(_) => Err(mismatch()),
+    match results.existing::<Rename>()? {
+        Some(reply) if reply.found => Ok(()),
+        _ => Err(Reply::error("no such key")),
     }
 }
 
@@ -133,11 +129,8 @@ fn touch(namespace: &str, key: &Bytes, lifetime: Lifetime, when: TouchWhen) -> S
 }
 
 fn touched(results: &mut Results) -> Result<Reply, Reply> {
-    match results.existing()? {
-        Some(StepResult::Touched(reply)) => Ok(Reply::Integer(reply.changed.into())),
-        None => Ok(Reply::Integer(0)),
-        Some(_) => Err(mismatch()),
-    }
+    let changed = results.existing::<Touch>()?.is_some_and(|it| it.changed);
+    Ok(Reply::Integer(changed.into()))
 }
 
 pub(super) fn persist(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {

@@ -9,8 +9,8 @@ use std::{
 use bytes::Bytes;
 use common::{
     Error, Rejection,
-    protocol::{Fault, Script, Step, StepResult},
-    types::{CollectionKind, Entry, Get, Lifetime, PutReply},
+    protocol::{Fault, Payload, Script, Step, StepResult},
+    types::{CollectionKind, Entry, Get, Lifetime, Put, PutReply},
 };
 
 use super::{AddSteps, Answer, Kind, Plan, Reply, Request, messages, mismatch, streams};
@@ -154,9 +154,8 @@ impl Add {
                     request,
                     version,
                 }));
-                Ok(Box::new(|results| match results.next()? {
-                    StepResult::Scripted(reply) => Ok(Reply::Encoded(reply)),
-                    _ => Err(mismatch()),
+                Ok(Box::new(|results| {
+                    results.of::<Script>().map(Reply::Encoded)
                 }))
             }
         }
@@ -292,11 +291,13 @@ impl Results {
         }
     }
 
+    /// Returns the result of a step with the payload `P`.
+    pub(super) fn of<P: Payload<Step>>(&mut self) -> Result<P::Reply, Reply> {
+        P::reply(self.next()?).map_err(|_| mismatch())
+    }
+
     pub(super) fn entry(&mut self) -> Result<Option<Entry>, Reply> {
-        match self.next()? {
-            StepResult::Entry(entry) => Ok(entry),
-            _ => Err(mismatch()),
-        }
+        self.of::<Get>()
     }
 
     pub(super) fn value(&mut self) -> Result<Option<Bytes>, Reply> {
@@ -311,17 +312,14 @@ impl Results {
         if let Some(Rejection::ConditionFailed { .. }) = self.rejection() {
             return Ok(None);
         }
-        match self.next()? {
-            StepResult::Put(reply) => Ok(Some(reply)),
-            _ => Err(mismatch()),
-        }
+        self.of::<Put>().map(Some)
     }
 
     /// Returns the result of a step that changes existing keys, or `None` if the namespace is missing.
-    pub(super) fn existing(&mut self) -> Result<Option<StepResult>, Reply> {
+    pub(super) fn existing<P: Payload<Step>>(&mut self) -> Result<Option<P::Reply>, Reply> {
         match self.rejection() {
             Some(Rejection::NamespaceNotFound { .. }) => Ok(None),
-            _ => self.next().map(Some),
+            _ => self.of::<P>().map(Some),
         }
     }
 }

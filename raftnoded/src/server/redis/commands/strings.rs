@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use common::{
     Error,
-    protocol::{AddFloat, Fault, Step, StepResult},
+    protocol::{AddFloat, Fault, Step},
     types::{
         Comparison, Condition, Delete, Edit, Entry, Increment, Lifetime, Operation, Put, Target,
         Touch, TouchWhen, Txn, ValueChange,
@@ -12,7 +12,7 @@ use common::{
 
 use super::{
     Answer, Plan, Reply, Request, Session, Unbatched, arguments, get as read, get_all, integer,
-    mismatch, option, steps::has_value, syntax_error, wrong_number,
+    option, steps::has_value, syntax_error, wrong_number,
 };
 use crate::server::redis::expiry::{self, Unit};
 
@@ -127,8 +127,9 @@ fn set_expired(put: Put, steps: &mut Vec<Step>) -> Plan<Answer> {
     }
     steps.push(Step::Delete(Delete::new(namespace, vec![key])));
     Ok(Box::new(move |results| {
-        let existed =
-            matches!(results.existing()?, Some(StepResult::Deleted(it)) if it.deleted > 0);
+        let existed = results
+            .existing::<Delete>()?
+            .is_some_and(|it| it.deleted > 0);
         Ok(match existed || condition.is_none() {
             true => Reply::OK,
             false => Reply::Null,
@@ -199,12 +200,10 @@ fn take(namespace: &str, key: &Bytes, steps: &mut Vec<Step>) -> Plan<Answer> {
         previous: true,
         ..Delete::new(namespace, vec![key.clone()])
     }));
-    Ok(Box::new(|results| match results.existing()? {
-        Some(StepResult::Deleted(mut reply)) => {
-            Ok(Reply::maybe(reply.previous.pop().map(|entry| entry.value)))
-        }
-        None => Ok(Reply::Null),
-        Some(_) => Err(mismatch()),
+    Ok(Box::new(|results| {
+        let deleted = results.existing::<Delete>()?;
+        let entry = deleted.and_then(|mut it| it.previous.pop());
+        Ok(Reply::maybe(entry.map(|entry| entry.value)))
     }))
 }
 
@@ -235,7 +234,7 @@ pub(super) fn getex(namespace: &str, request: Request, steps: &mut Vec<Step>) ->
     Ok(Box::new(move |results| {
         let value = results.value()?;
         if touches {
-            results.existing()?;
+            results.existing::<Touch>()?;
         }
         Ok(Reply::maybe(value))
     }))
@@ -292,9 +291,8 @@ fn add(namespace: &str, key: &Bytes, by: i64, steps: &mut Vec<Step>) -> Plan<Ans
         by,
         lifetime: Lifetime::Keep,
     }));
-    Ok(Box::new(|results| match results.next()? {
-        StepResult::Incremented(reply) => Ok(Reply::Integer(reply.value)),
-        _ => Err(mismatch()),
+    Ok(Box::new(|results| {
+        Ok(Reply::Integer(results.of::<Increment>()?.value))
     }))
 }
 
@@ -337,15 +335,14 @@ pub(super) fn add_float(
         by,
     })));
     Ok(Box::new(move |results| {
-        match (results.fault(), results.next()) {
+        match (results.fault(), results.of::<Box<AddFloat>>()) {
             (Some(Fault::NotAFloat), _) if is_hash => {
                 Err(Reply::error("hash value is not a float"))
             }
             (Some(Fault::NotANumber), _) => {
                 Err(Reply::error("increment would produce NaN or Infinity"))
             }
-            (_, Ok(StepResult::Float(sum))) => Ok(Reply::Bytes(sum)),
-            (_, other) => other.and(Err(mismatch())),
+            (_, sum) => sum.map(Reply::Bytes),
         }
     }))
 }
@@ -362,9 +359,8 @@ pub(super) fn edit(
         key: key.clone(),
         change,
     }));
-    Ok(Box::new(|results| match results.next()? {
-        StepResult::Edited(reply) => Ok(Reply::Integer(reply.result)),
-        _ => Err(mismatch()),
+    Ok(Box::new(|results| {
+        Ok(Reply::Integer(results.of::<Edit>()?.result))
     }))
 }
 
