@@ -35,10 +35,11 @@ impl Supervisor {
         free.min(memory::mappable())
     }
 
-    /// Checks the rights for a step, and that the cluster has room for it.
+    /// Checks the rights for a step, and that the cluster has its feature and room for it.
     ///
     /// The log entry has the access revision of the permit, so a later change of the rights repeats the script.
     pub(crate) fn check(&mut self, step: &Step) -> Result<(), Error> {
+        self.service.check_level(step.since().level)?;
         self.service
             .check_permit(&self.permit, &Need::Steps(std::slice::from_ref(step)))?;
         if let Some(growth) = commands::of_step(step).cost(&mut |_| {}).growth {

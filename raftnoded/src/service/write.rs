@@ -3,7 +3,7 @@
 use common::{
     Error,
     protocol::{Command, Feature, Outcome},
-    types::Tag,
+    types::{FeatureLevel, Tag},
 };
 use sha2::{Digest, Sha256};
 
@@ -105,17 +105,23 @@ impl Service {
     /// Checks the limits and the feature level of a command, without proposing it.
     pub(crate) async fn check_command(&self, command: &Command) -> Result<(), Error> {
         commands::of_command(command).limits(&self.node.bounds)?;
-        let (needed, consensus) = (command.since().level, &self.replica()?.consensus);
-        if !consensus.has_level(needed) {
+        let needed = command.since().level;
+        if !self.replica()?.consensus.has_level(needed) {
             self.catch_up().await?;
         }
-        let level = consensus.level();
-        if needed > level {
-            let reason =
-                format!("the request needs feature level {needed}, and the cluster has {level}");
-            return Err(Error::UpgradeRequired { reason });
+        self.check_level(needed)
+    }
+
+    /// Rejects a request that needs a higher feature level than the cluster has.
+    pub(super) fn check_level(&self, needed: FeatureLevel) -> Result<(), Error> {
+        let consensus = &self.replica()?.consensus;
+        if consensus.has_level(needed) {
+            return Ok(());
         }
-        Ok(())
+        let level = consensus.level();
+        let reason =
+            format!("the request needs feature level {needed}, and the cluster has {level}");
+        Err(Error::UpgradeRequired { reason })
     }
 
     /// Rejects a command that would take too much memory with the stored data.
