@@ -11,6 +11,8 @@ use common::{
     },
 };
 
+use crate::state_machine::KeyRange;
+
 /// Room in a request for everything except key and value.
 const FRAME_SLACK: usize = 64 * 1024;
 
@@ -98,6 +100,15 @@ pub(super) fn check_key_bytes(key: &[u8]) -> Result<(), Error> {
 pub(super) fn check_prefix(namespace: &str, prefix: &[u8]) -> Result<(), Error> {
     check_name(namespace)?;
     check_length(prefix)
+}
+
+/// Checks the key or the prefix of a range.
+pub(super) fn check_range<'k>(namespace: &str, keys: impl Into<KeyRange<'k>>) -> Result<(), Error> {
+    let keys = keys.into();
+    match keys.as_key() {
+        Some(key) => check_key(namespace, key),
+        None => check_prefix(namespace, keys.prefix()),
+    }
 }
 
 fn check_length(key: &[u8]) -> Result<(), Error> {

@@ -9,7 +9,10 @@ use super::{
     access::{Need, Permit},
     commands,
 };
-use crate::{process::memory, state_machine::Interpreter};
+use crate::{
+    process::memory,
+    state_machine::{Interpreter, KeyRange},
+};
 
 /// Creates the interpreter for a request.
 pub(crate) type Interpreters = Box<dyn Fn(Supervisor) -> Box<dyn Interpreter> + Send + Sync>;
@@ -53,8 +56,10 @@ impl Supervisor {
 
     /// Checks the right to list the keys with a prefix.
     pub(crate) fn check_listing(&self, namespace: &str, prefix: &[u8]) -> Result<(), Error> {
-        self.service
-            .check_permit(&self.permit, &Need::Keys(namespace, prefix))
+        self.service.check_permit(
+            &self.permit,
+            &Need::Keys(namespace, &KeyRange::with_prefix(prefix)),
+        )
     }
 }
 

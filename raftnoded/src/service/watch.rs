@@ -8,18 +8,13 @@ use std::{
 use bytes::Bytes;
 use common::{
     Error,
-    types::{CollectionKind, Cursor, MAX_WATCH_WAIT, WatchReply, WatchRequest, WatchTarget},
+    types::{CollectionKind, Cursor, MAX_WATCH_WAIT, WatchReply, WatchRequest},
 };
 
-use super::{
-    Call, Replica, Service,
-    access::Need,
-    internal,
-    limits::{check_key, check_prefix},
-};
+use super::{Call, Replica, Service, access::Need, internal, limits::check_range};
 use crate::{
-    state_machine::{self, Event},
-    watch::{Bounds, Compacted, Found, Hub, Keys, Selection},
+    state_machine::{self, Event, KeyRange},
+    watch::{Bounds, Compacted, Found, Hub, Selection},
 };
 
 /// The limits of a reply.
@@ -65,21 +60,10 @@ impl Service {
     pub async fn watch(&self, call: &Call, request: WatchRequest) -> Result<WatchReply, Error> {
         // A member that stops ends the watch, and does not wait for it.
         drop(self.admit()?);
-        let keys = match request.target.clone() {
-            WatchTarget::Key(key) => {
-                check_key(&request.namespace, &key)?;
-                Keys::One(key)
-            }
-            WatchTarget::Prefix(prefix) => {
-                check_prefix(&request.namespace, &prefix)?;
-                Keys::Prefix(prefix)
-            }
-        };
-        let selection = Selection {
-            namespace: request.namespace.clone(),
-            keys,
-        };
-        let need = || Need::Keys(&request.namespace, request.target.prefix());
+        let (namespace, keys) = (&*request.namespace, KeyRange::from(&request.target));
+        check_range(namespace, keys)?;
+        let selection = Selection { namespace, keys };
+        let need = || Need::Keys(namespace, &selection.keys);
         let mut permit = self.permit(call.sender, need()).await?;
         let wait = request.max_wait.min(MAX_WATCH_WAIT);
         let until = call.reply_deadline().min(Instant::now() + wait);
@@ -140,7 +124,7 @@ impl Service {
                 state_machine::events(
                     &*view,
                     &request.namespace,
-                    &request.target,
+                    KeyRange::from(&request.target),
                     from,
                     BOUNDS.bytes,
                 )

@@ -36,7 +36,7 @@ use super::{
     commands::{self, QueryRules},
     internal,
 };
-use crate::state_machine::{self, Account, Author};
+use crate::state_machine::{self, Account, Author, KeyRange};
 use rights::{Checked, Rights};
 
 /// How long it may take to learn the latest users and rights.
@@ -121,8 +121,8 @@ pub(super) enum Need<'a> {
     Steps(&'a [Step]),
     /// To run a query.
     Read(&'a dyn QueryRules),
-    /// To read all keys of a namespace with a prefix. The namespace "" stands for all.
-    Keys(&'a str, &'a [u8]),
+    /// To read some keys of a namespace. The namespace "" stands for all.
+    Keys(&'a str, &'a KeyRange<'a>),
     /// To have a grant without a scope.
     Grant(Grant),
 }
@@ -137,7 +137,7 @@ impl Need<'_> {
                 rules.try_for_each(|step| step.rights(user))
             }
             Self::Read(query) => query.rights(user),
-            Self::Keys(namespace, prefix) => user.read(namespace, prefix),
+            Self::Keys(namespace, keys) => user.read(namespace, **keys),
             Self::Grant(grant) => user.has(grant),
         }
     }
@@ -381,7 +381,8 @@ impl Service {
         namespace: &str,
         prefix: &[u8],
     ) -> Result<(), Error> {
-        self.permit(sender, Need::Keys(namespace, prefix))
+        let keys = KeyRange::with_prefix(prefix);
+        self.permit(sender, Need::Keys(namespace, &keys))
             .await
             .map(drop)
     }

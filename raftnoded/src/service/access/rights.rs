@@ -2,7 +2,7 @@
 
 use common::types::Grant;
 
-use crate::state_machine::DEFAULT_NAMESPACE;
+use crate::state_machine::{DEFAULT_NAMESPACE, KeyRange};
 
 /// The grants of a user. Each method checks whether they are enough, and returns one that is missing.
 pub(crate) struct Rights<'a>(pub(crate) &'a [Grant]);
@@ -26,14 +26,18 @@ impl Rights<'_> {
         self.any(is_enough, || wanted.clone())
     }
 
-    pub(crate) fn read(&self, namespace: &str, prefix: &[u8]) -> Checked {
+    /// Checks that the user may read some keys. One grant must cover the whole prefix of the range.
+    pub(crate) fn read<'k>(&self, namespace: &str, keys: impl Into<KeyRange<'k>>) -> Checked {
+        let prefix = keys.into().prefix();
         self.any(
             |grant| matches!(grant, Grant::Read(it) | Grant::Write(it) if it.covers(namespace, prefix)),
             || Grant::Read(namespace.into()),
         )
     }
 
-    pub(crate) fn write(&self, namespace: &str, prefix: &[u8]) -> Checked {
+    /// Checks that the user may write some keys. One grant must cover the whole prefix of the range.
+    pub(crate) fn write<'k>(&self, namespace: &str, keys: impl Into<KeyRange<'k>>) -> Checked {
+        let prefix = keys.into().prefix();
         self.any(
             |grant| matches!(grant, Grant::Write(scope) if scope.covers(namespace, prefix)),
             || Grant::Write(namespace.into()),
@@ -58,6 +62,6 @@ impl Rights<'_> {
     /// A user that may read or manage a namespace may see its size and settings.
     pub(crate) fn describe(&self, namespace: &str) -> Checked {
         let managed = self.manage(namespace);
-        managed.or_else(|_| self.read(namespace, b""))
+        managed.or_else(|_| self.read(namespace, KeyRange::ALL))
     }
 }

@@ -56,7 +56,7 @@ impl CommandRules for DeletePrefix {
     }
 
     fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.write(&self.namespace, &self.prefix)
+        user.write(&self.namespace, self)
     }
 
     fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {

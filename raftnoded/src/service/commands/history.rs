@@ -5,7 +5,6 @@ use common::{
     protocol::{HistoryQuery, PurgeHistory, Query, SetHistory, Undo},
     types::{
         Change, MAX_HISTORY_BYTES, MAX_TTL, MIN_HISTORY_AGE, MIN_HISTORY_BYTES, OperationKind,
-        WatchTarget,
     },
 };
 
@@ -13,22 +12,15 @@ use super::{
     Audit, Bounds, Checked, CommandRules, Cost, Label, Place, Plan, QueryRules, Rights, Uses,
     of_query,
 };
-use crate::service::limits::{check_key, check_name, check_prefix, invalid};
-
-fn check_target(namespace: &str, target: &WatchTarget) -> Result<(), Error> {
-    match target {
-        WatchTarget::Key(key) => check_key(namespace, key),
-        WatchTarget::Prefix(prefix) => check_prefix(namespace, prefix),
-    }
-}
+use crate::service::limits::{check_key, check_name, check_range, invalid};
 
 impl CommandRules for Undo {
     fn limits(&self, _: &Bounds) -> Result<usize, Error> {
-        check_target(&self.namespace, &self.target).map(|()| 0)
+        check_range(&self.namespace, &self.target).map(|()| 0)
     }
 
     fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.write(&self.namespace, self.target.prefix())
+        user.write(&self.namespace, &self.target)
     }
 
     fn cost(&self, _: Uses<'_, '_>) -> Cost {
@@ -116,8 +108,8 @@ impl QueryRules for HistoryQuery {
                 past_namespace(query)?;
                 of_query(query).limits()
             }
-            Self::Changes(list) => check_target(&list.namespace, &list.target),
-            Self::PlanUndo(undo) => check_target(&undo.namespace, &undo.target),
+            Self::Changes(list) => check_range(&list.namespace, &list.target),
+            Self::PlanUndo(undo) => check_range(&undo.namespace, &undo.target),
             Self::Describe(name) => name.as_deref().map_or(Ok(()), check_name),
         }
     }
@@ -125,7 +117,7 @@ impl QueryRules for HistoryQuery {
     fn rights(&self, user: &Rights<'_>) -> Checked {
         match self {
             Self::At(_, query) => of_query(query).rights(user),
-            Self::Changes(list) => user.read(&list.namespace, list.target.prefix()),
+            Self::Changes(list) => user.read(&list.namespace, &list.target),
             Self::PlanUndo(undo) => undo.rights(user),
             Self::Describe(Some(name)) => user.describe(name),
             // The reply has only the namespaces that the user may describe.

@@ -97,7 +97,7 @@ impl QueryRules for List {
     }
 
     fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.read(&self.namespace, &self.prefix)
+        user.read(&self.namespace, self)
     }
 
     fn parts(&self) -> usize {
@@ -120,7 +120,7 @@ impl QueryRules for Count {
     }
 
     fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.read(&self.namespace, &self.prefix)
+        user.read(&self.namespace, self)
     }
 
     fn parts(&self) -> usize {

@@ -31,7 +31,7 @@ use crate::{
         commands::{self, Label, Place, QueryRules},
         internal,
     },
-    state_machine::{self, Action, Proposal, Upkeep},
+    state_machine::{self, Action, KeyRange, Proposal, Upkeep},
 };
 
 /// The maximum number of namespaces that are counted. Others count when there is room again.
@@ -239,7 +239,7 @@ impl Service {
                 }
             });
             activity.log = lines.await?.map_err(internal)?;
-            if !self.may(sender, &Need::Keys("", b"")) {
+            if !self.may(sender, &Need::Keys("", &KeyRange::ALL)) {
                 activity.log.iter_mut().for_each(|line| line.key = None);
             }
         }

@@ -49,6 +49,7 @@ pub mod layout;
 mod level;
 mod proposal;
 mod quota;
+mod range;
 mod refusal;
 mod rehearsal;
 mod retry;
@@ -86,6 +87,7 @@ pub use history::{
 pub use layout::fields::Fields;
 pub use level::{SUPPORTED_LEVEL, level};
 pub use proposal::{Action, COMMAND_VERSION, Policy, Proposal, Upkeep, encode, level_of, stamp};
+pub use range::KeyRange;
 pub use refusal::{Refusal, Reply, StoredReply};
 pub use rehearsal::{Halt, Interpreter, Rehearsal, Stage};
 pub use snapshot::{

@@ -6,27 +6,25 @@
 use bytes::Bytes;
 use tokio::sync::oneshot::error::TryRecvError;
 
-use super::{Hub, Keys, Selection, waiters::Ticket};
-use crate::state_machine::Event;
+use super::{Hub, Selection, waiters::Ticket};
+use crate::state_machine::{Event, KeyRange};
 
 /// Notices the first change of a key.
 pub struct Guard {
     hub: Hub,
-    selection: Selection,
+    namespace: String,
+    key: Bytes,
     ticket: Ticket,
 }
 
 impl Hub {
     /// Guards a key from the last published index on.
     pub fn guard(&self, namespace: &str, key: Bytes) -> Guard {
-        let selection = Selection {
-            namespace: namespace.to_owned(),
-            keys: Keys::One(key),
-        };
-        let ticket = self.state().guards.enter(&selection);
+        let ticket = self.state().guards.enter_key(namespace, key.clone());
         Guard {
             hub: self.clone(),
-            selection,
+            namespace: namespace.to_owned(),
+            key,
             ticket,
         }
     }
@@ -58,7 +56,10 @@ impl Guard {
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        let mut state = self.hub.state();
-        state.guards.leave(&self.selection, self.ticket.id);
+        let selection = Selection {
+            namespace: &self.namespace,
+            keys: KeyRange::of_key(&self.key),
+        };
+        self.hub.state().guards.leave(&selection, self.ticket.id);
     }
 }

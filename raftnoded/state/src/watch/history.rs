@@ -144,7 +144,7 @@ impl History {
 
 /// The search of one poll.
 pub(super) struct Search<'a> {
-    selection: &'a Selection,
+    selection: &'a Selection<'a>,
     from: Cursor,
     bounds: Bounds,
     /// The position after the last event that was checked.
@@ -156,7 +156,7 @@ pub(super) struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    pub(super) fn new(selection: &'a Selection, from: Cursor, bounds: Bounds) -> Self {
+    pub(super) fn new(selection: &'a Selection<'a>, from: Cursor, bounds: Bounds) -> Self {
         Self {
             selection,
             from,

@@ -12,7 +12,7 @@
 //! - Every event with a revision above `floor` is here, in the order of the log. A poll from a
 //!   lower revision gets [`Compacted`], never a gap.
 //! - An event is here only after the state shows it.
-//! - An event wakes only the watchers that it matches, by a map lookup.
+//! - An event wakes only the watchers of its key and of its prefixes, by map lookups.
 //!
 //! # Caveats
 //!
@@ -29,12 +29,11 @@ mod waiters;
 
 use std::{sync::Arc, time::Instant};
 
-use bytes::Bytes;
 use common::types::Cursor;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::timeout_at;
 
-use crate::state_machine::{Event, EventKind, Purge};
+use crate::state_machine::{Event, EventKind, KeyRange, Purge};
 pub use channels::{Channels, Lost, Subscriber, Topic, kind_of};
 pub use guard::Guard;
 use history::{History, Progress, Search};
@@ -44,26 +43,18 @@ use waiters::{Ticket, Waiters};
 const PIECE: usize = 2048;
 
 /// The keys of a watch.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Selection {
-    pub namespace: String,
-    pub keys: Keys,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Selection<'a> {
+    /// The namespace.
+    pub namespace: &'a str,
+    /// The keys in it.
+    pub keys: KeyRange<'a>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Keys {
-    One(Bytes),
-    Prefix(Bytes),
-}
-
-impl Selection {
+impl Selection<'_> {
     fn includes(&self, event: &Event) -> bool {
         *event.namespace == *self.namespace
-            && (event.kind == EventKind::NamespaceDeleted
-                || match &self.keys {
-                    Keys::One(key) => event.key() == key,
-                    Keys::Prefix(prefix) => event.key().starts_with(prefix),
-                })
+            && (event.kind == EventKind::NamespaceDeleted || self.keys.contains(event.key()))
     }
 }
 
@@ -161,7 +152,7 @@ impl Hub {
     /// Returns the events of a selection from a position on, or waits for the first one.
     pub async fn poll(
         &self,
-        selection: &Selection,
+        selection: &Selection<'_>,
         from: Cursor,
         bounds: Bounds,
         until: Instant,
@@ -202,7 +193,7 @@ impl Hub {
 /// A waiting watcher. It is removed when this is dropped.
 struct Waiting<'a> {
     hub: &'a Hub,
-    selection: &'a Selection,
+    selection: &'a Selection<'a>,
     ticket: Ticket,
 }
 

@@ -1,11 +1,14 @@
 //! The waiting watchers, indexed by key and prefix.
+//!
+//! A range of several keys waits under its prefix. If it has bounds, an event outside them may wake it, and its
+//! search then finds nothing.
 
 use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use super::{Keys, Selection};
+use super::Selection;
 use crate::state_machine::{Event, EventKind};
 
 /// The watchers of one key or prefix.
@@ -37,20 +40,30 @@ impl Waiters {
         self.spaces.is_empty()
     }
 
-    pub(super) fn enter(&mut self, selection: &Selection) -> Ticket {
+    /// Adds a watcher.
+    pub(super) fn enter(&mut self, selection: &Selection<'_>) -> Ticket {
+        let prefix = Bytes::copy_from_slice(selection.keys.prefix());
+        if selection.keys.as_key().is_some() {
+            return self.enter_key(selection.namespace, prefix);
+        }
+        self.add(selection.namespace, |space| {
+            if !space.prefixes.contains_key(&prefix) {
+                *space.lengths.entry(prefix.len()).or_default() += 1;
+            }
+            space.prefixes.entry(prefix).or_default()
+        })
+    }
+
+    /// Adds a watcher of one key, without copying the key.
+    pub(super) fn enter_key(&mut self, namespace: &str, key: Bytes) -> Ticket {
+        self.add(namespace, |space| space.keys.entry(key).or_default())
+    }
+
+    fn add(&mut self, namespace: &str, find: impl FnOnce(&mut Space) -> &mut Watchers) -> Ticket {
         self.last += 1;
         let (wake, woken) = oneshot::channel();
-        let space = self.spaces.entry(selection.namespace.clone()).or_default();
-        let watchers = match &selection.keys {
-            Keys::One(key) => space.keys.entry(key.clone()).or_default(),
-            Keys::Prefix(prefix) => {
-                if !space.prefixes.contains_key(prefix) {
-                    *space.lengths.entry(prefix.len()).or_default() += 1;
-                }
-                space.prefixes.entry(prefix.clone()).or_default()
-            }
-        };
-        watchers.insert(self.last, wake);
+        let space = self.spaces.entry(namespace.to_owned()).or_default();
+        find(space).insert(self.last, wake);
         Ticket {
             id: self.last,
             woken,
@@ -58,30 +71,24 @@ impl Waiters {
     }
 
     /// Removes a watcher, unless it was woken.
-    pub(super) fn leave(&mut self, selection: &Selection, id: u64) {
-        let Some(space) = self.spaces.get_mut(&selection.namespace) else {
+    pub(super) fn leave(&mut self, selection: &Selection<'_>, id: u64) {
+        let Some(space) = self.spaces.get_mut(selection.namespace) else {
             return;
         };
-        match &selection.keys {
-            Keys::One(key) => {
-                if let Some(watchers) = space.keys.get_mut(key) {
-                    watchers.remove(&id);
-                    if watchers.is_empty() {
-                        space.keys.remove(key);
-                    }
-                }
+        let was_last = |watchers: &mut Watchers| {
+            watchers.remove(&id);
+            watchers.is_empty()
+        };
+        let prefix = selection.keys.prefix();
+        if let Some(key) = selection.keys.as_key() {
+            if space.keys.get_mut(key).is_some_and(was_last) {
+                space.keys.remove(key);
             }
-            Keys::Prefix(prefix) => {
-                if let Some(watchers) = space.prefixes.get_mut(prefix) {
-                    watchers.remove(&id);
-                    if watchers.is_empty() {
-                        space.take_prefix(prefix);
-                    }
-                }
-            }
+        } else if space.prefixes.get_mut(prefix).is_some_and(was_last) {
+            space.take_prefix(prefix);
         }
         if space.is_empty() {
-            self.spaces.remove(&selection.namespace);
+            self.spaces.remove(selection.namespace);
         }
     }
 

@@ -14,7 +14,7 @@ use super::{expiry, namespace, parts};
 use crate::{
     engine::{EngineError, Record, Slice},
     state_machine::{
-        StoreError,
+        KeyRange, StoreError,
         apply::Applier,
         cost::{INDEX_WORK, MAX_REPLY, check_reply},
         layout::{
@@ -81,13 +81,13 @@ pub fn delete_prefix(
     applier: &mut Applier<'_>,
     delete: &DeletePrefix,
 ) -> Result<DeleteReply, StoreError> {
-    let name = &delete.namespace;
+    let (name, range) = (&delete.namespace, KeyRange::from(delete));
     let mut space = namespace::require(&applier.batch, name)?;
     let mut deleted = 0;
-    if replaces_namespace(applier.level, delete, &space) && !applier.can_record_all(&space)? {
+    if replaces_namespace(applier.level, range, &space) && !applier.can_record_all(&space)? {
         deleted = namespace::replace(applier, name, &space)?;
     } else {
-        let (mut start, end) = keys::entries(space.id, &delete.prefix);
+        let (mut start, end) = keys::entries(space.id, range);
         let before = space.keys;
         loop {
             let (doomed, is_last) = first_records(applier, (start.clone(), end.clone()))?;
@@ -117,10 +117,10 @@ pub fn delete_prefix(
 /// unless a history keeps them.
 pub(crate) fn replaces_namespace(
     level: FeatureLevel,
-    delete: &DeletePrefix,
+    range: KeyRange<'_>,
     space: &NamespaceRecord,
 ) -> bool {
-    Feature::FastClear.at_level(level) && delete.prefix.is_empty() && space.keys > MANY_KEYS
+    Feature::FastClear.at_level(level) && range == KeyRange::ALL && space.keys > MANY_KEYS
 }
 
 /// Returns the first records of a range, about [`PIECE_BYTES`], and whether there are no others.

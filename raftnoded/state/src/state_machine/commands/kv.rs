@@ -1,15 +1,15 @@
 //! Reads of entries: get, list, count.
 
-use std::ops::Bound;
+use std::ops::Bound::{Excluded, Unbounded};
 
 use bytes::Bytes;
 use common::types::{Count, Entry, Get, List, ListReply, MAX_GET_KEYS, Rejection};
 
 use super::namespace;
 use crate::{
-    engine::{Engine, EngineError, Reader, Record, Slice},
+    engine::{Engine, EngineError, Reader, Record},
     state_machine::{
-        StoreError, applied, clock,
+        KeyRange, StoreError, applied, clock,
         collections::hash,
         layout::{
             entry::Found,
@@ -134,7 +134,7 @@ pub fn list(
         let entry = || found.entry(Bytes::copy_from_slice(key), list.keys_only, now);
         Ok(found.is_live(clock).then(entry))
     };
-    let stored = scan(reader, range(id, list)?, list.reverse);
+    let stored = scan(reader, keys::entries(id, remaining(list)?), list.reverse);
     let revision = applied(reader)?.map_or(0, |position| position.index);
     page(
         list,
@@ -188,13 +188,14 @@ pub fn page(
 /// # Errors
 /// [`Rejection::NamespaceNotFound`]
 pub fn count(reader: &dyn Reader, count: &Count) -> Result<u64, StoreError> {
-    if count.prefix.is_empty() {
+    let range = KeyRange::from(count);
+    if range == KeyRange::ALL {
         return Ok(namespace::describe(reader, &count.namespace)?.keys);
     }
     let id = namespace::require(reader, &count.namespace)?.id;
     let clock = clock(reader)?;
     let mut keys = 0;
-    for found in scan(reader, keys::entries(id, &count.prefix), false) {
+    for found in scan(reader, keys::entries(id, range), false) {
         let (place, stored) = found?;
         let found = Found::read(reader, Key::decode(&place)?, stored)?;
         keys += u64::from(found.is_live(clock));
@@ -202,38 +203,17 @@ pub fn count(reader: &dyn Reader, count: &Count) -> Result<u64, StoreError> {
     Ok(keys)
 }
 
-/// Returns the range of the engine's keys for a page.
-pub fn range(id: NamespaceId, list: &List) -> Result<keys::Range, Rejection> {
-    let (mut start, mut end) = keys::entries(id, &list.prefix);
-    let place = |key: &[u8]| Key::Entry(id, key).encode();
-    let mut raise = |bound: Slice, inclusive: bool| {
-        if matches!(&start, Bound::Included(now) if *now <= bound) {
-            start = match inclusive {
-                true => Bound::Included(bound),
-                false => Bound::Excluded(bound),
-            };
-        }
-    };
-    let mut lower = |bound: Slice| {
-        if matches!(&end, Bound::Excluded(now) if *now > bound) {
-            end = Bound::Excluded(bound);
-        }
-    };
-    if let Some(key) = &list.start {
-        raise(place(key), true);
-    }
-    if let Some(key) = &list.end {
-        lower(place(key));
-    }
+/// Returns the keys of a listing that its earlier pages have not passed.
+pub(crate) fn remaining(list: &List) -> Result<KeyRange<'_>, Rejection> {
+    let range = KeyRange::from(list);
     match list.page.as_deref() {
-        None => {}
+        None => Ok(range),
         Some([TOKEN_FORM, reverse, last @ ..]) if *reverse == u8::from(list.reverse) => {
-            match list.reverse {
-                true => lower(place(last)),
-                false => raise(place(last), false),
-            }
+            Ok(match list.reverse {
+                true => range.within(Unbounded, Excluded(last)),
+                false => range.within(Excluded(last), Unbounded),
+            })
         }
-        Some(_) => return Err(Rejection::InvalidPage),
+        Some(_) => Err(Rejection::InvalidPage),
     }
-    Ok((start, end))
 }

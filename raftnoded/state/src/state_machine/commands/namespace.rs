@@ -16,7 +16,7 @@ use super::{expiry, parts};
 use crate::{
     engine::{Batch, EngineError, Reader, Slice},
     state_machine::{
-        DEFAULT_NAMESPACE, StoreError,
+        DEFAULT_NAMESPACE, KeyRange, StoreError,
         apply::Applier,
         clock,
         collections::hash,
@@ -291,7 +291,7 @@ fn reclaim_from(
     state: DroppedRecord,
     limit: usize,
 ) -> Result<usize, EngineError> {
-    let (mut start, end) = keys::entries(id, &[]);
+    let (mut start, end) = keys::entries(id, KeyRange::ALL);
     if let Some(last) = state.reclaimed_to {
         start = Bound::Excluded(Key::Entry(id, &last).encode());
     }

@@ -181,12 +181,12 @@ fn deletion_bytes(
     let mut deletes = Vec::new();
     let mut most = 0u64;
     for used in uses {
-        if let DataUse::DeletesPrefix(delete) = used
+        if let DataUse::DeletesPrefix(delete) = *used
             && let Some(space) = namespace::find(reader, &delete.namespace)?
-            && !replaces_namespace(level, delete, &space)
+            && !replaces_namespace(level, delete.into(), &space)
         {
             most = most.saturating_add(space.keys * DELETION_BYTES + space.bytes);
-            deletes.push(keys::entries(space.id, &delete.prefix));
+            deletes.push(keys::entries(space.id, delete.into()));
         }
     }
     if most <= MAX_DELETION_BYTES {

@@ -8,14 +8,14 @@ use std::{collections::HashMap, sync::Arc};
 use bytes::Bytes;
 use common::{
     protocol::ListChanges,
-    types::{Cursor, EventKind, HistoryPage, PastChange, Rejection, WatchTarget},
+    types::{Cursor, EventKind, HistoryPage, PastChange, Rejection},
 };
 
 use super::log::{self, CONTINUE, Change, Head, Log, Old, Place, Replaced, STOP};
 use crate::{
     engine::{EngineError, Reader, Slice},
     state_machine::{
-        Event, StoreError,
+        Event, KeyRange, StoreError,
         commands::access,
         layout::{keys::Key, record},
     },
@@ -149,7 +149,7 @@ fn events_of(
 pub fn events(
     view: &dyn Reader,
     namespace: &str,
-    target: &WatchTarget,
+    range: KeyRange<'_>,
     from: Cursor,
     max_bytes: usize,
 ) -> Result<(Vec<(Event, Cursor)>, Cursor), StoreError> {
@@ -160,7 +160,7 @@ pub fn events(
     let (mut page, mut cursors, mut is_complete) = (Selection::default(), Vec::new(), true);
     let mut current = Cursor::at(from.revision);
     log.after(from.revision - 1, |change| {
-        if target.includes(change.key) {
+        if range.contains(change.key) {
             current = current.max(Cursor::at(change.head.revision));
             current.seen += 1;
             if current > from {
@@ -201,6 +201,7 @@ pub fn list_changes(
         0 => MAX_CHANGES,
         limit => limit.min(MAX_CHANGES),
     };
+    let range = KeyRange::from(&list.target);
     let (mut selection, mut is_complete) = (Selection::default(), true);
     log.visit(before.0, true, |change| {
         let revision = change.head.revision;
@@ -213,7 +214,7 @@ pub fn list_changes(
         };
         if change.place < before
             && list.revision.is_none_or(|wanted| revision == wanted)
-            && list.target.includes(change.key)
+            && range.contains(change.key)
             && (!list.only_deleted || is_deleted()?)
         {
             is_complete = selection.add(change, limit);

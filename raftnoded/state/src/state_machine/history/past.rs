@@ -1,6 +1,6 @@
 //! Reads of a past state.
 
-use std::{collections::BTreeMap, ops::RangeBounds};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use common::{
@@ -15,7 +15,7 @@ use super::log::{CONTINUE, Change, Log, Old, Replaced, STOP};
 use crate::{
     engine::{EngineError, Reader, Slice},
     state_machine::{
-        StoreError,
+        KeyRange, StoreError,
         commands::{bloom, kv, namespace},
         layout::{
             entry::{Found, not_a_filter},
@@ -173,16 +173,17 @@ impl<'a> Past<'a> {
     /// Counts keys.
     pub fn count(&self, count: &Count) -> Result<u64, EngineError> {
         let Log { reader, space, .. } = &self.log;
-        let mut keys = match count.prefix.is_empty() {
+        let range = KeyRange::from(count);
+        let mut keys = match range == KeyRange::ALL {
             true => space.keys,
             false => {
-                let mut current = scan(*reader, keys::entries(space.id, &count.prefix), false);
+                let mut current = scan(*reader, keys::entries(space.id, range), false);
                 current.try_fold(0, |keys, found| found.map(|_| keys + 1))?
             }
         };
         let mut written = 0;
         self.log.after(self.revision, |change| {
-            if change.key.starts_with(&count.prefix) {
+            if range.contains(change.key) {
                 keys += u64::from(change.old.is_some());
                 written += u64::from(change.head.leaves_key());
             }
@@ -197,20 +198,19 @@ impl<'a> Past<'a> {
     /// [`Error::ValueNotKept`], or the token is from another listing.
     pub fn list(&self, list: &List, max_bytes: usize, now: u64) -> Result<ListReply, StoreError> {
         let (reader, id) = (self.log.reader, self.log.space.id);
-        let range = kv::range(id, list)?;
-        let mut earlier = self.first_replaced(&range, list)?.into_iter().peekable();
-        let mut current = scan(reader, range, list.reverse).peekable();
+        let range = kv::remaining(list)?;
+        let mut earlier = self.first_replaced(range, list)?.into_iter().peekable();
+        let mut current = scan(reader, keys::entries(id, range), list.reverse).peekable();
         let mut replaced = Replaced::new(id);
         let mut next = || -> Result<Option<Entry>, StoreError> {
             loop {
-                let is_first = |(place, _): &(Vec<u8>, Old)| match current.peek() {
-                    Some(Ok((other, _))) => (place[..] < other[..]) != list.reverse,
+                let is_first = |(key, _): &(Vec<u8>, Old)| match current.peek() {
+                    Some(Ok((place, _))) => (key[..] < place[Key::ENTRY_PREFIX..]) != list.reverse,
                     Some(Err(_)) => false,
                     None => true,
                 };
-                let (key, stored) = if let Some((place, old)) = earlier.next_if(is_first) {
-                    let key = Bytes::from(place).slice(Key::ENTRY_PREFIX..);
-                    (key, replaced.read(reader, old)?.into())
+                let (key, stored) = if let Some((key, old)) = earlier.next_if(is_first) {
+                    (Bytes::from(key), replaced.read(reader, old)?.into())
                 } else if let Some((place, stored)) = current.next().transpose()? {
                     let (_, key) = namespace::entry_key(&place)?;
                     if !self.has(key, &stored)? {
@@ -231,22 +231,15 @@ impl<'a> Past<'a> {
     /// Returns the replaced entries of this state in the order of a listing: one more than fit in a page.
     fn first_replaced(
         &self,
-        (start, end): &keys::Range,
+        range: KeyRange<'_>,
         list: &List,
     ) -> Result<Vec<(Vec<u8>, Old)>, EngineError> {
-        let range = (
-            start.as_ref().map(AsRef::as_ref),
-            end.as_ref().map(AsRef::as_ref),
-        );
         let mut first = BTreeMap::<Vec<u8>, Old>::new();
-        let mut place = self.place(&[]).encode().to_vec();
         self.log.after(self.revision, |change| {
             let Some(old) = self.replaced_by(change) else {
                 return CONTINUE;
             };
-            place.truncate(Key::ENTRY_PREFIX);
-            place.extend_from_slice(change.key);
-            if !RangeBounds::<[u8]>::contains(&range, &place[..]) {
+            if !range.contains(change.key) {
                 return CONTINUE;
             }
             if first.len() > kv::page_limit(list) {
@@ -256,11 +249,11 @@ impl<'a> Past<'a> {
                     first.last_entry()
                 };
                 match last {
-                    Some(last) if (place < *last.key()) != list.reverse => last.remove(),
+                    Some(last) if (change.key < &last.key()[..]) != list.reverse => last.remove(),
                     _ => return CONTINUE,
                 };
             }
-            first.insert(place.clone(), old);
+            first.insert(change.key.to_vec(), old);
             CONTINUE
         })?;
         let mut first: Vec<_> = first.into_iter().collect();

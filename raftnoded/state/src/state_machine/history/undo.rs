@@ -15,7 +15,7 @@ use super::log::{CONTINUE, Log, Old, Replaced, STOP};
 use crate::{
     engine::Reader,
     state_machine::{
-        StoreError,
+        KeyRange, StoreError,
         apply::Applier,
         clock,
         collections::format::Record,
@@ -54,9 +54,9 @@ fn revision_of(log: &Log<'_>, undo: &Undo) -> Result<Option<u64>, StoreError> {
         log.check_changes(revision)?;
         return Ok(Some(revision));
     }
-    let mut latest = None;
+    let (range, mut latest) = (KeyRange::from(&undo.target), None);
     log.visit(u64::MAX, true, |change| {
-        if change.head.kind == EventKind::Expire || !undo.target.includes(change.key) {
+        if change.head.kind == EventKind::Expire || !range.contains(change.key) {
             return CONTINUE;
         }
         latest = Some(change.head.revision);
@@ -67,12 +67,12 @@ fn revision_of(log: &Log<'_>, undo: &Undo) -> Result<Option<u64>, StoreError> {
 
 /// Returns the keys that an undo reverts, and a reply that names its revision.
 fn find(log: &Log<'_>, undo: &Undo) -> Result<(BTreeMap<Bytes, Changed>, UndoReply), StoreError> {
-    let namespace = undo.namespace.clone();
+    let (namespace, range) = (undo.namespace.clone(), KeyRange::from(&undo.target));
     let (mut keys, mut last, mut conflict) = (BTreeMap::<Bytes, Changed>::new(), None, None);
     if let Some(undone) = revision_of(log, undo)? {
         log.after(undone - 1, |change| {
             let (head, is_expiry) = (change.head, change.head.kind == EventKind::Expire);
-            if head.revision == undone && undo.target.includes(change.key) {
+            if head.revision == undone && range.contains(change.key) {
                 let first = Changed {
                     old: change.old,
                     had_expired: is_expiry,

@@ -5,7 +5,6 @@ mod waiting;
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use common::{
     protocol::Command,
     types::{DeleteNamespace, Operation, Put, Txn},
@@ -98,18 +97,14 @@ impl Source {
     }
 }
 
-fn one(namespace: &str, key: &str) -> Selection {
-    Selection {
-        namespace: namespace.to_owned(),
-        keys: Keys::One(Bytes::copy_from_slice(key.as_bytes())),
-    }
+fn one<'a>(namespace: &'a str, key: &'a str) -> Selection<'a> {
+    let keys = KeyRange::of_key(key.as_bytes());
+    Selection { namespace, keys }
 }
 
-fn prefix(namespace: &str, prefix: &str) -> Selection {
-    Selection {
-        namespace: namespace.to_owned(),
-        keys: Keys::Prefix(Bytes::copy_from_slice(prefix.as_bytes())),
-    }
+fn prefix<'a>(namespace: &'a str, prefix: &'a str) -> Selection<'a> {
+    let keys = KeyRange::with_prefix(prefix.as_bytes());
+    Selection { namespace, keys }
 }
 
 /// Returns the revisions and keys of events.

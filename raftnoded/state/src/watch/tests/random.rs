@@ -45,7 +45,7 @@ fn any_step() -> impl Strategy<Value = Step> {
 
 /// A watcher that has followed a selection from the beginning.
 struct Watcher {
-    selection: Selection,
+    selection: Selection<'static>,
     next: Cursor,
     /// The revisions and keys of the next events.
     expected: std::collections::VecDeque<(u64, Vec<u8>)>,
@@ -93,13 +93,9 @@ impl World {
         for event in &events {
             self.kept.push_back((event.revision, event.size()));
             for watcher in &mut self.watchers {
-                let Selection { namespace, keys } = &watcher.selection;
-                let concerned = *event.namespace == **namespace
-                    && (event.kind == EventKind::NamespaceDeleted
-                        || match keys {
-                            Keys::One(key) => event.key() == key,
-                            Keys::Prefix(prefix) => event.key().starts_with(prefix),
-                        });
+                let Selection { namespace, keys } = watcher.selection;
+                let concerned = *event.namespace == *namespace
+                    && (event.kind == EventKind::NamespaceDeleted || keys.contains(event.key()));
                 if concerned {
                     let heard = (event.revision, event.key().to_vec());
                     watcher.expected.push_back(heard);

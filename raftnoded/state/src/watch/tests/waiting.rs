@@ -26,7 +26,7 @@ struct ByHand<'a> {
 
 impl<'a> ByHand<'a> {
     /// Starts a poll that must wait.
-    fn waiting(hub: &'a Hub, selection: &'a Selection, from: Cursor) -> Self {
+    fn waiting(hub: &'a Hub, selection: &'a Selection<'a>, from: Cursor) -> Self {
         let mut by_hand = Self {
             poll: Box::pin(hub.poll(selection, from, ALL, later())),
             alarm: Arc::default(),

@@ -55,7 +55,10 @@
 
 use std::{iter, ops::Bound, sync::Arc};
 
-use crate::engine::{EngineError, Slice};
+use crate::{
+    engine::{EngineError, Slice},
+    state_machine::KeyRange,
+};
 
 const META: u8 = 0x00;
 const NAMESPACE: u8 = 0x10;
@@ -552,14 +555,15 @@ pub fn scripts_around(id: [u8; 20]) -> [Range; 2] {
     ]
 }
 
-/// Returns the range of the entries of a namespace whose keys have a prefix.
-pub fn entries(id: NamespaceId, prefix: &[u8]) -> Range {
-    let first = Key::Entry(id, prefix).encode();
-    let end = match successor(&first) {
-        Some(end) => Bound::Excluded(end),
-        None => Bound::Unbounded,
+/// Returns the range of the entries of a namespace with some keys.
+pub fn entries(id: NamespaceId, keys: KeyRange<'_>) -> Range {
+    let place = |key: &[u8]| Key::Entry(id, key).encode();
+    let (start, end) = keys.bounds();
+    let end = match end.map(place) {
+        Bound::Unbounded => after_prefix(&place(keys.prefix())),
+        end @ (Bound::Included(_) | Bound::Excluded(_)) => end,
     };
-    (Bound::Included(first), end)
+    (start.map(place), end)
 }
 
 /// Returns the range of the deadlines at a time and later.
@@ -598,11 +602,7 @@ pub fn sessions() -> Range {
 
 /// Returns the range of the entries of a lease, from a namespace on.
 pub fn leased(lease: u64, from: NamespaceId) -> Range {
-    let prefix = join(&[&[LEASED], &lease.to_be_bytes()]);
-    let end = match successor(&prefix) {
-        Some(end) => Bound::Excluded(end),
-        None => Bound::Unbounded,
-    };
+    let end = after_prefix(&join(&[&[LEASED], &lease.to_be_bytes()]));
     (Bound::Included(Key::Leased(lease, from, &[]).encode()), end)
 }
 
@@ -656,13 +656,14 @@ fn tagged(tag: u8) -> Range {
     )
 }
 
-/// Returns the smallest byte string after all strings with a prefix, unless the prefix is empty or all
-/// `0xff`.
-fn successor(prefix: &[u8]) -> Option<Slice> {
-    let last = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
+/// Returns the end of all byte strings with a prefix. They have none if the prefix is empty or all `0xff`.
+fn after_prefix(prefix: &[u8]) -> Bound<Slice> {
+    let Some(last) = prefix.iter().rposition(|byte| *byte != u8::MAX) else {
+        return Bound::Unbounded;
+    };
     let mut next = prefix[..=last].to_vec();
     next[last] += 1;
-    Some(next.into())
+    Bound::Excluded(next.into())
 }
 
 fn numbered(tag: u8, id: u32) -> [u8; 5] {

@@ -136,7 +136,7 @@ proptest! {
     ) {
         let bytes = key.key().encode();
         let is_entry = matches!(key.key(), Key::Entry(i, k) if i == id && k.starts_with(&prefix));
-        prop_assert_eq!(contains(&entries(id, &prefix), &bytes), is_entry);
+        prop_assert_eq!(contains(&entries(id, KeyRange::with_prefix(&prefix)), &bytes), is_entry);
         let is_namespace = matches!(key.key(), Key::Namespace(_));
         prop_assert_eq!(contains(&namespaces(), &bytes), is_namespace);
         let is_schedule = matches!(key.key(), Key::Schedule(_));
@@ -218,7 +218,7 @@ fn layout_is_fixed() {
 
 #[test]
 fn the_last_of_its_kind_has_an_end() {
-    let (_, end) = entries(u32::MAX, b"\xff");
+    let (_, end) = entries(u32::MAX, KeyRange::with_prefix(b"\xff"));
     assert_eq!(end, Bound::Excluded(Slice::from([0x21])));
     let (_, end) = leased(u64::MAX, u32::MAX);
     assert_eq!(end, Bound::Excluded(Slice::from([0x42])));
