@@ -8,7 +8,7 @@ use std::{
 use bytes::Bytes;
 use common::{
     Error,
-    protocol::{Control, ControlRequest, ControlResponse, Feature, ListTopics, QueryReply},
+    protocol::{Control, ControlRequest, ControlResponse, Feature, ListTopics, Query, QueryReply},
     token::TokenId,
     transport::Welcome,
     types::{
@@ -186,7 +186,7 @@ impl Control for Allowed {
                 follow_leader: false,
                 ..self.0.call(None, &context)
             };
-            let query = GetRevision.into();
+            let query = Query::from(GetRevision);
             let latest = self.0.service.read(&call, request.consistency, &query);
             let QueryReply::Revision(revision) = latest.await? else {
                 return Err(internal("the leader replied to another query"));

@@ -95,7 +95,7 @@ impl RpcConnection {
                 } => {
                     let call = self.call(*on_behalf_of, &context);
                     // Boxed, because the future of each request has room for it.
-                    let read = || Box::pin(service.history(&call, *consistency, query));
+                    let read = || Box::pin(service.read(&call, *consistency, query));
                     let result = self
                         .read(&call, read, size::of_history, &mut reserved)
                         .await;

@@ -1,4 +1,4 @@
-//! Linearizable reads from the state of a follower or a learner (Ongaro's dissertation, section 6.4).
+//! The read index for linearizable reads on a follower or a learner (Ongaro's dissertation, section 6.4).
 //!
 //! The member asks the leader for the read index, and waits until it has applied that entry. One request is in
 //! progress at a time, and it serves all reads that were waiting when it began.
@@ -10,19 +10,11 @@ use std::time::{Duration, Instant};
 
 use common::{
     Error,
-    protocol::{Query, QueryReply, ReadIndex, Witness},
+    protocol::{ReadIndex, Witness},
 };
-use futures::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{
-    Call, Replica, Service,
-    access::Need,
-    commands::{Plan, of_query},
-    observe::activity::Work,
-    read::{self, Freshness},
-    route::Forwarder,
-};
+use super::{Call, Service, access::Need, read, route::Forwarder};
 use crate::{process::tasks, raft::Consensus, tls::Keys};
 
 /// How long the leader may take to reply.
@@ -48,7 +40,7 @@ impl FollowerReads {
     }
 
     /// Waits until the state has everything that was acknowledged before the call. Returns the leader's clock.
-    async fn wait(&self) -> Option<u64> {
+    pub(super) async fn wait(&self) -> Option<u64> {
         let (waiting, clock) = oneshot::channel();
         self.0.send(waiting).ok()?;
         clock.await.ok()
@@ -93,14 +85,6 @@ async fn ask(consensus: &Consensus, forwarder: &Forwarder) -> Option<ReadIndex> 
     }
 }
 
-/// Whether a query needs nothing but the state.
-pub(super) fn can_answer(query: &Query) -> bool {
-    match of_query(query).plan() {
-        Plan::Key(_) | Plan::Keys | Plan::Elements | Plan::Lookup | Plan::Scan => true,
-        Plan::InView(_) | Plan::OpenView | Plan::CloseView(_) | Plan::Revision => false,
-    }
-}
-
 impl Service {
     /// Replies to a follower, on the leader.
     pub(super) async fn read_index(
@@ -114,39 +98,5 @@ impl Service {
         let index = read::confirmed(call, consensus.read_index(witness)).await?;
         let clock = consensus.clock();
         Ok(ReadIndex { index, clock })
-    }
-
-    /// Runs a linearizable read on this member, which does not lead. Returns `None` if the leader must run it.
-    ///
-    /// Boxed, because the future of each request has room for it.
-    pub(super) fn read_on_follower<'a>(
-        &'a self,
-        replica: &'a Replica,
-        call: &'a Call,
-        query: &'a Query,
-    ) -> BoxFuture<'a, Option<Result<QueryReply, Error>>> {
-        Box::pin(async move {
-            let waiting = self.follower_reads.get()?.wait();
-            let clock = tokio::time::timeout_at(call.reply_deadline().into(), waiting);
-            let clock = clock.await.ok()??;
-            let need = Need::Read(of_query(query));
-            let permit = match self.permit(call.sender, need).await {
-                Ok(permit) => permit,
-                Err(error) => return (!error.is_retryable()).then_some(Err(error)),
-            };
-            let freshness = Freshness::Confirmed { clock };
-            if !read::shows_ttls(query) && read::has_due(replica, freshness).ok()? {
-                return None;
-            }
-            let result = read::look_up(&self.budget, replica, &permit, query, freshness).await;
-            let is_final = match &result {
-                Ok(reply) => !read::shows_expired(reply),
-                Err(error) => !error.is_retryable() && !matches!(error, Error::Internal { .. }),
-            };
-            (is_final && permit.is_current(replica).await).then(|| {
-                self.count(replica, call, Work::Read(of_query(query)));
-                result
-            })
-        })
     }
 }

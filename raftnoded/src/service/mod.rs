@@ -22,6 +22,7 @@ mod follower;
 mod history;
 mod limits;
 mod observe;
+mod query;
 mod read;
 mod route;
 mod script;
@@ -51,7 +52,7 @@ use tokio_util::{
 
 use crate::{
     config::{Config, Store},
-    engine::{Engine, EngineError, View},
+    engine::Engine,
     process::disk::Disk,
     raft::{Consensus, RequiredLevel},
     tls::{GivenCertificate, Keys},
@@ -64,7 +65,8 @@ use follower::FollowerReads;
 use observe::{
     activity::Counts, clients::Clients, metrics::Errors, quota::LatestUsage, support::SlowRequests,
 };
-use read::views;
+use query::views;
+use read::ReadView;
 use route::Forwarder;
 use script::Interpreters;
 use topics::Census;
@@ -172,7 +174,7 @@ pub struct Service {
     census: Census,
     audit: AuditLog,
     budget: Budget,
-    views: Pool<(View, u64)>,
+    views: Pool<ReadView>,
     backups: Pool<Arc<Mutex<Stream>>>,
     usage: LatestUsage,
     counts: Counts,

@@ -1,30 +1,34 @@
-//! Reads. A few keys are read where the request was received; other queries run on a snapshot of the state, on a
-//! thread that may block.
+//! The path of all reads: of the current state ([`query`](super::query)) and of the past
+//! ([`history`](super::history)).
+//!
+//! 1. The member chooses a [`Source`], or forwards the read to the leader.
+//! 2. It takes a permit.
+//! 3. It makes sure that its state is recent enough for that source.
+//! 4. It runs the query on a [`ReadView`].
+//! 5. It checks that the permit is still current. If not, it discards the result, even an error.
+//!
+//! # Invariants
+//!
+//! - A view is taken after step 3, so the reply to a linearizable read has every acknowledged write.
+//! - A read that waits for a thread has no view yet, so it keeps no old data in memory.
+//! - The member that gives the final result counts the read, even if that result is a refusal.
 
 use std::time::Duration;
 
 use common::{
-    Error,
-    protocol::{Query, QueryReply},
-    types::{
-        Consistency, CountReply, Entry, Get, GetManyReply, GetReply, OpenViewReply, Rejection,
-        Staleness, VIEW_IDLE,
-    },
+    Client, Error,
+    types::{Consistency, Staleness},
 };
 
 use super::{
     Call, Replica, Service,
     access::{Need, Permit},
-    budget::{Budget, pool::Pool},
-    commands::{Plan, of_query},
-    follower,
-    limits::{check_access, check_namespaces},
+    commands::{Plan, QueryRules},
     observe::activity::Work,
 };
 #[cfg(feature = "failpoints")]
 use crate::process::failpoint::{self, Switch};
 use crate::{
-    backup,
     engine::{Reader, View},
     raft::ReadError,
     state_machine::{self, Upkeep},
@@ -33,194 +37,261 @@ use crate::{
 /// The maximum size of the entries in a page. A page has at least one entry.
 pub(super) const PAGE_BYTES: usize = 1 << 20;
 
-/// The maximum number of leases in a page.
-const PAGE_LEASES: usize = 10_000;
+/// A request that only reads.
+pub(super) trait Read: Clone + Send + Sync + 'static {
+    /// The result of the request.
+    type Reply: Send + 'static;
 
-/// The maximum number of keys in the description of a lease.
-const LEASE_KEYS: usize = 1000;
+    /// Returns its limits, rights and plan.
+    fn rules(&self) -> &dyn QueryRules;
 
-/// The maximum number of keys and items that are read on the runtime.
-const FEW_KEYS: usize = 1000;
+    /// Returns the members that can answer it.
+    fn members(&self) -> Members;
 
-/// The maximum number of open views. Each keeps old data that was overwritten or deleted.
-const MAX_VIEWS: usize = 64;
+    /// Sends it to the leader.
+    fn forward(
+        &self,
+        leader: Client,
+        consistency: Consistency,
+    ) -> impl Future<Output = Result<Self::Reply, Error>> + Send;
+
+    /// Gets a view of a state that is recent enough, and returns the [`reply`](Self::reply) from it.
+    fn run(&self, reading: &Reading<'_>)
+    -> impl Future<Output = Result<Self::Reply, Error>> + Send;
+
+    /// Computes the reply from a view. This may block.
+    fn reply(&self, view: &ReadView, permit: &Permit) -> Result<Self::Reply, Error>;
+}
+
+/// The members that can answer a read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Members {
+    /// Only the leader, even if the client accepts a stale reply.
+    Leader,
+    /// Any member if the read is stale, and the leader otherwise.
+    AnyIfStale,
+    /// Any member.
+    Any,
+}
+
+/// The role in which a member answers a read from its own state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Source {
+    /// It leads, and a majority must confirm that.
+    Leader,
+    /// It has applied the read index, which the leader sent at this time of the cluster.
+    Follower { clock: u64 },
+    /// The client accepts any state, or one up to this age.
+    Stale { max_age: Option<Duration> },
+}
+
+impl Source {
+    /// Returns whether the client gets this result. If not, the leader must run the read.
+    fn is_final<T>(self, result: &Result<T, Error>) -> bool {
+        match (self, result) {
+            (Self::Follower { .. }, Err(error)) => {
+                !error.is_retryable() && !matches!(error, Error::Internal { .. })
+            }
+            (Self::Leader | Self::Follower { .. } | Self::Stale { .. }, _) => true,
+        }
+    }
+}
 
 /// The time since a member last heard from a leader, if it ever did.
-pub(super) type Age = Option<Duration>;
+type Age = Option<Duration>;
 
-/// The freshness of the state for a read.
-#[derive(Clone, Copy)]
-pub(super) enum Freshness {
-    /// This member leads.
-    Latest,
-    /// The leader has confirmed it, at this time of the cluster.
-    Confirmed {
-        clock: u64,
-    },
-    Stale(Age),
+/// A state that does not change.
+#[derive(Clone)]
+pub(super) struct ReadView {
+    pub(super) state: View,
+    /// The index of the last entry that the state has applied.
+    pub(super) revision: u64,
+    /// The time of the cluster, from which TTLs count.
+    pub(super) now: u64,
+    /// The age of the state, if the read is stale.
+    pub(super) staleness: Option<Staleness>,
 }
 
-impl Freshness {
-    fn age(self) -> Option<Age> {
-        match self {
-            Self::Latest | Self::Confirmed { .. } => None,
-            Self::Stale(age) => Some(age),
-        }
-    }
-
-    /// Returns the time of the cluster. The clock of a member is late if it has applied the last stamp late.
-    fn now(self, replica: &Replica) -> u64 {
-        let own = replica.consensus.clock();
-        match self {
-            Self::Confirmed { clock } => own.max(clock),
-            Self::Latest | Self::Stale(_) => own,
-        }
-    }
-}
-
-/// Returns the pool of open views, each with the time of the cluster when it was opened.
-pub(super) fn views() -> Pool<(View, u64)> {
-    Pool::new(MAX_VIEWS, VIEW_IDLE, "listings of one revision")
+/// One attempt of a read on this member. It has a permit, and the state is recent enough.
+pub(super) struct Reading<'a> {
+    pub(super) service: &'a Service,
+    pub(super) replica: &'a Replica,
+    pub(super) permit: Permit,
+    pub(super) source: Source,
+    call: &'a Call,
+    /// Only a stale read has an age. It is measured before the view is taken, so the view is never older.
+    age: Option<Age>,
 }
 
 impl Service {
-    /// See [`Data::read`](common::api::Data::read).
-    ///
-    /// # Errors
-    /// [`Error`]
-    pub async fn read(
+    /// Runs a read on this member, or at the leader. See [`Data::read`](common::api::Data::read).
+    pub(super) async fn read<R: Read>(
         &self,
         call: &Call,
         consistency: Consistency,
-        query: &Query,
-    ) -> Result<QueryReply, Error> {
+        request: &R,
+    ) -> Result<R::Reply, Error> {
         let _admitted = self.admit()?;
-        of_query(query).limits()?;
-        let stale = match consistency {
-            Consistency::Stale { max_age } if !needs_view(query) => Some(max_age),
-            Consistency::Stale { .. } | Consistency::Linearizable => None,
-        };
-        if let Some(max_age) = stale {
-            let replica = self.replica()?;
-            let result = self.read_stale(replica, call, query, max_age).await;
-            self.count(replica, call, Work::Read(of_query(query)));
-            return result;
-        }
-        #[cfg(feature = "failpoints")]
-        if let Query::Get(get) = query
-            && failpoint::is_on(Switch::LocalReads)
-        {
-            let permit = self
-                .permit(call.sender, Need::Read(of_query(query)))
-                .await?;
-            return get_here(self.replica()?, &permit, get, Freshness::Latest)
-                .map(QueryReply::Entry);
-        }
+        request.rules().limits()?;
         let replica = self.replica()?;
-        if call.may_read_here
-            && !replica.consensus.leads()
-            && follower::can_answer(query)
-            && let Some(result) = self.read_on_follower(replica, call, query).await
-        {
-            return result;
+        if let Some(source) = self.local_source(replica, call, consistency, request).await {
+            let result = self.read_here(replica, call, request, source).await;
+            if source.is_final(&result) {
+                self.count(replica, call, Work::Read(request.rules()));
+                return result;
+            }
         }
         self.route(
             call,
-            Work::Read(of_query(query)),
-            || async {
-                loop {
-                    let permit = self
-                        .permit(call.sender, Need::Read(of_query(query)))
-                        .await?;
-                    let mut reply = None;
-                    if shows_ttls(query) {
-                        barrier(replica, call).await?;
-                        let found =
-                            look_up(&self.budget, replica, &permit, query, Freshness::Latest);
-                        reply = Some(found.await?);
-                    }
-                    let reply = match reply.filter(|reply| !shows_expired(reply)) {
-                        Some(reply) => reply,
-                        None => self.read_latest(replica, &permit, call, query).await?,
-                    };
-                    if permit.is_current(replica).await {
-                        return Ok(reply);
-                    }
-                }
-            },
-            |leader| async move { leader.query(query, consistency).await },
+            Work::Read(request.rules()),
+            move || self.read_here(replica, call, request, Source::Leader),
+            move |leader| request.forward(leader, consistency),
         )
         .await
     }
 
-    async fn read_stale(
+    /// Returns how this member can answer a read without being the leader.
+    async fn local_source(
         &self,
         replica: &Replica,
         call: &Call,
-        query: &Query,
-        max_age: Option<Duration>,
-    ) -> Result<QueryReply, Error> {
+        consistency: Consistency,
+        request: &impl Read,
+    ) -> Option<Source> {
+        if let Consistency::Stale { max_age } = consistency {
+            return (request.members() != Members::Leader).then_some(Source::Stale { max_age });
+        }
+        #[cfg(feature = "failpoints")]
+        if failpoint::is_on(Switch::LocalReads) && matches!(request.rules().plan(), Plan::Key(_)) {
+            return Some(Source::Follower { clock: 0 });
+        }
+        if !call.may_read_here || replica.consensus.leads() || request.members() != Members::Any {
+            return None;
+        }
+        // This comes before the permit, because a member that lags may not know the latest rights.
+        let waiting = self.follower_reads.get()?.wait();
+        let clock = tokio::time::timeout_at(call.reply_deadline().into(), waiting);
+        let clock = clock.await.ok()??;
+        Some(Source::Follower { clock })
+    }
+
+    /// Runs a read on the state of this member, until the rights of the sender stay the same during an attempt.
+    async fn read_here<R: Read>(
+        &self,
+        replica: &Replica,
+        call: &Call,
+        request: &R,
+        source: Source,
+    ) -> Result<R::Reply, Error> {
         loop {
             let permit = self
-                .permit(call.sender, Need::Read(of_query(query)))
+                .permit(call.sender, Need::Read(request.rules()))
                 .await?;
-            let freshness = Freshness::Stale(age(replica, max_age)?);
-            let reply = look_up(&self.budget, replica, &permit, query, freshness).await?;
-            if permit.is_current(replica).await {
-                return Ok(reply);
+            // An open view was recent enough when it was opened.
+            if source == Source::Leader
+                && !matches!(request.rules().plan(), Plan::InView(_) | Plan::CloseView(_))
+            {
+                confirmed(call, replica.consensus.read_barrier()).await?;
+            }
+            let reading = Reading {
+                service: self,
+                replica,
+                permit,
+                source,
+                call,
+                age: match source {
+                    Source::Stale { max_age } => Some(age(replica, max_age)?),
+                    Source::Leader | Source::Follower { .. } => None,
+                },
+            };
+            let result = request.run(&reading).await;
+            if !reveals_data(&result) || reading.permit.is_current(replica).await {
+                return result;
+            }
+            // No permit is current while a follower loads a snapshot, so the leader may be much faster.
+            if let Source::Follower { .. } = source {
+                return Err(ASK_LEADER);
             }
         }
     }
+}
 
-    /// Runs a query on the latest state, after the leader has confirmed that it still leads.
-    ///
-    /// Boxed, because the future of each request has room for it.
-    fn read_latest<'a>(
-        &'a self,
-        replica: &'a Replica,
-        permit: &'a Permit,
-        call: &'a Call,
-        query: &'a Query,
-    ) -> futures::future::BoxFuture<'a, Result<QueryReply, Error>> {
-        Box::pin(async move {
-            match plan(query) {
-                Plan::InView(id) => {
-                    let (view, now) = self.views.get(id).ok_or(Error::ViewNotFound)?;
-                    run(&self.budget, || (view, now), permit, query, None).await
-                }
-                Plan::Revision => {
-                    barrier(replica, call).await?;
-                    Ok(QueryReply::Revision(replica.consensus.applied()))
-                }
-                Plan::CloseView(id) => {
-                    self.views.remove(id);
-                    Ok(QueryReply::Closed(()))
-                }
-                Plan::OpenView => {
-                    self.settle(replica, permit, call).await?;
-                    let view = replica.engine.snapshot();
-                    let revision = applied(&*view)?;
-                    let view = self.views.open((view, replica.consensus.clock()))?;
-                    Ok(QueryReply::View(OpenViewReply { view, revision }))
-                }
-                Plan::Key(_) | Plan::Keys | Plan::Elements | Plan::Lookup | Plan::Scan => {
-                    self.settle(replica, permit, call).await?;
-                    look_up(&self.budget, replica, permit, query, Freshness::Latest).await
-                }
-            }
+/// The error with which a follower leaves a read to the leader. Clients never get it.
+const ASK_LEADER: Error = Error::NotLeader { leader: None };
+
+/// Returns whether a result may tell something about the data. An error can, for example, name a key and its type.
+///
+/// An error that asks for a retry only describes the member. The client gets it at once, and can try another one.
+fn reveals_data<T>(result: &Result<T, Error>) -> bool {
+    !result.as_ref().is_err_and(Error::is_retryable)
+}
+
+impl Reading<'_> {
+    /// Returns whether the client accepts a stale reply.
+    pub(super) fn is_stale(&self) -> bool {
+        self.age.is_some()
+    }
+
+    /// Returns the time of the cluster. The clock of a follower is late if it has applied the last stamp late.
+    pub(super) fn now(&self) -> u64 {
+        let own = self.replica.consensus.clock();
+        match self.source {
+            Source::Follower { clock } => own.max(clock),
+            Source::Leader | Source::Stale { .. } => own,
+        }
+    }
+
+    /// Returns the staleness of the state at a revision, if the read is stale.
+    pub(super) fn staleness(&self, applied: u64) -> Option<Staleness> {
+        self.age.map(|age| Staleness { applied, age })
+    }
+
+    /// Returns a view of the current state.
+    pub(super) fn view(&self) -> Result<ReadView, Error> {
+        let state = self.replica.engine.snapshot();
+        let revision = applied(&*state)?;
+        Ok(ReadView {
+            state,
+            revision,
+            now: self.now(),
+            staleness: self.staleness(revision),
         })
     }
 
-    /// Waits until the state has everything that was acknowledged before the call, and hides what has
-    /// expired since the last write.
-    async fn settle(&self, replica: &Replica, permit: &Permit, call: &Call) -> Result<(), Error> {
-        barrier(replica, call).await?;
-        if !has_due(replica, Freshness::Latest)? {
+    /// Waits for a thread that may block, and computes the reply there. It calls `view` when it has the thread.
+    pub(super) async fn on_thread<R: Read>(
+        &self,
+        request: &R,
+        view: impl FnOnce() -> Result<ReadView, Error>,
+    ) -> Result<R::Reply, Error> {
+        let threads = self.service.budget.threads_for(request.rules().plan());
+        let replying = threads.run(|| {
+            let (view, permit, request) = (view(), self.permit.clone(), request.clone());
+            move || request.reply(&view?, &permit)
+        });
+        replying.await?
+    }
+
+    /// Hides what has expired since the last write, unless the read is stale.
+    ///
+    /// Only a log entry can move the clock of the state. So no later read shows these keys again, whoever leads then.
+    pub(super) async fn hide_expired(&self) -> Result<(), Error> {
+        if self.is_stale() {
             return Ok(());
         }
-        // This moves the clock of the state, so that no later read shows more, whoever leads then.
-        let tick = Upkeep::Expire { limit: 0 };
-        match self.propose(permit, call, tick.encode(), None).await {
+        let next_end = state_machine::next_end(&*self.replica.engine)?;
+        if next_end.is_none_or(|end| end > self.now()) {
+            return Ok(());
+        }
+        if self.source != Source::Leader {
+            return Err(ASK_LEADER);
+        }
+        let tick = Upkeep::Expire { limit: 0 }.encode();
+        match self
+            .service
+            .propose(&self.permit, self.call, tick, None)
+            .await
+        {
             // Without writes, expired keys stay visible with a TTL of zero.
             Ok(_) | Err(Error::ReadOnly { .. }) => Ok(()),
             // Readers do not care whether it was written.
@@ -230,230 +301,8 @@ impl Service {
     }
 }
 
-/// Whether anything has expired since the last write.
-pub(super) fn has_due(replica: &Replica, freshness: Freshness) -> Result<bool, Error> {
-    let due = state_machine::next_end(&*replica.engine)?;
-    Ok(due.is_some_and(|at| at <= freshness.now(replica)))
-}
-
-fn plan(query: &Query) -> Plan<'_> {
-    of_query(query).plan()
-}
-
-/// Whether only the leader can reply, because it has the views.
-fn needs_view(query: &Query) -> bool {
-    match plan(query) {
-        Plan::InView(_) | Plan::OpenView | Plan::CloseView(_) => true,
-        Plan::Key(_) | Plan::Keys | Plan::Elements | Plan::Lookup | Plan::Scan | Plan::Revision => {
-            false
-        }
-    }
-}
-
-/// Whether [`shows_expired`] can check the reply, so that the query can run without [`Service::settle`].
-pub(super) fn shows_ttls(query: &Query) -> bool {
-    match plan(query) {
-        Plan::Key(_) | Plan::Keys | Plan::Elements => true,
-        Plan::Lookup
-        | Plan::Scan
-        | Plan::InView(_)
-        | Plan::Revision
-        | Plan::OpenView
-        | Plan::CloseView(_) => false,
-    }
-}
-
-/// Whether an entry has expired since the last write.
-pub(super) fn shows_expired(reply: &QueryReply) -> bool {
-    let expired = |entry: &Entry| entry.ttl.is_some_and(|ttl| ttl.is_zero());
-    match reply {
-        QueryReply::Entry(reply) => reply.entry.as_ref().is_some_and(expired),
-        QueryReply::Found(reply) => reply.entries.iter().flatten().any(expired),
-        QueryReply::Steps(reply) => reply.has_expired,
-        QueryReply::Entries(_)
-        | QueryReply::Elements(_)
-        | QueryReply::LargeHashes(_)
-        | QueryReply::Count(_)
-        | QueryReply::Namespace(_)
-        | QueryReply::Namespaces(_)
-        | QueryReply::Leases(_)
-        | QueryReply::Lease(_)
-        | QueryReply::Revision(_)
-        | QueryReply::View(_)
-        | QueryReply::Closed(())
-        | QueryReply::Schedules(_)
-        | QueryReply::Blocks(_)
-        | QueryReply::Access(_)
-        | QueryReply::Sender(_) => false,
-    }
-}
-
-/// Runs a query on the state of this member.
-pub(super) async fn look_up(
-    budget: &Budget,
-    replica: &Replica,
-    permit: &Permit,
-    query: &Query,
-    freshness: Freshness,
-) -> Result<QueryReply, Error> {
-    let state = || (replica.engine.snapshot(), freshness.now(replica));
-    let parts = || of_query(query).parts();
-    let runs_here = match plan(query) {
-        Plan::Key(_) => true,
-        Plan::Keys => !replica.engine.may_block() && parts() <= FEW_KEYS,
-        Plan::Elements
-        | Plan::Lookup
-        | Plan::Scan
-        | Plan::InView(_)
-        | Plan::Revision
-        | Plan::OpenView
-        | Plan::CloseView(_) => false,
-    };
-    if runs_here {
-        budget.take_turn().await;
-        let Plan::Key(get) = plan(query) else {
-            // A lookup takes as long as copying about this many bytes.
-            budget.spend(parts() * 1024);
-            let (view, now) = state();
-            return reply(&*view, permit, query, now, freshness.age());
-        };
-        match get_here(replica, permit, get, freshness) {
-            // It may be a large hash, whose value takes long to assemble.
-            Err(Error::Rejected(Rejection::NoValue { .. })) => {}
-            found => {
-                let found = found?;
-                budget.spend(found.entry.as_ref().map_or(0, |entry| entry.value.len()));
-                return Ok(QueryReply::Entry(found));
-            }
-        }
-    }
-    // Boxed, because the future of each request has room for it.
-    Box::pin(run(budget, state, permit, query, freshness.age())).await
-}
-
-/// Reads a key. This does not block for long even with RocksDB, because most keys are in a cache, and
-/// another thread would cost more.
-fn get_here(
-    replica: &Replica,
-    _: &Permit,
-    get: &Get,
-    freshness: Freshness,
-) -> Result<GetReply, Error> {
-    // Before the entry: the state must have everything up to the revision in the reply.
-    let applied = replica.consensus.applied();
-    let entry = state_machine::get_live(&*replica.engine, get, freshness.now(replica))?;
-    let revision = entry.as_ref().map_or(0, |entry| entry.revision);
-    let revision = revision.max(applied);
-    Ok(GetReply {
-        entry,
-        revision,
-        staleness: staleness(revision, freshness.age()),
-    })
-}
-
-/// Runs a query on a thread that may block. `state` returns the view and the time of the cluster.
-async fn run(
-    budget: &Budget,
-    state: impl FnOnce() -> (View, u64),
-    permit: &Permit,
-    query: &Query,
-    age: Option<Age>,
-) -> Result<QueryReply, Error> {
-    let reading = budget.threads_for(plan(query)).run(|| {
-        let ((view, now), permit, query) = (state(), permit.clone(), query.clone());
-        move || reply(&*view, &permit, &query, now, age)
-    });
-    reading.await?
-}
-
-fn reply(
-    view: &dyn Reader,
-    permit: &Permit,
-    query: &Query,
-    now: u64,
-    age: Option<Age>,
-) -> Result<QueryReply, Error> {
-    let revision = applied(view)?;
-    let staleness = staleness(revision, age);
-    Ok(match query {
-        Query::Get(get) => QueryReply::Entry(GetReply {
-            entry: state_machine::get(view, get, now)?,
-            revision,
-            staleness,
-        }),
-        Query::GetMany(many) => {
-            let entries = state_machine::get_many(view, &many.keys, PAGE_BYTES as u64, now);
-            QueryReply::Found(GetManyReply {
-                entries: entries?,
-                revision,
-                staleness,
-            })
-        }
-        Query::List(list) => {
-            let mut page = state_machine::list(view, list, PAGE_BYTES, now)?;
-            page.staleness = staleness;
-            QueryReply::Entries(page)
-        }
-        Query::Count(count) => QueryReply::Count(CountReply {
-            count: state_machine::count(view, count)?,
-            revision,
-            staleness,
-        }),
-        Query::DescribeNamespace(describe) => {
-            QueryReply::Namespace(state_machine::describe(view, &describe.name)?)
-        }
-        Query::ListNamespaces(_) => {
-            let mut all = state_machine::namespaces(view)?;
-            all.retain(|space| permit.shows(&space.name));
-            check_namespaces(&all)?;
-            QueryReply::Namespaces(all)
-        }
-        Query::ListLeases(list) => {
-            let page = state_machine::leases(view, permit.author(), list.after, PAGE_LEASES, now);
-            QueryReply::Leases(page?)
-        }
-        Query::DescribeLease(describe) => QueryReply::Lease(state_machine::describe_lease(
-            view,
-            permit.author(),
-            describe.id,
-            LEASE_KEYS,
-            now,
-        )?),
-        Query::GetRevision(_) => QueryReply::Revision(revision),
-        Query::ListSchedules(_) => {
-            let schedules = state_machine::schedules(view)?;
-            let now = backup::now();
-            let described = schedules.into_iter().map(|it| backup::describe(it, now));
-            QueryReply::Schedules(described.collect())
-        }
-        Query::ReadBlocks(read) => {
-            QueryReply::Blocks(state_machine::read_blocks(view, read, PAGE_BYTES)?)
-        }
-        Query::Steps(steps) => QueryReply::Steps(state_machine::read_steps(
-            view,
-            &steps.0,
-            PAGE_BYTES as u64,
-            now,
-        )?),
-        Query::Elements(read) => {
-            QueryReply::Elements(Box::new(state_machine::read_elements(view, read, now)?))
-        }
-        Query::LargeHashes(it) => {
-            QueryReply::LargeHashes(state_machine::has_large_hashes(view, &it.namespace)?)
-        }
-        Query::ListAccess(_) => {
-            let list = state_machine::access_list(view, now)?;
-            check_access(&list)?;
-            QueryReply::Access(list)
-        }
-        Query::WhoAmI(_) => QueryReply::Sender(permit.sender()),
-        // They change what the member keeps, not what it reads.
-        Query::OpenView(_) | Query::CloseView(_) => return Err(Error::ViewNotFound),
-    })
-}
-
-/// Returns how old the state may be. It must be measured before the read.
-pub(super) fn age(replica: &Replica, max_age: Option<Duration>) -> Result<Age, Error> {
+/// Returns how old the state may be, unless that exceeds `max_age`.
+fn age(replica: &Replica, max_age: Option<Duration>) -> Result<Age, Error> {
     let age = replica.consensus.since_leader();
     match max_age {
         Some(max_age) if age.is_none_or(|age| age > max_age) => {
@@ -461,14 +310,6 @@ pub(super) fn age(replica: &Replica, max_age: Option<Duration>) -> Result<Age, E
         }
         _ => Ok(age),
     }
-}
-
-pub(super) fn staleness(applied: u64, age: Option<Age>) -> Option<Staleness> {
-    age.map(|age| Staleness { applied, age })
-}
-
-pub(super) async fn barrier(replica: &Replica, call: &Call) -> Result<(), Error> {
-    confirmed(call, replica.consensus.read_barrier()).await
 }
 
 /// Waits until a majority has confirmed this leader.
@@ -488,7 +329,49 @@ pub(super) async fn confirmed<T>(
     }
 }
 
+/// Returns the revision of a state.
 pub(super) fn applied(reader: &dyn Reader) -> Result<u64, Error> {
     let position = state_machine::applied(reader)?;
     Ok(position.map_or(0, |position| position.index))
+}
+
+#[cfg(test)]
+mod tests {
+    use common::types::Rejection;
+
+    use super::*;
+    use crate::{engine::EngineError, service::internal};
+
+    fn missing_namespace() -> Result<(), Error> {
+        let namespace = "secret".to_owned();
+        Err(Rejection::NamespaceNotFound { namespace }.into())
+    }
+
+    fn loading_snapshot() -> Result<(), Error> {
+        Err(EngineError::Released.into())
+    }
+
+    /// No permit is current while the member loads a snapshot. A second check would wait for the whole snapshot.
+    #[test]
+    fn only_an_error_about_the_member_skips_the_second_check_of_rights() {
+        assert!(reveals_data(&Ok(())) && reveals_data(&missing_namespace()));
+        assert!(!reveals_data(&loading_snapshot()));
+    }
+
+    #[test]
+    fn a_follower_leaves_its_own_failures_to_the_leader() {
+        let (follower, stale) = (
+            Source::Follower { clock: 0 },
+            Source::Stale { max_age: None },
+        );
+        assert!(follower.is_final(&Ok(())) && follower.is_final(&missing_namespace()));
+        for failure in [
+            loading_snapshot(),
+            Err(internal("damaged")),
+            Err(ASK_LEADER),
+        ] {
+            assert!(!follower.is_final(&failure), "{failure:?}");
+            assert!(stale.is_final(&failure), "{failure:?}");
+        }
+    }
 }

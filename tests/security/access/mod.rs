@@ -5,6 +5,7 @@
 
 mod history;
 mod operations;
+mod reads;
 mod redis;
 
 use std::{

@@ -8,8 +8,8 @@
 //!
 //! - **Writes.** The log entry has the access revision of the check. If it is not current, the command is
 //!   not applied, and the leader checks again. See [`Author`].
-//! - **Reads.** The access revision is compared after the read. If it has changed, the reply is discarded, and
-//!   the read runs again.
+//! - **Reads.** The access revision is compared after the read. If it has changed, the result is discarded, and
+//!   the read runs again. See [`read`](super::read).
 //!
 //! The functions that read the state or propose a command take a [`Permit`], and only the check creates
 //! one.
@@ -21,7 +21,7 @@ use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use common::{
     Error,
-    protocol::{Command, QueryReply, Step},
+    protocol::{Command, Query, QueryReply, Step},
     token::{InvalidToken, KeyHash, Token, TokenId, TokenKind},
     transport::Socket,
     types::{Consistency, GetRevision, Grant, Sender},
@@ -406,7 +406,7 @@ impl Service {
     /// Waits until this member has applied everything that is committed now.
     pub(super) async fn catch_up(&self) -> Result<(), Error> {
         let call = Call::new(Identity::Cluster, CATCH_UP_TIMEOUT);
-        let query = GetRevision.into();
+        let query = Query::from(GetRevision);
         let latest = self.read(&call, Consistency::Linearizable, &query);
         let QueryReply::Revision(revision) = latest.await? else {
             return Err(internal("the leader replied to another query"));

@@ -1,0 +1,262 @@
+//! Reads of the current state, and of the views that clients open.
+//!
+//! A few keys are read on the runtime, and one key even without a view. Other queries run on a thread that may block.
+
+use common::{
+    Client, Error,
+    protocol::{Query, QueryReply},
+    types::{
+        Consistency, CountReply, Entry, Get, GetManyReply, GetReply, OpenViewReply, Rejection,
+        VIEW_IDLE,
+    },
+};
+
+use super::{
+    access::Permit,
+    budget::pool::Pool,
+    commands::{Plan, QueryRules, of_query},
+    limits::{check_access, check_namespaces},
+    read::{Members, PAGE_BYTES, Read, ReadView, Reading, Source},
+};
+use crate::{backup, state_machine};
+
+/// The maximum number of leases in a page.
+const PAGE_LEASES: usize = 10_000;
+
+/// The maximum number of keys in the description of a lease.
+const LEASE_KEYS: usize = 1000;
+
+/// The maximum number of keys and items that are read on the runtime.
+const FEW_KEYS: usize = 1000;
+
+/// The maximum number of open views. Each keeps old data that was overwritten or deleted.
+const MAX_VIEWS: usize = 64;
+
+/// Returns the pool of open views.
+pub(super) fn views() -> Pool<ReadView> {
+    Pool::new(MAX_VIEWS, VIEW_IDLE, "listings of one revision")
+}
+
+impl Read for Query {
+    type Reply = QueryReply;
+
+    fn rules(&self) -> &dyn QueryRules {
+        of_query(self)
+    }
+
+    fn members(&self) -> Members {
+        match self.rules().plan() {
+            Plan::Key(_) | Plan::Keys | Plan::Elements | Plan::Lookup | Plan::Scan => Members::Any,
+            // Members catch up with this query, however far they lag.
+            Plan::Revision => Members::AnyIfStale,
+            // The leader keeps the open views.
+            Plan::InView(_) | Plan::OpenView | Plan::CloseView(_) => Members::Leader,
+        }
+    }
+
+    async fn forward(&self, leader: Client, consistency: Consistency) -> Result<QueryReply, Error> {
+        leader.query(self, consistency).await
+    }
+
+    async fn run(&self, reading: &Reading<'_>) -> Result<QueryReply, Error> {
+        // These replies show whether a key has expired, so the search for expired keys is rarely needed.
+        if let Plan::Key(_) | Plan::Keys | Plan::Elements = self.rules().plan() {
+            let reply = read_keys(reading, self).await?;
+            if reading.is_stale() || !shows_expired(&reply) {
+                return Ok(reply);
+            }
+        }
+        // Boxed to keep the request's future small.
+        Box::pin(run_without_expired(reading, self)).await
+    }
+
+    fn reply(&self, view: &ReadView, permit: &Permit) -> Result<QueryReply, Error> {
+        let ReadView {
+            revision,
+            now,
+            staleness,
+            ..
+        } = *view;
+        let state = &*view.state;
+        Ok(match self {
+            Query::Get(get) => QueryReply::Entry(GetReply {
+                entry: state_machine::get(state, get, now)?,
+                revision,
+                staleness,
+            }),
+            Query::GetMany(many) => {
+                let entries = state_machine::get_many(state, &many.keys, PAGE_BYTES as u64, now);
+                QueryReply::Found(GetManyReply {
+                    entries: entries?,
+                    revision,
+                    staleness,
+                })
+            }
+            Query::List(list) => {
+                let mut page = state_machine::list(state, list, PAGE_BYTES, now)?;
+                page.staleness = staleness;
+                QueryReply::Entries(page)
+            }
+            Query::Count(count) => QueryReply::Count(CountReply {
+                count: state_machine::count(state, count)?,
+                revision,
+                staleness,
+            }),
+            Query::DescribeNamespace(describe) => {
+                QueryReply::Namespace(state_machine::describe(state, &describe.name)?)
+            }
+            Query::ListNamespaces(_) => {
+                let mut all = state_machine::namespaces(state)?;
+                all.retain(|space| permit.shows(&space.name));
+                check_namespaces(&all)?;
+                QueryReply::Namespaces(all)
+            }
+            Query::ListLeases(list) => {
+                let page =
+                    state_machine::leases(state, permit.author(), list.after, PAGE_LEASES, now);
+                QueryReply::Leases(page?)
+            }
+            Query::DescribeLease(describe) => QueryReply::Lease(state_machine::describe_lease(
+                state,
+                permit.author(),
+                describe.id,
+                LEASE_KEYS,
+                now,
+            )?),
+            Query::GetRevision(_) => QueryReply::Revision(revision),
+            Query::ListSchedules(_) => {
+                let schedules = state_machine::schedules(state)?;
+                let now = backup::now();
+                let described = schedules.into_iter().map(|it| backup::describe(it, now));
+                QueryReply::Schedules(described.collect())
+            }
+            Query::ReadBlocks(read) => {
+                QueryReply::Blocks(state_machine::read_blocks(state, read, PAGE_BYTES)?)
+            }
+            Query::Steps(steps) => QueryReply::Steps(state_machine::read_steps(
+                state,
+                &steps.0,
+                PAGE_BYTES as u64,
+                now,
+            )?),
+            Query::Elements(read) => {
+                QueryReply::Elements(Box::new(state_machine::read_elements(state, read, now)?))
+            }
+            Query::LargeHashes(it) => {
+                QueryReply::LargeHashes(state_machine::has_large_hashes(state, &it.namespace)?)
+            }
+            Query::ListAccess(_) => {
+                let list = state_machine::access_list(state, now)?;
+                check_access(&list)?;
+                QueryReply::Access(list)
+            }
+            Query::WhoAmI(_) => QueryReply::Sender(permit.sender()),
+            // They change what the member keeps, not what it reads.
+            Query::OpenView(_) | Query::CloseView(_) => return Err(Error::ViewNotFound),
+        })
+    }
+}
+
+/// Runs a query on a state that hides all expired keys.
+async fn run_without_expired(reading: &Reading<'_>, query: &Query) -> Result<QueryReply, Error> {
+    let views = &reading.service.views;
+    match query.rules().plan() {
+        Plan::Key(_) | Plan::Keys | Plan::Elements => {
+            reading.hide_expired().await?;
+            read_keys(reading, query).await
+        }
+        // Members catch up with this query, so it waits for no thread and no write.
+        Plan::Revision if reading.source == Source::Leader => {
+            Ok(QueryReply::Revision(reading.replica.consensus.applied()))
+        }
+        Plan::Lookup | Plan::Scan | Plan::Revision => {
+            reading.hide_expired().await?;
+            reading.on_thread(query, || reading.view()).await
+        }
+        Plan::OpenView => {
+            debug_assert_eq!(reading.source, Source::Leader);
+            reading.hide_expired().await?;
+            let view = reading.view()?;
+            Ok(QueryReply::View(OpenViewReply {
+                revision: view.revision,
+                view: views.open(view)?,
+            }))
+        }
+        Plan::InView(id) => {
+            let view = views.get(id).ok_or(Error::ViewNotFound)?;
+            reading.on_thread(query, || Ok(view)).await
+        }
+        Plan::CloseView(id) => {
+            views.remove(id);
+            Ok(QueryReply::Closed(()))
+        }
+    }
+}
+
+/// Runs a query that names its keys. It stays on the runtime if that takes little time.
+async fn read_keys(reading: &Reading<'_>, query: &Query) -> Result<QueryReply, Error> {
+    let budget = &reading.service.budget;
+    let plan = query.rules().plan();
+    if let Plan::Key(get) = plan {
+        budget.take_turn().await;
+        match read_key(reading, get) {
+            // It may be a large hash, whose value takes long to assemble.
+            Err(Error::Rejected(Rejection::NoValue { .. })) => {}
+            found => {
+                let found = found?;
+                budget.spend(found.entry.as_ref().map_or(0, |entry| entry.value.len()));
+                return Ok(QueryReply::Entry(found));
+            }
+        }
+    } else if plan == Plan::Keys
+        && !reading.replica.engine.may_block()
+        && let parts @ ..=FEW_KEYS = query.rules().parts()
+    {
+        budget.take_turn().await;
+        // A lookup takes as long as copying about this many bytes.
+        budget.spend(parts * 1024);
+        return query.reply(&reading.view()?, &reading.permit);
+    }
+    // Boxed to keep the request's future small.
+    Box::pin(reading.on_thread(query, || reading.view())).await
+}
+
+/// Reads one key without a view. This does not block for long even with RocksDB, because most keys are in a cache.
+/// Another thread would cost more.
+fn read_key(reading: &Reading<'_>, get: &Get) -> Result<GetReply, Error> {
+    // Before the entry: the state must have everything up to the revision in the reply.
+    let applied = reading.replica.consensus.applied();
+    let entry = state_machine::get_live(&*reading.replica.engine, get, reading.now())?;
+    let revision = entry.as_ref().map_or(0, |entry| entry.revision);
+    let revision = revision.max(applied);
+    Ok(GetReply {
+        entry,
+        revision,
+        staleness: reading.staleness(revision),
+    })
+}
+
+/// Returns whether a reply has an entry that has expired since the last write.
+fn shows_expired(reply: &QueryReply) -> bool {
+    let expired = |entry: &Entry| entry.ttl.is_some_and(|ttl| ttl.is_zero());
+    match reply {
+        QueryReply::Entry(reply) => reply.entry.as_ref().is_some_and(expired),
+        QueryReply::Found(reply) => reply.entries.iter().flatten().any(expired),
+        QueryReply::Steps(reply) => reply.has_expired,
+        QueryReply::Entries(_)
+        | QueryReply::Elements(_)
+        | QueryReply::LargeHashes(_)
+        | QueryReply::Count(_)
+        | QueryReply::Namespace(_)
+        | QueryReply::Namespaces(_)
+        | QueryReply::Leases(_)
+        | QueryReply::Lease(_)
+        | QueryReply::Revision(_)
+        | QueryReply::View(_)
+        | QueryReply::Closed(())
+        | QueryReply::Schedules(_)
+        | QueryReply::Blocks(_)
+        | QueryReply::Access(_)
+        | QueryReply::Sender(_) => false,
+    }
+}
