@@ -173,7 +173,7 @@ pub struct Service {
     interpreters: OnceLock<(Weak<Self>, Interpreters)>,
     census: Census,
     audit: AuditLog,
-    budget: Budget,
+    budget: Arc<Budget>,
     views: Pool<ReadView>,
     backups: Pool<Arc<Mutex<Stream>>>,
     usage: LatestUsage,
@@ -205,7 +205,7 @@ impl Service {
             interpreters: OnceLock::new(),
             census: Census::default(),
             audit: AuditLog::new(node.name.clone(), node.config.audit_log.clone()),
-            budget: Budget::default(),
+            budget: Arc::default(),
             views: views(),
             backups: backups(),
             usage: LatestUsage::default(),
@@ -339,7 +339,7 @@ impl Service {
     }
 
     /// Returns the resources that all requests share.
-    pub(crate) fn budget(&self) -> &Budget {
+    pub(crate) fn budget(&self) -> &Arc<Budget> {
         &self.budget
     }
 

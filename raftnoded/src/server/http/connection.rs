@@ -79,9 +79,9 @@ impl Server {
         names.push(host_name());
         Self {
             router: router(Arc::clone(&gateway), &origins),
+            memory: Memory::new(gateway.service.budget()),
             gateway,
             guard: Guard::new(origins, names),
-            memory: Memory::new(),
             is_public: false,
         }
     }

@@ -23,12 +23,12 @@ use hyper::body::{Frame, SizeHint};
 use serde::Serialize;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
-    task::spawn_blocking,
     time::{sleep, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::error::Problem;
+use crate::service::Budget;
 
 /// A body of at most this size needs no reservation.
 pub(super) const SMALL: usize = 16 * 1024;
@@ -38,9 +38,6 @@ pub(super) const BUFFER: usize = 64 * 1024;
 
 /// How much larger a value can be in JSON: a control character becomes `\u0000`.
 pub(super) const JSON_GROWTH: usize = 6;
-
-/// The number of threads that parse and encode large bodies.
-const THREADS: usize = 2;
 
 /// How long a request waits for memory, if it can still be refused.
 const MAX_WAIT: Duration = Duration::from_secs(30);
@@ -81,16 +78,16 @@ impl Pool {
 /// The memory and the threads of all connections.
 pub(super) struct Memory {
     pools: [Arc<Semaphore>; 3],
-    threads: Arc<Semaphore>,
+    budget: Arc<Budget>,
 }
 
 impl Memory {
-    pub(super) fn new() -> Arc<Self> {
+    pub(super) fn new(budget: &Arc<Budget>) -> Arc<Self> {
         let pools = [Pool::Uploads, Pool::Results, Pool::Replies];
         Arc::new(Self {
             // With one byte to spare, a pool is empty only if a request waits.
             pools: pools.map(|pool| Arc::new(Semaphore::new(pool.size() as usize + 1))),
-            threads: Arc::new(Semaphore::new(THREADS)),
+            budget: Arc::clone(budget),
         })
     }
 }
@@ -193,12 +190,7 @@ impl Account {
         if size <= BUFFER {
             return Ok(work());
         }
-        let thread = Arc::clone(&self.memory.threads).acquire_owned().await;
-        let done = spawn_blocking(move || {
-            let _thread = thread;
-            work()
-        });
-        done.await.map_err(Problem::internal)
+        Ok(self.memory.budget.offload(work).await?)
     }
 }
 
@@ -315,7 +307,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_client_is_evicted_only_if_others_wait() {
-        let memory = Memory::new();
+        let memory = Memory::new(&Arc::default());
         let (slow, other) = (Account::new(&memory), Account::new(&memory));
         let mut reservation = slow.reserve(Pool::Uploads, usize::MAX).await.unwrap();
         reservation.start_transfer();
@@ -330,7 +322,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_large_read_waits_and_then_reads_again() {
-        let account = Account::new(&Memory::new());
+        let account = Account::new(&Memory::new(&Arc::default()));
         let all = account.reserve(Pool::Replies, usize::MAX).await.unwrap();
         let reads = AtomicUsize::new(0);
         let read = |size| {

@@ -223,7 +223,7 @@ impl Connection<'_> {
         let mut moved = Results(std::mem::take(&mut results.0));
         let answer = move || (call.answer(&mut moved), moved);
         let reply;
-        (reply, *results) = self.server.budget.compute(answer).await?;
+        (reply, *results) = self.offload(answer).await?;
         self.link.share.resume();
         Ok(reply)
     }

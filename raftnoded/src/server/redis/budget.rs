@@ -27,9 +27,6 @@ pub(super) const ARGUMENT_BYTES: usize = 400;
 /// The memory for replies that were requested outside the pipeline and have not arrived yet, in MiB.
 const EXPECTED_MIB: u32 = 64;
 
-/// The maximum number of threads for long work. Each can parse a large hash.
-const THREADS: usize = 2;
-
 /// How long a connection works before it pauses.
 const TIME_SLICE: Duration = Duration::from_millis(2);
 
@@ -40,7 +37,6 @@ pub(super) struct Budget {
     freed: Notify,
     overdraft: Arc<Semaphore>,
     expected: Arc<Semaphore>,
-    threads: Semaphore,
     turn: Mutex<()>,
 }
 
@@ -53,23 +49,12 @@ impl Budget {
             freed: Notify::new(),
             overdraft: Arc::new(Semaphore::new(1)),
             expected: Arc::new(Semaphore::new(EXPECTED_MIB as usize)),
-            threads: Semaphore::new(THREADS),
             turn: Mutex::new(()),
         })
     }
 
     pub(super) fn is_exhausted(&self) -> bool {
         self.used.load(Ordering::Relaxed) > self.limit
-    }
-
-    /// Runs long work on another thread.
-    pub(super) async fn compute<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> io::Result<T> {
-        let _thread = self.threads.acquire().await.map_err(io::Error::other)?;
-        let done = tokio::task::spawn_blocking(work).await;
-        done.map_err(io::Error::other)
     }
 
     /// Reserves memory for a reply of up to `bytes`, until the result is dropped.

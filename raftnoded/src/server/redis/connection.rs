@@ -299,7 +299,7 @@ impl<'a> Connection<'a> {
             let (namespace, mut moved) = (namespace.clone(), std::mem::take(steps));
             let add = move || (draft.add_to(&mut moved, &namespace, &bounds), moved);
             let call;
-            (call, *steps) = self.server.budget.compute(add).await?;
+            (call, *steps) = self.offload(add).await?;
             call
         } else {
             draft.add_to(steps, namespace, &bounds)
@@ -308,6 +308,15 @@ impl<'a> Connection<'a> {
             steps.downgrade(before);
         }
         Ok(call.map_or_else(Pending::Ready, Pending::Waiting))
+    }
+
+    /// Runs long work on another thread.
+    pub(super) async fn offload<T: Send + 'static>(
+        &mut self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        let done = self.server.gateway.service.budget().offload(work).await;
+        done.map_err(io::Error::other)
     }
 
     async fn run_unbatched(&mut self, command: Unbatched) -> Outcome<Reply> {

@@ -141,7 +141,7 @@ impl Connection<'_> {
         let found;
         (found, *pattern) = match bytes <= SMALL_PAGE {
             true => work(),
-            false => self.server.budget.compute(work).await?,
+            false => self.offload(work).await?,
         };
         let (count, encoded) = found?;
         keys.count += count;

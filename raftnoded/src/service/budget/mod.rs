@@ -61,6 +61,8 @@ pub(crate) struct Budget {
     replies: Arc<Semaphore>,
     /// Decodes large frames. A request can take 50 times the memory of its frame until it is checked.
     pub(crate) decoder: Threads,
+    /// Parses and encodes for the other protocols.
+    translators: Threads,
     /// Runs reads whose cost the request limits.
     pub(super) lookups: Threads,
     /// Runs reads whose cost grows with the stored data.
@@ -79,6 +81,7 @@ impl Default for Budget {
             requests: semaphore(REQUEST_BYTES),
             replies: semaphore(REPLY_BYTES),
             decoder: Threads::new(1),
+            translators: Threads::new(2),
             lookups: Threads::new(4),
             scans: Threads::new(2),
             turn: AtomicUsize::new(0),
@@ -131,6 +134,14 @@ impl Budget {
         } else {
             &self.lookups
         }
+    }
+
+    /// Runs long work of a protocol on another thread.
+    pub async fn offload<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        self.translators.run(|| work).await
     }
 
     /// Waits until no other exclusive command is in progress.
