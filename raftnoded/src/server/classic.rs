@@ -7,7 +7,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
-use common::{Client, Error, Rejection, transport::Socket};
+use common::{Client, Error, Rejection, transport::Socket, types::Entry};
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 use serde_json::{
     Value, json, to_vec,
@@ -15,14 +15,17 @@ use serde_json::{
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    time::timeout,
+    time::{Instant, timeout},
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::{io::InspectWriter, sync::CancellationToken};
 
 use super::Gateway;
 use crate::{
     process::connections::Capacity,
-    service::{Caller, Identity, Protocol},
+    service::{
+        Caller, Identity, Protocol,
+        budget::{Account, Reserved, size},
+    },
 };
 
 /// The longest message. The original reads at most 1 KiB.
@@ -42,6 +45,7 @@ pub(super) async fn serve(
     mut socket: Socket,
     capacity: Capacity,
     gateway: &Arc<Gateway>,
+    account: &Account,
     stopping: CancellationToken,
 ) -> io::Result<()> {
     let received = tokio::select! {
@@ -50,6 +54,7 @@ pub(super) async fn serve(
     };
     // These messages have no token, so a closed cluster rejects them all.
     let caller = Caller::new(&socket, Protocol::Classic);
+    let mut reserved = Reserved::default();
     let reply = match (capacity, received) {
         _ if let Err(error) = gateway.service.authenticate(caller, None).await => {
             to_vec(&failure(error.to_string()))
@@ -58,13 +63,28 @@ pub(super) async fn serve(
         (Capacity::Available, None) => to_vec(&failure(format!(
             "a message has at most {MAX_MESSAGE} bytes"
         ))),
-        (Capacity::Available, Some(message)) => reply(&message, gateway).await,
+        (Capacity::Available, Some(message)) => {
+            reply(&message, gateway, account, &mut reserved).await
+        }
     };
-    timeout(TIMEOUT, socket.write_all(&reply?)).await??;
+    timeout(TIMEOUT, send(&mut socket, reply?, account, reserved)).await??;
     socket.shutdown().await?;
     // Closing a connection with unread bytes resets it, and the client could lose the reply.
     let _ = timeout(LINGER, tokio::io::copy(&mut socket, &mut tokio::io::sink())).await;
     Ok(())
+}
+
+/// Sends a reply, and then frees its memory.
+async fn send(
+    socket: &mut Socket,
+    reply: Vec<u8>,
+    account: &Account,
+    mut reserved: Reserved,
+) -> io::Result<()> {
+    reserved.shrink(reply.capacity());
+    let _transfer = reserved.transfer();
+    let mut socket = InspectWriter::new(socket, |sent| account.count(sent.len()));
+    socket.write_all(&reply).await
 }
 
 /// Reads until a JSON object is complete or the client stops sending. Returns `None` if the message
@@ -130,8 +150,13 @@ fn failure(error: impl Into<String>) -> Reply<'static> {
     }
 }
 
-/// Returns the reply to a message, as JSON.
-async fn reply(message: &[u8], gateway: &Gateway) -> serde_json::Result<Vec<u8>> {
+/// Returns the reply to a message, as JSON. `reserved` gets its memory.
+async fn reply(
+    message: &[u8],
+    gateway: &Gateway,
+    account: &Account,
+    reserved: &mut Reserved,
+) -> serde_json::Result<Vec<u8>> {
     let message: Message<'_> = match parse(message) {
         Ok(message) => message,
         Err(error) => return to_vec(&failure(format!("cannot read the message: {error}"))),
@@ -139,7 +164,7 @@ async fn reply(message: &[u8], gateway: &Gateway) -> serde_json::Result<Vec<u8>>
     let client = gateway.client(Identity::Cluster).with_timeout(TIMEOUT);
     let done = match message.r#type.as_str() {
         "put" => put(&message, &client).await,
-        "get" => get(&message, &client).await,
+        "get" => get(&message, &client, account, reserved).await,
         "delete" => delete(&message, &client).await,
         "peers" => return to_vec(&peers(gateway)),
         "ping" => return to_vec(&ping(gateway)),
@@ -170,11 +195,22 @@ async fn put<'a>(message: &Message<'a>, client: &Client) -> Result<Data<'a>, Str
     }
 }
 
-async fn get<'a>(message: &'a Message<'a>, client: &Client) -> Result<Data<'a>, String> {
+async fn get<'a>(
+    message: &'a Message<'a>,
+    client: &Client,
+    account: &Account,
+    reserved: &mut Reserved,
+) -> Result<Data<'a>, String> {
     let (key, bytes) = message.key()?;
     let namespace = message.namespace();
-    let entry = match client.namespace(namespace).get(bytes).await {
-        Ok(entry) => entry,
+    let space = client.namespace(namespace);
+    let read = || space.get(bytes.clone()).into_future();
+    let needed = |entry: &Option<Entry>| size::grown(size::encoded(entry), size::JSON_GROWTH);
+    let entry = match account.read(Instant::now() + TIMEOUT, read, needed).await {
+        Ok((entry, memory)) => {
+            *reserved = memory;
+            entry
+        }
         Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => None,
         Err(error) => return Err(error.to_string()),
     };

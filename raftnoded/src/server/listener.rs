@@ -21,7 +21,7 @@ use crate::{
         connections::{Capacity, Connections, LogLimit, PendingLogin},
         failure::Failure,
     },
-    service::{Protocol, Service},
+    service::{Protocol, Service, budget::Account},
     tls::Handshakes,
 };
 
@@ -179,45 +179,53 @@ impl Server {
         let address = socket.tcp().peer_addr().ok();
         let listed = self.gateway.service.enter_connection(found, address);
         let visit = &listed.visit;
-        match Some(found).filter(|found| only.is_none_or(|only| only == *found)) {
-            Some(Protocol::Rpc) => {
-                let service = Arc::clone(&self.gateway.service);
-                // Boxed, because each connection needs memory for the largest future.
-                Box::pin(rpc::serve(
-                    socket,
-                    capacity,
-                    pending_login,
-                    service,
-                    visit,
-                    &self.relays,
-                    stopping,
-                ))
-                .await
-            }
-            Some(Protocol::Http) => {
-                self.http
-                    .serve(socket, capacity, pending_login, visit, stopping)
+        let account = &Account::new(self.gateway.service.budget(), found);
+        let serving = async {
+            match Some(found).filter(|found| only.is_none_or(|only| only == *found)) {
+                Some(Protocol::Rpc) => {
+                    let service = Arc::clone(&self.gateway.service);
+                    // Boxed, because each connection needs memory for the largest future.
+                    Box::pin(rpc::serve(
+                        socket,
+                        capacity,
+                        pending_login,
+                        service,
+                        (visit, account),
+                        &self.relays,
+                        stopping,
+                    ))
                     .await
-            }
-            Some(Protocol::Health) => {
-                self.health
-                    .serve(socket, capacity, pending_login, visit, stopping)
+                }
+                Some(Protocol::Http) => {
+                    self.http
+                        .serve(socket, capacity, pending_login, visit, stopping)
+                        .await
+                }
+                Some(Protocol::Health) => {
+                    self.health
+                        .serve(socket, capacity, pending_login, visit, stopping)
+                        .await
+                }
+                Some(Protocol::Redis) => {
+                    Box::pin(
+                        self.redis
+                            .serve(socket, capacity, pending_login, visit, stopping),
+                    )
                     .await
+                }
+                Some(Protocol::Classic) => {
+                    classic::serve(socket, capacity, &self.gateway, account, stopping).await
+                }
+                None => Err(io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    format!("this port does not serve {found:?}"),
+                )),
             }
-            Some(Protocol::Redis) => {
-                Box::pin(
-                    self.redis
-                        .serve(socket, capacity, pending_login, visit, stopping),
-                )
-                .await
-            }
-            Some(Protocol::Classic) => {
-                classic::serve(socket, capacity, &self.gateway, stopping).await
-            }
-            None => Err(io::Error::new(
-                io::ErrorKind::InvalidData,
-                format!("this port does not serve {found:?}"),
-            )),
+        };
+        tokio::select! {
+            biased;
+            served = serving => served,
+            reason = account.evicted() => Err(reason),
         }
     }
 }

@@ -30,7 +30,7 @@ use super::{
         audit::{Audit, Line},
     },
     backup::{Pinned, Stream, pin, schedules::verify},
-    budget::Share,
+    budget::Account,
     commands::control::{self, ControlRules},
     internal,
     limits::invalid,
@@ -44,8 +44,8 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub(crate) struct RpcConnection {
     pub(crate) service: Arc<Service>,
-    /// The memory for its replies, unless the client is in this process.
-    pub(crate) share: Option<Share>,
+    /// The account of the connection, unless the client is in this process.
+    pub(crate) account: Option<Account>,
     /// The client.
     pub(crate) sender: Identity,
     /// Whether the client follows the leader, and needs no forwarding.
@@ -70,7 +70,7 @@ impl RpcConnection {
             began: Instant::now(),
             deadline: context.deadline,
             follow_leader: self.follow_leader,
-            may_read_here: !self.follow_leader || self.share.is_none(),
+            may_read_here: !self.follow_leader || self.account.is_none(),
             tag: None,
         }
     }

@@ -8,13 +8,16 @@ use common::{
     protocol::{Command, DataRequest, DataResponse, Feature, Outcome, Query, QueryReply},
     transport::{AwaitLeader, Welcome},
 };
-use futures::future::{Either, ready};
+use futures::{
+    TryFutureExt,
+    future::{Either, ready},
+};
 use tarpc::context::Context;
 
 use super::{
     Call, RpcConnection,
     access::Need,
-    budget::{RETRY_AFTER, Reserved, size},
+    budget::{Account, Purpose, Reserved, size},
     commands::{self, QueryRules},
     limits::invalid,
 };
@@ -131,6 +134,11 @@ impl RpcConnection {
         Ok(reply)
     }
 
+    /// Returns the account that pays for the requests.
+    fn payer(&self) -> &Account {
+        self.account.as_ref().unwrap_or(&self.service.embedded)
+    }
+
     /// Reserves memory for a request.
     fn admit(&self, request: &DataRequest) -> Result<Admitted, Error> {
         let (bytes, results, values) = match request {
@@ -148,7 +156,7 @@ impl RpcConnection {
             | DataRequest::Greet { .. }
             | DataRequest::ReadIndex { .. } => return Ok(Admitted::default()),
         };
-        let memory = bytes.and_then(|bytes| self.service.budget.reserve_request(bytes));
+        let memory = bytes.and_then(|bytes| self.payer().reserve_request(bytes));
         self.service.count_error(&memory);
         Ok(Admitted {
             _memory: memory?,
@@ -168,16 +176,21 @@ impl RpcConnection {
         let results = admitted.results * size::PART_BYTES;
         let values = admitted.values;
         let most = estimate::largest_reply(values, service.bounds().max_value_bytes);
-        *reserved = match service
-            .budget
-            .reserve_spare(self.share.as_ref(), results + most)
-        {
+        let purpose = match self.account {
+            Some(_) => Purpose::Replies,
+            None => Purpose::Outcomes,
+        };
+        let account = self.payer();
+        *reserved = match account.reserve_spare(purpose, results + most) {
             Some(spare) => spare,
             None => {
                 let reserving = async {
                     // A follower that cannot read its state can still forward the write.
                     let bytes = self.value_bytes(command, values).await.unwrap_or(most);
-                    self.reserve(call, results + bytes).await
+                    let deadline = call.reply_deadline().into();
+                    account
+                        .reserve_until(purpose, results + bytes, deadline)
+                        .await
                 };
                 // Boxed, because the future of each request has room for it.
                 Box::pin(reserving).await?
@@ -202,47 +215,26 @@ impl RpcConnection {
         Ok(estimating.await??)
     }
 
-    /// Repeats a read until there is memory for its reply.
-    async fn read<T, F: Future<Output = Result<T, Error>>>(
+    /// Runs a read, and reserves memory for its reply.
+    fn read<T, F: Future<Output = Result<T, Error>>>(
         &self,
         call: &Call,
         read: impl Fn() -> F,
         size_of: fn(&T) -> usize,
         reserved: &mut Reserved,
-    ) -> Result<T, Error> {
-        loop {
-            let bytes = {
-                let reply = read().await?;
-                // Without a connection, the reply does not wait here.
-                let Some(share) = &self.share else {
-                    return Ok(reply);
-                };
-                let bytes = size_of(&reply);
-                if reserved.covers(bytes) {
-                    return Ok(reply);
-                }
-                *reserved = Reserved::default();
-                if let Some(free) = self.service.budget.try_reserve_reply(Some(share), bytes) {
-                    *reserved = free;
-                    return Ok(reply);
-                }
-                bytes
-            };
-            // The next reply may be a little larger.
-            *reserved = Box::pin(self.reserve(call, bytes + bytes / 16)).await?;
-        }
-    }
-
-    /// Waits for memory for a reply.
-    async fn reserve(&self, call: &Call, bytes: usize) -> Result<Reserved, Error> {
-        let reserving = self
-            .service
-            .budget
-            .reserve_reply(self.share.as_ref(), bytes);
-        let reserved = tokio::time::timeout_at(call.reply_deadline().into(), reserving).await;
-        reserved.map_err(|_| Error::Overloaded {
-            reason: "too many large replies are waiting to be sent".to_owned(),
-            retry_after: RETRY_AFTER,
+    ) -> impl Future<Output = Result<T, Error>> {
+        // An embedded client reserves the memory itself, for the form in which it sends the reply.
+        let size_of = if self.account.is_some() {
+            size_of
+        } else {
+            |_: &T| 0
+        };
+        let reading = self
+            .payer()
+            .read(call.reply_deadline().into(), read, size_of);
+        reading.map_ok(|(reply, memory)| {
+            *reserved = memory;
+            reply
         })
     }
 

@@ -15,7 +15,7 @@
 mod access;
 mod api;
 mod backup;
-mod budget;
+pub mod budget;
 mod commands;
 mod data;
 mod follower;
@@ -53,14 +53,17 @@ use tokio_util::{
 use crate::{
     config::{Config, Store},
     engine::Engine,
-    process::disk::Disk,
+    process::{
+        disk::Disk,
+        memory::{self, Pools},
+    },
     raft::{Consensus, RequiredLevel},
     tls::{GivenCertificate, Keys},
     watch::Hub,
 };
 use access::{Accounts, audit::AuditLog};
 use backup::{Stream, backups};
-use budget::pool::Pool;
+use budget::{Account, Budget, pool::Pool};
 use follower::FollowerReads;
 use observe::{
     activity::Counts, clients::Clients, metrics::Errors, quota::LatestUsage, support::SlowRequests,
@@ -73,7 +76,6 @@ use topics::Census;
 
 pub(crate) use access::{Caller, Identity, Protocol, audit::open as open_audit_log};
 pub(crate) use api::RpcConnection;
-pub(crate) use budget::{Budget, Reserved, Share};
 pub(crate) use commands::{adds_data, returned_values};
 pub use limits::{Bounds, check_name};
 pub(crate) use observe::clients::Visit;
@@ -174,6 +176,8 @@ pub struct Service {
     census: Census,
     audit: AuditLog,
     budget: Arc<Budget>,
+    /// The account of the clients inside this member.
+    embedded: Account,
     views: Pool<ReadView>,
     backups: Pool<Arc<Mutex<Stream>>>,
     usage: LatestUsage,
@@ -196,6 +200,8 @@ pub struct Service {
 impl Service {
     /// Creates a member without a cluster.
     pub fn new(node: LocalNode) -> Self {
+        let pools = Pools::new(memory::available(), node.config.max_memory.0);
+        let budget = Arc::new(Budget::new(pools));
         Self {
             started: Instant::now(),
             replica: OnceLock::new(),
@@ -205,7 +211,8 @@ impl Service {
             interpreters: OnceLock::new(),
             census: Census::default(),
             audit: AuditLog::new(node.name.clone(), node.config.audit_log.clone()),
-            budget: Arc::default(),
+            embedded: Account::embedded(&budget),
+            budget,
             views: views(),
             backups: backups(),
             usage: LatestUsage::default(),

@@ -1,7 +1,8 @@
 //! How much memory the process may take, and how much of it is for data.
 //!
 //! The kernel ends a process that takes too much, without a warning. So data gets only a part of the
-//! available memory by default. The rest is for requests, the newest log entries and watches.
+//! available memory by default. The rest is the reserve. [`Pools`] divides it among the purposes for which
+//! clients can make a member take memory.
 
 use std::{
     ffi::{c_int, c_long},
@@ -20,6 +21,82 @@ pub const MIN_LIMIT: u64 = 16 << 20;
 /// The memory that is not for data, unless that is more than half or less than a quarter.
 const RESERVE: u64 = 256 << 20;
 
+/// The memory that one Redis connection at a time may take beyond [`Pools::buffers`], for a long pipeline or a large
+/// reply.
+pub const OVERDRAFT: usize = 80 << 20;
+
+/// The part of [`RESERVE`] that no pool gets: for the newest log entries, watches and stacks.
+const OWN_USE: usize = 32 << 20;
+
+/// Pools grow with the reserve up to this size. Larger ones would only make queues longer.
+const MAX_RESERVE: u64 = 2 << 30;
+
+/// The sizes of the pools that all clients of a member share, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Pools {
+    /// The buffers, sessions and results of Redis connections.
+    pub buffers: usize,
+    /// Large frames and bodies.
+    pub uploads: usize,
+    /// The results that transactions and listings of HTTP and Redis may have.
+    pub results: usize,
+    /// Large requests in progress.
+    pub requests: usize,
+    /// The outcomes of writes, until HTTP or Redis has them.
+    pub outcomes: usize,
+    /// Large replies, until the socket has them.
+    pub replies: usize,
+    /// Writes that wait for the log.
+    pub writes: usize,
+    /// Messages that wait for subscribers.
+    pub messages: usize,
+}
+
+impl Pools {
+    /// The pools of a member with 512 MiB.
+    pub const SMALL: Self = Self::of(RESERVE);
+
+    /// Returns the pools of a member with this much available memory, and this `--max-memory`.
+    ///
+    /// A low limit does not enlarge them, because other programs may need the rest.
+    pub fn new(available: u64, limit: u64) -> Self {
+        let left = available.saturating_sub(limit).max(RESERVE);
+        Self::of(reserve(available).min(left).clamp(RESERVE / 2, MAX_RESERVE))
+    }
+
+    const fn of(reserve: u64) -> Self {
+        let unit = (reserve / 32) as usize;
+        Self {
+            buffers: 5 * unit,
+            uploads: unit,
+            results: 2 * unit,
+            requests: 2 * unit,
+            outcomes: unit,
+            replies: 3 * unit,
+            // A longer queue would only add latency.
+            writes: if unit < 16 << 20 { 2 * unit } else { 32 << 20 },
+            messages: 2 * unit,
+        }
+    }
+
+    const fn total(&self) -> usize {
+        let Self {
+            buffers,
+            uploads,
+            results,
+            requests,
+            outcomes,
+            replies,
+            writes,
+            messages,
+        } = *self;
+        buffers + uploads + results + requests + outcomes + replies + writes + messages
+    }
+}
+
+// No pool grows faster than the reserve, so this also holds for each larger one.
+const _: () = assert!(Pools::SMALL.total() + OVERDRAFT + OWN_USE <= RESERVE as usize);
+
 /// Returns the lowest limit of the machine, the cgroups and the process, in bytes.
 pub fn available() -> u64 {
     let system = rustix::system::sysinfo();
@@ -32,11 +109,14 @@ pub fn available() -> u64 {
     limits.fold(machine, u64::min)
 }
 
+fn reserve(available: u64) -> u64 {
+    RESERVE.clamp(available / 4, available / 2)
+}
+
 /// Returns the default of `--max-memory` for this much available memory.
 pub fn default_limit(available: u64) -> u64 {
-    let reserve = RESERVE.clamp(available / 4, available / 2);
     // Whole mebibytes are easier to read.
-    ((available - reserve) >> 20 << 20).max(MIN_LIMIT)
+    ((available - reserve(available)) >> 20 << 20).max(MIN_LIMIT)
 }
 
 /// Lets the allocators take and return memory in small steps if the process has a limit. Call it before
@@ -155,6 +235,22 @@ mod tests {
             ("nonsense", None),
         ] {
             assert_eq!(cgroup_limit(groups, root.path()), limit, "{groups}");
+        }
+    }
+
+    #[test]
+    fn the_pools_follow_the_reserve() {
+        for (available, limit, total) in [
+            (100, 50, 72),
+            (512, 256, 144),
+            (512, 16, 144),
+            (4096, 3072, 544),
+            (4096, 3584, 288),
+            (4096, 9000, 144),
+            (1 << 20, 16, 1056),
+        ] {
+            let pools = Pools::new(available << 20, limit << 20);
+            assert_eq!(pools.total() >> 20, total, "{limit} of {available} MiB");
         }
     }
 

@@ -54,9 +54,6 @@ const OVERHEAD: usize = 256;
 /// A waiting command is in memory twice: as it was received, and encoded for the log.
 const COPIES: usize = 2;
 
-/// The most bytes of waiting writes. Further writes are rejected.
-const MAX_WAITING_BYTES: usize = 32 << 20;
-
 pub(super) type Answer = Result<Reply, ProposeError>;
 
 struct Waiting {
@@ -80,6 +77,8 @@ fn claim(claimed: &AtomicBool) -> bool {
 pub(super) struct Batcher {
     queue: mpsc::UnboundedSender<Waiting>,
     room: Arc<Semaphore>,
+    /// The most bytes of waiting writes. Further writes are rejected.
+    max_bytes: usize,
 }
 
 impl Batcher {
@@ -91,18 +90,20 @@ impl Batcher {
         engine: Arc<dyn Engine>,
     ) -> Self {
         let (queue, waiting) = mpsc::unbounded_channel();
+        let max_bytes = space.memory().pools().writes;
         tasks::essential(
             "writes",
             propose_batches(raft, clock, space, Rehearsals::new(engine), waiting),
         );
         Self {
             queue,
-            room: Arc::new(Semaphore::new(MAX_WAITING_BYTES)),
+            room: Arc::new(Semaphore::new(max_bytes)),
+            max_bytes,
         }
     }
 
     pub(super) fn waiting_bytes(&self) -> usize {
-        MAX_WAITING_BYTES - self.room.available_permits()
+        self.max_bytes - self.room.available_permits()
     }
 
     /// Proposes a command and returns the result of applying it.
@@ -113,7 +114,7 @@ impl Batcher {
         until: Instant,
     ) -> Answer {
         // The largest value takes all the room, and must not be rejected forever.
-        let size = (command.len() * COPIES + OVERHEAD).min(MAX_WAITING_BYTES);
+        let size = (command.len() * COPIES + OVERHEAD).min(self.max_bytes);
         let size = u32::try_from(size).unwrap_or(u32::MAX);
         let Ok(permit) = Arc::clone(&self.room).try_acquire_many_owned(size) else {
             return Err(ProposeError::Overloaded);

@@ -28,7 +28,7 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::error::Problem;
-use crate::service::Budget;
+use crate::service::budget::Budget;
 
 /// A body of at most this size needs no reservation.
 pub(super) const SMALL: usize = 16 * 1024;
@@ -307,7 +307,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_client_is_evicted_only_if_others_wait() {
-        let memory = Memory::new(&Arc::default());
+        let memory = Memory::new(&Arc::new(Budget::new(crate::process::memory::Pools::SMALL)));
         let (slow, other) = (Account::new(&memory), Account::new(&memory));
         let mut reservation = slow.reserve(Pool::Uploads, usize::MAX).await.unwrap();
         reservation.start_transfer();
@@ -322,7 +322,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_large_read_waits_and_then_reads_again() {
-        let account = Account::new(&Memory::new(&Arc::default()));
+        let account = Account::new(&Memory::new(&Arc::new(Budget::new(
+            crate::process::memory::Pools::SMALL,
+        ))));
         let all = account.reserve(Pool::Replies, usize::MAX).await.unwrap();
         let reads = AtomicUsize::new(0);
         let read = |size| {

@@ -6,6 +6,8 @@ use bytes::{Buf, BytesMut};
 use common::transport::{MessageCodec, Wire};
 use tokio_util::codec::{Decoder, Encoder};
 
+use crate::service::budget::Account;
+
 /// The size above which a frame is large.
 const LARGE: usize = 64 << 10;
 
@@ -25,16 +27,19 @@ pub(super) enum Received<In> {
 pub(super) struct Frames<In, Out> {
     pub(super) codec: MessageCodec<In, Out>,
     max_frame: usize,
-    is_announced: bool,
+    account: Account,
+    /// The bytes of the announced frame that the account has counted.
+    counted: Option<usize>,
 }
 
 impl<In, Out> Frames<In, Out> {
     /// `max_frame` is the limit of `codec`.
-    pub(super) fn new(codec: MessageCodec<In, Out>, max_frame: usize) -> Self {
+    pub(super) fn new(codec: MessageCodec<In, Out>, max_frame: usize, account: Account) -> Self {
         Self {
             codec,
             max_frame,
-            is_announced: false,
+            account,
+            counted: None,
         }
     }
 }
@@ -49,14 +54,15 @@ impl<In: Wire, Out> Decoder for Frames<In, Out> {
         if length <= LARGE || length > self.max_frame {
             return Ok(self.codec.decode(source)?.map(Received::Message));
         }
-        if !std::mem::replace(&mut self.is_announced, true) {
+        let Some(counted) = self.counted.replace(source.len()) else {
             return Ok(Some(Received::Start(length)));
-        }
+        };
+        self.account.count(source.len() - counted);
         if source.len() < HEAD + length {
             source.reserve(HEAD + length - source.len());
             return Ok(None);
         }
-        self.is_announced = false;
+        self.counted = None;
         // The connection gets a new buffer, or it would keep the large one.
         let rest = BytesMut::from(&source[HEAD + length..]);
         let mut frame = std::mem::replace(source, rest);

@@ -23,7 +23,10 @@ use super::RETRY_AFTER;
 use crate::{
     process::connections::{Capacity, PendingLogin},
     raft,
-    service::{Caller, Identity, Protocol, Reserved, RpcConnection, Service, Share, Visit},
+    service::{
+        Caller, Identity, Protocol, RpcConnection, Service, Visit,
+        budget::{Account, Reserved},
+    },
     tls::Keys,
 };
 use conversation::{Limits, serve_requests};
@@ -101,7 +104,7 @@ pub(super) async fn serve(
     capacity: Capacity,
     pending_login: PendingLogin,
     service: Arc<Service>,
-    visit: &Visit,
+    (visit, account): (&Visit, &Account),
     relays: &Semaphore,
     stopping: CancellationToken,
 ) -> std::io::Result<()> {
@@ -163,12 +166,11 @@ pub(super) async fn serve(
     let mut limits = Limits {
         requests: service.bounds().max_in_flight,
         frame,
-        budget: service.budget(),
-        share: Share::default(),
+        account,
     };
     let rpc = RpcConnection {
         service: Arc::clone(&service),
-        share: Some(limits.share.clone()),
+        account: Some(account.clone()),
         sender,
         follow_leader: hello.follow_leader,
         protocol,
@@ -215,7 +217,7 @@ impl EmbeddedMember for Local {
     ) -> BoxFuture<'_, Result<DataResponse, RpcError>> {
         let rpc = RpcConnection {
             service: Arc::clone(&self.0),
-            share: None,
+            account: None,
             sender: Identity::Cluster,
             follow_leader,
             protocol: LATEST_PROTOCOL,

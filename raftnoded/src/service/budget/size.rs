@@ -8,14 +8,28 @@ use common::{
 use postcard::ser_flavors::Size;
 use serde::Serialize;
 
+use super::ALLOWANCE;
+
+/// How much larger a value can be in JSON: a control character becomes `\u0000`.
+pub const JSON_GROWTH: usize = 6;
+
 /// The maximum number of operations, keys, fields and items in a request.
 const MAX_PARTS: usize = 250_000;
 
 /// The memory of a part of a request or reply, without its bytes.
 pub(crate) const PART_BYTES: usize = 128;
 
-fn encoded(message: &impl Serialize) -> usize {
+/// Returns about how many bytes the keys and values of a message have.
+pub fn encoded(message: &impl Serialize) -> usize {
     postcard::serialize_with_flavor(message, Size::default()).unwrap_or_default()
+}
+
+/// Returns the memory to reserve for data that grows by a factor, on a connection with one request at a time.
+pub fn grown(bytes: usize, growth: usize) -> usize {
+    match bytes {
+        ..=ALLOWANCE => 0,
+        _ => bytes.saturating_mul(growth),
+    }
 }
 
 /// # Errors

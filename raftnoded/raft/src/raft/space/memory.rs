@@ -96,6 +96,11 @@ impl MemorySpace {
         self.resident.store(resident, Relaxed);
     }
 
+    /// Returns the division of the memory that is not for data.
+    pub fn pools(&self) -> memory::Pools {
+        memory::Pools::new(self.available, self.limit)
+    }
+
     fn ceiling(&self) -> u64 {
         self.limit.saturating_add(MIN_OVERSHOOT.max(self.limit / 8))
     }

@@ -10,29 +10,22 @@
 //! The task of a write checks whether there is memory for it. So the conversation lets these tasks run
 //! after each [`YIELD_AFTER_BYTES`]. Otherwise it would hold many requests that are then rejected.
 //!
-//! Large frames and replies take memory from the [`Budget`] of the member. A slow client cannot keep it from
-//! others; see [`SLOW_FRAME`] and [`STALL`].
+//! Large frames and replies take memory from the [`Account`] of the connection.
 
-use std::{collections::HashMap, io, time::Duration};
+use std::{collections::HashMap, future::poll_fn, io};
 
 use bytes::BytesMut;
 use common::transport::{Connection, Socket, Wire};
 use futures::{FutureExt, SinkExt, StreamExt, future::BoxFuture};
 use tarpc::{ClientMessage, Response, ServerError, context::Context};
-use tokio::{sync::mpsc, time::Instant};
+use tokio::sync::mpsc;
 use tokio_util::{codec::Framed, sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::frames::{Frames, Received};
-use crate::service::{Budget, Reserved, Share};
+use crate::service::budget::{Account, Purpose, Reserved, Transfer};
 
 /// How many bytes of requests to read before their tasks run.
 const YIELD_AFTER_BYTES: u64 = 64 << 10;
-
-/// After this time, a frame that is still being received no longer counts in the budget.
-const SLOW_FRAME: Duration = Duration::from_secs(1);
-
-/// A client that reads nothing for this long is disconnected if others need the memory of its replies.
-const STALL: Duration = Duration::from_secs(2);
 
 /// The limits of a conversation.
 pub(super) struct Limits<'a> {
@@ -40,56 +33,61 @@ pub(super) struct Limits<'a> {
     pub(super) requests: usize,
     /// The maximum size of a frame.
     pub(super) frame: usize,
-    pub(super) budget: &'a Budget,
-    pub(super) share: Share,
+    pub(super) account: &'a Account,
 }
 
 /// The memory for a large frame.
 enum Incoming<'a> {
     None,
     Waiting(BoxFuture<'a, Reserved>),
-    Receiving { _memory: Reserved, until: Instant },
+    Receiving {
+        memory: Reserved,
+        _transfer: Option<Transfer>,
+    },
 }
 
 impl Incoming<'_> {
-    /// Waits for the next state. It is safe to cancel.
+    /// Waits until a frame gets its memory. It is safe to cancel.
     async fn advance(&mut self) {
-        *self = match self {
-            Self::None => std::future::pending().await,
-            Self::Waiting(reserving) => Self::Receiving {
-                _memory: reserving.await,
-                until: Instant::now() + SLOW_FRAME,
-            },
-            Self::Receiving { until, .. } => {
-                tokio::time::sleep_until(*until).await;
-                Self::None
-            }
+        let Self::Waiting(reserving) = self else {
+            return std::future::pending().await;
         };
+        let memory = reserving.await;
+        *self = Self::Receiving {
+            _transfer: memory.transfer(),
+            memory,
+        };
+    }
+
+    /// Notes that the client has sent the frame. Returns its memory.
+    fn finish(&mut self) -> Option<Reserved> {
+        match std::mem::replace(self, Self::None) {
+            Self::Receiving { memory, .. } => Some(memory),
+            Self::None | Self::Waiting(_) => None,
+        }
     }
 }
 
 /// Writes the buffered replies to the socket.
 async fn flush<In, Out: Wire>(
     connection: &mut Framed<Socket, Frames<In, Out>>,
-    limits: &Limits<'_>,
+    account: &Account,
     incoming: &mut Incoming<'_>,
 ) -> io::Result<()> {
     let is_large = connection.write_buffer().len() > 2 * connection.backpressure_boundary();
+    let _transfer = account.transfer();
     loop {
-        let before = connection.write_buffer().len();
-        let flushed = tokio::select! {
+        let flushing = poll_fn(|context| {
+            let before = connection.write_buffer().len();
+            let flushed = connection.poll_flush_unpin(context);
+            account.count(before - connection.write_buffer().len());
+            flushed
+        });
+        tokio::select! {
             biased;
-            flushed = tokio::time::timeout(STALL, connection.flush()) => flushed,
-            () = incoming.advance() => continue,
-        };
-        match flushed {
-            Ok(flushed) => break flushed?,
-            Err(_) if connection.write_buffer().len() < before => {}
-            Err(_) if !limits.budget.is_blocked_by(&limits.share) => {}
-            Err(_) => {
-                let reason = "the client does not read its replies";
-                return Err(io::Error::new(io::ErrorKind::TimedOut, reason));
-            }
+            flushed = flushing => break flushed?,
+            // Other connections wait behind this one.
+            () = incoming.advance() => {}
         }
     }
     if is_large {
@@ -113,7 +111,9 @@ where
     Resp: Send + 'static,
     F: Future<Output = (Result<Resp, ServerError>, Reserved)> + Send + 'static,
 {
-    let mut connection = connection.map_codec(|codec| Frames::new(codec, limits.frame));
+    let account = limits.account;
+    let mut connection =
+        connection.map_codec(|codec| Frames::new(codec, limits.frame, account.clone()));
     let mut stopped = Box::pin(stopping.cancelled_owned());
     let mut running = HashMap::new();
     let (done, mut finished) = mpsc::unbounded_channel();
@@ -137,7 +137,7 @@ where
                     }
                     next = finished.try_recv().ok();
                     if next.is_none() || connection.write_buffer().len() >= connection.backpressure_boundary() {
-                        flush(&mut connection, &limits, &mut incoming).await?;
+                        flush(&mut connection, account, &mut incoming).await?;
                         buffered.clear();
                     }
                 }
@@ -150,13 +150,12 @@ where
         let message = match received {
             Some(Received::Message(message)) => message,
             Some(Received::Start(bytes)) => {
-                incoming = Incoming::Waiting(limits.budget.reserve_frame(bytes).boxed());
+                incoming = Incoming::Waiting(account.reserve(Purpose::Uploads, bytes).boxed());
                 continue;
             }
             Some(Received::Frame(frame)) => {
-                let decoder = &limits.budget.decoder;
-                let decoded = decoder.run(|| move || ClientMessage::read(&frame)).await;
-                incoming = Incoming::None;
+                let _memory = incoming.finish();
+                let decoded = account.decode(move || ClientMessage::read(&frame)).await;
                 decoded.map_err(io::Error::other)??
             }
             None => {

@@ -19,6 +19,10 @@ use tokio::{
 };
 
 use super::*;
+use crate::{
+    process::memory::Pools,
+    service::{Protocol, budget::Budget},
+};
 
 /// Longer than any operation takes.
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -86,8 +90,7 @@ async fn start(limit: usize, reply: usize) -> Server {
         let limits = Limits {
             requests: limit,
             frame: 1 << 20,
-            budget: &Budget::default(),
-            share: Share::default(),
+            account: &Account::new(&Arc::new(Budget::new(Pools::SMALL)), Protocol::Rpc),
         };
         // The client may have closed the connection first.
         let _ = serve_requests(near, limits, stopped, answer).await;
