@@ -198,12 +198,12 @@ impl Server {
                 }
                 Some(Protocol::Http) => {
                     self.http
-                        .serve(socket, capacity, pending_login, visit, stopping)
+                        .serve(socket, capacity, pending_login, (visit, account), stopping)
                         .await
                 }
                 Some(Protocol::Health) => {
                     self.health
-                        .serve(socket, capacity, pending_login, visit, stopping)
+                        .serve(socket, capacity, pending_login, (visit, account), stopping)
                         .await
                 }
                 Some(Protocol::Redis) => {

@@ -26,23 +26,20 @@ use hyper::{body::Incoming, rt::Sleep, rt::Timer, server::conn::http1, service::
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio_util::{io::InspectReader, sync::CancellationToken};
+use tokio_util::{
+    io::{InspectReader, InspectWriter},
+    sync::CancellationToken,
+};
 use tower_service::Service;
 
 use super::{
-    Gateway,
-    conditions::Conditions,
-    error::Problem,
-    guard::Guard,
-    health, health_router,
-    memory::{Account, BUFFER, Memory},
-    request::token,
-    router,
+    Gateway, conditions::Conditions, error::Problem, guard::Guard, health, health_router,
+    request::token, response::BUFFER, router,
 };
 use crate::{
     config::{Config, host_name},
     process::connections::{Capacity, PendingLogin},
-    service::{Caller, Identity, Protocol, Visit},
+    service::{Caller, Identity, Protocol, Visit, budget::Account},
 };
 
 /// How long the head of a request may take.
@@ -65,7 +62,6 @@ pub(in crate::server) struct Server {
     router: Router,
     gateway: Arc<Gateway>,
     guard: Guard,
-    memory: Arc<Memory>,
     /// Whether requests need neither TLS nor a token.
     is_public: bool,
 }
@@ -79,7 +75,6 @@ impl Server {
         names.push(host_name());
         Self {
             router: router(Arc::clone(&gateway), &origins),
-            memory: Memory::new(gateway.service.budget()),
             gateway,
             guard: Guard::new(origins, names),
             is_public: false,
@@ -102,14 +97,13 @@ impl Server {
         socket: Socket,
         capacity: Capacity,
         pending_login: PendingLogin,
-        visit: &Arc<Visit>,
+        (visit, account): (&Arc<Visit>, &Account),
         stopping: CancellationToken,
     ) -> io::Result<()> {
         let caller = Caller::new(&socket, Protocol::Http);
         // With TLS, the certificate prevents DNS rebinding.
         let is_local = !caller.is_encrypted() && socket.tcp().local_addr()?.ip().is_loopback();
         let pending_login = Arc::new(Mutex::new(Some(pending_login)));
-        let account = Account::new(&self.memory);
         let service = service_fn(|mut request: Request<Incoming>| {
             request.extensions_mut().insert(account.clone());
             self.respond(
@@ -124,7 +118,9 @@ impl Server {
         let received = Arc::new(AtomicBool::new(true));
         let socket = {
             let received = Arc::clone(&received);
+            let socket = InspectWriter::new(socket, |bytes| account.count(bytes.len()));
             InspectReader::new(socket, move |bytes| {
+                account.count(bytes.len());
                 if !bytes.is_empty() {
                     received.store(true, Ordering::Relaxed);
                 }
@@ -143,16 +139,18 @@ impl Server {
                     stopped = true;
                     Pin::new(&mut connection).graceful_shutdown();
                 }
-                () = account.evicted() => {
-                    return Err(io::Error::other("the client is too slow, and others wait"));
-                }
                 ended = poll_fn(|context| connection.poll_without_shutdown(context)) => {
                     ended.map_err(io::Error::other)?;
                     break;
                 }
             }
         }
-        let socket = connection.into_parts().io.into_inner().into_inner();
+        let socket = connection
+            .into_parts()
+            .io
+            .into_inner()
+            .into_inner()
+            .into_inner();
         // The client may be gone; then nobody waits for this.
         let _ = tokio::time::timeout(LINGER, close(socket)).await;
         Ok(())

@@ -14,9 +14,9 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::{
     error::Problem,
-    memory::JSON_GROWTH,
     request::{KeyPath, PageToken, Read, ReadOptions, Time, moment},
 };
+use crate::service::budget::size::JSON_GROWTH;
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]

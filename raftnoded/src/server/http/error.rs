@@ -116,7 +116,7 @@ impl Problem {
     }
 
     /// The member is too busy.
-    pub(super) fn overloaded(reason: impl Into<String>) -> Self {
+    fn overloaded(reason: impl Into<String>) -> Self {
         Error::Overloaded {
             reason: reason.into(),
             retry_after: RETRY_AFTER,

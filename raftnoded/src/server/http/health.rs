@@ -12,8 +12,16 @@ use common::{json, types::MemberDetails};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use super::{Gateway, error::Problem, memory::Account, request::query};
-use crate::{process::metrics::CONTENT_TYPE, service::Identity};
+use super::{
+    Gateway,
+    error::Problem,
+    request::{fetch, query},
+    response::attach,
+};
+use crate::{
+    process::metrics::CONTENT_TYPE,
+    service::{Identity, budget::Account},
+};
 
 /// Turns a health check with `OPTIONS` into the `GET` that answers it. Returns whether it is one.
 ///
@@ -139,11 +147,14 @@ pub(super) struct NamespaceOptions {
 pub(super) async fn namespace_metrics(
     State(gateway): State<Arc<Gateway>>,
     Extension(sender): Extension<Identity>,
-    account: Account,
+    Extension(account): Extension<Account>,
     uri: Uri,
 ) -> Result<Response, Problem> {
     let NamespaceOptions { prefix } = query::parse(uri.query())?;
     let read = || gateway.service.show_namespace_metrics(sender, &prefix);
-    let (metrics, reservation) = account.read(1, read).await?;
-    Ok(reservation.attach(([(header::CONTENT_TYPE, CONTENT_TYPE)], metrics).into_response()))
+    let (metrics, reserved) = fetch(&account, 1, read).await?;
+    Ok(attach(
+        reserved,
+        ([(header::CONTENT_TYPE, CONTENT_TYPE)], metrics).into_response(),
+    ))
 }

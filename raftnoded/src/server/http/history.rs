@@ -14,12 +14,12 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::{
     error::Problem,
-    memory::JSON_GROWTH,
     openapi::IdempotencyKey,
     request::{
         CommonOptions, Namespace, NoBody, PageToken, Read, ReadOptions, Write, target, with_age,
     },
 };
+use crate::service::budget::size::JSON_GROWTH;
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]

@@ -23,14 +23,15 @@ use super::{
     conditions::etag,
     elements::wrong_type,
     error::Problem,
-    memory::JSON_GROWTH,
     openapi::{ConditionParameters, IdempotencyKey, ReadConditions},
     operations,
     request::{
         CommonOptions, ConditionalWrite, KeyPath, Namespace, NoBody, NoOptions, PageToken, Read,
         ReadOptions, Time, Ttl, Value, Write, moment, with_age,
     },
+    response::attach,
 };
+use crate::service::budget::size::JSON_GROWTH;
 
 /// The methods of a key.
 pub(super) fn methods() -> MethodRouter<Arc<Gateway>> {
@@ -77,7 +78,7 @@ pub(super) async fn get(place: KeyPath, read: Read<GetOptions>) -> Result<Respon
     let moment = moment(read.options.revision, read.options.at)?;
     let find = || read.client.get_or_describe(&get, moment, read.consistency);
     if !read.options.meta {
-        let (reply, reservation) = read.fetch(1, find).await?;
+        let (reply, reserved) = read.fetch(1, find).await?;
         let entry = existing(&place, reply.entry)?;
         if let Some(collection) = entry.collection() {
             let (kind, length) = (collection.kind.as_str(), collection.length);
@@ -86,7 +87,7 @@ pub(super) async fn get(place: KeyPath, read: Read<GetOptions>) -> Result<Respon
             )));
         }
         let response = (etag(entry.revision), entry.value).into_response();
-        return Ok(reservation.attach(with_age(response, reply.staleness)));
+        return Ok(attach(reserved, with_age(response, reply.staleness)));
     }
     let encode = move |reply: GetReply| {
         let entry = existing(&place, reply.entry)?;

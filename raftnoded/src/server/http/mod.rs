@@ -5,7 +5,7 @@
 //! - [`guard`]: protection against other websites in a browser.
 //! - [`request`]: keys, options, headers and bodies.
 //! - [`conditions`]: `If-Match` and `If-None-Match`.
-//! - [`memory`]: limits for large bodies.
+//! - [`response`]: the memory of large responses.
 //! - [`error`]: errors as `application/problem+json`.
 //! - [`openapi`]: the description of the API.
 //! - The other files have the handlers of one path each.
@@ -20,11 +20,11 @@ mod history;
 mod keys;
 mod leases;
 mod locks;
-mod memory;
 mod namespaces;
 mod openapi;
 mod operations;
 mod request;
+mod response;
 mod transactions;
 mod undo;
 mod watch;

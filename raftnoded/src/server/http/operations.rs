@@ -1,6 +1,6 @@
 //! `POST /v1/kv/NAMESPACE/KEY?op=...`: counters and sketches.
 
-use axum::Json;
+use axum::{Extension, Json};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use common::{
@@ -14,10 +14,10 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::{
     error::Problem,
-    memory::Account,
     openapi::IdempotencyKey,
     request::{CommonOptions, Document, KeyPath, Steps, Ttl, Write},
 };
+use crate::service::budget::Account;
 
 /// The maximum number of keys in one `hll-count`.
 const MAX_COUNTED: usize = 10_000;
@@ -239,7 +239,7 @@ pub(super) async fn run(
         key,
     }: KeyPath,
     Write { options, steps }: Write<Options>,
-    account: Account,
+    Extension(account): Extension<Account>,
     Document(document, _reservation): Document,
 ) -> Result<Json<Done>, Problem> {
     let size = document.len();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::{
-    Json,
+    Extension, Json,
     extract::State,
     response::{IntoResponse, Response},
 };
@@ -15,11 +15,14 @@ use common::{
 use super::{
     Gateway,
     error::Problem,
-    memory::{Account, Pool, Reservation, size_of},
     openapi::{IdempotencyKey, TransactionDocument},
-    request::{CommonOptions, Document, NoOptions, Write},
+    request::{CommonOptions, Document, NoOptions, Write, reserve},
+    response::{self, attach},
 };
-use crate::state_machine::MAX_REPLY;
+use crate::{
+    service::budget::{Account, Purpose, size},
+    state_machine::MAX_REPLY,
+};
 
 /// Run a transaction
 ///
@@ -36,27 +39,22 @@ use crate::state_machine::MAX_REPLY;
 pub(super) async fn run(
     State(gateway): State<Arc<Gateway>>,
     Write { steps, .. }: Write<NoOptions>,
-    account: Account,
+    Extension(account): Extension<Account>,
     Document(document, _upload): Document,
 ) -> Result<Response, Problem> {
     let parsed = account.compute(document.len(), move || Transaction::parse(&document));
     let parsed = parsed.await?;
     let txn = parsed.map_err(|it| Problem::invalid(it.to_string()))?.txn;
     let largest = gateway.service.bounds().max_value_bytes;
-    let _results = match returned_values(&txn).saturating_mul(largest) {
-        0 => Reservation::default(),
-        most => {
-            account
-                .reserve(Pool::Results, most.min(MAX_REPLY as usize))
-                .await?
-        }
-    };
+    let most = returned_values(&txn).saturating_mul(largest);
+    let mut results = reserve(&account, Purpose::Results, most.min(MAX_REPLY as usize)).await?;
     let reply = steps.main().write(txn.clone()).await?;
     // The response repeats the keys.
-    let size = size_of(&reply) + size_of(&txn);
+    let size = size::encoded(&reply) + size::encoded(&txn);
+    results.shrink(size);
     let encode = move || Json(TxnReply::new(&txn, &reply)).into_response();
-    let (response, reservation) = account.encode(size, encode).await?;
-    Ok(reservation.attach(response))
+    let (response, reserved) = response::encode(&account, size, encode).await?;
+    Ok(attach(reserved, response))
 }
 
 /// Returns how many values a transaction can return.

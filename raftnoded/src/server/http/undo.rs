@@ -1,7 +1,7 @@
 //! `/v1/undo`: reverts a change.
 
 use axum::{
-    Json,
+    Extension, Json,
     response::{IntoResponse, Response},
 };
 use bytes::Bytes;
@@ -14,10 +14,11 @@ use utoipa::IntoParams;
 
 use super::{
     error::Problem,
-    memory::{Account, Pool, size_of},
     openapi::IdempotencyKey,
-    request::{CommonOptions, Namespace, NoBody, Write, target},
+    request::{CommonOptions, Namespace, NoBody, Write, reserve, target},
+    response::{self, attach},
 };
+use crate::service::budget::{Account, Purpose, size};
 
 /// The maximum size of the changed and the skipped keys in a reply.
 const MAX_REPLY: usize = 2 * MAX_UNDO_KEYS * MAX_KEY_BYTES;
@@ -54,7 +55,7 @@ pub(super) struct Options {
 pub(super) async fn undo(
     Namespace(namespace): Namespace,
     Write { options, steps }: Write<Options>,
-    account: Account,
+    Extension(account): Extension<Account>,
     _: NoBody,
 ) -> Result<Response, Problem> {
     let (space, dry_run) = (steps.main().namespace(&namespace), options.dry_run);
@@ -73,10 +74,10 @@ pub(super) async fn undo(
     if dry_run {
         request = request.dry_run();
     }
-    let _result = account.reserve(Pool::Results, MAX_REPLY).await?;
+    let _result = reserve(&account, Purpose::Results, MAX_REPLY).await?;
     let reply = request.await?;
-    let size = size_of(&reply);
+    let size = size::encoded(&reply);
     let encode = move || Json(json::Undone::new(&namespace, &reply, dry_run)).into_response();
-    let (response, reservation) = account.encode(size, encode).await?;
-    Ok(reservation.attach(response))
+    let (response, reserved) = response::encode(&account, size, encode).await?;
+    Ok(attach(reserved, response))
 }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use axum::{
-    Json,
+    Extension, Json,
     http::{HeaderMap, HeaderName, Uri, header},
     response::{
         IntoResponse, Response,
@@ -30,10 +30,13 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::{
     error::Problem,
-    memory::{Account, Reservation, size_of},
     request::{Namespace, Sender, Span, TIMEOUT, headers, query, target},
+    response::{self, attach},
 };
-use crate::server::MAX_TIMEOUT;
+use crate::{
+    server::MAX_TIMEOUT,
+    service::budget::{Account, Reserved, Transfer, size::encoded},
+};
 
 /// The `id` of the last event that a client has received.
 pub(super) const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
@@ -146,7 +149,7 @@ pub(super) struct Changes<'a> {
 pub(super) async fn watch(
     Sender(client): Sender,
     Namespace(namespace): Namespace,
-    account: Account,
+    Extension(account): Extension<Account>,
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
@@ -164,7 +167,7 @@ pub(super) async fn watch(
             keys_only: options.keys_only,
             watch: client.watch(wanted),
             account,
-            sending: Reservation::default(),
+            sending: None,
             sent: None,
             ended: false,
         };
@@ -230,14 +233,14 @@ async fn poll(
         let events = events.collect();
         Json(Changes { events, next }).into_response()
     };
-    let (response, reservation) = account.encode(size, encode).await?;
-    Ok(reservation.attach(response))
+    let (response, reserved) = response::encode(account, size, encode).await?;
+    Ok(attach(reserved, response))
 }
 
 fn size(item: &WatchItem) -> usize {
     match item {
-        WatchItem::Entry(entry) => size_of(entry),
-        WatchItem::Event(event) => size_of(event),
+        WatchItem::Entry(entry) => encoded(entry),
+        WatchItem::Event(event) => encoded(event),
         WatchItem::Ready | WatchItem::Resync => 0,
     }
 }
@@ -260,7 +263,7 @@ struct Stream {
     watch: Watch,
     account: Account,
     /// The memory of the last event.
-    sending: Reservation,
+    sending: Option<(Option<Transfer>, Reserved)>,
     /// The last `id` that was sent.
     sent: Option<Cursor>,
     ended: bool,
@@ -285,12 +288,12 @@ impl Stream {
             event.map(|event| (Ok::<_, Infallible>(event), (stream, None)))
         });
         let response = ([(BUFFERING, "no")], Sse::new(events)).into_response();
-        Ok(Reservation::default().attach(response))
+        Ok(attach(Reserved::default(), response))
     }
 
     async fn next(&mut self) -> Option<Event> {
         // The connection asks for an event when it has sent the previous one.
-        self.sending = Reservation::default();
+        self.sending = None;
         if self.ended {
             return None;
         }
@@ -311,10 +314,10 @@ impl Stream {
                 Event::default().event(change_type(&item)).data(data),
             )
         };
-        let ((size, event), reservation) = self.account.encode(size, encode).await.ok()?;
-        self.sending = reservation;
-        self.sending.shrink(size);
-        self.sending.start_transfer();
+        let ((size, event), mut reserved) =
+            response::encode(&self.account, size, encode).await.ok()?;
+        reserved.shrink(size);
+        self.sending = Some((reserved.transfer(), reserved));
         Some(self.position(event))
     }
 

@@ -26,10 +26,10 @@ use super::{
     Gateway,
     error::Problem,
     keys::Deleted,
-    memory::JSON_GROWTH,
     openapi::IdempotencyKey,
     request::{CommonOptions, Namespace, NoBody, NoOptions, Read, ReadOptions, Steps, Write},
 };
+use crate::service::budget::size::JSON_GROWTH;
 use settings::Settings;
 
 pub(super) use settings::{DefaultTtl, HistoryAge, HistoryBytes, Limit};

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use axum::{
     body::{Body, HttpBody},
-    extract::{FromRequest, FromRequestParts},
+    extract::FromRequest,
     http::{Request, StatusCode},
 };
 use bytes::Bytes;
@@ -12,10 +12,10 @@ use common::Error;
 use http_body_util::BodyExt;
 use tokio::time::timeout;
 
-use crate::server::http::{
-    Gateway,
-    error::Problem,
-    memory::{Account, Pool, Reservation, SMALL},
+use super::{account, reserve};
+use crate::{
+    server::http::{Gateway, error::Problem},
+    service::budget::{ALLOWANCE, Purpose, Reserved},
 };
 
 /// The longest pause between two parts of a body.
@@ -25,7 +25,7 @@ const PAUSE: Duration = Duration::from_secs(10);
 const PARSED_GROWTH: usize = 8;
 
 /// A body that is stored as a value, and its memory.
-pub(in crate::server::http) struct Value(pub Bytes, pub Reservation);
+pub(in crate::server::http) struct Value(pub Bytes, pub Reserved);
 
 impl FromRequest<Arc<Gateway>> for Value {
     type Rejection = Problem;
@@ -33,13 +33,13 @@ impl FromRequest<Arc<Gateway>> for Value {
     async fn from_request(request: Request<Body>, gateway: &Arc<Gateway>) -> Result<Self, Problem> {
         let limit = gateway.service.bounds().max_value_bytes;
         let too_large = |size| Error::too_large("value", size, limit, "--max-value-bytes").into();
-        let (value, reservation) = read(request, limit, 1, too_large).await?;
-        Ok(Self(value, reservation))
+        let (value, reserved) = read(request, limit, 1, too_large).await?;
+        Ok(Self(value, reserved))
     }
 }
 
 /// A body that is a JSON document, and its memory.
-pub(in crate::server::http) struct Document(pub Bytes, pub Reservation);
+pub(in crate::server::http) struct Document(pub Bytes, pub Reserved);
 
 impl FromRequest<Arc<Gateway>> for Document {
     type Rejection = Problem;
@@ -48,8 +48,8 @@ impl FromRequest<Arc<Gateway>> for Document {
         let limit = gateway.service.bounds().max_frame_bytes();
         let too_large =
             |size| Error::too_large("document", size, limit, "--max-value-bytes").into();
-        let (document, reservation) = read(request, limit, PARSED_GROWTH, too_large).await?;
-        Ok(Self(document, reservation))
+        let (document, reserved) = read(request, limit, PARSED_GROWTH, too_large).await?;
+        Ok(Self(document, reserved))
     }
 }
 
@@ -62,7 +62,7 @@ impl<S: Sync> FromRequest<S> for NoBody {
     async fn from_request(request: Request<Body>, _: &S) -> Result<Self, Problem> {
         let unexpected =
             || Problem::invalid("this request takes no body; give its options in the URL");
-        let (body, _) = read(request, SMALL, 1, |_| unexpected()).await?;
+        let (body, _) = read(request, ALLOWANCE, 1, |_| unexpected()).await?;
         match body.trim_ascii() {
             // Some libraries always send JSON.
             b"" | b"{}" | b"null" => Ok(Self),
@@ -78,21 +78,20 @@ async fn read(
     limit: usize,
     growth: usize,
     too_large: impl Fn(usize) -> Problem,
-) -> Result<(Bytes, Reservation), Problem> {
-    let (mut parts, mut body) = request.into_parts();
+) -> Result<(Bytes, Reserved), Problem> {
+    let (parts, mut body) = request.into_parts();
     let announced = body.size_hint().exact();
     let announced = announced.map(|size| usize::try_from(size).unwrap_or(usize::MAX));
-    let (mut bytes, mut reserved) = (Vec::new(), None);
+    let (mut bytes, mut upload) = (Vec::new(), None);
     loop {
         let size = announced.unwrap_or(bytes.len());
         if size > limit {
             return Err(too_large(size));
         }
-        if size > SMALL && reserved.is_none() {
-            let account = Account::from_request_parts(&mut parts, &()).await?;
+        if size > ALLOWANCE && upload.is_none() {
             let most = announced.unwrap_or(limit);
-            let reservation = account.reserve(Pool::Uploads, most * growth).await?;
-            reserved.insert(reservation).start_transfer();
+            let memory = reserve(&account(&parts)?, Purpose::Uploads, most * growth).await?;
+            upload = Some((memory.transfer(), memory));
         }
         bytes.reserve_exact(size - bytes.len());
         match timeout(PAUSE, body.frame()).await {
@@ -108,8 +107,7 @@ async fn read(
             }
         }
     }
-    let mut reservation = reserved.unwrap_or_default();
-    reservation.end_transfer();
-    reservation.shrink(bytes.capacity() * growth);
-    Ok((bytes.into(), reservation))
+    let (_, mut reserved) = upload.unwrap_or_default();
+    reserved.shrink(bytes.capacity() * growth);
+    Ok((bytes.into(), reserved))
 }

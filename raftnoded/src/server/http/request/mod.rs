@@ -29,16 +29,22 @@ use common::{
 };
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
+use tokio::time::Instant;
 use utoipa::{IntoParams, ToSchema};
 
 use super::{
-    Gateway,
-    conditions::Conditions,
-    error::Problem,
-    memory::{Account, JSON_GROWTH, Reservation, size_of},
-    openapi::NamespaceName,
+    Gateway, conditions::Conditions, error::Problem, openapi::NamespaceName, response::attach,
 };
-use crate::{server::MAX_TIMEOUT, service::Identity};
+use crate::{
+    server::MAX_TIMEOUT,
+    service::{
+        Identity,
+        budget::{
+            Account, Purpose, Reserved,
+            size::{self, JSON_GROWTH},
+        },
+    },
+};
 
 pub(super) use body::{Document, NoBody, Value};
 pub(super) use idempotency::{IDEMPOTENCY_KEY, Steps};
@@ -98,6 +104,40 @@ impl FromRequestParts<Arc<Gateway>> for Sender {
 fn identity(parts: &Parts) -> Result<Identity, Problem> {
     let sender = parts.extensions.get::<Identity>().copied();
     sender.ok_or_else(|| Problem::from(unauthenticated("the request has no token")))
+}
+
+fn account(parts: &Parts) -> Result<Account, Problem> {
+    let account = parts.extensions.get().cloned();
+    account.ok_or_else(|| Problem::internal("the request has no connection"))
+}
+
+/// How long a request waits for memory, if it can still be refused.
+const MAX_WAIT: Duration = Duration::from_secs(30);
+
+/// Reserves memory for a request that has not changed anything yet.
+pub(super) async fn reserve(
+    account: &Account,
+    purpose: Purpose,
+    bytes: usize,
+) -> Result<Reserved, Problem> {
+    let reserving = account.reserve_until(purpose, bytes, Instant::now() + MAX_WAIT);
+    Ok(reserving.await?)
+}
+
+/// Runs a read, and reserves `growth` times the size of its reply. It may run several times.
+pub(super) async fn fetch<R, F>(
+    account: &Account,
+    growth: usize,
+    read: impl Fn() -> F,
+) -> Result<(R, Reserved), Problem>
+where
+    R: Serialize,
+    F: Future<Output = Result<R, Error>>,
+{
+    let needed = |reply: &R| size::grown(size::encoded(reply), growth);
+    Ok(account
+        .read(Instant::now() + MAX_WAIT, read, needed)
+        .await?)
 }
 
 /// A namespace in the path.
@@ -292,7 +332,7 @@ impl<T> Read<T> {
         &self,
         query: Q,
         growth: usize,
-    ) -> Result<(Q::Reply, Reservation), Problem>
+    ) -> Result<(Q::Reply, Reserved), Problem>
     where
         Q: ReadQuery<Reply: Serialize> + Clone,
     {
@@ -305,7 +345,7 @@ impl<T> Read<T> {
         query: Q,
         moment: Option<Moment>,
         growth: usize,
-    ) -> Result<(Q::Reply, Reservation), Problem>
+    ) -> Result<(Q::Reply, Reserved), Problem>
     where
         Q: ReadQuery<Reply: Serialize> + Clone,
     {
@@ -324,17 +364,17 @@ impl<T> Read<T> {
         }
     }
 
-    /// Like [`run`](Self::run), but for any read. It may run twice.
+    /// Like [`run`](Self::run), but for any read. It may run several times.
     pub(super) fn fetch<R, F>(
         &self,
         growth: usize,
         read: impl Fn() -> F,
-    ) -> impl Future<Output = Result<(R, Reservation), Problem>>
+    ) -> impl Future<Output = Result<(R, Reserved), Problem>>
     where
         R: Serialize,
         F: Future<Output = Result<R, Error>>,
     {
-        self.account.read(growth, read)
+        fetch(&self.account, growth, read)
     }
 
     /// Runs a query, and responds with the JSON that `encode` makes of its reply.
@@ -353,11 +393,13 @@ impl<T> Read<T> {
     /// Responds with the JSON that `encode` makes of a reply that was read with [`JSON_GROWTH`].
     pub(super) async fn encode<R: Serialize + Send + 'static>(
         &self,
-        (reply, reservation): (R, Reservation),
+        (reply, reserved): (R, Reserved),
         encode: impl FnOnce(R) -> Result<Response, Problem> + Send + 'static,
     ) -> Result<Response, Problem> {
-        let encoded = self.account.compute(size_of(&reply), || encode(reply));
-        Ok(reservation.attach(encoded.await??))
+        let encoded = self
+            .account
+            .compute(size::encoded(&reply), || encode(reply));
+        Ok(attach(reserved, encoded.await??))
     }
 }
 
@@ -382,7 +424,7 @@ impl<T: DeserializeOwned + Send> FromRequestParts<Arc<Gateway>> for Read<T> {
                 }
             },
             client: gateway.client(identity(parts)?).with_timeout(how.timeout.0),
-            account: Account::from_request_parts(parts, gateway).await?,
+            account: account(parts)?,
         })
     }
 }
