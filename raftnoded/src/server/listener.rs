@@ -207,10 +207,13 @@ impl Server {
                         .await
                 }
                 Some(Protocol::Redis) => {
-                    Box::pin(
-                        self.redis
-                            .serve(socket, capacity, pending_login, visit, stopping),
-                    )
+                    Box::pin(self.redis.serve(
+                        socket,
+                        capacity,
+                        pending_login,
+                        (visit, account),
+                        stopping,
+                    ))
                     .await
                 }
                 Some(Protocol::Classic) => {

@@ -13,11 +13,14 @@ use futures::future::join_all;
 
 use super::{
     Failed, MAX_COMMAND_BYTES, Outcome,
-    budget::Use,
     commands::{Call, Draft, Results, Steps, results_size},
     connection::Connection,
     pipeline::{MAX_BYTES, MAX_STEPS, Window, only_read},
     reply::{Reply, Version},
+};
+use crate::service::{
+    budget::{ALLOWANCE, Use},
+    returned_values,
 };
 
 /// The size of the steps up to which a command reads all its keys from one state.
@@ -75,6 +78,8 @@ struct Work {
     /// The results from the first step of the current command on.
     results: Results,
     window: Window,
+    /// Whether results were dropped because there was no memory for them.
+    needs_room: bool,
 }
 
 impl Work {
@@ -118,6 +123,7 @@ impl Connection<'_> {
             ends: batch.ends,
             results: Results(VecDeque::new()),
             window: Window::new(),
+            needs_room: false,
         };
         let mut failed: Option<Reply> = None;
         let mut end = 0;
@@ -138,14 +144,14 @@ impl Connection<'_> {
                 }
             };
             // First the reply: in between, the connection would give up its overdraft.
-            self.link.share.hold(Use::Reply, reply.size());
+            self.link.usage.hold(Use::Reply, reply.size());
             if work.results.0.is_empty() {
-                self.link.share.hold(Use::Results, 0);
+                self.link.usage.hold(Use::Results, 0);
             }
             self.link.reply(reply, version).await?;
         }
-        self.link.share.hold(Use::Reply, 0);
-        self.link.share.hold(Use::Results, 0);
+        self.link.usage.hold(Use::Reply, 0);
+        self.link.usage.hold(Use::Results, 0);
         Ok(())
     }
 
@@ -161,13 +167,14 @@ impl Connection<'_> {
             steps,
             results: Results(VecDeque::new()),
             window: Window::new(),
+            needs_room: false,
         };
         let reply = match self.fetch(&mut work, 0..call.steps).await {
             Ok(true) => Ok(self.answer(call, &mut work.results).await?),
             Ok(false) => Ok(Reply::too_large()),
             Err(failed) => Err(failed),
         };
-        self.link.share.hold(Use::Results, 0);
+        self.link.usage.hold(Use::Results, 0);
         reply
     }
 
@@ -186,7 +193,7 @@ impl Connection<'_> {
             };
             self.link.reply(reply, version).await?;
         }
-        self.link.share.resume();
+        self.link.usage.resume();
         Ok(())
     }
 
@@ -224,7 +231,7 @@ impl Connection<'_> {
         let answer = move || (call.answer(&mut moved), moved);
         let reply;
         (reply, *results) = self.offload(answer).await?;
-        self.link.share.resume();
+        self.link.usage.resume();
         Ok(reply)
     }
 
@@ -299,16 +306,27 @@ impl Connection<'_> {
     ) -> Outcome<()> {
         let (count, bytes) = (steps.len(), work.steps.size(steps.clone()));
         let backend = self.backend.clone();
-        self.link.room().await?;
-        let limited_by = self.link.share.limited_by();
+        // Small commands do not wait for memory. A read learns its size from its results, and can run again.
+        let (usage, next) = (&self.link.usage, &work.steps[steps.clone()]);
+        let may_try = !usage.has_room() && !usage.is_charged() && !work.needs_room;
+        let is_trial = may_try && only_read(next);
+        let mut limited_by = None;
+        if !(is_trial || (may_try && next.iter().all(|step| returned_values(step) == 0))) {
+            self.link.room().await?;
+            limited_by = self.link.usage.limited_by();
+        }
         let steps = work.steps[steps].to_vec();
         let more = backend.pipeline.run(steps, bytes, limited_by).await?;
+        let size = results_size(&more);
+        if is_trial && size > ALLOWANCE {
+            work.needs_room = true;
+            return Ok(());
+        }
         if !more.is_empty() {
             work.window.adapt(count.min(MAX_STEPS), more.len());
         }
-        let share = &mut self.link.share;
-        share.resume();
-        share.hold(Use::Results, held + results_size(&more));
+        self.link.usage.resume();
+        self.link.usage.hold(Use::Results, held + size);
         work.results.0.extend(more);
         Ok(())
     }

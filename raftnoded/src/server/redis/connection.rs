@@ -10,16 +10,12 @@ use common::{
     transport::{MAX_HANDSHAKE_BYTES, Socket},
     types::MAX_LISTED_CLIENTS,
 };
-use tokio::{
-    sync::OwnedSemaphorePermit,
-    time::{Instant, sleep_until, timeout},
-};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Backend, Failed, Outcome, Server, TIMEOUT,
+    ARGUMENT_BYTES, Backend, Failed, Outcome, Server, TIMEOUT,
     batch::{Batch, Pending},
-    budget::{ARGUMENT_BYTES, Share, Use},
     commands::{self, Draft, Planned, Steps, Unbatched},
     link::Link,
     pipeline::{MAX_BYTES, MAX_STEPS},
@@ -30,7 +26,10 @@ use super::{
 use crate::{
     process::connections::PendingLogin,
     server::rpc::HELLO_TIMEOUT,
-    service::{Caller, Identity, Protocol, Visit},
+    service::{
+        Caller, Identity, Protocol, Visit,
+        budget::{Account, Purpose, Reserved, Usage, Use},
+    },
 };
 
 /// The size of the longest reply to CLIENT LIST.
@@ -83,6 +82,7 @@ impl<'a> Connection<'a> {
         socket: Socket,
         pending_login: PendingLogin,
         visit: &'a Visit,
+        account: &Account,
         stopping: CancellationToken,
     ) -> Self {
         let is_closed = server.gateway.service.keys().is_some();
@@ -90,7 +90,7 @@ impl<'a> Connection<'a> {
             Caller::new(&socket, Protocol::Redis),
             server.session(visit.id as i64, &socket),
         );
-        let mut link = Link::new(socket, Share::new(&server.budget));
+        let mut link = Link::new(socket, Usage::new(account.clone()));
         link.reads_ahead = !is_closed;
         Self {
             server,
@@ -141,8 +141,8 @@ impl<'a> Connection<'a> {
             }
             self.deliver().await?;
             self.link.send().await?;
-            self.link.share.hold(Use::Commands, parser.memory());
-            self.link.share.hold(Use::Session, self.session.memory());
+            self.link.usage.hold(Use::Commands, parser.memory());
+            self.link.usage.hold(Use::Session, self.session.memory());
             if self.needs_login && self.link.input.len() > MAX_HANDSHAKE_BYTES {
                 let error = Reply::Error("NOAUTH send AUTH before a large command".to_owned());
                 return self.link.reply(error, self.session.settings.version).await;
@@ -150,7 +150,7 @@ impl<'a> Connection<'a> {
             if self.session.closing || stopping.is_cancelled() {
                 return Ok(());
             }
-            self.link.share.pace().await;
+            self.link.usage.pace().await;
             if has_more {
                 continue;
             }
@@ -179,11 +179,11 @@ impl<'a> Connection<'a> {
         let arguments = requests.iter().map(Vec::len).sum::<usize>();
         if arguments > MAX_STEPS && !self.needs_login {
             let parsed = bytes + arguments * size_of::<Bytes>();
-            self.link.share.hold(Use::Commands, parsed);
+            self.link.usage.hold(Use::Commands, parsed);
             self.link.room().await?;
         }
         let planned = bytes + (arguments - requests.len()) * ARGUMENT_BYTES;
-        self.link.share.hold(Use::Commands, planned);
+        self.link.usage.hold(Use::Commands, planned);
         let mut batch = Batch::default();
         for request in requests {
             if self.session.closing {
@@ -200,7 +200,7 @@ impl<'a> Connection<'a> {
             if batch.is_full() {
                 self.finish(&mut batch).await?;
             }
-            self.link.share.pace().await;
+            self.link.usage.pace().await;
         }
         self.finish(&mut batch).await
     }
@@ -226,7 +226,7 @@ impl<'a> Connection<'a> {
         self.finish(batch).await?;
         // Boxed, because each connection needs memory for the largest future.
         let reply = Box::pin(self.run_unbatched(command)).await;
-        self.link.share.resume();
+        self.link.usage.resume();
         Ok(Some(Pending::Ready(reply?)))
     }
 
@@ -315,7 +315,7 @@ impl<'a> Connection<'a> {
         &mut self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
-        let done = self.server.gateway.service.budget().offload(work).await;
+        let done = self.link.usage.account().offload(work).await;
         done.map_err(io::Error::other)
     }
 
@@ -346,15 +346,17 @@ impl<'a> Connection<'a> {
 
     /// Waits until there is memory for a reply of up to `bytes` from outside the pipeline. The caller reports
     /// the actual size before it drops the result.
-    pub(super) async fn expect(&mut self, bytes: usize) -> Outcome<OwnedSemaphorePermit> {
+    pub(super) async fn expect(&mut self, bytes: usize) -> Outcome<Reserved> {
+        if bytes == 0 && !self.link.usage.is_charged() {
+            return Ok(Reserved::default());
+        }
         loop {
             self.link.room().await?;
-            let reserved = timeout(TIMEOUT, self.server.budget.expect(bytes)).await;
-            let reserved = reserved.map_err(|_| Error::Overloaded {
-                reason: "too many clients wait for large replies".to_owned(),
-                retry_after: TIMEOUT,
-            })??;
-            if self.link.share.has_room() {
+            let (account, deadline) = (self.link.usage.account(), Instant::now() + TIMEOUT);
+            let reserved = account
+                .reserve_until(Purpose::Results, bytes, deadline)
+                .await?;
+            if self.link.usage.has_room() {
                 return Ok(reserved);
             }
         }

@@ -8,12 +8,12 @@ use common::{
 
 use super::{
     MAX_COMMAND_BYTES, Outcome,
-    budget::Use,
     commands::{self, Pattern, Scan, Sections},
     connection::Connection,
     existing,
     reply::Reply,
 };
+use crate::service::budget::Use;
 
 /// The most memory that a page of a listing needs.
 const PAGE_BYTES: usize = 2 << 20;
@@ -134,7 +134,7 @@ impl Connection<'_> {
             return Ok(None);
         };
         let bytes = size(&entries);
-        self.link.share.hold(Use::Results, keys.bytes + bytes);
+        self.link.usage.hold(Use::Results, keys.bytes + bytes);
         drop(reserved);
         let mut moved = pattern.clone();
         let work = move || (filter(entries, &mut moved, kind.as_deref()), moved);

@@ -24,21 +24,16 @@ use tokio::{
 use tokio_util::io::poll_read_buf;
 
 use super::{
-    budget::{ALLOWANCE, Share, Use},
+    MAX_COMMAND_BYTES,
     reply::{Reply, Version},
+};
+use crate::{
+    process::memory::OVERDRAFT,
+    service::budget::{ALLOWANCE, Usage, Use},
 };
 
 /// How long a client may pause within a command, and while it receives replies.
 const PAUSE: Duration = Duration::from_secs(30);
-
-/// How long a client may take for [`MIN_PROGRESS`] while other connections need its memory.
-const SHORT_PAUSE: Duration = Duration::from_secs(2);
-
-/// See [`SHORT_PAUSE`].
-const MIN_PROGRESS: usize = 1 << 20;
-
-/// How often a waiting link checks these limits.
-const TICK: Duration = Duration::from_millis(500);
 
 /// The maximum size of the commands that wait until the client reads.
 const MAX_BACKLOG: usize = 64 << 20;
@@ -48,6 +43,9 @@ const MIN_UNSENT: usize = 1 << 20;
 
 /// The same for a large backlog.
 const MAX_UNSENT: usize = 16 << 20;
+
+const _: () = assert!(MAX_BACKLOG + MAX_UNSENT <= OVERDRAFT);
+const _: () = assert!(MAX_COMMAND_BYTES + MAX_UNSENT <= OVERDRAFT);
 
 /// The most bytes to read at once.
 const CHUNK: usize = 64 * 1024;
@@ -182,22 +180,20 @@ impl Stream {
     }
 }
 
-/// The socket of a connection, and its share of the budget.
+/// The socket of a connection, and the memory that it uses.
 pub(super) struct Link {
     stream: Stream,
-    pub(super) share: Share,
+    pub(super) usage: Usage,
     /// The bytes for the parser.
     pub(super) input: BytesMut,
     /// The length of the input before the parser took commands from it.
     received: usize,
     /// Whether the client may send commands without reading the replies.
     pub(super) reads_ahead: bool,
-    /// How long the client has kept others waiting, and the bytes that it transferred in that time.
-    blocked: (Duration, usize),
 }
 
 impl Link {
-    pub(super) fn new(socket: Socket, share: Share) -> Self {
+    pub(super) fn new(socket: Socket, usage: Usage) -> Self {
         Self {
             stream: Stream {
                 socket,
@@ -206,11 +202,10 @@ impl Link {
                 output: Chunks::default(),
                 needs_flush: false,
             },
-            share,
+            usage,
             input: BytesMut::new(),
             received: 0,
             reads_ahead: false,
-            blocked: Default::default(),
         }
     }
 
@@ -239,7 +234,7 @@ impl Link {
                 self.wait(Goal::Output).await?;
             }
             self.report_buffers();
-            self.share.pace().await;
+            self.usage.pace().await;
             next = rest.pop();
         }
         Ok(())
@@ -248,7 +243,8 @@ impl Link {
     /// Sends as much as is possible without waiting.
     pub(super) async fn send(&mut self) -> io::Result<()> {
         let sent = poll_immediate(poll_fn(|cx| self.stream.poll_send(cx))).await;
-        sent.transpose().map(drop)
+        self.usage.account().count(sent.transpose()?.unwrap_or(0));
+        Ok(())
     }
 
     /// Waits until the connection may take more memory.
@@ -273,16 +269,16 @@ impl Link {
 
     fn report_buffers(&mut self) {
         let bytes = self.unparsed() + self.stream.output.memory();
-        self.share.hold(Use::Buffers, bytes);
+        self.usage.hold(Use::Buffers, bytes);
     }
 
     fn has_reached(&self, goal: Goal) -> bool {
         let (backlog, unsent) = (self.stream.backlog.len, self.stream.output.len);
         match goal {
             Goal::Input => backlog > 0 || self.stream.has_ended,
-            Goal::Output if !self.reads_ahead => unsent <= ALLOWANCE,
+            Goal::Output if !self.reads_ahead || !self.usage.has_room() => unsent <= ALLOWANCE,
             Goal::Output => unsent <= backlog.clamp(MIN_UNSENT, MAX_UNSENT),
-            Goal::Room => self.share.has_room(),
+            Goal::Room => self.usage.has_room(),
             Goal::Sent => !self.stream.is_sending(),
             Goal::Closed => self.stream.has_ended,
         }
@@ -290,7 +286,6 @@ impl Link {
 
     /// Transfers bytes in both directions until a goal is reached. Fails if the client is too slow.
     async fn wait(&mut self, goal: Goal) -> io::Result<()> {
-        let mut paused = Duration::ZERO;
         loop {
             self.report_buffers();
             if self.has_reached(goal) {
@@ -300,13 +295,14 @@ impl Link {
             let reads_ahead =
                 self.reads_ahead && (is_sending || goal == Goal::Closed) && unparsed < MAX_BACKLOG;
             let wants_input = !self.stream.has_ended && (goal == Goal::Input || reads_ahead);
-            let reads = wants_input && (unparsed < ALLOWANCE || self.share.has_room());
+            let reads = wants_input && (unparsed <= ALLOWANCE || self.usage.has_room());
             let is_throttled = wants_input && !reads;
-            // A blocked command may wait forever, but not with memory that others need.
-            let hoards = goal == Goal::Closed && self.share.blocks_others();
-            let waits_for_client = hoards || (!is_throttled && (is_sending || goal == Goal::Input));
-            let is_between_commands = !is_sending && unparsed == 0;
-            let has_limit = waits_for_client && (!is_between_commands || self.share.is_charged());
+            let waits_for_client = !is_throttled && (is_sending || goal == Goal::Input);
+            let has_limit = waits_for_client && (is_sending || unparsed > 0);
+            // An idle connection or a blocked command may wait forever, but not with memory that others need.
+            let is_evictable =
+                self.usage.is_charged() && (waits_for_client || goal == Goal::Closed);
+            let _transfer = is_evictable.then(|| self.usage.account().transfer());
             let wanted = if reads {
                 unparsed.clamp(SMALL_READ, CHUNK)
             } else {
@@ -316,45 +312,23 @@ impl Link {
             let transferred = tokio::select! {
                 biased;
                 bytes = poll_fn(|cx| self.stream.poll_transfer(cx, wanted)) => bytes?,
-                () = self.share.room(), if is_throttled || goal == Goal::Room => match goal {
+                () = self.usage.room(), if is_throttled || goal == Goal::Room => match goal {
                     // Another turn of the loop could return the overdraft before it is used.
                     Goal::Room => return Ok(()),
                     _ => 0,
                 },
                 // Lazy, because most waits need no timer.
-                () = async { sleep(TICK).await }, if has_limit || is_throttled => 0,
+                () = async { sleep(PAUSE).await }, if has_limit => {
+                    let reason = "the client does not finish its command, or does not read its replies";
+                    return Err(io::Error::new(io::ErrorKind::TimedOut, reason));
+                }
             };
-            let waited = began.elapsed();
+            self.usage.account().count(transferred);
             // A transfer that needs no waiting belongs to the current time slice.
-            if waited > Duration::from_millis(1) {
-                self.share.resume();
-            }
-            if !has_limit {
-                continue;
-            }
-            paused = match transferred > 0 || is_between_commands {
-                true => Duration::ZERO,
-                false => paused + waited,
-            };
-            if paused >= PAUSE || self.keeps_others_waiting(waited, transferred) {
-                return Err(io::Error::new(
-                    io::ErrorKind::TimedOut,
-                    "the client does not finish its command, or does not read its replies",
-                ));
+            if began.elapsed() > Duration::from_millis(1) {
+                self.usage.resume();
             }
         }
-    }
-
-    /// Notes a wait for the client. Returns whether the client is too slow for the memory that it holds.
-    fn keeps_others_waiting(&mut self, waited: Duration, transferred: usize) -> bool {
-        let (time, bytes) = &mut self.blocked;
-        *bytes += transferred;
-        if *bytes >= MIN_PROGRESS || !self.share.is_charged() {
-            (*time, *bytes) = Default::default();
-        } else if self.share.blocks_others() {
-            *time += waited;
-        }
-        *time >= SHORT_PAUSE
     }
 }
 

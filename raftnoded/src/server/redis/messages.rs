@@ -13,18 +13,22 @@ use tokio::time::{Instant, timeout};
 
 use super::{
     MAX_COMMAND_BYTES, Outcome, TIMEOUT,
-    budget::Use,
     commands::{Census, Pattern},
     connection::Connection,
     reply::Reply,
 };
-use crate::watch::{Lost, Subscriber, Topic, kind_of};
+use crate::{
+    process::memory::Pools,
+    service::budget::Use,
+    watch::{Lost, Subscriber, Topic, kind_of},
+};
 
 /// The memory of a subscription without its name.
 const TOPIC_BYTES: usize = 320;
 
 /// The memory for the subscriptions of a connection: enough for 100,000 short names.
 const MAX_BYTES: usize = 40 << 20;
+const _: () = assert!(MAX_BYTES <= Pools::SMALL.buffers);
 
 /// The maximum number of different patterns in a namespace on one member. Each message is compared with them.
 const MAX_PATTERNS: usize = 10_000;
@@ -143,7 +147,7 @@ impl Connection<'_> {
             service
                 .check_reading(self.sender, &namespace, &prefix_of(kind, name))
                 .await?;
-            self.link.share.pace().await;
+            self.link.usage.pace().await;
         }
         self.link.room().await?;
         // Otherwise a member that lags would deliver messages from before the subscription.
@@ -176,9 +180,9 @@ impl Connection<'_> {
                     });
             }
             replies.push(own.confirm(kind, "subscribe", Some(name)));
-            self.link.share.pace().await;
+            self.link.usage.pace().await;
         }
-        self.link.share.hold(Use::Session, self.session.memory());
+        self.link.usage.hold(Use::Session, self.session.memory());
         Ok(Reply::Several(replies))
     }
 
@@ -204,7 +208,7 @@ impl Connection<'_> {
                     .subscriptions
                     .confirm(kind, "unsubscribe", Some(name)),
             );
-            self.link.share.pace().await;
+            self.link.usage.pace().await;
         }
         if replies.is_empty() {
             replies.push(
@@ -245,9 +249,9 @@ impl Connection<'_> {
                     let message = letter.message.clone();
                     drop(letter);
                     let bytes = message.channel.len() + message.content.len();
-                    self.link.share.hold(Use::Reply, bytes);
+                    self.link.usage.hold(Use::Reply, bytes);
                     Box::pin(self.write_message(&message)).await?;
-                    self.link.share.hold(Use::Reply, 0);
+                    self.link.usage.hold(Use::Reply, 0);
                 }
                 None => break,
             }
@@ -281,7 +285,7 @@ impl Connection<'_> {
             {
                 heads.push(vec![Reply::text("pmessage"), Reply::Bytes(pattern.clone())]);
             }
-            self.link.share.pace().await;
+            self.link.usage.pace().await;
         }
         for mut items in heads {
             let checked =
@@ -314,7 +318,7 @@ impl Connection<'_> {
             service
                 .check_reading(self.sender, &list.namespace, name)
                 .await?;
-            self.link.share.pace().await;
+            self.link.usage.pace().await;
         }
         let _reserved = self
             .expect(if list.names.is_some() {
@@ -330,7 +334,7 @@ impl Connection<'_> {
             let mut channels = Vec::new();
             for name in counts.into_keys() {
                 channels.extend(pattern.matches(&name)?.then_some(Reply::Bytes(name)));
-                self.link.share.pace().await;
+                self.link.usage.pace().await;
             }
             return Ok(Reply::Array(channels));
         }

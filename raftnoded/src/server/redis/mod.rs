@@ -8,7 +8,6 @@
 //! - [`waiting`] and [`messages`]: blocking commands, and subscriptions.
 //! - [`script`]: runs Lua scripts on the leader.
 //! - [`pipeline`]: runs the batches of all connections together. Each token has one, in its [`backend`].
-//! - [`budget`]: the memory and time that all connections share.
 //!
 //! A connection reads all complete commands, runs them, and sends the replies. Commands that arrive in
 //! between are the next batch, so batches grow with the load.
@@ -21,7 +20,6 @@
 
 mod backend;
 mod batch;
-mod budget;
 mod commands;
 mod connection;
 mod expiry;
@@ -46,10 +44,9 @@ use tokio_util::sync::CancellationToken;
 use super::Gateway;
 use crate::{
     process::connections::{Capacity, PendingLogin},
-    service::{Identity, Visit},
+    service::{Identity, Visit, budget::Account},
 };
 use backend::{Backend, Backends};
-use budget::Budget;
 use commands::Cursors;
 use connection::Connection;
 use outcome::{Failed, Outcome, existing};
@@ -63,14 +60,13 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum size of the keys or values that one command reads or returns.
 const MAX_COMMAND_BYTES: usize = 64 << 20;
 
-/// The memory for the commands and replies of all connections.
-const MEMORY: usize = 128 << 20;
+/// The memory that an argument can need as a step, as a result and in a reply, without its bytes.
+const ARGUMENT_BYTES: usize = 400;
 
 /// Serves connections.
 pub(super) struct Server {
     gateway: Arc<Gateway>,
     backends: Backends,
-    budget: Arc<Budget>,
     cursors: Arc<Cursors>,
     lines: Lines,
     /// The namespaces of the databases 0, 1, 2, ...
@@ -87,7 +83,6 @@ impl Server {
         Self {
             backends: Backends::new(&gateway.client(Identity::Cluster)),
             gateway,
-            budget: Budget::new(MEMORY),
             cursors,
             lines: Lines::default(),
             databases,
@@ -101,7 +96,7 @@ impl Server {
         mut socket: Socket,
         capacity: Capacity,
         pending_login: PendingLogin,
-        visit: &Visit,
+        (visit, account): (&Visit, &Account),
         stopping: CancellationToken,
     ) -> io::Result<()> {
         if capacity == Capacity::Exceeded {
@@ -110,7 +105,7 @@ impl Server {
                 .await?;
             return socket.shutdown().await;
         }
-        let mut connection = Connection::new(self, socket, pending_login, visit, stopping);
+        let mut connection = Connection::new(self, socket, pending_login, visit, account, stopping);
         connection.serve().await?;
         connection.link.close().await
     }

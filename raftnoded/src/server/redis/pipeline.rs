@@ -20,8 +20,8 @@ use common::{
 };
 use tokio::sync::{Mutex, mpsc, oneshot};
 
-use super::{TIMEOUT, budget::Budget};
-use crate::process::tasks;
+use super::TIMEOUT;
+use crate::{process::tasks, service::budget::Budget};
 
 /// The maximum number of steps in a request, unless one command has more.
 pub(super) const MAX_STEPS: usize = 1000;
@@ -50,7 +50,7 @@ struct Submission {
     steps: Vec<Step>,
     bytes: usize,
     deadline: Instant,
-    /// The steps do not run while this is exhausted.
+    /// The steps do not run while this lacks buffers.
     limited_by: Option<Arc<Budget>>,
     /// Whether the steps need a request of their own.
     is_alone: bool,
@@ -307,7 +307,11 @@ impl Waiting {
     fn take(&mut self) -> (Together, Vec<Step>) {
         let (mut together, mut steps, mut bytes) = (Together::new(), Vec::new(), 0);
         while let Some(mut next) = self.submissions.pop_front() {
-            if next.limited_by.as_ref().is_some_and(|it| it.is_exhausted()) {
+            if next
+                .limited_by
+                .as_ref()
+                .is_some_and(|it| it.lacks_buffers())
+            {
                 next.finish(Ok(Vec::new()));
                 continue;
             }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use common::{transport::Socket, types::Grant};
 
 use super::{
-    budget::ARGUMENT_BYTES,
+    ARGUMENT_BYTES,
     messages::Subscriptions,
     reply::{Reply, Version},
     request::Request,

@@ -26,7 +26,6 @@ use common::{
 use super::{
     Backend, MAX_COMMAND_BYTES, Outcome,
     batch::{Batch, Pending},
-    budget::Use,
     commands::{self, Draft, Planned, Results, Steps, results_size},
     connection::Connection,
     existing,
@@ -35,7 +34,7 @@ use super::{
     session::Transaction,
 };
 use crate::{
-    service::returned_values,
+    service::{budget::Use, returned_values},
     state_machine::{MAX_REPLY, cost::estimate::largest_reply},
     watch::Guard,
 };
@@ -113,7 +112,7 @@ impl Connection<'_> {
             // The key of a request would keep its whole buffer.
             let key = Bytes::copy_from_slice(key);
             guarded.push((hub.guard(&namespace, key.clone()), key));
-            self.link.share.pace().await;
+            self.link.usage.pace().await;
         }
         let backend = self.backend.clone();
         let found = self.look_up(&backend, &namespace, &keys).await?;
@@ -124,7 +123,7 @@ impl Connection<'_> {
             watched.keys.insert(name, (revision, guard));
         }
         watched.bytes = bytes;
-        self.link.share.hold(Use::Session, self.session.memory());
+        self.link.usage.hold(Use::Session, self.session.memory());
         Ok(Reply::OK)
     }
 
@@ -144,7 +143,7 @@ impl Connection<'_> {
                 Ok(())
             })?;
             self.link.room().await?;
-            let (bytes, limited_by) = (steps.size(0..steps.len()), self.link.share.limited_by());
+            let (bytes, limited_by) = (steps.size(0..steps.len()), self.link.usage.limited_by());
             let results = backend.pipeline.run(steps.into_vec(), bytes, limited_by);
             found.extend(results.await?.into_iter().map(|result| match result {
                 StepResult::Entry(Some(entry)) => Some(Found {
@@ -185,7 +184,7 @@ impl Connection<'_> {
             if bytes > MAX_REPLY as usize {
                 return Err(Reply::too_large().into());
             }
-            self.link.share.pace().await;
+            self.link.usage.pace().await;
         }
         let replies = self.run_unit(unit, transaction.watched).await?;
         Ok(replies.map_or(Reply::NullArray, Reply::Array))
@@ -207,7 +206,7 @@ impl Connection<'_> {
         if unit.steps.size(all.clone()) > MAX_DELETE_BYTES {
             self.finish(batch).await?;
             let replies = self.run_unit(unit, Watched::default()).await;
-            self.link.share.resume();
+            self.link.usage.resume();
             let reply = replies?.and_then(|mut all| all.pop());
             return Ok(Some(Pending::Ready(reply.unwrap_or(Reply::Null))));
         }
@@ -250,12 +249,12 @@ impl Connection<'_> {
                         Reply::too_large()
                     } else {
                         bytes += size;
-                        self.link.share.hold(Use::Reply, bytes);
+                        self.link.usage.hold(Use::Reply, bytes);
                         reply
                     }
                 }
             });
-            self.link.share.pace().await;
+            self.link.usage.pace().await;
         }
         Ok(Some(replies))
     }
@@ -321,7 +320,7 @@ impl Connection<'_> {
             return Err(Reply::error("the scripts of the transaction are too slow or too large, so it changed nothing; split it").into());
         }
         let bytes = results_size(results.iter().flatten());
-        self.link.share.hold(Use::Results, bytes);
+        self.link.usage.hold(Use::Results, bytes);
         Ok(results)
     }
 

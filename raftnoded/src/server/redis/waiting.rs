@@ -285,7 +285,7 @@ impl Connection<'_> {
                 break Woken::CutOff;
             }
         };
-        self.link.share.resume();
+        self.link.usage.resume();
         Ok(woken)
     }
 }

@@ -5,7 +5,7 @@ use std::{
     io,
     sync::{
         Arc,
-        atomic::{AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
     task::Poll,
     time::Duration,
@@ -59,6 +59,8 @@ struct State {
     share: Option<Arc<Semaphore>>,
     /// The number of its reservations in each pool.
     held: [AtomicUsize; POOLS],
+    /// Whether it holds buffers.
+    is_charged: AtomicBool,
     /// The number of its [`Transfer`]s.
     transfers: AtomicUsize,
     /// The bytes from and to the client. It wraps around.
@@ -85,10 +87,21 @@ impl Account {
             queue,
             share,
             held: Default::default(),
+            is_charged: AtomicBool::new(false),
             transfers: AtomicUsize::new(0),
             transferred: AtomicUsize::new(0),
             holding: AtomicWaker::new(),
         }))
+    }
+
+    pub(super) fn budget(&self) -> &Arc<Budget> {
+        &self.0.budget
+    }
+
+    /// Notes whether the connection holds buffers.
+    pub(super) fn set_charged(&self, is_charged: bool) {
+        self.0.is_charged.store(is_charged, Relaxed);
+        self.0.holding.wake();
     }
 
     fn share(&self, purpose: Purpose) -> Option<&Arc<Semaphore>> {
@@ -224,8 +237,19 @@ impl Account {
     ) -> Result<T, Error> {
         match bytes <= INLINE_BYTES {
             true => Ok(work()),
-            false => self.0.budget.offload(work).await,
+            false => self.offload(work).await,
         }
+    }
+
+    /// Runs long work on another thread.
+    ///
+    /// # Errors
+    /// [`Error::Internal`] if the work panics.
+    pub async fn offload<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        self.0.budget.translators.run(|| work).await
     }
 
     /// Decodes a large frame on another thread, one at a time.
@@ -251,12 +275,14 @@ impl Account {
     }
 
     fn holds_any(&self) -> bool {
-        Purpose::VARIANTS.iter().any(|it| self.holds(*it))
+        self.0.is_charged.load(Relaxed) || Purpose::VARIANTS.iter().any(|it| self.holds(*it))
     }
 
     fn keeps_others_waiting(&self) -> bool {
         let is_wanted = |it: &Purpose| self.holds(*it) && self.0.budget.pool(*it).demand.exists();
-        self.0.transfers.load(Relaxed) > 0 && Purpose::VARIANTS.iter().any(is_wanted)
+        let has_buffers = self.0.is_charged.load(Relaxed) && self.0.budget.buffers.demand.exists();
+        self.0.transfers.load(Relaxed) > 0
+            && (has_buffers || Purpose::VARIANTS.iter().any(is_wanted))
     }
 
     /// Waits until the connection must be closed, because its client is too slow. Returns the reason.

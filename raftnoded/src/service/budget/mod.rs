@@ -6,6 +6,7 @@
 //!
 //! | resource | if it is used up |
 //! | --- | --- |
+//! | memory for [`buffers`] | the connection takes no more than its [`ALLOWANCE`] |
 //! | memory for uploads | the connection reads nothing |
 //! | memory for requests | the request gets [`Error::Overloaded`] |
 //! | memory for results, outcomes and replies | the request waits |
@@ -15,8 +16,9 @@
 //!
 //! # No deadlock
 //!
-//! 1. A request takes pools in the order of [`Purpose`], and never waits for one that it holds. So the holders of a
-//!    pool wait only for later pools, for a thread, for the cluster, or for their client.
+//! 1. A request takes buffers first, and then pools in the order of [`Purpose`]. It never waits for a pool that it
+//!    holds. So the holders of a pool wait only for later pools, for a thread, for the cluster, or for their client.
+//!    Buffers are the exception, but one of their holders can always go on.
 //! 2. A thread waits for no memory, and the cluster answers or fails within a deadline.
 //! 3. A client that keeps others waiting must make progress, or it is [evicted](Account::evicted).
 //! 4. A request that is larger than a pool takes the whole pool, so each request fits an empty one.
@@ -30,6 +32,9 @@
 //! another by one request at a time. Connections that hold an earlier pool have one more queue. Otherwise they would
 //! keep that pool from all protocols while they wait behind the flood in their own.
 //!
+//! Only Redis has buffers, so its overdraft takes nothing from another protocol. Messages have a pool in
+//! [`watch`](crate::watch), and writes one in [`raft`](crate::raft). Nothing waits for these two.
+//!
 //! # Caveats
 //!
 //! - By rule 4, one request at a time can exceed each pool.
@@ -37,6 +42,7 @@
 //! - The heap of a script is in no pool. It is limited by the memory that the process has left.
 
 mod account;
+mod buffers;
 mod memory;
 pub(super) mod pool;
 pub mod size;
@@ -53,10 +59,12 @@ use tokio::sync::{Mutex, MutexGuard};
 
 use super::commands::Plan;
 use crate::process::memory::Pools;
+use buffers::Buffers;
 use memory::MemoryPool;
 use threads::Threads;
 
 pub use account::{Account, Reserved, Transfer};
+pub use buffers::{Usage, Use};
 
 /// The size up to which a request, a reply or a read counts nowhere. A connection can have thousands of them.
 const SMALL: usize = 4 << 10;
@@ -99,6 +107,7 @@ pub(super) struct Gauges {
 
 /// The shared resources.
 pub struct Budget {
+    buffers: Buffers,
     pools: [MemoryPool; POOLS],
     /// The number of clients that were too slow.
     evictions: AtomicU64,
@@ -128,6 +137,7 @@ impl Budget {
         };
         Self {
             pools: std::array::from_fn(|index| MemoryPool::new(size(Purpose::VARIANTS[index]))),
+            buffers: Buffers::new(sizes.buffers),
             evictions: AtomicU64::new(0),
             decoder: Threads::new(1),
             translators: Threads::new(2),
@@ -151,7 +161,19 @@ impl Budget {
             used: pool.size - pool.free(),
             delayed: pool.demand.delayed(),
         };
-        Purpose::VARIANTS.iter().zip(&self.pools).map(of).collect()
+        let buffers = Gauges {
+            name: "buffers",
+            size: self.buffers.size,
+            used: self.buffers.used.load(Relaxed),
+            delayed: self.buffers.demand.delayed(),
+        };
+        let others = Purpose::VARIANTS.iter().zip(&self.pools).map(of);
+        others.chain([buffers]).collect()
+    }
+
+    /// Returns whether connections must wait for [`Usage::room`].
+    pub fn lacks_buffers(&self) -> bool {
+        self.buffers.is_exhausted()
     }
 
     /// Returns the number of clients that were disconnected because they were too slow.
@@ -166,14 +188,6 @@ impl Budget {
         } else {
             &self.lookups
         }
-    }
-
-    /// Runs long work of a protocol on another thread.
-    pub async fn offload<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, Error> {
-        self.translators.run(|| work).await
     }
 
     /// Waits until no other exclusive command is in progress.

@@ -6,10 +6,11 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{
     Purpose::{Replies, Results, Uploads},
     account::{MIN_PROGRESS, PATIENCE, SHARE_BYTES, SPARE_BYTES, TICK},
+    buffers::REPAID,
     memory::LONG_WAIT,
     *,
 };
-use crate::service::Protocol::{self, Classic, Http, Rpc};
+use crate::service::Protocol::{self, Classic, Http, Redis, Rpc};
 
 const LARGE: usize = 1 << 20;
 
@@ -174,6 +175,34 @@ async fn every_request_ends_although_clients_stall() {
     let all = join_all((0..200).map(request));
     timeout(3 * FOREVER, all).await.expect("no deadlock");
     assert!(budget.evictions() > 0);
+    assert_eq!(used(&budget), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_connection_at_a_time_overdraws_the_buffers_until_it_has_repaid() {
+    let (budget, all) = accounts([Redis; 3]);
+    let [mut first, mut second, mut third] = all.map(Usage::new);
+    let most = 2 * Pools::SMALL.buffers;
+    third.hold(Use::Buffers, ALLOWANCE);
+    first.hold(Use::Buffers, LARGE);
+    assert!(second.has_room());
+    second.hold(Use::Results, most);
+    assert!(!third.has_room() && !third.is_charged());
+
+    first.room().await;
+    first.hold(Use::Buffers, most);
+    first.hold(Use::Buffers, LARGE);
+    assert!(first.has_room() && second.room().now_or_never().is_none());
+    first.hold(Use::Buffers, REPAID);
+    second.room().await;
+    assert!(!first.has_room());
+
+    let _transfers = [&second, &third].map(|it| it.account().transfer());
+    assert!(survives(third.account(), first.room()).await);
+    assert!(!survives(second.account(), first.room()).await);
+    drop(second);
+    assert!(first.has_room() && third.has_room());
+    drop(first);
     assert_eq!(used(&budget), 0);
 }
 

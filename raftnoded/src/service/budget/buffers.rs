@@ -1,0 +1,197 @@
+//! Memory that a connection reports after it has taken it.
+//!
+//! A stream of Redis commands announces neither its length nor that of its replies, so nothing can be reserved. While
+//! all connections together exceed the pool, a connection waits before it takes more.
+//!
+//! Connections hold this memory while they wait for more, so they could wait for each other forever. To prevent that,
+//! one at a time may overdraw the pool. It passes that right on only when it holds little again, so the total cannot
+//! grow from turn to turn.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::{Duration, Instant},
+};
+
+use tokio::sync::{Mutex, Notify, OwnedSemaphorePermit, Semaphore};
+
+use super::{
+    ALLOWANCE, Account, Budget,
+    memory::{Demand, acquire},
+};
+
+/// How long a connection works before it lets other tasks run.
+const TIME_SLICE: Duration = Duration::from_millis(2);
+
+/// A connection that falls to this charge has repaid its overdraft. A steady stream of large commands never gets to
+/// zero, because the start of the next one has already arrived.
+pub(super) const REPAID: usize = 128 << 10;
+
+/// The pool.
+pub(super) struct Buffers {
+    pub(super) size: usize,
+    pub(super) used: AtomicUsize,
+    pub(super) demand: Demand,
+    freed: Notify,
+    overdraft: Arc<Semaphore>,
+    next_slice: Mutex<()>,
+}
+
+impl Buffers {
+    pub(super) fn new(size: usize) -> Self {
+        Self {
+            size,
+            used: AtomicUsize::new(0),
+            demand: Demand::default(),
+            freed: Notify::new(),
+            overdraft: Arc::new(Semaphore::new(1)),
+            next_slice: Mutex::new(()),
+        }
+    }
+
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.used.load(Relaxed) > self.size
+    }
+
+    /// Waits until the pool has room. Returns the right to overdraw it, if that comes first.
+    async fn room(&self) -> Option<OwnedSemaphorePermit> {
+        let freed = async {
+            loop {
+                let freed = self.freed.notified();
+                if !self.is_exhausted() {
+                    return None;
+                }
+                freed.await;
+            }
+        };
+        tokio::select! {
+            biased;
+            none = freed => none,
+            permit = acquire(&self.overdraft, 1) => permit,
+        }
+    }
+}
+
+/// What a connection holds memory for.
+#[derive(Clone, Copy)]
+pub enum Use {
+    /// Bytes from and for the client.
+    Buffers,
+    /// The queued transaction, the watched keys and the subscriptions.
+    Session,
+    /// The commands that have not run yet.
+    Commands,
+    /// The results of their steps.
+    Results,
+    /// The reply that is being written.
+    Reply,
+}
+
+/// The memory that one connection has reported, and its time on the runtime.
+pub struct Usage {
+    account: Account,
+    held: [usize; Use::Reply as usize + 1],
+    /// The bytes that exceed the [`ALLOWANCE`].
+    charged: usize,
+    /// The right to overdraw the pool.
+    overdraft: Option<OwnedSemaphorePermit>,
+    resumed: Instant,
+}
+
+impl Usage {
+    /// Starts to count for a connection. An account has at most one of these.
+    pub fn new(account: Account) -> Self {
+        Self {
+            account,
+            held: Default::default(),
+            charged: 0,
+            overdraft: None,
+            resumed: Instant::now(),
+        }
+    }
+
+    /// Returns the account of the connection.
+    pub fn account(&self) -> &Account {
+        &self.account
+    }
+
+    fn pool(&self) -> &Buffers {
+        &self.account.budget().buffers
+    }
+
+    /// Reports how much memory the connection holds for a use.
+    pub fn hold(&mut self, purpose: Use, bytes: usize) {
+        self.held[purpose as usize] = bytes;
+        self.charge(self.held.iter().sum::<usize>().saturating_sub(ALLOWANCE));
+    }
+
+    fn charge(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.charged, bytes);
+        let pool = &self.account.budget().buffers;
+        if bytes > before {
+            pool.used.fetch_add(bytes - before, Relaxed);
+        } else if bytes < before {
+            let used = pool.used.fetch_sub(before - bytes, Relaxed);
+            debug_assert!(used >= before);
+            if used > pool.size && used - (before - bytes) <= pool.size {
+                pool.freed.notify_waiters();
+            }
+        }
+        if (bytes == 0) != (before == 0) {
+            self.account.set_charged(bytes > 0);
+        }
+        let is_repaid = bytes == 0 || (bytes < before && bytes <= REPAID);
+        self.overdraft
+            .take_if(|_| is_repaid || !pool.is_exhausted());
+    }
+
+    /// Returns whether the connection holds memory that others could use.
+    pub fn is_charged(&self) -> bool {
+        self.charged > 0
+    }
+
+    /// Returns whether the connection may take more memory.
+    pub fn has_room(&self) -> bool {
+        self.overdraft.is_some() || !self.pool().is_exhausted()
+    }
+
+    /// Returns the budget that limits the connection, unless the connection may overdraw it.
+    pub fn limited_by(&self) -> Option<Arc<Budget>> {
+        let budget = self.account.budget();
+        self.overdraft.is_none().then(|| Arc::clone(budget))
+    }
+
+    /// Waits until the connection may take more memory.
+    pub async fn room(&mut self) {
+        if !self.has_room() {
+            let pool = self.pool();
+            // Boxed to keep the connection's future small.
+            self.overdraft = Box::pin(pool.demand.wait(pool.room())).await;
+        }
+    }
+
+    /// Starts a new time slice, because the connection has waited.
+    pub fn resume(&mut self) {
+        self.resumed = Instant::now();
+    }
+
+    /// Lets other tasks run if the time slice is over. The same thread may have to send heartbeats.
+    pub async fn pace(&mut self) {
+        if self.resumed.elapsed() < TIME_SLICE {
+            return;
+        }
+        // Only one busy connection runs in each turn of the event loop, however many there are.
+        let turn = self.pool().next_slice.lock().await;
+        tokio::task::yield_now().await;
+        drop(turn);
+        self.resume();
+    }
+}
+
+impl Drop for Usage {
+    fn drop(&mut self) {
+        self.charge(0);
+    }
+}
