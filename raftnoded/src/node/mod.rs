@@ -319,7 +319,12 @@ impl Node {
         }
         let pristine = log.is_pristine();
         let applied = state_machine::applied(&*engine)?.map_or(0, |position| position.index);
-        let hub = Hub::new(self.config.watch_history.0 as usize, applied);
+        let limit = self.config.max_memory.0;
+        let memory = MemorySpace::new(Arc::clone(&engine), limit, memory::available());
+        let messages = memory
+            .pools()
+            .for_messages(self.config.max_value_bytes.0 as usize);
+        let hub = Hub::new(self.config.watch_history.0 as usize, applied).with_messages(messages);
         let machine = Machine::new(
             Arc::clone(&engine),
             membership.cluster_id,
@@ -328,8 +333,6 @@ impl Node {
             Arc::clone(&self.clock),
             hub.clone(),
         )?;
-        let limit = self.config.max_memory.0;
-        let memory = MemorySpace::new(Arc::clone(&engine), limit, memory::available());
         let space = FreeSpace::new(Arc::clone(&self.disk), log.clone(), memory, adds_data);
         let settings = self.raft_settings(&membership);
         let consensus = Consensus::start(settings, log, machine, files, space, &self.peers).await?;

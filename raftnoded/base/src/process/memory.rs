@@ -79,6 +79,12 @@ impl Pools {
         }
     }
 
+    /// Returns the memory for messages of up to `max_value_bytes`. A message cannot wait for memory, so a few of the
+    /// largest always fit, and a transaction that is full of them.
+    pub fn for_messages(&self, max_value_bytes: usize) -> usize {
+        self.messages.max(3 * max_value_bytes)
+    }
+
     const fn total(&self) -> usize {
         let Self {
             buffers,

@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use bytes::{Buf, BufMut, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use common::transport::Socket;
 use futures::future::poll_immediate;
 use tokio::{
@@ -25,7 +25,7 @@ use tokio_util::io::poll_read_buf;
 
 use super::{
     MAX_COMMAND_BYTES,
-    reply::{Reply, Version},
+    reply::{Reply, Version, head},
 };
 use crate::{
     process::memory::OVERDRAFT,
@@ -52,6 +52,9 @@ const CHUNK: usize = 64 * 1024;
 
 /// The most bytes to read at once while little input is waiting.
 const SMALL_READ: usize = CHUNK / 4;
+
+/// The content of a message up to this size is copied to the output.
+const SMALL_MESSAGE: usize = ALLOWANCE / 2;
 
 /// A queue of bytes. It grows without copying, and frees what was taken.
 #[derive(Default)]
@@ -106,6 +109,8 @@ enum Goal {
     Input,
     /// Few enough unsent replies.
     Output,
+    /// So few unsent replies that a small message fits in the allowance.
+    Message,
     /// Room in the budget.
     Room,
     /// No unsent replies.
@@ -119,26 +124,32 @@ struct Stream {
     backlog: Chunks,
     has_ended: bool,
     output: Chunks,
+    /// The content of a message, which follows the output. Its memory counts in the inbox.
+    shared: Bytes,
     /// TLS buffers the bytes that the socket did not accept.
     needs_flush: bool,
 }
 
 impl Stream {
     fn is_sending(&self) -> bool {
-        self.output.len > 0 || self.needs_flush
+        self.output.len > 0 || !self.shared.is_empty() || self.needs_flush
     }
 
     /// Sends what the socket accepts. Returns the number of bytes, if there was any progress.
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let mut progress = Poll::Pending;
         let mut sent = 0;
-        while let Some(first) = self.output.parts.front()
+        while let first = self.output.parts.front().map_or(&self.shared[..], |it| it)
+            && !first.is_empty()
             && let Poll::Ready(length) = Pin::new(&mut self.socket).poll_write(cx, first)?
         {
             if length == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
-            self.output.advance(length);
+            match self.output.len {
+                0 => self.shared.advance(length),
+                _ => self.output.advance(length),
+            }
             self.needs_flush = true;
             sent += length;
             progress = Poll::Ready(Ok(sent));
@@ -200,6 +211,7 @@ impl Link {
                 backlog: Chunks::default(),
                 has_ended: false,
                 output: Chunks::default(),
+                shared: Bytes::new(),
                 needs_flush: false,
             },
             usage,
@@ -226,6 +238,7 @@ impl Link {
 
     /// Queues a reply. Waits while the client is too far behind, so a large reply is never encoded as a whole.
     pub(super) async fn reply(&mut self, reply: Reply, version: Version) -> io::Result<()> {
+        debug_assert!(self.stream.shared.is_empty());
         let (mut next, mut rest) = (Some(reply), Vec::new());
         while let Some(part) = next {
             let output = &mut self.stream.output;
@@ -237,6 +250,33 @@ impl Link {
             self.usage.pace().await;
             next = rest.pop();
         }
+        Ok(())
+    }
+
+    /// Queues a message with these items before its content. It takes next to no buffers, however slow the client
+    /// is: further messages wait in the inbox, and a large content is sent without a copy.
+    ///
+    /// The connection must end if this is cancelled.
+    pub(super) async fn push(
+        &mut self,
+        mut items: Vec<Reply>,
+        content: &Bytes,
+        version: Version,
+    ) -> io::Result<()> {
+        self.wait(Goal::Message).await?;
+        if content.len() <= SMALL_MESSAGE {
+            items.push(Reply::Bytes(content.clone()));
+            return self.reply(Reply::Push(items), version).await;
+        }
+        let mut length = BytesMut::new();
+        head(&mut length, b'$', content.len());
+        items.push(Reply::Encoded(length.freeze()));
+        self.reply(Reply::Push(items), version).await?;
+        self.stream.shared = content.clone();
+        self.wait(Goal::Sent).await?;
+        // An empty slice would keep the whole message in memory.
+        self.stream.shared = Bytes::new();
+        self.stream.output.append(|chunk| chunk.put_slice(b"\r\n"));
         Ok(())
     }
 
@@ -278,6 +318,7 @@ impl Link {
             Goal::Input => backlog > 0 || self.stream.has_ended,
             Goal::Output if !self.reads_ahead || !self.usage.has_room() => unsent <= ALLOWANCE,
             Goal::Output => unsent <= backlog.clamp(MIN_UNSENT, MAX_UNSENT),
+            Goal::Message => unsent <= SMALL_MESSAGE,
             Goal::Room => self.usage.has_room(),
             Goal::Sent => !self.stream.is_sending(),
             Goal::Closed => self.stream.has_ended,

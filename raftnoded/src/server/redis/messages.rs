@@ -232,28 +232,22 @@ impl Connection<'_> {
             return Err(ended("the member of a subscriber has no leader"));
         }
         // One more finds out whether the subscriber is lost.
-        for number in 0..=waiting {
-            // Subscribers share a message until each copies it into its output.
-            if number < waiting {
-                self.link.room().await?;
+        let missed = |Lost| ended("a subscriber has missed messages");
+        for _ in 0..=waiting {
+            let Some(subscriber) = &self.session.subscriptions.subscriber else {
+                break;
+            };
+            let Some(message) = subscriber.peek().map_err(missed)? else {
+                break;
+            };
+            let lost = subscriber.lost();
+            tokio::select! {
+                biased;
+                written = Box::pin(self.write_message(&message)) => written?,
+                lost = lost => return Err(missed(lost)),
             }
-            let letter = self
-                .session
-                .subscriptions
-                .subscriber
-                .as_ref()
-                .map_or(Ok(None), Subscriber::take);
-            match letter.map_err(|Lost| ended("a subscriber has missed messages"))? {
-                Some(letter) => {
-                    // A letter counts towards the limit of all inboxes, so a slow client must not hold one.
-                    let message = letter.message.clone();
-                    drop(letter);
-                    let bytes = message.channel.len() + message.content.len();
-                    self.link.usage.hold(Use::Reply, bytes);
-                    Box::pin(self.write_message(&message)).await?;
-                    self.link.usage.hold(Use::Reply, 0);
-                }
-                None => break,
+            if let Some(subscriber) = &self.session.subscriptions.subscriber {
+                subscriber.advance();
             }
         }
         Ok(())
@@ -294,9 +288,9 @@ impl Connection<'_> {
                     .service
                     .check_reading(self.sender, namespace, channel);
             checked.await.map_err(|error| ended(error.to_string()))?;
-            items.extend([channel, content].map(|it| Reply::Bytes(it.clone())));
+            items.push(Reply::Bytes(channel.clone()));
             self.link
-                .reply(Reply::Push(items), self.session.settings.version)
+                .push(items, content, self.session.settings.version)
                 .await?;
         }
         Ok(())

@@ -5,7 +5,8 @@
 //! # Invariants
 //!
 //! - A subscriber gets every message after its subscription, or learns that it is [`Lost`].
-//! - All inboxes together take at most [`MAX_BYTES`]. Beyond that, the subscriber that lags most is lost.
+//! - All inboxes together take at most their limit. Beyond that, the subscriber that lags most is lost.
+//! - A message stays in an inbox until its subscriber has sent it. So all subscribers share one copy, which counts once.
 //! - No pattern is matched here. A subscriber with patterns gets all messages of the namespace, so an expensive
 //!   pattern delays only its owner.
 
@@ -21,9 +22,6 @@ use bytes::Bytes;
 use common::protocol::{ListTopics, Message, TopicKind};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-
-/// The memory for all waiting messages.
-const MAX_BYTES: usize = 64 << 20;
 
 /// The memory of a message without its bytes.
 const MESSAGE_BYTES: usize = 192;
@@ -43,8 +41,8 @@ pub struct Topic {
 }
 
 /// A message in one or more inboxes.
-pub struct Letter {
-    pub message: Message,
+struct Letter {
+    message: Message,
     /// Its position among the delivered messages.
     number: u64,
     used: Arc<AtomicUsize>,
@@ -110,17 +108,27 @@ struct State {
 }
 
 /// All subscriptions.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct Channels(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
+    /// The memory for all waiting messages.
+    max_bytes: usize,
     state: Mutex<State>,
     used: Arc<AtomicUsize>,
     next_id: AtomicU64,
 }
 
 impl Channels {
+    /// Creates channels whose waiting messages take at most `max_bytes`.
+    pub fn new(max_bytes: usize) -> Self {
+        Self(Arc::new(Shared {
+            max_bytes,
+            ..Shared::default()
+        }))
+    }
+
     /// Returns a subscriber without subscriptions.
     pub fn subscriber(&self) -> Subscriber {
         let (id, inbox) = (self.0.next_id.fetch_add(1, Relaxed), Arc::default());
@@ -174,14 +182,14 @@ impl Channels {
     }
 
     fn make_room(&self, state: &State) {
-        if self.0.used.load(Relaxed) <= MAX_BYTES {
+        if self.0.used.load(Relaxed) <= self.0.max_bytes {
             return;
         }
         let inboxes = state.inboxes.values();
         let lags = inboxes.map(|it| (it.queue.lock().lag(state.delivered), it));
         let mut lags: Vec<_> = lags.filter(|(lag, _)| *lag > 0).collect();
         lags.sort_unstable_by_key(|(lag, _)| *lag);
-        while self.0.used.load(Relaxed) > MAX_BYTES
+        while self.0.used.load(Relaxed) > self.0.max_bytes
             && let Some((_, slowest)) = lags.pop()
         {
             self.lose(slowest);
@@ -338,20 +346,39 @@ impl Subscriber {
         self.inbox.queue.lock().letters.len()
     }
 
-    /// Takes the next message, if one is waiting.
-    pub fn take(&self) -> Result<Option<Arc<Letter>>, Lost> {
+    /// Returns the next message, if one is waiting. The caller drops it as soon as it is [`lost`](Self::lost).
+    pub fn peek(&self) -> Result<Option<Message>, Lost> {
         let mut queue = self.inbox.queue.lock();
-        let letter = queue.letters.pop_front();
-        if let Some(letter) = &letter {
-            queue.bytes -= letter.size();
-            self.channels.0.used.fetch_sub(SLOT_BYTES, Relaxed);
-        } else {
+        if queue.letters.is_empty() {
             queue.letters.shrink_to(16);
         }
-        if queue.is_lost { Err(Lost) } else { Ok(letter) }
+        match queue.is_lost {
+            true => Err(Lost),
+            false => Ok(queue.letters.front().map(|it| it.message.clone())),
+        }
     }
 
-    /// Waits until [`take`](Self::take) has a message or an error.
+    /// Removes the next message, because it is sent.
+    pub fn advance(&self) {
+        let mut queue = self.inbox.queue.lock();
+        if let Some(letter) = queue.letters.pop_front() {
+            queue.bytes -= letter.size();
+            self.channels.0.used.fetch_sub(SLOT_BYTES, Relaxed);
+        }
+    }
+
+    /// Waits until the subscriber has missed a message.
+    pub fn lost(&self) -> impl Future<Output = Lost> + use<> {
+        let inbox = Arc::clone(&self.inbox);
+        async move {
+            while !inbox.queue.lock().is_lost {
+                inbox.filled.notified().await;
+            }
+            Lost
+        }
+    }
+
+    /// Waits until [`peek`](Self::peek) has a message or an error.
     pub async fn filled(&self) {
         let is_empty = || {
             let queue = self.inbox.queue.lock();
@@ -372,7 +399,14 @@ impl Drop for Subscriber {
 
 #[cfg(test)]
 mod tests {
+    use std::{
+        pin::pin,
+        task::{Context, Waker},
+    };
+
     use super::*;
+
+    const MAX_BYTES: usize = 16 << 20;
 
     fn topic(kind: TopicKind, name: &str) -> Topic {
         Topic {
@@ -393,7 +427,7 @@ mod tests {
 
     #[test]
     fn many_stalled_subscribers_leave_room_for_a_large_message() {
-        let channels = Channels::default();
+        let channels = Channels::new(MAX_BYTES);
         let subscribe = |channel: &str, bytes| {
             let subscriber = channels.subscriber();
             subscriber.add(&topic(TopicKind::Channel, channel));
@@ -402,12 +436,12 @@ mod tests {
         };
         let stalled = (0..MAX_BYTES >> 18).map(|number| subscribe(&number.to_string(), 1 << 18));
         let _stalled = Vec::from_iter(stalled);
-        assert!(subscribe("news", 1 << 20).take().unwrap().is_some());
+        assert!(subscribe("news", 1 << 20).peek().unwrap().is_some());
     }
 
     #[test]
     fn only_the_slow_subscriber_is_lost() {
-        let channels = Channels::default();
+        let channels = Channels::new(MAX_BYTES);
         let topics = [
             topic(TopicKind::Channel, "news"),
             topic(TopicKind::Pattern, "n*"),
@@ -419,13 +453,17 @@ mod tests {
         }
         for _ in 0..=MAX_BYTES >> 20 {
             channels.deliver(message("news", 1 << 20));
-            assert!(quick.take().unwrap().is_some());
+            assert!(quick.peek().unwrap().is_some());
+            quick.advance();
             assert!(
-                quick.take().unwrap().is_none(),
+                quick.peek().unwrap().is_none(),
                 "two topics deliver it once"
             );
         }
-        assert!(matches!(slow.take(), Err(Lost)));
+        assert!(matches!(slow.peek(), Err(Lost)));
+        let mut context = Context::from_waker(Waker::noop());
+        let mut is_lost = |it: &Subscriber| pin!(it.lost()).poll(&mut context).is_ready();
+        assert!(is_lost(&slow) && !is_lost(&quick));
         for topic in &topics {
             slow.remove(topic);
             quick.remove(topic);

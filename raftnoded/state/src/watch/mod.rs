@@ -101,8 +101,14 @@ impl Hub {
                 guards: Waiters::default(),
                 published: applied,
             })),
-            Channels::default(),
+            Channels::new(budget),
         )
+    }
+
+    /// Gives the messages of a new hub `max_bytes`, instead of as much as the events.
+    #[must_use]
+    pub fn with_messages(self, max_bytes: usize) -> Self {
+        Self(self.0, Channels::new(max_bytes))
     }
 
     /// Returns the subscribers. Their messages are apart from the events, and displace none.
