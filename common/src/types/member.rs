@@ -158,6 +158,8 @@ pub struct MemberDetails {
     pub memory_bytes: u64,
     /// The memory that its data may take: `--max-memory`. 0 if it is unknown.
     pub max_memory_bytes: u64,
+    /// The requests that have been waiting for memory for more than a second.
+    pub waiting_for_memory: u64,
 }
 
 /// A file system.

@@ -2,7 +2,8 @@
 //!
 //! - An *outage*: writes fail, because there is no leader or no majority.
 //! - A *problem*: the cluster works, but somebody should do something. A member does not respond, is
-//!   far behind, reports an alarm, rejects writes, or its disk is nearly full.
+//!   far behind, reports an alarm, rejects writes, has clients that wait for memory, or its disk is
+//!   nearly full.
 //! - A *notice*: all is well, but may not stay so. A member joins, versions differ, log syncs are
 //!   slow, quotas fill up.
 
@@ -71,6 +72,7 @@ impl Survey {
         for seen in &self.members {
             findings.extend(self.trouble(seen));
             findings.extend(disk(seen));
+            findings.extend(memory_waits(seen));
         }
         let help = "`raftctl members add HOST:PORT` adds another one";
         let even = even_voters(self.voters);
@@ -251,6 +253,15 @@ fn disk(seen: &MemberReport) -> Option<Finding> {
     let what = format!("{name}: disk {used} % full, {free} free");
     let help = "free disk space; a member with a full disk accepts no writes";
     Some(Finding::new(weight, what, help).about(seen))
+}
+
+fn memory_waits(seen: &MemberReport) -> Option<Finding> {
+    let waiting = seen.details.as_ref()?.waiting_for_memory;
+    let requests = counted_as(waiting, "request waits", "requests wait");
+    let what = format!("{}: {requests} for memory", label(&seen.member));
+    let help =
+        "look for slow or flooding clients with `raftctl clients`, or give the member more memory";
+    (waiting > 0).then(|| Finding::new(Weight::Problem, what, help).about(seen))
 }
 
 /// Returns the progress of a member that joins or receives a snapshot.

@@ -17,7 +17,7 @@ use strum::VariantArray;
 use crate::{
     process::metrics::{Metrics, samples},
     raft::UpgradeStep,
-    service::{Identity, Protocol, Service, access::Need, backup::schedules},
+    service::{Identity, Protocol, Service, access::Need, backup::schedules, budget::Gauges},
     state_machine,
 };
 
@@ -267,6 +267,32 @@ impl Service {
             raftnode_memory_used_bytes = details.memory_bytes;
             /// Memory that the data may take (--max-memory), in bytes.
             raftnode_memory_max_bytes = details.max_memory_bytes;
+        });
+        let pools = self.budget.gauges();
+        let mut add = |name, help, value: fn(&Gauges) -> usize| {
+            let mut metric = metrics.gauge(name, help);
+            for pool in &pools {
+                metric.add(&[("pool", pool.name)], value(pool));
+            }
+        };
+        add(
+            "raftnode_memory_pool_size_bytes",
+            "Memory that the clients share, in bytes.",
+            |it| it.size,
+        );
+        add(
+            "raftnode_memory_pool_used_bytes",
+            "Memory that the clients have taken or reserved, in bytes.",
+            |it| it.used,
+        );
+        add(
+            "raftnode_memory_waiting_requests",
+            "Requests that have been waiting for memory for more than a second.",
+            |it| it.delayed,
+        );
+        samples!(metrics.counter {
+            /// Clients that were disconnected because they were slow while others waited for their memory.
+            raftnode_evicted_clients_total = self.budget.evictions();
         });
     }
 

@@ -36,6 +36,12 @@ impl Service {
         details.required_level = self.node.required.get();
         details.memory_bytes = self.replica.get().map_or(0, |it| it.engine.memory_bytes());
         details.max_memory_bytes = self.node.config.max_memory.0;
+        details.waiting_for_memory = self
+            .budget
+            .gauges()
+            .iter()
+            .map(|it| it.delayed as u64)
+            .sum();
         details
     }
 
