@@ -5,6 +5,7 @@
 mod collections;
 mod native;
 mod redis;
+mod together;
 
 use crate::harness::cluster::{Cluster, FAST_ELECTIONS, Slot, wait_for};
 
@@ -21,9 +22,13 @@ struct Limited {
 
 impl Limited {
     async fn start(store: &str) -> Self {
-        let alone = Slot::alone();
         // No command may cause an election with the default settings of the product.
-        let mut cluster = Cluster::prepare(3, &[["--store", store], FAST_ELECTIONS].concat());
+        Self::with(&[["--store", store], FAST_ELECTIONS].concat()).await
+    }
+
+    async fn with(settings: &[&str]) -> Self {
+        let alone = Slot::alone();
+        let mut cluster = Cluster::prepare(3, settings);
         for member in cluster.members_mut() {
             member.limit_memory(MEMORY);
         }

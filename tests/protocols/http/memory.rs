@@ -47,7 +47,10 @@ async fn a_count_reads_each_key_once() {
 #[tokio::test]
 async fn many_large_uploads_and_downloads_wait_for_their_turn() {
     const CLIENTS: usize = 300;
-    let cluster = Cluster::single(&[]).await;
+    let mut cluster = Cluster::prepare(1, &[]);
+    // The pools of a larger member may hold all of them.
+    cluster.member(0).limit_memory(512 << 20);
+    let cluster = cluster.started().await;
     let (address, path) = (cluster.address(0), "/v1/kv/default/k");
     let value = Bytes::from(vec![b'x'; 1 << 20]);
     assert_eq!(send(address, Method::PUT, path, value.clone()).await.0, 201);
