@@ -1,7 +1,34 @@
-//! Commands that run together.
+//! Runs the commands that one connection has sent together, and writes their replies in order.
 //!
-//! A request may end after any step, because its reply or its work has reached a limit. The other steps are
-//! sent again. A command that was cut in two runs again on its own, so that all its steps see one state.
+//! Each command is planned as steps, and a [`Call`] that makes its reply from their results. A [`Batch`] collects
+//! the steps of many commands. [`Connection::finish`] then goes through the commands. Whenever one lacks results, it
+//! sends the next steps to the [`pipeline`](super::pipeline), as many whole commands as fit in a request.
+//!
+//! # Requests that end early
+//!
+//! A request may end after any step, because its reply or its work has reached a limit. The other steps are sent
+//! again. They would take space in the log each time, so a [`Window`] sends about twice as many as ran last. The
+//! pipeline has a window, too, but it only decides how many connections share a request. It never divides the steps
+//! of one, because it does not know where their commands end.
+//!
+//! | case | what happens |
+//! | --- | --- |
+//! | a command was cut before it changed anything | It runs again alone, so that all its steps see one state. |
+//! | a read is too large for one request | It runs in pages, which may see different states. |
+//! | a read returns more than [`MAX_COMMAND_BYTES`] | It gets an error, and the next commands still run. |
+//! | a full cluster rejects a request | The command runs alone, because reads and deletes must still work. |
+//! | any other error | The command and all later ones with steps get it. |
+//!
+//! # Memory
+//!
+//! The connection reports results and replies to its account, and waits for buffers before it asks for more. A
+//! connection within its allowance does not wait to run writes that return no value. It also tries a read, and drops
+//! the results if they are large.
+//!
+//! # Invariants
+//!
+//! - Each command gets one reply, in the order of the commands.
+//! - A step that changes something runs at most once. Only reads are repeated.
 
 use std::{collections::VecDeque, io, ops::Range};
 
