@@ -2,6 +2,7 @@
 //!
 //! For each release, [`record`] has generated a program that uses every public item in the strictest way: with
 //! exact types and exhaustive patterns. If it no longer compiles, a change has broken the API. Additions pass.
+//! The program of a release omits what those of the earlier ones use.
 //!
 //! # Limitations
 //!
@@ -14,7 +15,7 @@ mod program;
 mod record;
 mod syntax;
 
-use fuzzing::released::{self, RELEASES};
+use fuzzing::released;
 
 #[allow(warnings, clippy::all, reason = "generated, and never run")]
 mod release_3b6a2a9 {
@@ -40,8 +41,8 @@ fn major_version(name: &str) -> Option<String> {
 
 #[test]
 fn exposed_dependencies_keep_their_major_versions() {
-    for release in RELEASES {
-        for line in released::read(release, DEPENDENCIES).lines() {
+    for (release, text) in released::read_all(DEPENDENCIES) {
+        for line in text.lines() {
             let (name, version) = line.split_once(' ').expect("name and version");
             assert_eq!(
                 major_version(name).as_deref(),

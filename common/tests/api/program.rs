@@ -1,6 +1,6 @@
 //! Generates a program that compiles only as long as each public item keeps its shape.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
@@ -38,6 +38,9 @@ const IMPORTS: &[&str] = &[
     "vec::Vec",
 ];
 
+/// The first line of the block that uses an item. The next line names the item.
+const BLOCK: &str = "const _: () = {\n";
+
 pub fn generate(krate: &Crate<'_>) -> String {
     let scope = Scope {
         krate,
@@ -51,7 +54,7 @@ pub fn generate(krate: &Crate<'_>) -> String {
         if krate.name(&item["id"]) == *path {
             lines.extend(uses(scope, path, item));
         }
-        program += &format!("const _: () = {{\n    {}\n}};\n", lines.join("\n    "));
+        program += &format!("{BLOCK}    {}\n}};\n", lines.join("\n    "));
     }
     let mut imports = String::new();
     for path in IMPORTS {
@@ -60,6 +63,34 @@ pub fn generate(krate: &Crate<'_>) -> String {
         imports += &format!("use std::{path};\n");
     }
     program.replace("&'_ ", "&").replace(" -> () {", " {") + &imports
+}
+
+/// Removes the blocks and functions that earlier programs have, because compiling them again proves nothing.
+pub fn additions(program: &str, earlier: &str) -> String {
+    let mut known = BTreeMap::<_, BTreeSet<_>>::new();
+    for block in earlier.split(BLOCK) {
+        let lines = known.entry(block.lines().next()).or_default();
+        lines.extend(block.lines());
+    }
+    // An impl needs all its methods. Their body is `loop {}`.
+    let is_function = |line: &str| {
+        let starts = |start: &&str| line.trim_start().starts_with(*start);
+        ["fn ", "async fn ", "const fn "].iter().any(starts)
+            && line.ends_with('}')
+            && !line.contains("loop {}")
+    };
+    let (header, blocks) = program.split_once(BLOCK).expect("blocks");
+    let (blocks, imports) = blocks.rsplit_once("\n};\n").expect("imports");
+    let mut rest = header.to_owned();
+    for block in blocks.split(&format!("\n}};\n{BLOCK}")) {
+        let old = known.remove(&block.lines().next()).unwrap_or_default();
+        if block.lines().any(|line| !old.contains(line)) {
+            let mut lines: Vec<_> = block.lines().collect();
+            lines.retain(|line| !(is_function(line) && old.contains(line)));
+            rest += &format!("{BLOCK}{}\n}};\n", lines.join("\n"));
+        }
+    }
+    rest + imports
 }
 
 fn uses(scope: Scope<'_>, path: &str, item: &Value) -> Vec<String> {

@@ -5,25 +5,28 @@
 
 use std::{env, fs};
 
-use fuzzing::released::record;
+use fuzzing::released::{self, record, record_additions};
 
 use crate::{DEPENDENCIES, major_version, program, syntax::Crate};
 
 #[test]
 #[ignore = "records the fixtures of a release"]
 fn api() {
-    env::var("RECORD_RELEASE").expect("RECORD_RELEASE names the release");
+    released::recording().expect("RECORD_RELEASE names the release");
     let file = env::var("RECORD_RUSTDOC").expect("RECORD_RUSTDOC is the path of raftnode.json");
     let json = serde_json::from_slice(&fs::read(file).expect("file")).expect("JSON");
     let krate = Crate::new(&json);
     let program = program::generate(&krate);
-    record("api.rs", || program);
+    record("api.rs", || {
+        let earlier = released::read_all("api.rs").into_iter();
+        program::additions(&program, &String::from_iter(earlier.map(|(_, text)| text)))
+    });
     let versions = krate.exposed.take().into_iter().map(|name| {
         let names = [name.clone(), name.replace('_', "-")];
         let line = names
             .iter()
-            .find_map(|name| Some(format!("{name} {}\n", major_version(name)?)));
+            .find_map(|name| Some(format!("{name} {}", major_version(name)?)));
         line.expect(&name)
     });
-    record(DEPENDENCIES, || versions.collect::<String>());
+    record_additions(DEPENDENCIES, || versions);
 }

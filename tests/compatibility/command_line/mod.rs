@@ -7,7 +7,10 @@
 //! - Each `*.script` has commands with their exit codes, JSON fields and plain columns: see [`script`].
 //! - `NAME.conflicts` lists the facts of `NAME` that a later release contradicts. Only f312b31 has any.
 //!
-//! To add a release, copy the folder of the last one, add the new commands to its scripts, and run:
+//! A script with the same steps as one of an earlier release has only the facts that are new. The steps run once,
+//! in the folder of the earliest release.
+//!
+//! To add a release, copy the scripts of the last one unchanged, write a new script for the new commands, and run:
 //!
 //! ```text
 //! RECORD_RELEASE=NAME RECORD_PROGRAMS=/folder/of/its/programs \
@@ -20,14 +23,15 @@ mod shape;
 mod syntax;
 
 use std::{
+    collections::BTreeMap,
     env, fs,
     path::{Path, PathBuf},
 };
 
+use fuzzing::released::{self, RELEASES};
+
 use crate::harness::cluster::program;
 use facts::Section;
-
-const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/compatibility/fixtures");
 
 #[test]
 fn commands_flags_variables_and_settings_remain() {
@@ -48,13 +52,13 @@ fn commands_flags_variables_and_settings_remain() {
 #[tokio::test]
 async fn fields_columns_and_exit_codes_remain() {
     let mut report = String::new();
-    for file in releases().iter().flat_map(|release| scripts(release)) {
-        let observed = script::run(&file, &built_programs(), false).await;
-        let mut lost = facts::read(&file);
-        for (step, now) in lost.iter_mut().zip(&observed) {
-            step.remove(now);
+    for files in scripts() {
+        let observed = script::run(&files[0], &built_programs(), false).await;
+        for file in files {
+            let mut lost = facts::read(&file);
+            remove_facts(&mut lost, &observed);
+            report += &compare_with_conflicts(&file, &lost);
         }
-        report += &compare_with_conflicts(&file, &lost);
     }
     assert!(report.is_empty(), "{report}");
 }
@@ -62,15 +66,28 @@ async fn fields_columns_and_exit_codes_remain() {
 #[tokio::test]
 #[ignore = "writes fixtures, and needs the programs of a release"]
 async fn record() {
-    let release = env::var("RECORD_RELEASE").expect("RECORD_RELEASE names the release");
+    let release = released::recording().expect("RECORD_RELEASE names the release");
     let programs = env::var("RECORD_PROGRAMS").expect("RECORD_PROGRAMS names a folder");
     let programs = fs::canonicalize(programs).expect("folder of the programs");
-    let folder = Path::new(FIXTURES).join(release).join("cli");
+    let folder = released::path(&release, "cli");
     let syntax = facts::text(&syntax::observe(&programs));
     fs::write(folder.join("syntax.txt"), syntax).expect("fixture is written");
-    for file in scripts(&folder) {
-        let observed = script::run(&file, &programs, true).await;
-        fs::write(file, facts::text(&observed)).expect("fixture is written");
+    for files in scripts() {
+        let Some(position) = files.iter().position(|file| file.starts_with(&folder)) else {
+            continue;
+        };
+        let mut observed = script::run(&files[0], &programs, position == 0).await;
+        for earlier in &files[..position] {
+            remove_facts(&mut observed, &facts::read(earlier));
+        }
+        fs::write(&files[position], facts::text(&observed)).expect("fixture is written");
+    }
+}
+
+/// Removes from each step of a script the facts that the same step has in `others`.
+fn remove_facts(steps: &mut [Section], others: &[Section]) {
+    for (step, other) in steps.iter_mut().zip(others) {
+        step.remove(other);
     }
 }
 
@@ -104,23 +121,24 @@ fn built_programs() -> PathBuf {
     program("raftctl").parent().expect("folder").to_owned()
 }
 
-/// Returns the `cli` folder of each release.
-fn releases() -> Vec<PathBuf> {
-    let releases = find(Path::new(FIXTURES), |path| path.join("cli").is_dir());
-    releases.iter().map(|path| path.join("cli")).collect()
+/// Returns the `cli` folder of each release, oldest first.
+fn releases() -> impl Iterator<Item = PathBuf> {
+    let names = ["f312b31"].iter().chain(RELEASES);
+    names.map(|release| released::path(release, "cli"))
 }
 
-fn scripts(folder: &Path) -> Vec<PathBuf> {
-    find(folder, |path| {
-        path.extension().is_some_and(|it| it == "script")
-    })
-}
-
-fn find(folder: &Path, is_wanted: fn(&PathBuf) -> bool) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).expect("folder of fixtures");
-    let paths = entries.map(|entry| entry.expect("entry").path());
-    let mut found: Vec<PathBuf> = paths.filter(is_wanted).collect();
-    assert!(!found.is_empty(), "no fixtures in {}", folder.display());
-    found.sort();
-    found
+/// Returns the scripts of all releases. Those with the same steps are a group, oldest first.
+fn scripts() -> Vec<Vec<PathBuf>> {
+    let mut groups = BTreeMap::<Vec<String>, Vec<PathBuf>>::new();
+    for folder in releases() {
+        let entries = fs::read_dir(&folder).expect("folder of fixtures");
+        let mut files: Vec<_> = entries.map(|entry| entry.expect("entry").path()).collect();
+        files.retain(|file| file.extension().is_some_and(|it| it == "script"));
+        assert!(!files.is_empty(), "no scripts in {}", folder.display());
+        for file in files {
+            let steps = facts::read(&file).into_iter().map(|step| step.heading);
+            groups.entry(steps.collect()).or_default().push(file);
+        }
+    }
+    groups.into_values().collect()
 }

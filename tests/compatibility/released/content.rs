@@ -221,6 +221,11 @@ pub(super) async fn dump(direct: &Direct, closed: bool) -> String {
             lines.push(json!({ "token": token }));
         }
     }
+    text(lines)
+}
+
+/// Returns values as lines of JSON.
+pub(super) fn text(mut lines: Vec<Value>) -> String {
     // The order of fields would depend on a feature of serde_json.
     lines.iter_mut().for_each(Value::sort_all_objects);
     lines.iter().map(|line| line.to_string() + "\n").collect()

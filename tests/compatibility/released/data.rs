@@ -15,22 +15,31 @@ use flate2::read::GzDecoder;
 use fuzzing::released::{self, RELEASES};
 
 use super::{
+    collections,
     content::{self, PARTS},
-    setup::{Setup, connect, install_keys, token},
+    history,
+    setup::{Setup, client, connect, install_keys, token},
 };
 use crate::harness::cluster::{Cluster, Direct, Member, daemon, finish, wait_for};
 
+#[track_caller]
+fn assert_recorded(release: &str, name: &str, member: &Member, dump: &str) {
+    assert!(
+        dump == released::read(release, name),
+        "{} differs from {release}/{name}:\n{dump}",
+        member.name()
+    );
+}
+
 /// Checks each replica, the stored replies, and that the cluster takes new writes.
 async fn check_content(cluster: &Cluster, release: &str, setup: Setup<'_>) {
-    let name = setup.fixture("content.jsonl");
     for member in cluster.members() {
         let dump = content::dump(&connect(member).await, setup.closed).await;
-        let recorded = released::read(release, &name);
-        assert!(
-            dump == recorded,
-            "{} differs from {release}/{name}:\n{dump}",
-            member.name()
-        );
+        assert_recorded(release, &setup.fixture("content.jsonl"), member, &dump);
+        if released::level(release) >= 1 && !setup.closed {
+            let dump = collections::dump(member);
+            assert_recorded(release, &setup.fixture("collections.txt"), member, &dump);
+        }
     }
     let retries = released::read(release, &setup.fixture("retries.json"));
     let retries: [[(Tag, IncrementReply); 2]; 2] = serde_json::from_str(&retries).expect("JSON");
@@ -100,6 +109,13 @@ async fn killed_directories_open(store: &str) {
             let (_lock, mut cluster) = unpack(release, setup).await;
             let mut known = identity(cluster.member(0));
             cluster.start_all();
+            // This comes first, because the next check writes.
+            if released::level(release) >= 1 {
+                let member = &cluster.members()[0];
+                connect(member).await;
+                let dump = history::dump(&client(member)).await;
+                assert_recorded(release, &setup.fixture("history.jsonl"), member, &dump);
+            }
             check_content(&cluster, release, setup).await;
             if closed {
                 check_tokens(cluster.address(0)).await;

@@ -10,11 +10,11 @@ use common::{
     api::{ControlRequest, ControlResponse, DataRequest, DataResponse},
     protocol,
     transport::{Hello, HelloReply, MAX_REPLY_BYTES, MessageCodec, Wire},
-    types::Latencies,
+    types::{ConnectedClient, Latencies, MemberDetails},
 };
-use fuzzing::released::{self, check_bytes};
+use fuzzing::released::{self, RELEASES, check_bytes};
 use serde::{Serialize, de::DeserializeOwned};
-use serde_json::json;
+use serde_json::{Value, json};
 use tarpc::{ClientMessage, Request, Response, ServerError};
 use tokio_util::codec::{Decoder, Encoder};
 
@@ -23,12 +23,15 @@ use crate::harness::cluster::within;
 /// The id of all requests.
 const ID: u64 = 300;
 
+/// The public types have only the messages of the first release.
+const FIRST: &[&str] = &[RELEASES[0]];
+
 fn variants<T: DeserializeOwned>() -> Vec<T> {
     let mut latencies = json!(Latencies::default());
     latencies["index"] = json!([3, 130]);
     latencies["count"] = json!([5, 7]);
     released::variants(&json!({
-        "Grant": ["read:a", "write:a/b", "manage:a*", "monitor", "operate", "backup", "admin", "role:r"],
+        "Grant": ["read:a", "write:a/b", "manage:a*", "monitor", "operate", "backup", "admin", "role:r", "script"],
         "Latencies": [latencies],
         "Token": [format!("rnt_{}", "a".repeat(84))],
     }))
@@ -48,10 +51,11 @@ fn decode<M: Wire>(frame: &[u8]) -> io::Result<M> {
 }
 
 /// `None` stands for a cancellation.
-fn check_requests<T: Serialize + DeserializeOwned>(name: &str) {
+fn check_requests<T: Serialize + DeserializeOwned>(releases: &[&str], name: &str) {
     // Other timeouts would depend on the clock.
     let context = within(Duration::ZERO);
     check_bytes(
+        releases,
         name,
         || {
             variants::<T>()
@@ -83,10 +87,11 @@ fn check_requests<T: Serialize + DeserializeOwned>(name: &str) {
     );
 }
 
-fn check_responses<T: Serialize + DeserializeOwned>(name: &str) {
+fn check_responses<T: Serialize + DeserializeOwned>(releases: &[&str], name: &str) {
     // tarpc writes the kind as a signed number and reads it as an unsigned one. Only this kind, 0, survives.
     let error = ServerError::new(io::ErrorKind::NotFound, "failed".to_owned());
     check_bytes(
+        releases,
         name,
         || {
             variants::<T>()
@@ -113,24 +118,51 @@ fn check_responses<T: Serialize + DeserializeOwned>(name: &str) {
 
 #[test]
 fn handshakes_keep_their_bytes() {
-    check_bytes("hello", variants::<Hello>, encode, decode);
-    check_bytes("hello-reply", variants::<HelloReply>, encode, decode);
+    check_bytes(RELEASES, "hello", variants::<Hello>, encode, decode);
+    check_bytes(
+        RELEASES,
+        "hello-reply",
+        variants::<HelloReply>,
+        encode,
+        decode,
+    );
 }
 
 #[test]
 fn requests_keep_their_bytes() {
-    check_requests::<protocol::DataRequest>("data-request");
-    check_requests::<protocol::ControlRequest>("control-request");
-    check_requests::<DataRequest>("data-request");
-    check_requests::<ControlRequest>("control-request");
+    check_requests::<protocol::DataRequest>(RELEASES, "data-request");
+    check_requests::<protocol::ControlRequest>(RELEASES, "control-request");
+    check_requests::<DataRequest>(FIRST, "data-request");
+    check_requests::<ControlRequest>(FIRST, "control-request");
 }
 
 #[test]
 fn responses_keep_their_bytes() {
-    check_responses::<protocol::DataResponse>("data-response");
-    check_responses::<protocol::ControlResponse>("control-response");
-    check_responses::<DataResponse>("data-response");
-    check_responses::<ControlResponse>("control-response");
+    check_responses::<protocol::DataResponse>(RELEASES, "data-response");
+    check_responses::<protocol::ControlResponse>(RELEASES, "control-response");
+    check_responses::<DataResponse>(FIRST, "data-response");
+    check_responses::<ControlResponse>(FIRST, "control-response");
+}
+
+/// Checks a reply that travels as JSON: each recorded field keeps its name and its value.
+fn check_fields<T: Serialize + DeserializeOwned>(name: &str) {
+    let line = |value: T| json!(value).to_string();
+    released::record_additions(name, || variants().into_iter().map(line));
+    for (release, text) in released::read_all(name) {
+        for line in text.lines() {
+            let recorded: Value = serde_json::from_str(line).expect("JSON");
+            let read = json!(serde_json::from_str::<T>(line).expect(line));
+            for (field, value) in recorded.as_object().expect("object") {
+                assert_eq!(read[field], *value, "{field} in {release}/{name}");
+            }
+        }
+    }
+}
+
+#[test]
+fn replies_in_json_keep_their_fields() {
+    check_fields::<MemberDetails>("bytes/details.jsonl");
+    check_fields::<ConnectedClient>("bytes/clients.jsonl");
 }
 
 #[test]

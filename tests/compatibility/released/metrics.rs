@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use fuzzing::released::{self, RELEASES};
+use fuzzing::released;
 
 use super::{content, get, setup::connect};
 use crate::harness::cluster::{Cluster, STEADY, wait_for};
@@ -46,8 +46,7 @@ pub(super) async fn served(cluster: &Cluster) -> BTreeSet<String> {
 #[tokio::test]
 async fn no_metric_is_removed() {
     let served = served(&Cluster::start(&STEADY).await).await;
-    for release in RELEASES {
-        let recorded = released::read(release, FIXTURE);
+    for (release, recorded) in released::read_all(FIXTURE) {
         let missing: Vec<_> = recorded
             .lines()
             .filter(|line| !served.contains(*line))

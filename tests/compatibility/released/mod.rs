@@ -1,13 +1,16 @@
-//! Messages, directories, backups, routes and metrics of 3b6a2a9 and later releases.
+//! Messages, directories, backups, routes, metrics and Redis replies of 3b6a2a9 and later releases.
 //!
 //! [`fuzzing::released`] describes how to record the fixtures.
 
+mod collections;
 mod content;
 mod data;
+mod history;
 mod messages;
 mod metrics;
 mod openapi;
 mod record;
+mod redis;
 mod setup;
 
 use hyper::Method;

@@ -31,15 +31,29 @@ const LIMITS: [&str; 8] = [
     "type",
 ];
 
+/// Returns the document of a member, without prose.
 pub(super) async fn served(cluster: &Cluster) -> Value {
-    serde_json::from_str(&get(cluster.address(0), "/v1/openapi.json").await).expect("JSON")
+    let text = get(cluster.address(0), "/v1/openapi.json").await;
+    without_prose("", &serde_json::from_str(&text).expect("JSON"))
 }
 
 fn recorded(release: &str) -> Value {
     serde_json::from_str(&released::read(release, FIXTURE)).expect("JSON")
 }
 
-/// Removes prose and replaces references, so that a schema is compared where it is used.
+fn without_prose(name: &str, value: &Value) -> Value {
+    match value {
+        Value::Object(fields) => fields
+            .iter()
+            .filter(|(key, _)| name == "properties" || !PROSE.contains(&key.as_str()))
+            .map(|(key, value)| (key, without_prose(key, value)))
+            .collect(),
+        Value::Array(items) => items.iter().map(|item| without_prose("", item)).collect(),
+        _ => value.clone(),
+    }
+}
+
+/// Replaces references, so that a schema is compared where it is used.
 fn expand(document: &Value, name: &str, value: &Value) -> Value {
     if let Some(reference) = value["$ref"].as_str() {
         return expand(
@@ -51,7 +65,6 @@ fn expand(document: &Value, name: &str, value: &Value) -> Value {
     match value {
         Value::Object(fields) => fields
             .iter()
-            .filter(|(key, _)| name == "properties" || !PROSE.contains(&key.as_str()))
             .map(|(key, value)| (key, expand(document, key, value)))
             .collect(),
         Value::Array(items) => items
@@ -136,7 +149,11 @@ fn compare(place: &str, old: &Value, new: &Value) -> Result<(), String> {
 }
 
 fn check(old: &Value, new: &Value) -> Result<(), String> {
-    compare("", &expand(old, "", old), &expand(new, "", new))
+    let [old, new] = [old, new].map(|document| {
+        let document = without_prose("", document);
+        expand(&document, "", &document)
+    });
+    compare("", &old, &new)
 }
 
 #[tokio::test]

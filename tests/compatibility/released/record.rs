@@ -4,18 +4,24 @@ use std::{env, fs, path::Path, process::Command};
 
 use common::{Client, ClientConfig, transport::Credentials, types::Grant};
 use flate2::{Compression, write::GzEncoder};
-use fuzzing::released::record;
+use fuzzing::released::{self, record, record_additions};
 use serde_json::json;
 
 use super::{
+    collections,
     content::{self, PARTS},
-    metrics, openapi,
+    history, metrics, openapi, redis,
     setup::{Setup, connect, install_keys, token},
 };
 use crate::harness::cluster::{Cluster, DEFAULT_TIMEOUT, finish, wait_for};
 
+fn release() -> String {
+    released::recording().expect("RECORD_RELEASE names the release")
+}
+
 fn program(name: &str) -> &'static str {
-    env::var("RECORD_RELEASE").expect("RECORD_RELEASE names the release");
+    // Without a release, nothing would be written.
+    release();
     let folder = env::var("RECORD_PROGRAMS").expect("RECORD_PROGRAMS is an absolute path");
     format!("{folder}/{name}").leak()
 }
@@ -42,6 +48,7 @@ fn pack(archive: &mut tar::Builder<GzEncoder<Vec<u8>>>, root: &Path, path: &Path
 }
 
 async fn record_cluster(setup: Setup<'_>) {
+    let has_level_1 = released::level(&release()) >= 1;
     let (_lock, mut cluster) = setup.prepare().await;
     if setup.closed {
         // A new directory must be empty. So each member first runs alone, where no other one learns its random key.
@@ -73,6 +80,12 @@ async fn record_cluster(setup: Setup<'_>) {
         if setup.closed {
             content::add_user(&direct, part, Grant::Read(part.into())).await;
         }
+        if has_level_1 {
+            history::fill(&client, part).await;
+            if !setup.closed {
+                collections::fill(&client, &cluster.members()[0], part).await;
+            }
+        }
         for member in cluster.members() {
             connect(member).await;
             if part == PARTS[0] {
@@ -84,6 +97,14 @@ async fn record_cluster(setup: Setup<'_>) {
         }
     }
     let dump = content::dump(&direct, setup.closed).await;
+    if has_level_1 {
+        let changes = history::dump(&client).await;
+        record(&setup.fixture("history.jsonl"), || changes);
+        if !setup.closed {
+            let elements = collections::dump(&cluster.members()[0]);
+            record(&setup.fixture("collections.txt"), || elements);
+        }
+    }
 
     let backup = cluster.directory().join("backup.snap");
     let mut save = Command::new(program("raftctl"));
@@ -130,9 +151,18 @@ async fn routes_and_metrics() {
     let mut cluster = Cluster::prepare(3, &[]);
     start(&mut cluster);
     let series = metrics::served(&cluster).await;
-    record(metrics::FIXTURE, || {
-        String::from_iter(series.into_iter().map(|line| line + "\n"))
-    });
+    record_additions(metrics::FIXTURE, || series);
     let document = openapi::served(&cluster).await;
     record(openapi::FIXTURE, || format!("{document:#}\n"));
+}
+
+#[tokio::test]
+#[ignore = "records the fixtures of a release"]
+async fn redis_replies() {
+    let file = released::path(&release(), redis::FIXTURE);
+    let script = fs::read_to_string(&file).expect("the requests are written first");
+    let mut cluster = Cluster::prepare(1, &[]);
+    cluster.member(0).set_program(program("raftnoded"));
+    let cluster = cluster.started().await;
+    fs::write(file, redis::with_replies(cluster.address(0), &script)).expect("fixture");
 }

@@ -6,6 +6,7 @@
 use std::{fs, net::TcpListener};
 
 use common::{
+    Client, ClientConfig,
     token::{KeyHash, Token},
     transport::Credentials,
     types::{Consistency, GetRevision},
@@ -15,7 +16,7 @@ use rcgen::{
     PublicKeyData,
 };
 
-use crate::harness::cluster::{Cluster, Direct, Member, wait_for};
+use crate::harness::cluster::{Cluster, DEFAULT_TIMEOUT, Direct, Member, wait_for};
 
 /// The port that locks an address. The six ports of the members follow it.
 const LOCK_PORT: u16 = 21_990;
@@ -112,12 +113,24 @@ pub(super) fn token(user: &str) -> Token {
     format!("rnt_{ca}{user:a<32}").parse().expect("token")
 }
 
+/// Returns the credentials with all rights, if the member is closed and has created them.
+fn local(member: &Member) -> Option<Credentials> {
+    let file = fs::read_to_string(member.data().join("tls/local.token")).ok()?;
+    Credentials::local(&file).ok()
+}
+
+/// Returns a client with all rights, for a member that [`connect`] has reached.
+pub(super) fn client(member: &Member) -> Client {
+    let mut config = ClientConfig::new([member.client()]);
+    config.credentials = local(member);
+    config.timeout = DEFAULT_TIMEOUT;
+    Client::new(config)
+}
+
 /// Connects to a member with all rights, and waits until it has applied all acknowledged writes.
 pub(super) async fn connect(member: &Member) -> Direct {
     wait_for("the member has applied the log", async || {
-        let local = fs::read_to_string(member.data().join("tls/local.token")).ok();
-        let local = local.and_then(|file| Credentials::local(&file).ok());
-        let direct = Direct::open_as(member.client(), local.as_ref(), false)
+        let direct = Direct::open_as(member.client(), local(member).as_ref(), false)
             .await
             .ok()?;
         let goal = direct

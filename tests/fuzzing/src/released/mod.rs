@@ -1,23 +1,28 @@
 //! Fixtures that were recorded from releases, in `tests/compatibility/fixtures/RELEASE/`.
 //!
-//! A fixture never changes. If a test fails, the code has broken something that was released.
+//! A fixture never changes. If a test fails, the code has broken something that was released. The fixtures of
+//! all releases are checked, so a release records only what the earlier ones lack.
 //!
 //! # Recording
 //!
-//! Check out the release, add its name to [`RELEASES`], and run:
+//! Check out the release, and add its name to [`RELEASES`]. Write the inputs for its new commands: logs as in
+//! `bytes/apply*.txt`, and requests as in `redis.txt`. Then run:
 //!
 //! ```text
-//! export RECORD_RELEASE=NAME RECORD_PROGRAMS=/folder/with/raftnoded/and/raftctl
+//! make previous-release PREVIOUS=NAME
+//! export RECORD_RELEASE=NAME RECORD_PROGRAMS=~/.cache/raftnode/releases/NAME
 //! RUSTC_BOOTSTRAP=1 cargo rustdoc -p raftnode --features json -- -Z unstable-options --output-format json
 //! RECORD_RUSTDOC=$PWD/target/doc/raftnode.json cargo test --workspace -- --ignored released::record record::api
 //! cargo test --workspace released::
 //! ```
 //!
-//! Then include the new `api.rs` in `common/tests/api/main.rs`. Recording does not overwrite files.
+//! Then include the new `api.rs` in `common/tests/api/main.rs`. Recording adds the results to the inputs, and
+//! overwrites no other file.
 
 mod variants;
 
 use std::{
+    collections::HashSet,
     env,
     fmt::Display,
     fs,
@@ -30,7 +35,21 @@ use serde::{Serialize, de::DeserializeOwned};
 pub use variants::variants;
 
 /// The releases that have these fixtures, oldest first.
-pub const RELEASES: &[&str] = &["3b6a2a9"];
+pub const RELEASES: &[&str] = &["3b6a2a9", "cd06c7c"];
+
+/// Returns the feature level of a release. Each one adds a level.
+///
+/// # Panics
+/// If it is not one of [`RELEASES`].
+pub fn level(release: &str) -> u8 {
+    let found = (0..).zip(RELEASES).find(|(_, name)| **name == release);
+    found.expect("a name in RELEASES").0
+}
+
+/// Returns the release that is being recorded.
+pub fn recording() -> Option<String> {
+    env::var("RECORD_RELEASE").ok()
+}
 
 /// Returns the path of a fixture.
 pub fn path(release: &str, name: &str) -> PathBuf {
@@ -49,16 +68,45 @@ pub fn read(release: &str, name: &str) -> String {
     text
 }
 
-/// Writes a fixture if `RECORD_RELEASE` is set and the file does not exist.
+fn existing(name: &str) -> impl Iterator<Item = (&'static str, String)> {
+    let releases = RELEASES.iter().filter(move |it| path(it, name).exists());
+    releases.map(move |release| (*release, read(release, name)))
+}
+
+/// Returns the releases that have a text fixture, each with its text.
+///
+/// # Panics
+/// If none has it.
+pub fn read_all(name: &str) -> Vec<(&'static str, String)> {
+    let all: Vec<_> = existing(name).collect();
+    assert!(!all.is_empty(), "no release has {name}");
+    all
+}
+
+/// Writes a fixture if a release is being recorded, the file does not exist, and the content is not empty.
 ///
 /// # Panics
 /// If it cannot be written.
 pub fn record<C: AsRef<[u8]>>(name: &str, content: impl FnOnce() -> C) {
-    let path = env::var("RECORD_RELEASE").map(|release| path(&release, name));
-    if let Some(path) = path.ok().filter(|path| !path.exists()) {
+    let path = recording().map(|release| path(&release, name));
+    if let Some(path) = path.filter(|path| !path.exists())
+        && let content = content()
+        && !content.as_ref().is_empty()
+    {
         fs::create_dir_all(path.parent().expect("folder")).expect("folder is created");
-        fs::write(path, content()).expect("fixture is written");
+        fs::write(path, content).expect("fixture is written");
     }
+}
+
+/// Like [`record`], but omits each item whose lines an earlier release has.
+pub fn record_additions<I: IntoIterator<Item = String>>(name: &str, items: impl FnOnce() -> I) {
+    record(name, || {
+        let earlier: String = existing(name).map(|(_, text)| text).collect();
+        let known: HashSet<_> = earlier.lines().collect();
+        let is_new = |item: &String| item.lines().any(|line| !known.contains(line));
+        let items = items().into_iter().filter(is_new);
+        items.map(|item| item + "\n").collect::<String>()
+    });
 }
 
 /// Returns bytes as hexadecimal text.
@@ -77,11 +125,12 @@ pub fn unhex(text: &str) -> Vec<u8> {
 /// Checks an encoding in both directions. The fixture has two lines for each of `values`: the value as JSON,
 /// and its bytes. JSON names the fields and variants, so the check fails if two of them change places.
 ///
-/// Only recording calls `values`, so new variants pass.
+/// Only recording calls `values`, so new variants pass. `T` must have all variants of the `releases`.
 ///
 /// # Panics
 /// If a recorded value has other bytes now, or the reverse.
 pub fn check_bytes<T: Serialize + DeserializeOwned, E: Display>(
+    releases: &[&str],
     name: &str,
     values: impl FnOnce() -> Vec<T>,
     encode: impl Fn(T) -> Vec<u8>,
@@ -89,14 +138,13 @@ pub fn check_bytes<T: Serialize + DeserializeOwned, E: Display>(
 ) {
     let name = format!("bytes/{name}.txt");
     let json = |value: &T| serde_json::to_string(value).expect("JSON");
-    record(&name, || {
-        let lines = values()
-            .into_iter()
-            .flat_map(|value| [json(&value), hex(&encode(value))]);
-        lines.map(|line| line + "\n").collect::<String>()
-    });
-    for release in RELEASES {
-        let text = read(release, &name);
+    if recording().is_some_and(|release| releases.contains(&&*release)) {
+        let lines = |value: T| json(&value) + "\n" + &hex(&encode(value));
+        record_additions(&name, || values().into_iter().map(lines));
+    }
+    let mut fixtures = read_all(&name);
+    fixtures.retain(|(release, _)| releases.contains(release));
+    for (release, text) in fixtures {
         let mut lines = (1..).zip(text.lines());
         while let Some((number, value)) = lines.next() {
             let (_, bytes) = lines.next().expect("bytes follow each value");

@@ -108,6 +108,7 @@ impl<'de> Deserializer<'de> for &mut Generator<'de> {
         deserialize_u64 => visit_u64(5_000_000_000 + u64::from(n)),
         deserialize_i64 => visit_i64(-5_000_000_000 - i64::from(n)),
         deserialize_u128 => visit_u128(10_u128.pow(20) + u128::from(n)),
+        deserialize_f64 => visit_f64(f64::from(n) + 0.5),
         deserialize_byte_buf => visit_byte_buf(vec![n, 0xff]),
     }
 
@@ -145,6 +146,15 @@ impl<'de> Deserializer<'de> for &mut Generator<'de> {
         visitor.visit_seq(Fields(self, length))
     }
 
+    fn deserialize_tuple_struct<V: Visitor<'de>>(
+        self,
+        _: &str,
+        length: usize,
+        visitor: V,
+    ) -> Result<V::Value> {
+        self.deserialize_tuple(length, visitor)
+    }
+
     fn deserialize_struct<V: Visitor<'de>>(
         self,
         _: &str,
@@ -171,7 +181,7 @@ impl<'de> Deserializer<'de> for &mut Generator<'de> {
     }
 
     serde::forward_to_deserialize_any! {
-        i8 i16 i32 u16 f32 f64 char str bytes tuple_struct map identifier ignored_any
+        i8 i16 i32 u16 f32 char str bytes map identifier ignored_any
     }
 }
 

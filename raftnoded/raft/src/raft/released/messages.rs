@@ -27,24 +27,21 @@ fn encode(message: impl Wire) -> Vec<u8> {
 }
 
 fn check<M: Wire + Serialize + DeserializeOwned>(name: &str) {
-    check_bytes(name, variants, encode, M::read);
+    check_bytes(RELEASES, name, variants, encode, M::read);
 }
 
 /// Checks the bytes of a value that has no JSON form.
 fn check_one(name: &str, bytes: &[u8]) {
-    released::record(name, || hex(bytes) + "\n");
-    for release in RELEASES {
-        assert_eq!(
-            bytes,
-            unhex(released::read(release, name).trim()),
-            "{release}/{name}"
-        );
+    released::record_additions(name, || [hex(bytes)]);
+    for (release, text) in released::read_all(name) {
+        assert_eq!(bytes, unhex(text.trim()), "{release}/{name}");
     }
 }
 
 #[test]
 fn handshakes_keep_their_bytes() {
     check_bytes(
+        RELEASES,
         "peer-hello",
         variants,
         |request| encode(Hello::new(request)),

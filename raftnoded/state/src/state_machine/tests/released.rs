@@ -1,26 +1,32 @@
 //! The log of a release gives exactly the replies, events and records that it gave there. Otherwise, members
 //! with different versions would diverge. See [`fuzzing::released`].
 //!
-//! The fixture has a paragraph for each log entry:
+//! A release has one or more logs, `bytes/apply*.txt`. Each starts with an empty state, and has a paragraph for
+//! each entry:
 //!
 //! ```text
 //! 12 {"now": ...}     the index and an [`Input`]; all other lines follow from these
 //! entry BYTES         the log entry
 //! reply JSON
-//! event ...
+//! event ...           also `message` and `purge`
 //! put KEY VALUE       changes of records; `(00*90)` stands for a run of equal bytes
+//! append KEY BYTES    the new value is the old one with these bytes
 //! delete KEY
 //! ```
+//!
+//! A very long line has only its start and its SHA-256.
 
-use std::collections::BTreeSet;
+use std::{borrow::Cow, collections::BTreeSet, fs};
 
 use fuzzing::released::{self, RELEASES};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
 use super::*;
+use crate::state_machine::proposal::encode_rehearsed;
 
-const FIXTURE: &str = "bytes/apply.txt";
+/// The longest line that a fixture has in full.
+const MAX_LINE: usize = 10_000;
 
 /// The date at which the cluster's clock is 0.
 const EPOCH: u64 = 1_700_000_000_000;
@@ -31,45 +37,53 @@ struct Input {
     now: u64,
     tag: Option<Tag>,
     policy: Option<Policy>,
+    /// See [`Policy::room`].
+    room: Option<u64>,
     author: Option<Author>,
-    command: Option<common::Command>,
+    command: Option<Command>,
     upkeep: Option<Upkeep>,
+    /// The index for which the leader rehearsed the entry.
+    rehearsed: Option<u64>,
+    /// The steps of each [`Step::Effects`] in the command. Their bytes would be unreadable.
+    #[serde(default)]
+    effects: Vec<Step>,
 }
 
 impl Input {
-    fn encode(self) -> Vec<u8> {
-        let policy = self.policy.unwrap_or(Policy {
+    fn encode(mut self) -> Vec<u8> {
+        let mut policy = self.policy.unwrap_or(Policy {
             create_namespaces: true,
             max_value_bytes: 10_000,
             room: None,
         });
-        let mut entry = match self.command {
-            Some(command) => encode(
-                &command.into(),
-                self.tag,
-                policy,
-                self.author.unwrap_or_default(),
-            ),
+        policy.room = self.room;
+        if let Some(Command::Run(run)) = &mut self.command {
+            for step in &mut run.steps {
+                if let Step::Effects(effects) = step {
+                    let encoded = |step| postcard::to_stdvec(step).unwrap();
+                    effects.steps = self.effects.iter().flat_map(encoded).collect();
+                }
+            }
+        }
+        let mut entry = match &self.command {
+            Some(command) => encode(command, self.tag, policy, self.author.unwrap_or_default()),
             None => self.upkeep.expect("a command or upkeep").encode(),
         };
         stamp(&mut entry, self.now, EPOCH + self.now);
-        entry
+        match self.rehearsed {
+            Some(index) => encode_rehearsed(&Proposal::decode(&entry).unwrap(), index),
+            None => entry,
+        }
     }
 }
 
-/// Applies an entry, and returns the reply as a client of the release sees it.
-fn apply(
-    engine: &dyn Engine,
-    index: u64,
-    entry: &[u8],
-) -> (Result<common::Outcome, common::Rejection>, Applied) {
+/// Applies an entry, and returns the reply in the form that is kept for a retry.
+fn apply(engine: &dyn Engine, index: u64, entry: &[u8]) -> (StoredReply, Applied) {
     let mut applier = Applier::new(engine).unwrap();
-    let reply = applier
-        .apply(index, Proposal::decode(entry).unwrap())
-        .unwrap();
+    let reply = applier.apply(index, Proposal::decode(entry).unwrap());
+    let reply = reply.unwrap();
     let reply = refusal::to_stored(&reply).map_err(Clone::clone);
-    let reply = reply.map(|outcome| outcome.into_owned().into_public().unwrap());
-    (reply, applier.finish(None))
+    (reply.map(Cow::into_owned), applier.finish(None))
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -80,13 +94,34 @@ fn hex(bytes: &[u8]) -> String {
     runs.collect()
 }
 
-fn change(key: &[u8], value: Option<&Slice>) -> String {
-    match value {
-        Some(value) => format!("put {} {}", hex(key), hex(value))
+fn change(key: &[u8], old: Option<&[u8]>, new: Option<&[u8]>) -> String {
+    let Some(new) = new else {
+        return format!("delete {}", hex(key));
+    };
+    // Each write extends a chunk of the history.
+    match old.and_then(|old| new.strip_prefix(old)) {
+        Some(rest @ [_, ..]) => format!("append {} {}", hex(key), hex(rest)),
+        _ => format!("put {} {}", hex(key), hex(new))
             .trim_end()
             .to_owned(),
-        None => format!("delete {}", hex(key)),
     }
+}
+
+fn shorten(line: String) -> String {
+    if line.len() <= MAX_LINE {
+        return line;
+    }
+    let start: String = line.chars().take(80).collect();
+    format!("{start}... SHA-256 {}", hex(&Sha256::digest(line)))
+}
+
+/// Returns the names of the logs of a release.
+fn logs(release: &str) -> Vec<String> {
+    let files = fs::read_dir(released::path(release, "bytes")).unwrap();
+    let names = files.map(|file| format!("bytes/{}", file.unwrap().file_name().display()));
+    let logs: Vec<_> = names.filter(|it| it.starts_with("bytes/apply")).collect();
+    assert!(!logs.is_empty(), "{release} has no log");
+    logs
 }
 
 fn inputs(fixture: &str) -> impl Iterator<Item = (u64, &str)> {
@@ -106,10 +141,13 @@ fn replay(store: &Store, fixture: &str) -> Vec<String> {
     );
     let mut lines: Vec<_> = all
         .map(Result::unwrap)
-        .map(|(key, value)| change(&key, Some(&value)))
+        .map(|(key, value)| change(&key, None, Some(&value)))
         .collect();
     let write = |lines: &mut Vec<String>, writes: Writes| {
-        lines.extend(writes.iter().map(|(key, value)| change(key, value)));
+        for (key, new) in writes.iter() {
+            let old = engine.get(key).unwrap();
+            lines.push(change(key, old.as_deref(), new.map(|new| &new[..])));
+        }
         engine.write(writes).unwrap();
     };
     let mut last = None;
@@ -127,6 +165,15 @@ fn replay(store: &Store, fixture: &str) -> Vec<String> {
             let (key, bytes) = (read.key.escape_ascii(), postcard::to_stdvec(&read).unwrap());
             lines.push(format!("event {}/{key} {}", event.namespace, hex(&bytes)));
         }
+        for message in &applied.messages {
+            lines.push(format!(
+                "message {}",
+                hex(&postcard::to_stdvec(message).unwrap())
+            ));
+        }
+        for Purge { namespace, key } in &applied.purges {
+            lines.push(format!("purge {namespace} {key:?}"));
+        }
         write(&mut lines, applied.writes);
         last = Some(Position { term: 7, index });
     }
@@ -138,42 +185,49 @@ fn replay(store: &Store, fixture: &str) -> Vec<String> {
         "snapshot SHA-256 {}",
         hex(&Sha256::digest(store.save()))
     ));
-    lines
+    lines.into_iter().map(shorten).collect()
 }
 
 #[test]
 fn a_released_log_gives_the_same_bytes_on_every_engine() {
-    // A new release starts with the inputs of the first one.
-    released::record(FIXTURE, || {
-        let store = Store::new(TestEngine::memory());
-        replay(&store, &released::read(RELEASES[0], FIXTURE)).join("\n") + "\n"
-    });
     for release in RELEASES {
-        let fixture = released::read(release, FIXTURE);
-        for store in Store::on_every_engine() {
-            let lines = replay(&store, &fixture);
-            for (number, (line, recorded)) in (1..).zip(lines.iter().zip(fixture.lines())) {
-                assert_eq!(line, recorded, "{release}/{FIXTURE}:{number}");
+        for log in logs(release) {
+            let mut fixture = released::read(release, &log);
+            if released::recording().as_deref() == Some(*release) {
+                fixture = replay(&Store::new(TestEngine::memory()), &fixture).join("\n") + "\n";
+                fs::write(released::path(release, &log), &fixture).unwrap();
             }
-            assert_eq!(lines.len(), fixture.lines().count());
+            for store in Store::on_every_engine() {
+                let lines = replay(&store, &fixture);
+                for (number, (line, recorded)) in (1..).zip(lines.iter().zip(fixture.lines())) {
+                    assert_eq!(line, recorded, "{release}/{log}:{number}");
+                }
+                assert_eq!(lines.len(), fixture.lines().count(), "{release}/{log}");
+            }
         }
     }
 }
 
+/// A new level may change any command, so the logs of a release also have those of the earlier ones.
 #[test]
-fn the_released_log_has_every_command() {
-    let fixture = released::read(RELEASES[0], FIXTURE);
-    let used: BTreeSet<_> = inputs(&fixture)
-        .flat_map(|(_, input)| input.split('"'))
-        .collect();
-    let requests = released::read(RELEASES[0], "bytes/data-request.txt");
-    let writes: Vec<_> = requests
-        .lines()
-        .filter_map(|line| line.strip_prefix(r#"{"Write""#))
-        .collect();
-    assert!(!writes.is_empty());
-    for word in writes.iter().flat_map(|write| write.split('"')) {
-        let is_variant = word.starts_with(char::is_uppercase);
-        assert!(!is_variant || used.contains(word), "no entry has {word}");
+fn the_logs_of_each_release_have_every_command() {
+    let mut variants = BTreeSet::new();
+    for release in RELEASES {
+        let requests = released::read(release, "bytes/data-request.txt");
+        let writes = requests
+            .lines()
+            .filter_map(|line| line.strip_prefix(r#"{"Write""#));
+        let words = writes.flat_map(|write| write.split('"'));
+        let names = words.filter(|word| word.starts_with(char::is_uppercase));
+        variants.extend(names.map(str::to_owned));
+        assert!(!variants.is_empty());
+
+        let read = |log: String| released::read(release, &log);
+        let text: String = logs(release).into_iter().map(read).collect();
+        let used: BTreeSet<_> = inputs(&text)
+            .flat_map(|(_, input)| input.split('"'))
+            .collect();
+        let missing = Vec::from_iter(variants.iter().filter(|it| !used.contains(it.as_str())));
+        assert!(missing.is_empty(), "no entry of {release} has {missing:?}");
     }
 }
