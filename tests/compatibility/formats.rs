@@ -39,8 +39,8 @@ async fn newer_files_are_refused() {
     let data = cluster.members()[0].data().to_owned();
 
     let identity = fs::read_to_string(data.join("identity.toml")).expect("identity");
-    let newer = identity.replace("format = 2", "format = 3");
-    let expected = ["has format 3", "reads up to 2", "run the newer program"];
+    let newer = identity.replace("format = 3", "format = 4");
+    let expected = ["has format 4", "reads up to 3", "run the newer program"];
     refuses(&mut cluster, "identity.toml", newer.into(), &expected).await;
 
     let file = "snapshot/current.snap";

@@ -13,6 +13,9 @@ use crate::harness::cluster::{
     Cluster, DEFAULT_TIMEOUT, Member, Raftctl, daemon, finish, greet, wait_for, within,
 };
 
+/// The feature level of this release.
+pub(super) const LATEST: FeatureLevel = 2;
+
 /// Returns `raftctl upgrade status` as JSON.
 pub(super) fn upgrade_status(raftctl: &Raftctl) -> Option<Value> {
     raftctl
@@ -44,11 +47,13 @@ pub(super) async fn wait_for_level(cluster: &Cluster, level: FeatureLevel) {
     }
 }
 
-fn change_format(member: &Member, from: u32, to: u32) {
+/// Changes the level that a data directory requires.
+fn change_level(member: &Member, from: FeatureLevel, to: FeatureLevel) {
+    let [from, to] = [from, to].map(|level| format!("format = {}", level + 1));
     let file = member.data().join("identity.toml");
     let text = fs::read_to_string(&file).expect("identity");
     let (_, body) = text.split_once('\n').expect("checksum");
-    let changed = body.replace(&format!("format = {from}"), &format!("format = {to}"));
+    let changed = body.replace(&from, &to);
     assert_ne!(body, changed);
     let checksum = crc32c::crc32c(changed.as_bytes());
     fs::write(file, format!("# checksum {checksum:08x}\n{changed}")).expect("identity");
@@ -65,8 +70,8 @@ async fn join(cluster: &mut Cluster, settings: &[&str]) -> usize {
     index
 }
 
-/// Starts a voter and a learner at level 0, as after `raftnoded init` of 0.1.
-async fn at_level_0(closed: bool) -> Cluster {
+/// Starts a voter and a learner at a level, as after `raftnoded init` of an earlier release.
+async fn at_level(level: FeatureLevel, closed: bool) -> Cluster {
     let mut cluster = Cluster::prepare(1, &[]);
     if closed {
         cluster.close();
@@ -79,11 +84,11 @@ async fn at_level_0(closed: bool) -> Cluster {
         None,
     );
     assert_eq!(created.code, 0, "{created:?}");
-    change_format(first, 2, 1);
+    change_level(first, LATEST, level);
     cluster.start_all();
     cluster.leader().await;
     join(&mut cluster, &["--learner"]).await;
-    wait_for_level(&cluster, 0).await;
+    wait_for_level(&cluster, level).await;
     cluster
 }
 
@@ -97,14 +102,14 @@ async fn a_new_cluster_has_the_latest_level_before_its_first_write() {
         .await
         .expect("put");
     let details = cluster.details(cluster.leader().await).await;
-    assert_eq!(details.expect("status").level, 1);
-    wait_for_level(&cluster, 1).await;
+    assert_eq!(details.expect("status").level, LATEST);
+    wait_for_level(&cluster, LATEST).await;
     wait_for_step(&cluster.raftctl(0), "none").await;
 }
 
 #[tokio::test]
 async fn an_operator_finishes_when_every_member_confirms() {
-    let mut cluster = at_level_0(true).await;
+    let mut cluster = at_level(LATEST - 1, true).await;
     let admin = cluster.raftctl(0);
     let user = |name, grant| {
         let added = admin
@@ -130,13 +135,13 @@ async fn an_operator_finishes_when_every_member_confirms() {
     let client = cluster.client().await;
     for (level, code) in [
         (0, "invalid"),
-        (1, "upgrade_blocked"),
-        (2, "upgrade_required"),
+        (LATEST, "upgrade_blocked"),
+        (LATEST + 1, "upgrade_required"),
     ] {
         let error = client.finish_upgrade(level).await.expect_err(code);
         assert_eq!(error.code().as_str(), code, "{error}");
     }
-    wait_for_level(&cluster, 0).await;
+    wait_for_level(&cluster, LATEST - 1).await;
 
     cluster.member(1).start();
     wait_for_step(&admin, "finish").await;
@@ -153,20 +158,20 @@ async fn an_operator_finishes_when_every_member_confirms() {
     })
     .await;
     join(&mut cluster, &[]).await;
-    wait_for_level(&cluster, 1).await;
+    wait_for_level(&cluster, LATEST).await;
 }
 
 #[tokio::test]
 async fn an_interrupted_finish_is_reported_and_resumes() {
-    let mut cluster = at_level_0(false).await;
+    let mut cluster = at_level(0, false).await;
     cluster.kill_all();
-    change_format(&cluster.members()[0], 1, 2);
+    change_level(&cluster.members()[0], 0, LATEST);
     cluster.member(0).start();
     let raftctl = cluster.raftctl(0);
     wait_for("the alarm", async || {
         let health = raftctl.run(&["health"]).text();
         health
-            .contains("cannot move to feature level 1: n2")
+            .contains(&format!("cannot move to feature level {LATEST}: n2"))
             .then_some(())
     })
     .await;
@@ -182,7 +187,7 @@ async fn an_interrupted_finish_is_reported_and_resumes() {
     assert_eq!(raftctl.run(&["put", "default", "a", "1"]).code, 0);
 
     cluster.member(1).start();
-    wait_for_level(&cluster, 1).await;
+    wait_for_level(&cluster, LATEST).await;
     wait_for("the alarm ends", async || {
         (raftctl.run(&["health"]).code == 0).then_some(())
     })
@@ -191,11 +196,14 @@ async fn an_interrupted_finish_is_reported_and_resumes() {
 
 #[tokio::test]
 async fn a_follower_forwards_the_finish() {
-    let cluster = at_level_0(false).await;
+    let cluster = at_level(0, false).await;
     let data = cluster.latest(1).await;
-    let reply = data.write(within(DEFAULT_TIMEOUT), None, None, Command::RaiseLevel(1));
-    assert_eq!(reply.await.expect("reply"), Ok(Outcome::Level(1)));
-    wait_for_level(&cluster, 1).await;
+    for level in 1..=LATEST {
+        let raise = Command::RaiseLevel(level);
+        let reply = data.write(within(DEFAULT_TIMEOUT), None, None, raise);
+        assert_eq!(reply.await.expect("reply"), Ok(Outcome::Level(level)));
+        wait_for_level(&cluster, level).await;
+    }
 }
 
 #[tokio::test]

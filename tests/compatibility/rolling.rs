@@ -1,15 +1,18 @@
 //! Rolling upgrades from the previous release, under checked load. `make test-upgrade` builds that release.
+//!
+//! The old programs may be of any release from 0.1 on. The tests ask them for their feature level.
 
 use std::path::PathBuf;
 
 use common::{
     ErrorCode,
-    types::{Put, TransferLeaderRequest},
+    types::{FeatureLevel, Put, TransferLeaderRequest},
 };
 
-use super::levels::{wait_for_level, wait_for_step};
+use super::levels::{LATEST, wait_for_level, wait_for_step};
 use crate::harness::{
     cluster::{Cluster, Raftctl, program, wait_for},
+    resp,
     run::{Plan, Run},
 };
 
@@ -39,6 +42,19 @@ struct Upgrade {
     run: Run,
     /// The value of the counter that both command lines increment.
     count: u64,
+    /// The feature level of the old release.
+    old_level: FeatureLevel,
+    /// The length of the list that scripts extend, if the cluster has scripts and needs no TLS.
+    pushed: Option<u64>,
+}
+
+/// Waits until a member has the highest level that it supports, and returns that level.
+async fn reached_level(cluster: &Cluster, index: usize) -> FeatureLevel {
+    wait_for("the member has its highest level", async || {
+        let details = cluster.details(index).await?;
+        (details.level == details.supported_level).then_some(details.level)
+    })
+    .await
 }
 
 impl Upgrade {
@@ -47,7 +63,7 @@ impl Upgrade {
         raftctl.with_program(release.program("raftctl"))
     }
 
-    /// Compares the states of all members, and uses both command lines through each of them.
+    /// Compares the states of all members, and uses both command lines and a script through each of them.
     async fn check(&mut self) {
         self.run.wait_for_calls(CALLS).await;
         self.run.recover().await;
@@ -64,6 +80,23 @@ impl Upgrade {
                     (raftctl.run(&["health"]).code == 0).then_some(())
                 })
                 .await;
+                if self.old_level >= 1 {
+                    // The comparison of the states omits histories.
+                    let local = ["--limit", "1", "--diff", "--consistency", "stale"];
+                    let history = [&["-o", "json", "history", "default", "count"], &local[..]];
+                    let count = self.count.to_string();
+                    wait_for("the history has the increment", async || {
+                        let changes = raftctl.run(&history.concat()).objects();
+                        (changes.first()?["value"] == count).then_some(())
+                    })
+                    .await;
+                }
+            }
+            if let Some(pushed) = &mut self.pushed {
+                *pushed += 1;
+                let mut redis = resp::Client::connect(self.run.cluster.address(index));
+                let length = redis.run("EVAL return(redis.call('rpush','list',math.random())) 0");
+                assert_eq!(length, pushed.to_string());
             }
         }
     }
@@ -137,18 +170,22 @@ impl Upgrade {
         self.kill_as_leader(0).await;
         self.start(0, release).await;
         self.replace(1, release).await;
-        self.cannot_finish("upgrade_members").await;
+        self.cannot_finish("upgrade_members", 4).await;
         self.kill_as_leader(2).await;
         self.start(2, release).await;
-        wait_for_level(&self.run.cluster, 0).await;
+        wait_for_level(&self.run.cluster, self.old_level).await;
     }
 
-    async fn cannot_finish(&self, step: &str) {
+    /// Checks that the level stays. `code` is the exit code of `raftctl upgrade finish`.
+    async fn cannot_finish(&self, step: &str, code: i32) {
         let raftctl = self.raftctl(New, 0);
         wait_for_step(&raftctl, step).await;
-        assert_eq!(raftctl.run(&["upgrade", "finish", "--yes"]).code, 4);
+        assert_eq!(raftctl.run(&["upgrade", "finish", "--yes"]).code, code);
         let client = self.run.cluster.client().await;
-        let error = client.finish_upgrade(1).await.expect_err("an old member");
+        let error = client
+            .finish_upgrade(LATEST)
+            .await
+            .expect_err("an old member");
         assert!(
             matches!(
                 error.code(),
@@ -204,9 +241,17 @@ async fn upgrade(store: &'static str, closed: bool) {
         member.set_program(Old.program("raftnoded"));
     }
     let run = Run::start_prepared(cluster, plan).await;
-    let mut upgrade = Upgrade { run, count: 0 };
+    let old_level = reached_level(&run.cluster, 0).await;
+    let mut upgrade = Upgrade {
+        run,
+        count: 0,
+        old_level,
+        pushed: (old_level >= 1 && !closed).then_some(0),
+    };
     upgrade.check().await;
-    upgrade.cannot_finish("none").await;
+    // Above level 0, the command cannot tell this cluster from one that has finished an upgrade.
+    let code = if old_level == 0 { 4 } else { 0 };
+    upgrade.cannot_finish("none", code).await;
     for release in [New, Old, New] {
         upgrade.roll(release).await;
     }
@@ -219,7 +264,7 @@ async fn upgrade(store: &'static str, closed: bool) {
     .await;
     let finished = new.run(&["upgrade", "finish", "--yes"]);
     assert_eq!(finished.code, 0, "{finished:?}");
-    wait_for_level(&upgrade.run.cluster, 1).await;
+    wait_for_level(&upgrade.run.cluster, LATEST).await;
     upgrade.kill_as_leader(1).await;
     upgrade.start(1, New).await;
 
@@ -249,7 +294,7 @@ upgrades! {
 
 #[tokio::test]
 #[ignore = "needs the previous release: make test-upgrade"]
-async fn a_cluster_with_an_old_founder_starts_at_level_0() {
+async fn a_cluster_with_an_old_founder_starts_at_its_level() {
     let mut cluster = Cluster::prepare(3, &[]);
     cluster.member(1).set_program(Old.program("raftnoded"));
     cluster.start_all();
@@ -259,5 +304,5 @@ async fn a_cluster_with_an_old_founder_starts_at_level_0() {
         .await
         .expect("put");
     cluster.assert_replicas_equal("default").await;
-    wait_for_level(&cluster, 0).await;
+    wait_for_level(&cluster, reached_level(&cluster, 1).await).await;
 }

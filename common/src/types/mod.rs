@@ -59,7 +59,7 @@ pub type LeaseId = u64;
 /// The id of a session: the revision that opened it.
 pub type SessionId = u64;
 
-/// The commands and formats that a cluster uses. Level 0 is raftnode 0.1, and level 1 is raftnode 0.2.
+/// The commands and formats that a cluster uses. Levels 0, 1 and 2 are raftnode 0.1, 0.2 and 0.3.
 pub type FeatureLevel = u8;
 
 /// The maximum size of a key. It is fixed, because indexes and caches keep keys in memory.

@@ -20,7 +20,10 @@ use super::{
     history,
     setup::{Setup, client, connect, install_keys, token},
 };
-use crate::harness::cluster::{Cluster, Direct, Member, daemon, finish, wait_for};
+use crate::{
+    compatibility::levels::LATEST,
+    harness::cluster::{Cluster, Direct, Member, daemon, finish, wait_for},
+};
 
 #[track_caller]
 fn assert_recorded(release: &str, name: &str, member: &Member, dump: &str) {
@@ -156,7 +159,7 @@ async fn upgraded_namespaces_have_no_history_until_it_is_turned_on(store: &str) 
     );
 
     wait_for("the upgrade is finished", async || {
-        client.finish_upgrade(1).await.ok()
+        client.finish_upgrade(LATEST).await.ok()
     })
     .await;
     assert_no_history().await;

@@ -227,7 +227,7 @@ impl Consensus {
         if self.level() == SUPPORTED_LEVEL {
             return UpgradeStep::None;
         }
-        match nodes::probe(self.keys(), &self.other_members(), self.level() + 1).await {
+        match nodes::probe(self.keys(), &self.other_members(), SUPPORTED_LEVEL).await {
             Ok(()) => UpgradeStep::Finish,
             Err(Obstacle::Outdated { .. }) => UpgradeStep::UpgradeMembers,
             Err(Obstacle::Unavailable { .. }) => UpgradeStep::StartMembers,

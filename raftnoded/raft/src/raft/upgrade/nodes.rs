@@ -126,17 +126,22 @@ pub(in crate::raft) async fn answer(server: &PeerServer, request: LevelRequest) 
     Reply::Done
 }
 
-/// Makes the founders of a cluster require the latest level, unless one of them runs an older release.
-/// The error says why to try again.
+/// Makes the founders of a cluster require the highest level that all of them support. The error says why
+/// to try again.
 pub(in crate::raft) async fn prepare_founders(
     server: &PeerServer,
     founders: &[MemberInfo],
 ) -> Result<(), String> {
     let mut others = founders.to_vec();
     others.retain(|founder| founder.name != server.node().name);
-    match require(server.keys(), &others, SUPPORTED_LEVEL).await {
-        Ok(()) => require_here(&server.required, SUPPORTED_LEVEL).await,
-        Err(Obstacle::Outdated { .. }) => Ok(()),
-        Err(Obstacle::Unavailable { name, reason }) => Err(format!("{name} ({reason})")),
+    for level in (1..=SUPPORTED_LEVEL).rev() {
+        match require(server.keys(), &others, level).await {
+            Ok(()) => return require_here(&server.required, level).await,
+            Err(Obstacle::Outdated { .. }) => {}
+            Err(Obstacle::Unavailable { name, reason }) => {
+                return Err(format!("{name} ({reason})"));
+            }
+        }
     }
+    Ok(())
 }
