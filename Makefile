@@ -160,7 +160,7 @@ test: $(if $(HAS_ROCKSDB),setup-rocksdb,setup) ## Check format and lints, and ru
 	export RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(CORES) < 6 ? 3 * $(CORES) : 16))}
 	$(CARGO) test $(FIRST_TIER) --no-fail-fast
 
-test-all: test setup-all ## Run make test, and add RocksDB, fault scenarios and real client libraries
+test-all: test setup-all previous-release ## Run make test, and add RocksDB, fault scenarios and real client libraries
 	@.ci/lint-scripts
 	cargo fetch --quiet --locked
 	.ci/tool cargo-deny --offline --locked check bans licenses sources
@@ -170,6 +170,7 @@ test-all: test setup-all ## Run make test, and add RocksDB, fault scenarios and 
 	RUSTDOCFLAGS="-D warnings" cargo doc $(WITH_ROCKSDB) --no-deps --document-private-items
 	export RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(CORES) < 8 ? $(CORES) : 8))}
 	$(CARGO) test $(WITH_ROCKSDB) --test tests -- --ignored $(SKIP_ON_REQUEST)
+	$(UPGRADE) compatibility::rolling::short
 
 test-one: setup ## Run the tests whose names contain NAME, in the tier that they need
 	@name=$${NAME:?usage: make test-one NAME=part_of_a_name}
@@ -197,24 +198,39 @@ test-deb: setup-rocksdb ## Install the Debian package into a new Debian system a
 	env -u ROCKSDB_LIB_DIR cargo build $(WITH_ROCKSDB) --bins
 	cargo test $(WITH_ROCKSDB) --test tests -- --ignored --nocapture the_debian_package
 
-PREVIOUS := 3b6a2a9
+PREVIOUS := cd06c7c
 PREVIOUS_BIN := $(CACHE)/releases/$(PREVIOUS)
 
-test-upgrade: setup-rocksdb ## Upgrade clusters of the previous release under load, and go back
+# The release gets our profiles and our build directory, so it uses the dependencies that are already built.
+# The wrapper turns off the optimization of its own crates. Cargo hashes the path of the wrapper into their file
+# names, and puts the programs into another target directory. So it cannot mistake either for ours.
+previous-release: setup-rocksdb ## Build the programs of a release once (PREVIOUS=cd06c7c)
+	@[ ! -d $(PREVIOUS_BIN) ] || exit 0
+	git cat-file -e $(PREVIOUS) || { echo "this needs the history: git fetch --unshallow" >&2; exit 1; }
+	$(prebuilt-rocksdb)
+	source=$(PREVIOUS_BIN).source
+	rm -rf "$$source"
+	mkdir -p "$$source"
+	trap 'rm -rf "$$source"' EXIT
+	git archive $(PREVIOUS) | tar -xm -C "$$source"
+	git show $(PREVIOUS):Cargo.toml | awk '/^\[/ { skip = /^\[profile/ } !skip' >"$$source/Cargo.toml"
+	awk '/^\[/ { keep = /^\[profile/ } keep' Cargo.toml >>"$$source/Cargo.toml"
+	rpath=$${ROCKSDB_LIB_DIR:+-Clink-arg=-Wl,-rpath,$$ROCKSDB_LIB_DIR}
+	printf '#!/bin/sh\nexec "$$@" -Copt-level=0 %s\n' "$$rpath" >"$$source/unoptimized"
+	chmod +x "$$source/unoptimized"
+	RUSTC_WORKSPACE_WRAPPER="$$source/unoptimized" CARGO_INCREMENTAL=0 CARGO_BUILD_BUILD_DIR=$(CARGO_TARGET_DIR) \
+	  cargo build --locked --workspace --bin raftnoded --bin raftctl \
+	  --manifest-path "$$source/Cargo.toml" --target-dir "$$source/target"
+	install -D -t "$$source/bin" "$$source"/target/debug/{raftnoded,raftctl}
+	mv "$$source/bin" $(PREVIOUS_BIN)
+
+# Runs the tests of upgrades whose names follow.
+UPGRADE := RAFTNODE_PROGRAMS=$(PREVIOUS_BIN) $(CARGO) test $(WITH_ROCKSDB) --test tests -- --ignored
+
+test-upgrade: previous-release ## Upgrade clusters of the previous release under load, and go back (PREVIOUS=cd06c7c)
 	@$(prebuilt-rocksdb)
-	if [ ! -d $(PREVIOUS_BIN) ]; then
-	  git cat-file -e $(PREVIOUS) || { echo "this needs the history: git fetch --unshallow" >&2; exit 1; }
-	  mkdir -p $(CACHE)/releases
-	  source=$$(mktemp -d -p $(CACHE)/releases)
-	  trap 'rm -rf "$$source"' EXIT
-	  git archive $(PREVIOUS) | tar -xm -C "$$source"
-	  RUSTFLAGS=$${ROCKSDB_LIB_DIR:+-Clink-arg=-Wl,-rpath,$$ROCKSDB_LIB_DIR} \
-	    cargo build --locked --workspace --bins --manifest-path "$$source/Cargo.toml"
-	  install -D -t "$$source/bin" $(CARGO_TARGET_DIR)/debug/{raftnoded,raftctl}
-	  mv "$$source/bin" $(PREVIOUS_BIN)
-	fi
-	cargo build $(WITH_ROCKSDB) --bins
-	RAFTNODE_PROGRAMS=$(PREVIOUS_BIN) cargo test $(WITH_ROCKSDB) --test tests -- --ignored --nocapture compatibility::rolling::
+	$(CARGO) build $(WITH_ROCKSDB) --bins
+	$(UPGRADE) --nocapture compatibility::rolling::
 
 FUZZ_MINUTES ?= 10
 

@@ -230,7 +230,8 @@ impl Upgrade {
     }
 }
 
-async fn upgrade(store: &'static str, closed: bool) {
+/// In a short run, only one member goes back.
+async fn upgrade(store: &'static str, closed: bool, is_short: bool) {
     let mut plan = Plan::new(store);
     "make test-upgrade".clone_into(&mut plan.command);
     let mut cluster = Cluster::prepare(3, &plan.arguments());
@@ -252,9 +253,13 @@ async fn upgrade(store: &'static str, closed: bool) {
     // Above level 0, the command cannot tell this cluster from one that has finished an upgrade.
     let code = if old_level == 0 { 4 } else { 0 };
     upgrade.cannot_finish("none", code).await;
-    for release in [New, Old, New] {
-        upgrade.roll(release).await;
+    for release in [New, Old] {
+        match is_short {
+            true => upgrade.replace(0, release).await,
+            false => upgrade.roll(release).await,
+        }
     }
+    upgrade.roll(New).await;
 
     let (old, new) = (upgrade.raftctl(Old, 0), upgrade.raftctl(New, 0));
     wait_for("the old raftctl names the next step", async || {
@@ -276,20 +281,21 @@ async fn upgrade(store: &'static str, closed: bool) {
 }
 
 macro_rules! upgrades {
-    ($($name:ident: $store:literal, $closed:literal;)*) => {$(
+    ($($name:ident: $store:literal, $closed:literal, $is_short:literal;)*) => {$(
         #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
         #[ignore = "needs the previous release: make test-upgrade"]
         async fn $name() {
-            upgrade($store, $closed).await;
+            upgrade($store, $closed, $is_short).await;
         }
     )*};
 }
 
 upgrades! {
-    memory_open: "memory", false;
-    memory_closed: "memory", true;
-    rocksdb_open: "rocksdb", false;
-    rocksdb_closed: "rocksdb", true;
+    memory_open: "memory", false, false;
+    memory_closed: "memory", true, false;
+    rocksdb_open: "rocksdb", false, false;
+    rocksdb_closed: "rocksdb", true, false;
+    short: "rocksdb", false, true;
 }
 
 #[tokio::test]
