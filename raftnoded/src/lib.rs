@@ -18,6 +18,7 @@
 //! | [`engine`] | Stores ordered bytes in memory or in RocksDB. |
 //! | [`wal`] | Writes and recovers the write-ahead log. |
 //! | [`tls`] | Manages the certificate authority and the keys of a member. |
+//! | [`limits`] | Defines the limits, and checks their relations. |
 //! | [`process`] | Manages connections, disk, memory, tasks, logging and metrics. |
 //!
 //! The layers from [`raft`] down are in three crates of their own, so that an edit compiles less:
@@ -35,7 +36,7 @@ pub mod program;
 mod server;
 mod service;
 
-use raftnoded_base::{engine, process, tls, wal};
+use raftnoded_base::{engine, limits, process, tls, wal};
 use raftnoded_raft::raft;
 use raftnoded_state::{state_machine, watch};
 

@@ -9,5 +9,6 @@
 pub mod process;
 
 pub mod engine;
+pub mod limits;
 pub mod tls;
 pub mod wal;

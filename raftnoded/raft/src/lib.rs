@@ -10,5 +10,5 @@ extern crate raftnoded_base;
 
 pub mod raft;
 
-use raftnoded_base::{engine, process, tls, wal};
+use raftnoded_base::{engine, limits, process, tls, wal};
 use raftnoded_state::{state_machine, watch};

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use super::{Config, Settings, Span, invalid};
-use crate::process::{failure::Failure, memory};
+use crate::{
+    limits::LARGEST_VALUE,
+    process::{failure::Failure, memory},
+};
 
 const MAX_ELECTION_TIMEOUT: Duration = Duration::from_secs(3600);
 
@@ -58,7 +61,11 @@ impl Config {
             }
         }
         for (setting, size, range) in [
-            ("max-value-bytes", self.max_value_bytes, 1..=32 << 20),
+            (
+                "max-value-bytes",
+                self.max_value_bytes,
+                1..=LARGEST_VALUE as u64,
+            ),
             ("max-memory", self.max_memory, memory::MIN_LIMIT..=1 << 50),
             ("watch-history", self.watch_history, 0..=1 << 40),
             ("snapshot-every", self.snapshot_every, 1 << 20..=1 << 40),

@@ -12,9 +12,12 @@ use common::token::Token;
 use serde::{Deserialize, Serialize};
 
 use super::{Addresses, Fsync, LogFormat, Names, Origins, Peers, Size, Span, Store, TlsVersion};
-use crate::process::{
-    failure::{Failure, SETTINGS},
-    memory,
+use crate::{
+    limits::{DEFAULT_LOG_SEGMENT, DEFAULT_WATCH_HISTORY},
+    process::{
+        failure::{Failure, SETTINGS},
+        memory,
+    },
 };
 
 /// The type of a setting: with a default, it always has a value.
@@ -161,7 +164,7 @@ options! {
     max_in_flight / "RAFTNODED_MAX_IN_FLIGHT": u32 = 4096,
     /// Memory for recent changes, from which watchers can resume [default: 16MiB]
     #[arg(value_name = "SIZE")]
-    watch_history / "RAFTNODED_WATCH_HISTORY": Size = Size(16 << 20),
+    watch_history / "RAFTNODED_WATCH_HISTORY": Size = Size(DEFAULT_WATCH_HISTORY),
     /// Create a namespace when a key is put into it [default: true]
     #[arg(value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     auto_create_namespaces / "RAFTNODED_AUTO_CREATE_NAMESPACES": bool = true,
@@ -173,7 +176,7 @@ options! {
     log_retain / "RAFTNODED_LOG_RETAIN": Size = Size(64 << 20),
     /// Size of a log file, 1MiB to 1GiB [default: 64MiB]
     #[arg(value_name = "SIZE")]
-    log_segment / "RAFTNODED_LOG_SEGMENT": Size = Size(64 << 20),
+    log_segment / "RAFTNODED_LOG_SEGMENT": Size = Size(DEFAULT_LOG_SEGMENT),
     /// Disk space to keep free. Below it, only deletes are accepted, and below a quarter of it, no
     /// writes at all [default: 256MiB, or 5 % of a small disk]
     #[arg(value_name = "SIZE")]

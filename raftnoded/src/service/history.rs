@@ -12,10 +12,11 @@ use super::{
     access::Permit,
     commands::{QueryRules, past_namespace},
     internal,
-    read::{Members, PAGE_BYTES, Read, ReadView, Reading},
+    read::{Members, Read, ReadView, Reading},
 };
 use crate::{
     backup,
+    limits::PAGE_BYTES,
     state_machine::{self, Past},
 };
 

@@ -4,23 +4,18 @@ use std::time::Duration;
 
 use common::{
     Error,
-    transport::MAX_REPLY_BYTES,
     types::{
-        AccessList, Lifetime, MAX_DELETE_BYTES, MAX_KEY_BYTES, MAX_NAMESPACE_NAME_BYTES, MAX_TTL,
-        NamespaceInfo,
+        AccessList, Lifetime, MAX_KEY_BYTES, MAX_NAMESPACE_NAME_BYTES, MAX_TTL, NamespaceInfo,
     },
 };
 
-use crate::state_machine::KeyRange;
-
-/// Room in a request for everything except key and value.
-const FRAME_SLACK: usize = 64 * 1024;
+use crate::{
+    limits::{MAX_LIST_BYTES, max_request},
+    state_machine::KeyRange,
+};
 
 /// The size of an operation in a transaction in addition to its key and value.
 pub(super) const OPERATION_BYTES: usize = 64;
-
-/// The maximum size of a list of namespaces, which is one reply.
-const MAX_NAMESPACES_BYTES: usize = MAX_REPLY_BYTES / 2;
 
 /// The maximum size of a namespace in a list without its name.
 const NAMESPACE_BYTES: usize = 100;
@@ -43,10 +38,9 @@ pub struct Bounds {
 }
 
 impl Bounds {
-    /// Returns the maximum size of a request. It leaves room above the largest value, so that a value
-    /// that is a little too large gets an error and does not break the connection.
+    /// Returns the maximum size of a request.
     pub fn max_frame_bytes(&self) -> usize {
-        self.max_value_bytes.max(MAX_DELETE_BYTES) * 2 + MAX_KEY_BYTES + FRAME_SLACK
+        max_request(self.max_value_bytes)
     }
 }
 
@@ -148,7 +142,7 @@ pub(super) fn check_access(list: &AccessList) -> Result<(), Error> {
         .map(|grant| grant.to_string().len() + 2)
         .sum::<usize>();
     let records = list.grantees.len() + list.tokens.len();
-    let (size, limit) = (grants + records * ACCESS_BYTES, MAX_NAMESPACES_BYTES);
+    let (size, limit) = (grants + records * ACCESS_BYTES, MAX_LIST_BYTES);
     if size > limit {
         return Err(Error::too_large("list of users", size, limit, "fixed"));
     }
@@ -158,7 +152,7 @@ pub(super) fn check_access(list: &AccessList) -> Result<(), Error> {
 /// Rejects a list that would exceed the maximum size of a reply.
 pub(super) fn check_namespaces(all: &[NamespaceInfo]) -> Result<(), Error> {
     let sizes = all.iter().map(|space| space.name.len() + NAMESPACE_BYTES);
-    let (size, limit) = (sizes.sum(), MAX_NAMESPACES_BYTES);
+    let (size, limit) = (sizes.sum(), MAX_LIST_BYTES);
     if size > limit {
         return Err(Error::too_large("list of namespaces", size, limit, "fixed"));
     }
@@ -204,7 +198,7 @@ mod tests {
         let mut encoded = bytes::BytesMut::new();
         common::transport::write_postcard(&largest, &mut encoded).expect("it is encoded");
         assert!(encoded.len() <= MAX_NAMESPACE_NAME_BYTES + NAMESPACE_BYTES);
-        let most = MAX_NAMESPACES_BYTES / (MAX_NAMESPACE_NAME_BYTES + NAMESPACE_BYTES);
+        let most = MAX_LIST_BYTES / (MAX_NAMESPACE_NAME_BYTES + NAMESPACE_BYTES);
         assert_eq!(check_namespaces(&vec![largest.clone(); most]), Ok(()));
         assert!(check_namespaces(&vec![largest; most + 1]).is_err());
     }

@@ -16,9 +16,9 @@ use super::{
     budget::pool::Pool,
     commands::{Plan, QueryRules, of_query},
     limits::{check_access, check_namespaces},
-    read::{Members, PAGE_BYTES, Read, ReadView, Reading, Source},
+    read::{Members, Read, ReadView, Reading, Source},
 };
-use crate::{backup, state_machine};
+use crate::{backup, limits::PAGE_BYTES, state_machine};
 
 /// The maximum number of leases in a page.
 const PAGE_LEASES: usize = 10_000;

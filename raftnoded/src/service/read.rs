@@ -34,9 +34,6 @@ use crate::{
     state_machine::{self, Upkeep},
 };
 
-/// The maximum size of the entries in a page. A page has at least one entry.
-pub(super) const PAGE_BYTES: usize = 1 << 20;
-
 /// A request that only reads.
 pub(super) trait Read: Clone + Send + Sync + 'static {
     /// The result of the request.

@@ -8,4 +8,4 @@
 pub mod state_machine;
 pub mod watch;
 
-use raftnoded_base::{engine, process};
+use raftnoded_base::{engine, limits, process};

@@ -88,13 +88,12 @@ use segment::{IoHook, NoHook, PAGE};
 use space::Space;
 use writer::{Shared, Writer};
 
+use crate::limits::MAX_PAYLOAD;
+
 pub use error::REPLACE;
 pub use error::{OpenError, RecordTooLarge};
 pub use record::{Record, RecordPosition, RecordRef, encoded_size};
 pub use recovery::inspect;
-
-/// The longest payload of a record. It does not depend on settings, so each member can store what a leader sends.
-const MAX_PAYLOAD: usize = 128 << 20;
 
 /// Called on the writer thread when everything appended so far is durable, or when the log has
 /// failed. It must not block.

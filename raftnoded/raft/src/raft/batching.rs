@@ -38,15 +38,13 @@ use super::{
 };
 use crate::{
     engine::Engine,
+    limits::BATCH_BYTES,
     process::tasks,
     state_machine::{self, Interpreter, Refusal, Reply},
 };
 
 /// The most writes in one batch.
 const MAX_BATCH: usize = 4096;
-
-/// A batch is complete when its commands have this many bytes. Followers get it in one request.
-const MAX_BATCH_BYTES: usize = 1 << 20;
 
 /// Bytes that a waiting write takes besides its command, approximately.
 const OVERHEAD: usize = 256;
@@ -164,7 +162,7 @@ async fn propose_batches(
                 bytes += write.command.len();
                 batch.push(write);
             }
-            next = if batch.len() < MAX_BATCH && bytes < MAX_BATCH_BYTES {
+            next = if batch.len() < MAX_BATCH && bytes < BATCH_BYTES {
                 waiting.try_recv().ok()
             } else {
                 None

@@ -14,12 +14,10 @@ use serde::Serialize;
 use super::{Source, rejected};
 use crate::{
     engine::Memory,
+    limits::PAGE_BYTES,
     process::failure::{DATA, Failure},
     state_machine,
 };
-
-/// The size of the entries that are read at once.
-const PAGE_BYTES: usize = 1 << 20;
 
 /// Writes the keys of a namespace.
 pub(crate) fn extract(

@@ -38,15 +38,13 @@ use super::{
 };
 use crate::{
     config::{Config, host_name},
+    limits::MAX_HEAD_BYTES,
     process::connections::{Capacity, PendingLogin},
     service::{Caller, Identity, Protocol, Visit, budget::Account},
 };
 
 /// How long the head of a request may take.
 const HEAD: Duration = Duration::from_secs(5);
-
-/// The longest head of a request, in bytes. A key of 4 KiB takes 12 KiB if it is encoded.
-const MAX_HEAD_BYTES: usize = 32 * 1024;
 
 /// How long a client has to read an error before the connection is closed, if it still sends.
 const LINGER: Duration = Duration::from_secs(1);

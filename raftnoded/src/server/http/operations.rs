@@ -17,10 +17,7 @@ use super::{
     openapi::IdempotencyKey,
     request::{CommonOptions, Document, KeyPath, Steps, Ttl, Write},
 };
-use crate::service::budget::Account;
-
-/// The maximum number of keys in one `hll-count`.
-const MAX_COUNTED: usize = 10_000;
+use crate::{limits::MAX_COUNTED, service::budget::Account};
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]

@@ -20,8 +20,8 @@ use super::{
     response::{self, attach},
 };
 use crate::{
+    limits::MAX_REPLY,
     service::budget::{Account, Purpose, size},
-    state_machine::MAX_REPLY,
 };
 
 /// Run a transaction

@@ -39,15 +39,18 @@ use common::{
 use futures::future::join_all;
 
 use super::{
-    Failed, MAX_COMMAND_BYTES, Outcome,
+    Failed, Outcome,
     commands::{Call, Draft, Results, Steps, results_size},
     connection::Connection,
     pipeline::{MAX_BYTES, MAX_STEPS, Window, only_read},
     reply::{Reply, Version},
 };
-use crate::service::{
-    budget::{ALLOWANCE, Use},
-    returned_values,
+use crate::{
+    limits::MAX_COMMAND_BYTES,
+    service::{
+        budget::{ALLOWANCE, Use},
+        returned_values,
+    },
 };
 
 /// The size of the steps up to which a command reads all its keys from one state.

@@ -7,13 +7,13 @@ use common::{
 };
 
 use super::{
-    MAX_COMMAND_BYTES, Outcome,
+    Outcome,
     commands::{self, Pattern, Scan, Sections},
     connection::Connection,
     existing,
     reply::Reply,
 };
-use crate::service::budget::Use;
+use crate::{limits::MAX_COMMAND_BYTES, service::budget::Use};
 
 /// The most memory that a page of a listing needs.
 const PAGE_BYTES: usize = 2 << 20;

@@ -23,20 +23,15 @@ use tokio::{
 };
 use tokio_util::io::poll_read_buf;
 
-use super::{
-    MAX_COMMAND_BYTES,
-    reply::{Reply, Version, head},
-};
+use super::reply::{Reply, Version, head};
 use crate::{
+    limits::{MAX_BACKLOG, MAX_COMMAND_BYTES},
     process::memory::OVERDRAFT,
     service::budget::{ALLOWANCE, Usage, Use},
 };
 
 /// How long a client may pause within a command, and while it receives replies.
 const PAUSE: Duration = Duration::from_secs(30);
-
-/// The maximum size of the commands that wait until the client reads.
-const MAX_BACKLOG: usize = 64 << 20;
 
 /// Commands run until the unsent replies have this size.
 const MIN_UNSENT: usize = 1 << 20;

@@ -12,26 +12,19 @@ use common::{
 use tokio::time::{Instant, timeout};
 
 use super::{
-    MAX_COMMAND_BYTES, Outcome, TIMEOUT,
+    Outcome, TIMEOUT,
     commands::{Census, Pattern},
     connection::Connection,
     reply::Reply,
 };
 use crate::{
-    process::memory::Pools,
+    limits::{MAX_COMMAND_BYTES, MAX_PATTERNS, MAX_SUBSCRIPTION_BYTES},
     service::budget::Use,
     watch::{Lost, Subscriber, Topic, kind_of},
 };
 
 /// The memory of a subscription without its name.
 const TOPIC_BYTES: usize = 320;
-
-/// The memory for the subscriptions of a connection: enough for 100,000 short names.
-const MAX_BYTES: usize = 40 << 20;
-const _: () = assert!(MAX_BYTES <= Pools::SMALL.buffers);
-
-/// The maximum number of different patterns in a namespace on one member. Each message is compared with them.
-const MAX_PATTERNS: usize = 10_000;
 
 /// How often an idle subscriber checks that its member has a leader.
 const TICK: Duration = Duration::from_secs(1);
@@ -136,7 +129,7 @@ impl Connection<'_> {
         );
         let bytes: usize = names.iter().map(|name| TOPIC_BYTES + name.len()).sum();
         if names.iter().any(|it| it.len() > MAX_KEY_BYTES)
-            || self.session.subscriptions.bytes + bytes > MAX_BYTES
+            || self.session.subscriptions.bytes + bytes > MAX_SUBSCRIPTION_BYTES
         {
             return Err(Reply::error(format!(
                 "a connection has at most about 100,000 subscriptions, each with {MAX_KEY_BYTES} bytes"

@@ -57,9 +57,6 @@ use waiting::Lines;
 /// How long a command may take, for example while there is no leader.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The maximum size of the keys or values that one command reads or returns.
-const MAX_COMMAND_BYTES: usize = 64 << 20;
-
 /// The memory that an argument can need as a step, as a result and in a reply, without its bytes.
 const ARGUMENT_BYTES: usize = 400;
 

@@ -24,7 +24,7 @@ use common::{
 };
 
 use super::{
-    Backend, MAX_COMMAND_BYTES, Outcome,
+    Backend, Outcome,
     batch::{Batch, Pending},
     commands::{self, Draft, Planned, Results, Steps, results_size},
     connection::Connection,
@@ -34,13 +34,11 @@ use super::{
     session::Transaction,
 };
 use crate::{
+    limits::{MAX_COMMAND_BYTES, MAX_REPLY, MAX_WATCHED},
     service::{budget::Use, returned_values},
-    state_machine::{MAX_REPLY, cost::estimate::largest_reply},
+    state_machine::cost::estimate::largest_reply,
     watch::Guard,
 };
-
-/// The maximum number of keys that a connection watches. A transaction has room for no more.
-pub(super) const MAX_WATCHED: usize = 16 * 1024;
 
 /// The size of a comparison without its names.
 const COMPARISON_BYTES: usize = 64;

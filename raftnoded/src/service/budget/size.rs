@@ -9,12 +9,10 @@ use postcard::ser_flavors::Size;
 use serde::Serialize;
 
 use super::ALLOWANCE;
+use crate::limits::MAX_PARTS;
 
 /// How much larger a value can be in JSON: a control character becomes `\u0000`.
 pub const JSON_GROWTH: usize = 6;
-
-/// The maximum number of operations, keys, fields and items in a request.
-const MAX_PARTS: usize = 250_000;
 
 /// The memory of a part of a request or reply, without its bytes.
 pub(crate) const PART_BYTES: usize = 128;

@@ -13,10 +13,10 @@ use common::{
 use super::{
     Audit, Bounds, Checked, CommandRules, Cost, Label, Place, Plan, QueryRules, Rights, Uses,
 };
-use crate::service::limits::{check_ttl, invalid};
-
-/// The maximum number of grants that a command gives.
-const MAX_GRANTS: usize = 1000;
+use crate::{
+    limits::MAX_GRANTS,
+    service::limits::{check_ttl, invalid},
+};
 
 /// The shortest TTL of a token.
 const MIN_TOKEN_TTL: Duration = Duration::from_secs(1);

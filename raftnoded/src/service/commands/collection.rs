@@ -17,10 +17,11 @@ use super::{
     of_step,
 };
 use crate::{
+    limits::MAX_REPLY,
     service::limits::{
         check_key, check_key_bytes, check_lifetime, check_name, check_size, invalid,
     },
-    state_machine::{MAX_REPLY, cost::estimate::DataUse},
+    state_machine::cost::estimate::DataUse,
 };
 
 /// The overhead of each element and key in a request.

@@ -3,13 +3,13 @@
 use common::protocol::{Command, Step};
 
 use super::{of_command, of_step};
-use crate::state_machine::cost::estimate::{DataUse, UseCounts};
+use crate::{
+    limits::MAX_CHANGED,
+    state_machine::cost::estimate::{DataUse, UseCounts},
+};
 
 /// The size of the records of a command, without its keys and values.
 const RECORDS: u64 = 256;
-
-/// The most that a command adds with the default settings: a run ends early, or is rejected.
-const MAX_GROWTH: u64 = 32 << 20;
 
 /// Receives the uses of stored data. A list would cost each command an allocation.
 pub(crate) type Uses<'f, 'a> = &'f mut dyn FnMut(DataUse<'a>);
@@ -37,7 +37,7 @@ impl Cost {
     /// Returns the cost of a command that adds a few records, with this many bytes of keys and values.
     pub(super) fn adds(bytes: usize) -> Self {
         Self {
-            growth: Some(RECORDS.saturating_add(bytes as u64).min(MAX_GROWTH)),
+            growth: Some(RECORDS.saturating_add(bytes as u64).min(MAX_CHANGED)),
             ..Self::NO_GROWTH
         }
     }
@@ -63,7 +63,7 @@ impl Cost {
         costs.fold(Self::NO_GROWTH, |total, one| Self {
             parts: total.parts + 1 + one.parts,
             growth: match (total.growth, one.growth) {
-                (Some(total), Some(one)) => Some((total + one).min(MAX_GROWTH)),
+                (Some(total), Some(one)) => Some((total + one).min(MAX_CHANGED)),
                 (total, one) => total.or(one),
             },
             is_exclusive: total.is_exclusive || one.is_exclusive,

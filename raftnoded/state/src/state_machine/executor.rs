@@ -10,10 +10,8 @@
 //! | the size of changes is limited | no | if atomic | for the whole script |
 //! | steps on one collection are joined | | yes | no |
 
-use super::{
-    Applier, StoreError,
-    cost::{MAX_REPLY, check_reply},
-};
+use super::{Applier, StoreError, cost::check_reply};
+use crate::limits::MAX_REPLY;
 
 /// What happens when operations return or cost too much.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -75,7 +75,6 @@ pub use common::{
     snapshot::{LAYOUT_VERSION, Position},
     types::{EventKind, Rejection},
 };
-pub use cost::{MAX_REPLY, MAX_SCRIPT_REPLY};
 pub use event::Event;
 pub use history::{
     changes::{events, list_changes},

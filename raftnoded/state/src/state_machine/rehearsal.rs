@@ -19,17 +19,17 @@ use common::{
 use super::{
     Action, Applier, Proposal, Refusal, ScriptId, StoreError, applied,
     commands::{kv, run, script},
-    cost::{self, MAX_REPLY},
+    cost,
     executor::{Mode, execute},
     proposal, retry,
 };
-use crate::engine::{EngineError, Reader, Slice};
+use crate::{
+    engine::{EngineError, Reader, Slice},
+    limits::{MAX_ENTRY, MAX_REPLY},
+};
 
 /// A run that may end early does so after this many bytes of effects and replies.
 const RUN_BYTES: u64 = 1 << 20;
-
-/// The largest entry with effects. It must fit in a frame between members.
-const MAX_ENTRY: usize = 78 << 20;
 
 /// Runs the scripts of one request.
 pub trait Interpreter: Send {

@@ -17,10 +17,7 @@ use super::{
     },
     LogStore, size_of,
 };
-use crate::wal::encoded_size;
-
-/// Bytes of entries in one request to a follower, and read from the files at once.
-const READ_BYTES: usize = 1 << 20;
+use crate::{limits::BATCH_BYTES, wal::encoded_size};
 
 /// Bytes of entries in a probe, by which openraft finds the place where a follower's log differs.
 /// The follower has nearly all of them, and a new leader can commit nothing before it has found the
@@ -117,7 +114,9 @@ impl LogStore {
             let bytes = upto.map_or(u64::MAX, |upto| {
                 self.linear(upto).saturating_sub(self.linear(from))
             });
-            let bytes = usize::try_from(bytes).unwrap_or(usize::MAX).min(READ_BYTES);
+            let bytes = usize::try_from(bytes)
+                .unwrap_or(usize::MAX)
+                .min(BATCH_BYTES);
             let before = wanted;
             for (position, found) in self.shared.journal.read_range(from, bytes)? {
                 let expected = self.state().index.position(wanted);
@@ -198,7 +197,7 @@ impl RaftLogReader<TypeConfig> for Reader {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let bytes = if start == self.next {
-            READ_BYTES
+            BATCH_BYTES
         } else {
             PROBE_BYTES
         };
@@ -222,7 +221,7 @@ impl RaftLogReader<TypeConfig> for Reader {
                 if next >= end {
                     return Ok(None);
                 }
-                let piece = log.read(next, end, 4 * READ_BYTES).await?;
+                let piece = log.read(next, end, 4 * BATCH_BYTES).await?;
                 let Some(last) = piece.last() else {
                     return Ok(None);
                 };

@@ -31,11 +31,9 @@ use tokio::time::Instant;
 
 use crate::{
     engine::Engine,
+    limits::MIN_OVERSHOOT,
     process::{disk::Level, memory},
 };
-
-/// The least room between the limit and the ceiling. It takes the last write before the limit.
-const MIN_OVERSHOOT: u64 = 36 << 20;
 
 /// When a client should retry if earlier writes may fill the memory.
 const RETRY_AFTER: Duration = Duration::from_millis(20);

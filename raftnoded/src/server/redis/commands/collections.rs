@@ -12,9 +12,7 @@ use common::{
 use super::{
     Answer, Pattern, Plan, Reply, Request, Results, integer, mismatch, option, syntax_error,
 };
-
-/// The maximum number of keys that a command waits for.
-const MAX_WAITED_KEYS: usize = 1000;
+use crate::limits::MAX_WAITED_KEYS;
 
 /// The collection of a command.
 #[derive(Clone, Copy)]

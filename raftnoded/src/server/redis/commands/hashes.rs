@@ -20,7 +20,8 @@ use super::{
     wrong_number,
 };
 use crate::{
-    server::redis::{MAX_COMMAND_BYTES, reply::WRONG_TYPE},
+    limits::MAX_COMMAND_BYTES,
+    server::redis::reply::WRONG_TYPE,
     state_machine::{Fields, sample_positions},
 };
 

@@ -14,10 +14,8 @@ use super::{
     get as read, get_all, integer, option, syntax_error,
 };
 use crate::{
-    server::redis::{
-        expiry::{self, Unit},
-        transaction::MAX_WATCHED,
-    },
+    limits::MAX_WATCHED,
+    server::redis::expiry::{self, Unit},
     state_machine::Fields,
 };
 

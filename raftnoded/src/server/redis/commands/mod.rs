@@ -35,7 +35,10 @@ use super::{
     request::Request,
     session::{Session, Transaction},
 };
-use crate::service::Service;
+use crate::{
+    limits::{MAX_COMMAND_KEYS, MAX_SETTING_BYTES},
+    service::Service,
+};
 pub(super) use collections::Awaited;
 pub(super) use keys::type_of;
 pub(super) use messages::Census;
@@ -45,12 +48,6 @@ pub(super) use server::{Sections, info, time};
 use steps::Add;
 pub(super) use steps::{Call, Draft, Results, Steps, results_size};
 use table::COMMANDS;
-
-/// The maximum number of keys that a command reads.
-const MAX_KEYS: usize = 128 * 1024;
-
-/// The maximum size of a command about the connection or the server, unless it returns its argument.
-const MAX_SETTING_BYTES: usize = 4096;
 
 /// No option is longer.
 const MAX_OPTION_BYTES: usize = 64;
@@ -320,9 +317,9 @@ fn get(namespace: &str, key: &Bytes) -> Step {
 
 /// Adds a step for each key. Returns their number.
 fn get_all(namespace: &str, keys: &[Bytes], steps: &mut Vec<Step>) -> Plan<usize> {
-    if keys.len() > MAX_KEYS {
+    if keys.len() > MAX_COMMAND_KEYS {
         return Err(Reply::error(format!(
-            "a command reads at most {MAX_KEYS} keys; send several"
+            "a command reads at most {MAX_COMMAND_KEYS} keys; send several"
         )));
     }
     steps.extend(keys.iter().map(|key| get(namespace, key)));

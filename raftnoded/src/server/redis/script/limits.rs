@@ -7,16 +7,13 @@ use std::{
 
 use mlua::Lua;
 
-use crate::state_machine::Halt;
-
-/// The most instructions of a script: about a tenth of a second.
-const MAX_INSTRUCTIONS: u64 = 10_000_000;
+use crate::{
+    limits::{MAX_INSTRUCTIONS, MAX_SCRIPT_MEMORY},
+    state_machine::Halt,
+};
 
 /// The longest time. An instruction can take milliseconds, for example to join large strings.
 const MAX_TIME: Duration = Duration::from_secs(2);
-
-/// The most memory of an interpreter.
-pub(super) const MAX_MEMORY: usize = 64 << 20;
 
 /// The memory that a script gets in any case. It may release a lock in a full cluster.
 const MIN_MEMORY: usize = 2 << 20;
@@ -74,7 +71,7 @@ pub(super) struct Usage {
     exceeded: Cell<Option<Exceeded>>,
 }
 
-/// The memory limit of an interpreter, if it is below [`MAX_MEMORY`].
+/// The memory limit of an interpreter, if it is below [`MAX_SCRIPT_MEMORY`].
 struct Scarce(usize);
 
 /// Limits the memory of the next script to what the process has `free`.
@@ -83,7 +80,7 @@ pub(super) fn fit_memory(lua: &Lua, free: u64) -> mlua::Result<()> {
     // A collection cycle starts when the heap has doubled. It is incremental, so the heap grows further.
     let used = lua.used_memory();
     let limit = used.saturating_add(more.max(MIN_MEMORY).max(2 * used));
-    match limit < MAX_MEMORY {
+    match limit < MAX_SCRIPT_MEMORY {
         true => drop(lua.set_app_data(Scarce(limit))),
         false => drop(lua.remove_app_data::<Scarce>()),
     }
@@ -91,13 +88,14 @@ pub(super) fn fit_memory(lua: &Lua, free: u64) -> mlua::Result<()> {
 }
 
 fn memory_limit(lua: &Lua) -> usize {
-    lua.app_data_ref::<Scarce>().map_or(MAX_MEMORY, |it| it.0)
+    lua.app_data_ref::<Scarce>()
+        .map_or(MAX_SCRIPT_MEMORY, |it| it.0)
 }
 
 /// Stops a script that has reached its memory limit.
 pub(super) fn out_of_memory(lua: &Lua) -> mlua::Error {
     match memory_limit(lua) {
-        MAX_MEMORY => stop(lua, Exceeded::Memory),
+        MAX_SCRIPT_MEMORY => stop(lua, Exceeded::Memory),
         _ => stop(lua, Exceeded::FreeMemory),
     }
 }

@@ -11,10 +11,11 @@ use mlua::{
 
 use super::{
     hex, library,
-    limits::{self, Exceeded, MAX_MEMORY},
+    limits::{self, Exceeded},
     values,
 };
 use crate::{
+    limits::{MAX_JUMPS, MAX_SCRIPT_MEMORY},
     server::redis::{
         reply::{Reply, Version},
         request::Request,
@@ -30,10 +31,6 @@ const CALL_INSTRUCTIONS: u64 = 20;
 
 /// The maximum number of compiled scripts.
 const MAX_COMPILED: usize = 500;
-
-/// The maximum number of `and`, `or`, `elseif` and `break` in a text. Lua compiles a chain of them in quadratic
-/// time, and nothing can stop it.
-const MAX_JUMPS: usize = 10_000;
 
 /// The most memory that an idle interpreter keeps.
 const IDLE_MEMORY: usize = 8 << 20;
@@ -148,7 +145,7 @@ impl Sandbox {
             )?;
             let prelude = lua.load(include_str!("prelude.lua")).set_name("=prelude");
             let (globals, run) = prelude.call(library::natives(&lua)?)?;
-            lua.set_memory_limit(MAX_MEMORY)?;
+            lua.set_memory_limit(MAX_SCRIPT_MEMORY)?;
             let every = HookTriggers::new().every_nth_instruction(HOOK_INSTRUCTIONS);
             lua.set_global_hook(every, |lua, _| {
                 limits::spend(lua, HOOK_INSTRUCTIONS.into()).map(|()| VmState::Continue)

@@ -5,11 +5,13 @@ use common::types::Score;
 use mlua::{IntoLua, Lua, Table, Value};
 
 use super::limits::{self, Exceeded};
-use crate::server::redis::{
-    reply::{Reply, Version, head},
-    request::Request,
+use crate::{
+    limits::MAX_SCRIPT_REPLY,
+    server::redis::{
+        reply::{Reply, Version, head},
+        request::Request,
+    },
 };
-use crate::state_machine::MAX_SCRIPT_REPLY;
 
 /// The deepest nesting of a reply.
 const MAX_DEPTH: usize = 200;

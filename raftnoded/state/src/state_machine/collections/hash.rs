@@ -15,8 +15,9 @@ use super::{
 };
 use crate::{
     engine::{EngineError, Reader},
+    limits::MAX_REPLY,
     state_machine::{
-        MAX_REPLY, StoreError,
+        StoreError,
         apply::Applier,
         commands::{
             delete,

@@ -9,14 +9,9 @@ use common::{
 use super::{Meter, State, format, reader::Elements};
 use crate::{
     engine::{Reader, Slice},
+    limits::{MAX_PAGE, PAGE_BYTES},
     state_machine::{StoreError, clock, commands::namespace},
 };
-
-/// The size after which a page ends.
-const PAGE_BYTES: u64 = 1 << 20;
-
-/// The maximum number of elements in a page.
-const MAX_PAGE: u64 = 10_000;
 
 /// A scan returns a collection up to this length at once, as Redis does.
 const SHORT: u64 = 128;
@@ -26,14 +21,15 @@ const CURSOR_BYTES: usize = 6;
 
 /// Continues a scan in the order of the hashes. Any member can, because the cursor is a position.
 pub(super) fn scan(set: &Elements<'_>, cursor: u64, count: u64) -> Result<Answer, StoreError> {
-    if cursor == 0 && set.len() <= SHORT && set.record.bytes <= PAGE_BYTES {
+    if cursor == 0 && set.len() <= SHORT && set.record.bytes <= PAGE_BYTES as u64 {
         return Ok(Answer::Numbered(0, set.collect(set.all(End::Front))?));
     }
     let (mut elements, mut bytes, mut last) = (Vec::new(), 0, 0);
     for found in set.named_from(&cursor.to_be_bytes()[8 - CURSOR_BYTES..]) {
         let (place, stored) = found?;
         let position = (format::edge(&place) >> (128 - 8 * CURSOR_BYTES)) as u64;
-        let is_full = elements.len() as u64 >= count.clamp(1, MAX_PAGE) || bytes > PAGE_BYTES;
+        let is_full =
+            elements.len() as u64 >= count.clamp(1, MAX_PAGE as u64) || bytes > PAGE_BYTES as u64;
         if is_full && position != last {
             return Ok(Answer::Numbered(position, elements));
         }
@@ -88,15 +84,16 @@ pub fn read_elements(
         start = start.max(Slice::from(&token[..]));
     }
     let limit = match u64::from(read.limit) {
-        0 => MAX_PAGE,
-        limit => limit.min(MAX_PAGE),
+        0 => MAX_PAGE as u64,
+        limit => limit.min(MAX_PAGE as u64),
     };
     let mut bytes = 0;
     for found in elements.between(start, end, End::Front) {
         let (place, stored) = found?;
         let element = format::decode(&place, &stored)?;
         bytes += element.size();
-        if page.elements.len() as u64 >= limit || (bytes > PAGE_BYTES && !page.elements.is_empty())
+        if page.elements.len() as u64 >= limit
+            || (bytes > PAGE_BYTES as u64 && !page.elements.is_empty())
         {
             page.next = Some(Bytes::copy_from_slice(&place));
             break;

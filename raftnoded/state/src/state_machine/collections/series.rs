@@ -16,7 +16,10 @@ use super::{
     set, stream,
     writer::{Target, Writer},
 };
-use crate::state_machine::{MAX_REPLY, StoreError, apply::Applier};
+use crate::{
+    limits::MAX_REPLY,
+    state_machine::{StoreError, apply::Applier},
+};
 
 /// A series ends after this much work. Its answers are then far below the limit of a reply.
 const MAX_WORK: u64 = 1 << 20;

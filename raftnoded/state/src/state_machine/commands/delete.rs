@@ -13,10 +13,11 @@ use common::{
 use super::{expiry, namespace, parts};
 use crate::{
     engine::{EngineError, Record, Slice},
+    limits::MAX_REPLY,
     state_machine::{
         KeyRange, StoreError,
         apply::Applier,
-        cost::{INDEX_WORK, MAX_REPLY, check_reply},
+        cost::{INDEX_WORK, check_reply},
         layout::{
             entry::{self, Found, size},
             keys::{self, Key},

@@ -8,6 +8,7 @@ use common::types::{Count, Entry, Get, List, ListReply, MAX_GET_KEYS, Rejection}
 use super::namespace;
 use crate::{
     engine::{Engine, EngineError, Reader, Record},
+    limits::MAX_PAGE,
     state_machine::{
         KeyRange, StoreError, applied, clock,
         collections::hash,
@@ -21,9 +22,6 @@ use crate::{
 
 /// The format of page tokens: this byte, the direction, and the last key of the page.
 const TOKEN_FORM: u8 = 1;
-
-/// The maximum number of entries in a page.
-const MAX_PAGE: usize = 10_000;
 
 /// Returns an entry, with its TTL from `now` on.
 ///

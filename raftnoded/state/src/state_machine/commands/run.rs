@@ -5,12 +5,12 @@ use common::protocol::{Command, Fault, Outcome, Run, RunReply, Step, StepResult,
 use super::{bloom, delete, edit, float, put, script, txn};
 use crate::{
     engine::{EngineError, Reader},
+    limits::RUN_WORK,
     state_machine::{
         StoreError,
         apply::Applier,
         clock,
         collections::{self, Meter, State},
-        cost::RUN_WORK,
         executor::{Mode, execute},
         layout::entry,
     },

@@ -9,6 +9,7 @@ use common::protocol::{Effects, Step, TextChange};
 use super::run;
 use crate::{
     engine::{EngineError, Reader, Slice},
+    limits::MAX_STORED_SCRIPTS,
     state_machine::{
         StoreError,
         apply::Applier,
@@ -19,9 +20,6 @@ use crate::{
         scan,
     },
 };
-
-/// The maximum size of all texts.
-const MAX_TEXT_BYTES: u64 = 16 << 20;
 
 /// The storage overhead of a script.
 const OVERHEAD: u64 = 512;
@@ -50,7 +48,7 @@ pub fn apply(applier: &mut Applier<'_>, effects: &Effects) -> Result<Bytes, Stor
 pub fn change_texts(applier: &mut Applier<'_>, change: &TextChange) -> Result<(), EngineError> {
     let (new, room) = match change {
         TextChange::Keep => return Ok(()),
-        TextChange::Store(new) => (Some((script_id(new), new)), MAX_TEXT_BYTES),
+        TextChange::Store(new) => (Some((script_id(new), new)), MAX_STORED_SCRIPTS),
         TextChange::Clear => (None, 0),
     };
     let mut bytes: u64 = match applier.batch.get(&Key::ScriptBytes.encode())? {

@@ -14,9 +14,10 @@ use common::{
 
 use crate::{
     engine::{EngineError, Reader, Slice},
+    limits::{MAX_DELETION_BYTES, MAX_REPLY, MAX_SCRIPT_REPLY},
     state_machine::{
         commands::{delete::replaces_namespace, namespace},
-        cost::{self, MAX_REPLY, MAX_SCRIPT_REPLY},
+        cost,
         layout::{
             keys::{self, Key},
             record,
@@ -27,9 +28,6 @@ use crate::{
 
 /// The memory that deleting a key takes until the batch is written, without the key itself.
 const DELETION_BYTES: u64 = 100;
-
-/// The maximum memory of the deletes by prefix in a command: enough for a million keys of 32 bytes.
-const MAX_DELETION_BYTES: u64 = 128 << 20;
 
 /// The default maximum size of a value.
 const VALUE_BYTES: usize = 1 << 20;

@@ -18,22 +18,10 @@ use std::{cell::Cell, collections::BTreeMap};
 use common::{protocol::Feature, types::Rejection};
 
 use super::apply::Applier;
-use crate::engine::{EngineError, Slice};
-
-/// The maximum size of the entries in the reply to a command.
-pub const MAX_REPLY: u64 = 8 << 20;
-
-/// The largest reply of a script. It is in the log entry, so each member holds several copies of it.
-pub const MAX_SCRIPT_REPLY: usize = 2 << 20;
-
-/// The work after which a run ends early. Its events then fit in the default history of watches.
-pub(super) const RUN_WORK: u64 = 8 << 20;
-
-/// The maximum work of an atomic command.
-const MAX_WORK: u64 = 512 << 20;
-
-/// The maximum size of the values that an atomic command leaves changed. They are in memory together.
-const MAX_CHANGED: u64 = 32 << 20;
+use crate::{
+    engine::{EngineError, Slice},
+    limits::{MAX_CHANGED, MAX_REPLY, MAX_WORK, RUN_WORK},
+};
 
 /// The work of parsing and formatting one byte of a value with fields.
 pub(super) const FIELDS_WORK: u64 = 6;
@@ -43,9 +31,6 @@ pub(super) const SKETCH_WORK: u64 = 16 << 10;
 
 /// The work of reading one record of an index, or of sorting one key.
 pub(super) const INDEX_WORK: u64 = 128;
-
-// The reply of a script fits in that of its run. A run that may end early does so before an atomic one is rejected.
-const _: () = assert!(MAX_SCRIPT_REPLY as u64 <= MAX_REPLY && RUN_WORK < MAX_WORK);
 
 /// The cost of the current command so far.
 #[derive(Default)]

@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     engine::{Batch, EngineError, Slice},
+    limits::MAX_REVISION_BYTES,
     state_machine::{
         apply::Applier,
         layout::{
@@ -40,9 +41,6 @@ const ENTRY_HEAD_BYTES: u64 = 64;
 
 /// The room for a log entry that names none.
 const DEFAULT_ROOM: u64 = 32 << 20;
-
-/// The maximum memory of the changes of one revision. Other writes wait while they are recorded.
-const MAX_REVISION_BYTES: u64 = 512 << 20;
 
 /// A change of the current log entry.
 struct Waiting {

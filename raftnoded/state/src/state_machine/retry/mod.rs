@@ -34,10 +34,10 @@ use super::{
     },
     refusal, scan,
 };
-use crate::engine::{EngineError, Reader, Slice};
-
-/// The maximum size of all replies to single commands.
-const MAX_ONCE_BYTES: u64 = 32 * 1024 * 1024;
+use crate::{
+    engine::{EngineError, Reader, Slice},
+    limits::MAX_ONCE_BYTES,
+};
 
 /// The estimated overhead of a reply in the engine: two records and their keys.
 const OVERHEAD: u64 = 256;

@@ -20,6 +20,7 @@ use siphasher::sip::SipHasher13;
 
 use crate::{
     engine::{EngineError, Reader, Scan, Slice},
+    limits::{MAX_KEPT_BY_ALL, MAX_KEPT_PER_USER, MIN_KEPT_PER_USER},
     state_machine::{
         apply::Applier,
         clock,
@@ -52,18 +53,8 @@ const RECORD_BYTES: u64 = 128;
 /// A large reply counts this many times, because few requests are enough to store many bytes.
 const LARGE_WEIGHT: u64 = 4;
 
-/// The maximum size of the replies of one user.
-const MAX_USER_BYTES: u64 = 128 << 20;
-
-/// The size of all replies above which each user gets only [`MIN_USER_BYTES`].
-const MAX_BYTES: u64 = 256 << 20;
-
-/// The size of replies that a user may have, whatever the others do.
-const MIN_USER_BYTES: u64 = 4 << 20;
-
 // The number of a bucket and the length of a reply in it have two bytes each.
 const _: () = assert!(BUCKETS <= 1 << 16 && SMALL_REPLY <= u16::MAX as usize);
-const _: () = assert!(MIN_USER_BYTES < MAX_USER_BYTES && MAX_USER_BYTES <= MAX_BYTES);
 
 /// The user whose tables have only the usage of all users. The ids of real users are log indexes.
 const EVERYONE: u64 = u64::MAX;
@@ -147,9 +138,9 @@ fn find_in<'a>(key: Key<'_>, bucket: &'a [u8], id: u128) -> Result<Option<&'a [u
 /// Whether the current author may store another reply.
 pub fn has_room(applier: &Applier<'_>) -> Result<bool, EngineError> {
     Ok(match Usage::read(applier, applier.author.user)?.total() {
-        ..MIN_USER_BYTES => true,
-        MAX_USER_BYTES.. => false,
-        _ => Usage::read(applier, EVERYONE)?.total() < MAX_BYTES,
+        ..MIN_KEPT_PER_USER => true,
+        MAX_KEPT_PER_USER.. => false,
+        _ => Usage::read(applier, EVERYONE)?.total() < MAX_KEPT_BY_ALL,
     })
 }
 

@@ -25,6 +25,7 @@ use common::{
 use super::{decode_reply, encode_reply, kept_reply};
 use crate::{
     engine::{EngineError, Reader},
+    limits::MAX_SESSION_BYTES,
     state_machine::{
         Reply,
         apply::Applier,
@@ -42,9 +43,6 @@ const SMALL_REPLY: usize = 48;
 
 /// The size above which a reply in a session is large.
 const LARGE_REPLY: usize = 16 << 10;
-
-/// The maximum size of the large replies in the sessions of a user.
-const MAX_SESSION_BYTES: u64 = 32 << 20;
 
 // A small reply has one byte for its length, and each number of the window has one bit of a `u64`.
 const _: () = assert!(SMALL_REPLY <= u8::MAX as usize && SMALL_REPLY < LARGE_REPLY);

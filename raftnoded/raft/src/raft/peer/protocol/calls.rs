@@ -13,10 +13,7 @@ use common::{
 use tokio::{net::TcpStream, sync::Semaphore};
 
 use super::{Hello, NodeInfo, Reply, Request};
-use crate::{raft::types::MemberInfo, tls::Keys};
-
-/// The longest frame between members: 1 MiB of entries, or one entry as large as a log segment.
-const MAX_PEER_FRAME: usize = 80 << 20;
+use crate::{limits::MAX_PEER_FRAME, raft::types::MemberInfo, tls::Keys};
 
 /// How long connecting may take. A machine that is down does not refuse; it never answers.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);

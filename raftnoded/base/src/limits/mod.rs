@@ -1,0 +1,194 @@
+//! The limits that clients can reach, and those on which several layers must agree. `docs/limits.md` describes them
+//! for users.
+//!
+//! A limit that follows from others is calculated from them, and each other relation is an assertion. So a change
+//! that breaks a relation does not compile.
+//!
+//! Three kinds of numbers are elsewhere. The limits that clients check are public, in [`common::types`]. The sizes of
+//! memory pools depend on the machine, and are in [`Pools`]. A number that only tunes one module is in that module.
+
+use common::{
+    transport::MAX_REPLY_BYTES,
+    types::{DEFAULT_MAX_VALUE_BYTES, MAX_DELETE_BYTES, MAX_KEY_BYTES},
+};
+
+use crate::process::memory::{OVERDRAFT, Pools};
+
+const KIB: usize = 1 << 10;
+const MIB: usize = 1 << 20;
+
+// Settings
+
+/// The highest `--max-value-bytes`.
+pub const LARGEST_VALUE: usize = 32 * MIB;
+
+/// The default of `--watch-history`.
+pub const DEFAULT_WATCH_HISTORY: u64 = 16 << 20;
+
+/// The default of `--log-segment`. Half of a segment must hold a value, so this works with each `--max-value-bytes`.
+pub const DEFAULT_LOG_SEGMENT: u64 = 2 * LARGEST_VALUE as u64;
+
+// Requests
+
+/// The maximum number of operations, keys, fields and items in a request.
+pub const MAX_PARTS: usize = 250_000;
+
+/// The maximum number of grants that a command gives.
+pub const MAX_GRANTS: usize = 1000;
+
+/// Returns the maximum size of a request for this `--max-value-bytes`. It is well above the largest value, so that a
+/// value that is a little too large gets an error and does not break the connection.
+pub const fn max_request(max_value_bytes: usize) -> usize {
+    const OTHER_FIELDS: usize = 64 * KIB;
+    let content = match max_value_bytes > MAX_DELETE_BYTES {
+        true => max_value_bytes,
+        false => MAX_DELETE_BYTES,
+    };
+    2 * content + MAX_KEY_BYTES + OTHER_FIELDS
+}
+
+// Replies
+
+/// The maximum size of the entries in a page. A page has at least one entry.
+pub const PAGE_BYTES: usize = MIB;
+
+/// The maximum number of entries or elements in a page.
+pub const MAX_PAGE: usize = 10_000;
+
+/// The maximum size of the list of namespaces, or that of users and tokens. Each is one reply.
+pub const MAX_LIST_BYTES: usize = MAX_REPLY_BYTES / 2;
+
+// Each reply fits in the frame that clients accept, also if its last value is the largest possible one.
+const _: () = assert!(PAGE_BYTES + LARGEST_VALUE < MAX_REPLY_BYTES);
+const _: () = assert!(MAX_REPLY as usize + LARGEST_VALUE < MAX_REPLY_BYTES);
+
+// Commands
+
+/// The maximum memory of the deletes by prefix in a command: enough for a million keys of 32 bytes.
+pub const MAX_DELETION_BYTES: u64 = 128 << 20;
+
+/// The maximum work of an atomic command. Work is counted in bytes that are read or written.
+pub const MAX_WORK: u64 = 512 << 20;
+
+/// The maximum size of the values that an atomic command leaves changed. They are in memory together. With the
+/// default settings, no command adds more data.
+pub const MAX_CHANGED: u64 = 32 << 20;
+
+/// The least that the data of a member may exceed `--max-memory`. The last write below the limit must fit, with the
+/// overhead of its records.
+pub const MIN_OVERSHOOT: u64 = MAX_CHANGED + MAX_CHANGED / 8;
+
+const _: () = assert!(max_request(DEFAULT_MAX_VALUE_BYTES) as u64 <= MAX_CHANGED);
+const _: () = assert!(RUN_WORK <= MAX_CHANGED && MAX_CHANGED < MAX_WORK);
+
+// Apply. These decide results, so a change needs a new feature level.
+
+/// The maximum size of the entries in the reply to a command.
+pub const MAX_REPLY: u64 = 8 << 20;
+
+/// The work after which a run ends early.
+pub const RUN_WORK: u64 = 8 << 20;
+
+/// The maximum memory of the changes that a history records for one revision. Other writes wait for them.
+pub const MAX_REVISION_BYTES: u64 = 512 << 20;
+
+/// The maximum size of the texts of all stored scripts.
+pub const MAX_STORED_SCRIPTS: u64 = 16 << 20;
+
+/// The maximum size of the large replies that are kept in the sessions of a user.
+pub const MAX_SESSION_BYTES: u64 = 32 << 20;
+
+/// The maximum size of all replies that are kept for idempotency keys at feature level 0.
+pub const MAX_ONCE_BYTES: u64 = 32 << 20;
+
+/// The maximum size of the replies that are kept for the idempotency keys of one user.
+pub const MAX_KEPT_PER_USER: u64 = 128 << 20;
+
+/// The size of all such replies above which each user gets only [`MIN_KEPT_PER_USER`].
+pub const MAX_KEPT_BY_ALL: u64 = 2 * MAX_KEPT_PER_USER;
+
+/// The size of such replies that a user may have, whatever the others do.
+pub const MIN_KEPT_PER_USER: u64 = 4 << 20;
+
+// The events of a run fit in the default history of watches.
+const _: () = assert!(RUN_WORK < DEFAULT_WATCH_HISTORY);
+const _: () = assert!(MAX_REPLY < MAX_SESSION_BYTES && MAX_REPLY < MAX_ONCE_BYTES);
+const _: () = assert!(MIN_KEPT_PER_USER < MAX_KEPT_PER_USER);
+
+// The log
+
+/// The size at which a batch of commands is complete. Followers get this many bytes of entries in one request.
+pub const BATCH_BYTES: usize = MIB;
+
+/// The longest frame between members. Released members accept no longer one.
+pub const MAX_PEER_FRAME: usize = 80 * MIB;
+
+/// The largest log entry. A frame may have it after almost a batch of others, and needs some bytes for its fields.
+pub const MAX_ENTRY: usize = MAX_PEER_FRAME - 2 * BATCH_BYTES;
+
+/// The longest payload of a record in the log. It does not depend on settings, so each member can store what a
+/// leader sends.
+pub const MAX_PAYLOAD: usize = 128 * MIB;
+
+const _: () = assert!(max_request(LARGEST_VALUE) < MAX_ENTRY);
+const _: () = assert!(MAX_PEER_FRAME <= MAX_PAYLOAD);
+
+// HTTP
+
+/// The longest head of a request: its URL and headers.
+pub const MAX_HEAD_BYTES: usize = 32 * KIB;
+
+/// The maximum number of keys in one `hll-count`.
+pub const MAX_COUNTED: usize = 10_000;
+
+// A URL may have two keys, and takes three bytes for each of their bytes.
+const _: () = assert!(2 * 3 * MAX_KEY_BYTES < MAX_HEAD_BYTES);
+
+// Redis
+
+/// The maximum size of the keys or values that one command reads or returns.
+pub const MAX_COMMAND_BYTES: usize = 64 * MIB;
+
+/// The maximum number of keys that a command reads.
+pub const MAX_COMMAND_KEYS: usize = 128 * 1024;
+
+/// The maximum size of a command about the connection or the server, unless it returns its argument.
+pub const MAX_SETTING_BYTES: usize = 4 * KIB;
+
+/// The maximum size of the commands of a pipeline that wait until the client reads.
+pub const MAX_BACKLOG: usize = 64 * MIB;
+
+/// The maximum number of keys that a connection watches. A transaction has room for no more.
+pub const MAX_WATCHED: usize = 16 * 1024;
+
+/// The maximum number of keys that a command waits for.
+pub const MAX_WAITED_KEYS: usize = 1000;
+
+/// The memory for the subscriptions of a connection: enough for 100,000 short names.
+pub const MAX_SUBSCRIPTION_BYTES: usize = 40 * MIB;
+
+/// The maximum number of different patterns in a namespace on one member. Each message is compared with them.
+pub const MAX_PATTERNS: usize = 10_000;
+
+const _: () = assert!(LARGEST_VALUE < MAX_COMMAND_BYTES && MAX_COMMAND_BYTES < OVERDRAFT);
+const _: () = assert!(MAX_COMMAND_KEYS <= MAX_PARTS && MAX_WATCHED <= MAX_PARTS);
+const _: () = assert!(MAX_SUBSCRIPTION_BYTES <= Pools::SMALL.buffers);
+
+// Scripts
+
+/// The maximum number of instructions of a script: about a tenth of a second.
+pub const MAX_INSTRUCTIONS: u64 = 10_000_000;
+
+/// The maximum memory of an interpreter.
+pub const MAX_SCRIPT_MEMORY: usize = 64 * MIB;
+
+/// The largest reply of a script. It is in the log entry, so each member holds several copies of it.
+pub const MAX_SCRIPT_REPLY: usize = 2 * MIB;
+
+/// The maximum number of `and`, `or`, `elseif` and `break` in a text. Lua compiles a chain of them in quadratic
+/// time, and nothing can stop it.
+pub const MAX_JUMPS: usize = 10_000;
+
+// A script can return a value of the default size, and can hold each reply that it gets.
+const _: () = assert!(DEFAULT_MAX_VALUE_BYTES < MAX_SCRIPT_REPLY);
+const _: () = assert!(MAX_SCRIPT_REPLY as u64 <= MAX_REPLY && MAX_REPLY < MAX_SCRIPT_MEMORY as u64);
