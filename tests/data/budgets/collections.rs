@@ -6,8 +6,9 @@ use ::redis::Cmd;
 
 use super::Limited;
 use super::redis::{
-    Expected::{Either, Refusal, Success},
-    LARGE, Row, no_row_harms_a_member, numbers, one, pairs, repeated, row, transaction, with,
+    Expected::{Refusal, Success},
+    LARGE, Row, TOO_MUCH_WORK, no_row_harms_a_member, numbers, one, pairs, repeated, row,
+    transaction, with,
 };
 use crate::harness::resp::{command, eval};
 
@@ -64,7 +65,7 @@ fn scripts() -> Vec<Row> {
         row("eval", [eval("local function f() return 1 + f() end f()")], Refusal("stack overflow")),
         row("eval", repeat_n(eval("while true do end"), 20), Refusal("changed nothing")),
         row("eval", repeat_n(eval("return ('x'):rep(2e6)"), 20), Success),
-        transaction("EVAL repeat\tuntil\tfalse 0", 1000, Either),
+        transaction("EVAL repeat\tuntil\tfalse 0", 1000, Refusal("scripts of the transaction are too slow")),
         one("EVAL_RO", ["while true do end", "0"], Refusal("changed nothing")),
         one(&format!("EVALSHA {unknown} 50000"), numbers(LONG), Refusal("NOSCRIPT")),
         one(&format!("EVALSHA_RO {unknown} 0"), numbers(LONG), Refusal("NOSCRIPT")),
@@ -113,27 +114,28 @@ pub(super) fn table() -> Vec<Row> {
         refused("SRANDMEMBER long-set -10000"),
         one("SMISMEMBER set", numbers(LONG), Success),
         one("ZMSCORE zset", numbers(LONG), Success),
-        one("XREAD STREAMS", repeat_n("stream", 1000).chain(repeat_n("0", 1000)), Either),
-        transaction("LPOS list missing", 1000, Either),
-        transaction("SMEMBERS set", 1000, Either),
+        one("XREAD STREAMS", repeat_n("stream", 1000).chain(repeat_n("0", 1000)), Success),
+        transaction("LPOS list missing", 1000, Refusal(TOO_MUCH_WORK)),
+        transaction("SMEMBERS set", 1000, Refusal("the limit is 8388608")),
         // Patterns.
         one("SSCAN long-set 0 MATCH", [&slow_pattern], Refusal("the pattern takes too long")),
         one("ZSCAN long-zset 0 MATCH", [&slow_pattern], Refusal("the pattern takes too long")),
         // Large writes.
         one("SADD set", numbers(LONG), Success),
-        one("SADD other", numbers(150_000), Either),
+        one("SADD other", numbers(150_000), Refusal(TOO_MUCH)),
         one("ZADD zset", numbers(20_000).flat_map(|it| [it.clone(), it]), Success),
         one("XADD stream *", pairs(10_000), Success),
         one("INCRBYFLOAT float", ["1".repeat(LARGE)], Refusal("float")),
-        one("HINCRBYFLOAT hash float", ["1e-4000"], Either),
+        one("HINCRBYFLOAT hash float", ["1e-4000"], Success),
         row("rename", ["RENAME zset moved", "RENAME moved zset"].repeat(20).into_iter().map(command), Success),
     ]);
     rows.extend(["LPUSH", "LPUSHX", "RPUSH", "RPUSHX"].map(|name| one(&format!("{name} queue"), repeat_n("", LONG), Success)));
-    // Each names the same long collection many times.
+    // Each names the same long collection many times. A difference ends early, because it is empty.
+    let expected = |words: &str| if words.contains("DIFF") { Success } else { Refusal(TOO_MUCH) };
     let of_sets = ["SUNION", "SINTER", "SDIFF", "SINTERCARD 1000", "SUNIONSTORE copy", "SINTERSTORE copy", "SDIFFSTORE copy"];
-    rows.extend(of_sets.map(|words| one(words, repeat_n("set", 1000), Either)));
+    rows.extend(of_sets.map(|words| one(words, repeat_n("set", 1000), expected(words))));
     let of_sorted_sets = ["ZUNION", "ZINTER", "ZDIFF", "ZINTERCARD", "ZUNIONSTORE copy", "ZINTERSTORE copy", "ZDIFFSTORE copy"];
-    rows.extend(of_sorted_sets.map(|words| one(&format!("{words} 1000"), repeat_n("zset", 1000), Either)));
+    rows.extend(of_sorted_sets.map(|words| one(&format!("{words} 1000"), repeat_n("zset", 1000), expected(words))));
     // Each waits for many keys.
     let missing = || numbers(1000).map(|number| format!("missing:{number}"));
     let waits = |words: &str, last: &[&str]| one(words, missing().chain(last.iter().map(|&it| it.to_owned())), Success);

@@ -18,6 +18,9 @@ use crate::harness::{
 /// The size of a large value. It leaves room for appends.
 pub(super) const LARGE: usize = 1_000_000;
 
+/// The error of a transaction that reads and writes too much.
+pub(super) const TOO_MUCH_WORK: &str = "stored values, the limit is 536870912";
+
 /// The number of keys with the longest name.
 const LONG_KEYS: usize = 300;
 
@@ -33,10 +36,8 @@ pub(super) enum Expected {
     Success,
     /// The last reply is an error with this text.
     Refusal(&'static str),
-    /// It may exceed a limit.
-    Either,
 }
-use Expected::{Either, Refusal, Success};
+use Expected::{Refusal, Success};
 
 /// Returns a command with further arguments.
 pub(super) fn with<T: AsRef<[u8]>>(words: &str, more: impl IntoIterator<Item = T>) -> Cmd {
@@ -168,10 +169,10 @@ fn table() -> Vec<Row> {
         one("PFADD dense", numbers(150_000), Success),
         one("PFMERGE union", repeat_n("dense", 150_000), Success),
         one("BF.MADD filter", numbers(20_000), Success),
-        row("bf.reserve", [command("BF.RESERVE huge 0.000001 1000000000000")], Either),
+        row("bf.reserve", [command("BF.RESERVE huge 0.000001 1000000000000")], Refusal("at most 256 MiB")),
         // Small writes that change a large value.
         repeated("APPEND journal x", 100),
-        transaction("APPEND journal x", 800, Either),
+        transaction("APPEND journal x", 800, Refusal(TOO_MUCH_WORK)),
         repeated("HSET hash field:1 v", 200),
         row("rename", ["RENAME large moved", "RENAME moved large"].repeat(20).into_iter().map(command), Success),
         row("renamenx", ["RENAMENX large moved", "RENAMENX moved large"].repeat(20).into_iter().map(command), Success),
@@ -234,7 +235,7 @@ pub(super) async fn no_row_harms_a_member(
             Refusal(text) if !last.is_some_and(|it| it.contains(text)) => {
                 wrong.push(format!("{name}: {last:?} lacks {text:?}"))
             }
-            Success | Refusal(_) | Either => {}
+            Success | Refusal(_) => {}
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
