@@ -3,7 +3,7 @@
 use common::{Client, Error, types::Consistency};
 
 use crate::harness::{
-    cluster::{Cluster, STEADY, wait_for},
+    cluster::{Cluster, wait_for},
     resp as redis,
 };
 
@@ -132,7 +132,6 @@ async fn a_full_member_survives_scripts_that_allocate_without_end() {
 #[ignore = "test-all: needs RocksDB"]
 async fn rocksdb_stores_more_than_its_memory() {
     let mut cluster = Cluster::prepare(1, &["--store", "rocksdb"]);
-    // A restart reads two log files of 64 MiB into memory.
     cluster.member(0).limit_memory(AVAILABLE);
     cluster.start_all();
     let client = cluster.client().await;
@@ -147,8 +146,7 @@ async fn rocksdb_stores_more_than_its_memory() {
 
 #[tokio::test]
 async fn a_follower_with_less_memory_lags_until_the_data_fits() {
-    // As the leader, the small member would reject the writes.
-    let mut cluster = Cluster::start(&[&SNAPSHOTS[..], &STEADY[..]].concat()).await;
+    let mut cluster = Cluster::start(&SNAPSHOTS).await;
     let small = cluster.follower().await;
     cluster.member(small).kill();
     cluster.member(small).set(&["--max-memory", "16MiB"]);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use fuzzing::released;
 
 use super::{content, get, setup::connect};
-use crate::harness::cluster::{Cluster, STEADY, wait_for};
+use crate::harness::cluster::{Cluster, wait_for};
 
 pub(super) const FIXTURE: &str = "metrics.txt";
 
@@ -45,7 +45,7 @@ pub(super) async fn served(cluster: &Cluster) -> BTreeSet<String> {
 
 #[tokio::test]
 async fn no_metric_is_removed() {
-    let served = served(&Cluster::start(&STEADY).await).await;
+    let served = served(&Cluster::start(&[]).await).await;
     for (release, recorded) in released::read_all(FIXTURE) {
         let missing: Vec<_> = recorded
             .lines()

@@ -47,9 +47,6 @@ pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 /// of one second then causes an election, so the test must tolerate one at any time.
 pub(crate) const FAST_ELECTIONS: [&str; 2] = ["--election-timeout", "300ms"];
 
-/// The default of a test cluster, as settings.
-pub(crate) const STEADY: [&str; 2] = ["--election-timeout", "1s"];
-
 /// Waits until `condition` returns a value.
 pub(crate) async fn wait_for<T>(what: &str, condition: impl AsyncFnMut() -> Option<T>) -> T {
     wait_at_most(DEFAULT_TIMEOUT, what, condition).await
