@@ -22,6 +22,11 @@ mod release_3b6a2a9 {
     include!("../../../tests/compatibility/fixtures/3b6a2a9/api.rs");
 }
 
+#[allow(warnings, clippy::all, reason = "generated, and never run")]
+mod release_cd06c7c {
+    include!("../../../tests/compatibility/fixtures/cd06c7c/api.rs");
+}
+
 /// The fixture with the crates whose types and traits are part of the API.
 const DEPENDENCIES: &str = "dependencies.txt";
 

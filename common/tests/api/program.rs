@@ -16,9 +16,10 @@ const HIDDEN_TRAITS: [&str; 5] = [
 ];
 
 /// Traits that are not exported, with the types that implement them. rustdoc omits their impls.
-const SEALED_TRAITS: [(&str, &[&str]); 2] = [
+const SEALED_TRAITS: [(&str, &[&str]); 3] = [
     ("raftnode::Conditional", &["Put", "Delete"]),
     ("raftnode::Expiring", &["Put", "Touch", "Increment"]),
+    ("raftnode::Historical", &["Get", "List", "Count"]),
 ];
 
 /// Frequent items of the standard library. Short names keep the program readable.
@@ -239,8 +240,11 @@ fn impls<'a>(
 fn methods(scope: Scope<'_>, mut generics: Generics, inherent: &Value) -> Vec<String> {
     let mut aliases = vec![String::new()];
     for (sealed, types) in SEALED_TRAITS {
-        if generics.bounds.iter().any(|bound| bound.ends_with(sealed)) {
-            let name = std::mem::take(&mut generics).types.concat();
+        let suffix = format!(": {sealed}");
+        let mut bounds = generics.bounds.iter();
+        if let Some(name) = bounds.find_map(|it| it.strip_suffix(&suffix).map(str::to_owned)) {
+            generics.bounds.retain(|bound| !bound.ends_with(&suffix));
+            generics.types.retain(|other| *other != name);
             aliases = types
                 .iter()
                 .map(|ty| format!(" type {name} = raftnode::types::{ty};"))
