@@ -39,14 +39,14 @@ use crate::{
     limits::{MAX_COMMAND_KEYS, MAX_SETTING_BYTES},
     service::Service,
 };
-pub(super) use collections::Awaited;
-pub(super) use keys::type_of;
-pub(super) use messages::Census;
-pub(super) use pattern::Pattern;
-pub(super) use scan::{Cursors, Scan};
-pub(super) use server::{Sections, info, time};
+pub(crate) use collections::Awaited;
+pub(crate) use keys::type_of;
+pub(crate) use messages::Census;
+pub(crate) use pattern::Pattern;
+pub(crate) use scan::{Cursors, Scan};
+pub(crate) use server::{Sections, info, time};
 use steps::Add;
-pub(super) use steps::{Call, Draft, Results, Steps, results_size};
+pub(crate) use steps::{Call, Draft, Results, Steps, results_size};
 use table::COMMANDS;
 
 /// No option is longer.
@@ -99,14 +99,14 @@ const NEVER_QUEUED: [&str; 6] = ["multi", "exec", "discard", "watch", "reset", "
 const WHILE_LISTENING: [&str; 3] = ["ping", "quit", "reset"];
 
 /// How a command continues.
-pub(super) enum Planned {
+pub(crate) enum Planned {
     Reply(Reply),
     Steps(Draft),
     Unbatched(Unbatched),
 }
 
 /// A command that runs between two runs.
-pub(super) enum Unbatched {
+pub(crate) enum Unbatched {
     /// Counts the keys of the selected database.
     Count,
     /// Deletes all keys of namespaces.
@@ -126,7 +126,7 @@ pub(super) enum Unbatched {
 }
 
 /// Plans a command.
-pub(super) fn plan(session: &mut Session, request: Request) -> Planned {
+pub(crate) fn plan(session: &mut Session, request: Request) -> Planned {
     let (name, handler) = match find(&request) {
         Ok(found) => found,
         Err(error) => {
@@ -170,14 +170,14 @@ pub(super) fn plan(session: &mut Session, request: Request) -> Planned {
 }
 
 /// A command of a script.
-pub(super) enum Scripted {
+pub(crate) enum Scripted {
     Steps(Draft),
     /// It has no steps, and the right number of arguments.
     Other(Request),
 }
 
 /// Plans a command of a script.
-pub(super) fn plan_scripted(
+pub(crate) fn plan_scripted(
     service: &Service,
     namespace: &str,
     request: Request,
@@ -220,7 +220,7 @@ fn steps_of(
 }
 
 /// Plans a command of a transaction.
-pub(super) fn plan_queued(session: &mut Session, request: Request) -> Planned {
+pub(crate) fn plan_queued(session: &mut Session, request: Request) -> Planned {
     match find(&request) {
         Ok((_, handler)) => run(session, handler, request),
         Err(error) => Planned::Reply(error),
@@ -273,15 +273,15 @@ fn find(request: &Request) -> Result<(&'static str, Handler), Reply> {
     Ok((name, handler))
 }
 
-pub(super) fn wrong_number(name: &str) -> Reply {
+pub(crate) fn wrong_number(name: &str) -> Reply {
     Reply::error(format!("wrong number of arguments for '{name}' command"))
 }
 
-pub(super) fn syntax_error() -> Reply {
+pub(crate) fn syntax_error() -> Reply {
     Reply::error("syntax error")
 }
 
-pub(super) fn unsupported(command: &str, subcommand: &str) -> Reply {
+pub(crate) fn unsupported(command: &str, subcommand: &str) -> Reply {
     let subcommand = subcommand.to_uppercase();
     Reply::error(format!(
         "raftnode does not support {command} {} with these arguments",
@@ -290,7 +290,7 @@ pub(super) fn unsupported(command: &str, subcommand: &str) -> Reply {
 }
 
 /// Parses a decimal number without leading zeros or a plus sign.
-pub(super) fn integer(argument: &[u8]) -> Result<i64, Reply> {
+pub(crate) fn integer(argument: &[u8]) -> Result<i64, Reply> {
     let number = str::from_utf8(argument)
         .ok()
         .and_then(|text| text.parse::<i64>().ok());
@@ -300,7 +300,7 @@ pub(super) fn integer(argument: &[u8]) -> Result<i64, Reply> {
 }
 
 /// Returns an option in lower case.
-pub(super) fn option(argument: &[u8]) -> String {
+pub(crate) fn option(argument: &[u8]) -> String {
     let argument = &argument[..argument.len().min(MAX_OPTION_BYTES)];
     String::from_utf8_lossy(argument).to_ascii_lowercase()
 }
@@ -335,7 +335,7 @@ fn distinct(names: &[Bytes]) -> Vec<Bytes> {
     names
 }
 
-pub(super) fn mismatch() -> Reply {
+pub(crate) fn mismatch() -> Reply {
     Reply::error("the reply belongs to another command")
 }
 

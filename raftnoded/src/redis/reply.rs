@@ -5,7 +5,7 @@ use common::{Error, ErrorCode, Rejection, protocol::Fault, types::Score};
 
 /// A reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Reply {
+pub(crate) enum Reply {
     /// A short text.
     Text(&'static str),
     Integer(i64),
@@ -37,43 +37,43 @@ pub(super) enum Reply {
 }
 
 impl Reply {
-    pub(super) const OK: Self = Self::Text("OK");
+    pub(crate) const OK: Self = Self::Text("OK");
 
-    pub(super) fn error(message: impl std::fmt::Display) -> Self {
+    pub(crate) fn error(message: impl std::fmt::Display) -> Self {
         Self::Error(format!("ERR {message}"))
     }
 
-    pub(super) fn too_large() -> Self {
+    pub(crate) fn too_large() -> Self {
         Self::error("the reply is too large; read fewer keys")
     }
 
     /// Returns whether this error says that there is no room.
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         matches!(self, Self::Error(message) if message.starts_with("OOM "))
     }
 
-    pub(super) fn is_wrong_type(&self) -> bool {
+    pub(crate) fn is_wrong_type(&self) -> bool {
         matches!(self, Self::Error(message) if message == WRONG_TYPE)
     }
 
-    pub(super) fn forgotten() -> Self {
+    pub(crate) fn forgotten() -> Self {
         Self::Error("TRYAGAIN the leader changed and the value was lost; read it again".to_owned())
     }
 
-    pub(super) fn text(text: impl Into<String>) -> Self {
+    pub(crate) fn text(text: impl Into<String>) -> Self {
         Self::Bytes(text.into().into())
     }
 
-    pub(super) fn count(count: usize) -> Self {
+    pub(crate) fn count(count: usize) -> Self {
         Self::Integer(i64::try_from(count).unwrap_or(i64::MAX))
     }
 
-    pub(super) fn maybe(value: Option<Bytes>) -> Self {
+    pub(crate) fn maybe(value: Option<Bytes>) -> Self {
         value.map_or(Self::Null, Self::Bytes)
     }
 
     /// Returns the memory of the reply if it shares nothing, in bytes.
-    pub(super) fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         let content = match self {
             Self::Text(_) | Self::Integer(_) | Self::Double(_) | Self::Null | Self::NullArray => 0,
             Self::Bytes(bytes) | Self::Encoded(bytes) => bytes.len(),
@@ -91,7 +91,7 @@ impl Reply {
     }
 
     /// Writes the reply without its items. They are pushed on `rest`, the first one last.
-    pub(super) fn write(self, out: &mut BytesMut, version: Version, rest: &mut Vec<Self>) {
+    pub(crate) fn write(self, out: &mut BytesMut, version: Version, rest: &mut Vec<Self>) {
         match self {
             Self::Text(text) => line(out, b'+', text),
             Self::Error(message) => line(out, b'-', &message.replace(['\r', '\n'], " ")),
@@ -131,7 +131,7 @@ impl Reply {
     }
 
     /// Returns the bytes of the whole reply.
-    pub(super) fn encode(self, version: Version) -> Bytes {
+    pub(crate) fn encode(self, version: Version) -> Bytes {
         if let Self::Encoded(bytes) = self {
             return bytes;
         }
@@ -143,7 +143,7 @@ impl Reply {
     }
 
     /// Writes a byte string.
-    pub(super) fn write_bytes(out: &mut BytesMut, bytes: &[u8]) {
+    pub(crate) fn write_bytes(out: &mut BytesMut, bytes: &[u8]) {
         head(out, b'$', bytes.len());
         // Otherwise the line break would double the capacity.
         out.reserve(bytes.len() + 2);
@@ -170,13 +170,13 @@ fn line(out: &mut BytesMut, kind: u8, text: &str) {
     out.put_slice(b"\r\n");
 }
 
-pub(super) fn head(out: &mut BytesMut, kind: u8, number: impl itoa::Integer) {
+pub(crate) fn head(out: &mut BytesMut, kind: u8, number: impl itoa::Integer) {
     line(out, kind, itoa::Buffer::new().format(number));
 }
 
 /// The version of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Version {
+pub(crate) enum Version {
     Two = 2,
     Three = 3,
 }
@@ -245,5 +245,5 @@ impl From<Fault> for Reply {
     }
 }
 
-pub(super) const WRONG_TYPE: &str =
+pub(crate) const WRONG_TYPE: &str =
     "WRONGTYPE Operation against a key holding the wrong kind of value";

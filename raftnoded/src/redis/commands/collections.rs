@@ -280,7 +280,7 @@ pub(super) fn timeout(argument: &[u8]) -> Plan<Option<Duration>> {
 }
 
 /// The keys and the timeout of a blocking command.
-pub(in crate::server::redis) struct Awaited {
+pub(crate) struct Awaited {
     pub kind: CollectionKind,
     pub keys: Vec<Bytes>,
     pub timeout: Option<Duration>,

@@ -7,7 +7,7 @@ use mlua::{IntoLua, Lua, Table, Value};
 use super::limits::{self, Exceeded};
 use crate::{
     limits::MAX_SCRIPT_REPLY,
-    server::redis::{
+    redis::{
         reply::{Reply, Version, head},
         request::Request,
     },

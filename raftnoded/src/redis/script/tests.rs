@@ -7,7 +7,7 @@ use super::{
     values,
 };
 use crate::{
-    server::redis::reply::{Reply, Version},
+    redis::reply::{Reply, Version},
     state_machine::script_id,
 };
 

@@ -4,7 +4,7 @@ use mlua::{Lua, LuaString, Table, Value};
 use rmp::{Marker, encode};
 
 use super::{Returned, error, limits, shape, spread_library};
-use crate::server::redis::script::values::number;
+use crate::redis::script::values::number;
 
 /// Deeper tables are packed as nil, as in Redis.
 const MAX_PACKED_DEPTH: usize = 16;

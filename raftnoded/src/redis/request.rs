@@ -17,15 +17,15 @@ const FEW_ARGUMENTS: usize = 64;
 const MAX_LINE: usize = 64 * 1024;
 
 /// A command with its arguments.
-pub(super) type Request = Vec<Bytes>;
+pub(crate) type Request = Vec<Bytes>;
 
 /// Why the rest of a connection cannot be understood.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Malformed(pub String);
+pub(crate) struct Malformed(pub String);
 
 impl Malformed {
     /// A website can make a browser send any lines in the body of a request. They must not run.
-    pub(super) fn http() -> Self {
+    pub(crate) fn http() -> Self {
         malformed("this is HTTP, not the Redis protocol")
     }
 }
@@ -35,7 +35,7 @@ fn malformed(reason: impl Into<String>) -> Malformed {
 }
 
 /// Splits the bytes of a connection into requests.
-pub(super) struct Parser {
+pub(crate) struct Parser {
     max_bytes: usize,
     /// The number of arguments that are missing, once the start of the request has arrived.
     missing: Option<usize>,
@@ -46,7 +46,7 @@ pub(super) struct Parser {
 
 impl Parser {
     /// Creates a parser that rejects requests with more than `max_bytes`.
-    pub(super) fn new(max_bytes: usize) -> Self {
+    pub(crate) fn new(max_bytes: usize) -> Self {
         Self {
             max_bytes,
             missing: None,
@@ -56,12 +56,12 @@ impl Parser {
     }
 
     /// Returns the memory for the request that is incomplete, in bytes.
-    pub(super) fn memory(&self) -> usize {
+    pub(crate) fn memory(&self) -> usize {
         self.arguments.capacity() * size_of::<Range<usize>>()
     }
 
     /// Removes a complete request from the start of `input`. Its arguments share the memory.
-    pub(super) fn next(&mut self, input: &mut BytesMut) -> Result<Option<Request>, Malformed> {
+    pub(crate) fn next(&mut self, input: &mut BytesMut) -> Result<Option<Request>, Malformed> {
         let missing = loop {
             if let Some(missing) = self.missing {
                 break missing;

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     limits::{MAX_JUMPS, MAX_SCRIPT_MEMORY},
-    server::redis::{
+    redis::{
         reply::{Reply, Version},
         request::Request,
     },

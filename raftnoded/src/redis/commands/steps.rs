@@ -15,7 +15,7 @@ use common::{
 
 use super::{AddSteps, Answer, Kind, Plan, Reply, Request, messages, mismatch, streams};
 use crate::{
-    server::redis::reply::{Version, WRONG_TYPE},
+    redis::reply::{Version, WRONG_TYPE},
     service::Bounds,
 };
 
@@ -36,30 +36,30 @@ const FEW_ELEMENTS: usize = 128 << 10;
 
 /// Steps that were checked, with their sizes.
 #[derive(Default)]
-pub(in crate::server::redis) struct Steps {
+pub(crate) struct Steps {
     steps: Vec<Step>,
     /// The size of the steps up to and including each one.
     sums: Vec<usize>,
 }
 
 impl Steps {
-    pub(in crate::server::redis) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.steps.len()
     }
 
     /// Returns the size of steps in a request.
-    pub(in crate::server::redis) fn size(&self, steps: Range<usize>) -> usize {
+    pub(crate) fn size(&self, steps: Range<usize>) -> usize {
         let before = |at: usize| at.checked_sub(1).map_or(0, |last| self.sums[last]);
         before(steps.end) - before(steps.start)
     }
 
-    pub(in crate::server::redis) fn truncate(&mut self, len: usize) {
+    pub(crate) fn truncate(&mut self, len: usize) {
         self.steps.truncate(len);
         self.sums.truncate(len);
     }
 
     /// Replaces the steps from a position on by those that feature level 0 has, as far as there are any.
-    pub(in crate::server::redis) fn downgrade(&mut self, from: usize) {
+    pub(crate) fn downgrade(&mut self, from: usize) {
         for step in &mut self.steps[from..] {
             match step {
                 Step::Lookup(it) if it.kind == CollectionKind::Hash => {
@@ -75,12 +75,12 @@ impl Steps {
         }
     }
 
-    pub(in crate::server::redis) fn into_vec(self) -> Vec<Step> {
+    pub(crate) fn into_vec(self) -> Vec<Step> {
         self.steps
     }
 
     /// Adds the steps of a command in a namespace, or none if one of them exceeds a limit.
-    pub(in crate::server::redis) fn add<T>(
+    pub(crate) fn add<T>(
         &mut self,
         namespace: &str,
         bounds: &Bounds,
@@ -164,7 +164,7 @@ impl Add {
 
 /// A command that has not added its steps yet.
 #[derive(Clone)]
-pub(in crate::server::redis) struct Draft {
+pub(crate) struct Draft {
     pub(super) add: Add,
     pub(super) kind: Kind,
     pub(super) request: Request,
@@ -172,7 +172,7 @@ pub(in crate::server::redis) struct Draft {
 
 impl Draft {
     /// Returns a command that replies with the last id of a stream.
-    pub(in crate::server::redis) fn last_id(key: Bytes) -> Self {
+    pub(crate) fn last_id(key: Bytes) -> Self {
         Self {
             add: Add::Steps(streams::last_id),
             kind: Kind::Plain,
@@ -180,20 +180,20 @@ impl Draft {
         }
     }
 
-    pub(in crate::server::redis) fn argument(&mut self, position: usize) -> &mut Bytes {
+    pub(crate) fn argument(&mut self, position: usize) -> &mut Bytes {
         &mut self.request[position]
     }
 
     /// Returns whether the command has several steps that must not fail one by one.
-    pub(in crate::server::redis) fn is_all_or_none(&self) -> bool {
+    pub(crate) fn is_all_or_none(&self) -> bool {
         self.kind == Kind::StoresPairs && self.request.len() > 3
     }
 
-    pub(in crate::server::redis) fn takes_long(&self) -> bool {
+    pub(crate) fn takes_long(&self) -> bool {
         self.request.len() > MANY_ARGUMENTS
     }
 
-    pub(in crate::server::redis) fn add_to(
+    pub(crate) fn add_to(
         self,
         steps: &mut Steps,
         namespace: &str,
@@ -221,7 +221,7 @@ impl Draft {
 }
 
 /// A command that waits for the results of its steps.
-pub(in crate::server::redis) struct Call {
+pub(crate) struct Call {
     /// The number of its steps.
     pub steps: usize,
     pub(super) answer: Answer,
@@ -231,13 +231,13 @@ pub(in crate::server::redis) struct Call {
 
 impl Call {
     /// Returns whether making the reply from the next results could delay heartbeats.
-    pub(in crate::server::redis) fn takes_long(&self, results: &Results) -> bool {
+    pub(crate) fn takes_long(&self, results: &Results) -> bool {
         let size = results_size(results.0.iter().take(self.steps));
         self.inline_bytes.is_none_or(|limit| size > limit)
     }
 
     /// Makes the reply from the next results.
-    pub(in crate::server::redis) fn answer(self, results: &mut Results) -> Reply {
+    pub(crate) fn answer(self, results: &mut Results) -> Reply {
         let left = results.0.len().saturating_sub(self.steps);
         let reply = (self.answer)(results).unwrap_or_else(|error| error);
         // After an error, some results were not read.
@@ -247,7 +247,7 @@ impl Call {
 }
 
 /// Returns the size of the values in results.
-pub(in crate::server::redis) fn results_size<'a>(
+pub(crate) fn results_size<'a>(
     results: impl IntoIterator<Item = &'a StepResult>,
 ) -> usize {
     results
@@ -262,7 +262,7 @@ pub(super) fn has_value(entry: &Entry) -> bool {
 }
 
 /// The results of steps, in order.
-pub(in crate::server::redis) struct Results(pub VecDeque<StepResult>);
+pub(crate) struct Results(pub VecDeque<StepResult>);
 
 impl Results {
     /// Returns why the next step was rejected, if it was.

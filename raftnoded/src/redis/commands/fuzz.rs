@@ -5,7 +5,7 @@ use common::{protocol::StepResult, types::Entry};
 use fuzzing::Target;
 
 use super::*;
-use crate::server::redis::request::Parser;
+use crate::redis::request::Parser;
 
 fn encode(request: &str) -> Vec<u8> {
     let words: Vec<_> = request.split(' ').collect();

@@ -5,7 +5,7 @@ use common::types::List;
 
 use super::{Scripts, limits::Exceeded};
 use crate::{
-    server::redis::{
+    redis::{
         commands::{
             self, Draft, Pattern, Results, Scan, Scripted, Steps, integer, option, type_of,
             wrong_number,

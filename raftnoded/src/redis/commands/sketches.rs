@@ -3,7 +3,7 @@
 use common::{HyperLogLog, protocol::Step, types::ValueChange};
 
 use super::{Answer, Plan, Reply, Request, distinct, get_all, strings::edit};
-use crate::server::redis::reply::WRONG_TYPE;
+use crate::redis::reply::WRONG_TYPE;
 
 pub(super) fn pfadd(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
     // The log gets the registers, which are smaller than the elements.

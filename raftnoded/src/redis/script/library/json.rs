@@ -5,7 +5,7 @@ use std::io::Write;
 use mlua::{Lua, LuaString, Table, Value};
 
 use super::{error, limits, null, shape};
-use crate::server::redis::script::values::number;
+use crate::redis::script::values::number;
 
 /// The deepest nesting, as in Redis.
 const MAX_DEPTH: usize = 1000;

@@ -14,32 +14,32 @@ const STEPS_PER_BYTE: usize = 128;
 ///
 /// Matching takes up to the product of both lengths. The limit keeps the work of a command linear in the texts.
 #[derive(Clone)]
-pub(in crate::server::redis) struct Pattern {
+pub(crate) struct Pattern {
     bytes: Bytes,
     steps_left: usize,
 }
 
 impl Pattern {
-    pub(in crate::server::redis) fn new(bytes: Bytes) -> Self {
+    pub(crate) fn new(bytes: Bytes) -> Self {
         Self {
             bytes,
             steps_left: BASE_STEPS,
         }
     }
 
-    pub(in crate::server::redis) fn all() -> Self {
+    pub(crate) fn all() -> Self {
         Self::new(Bytes::from_static(b"*"))
     }
 
     /// Returns what each match starts with.
-    pub(in crate::server::redis) fn prefix(&self) -> Bytes {
+    pub(crate) fn prefix(&self) -> Bytes {
         let special = |byte: &u8| b"*?[\\".contains(byte);
         let length = self.bytes.iter().position(special);
         self.bytes.slice(..length.unwrap_or(self.bytes.len()))
     }
 
     /// Returns whether a text matches. After a mismatch, only the last `*` is tried again.
-    pub(in crate::server::redis) fn matches(&mut self, text: &[u8]) -> Result<bool, Reply> {
+    pub(crate) fn matches(&mut self, text: &[u8]) -> Result<bool, Reply> {
         // Unused steps do not add up, so no single text takes long.
         self.steps_left = self.steps_left.min(BASE_STEPS) + STEPS_PER_BYTE * (text.len() + 1);
         let (pattern, mut at, mut read) = (&self.bytes[..], 0, 0);

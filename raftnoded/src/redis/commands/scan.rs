@@ -17,7 +17,7 @@ const MAX_POSITION_BYTES: usize = 8 << 20;
 const DEFAULT_COUNT: u32 = 10;
 
 /// A page of a listing.
-pub(in crate::server::redis) struct Scan {
+pub(crate) struct Scan {
     /// 0 at the start.
     pub cursor: u64,
     pub pattern: Pattern,
@@ -31,7 +31,7 @@ pub(super) fn scan(_: &mut Session, request: Request) -> Plan<Unbatched> {
 }
 
 impl Scan {
-    pub(in crate::server::redis) fn parse(request: &Request) -> Plan<Self> {
+    pub(crate) fn parse(request: &Request) -> Plan<Self> {
         let cursor = str::from_utf8(&request[1]).ok();
         let cursor = cursor.and_then(|cursor| cursor.parse().ok());
         let mut scan = Scan {
@@ -65,7 +65,7 @@ pub(super) fn keys(_: &mut Session, request: Request) -> Plan<Unbatched> {
 }
 
 /// The positions of listings. A cursor of the protocol is a number, but our positions are keys.
-pub(in crate::server::redis) struct Cursors(Mutex<Positions>);
+pub(crate) struct Cursors(Mutex<Positions>);
 
 struct Positions {
     next: u64,
@@ -74,7 +74,7 @@ struct Positions {
 }
 
 impl Cursors {
-    pub(in crate::server::redis) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         // Another member does not know our cursors. Some clients store them as floating point numbers,
         // which are exact up to 2^53.
         let first = u64::from(rand::random::<u32>() >> 4) << 24;
@@ -85,7 +85,7 @@ impl Cursors {
         }))
     }
 
-    pub(in crate::server::redis) fn add(&self, position: Bytes) -> u64 {
+    pub(crate) fn add(&self, position: Bytes) -> u64 {
         let all = &mut *self.0.lock();
         let cursor = all.next;
         all.next += 1;
@@ -102,7 +102,7 @@ impl Cursors {
     }
 
     /// Returns the position at which a scan continues. Starting again would return keys twice.
-    pub(in crate::server::redis) fn page_of(&self, scan: &Scan) -> Plan<Option<Bytes>> {
+    pub(crate) fn page_of(&self, scan: &Scan) -> Plan<Option<Bytes>> {
         let known = || {
             self.position(scan.cursor)
                 .ok_or_else(|| Reply::error("unknown cursor; scan again"))

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     limits::MAX_COMMAND_BYTES,
-    server::redis::reply::WRONG_TYPE,
+    redis::reply::WRONG_TYPE,
     state_machine::{Fields, sample_positions},
 };
 

@@ -64,7 +64,7 @@ pub(super) fn subscription(_: &mut Session, request: Request) -> Plan<Unbatched>
 }
 
 /// A subcommand of PUBSUB.
-pub(in crate::server::redis) struct Census {
+pub(crate) struct Census {
     pub list: ListTopics,
     /// The channels to list, unless the command counts.
     pub pattern: Option<Pattern>,

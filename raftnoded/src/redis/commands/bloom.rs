@@ -8,7 +8,7 @@ use common::{
 };
 
 use super::{Answer, Plan, Reply, Request, Results, get as read, integer, option, syntax_error};
-use crate::server::redis::reply::WRONG_TYPE;
+use crate::redis::reply::WRONG_TYPE;
 
 fn add(
     namespace: &str,

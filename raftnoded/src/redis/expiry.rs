@@ -8,7 +8,7 @@ use super::reply::Reply;
 
 /// How a time is given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Unit {
+pub(crate) enum Unit {
     Seconds,
     Milliseconds,
     /// A date in seconds since 1970.
@@ -19,7 +19,7 @@ pub(super) enum Unit {
 
 impl Unit {
     /// Parses an option of SET in lower case.
-    pub(super) fn parse(option: &str) -> Option<Self> {
+    pub(crate) fn parse(option: &str) -> Option<Self> {
         match option {
             "ex" => Some(Self::Seconds),
             "px" => Some(Self::Milliseconds),
@@ -31,14 +31,14 @@ impl Unit {
 }
 
 /// Returns the time since 1970.
-pub(super) fn now() -> Duration {
+pub(crate) fn now() -> Duration {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default()
 }
 
 /// Returns the time until a date or the end of a duration, or `None` if it has passed.
-pub(super) fn ttl(time: i64, unit: Unit, command: &str) -> Result<Option<Duration>, Reply> {
+pub(crate) fn ttl(time: i64, unit: Unit, command: &str) -> Result<Option<Duration>, Reply> {
     let scale = match unit {
         Unit::Seconds | Unit::UnixSeconds => 1000,
         Unit::Milliseconds | Unit::UnixMilliseconds => 1,
@@ -59,7 +59,7 @@ pub(super) fn ttl(time: i64, unit: Unit, command: &str) -> Result<Option<Duratio
 }
 
 /// Returns the TTL of a value, or `None` for a date in the past. The number must be positive.
-pub(super) fn positive(time: i64, unit: Unit, command: &str) -> Result<Option<Duration>, Reply> {
+pub(crate) fn positive(time: i64, unit: Unit, command: &str) -> Result<Option<Duration>, Reply> {
     if time <= 0 {
         return Err(invalid(command));
     }

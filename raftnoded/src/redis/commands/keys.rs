@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     limits::MAX_WATCHED,
-    server::redis::expiry::{self, Unit},
+    redis::expiry::{self, Unit},
     state_machine::Fields,
 };
 
@@ -64,7 +64,7 @@ pub(super) fn exists(namespace: &str, request: Request, steps: &mut Vec<Step>) -
 }
 
 /// Returns the type of a key, as the command TYPE names it.
-pub(in crate::server::redis) fn type_of(entry: &Entry) -> &'static str {
+pub(crate) fn type_of(entry: &Entry) -> &'static str {
     match entry.collection() {
         Some(collection) => collection.kind.as_str(),
         None if entry.bloom.is_some() => "MBbloom--",

@@ -14,7 +14,7 @@ use super::{
     Answer, Plan, Reply, Request, Session, Unbatched, arguments, get as read, get_all, integer,
     option, steps::has_value, syntax_error, wrong_number,
 };
-use crate::server::redis::expiry::{self, Unit};
+use crate::redis::expiry::{self, Unit};
 
 pub(super) fn get(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
     steps.push(read(namespace, &request[1]));
