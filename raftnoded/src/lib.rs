@@ -9,6 +9,7 @@
 //! | [`node`] | Opens, starts, supervises and stops a member. |
 //! | [`server`] | Translates RPC, HTTP, Redis and the classic protocol. It decides nothing. |
 //! | [`service`] | Runs requests, and has all their rules: rights, limits, budgets and audit. |
+//! | [`redis`] | Turns the commands and scripts of Redis into steps, and their results into replies. |
 //! | [`config`] | Defines and checks the settings. |
 //! | [`data_dir`] | Identifies, opens and migrates a data directory. |
 //! | [`backup`] | Stores backups, and calculates when they are due and which are kept. |
@@ -33,6 +34,7 @@ mod config;
 mod data_dir;
 mod node;
 pub mod program;
+mod redis;
 mod server;
 mod service;
 

@@ -165,7 +165,7 @@ impl Node {
         }
         let disk = Disk::new(directory.path(), config.disk_reserve.map(|size| size.0))
             .map_err(Failure::io("use", directory.path()))?;
-        let service = Arc::new(Service::new(LocalNode {
+        let service = Service::new(LocalNode {
             certificate: certificate.clone(),
             name: identity.name.clone(),
             client_address: client_address.clone(),
@@ -180,13 +180,12 @@ impl Node {
                 max_in_flight: config.max_in_flight as usize,
             },
             config: config.clone(),
-        }));
-        let databases = config.redis_databases.0.clone();
-        for name in &databases {
+        });
+        for name in &config.redis_databases.0 {
             check_name(name)
                 .map_err(|error| Failure::new(SETTINGS, format!("--redis-databases: {error}")))?;
         }
-        let server = Server::new(Arc::clone(&service), &config, databases)?;
+        let server = Server::new(Arc::clone(&service), &config)?;
         let membership = identity.membership.as_ref();
         let node = NodeInfo {
             name: identity.name.clone(),

@@ -50,11 +50,7 @@ pub(crate) struct Server {
 
 impl Server {
     /// Creates a server for a member. `databases` are the first namespaces of the Redis protocol.
-    pub(crate) fn new(
-        service: Arc<Service>,
-        config: &Config,
-        databases: Vec<String>,
-    ) -> Result<Self, Failure> {
+    pub(crate) fn new(service: Arc<Service>, config: &Config) -> Result<Self, Failure> {
         let mut handshakes = Handshakes::new(service.keys(), service.certificate())?;
         if config.tls_min_version == TlsVersion::V12 {
             handshakes = handshakes.map(Handshakes::with_tls12).transpose()?;
@@ -63,7 +59,7 @@ impl Server {
         Ok(Self {
             http: http::Server::new(Arc::clone(&gateway), config),
             health: http::Server::for_health(Arc::clone(&gateway), config),
-            redis: redis::Server::new(Arc::clone(&gateway), databases),
+            redis: redis::Server::new(Arc::clone(&gateway)),
             gateway,
             relays: Semaphore::new(rpc::relay::MAX_RELAYED),
             handshakes,

@@ -58,6 +58,7 @@ use crate::{
         memory::{self, Pools},
     },
     raft::{Consensus, RequiredLevel},
+    redis::script::Scripts,
     tls::{GivenCertificate, Keys},
     watch::Hub,
 };
@@ -71,7 +72,6 @@ use observe::{
 use query::views;
 use read::ReadView;
 use route::Forwarder;
-use script::Interpreters;
 use topics::Census;
 
 pub(crate) use access::{Caller, Identity, Protocol, audit::open as open_audit_log};
@@ -79,7 +79,6 @@ pub(crate) use api::RpcConnection;
 pub(crate) use commands::{adds_data, returned_values};
 pub use limits::{Bounds, check_name};
 pub(crate) use observe::clients::Visit;
-pub(crate) use script::Supervisor;
 
 /// The longest time that a greeting waits for a leader.
 const MAX_LEADER_WAIT: Duration = Duration::from_secs(1);
@@ -172,7 +171,9 @@ pub struct Service {
     forwarder: Forwarder,
     follower_reads: OnceLock<FollowerReads>,
     accounts: Accounts,
-    interpreters: OnceLock<(Weak<Self>, Interpreters)>,
+    scripts: Arc<Scripts>,
+    /// For scripts, which run on another thread and check their calls here.
+    own: Weak<Self>,
     census: Census,
     audit: AuditLog,
     budget: Arc<Budget>,
@@ -199,16 +200,17 @@ pub struct Service {
 
 impl Service {
     /// Creates a member without a cluster.
-    pub fn new(node: LocalNode) -> Self {
+    pub fn new(node: LocalNode) -> Arc<Self> {
         let pools = Pools::new(memory::available(), node.config.max_memory.0);
         let budget = Arc::new(Budget::new(pools));
-        Self {
+        Arc::new_cyclic(|own| Self {
             started: Instant::now(),
             replica: OnceLock::new(),
             forwarder: Forwarder::new(node.keys.as_deref()),
             follower_reads: OnceLock::new(),
             accounts: Accounts::default(),
-            interpreters: OnceLock::new(),
+            scripts: Scripts::new(&node.config.redis_databases.0),
+            own: own.clone(),
             census: Census::default(),
             audit: AuditLog::new(node.name.clone(), node.config.audit_log.clone()),
             embedded: Account::embedded(&budget),
@@ -227,7 +229,7 @@ impl Service {
             committed_at_start: OnceLock::new(),
             joining: AtomicBool::new(false),
             node,
-        }
+        })
     }
 
     /// Makes the member part of a cluster. Later calls change nothing.

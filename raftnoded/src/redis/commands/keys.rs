@@ -10,11 +10,10 @@ use common::{
 };
 
 use super::{
-    Answer, MAX_OPTION_BYTES, Plan, Reply, Request, Results, Session, Unbatched, distinct,
-    get as read, get_all, integer, option, syntax_error,
+    Answer, MAX_OPTION_BYTES, Plan, Reply, Request, Results, distinct, get as read, get_all,
+    integer, option,
 };
 use crate::{
-    limits::MAX_WATCHED,
     redis::expiry::{self, Unit},
     state_machine::Fields,
 };
@@ -31,24 +30,6 @@ fn deleted(results: &mut Results) -> Result<Reply, Reply> {
 pub(super) fn del(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
     steps.push(delete(namespace, distinct(&request[1..])));
     Ok(Box::new(deleted))
-}
-
-pub(super) fn flushall(session: &mut Session, request: Request) -> Plan<Unbatched> {
-    flush(&request, session.databases())
-}
-
-pub(super) fn flushdb(session: &mut Session, request: Request) -> Plan<Unbatched> {
-    flush(&request, vec![session.settings.namespace.clone()])
-}
-
-/// In both modes, the keys are gone for clients when the reply arrives.
-fn flush(request: &Request, namespaces: Vec<String>) -> Plan<Unbatched> {
-    match &request[1..] {
-        [] => {}
-        [mode] if matches!(&*option(mode), "sync" | "async") => {}
-        _ => return Err(syntax_error()),
-    }
-    Ok(Unbatched::Flush(namespaces))
 }
 
 /// EXISTS and TOUCH. A key given twice counts twice.
@@ -255,16 +236,4 @@ pub(super) fn pexpiretime(
     remaining(namespace, &request, steps, |ttl| {
         (expiry::now() + ttl).as_millis()
     })
-}
-
-pub(super) fn watch(session: &mut Session, request: Request) -> Plan<Unbatched> {
-    if session.in_transaction() {
-        return Err(Reply::error("WATCH inside MULTI is not allowed"));
-    }
-    if request.len() - 1 > MAX_WATCHED {
-        return Err(Reply::error(format!(
-            "a connection watches at most {MAX_WATCHED} keys"
-        )));
-    }
-    Ok(Unbatched::Watch(distinct(&request[1..])))
 }

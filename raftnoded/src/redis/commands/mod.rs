@@ -1,12 +1,10 @@
 //! The supported commands.
 //!
 //! Most become steps of a [`Run`](common::types::Run), with a function that makes the reply from their
-//! results. So the commands of a pipeline share log entries. The others run alone, between two runs.
+//! results. So the commands of a pipeline share log entries. The server runs the others: [`OnSession`] and [`Alone`].
 
 mod bloom;
-mod clients;
 mod collections;
-mod connection;
 #[cfg(test)]
 mod fuzz;
 mod hashes;
@@ -15,7 +13,6 @@ mod lists;
 mod messages;
 mod pattern;
 mod scan;
-mod server;
 mod sets;
 mod sketches;
 mod sorted_sets;
@@ -25,40 +22,36 @@ mod strings;
 mod table;
 
 use bytes::Bytes;
-use common::{
-    protocol::{Step, TopicKind},
-    types::{Get, Txn},
-};
+use common::{protocol::Step, types::Get};
 
 use super::{
-    reply::Reply,
+    expiry,
+    reply::{Reply, Version},
     request::Request,
-    session::{Session, Transaction},
 };
 use crate::{
     limits::{MAX_COMMAND_KEYS, MAX_SETTING_BYTES},
-    service::Service,
+    watch::Hub,
 };
 pub(crate) use collections::Awaited;
 pub(crate) use keys::type_of;
-pub(crate) use messages::Census;
 pub(crate) use pattern::Pattern;
 pub(crate) use scan::{Cursors, Scan};
-pub(crate) use server::{Sections, info, time};
 use steps::Add;
-pub(crate) use steps::{Call, Draft, Results, Steps, results_size};
-use table::COMMANDS;
+pub(crate) use steps::{Call, Draft, Limits, Results, Steps, results_size};
+pub(crate) use strings::msetnx;
+pub(crate) use table::COMMANDS;
 
 /// No option is longer.
 const MAX_OPTION_BYTES: usize = 64;
 
 /// Makes the reply to a command from the results of its steps. `Err` is an error reply, too.
-type Answer = Box<dyn FnOnce(&mut Results) -> Result<Reply, Reply> + Send>;
+pub(crate) type Answer = Box<dyn FnOnce(&mut Results) -> Result<Reply, Reply> + Send>;
 
-type Plan<T> = Result<T, Reply>;
+pub(crate) type Plan<T> = Result<T, Reply>;
 
 /// Adds the steps of a command in a namespace.
-type AddSteps = fn(&str, Request, &mut Vec<Step>) -> Plan<Answer>;
+pub(crate) type AddSteps = fn(&str, Request, &mut Vec<Step>) -> Plan<Answer>;
 
 /// The effect of a command with steps. See [`Handler`].
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -71,7 +64,7 @@ enum Kind {
 
 /// Commands by kind.
 #[derive(Clone, Copy)]
-enum Handler {
+pub(crate) enum Handler {
     /// Adds steps to a run.
     Steps(AddSteps),
     /// Adds steps, and parses the values that they read.
@@ -87,86 +80,79 @@ enum Handler {
     /// Adds a step for each key and value. Either all are stored or none.
     StoresPairs(AddSteps),
     /// Needs only the state of the connection.
-    Session(fn(&mut Session, Request) -> Plan<Reply>),
+    Session(OnSession),
     /// Runs between two runs.
-    Unbatched(fn(&mut Session, Request) -> Plan<Unbatched>),
+    Unbatched(Alone),
 }
 
-/// Commands that run in a transaction's place, not in it.
-const NEVER_QUEUED: [&str; 6] = ["multi", "exec", "discard", "watch", "reset", "quit"];
+/// The commands that need only the state of a connection.
+#[derive(Clone, Copy)]
+pub(crate) enum OnSession {
+    Auth,
+    Client,
+    Command,
+    Config,
+    Discard,
+    Echo,
+    Hello,
+    Multi,
+    Ping,
+    Quit,
+    Reset,
+    Role,
+    Select,
+    Sentinel,
+    Time,
+    Unwatch,
+}
 
-/// Commands for a subscriber in version 2 of the protocol, besides those that change its subscriptions.
-const WHILE_LISTENING: [&str; 3] = ["ping", "quit", "reset"];
+/// The commands that run between two runs.
+#[derive(Clone, Copy)]
+pub(crate) enum Alone {
+    DbSize,
+    Exec,
+    FlushAll,
+    FlushDb,
+    Info,
+    Keys,
+    MSetNx,
+    PubSub,
+    Scan,
+    Subscription,
+    Watch,
+}
 
-/// How a command continues.
-pub(crate) enum Planned {
-    Reply(Reply),
+/// A command with its steps, or with what else it needs.
+pub(crate) enum Drafted {
     Steps(Draft),
-    Unbatched(Unbatched),
+    Session(OnSession, Request),
+    Unbatched(Alone, Request),
 }
 
-/// A command that runs between two runs.
-pub(crate) enum Unbatched {
-    /// Counts the keys of the selected database.
-    Count,
-    /// Deletes all keys of namespaces.
-    Flush(Vec<String>),
-    Watch(Vec<Bytes>),
-    Exec(Transaction),
-    /// Replies 1 if the comparisons held, else 0.
-    Txn(Txn),
-    Scan(Scan),
-    Keys(Pattern),
-    Info(Sections),
-    Clients(clients::Selection),
-    Block(Awaited, Draft),
-    Subscribe(TopicKind, Vec<Bytes>),
-    Unsubscribe(TopicKind, Vec<Bytes>),
-    Census(Census),
-}
-
-/// Plans a command.
-pub(crate) fn plan(session: &mut Session, request: Request) -> Planned {
-    let (name, handler) = match find(&request) {
-        Ok(found) => found,
-        Err(error) => {
-            session.break_transaction();
-            return Planned::Reply(error);
-        }
-    };
-    if session.only_listens() && !name.ends_with("subscribe") && !WHILE_LISTENING.contains(&name) {
-        return Planned::Reply(Reply::error(format!(
-            "Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
-        )));
-    }
-    if session.in_transaction() && !NEVER_QUEUED.contains(&name) {
-        if let Handler::Unbatched(_) = handler {
-            session.break_transaction();
-            let name = name.to_uppercase();
-            return Planned::Reply(Reply::error(format!("{name} does not work in MULTI")));
-        }
-        return Planned::Reply(session.queue(request));
-    }
-    if name == "client"
-        && let Some(selection) = clients::Selection::of(&request)
-    {
-        return selection.map_or_else(Planned::Reply, |it| {
-            Planned::Unbatched(Unbatched::Clients(it))
-        });
-    }
-    if let Handler::Blocks(add, awaited) = handler
-        && let Some(awaited) = awaited(&request).transpose()
-    {
-        let draft = Draft {
-            add: Add::Steps(add),
-            kind: Kind::Lists,
-            request,
+impl Handler {
+    /// Prepares a command in a namespace. A message counts its receivers in `hub`, and a script replies in `version`.
+    pub(crate) fn draft(
+        self,
+        request: Request,
+        namespace: &str,
+        version: Version,
+        hub: Option<&Hub>,
+    ) -> Drafted {
+        let (add, kind) = match self {
+            Self::Steps(add) => (Add::Steps(add), Kind::Plain),
+            Self::Inspects(add) => (Add::Steps(add), Kind::Inspects),
+            Self::Lists(add) | Self::Blocks(add, _) => (Add::Steps(add), Kind::Lists),
+            Self::StoresPairs(add) => (Add::Steps(add), Kind::StoresPairs),
+            Self::Message => {
+                let receivers = messages::receivers(hub, namespace, &request);
+                (Add::Message(receivers), Kind::Plain)
+            }
+            Self::Script => (Add::Script(version), Kind::Plain),
+            Self::Session(command) => return Drafted::Session(command, request),
+            Self::Unbatched(command) => return Drafted::Unbatched(command, request),
         };
-        return awaited.map_or_else(Planned::Reply, |it| {
-            Planned::Unbatched(Unbatched::Block(it, draft))
-        });
+        Drafted::Steps(Draft { add, kind, request })
     }
-    run(session, handler, request)
 }
 
 /// A command of a script.
@@ -178,7 +164,7 @@ pub(crate) enum Scripted {
 
 /// Plans a command of a script.
 pub(crate) fn plan_scripted(
-    service: &Service,
+    hub: Option<&Hub>,
     namespace: &str,
     request: Request,
 ) -> Plan<Scripted> {
@@ -193,60 +179,17 @@ pub(crate) fn plan_scripted(
         }
         error => error,
     })?;
-    Ok(match steps_of(handler, service, namespace, &request) {
-        Some((add, kind)) => Scripted::Steps(Draft { add, kind, request }),
-        None => Scripted::Other(request),
-    })
-}
-
-/// Returns how a command adds its steps, unless it needs a session.
-fn steps_of(
-    handler: Handler,
-    service: &Service,
-    namespace: &str,
-    request: &Request,
-) -> Option<(Add, Kind)> {
-    Some(match handler {
-        Handler::Steps(add) => (Add::Steps(add), Kind::Plain),
-        Handler::Inspects(add) => (Add::Steps(add), Kind::Inspects),
-        Handler::Lists(add) | Handler::Blocks(add, _) => (Add::Steps(add), Kind::Lists),
-        Handler::StoresPairs(add) => (Add::Steps(add), Kind::StoresPairs),
-        Handler::Message => (
-            Add::Message(messages::receivers(service, namespace, request)),
-            Kind::Plain,
-        ),
-        Handler::Script | Handler::Session(_) | Handler::Unbatched(_) => return None,
-    })
-}
-
-/// Plans a command of a transaction.
-pub(crate) fn plan_queued(session: &mut Session, request: Request) -> Planned {
-    match find(&request) {
-        Ok((_, handler)) => run(session, handler, request),
-        Err(error) => Planned::Reply(error),
+    if let Handler::Script = handler {
+        return Ok(Scripted::Other(request));
     }
+    Ok(match handler.draft(request, namespace, Version::Two, hub) {
+        Drafted::Steps(draft) => Scripted::Steps(draft),
+        Drafted::Session(_, request) | Drafted::Unbatched(_, request) => Scripted::Other(request),
+    })
 }
 
-fn run(session: &mut Session, handler: Handler, request: Request) -> Planned {
-    let settings = &session.settings;
-    let planned = match handler {
-        Handler::Session(reply) => reply(session, request).map(Planned::Reply),
-        Handler::Unbatched(alone) => alone(session, request).map(Planned::Unbatched),
-        _ => {
-            let steps = steps_of(
-                handler,
-                &session.gateway.service,
-                &settings.namespace,
-                &request,
-            );
-            let (add, kind) = steps.unwrap_or((Add::Script(settings.version), Kind::Plain));
-            Ok(Planned::Steps(Draft { add, kind, request }))
-        }
-    };
-    planned.unwrap_or_else(Planned::Reply)
-}
-
-fn find(request: &Request) -> Result<(&'static str, Handler), Reply> {
+/// Looks a command up, and checks the number of its arguments.
+pub(crate) fn find(request: &Request) -> Result<(&'static str, Handler), Reply> {
     let given = request.first().map_or(&b""[..], |name| name);
     let lowercase = given.iter().map(u8::to_ascii_lowercase);
     let found = COMMANDS.binary_search_by(|(name, _, _)| name.bytes().cmp(lowercase.clone()));
@@ -271,6 +214,13 @@ fn find(request: &Request) -> Result<(&'static str, Handler), Reply> {
         )));
     }
     Ok((name, handler))
+}
+
+/// Returns the reply to TIME.
+pub(crate) fn time() -> Reply {
+    let now = expiry::now();
+    let parts = [now.as_secs(), now.subsec_micros().into()];
+    Reply::Array(parts.map(|part| Reply::text(part.to_string())).into())
 }
 
 pub(crate) fn wrong_number(name: &str) -> Reply {
@@ -327,7 +277,7 @@ fn get_all(namespace: &str, keys: &[Bytes], steps: &mut Vec<Step>) -> Plan<usize
 }
 
 /// Returns each name once, for commands in which a second time changes nothing.
-fn distinct(names: &[Bytes]) -> Vec<Bytes> {
+pub(crate) fn distinct(names: &[Bytes]) -> Vec<Bytes> {
     let mut names = names.to_vec();
     names.sort_unstable();
     names.dedup();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::{Pattern, Plan, Reply, Request, Session, Unbatched, integer, option, syntax_error};
+use super::{Pattern, Plan, Reply, Request, integer, option, syntax_error};
 
 /// The number of cursors that a member remembers.
 const MAX_CURSORS: usize = 16_384;
@@ -24,10 +24,6 @@ pub(crate) struct Scan {
     pub count: u32,
     /// List only keys of this type.
     pub kind: Option<String>,
-}
-
-pub(super) fn scan(_: &mut Session, request: Request) -> Plan<Unbatched> {
-    Scan::parse(&request).map(Unbatched::Scan)
 }
 
 impl Scan {
@@ -58,10 +54,6 @@ impl Scan {
         }
         Ok(scan)
     }
-}
-
-pub(super) fn keys(_: &mut Session, request: Request) -> Plan<Unbatched> {
-    Ok(Unbatched::Keys(Pattern::new(request[1].clone())))
 }
 
 /// The positions of listings. A cursor of the protocol is a number, but our positions are keys.

@@ -14,10 +14,7 @@ use common::{
 };
 
 use super::{AddSteps, Answer, Kind, Plan, Reply, Request, messages, mismatch, streams};
-use crate::{
-    redis::reply::{Version, WRONG_TYPE},
-    service::Bounds,
-};
+use crate::redis::reply::{Version, WRONG_TYPE};
 
 /// The size of a step in a request without its names and values.
 const STEP_BYTES: usize = 64;
@@ -33,6 +30,15 @@ const SMALL_ARGUMENTS: usize = 1024;
 
 /// A command converts elements without another thread if they have at most this size.
 const FEW_ELEMENTS: usize = 128 << 10;
+
+/// The limits that a member sets for steps.
+pub(crate) trait Limits {
+    /// Checks a step. Returns the size of its keys and values.
+    fn check_step(&self, step: &Step) -> Result<usize, Error>;
+
+    /// Returns the maximum size of the steps in one request.
+    fn max_request(&self) -> usize;
+}
 
 /// Steps that were checked, with their sizes.
 #[derive(Default)]
@@ -83,12 +89,12 @@ impl Steps {
     pub(crate) fn add<T>(
         &mut self,
         namespace: &str,
-        bounds: &Bounds,
+        limits: &dyn Limits,
         add: impl FnOnce(&mut Vec<Step>) -> Plan<T>,
     ) -> Plan<T> {
         let before = self.len();
         let added = add(&mut self.steps).and_then(|added| {
-            let measured = self.measure(before, namespace, bounds);
+            let measured = self.measure(before, namespace, limits);
             measured
                 .map(|()| added)
                 .map_err(|error| Reply::from(&error))
@@ -99,11 +105,11 @@ impl Steps {
         added
     }
 
-    fn measure(&mut self, from: usize, namespace: &str, bounds: &Bounds) -> Result<(), Error> {
+    fn measure(&mut self, from: usize, namespace: &str, limits: &dyn Limits) -> Result<(), Error> {
         let mut sum = self.size(0..from);
         let mut written = 0;
         for step in &self.steps[from..] {
-            let checked = STEP_BYTES + bounds.check_step(step)?;
+            let checked = STEP_BYTES + limits.check_step(step)?;
             if !matches!(step, Step::Get(_)) {
                 written += checked;
             }
@@ -111,7 +117,7 @@ impl Steps {
             self.sums.push(sum);
         }
         // Reads can be split. Writes cannot, and a request would be copied before it is rejected.
-        let limit = bounds.max_frame_bytes();
+        let limit = limits.max_request();
         match written > limit {
             true => Err(Error::too_large(
                 "command",
@@ -197,7 +203,7 @@ impl Draft {
         self,
         steps: &mut Steps,
         namespace: &str,
-        bounds: &Bounds,
+        limits: &dyn Limits,
     ) -> Plan<Call> {
         let inline_bytes = match self.kind {
             _ if self.takes_long() => None,
@@ -209,7 +215,7 @@ impl Draft {
             Kind::Plain | Kind::StoresPairs => Some(usize::MAX),
         };
         let before = steps.len();
-        let answer = steps.add(namespace, bounds, |steps| {
+        let answer = steps.add(namespace, limits, |steps| {
             self.add.run(namespace, self.request, steps)
         })?;
         Ok(Call {
@@ -247,9 +253,7 @@ impl Call {
 }
 
 /// Returns the size of the values in results.
-pub(crate) fn results_size<'a>(
-    results: impl IntoIterator<Item = &'a StepResult>,
-) -> usize {
+pub(crate) fn results_size<'a>(results: impl IntoIterator<Item = &'a StepResult>) -> usize {
     results
         .into_iter()
         .map(|result| result.size() as usize)

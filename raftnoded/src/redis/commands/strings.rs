@@ -11,8 +11,8 @@ use common::{
 };
 
 use super::{
-    Answer, Plan, Reply, Request, Session, Unbatched, arguments, get as read, get_all, integer,
-    option, steps::has_value, syntax_error, wrong_number,
+    Answer, Limits, Plan, Reply, Request, arguments, get as read, get_all, integer, option,
+    steps::has_value, syntax_error, wrong_number,
 };
 use crate::redis::expiry::{self, Unit};
 
@@ -264,24 +264,25 @@ pub(super) fn mset(namespace: &str, request: Request, steps: &mut Vec<Step>) -> 
     }))
 }
 
-pub(super) fn msetnx(session: &mut Session, request: Request) -> Plan<Unbatched> {
+/// Returns the transaction that MSETNX means.
+pub(crate) fn msetnx(namespace: &str, request: &Request, limits: &dyn Limits) -> Plan<Txn> {
     // Each pair is a comparison and an operation, which count 64 bytes each.
-    let (size, limit) = (request.len() * 64, session.bounds.max_frame_bytes());
+    let (size, limit) = (request.len() * 64, limits.max_request());
     if size > limit {
         let error = Error::too_large("command", size, limit, "--max-value-bytes");
         return Err(Reply::from(&error));
     }
-    let pairs = pairs(&session.settings.namespace, &request, "msetnx")?;
+    let pairs = pairs(namespace, request, "msetnx")?;
     let absent = |put: &Put| Comparison {
         namespace: put.namespace.clone(),
         key: put.key.clone(),
         target: Target::Exists(false),
     };
-    Ok(Unbatched::Txn(Txn {
+    Ok(Txn {
         compare: pairs.iter().map(absent).collect(),
         then: pairs.into_iter().map(Operation::Put).collect(),
         otherwise: Vec::new(),
-    }))
+    })
 }
 
 fn add(namespace: &str, key: &Bytes, by: i64, steps: &mut Vec<Step>) -> Plan<Answer> {

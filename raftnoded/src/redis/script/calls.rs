@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use common::types::List;
 
-use super::{Scripts, limits::Exceeded};
+use super::{Scripts, Supervisor, limits::Exceeded};
 use crate::{
     redis::{
         commands::{
@@ -13,7 +13,6 @@ use crate::{
         reply::Reply,
         request::Request,
     },
-    service::{Supervisor, check_name},
     state_machine::Stage,
 };
 
@@ -44,7 +43,7 @@ impl From<common::Error> for Stop {
 /// The connection of a script.
 pub(super) struct Host<'a, 'b, 'c> {
     pub stage: &'a mut Stage<'b, 'c>,
-    pub supervisor: &'a mut Supervisor,
+    pub supervisor: &'a mut dyn Supervisor,
     pub scripts: &'a Scripts,
     /// The selected database.
     pub namespace: String,
@@ -53,12 +52,12 @@ pub(super) struct Host<'a, 'b, 'c> {
 
 impl Host<'_, '_, '_> {
     pub(super) fn call(&mut self, request: Request) -> Result<Reply, Exceeded> {
-        let result =
-            match commands::plan_scripted(&self.supervisor.service, &self.namespace, request) {
-                Ok(Scripted::Steps(draft)) => self.run(draft),
-                Ok(Scripted::Other(request)) => self.run_other(request),
-                Err(error) => Err(error.into()),
-            };
+        let result = match commands::plan_scripted(self.supervisor.hub(), &self.namespace, request)
+        {
+            Ok(Scripted::Steps(draft)) => self.run(draft),
+            Ok(Scripted::Other(request)) => self.run_other(request),
+            Err(error) => Err(error.into()),
+        };
         match result {
             Ok(reply) | Err(Stop::Error(reply)) => Ok(reply),
             Err(Stop::Exceeded(limit)) => Err(limit),
@@ -67,11 +66,7 @@ impl Host<'_, '_, '_> {
 
     fn run(&mut self, draft: Draft) -> Result<Reply, Stop> {
         let mut steps = Steps::default();
-        let call = draft.add_to(
-            &mut steps,
-            &self.namespace,
-            self.supervisor.service.bounds(),
-        )?;
+        let call = draft.add_to(&mut steps, &self.namespace, self.supervisor.limits())?;
         let steps = steps.into_vec();
         for step in &steps {
             if self.only_reads && !step.only_reads() {
@@ -105,7 +100,7 @@ impl Host<'_, '_, '_> {
                     Ok(Err(_)) => return Err(Reply::error("DB index is out of range").into()),
                     Err(_) => String::from_utf8_lossy(&request[1]).into_owned(),
                 };
-                check_name(&name)?;
+                self.supervisor.check_name(&name)?;
                 self.namespace = name;
                 Reply::OK
             }

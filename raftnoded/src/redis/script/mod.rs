@@ -21,17 +21,20 @@ mod values;
 use std::{num::NonZeroUsize, sync::Arc};
 
 use bytes::Bytes;
-use common::protocol::{Script, TextChange};
+use common::{
+    Error,
+    protocol::{Script, Step, TextChange},
+};
 use lru::LruCache;
 use parking_lot::Mutex;
 
 use super::{
-    commands::{Cursors, integer, option, syntax_error, unsupported, wrong_number},
+    commands::{Cursors, Limits, integer, option, syntax_error, unsupported, wrong_number},
     reply::{Reply, Version},
 };
 use crate::{
-    service::Supervisor,
     state_machine::{Interpreter, ScriptId, Stage, script_id},
+    watch::Hub,
 };
 use calls::Host;
 use limits::Exceeded;
@@ -40,25 +43,53 @@ use sandbox::{Failure, Invocation, Sandbox};
 /// The number of users whose interpreter is kept.
 const SANDBOXES: NonZeroUsize = NonZeroUsize::new(8).unwrap();
 
+/// The rules for the calls of the scripts in one request. The leader learns the calls only while a script runs.
+pub(crate) trait Supervisor: Send {
+    /// Returns the id of the user. Users share no interpreter.
+    fn user(&self) -> u64;
+
+    /// Returns the memory that the process has left.
+    fn free_memory(&self) -> u64;
+
+    fn limits(&self) -> &dyn Limits;
+
+    /// Returns the subscriptions on this member.
+    fn hub(&self) -> Option<&Hub>;
+
+    /// Checks the rights for a step, and that the cluster has its feature and room for it.
+    fn check(&mut self, step: &Step) -> Result<(), Error>;
+
+    /// Checks the right to list the keys with a prefix.
+    fn check_listing(&self, namespace: &str, prefix: &[u8]) -> Result<(), Error>;
+
+    /// Checks the name of a namespace.
+    fn check_name(&self, namespace: &str) -> Result<(), Error>;
+}
+
 /// The state that all scripts on a member share.
-pub(super) struct Scripts {
+pub(crate) struct Scripts {
     /// The idle interpreters, by user. Whatever a script manages to leave in one reaches no other user.
     sandboxes: Mutex<LruCache<u64, Sandbox>>,
-    cursors: Arc<Cursors>,
+    /// Connections share them, so that a client can continue the scan of its script.
+    pub(crate) cursors: Arc<Cursors>,
     /// The namespaces of the databases 0, 1, 2, ...
-    databases: Arc<[String]>,
+    pub(crate) databases: Arc<[String]>,
 }
 
 impl Scripts {
-    pub(super) fn new(cursors: Arc<Cursors>, databases: Arc<[String]>) -> Arc<Self> {
+    pub(crate) fn new(databases: &[String]) -> Arc<Self> {
         Arc::new(Self {
             sandboxes: Mutex::new(LruCache::new(SANDBOXES)),
-            cursors,
-            databases,
+            cursors: Arc::new(Cursors::new()),
+            databases: databases.into(),
         })
     }
 
-    pub(super) fn interpreter(self: &Arc<Self>, supervisor: Supervisor) -> Box<dyn Interpreter> {
+    /// Returns the interpreter for one request.
+    pub(crate) fn interpreter(
+        self: &Arc<Self>,
+        supervisor: Box<dyn Supervisor>,
+    ) -> Box<dyn Interpreter> {
         Box::new(Request {
             scripts: Arc::clone(self),
             supervisor,
@@ -69,7 +100,7 @@ impl Scripts {
 /// Runs the scripts of one request.
 struct Request {
     scripts: Arc<Scripts>,
-    supervisor: Supervisor,
+    supervisor: Box<dyn Supervisor>,
 }
 
 impl Interpreter for Request {
@@ -190,7 +221,7 @@ impl Request {
         };
         let mut host = Host {
             stage,
-            supervisor: &mut self.supervisor,
+            supervisor: &mut *self.supervisor,
             scripts: &self.scripts,
             namespace: script.namespace.clone(),
             only_reads: command.ends_with("_ro") || sandbox.only_reads(id),

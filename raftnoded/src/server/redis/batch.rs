@@ -40,13 +40,15 @@ use futures::future::join_all;
 
 use super::{
     Failed, Outcome,
-    commands::{Call, Draft, Results, Steps, results_size},
     connection::Connection,
     pipeline::{MAX_BYTES, MAX_STEPS, Window, only_read},
-    reply::{Reply, Version},
 };
 use crate::{
     limits::MAX_COMMAND_BYTES,
+    redis::{
+        commands::{Call, Draft, Results, Steps, results_size},
+        reply::{Reply, Version},
+    },
     service::{
         budget::{ALLOWANCE, Use},
         returned_values,

@@ -16,15 +16,18 @@ use tokio_util::sync::CancellationToken;
 use super::{
     ARGUMENT_BYTES, Backend, Failed, Outcome, Server, TIMEOUT,
     batch::{Batch, Pending},
-    commands::{self, Draft, Planned, Steps, Unbatched},
+    commands::{self, Planned, Unbatched},
     link::Link,
     pipeline::{MAX_BYTES, MAX_STEPS},
-    reply::Reply,
-    request::{Malformed, Parser, Request},
     session::Session,
 };
 use crate::{
     process::connections::PendingLogin,
+    redis::{
+        commands::{Draft, Steps},
+        reply::Reply,
+        request::{Malformed, Parser, Request},
+    },
     server::rpc::HELLO_TIMEOUT,
     service::{
         Caller, Identity, Protocol, Visit,

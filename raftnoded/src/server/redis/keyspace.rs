@@ -8,12 +8,18 @@ use common::{
 
 use super::{
     Outcome,
-    commands::{self, Pattern, Scan, Sections},
+    commands::{self, Sections},
     connection::Connection,
     existing,
-    reply::Reply,
 };
-use crate::{limits::MAX_COMMAND_BYTES, service::budget::Use};
+use crate::{
+    limits::MAX_COMMAND_BYTES,
+    redis::{
+        commands::{Pattern, Scan, type_of},
+        reply::Reply,
+    },
+    service::budget::Use,
+};
 
 /// The most memory that a page of a listing needs.
 const PAGE_BYTES: usize = 2 << 20;
@@ -35,7 +41,7 @@ fn filter(
 ) -> Result<(usize, Bytes), Reply> {
     let (mut count, mut encoded) = (0, BytesMut::new());
     for entry in entries {
-        let has_kind = |kind| commands::type_of(&entry).eq_ignore_ascii_case(kind);
+        let has_kind = |kind| type_of(&entry).eq_ignore_ascii_case(kind);
         if pattern.matches(&entry.key)? && kind.is_none_or(has_kind) {
             count += 1;
             Reply::write_bytes(&mut encoded, &entry.key);

@@ -23,10 +23,10 @@ use tokio::{
 };
 use tokio_util::io::poll_read_buf;
 
-use super::reply::{Reply, Version, head};
 use crate::{
     limits::{MAX_BACKLOG, MAX_COMMAND_BYTES},
     process::memory::OVERDRAFT,
+    redis::reply::{Reply, Version, head},
     service::budget::{ALLOWANCE, Usage, Use},
 };
 

@@ -11,14 +11,10 @@ use common::{
 };
 use tokio::time::{Instant, timeout};
 
-use super::{
-    Outcome, TIMEOUT,
-    commands::{Census, Pattern},
-    connection::Connection,
-    reply::Reply,
-};
+use super::{Outcome, TIMEOUT, commands::Census, connection::Connection};
 use crate::{
     limits::{MAX_COMMAND_BYTES, MAX_PATTERNS, MAX_SUBSCRIPTION_BYTES},
+    redis::{commands::Pattern, reply::Reply},
     service::budget::Use,
     watch::{Lost, Subscriber, Topic, kind_of},
 };

@@ -1,12 +1,11 @@
 //! The Redis protocol. Clients of Redis can use the cluster, and no acknowledged write is lost.
 //!
-//! - [`request`] and [`reply`]: the bytes of the protocol.
-//! - [`commands`]: one function for each command. [`outcome`] has its failures.
+//! - [`commands`]: decides how each command continues. [`outcome`] has its failures, and [`redis`](crate::redis) its
+//!   meaning.
 //! - [`connection`]: reads the commands of a client, and checks its token. [`session`] has its state, and
 //!   [`link`] its socket.
 //! - [`batch`], [`transaction`] and [`keyspace`]: run the commands of one connection.
 //! - [`waiting`] and [`messages`]: blocking commands, and subscriptions.
-//! - [`script`]: runs Lua scripts on the leader.
 //! - [`pipeline`]: runs the batches of all connections together. Each token has one, in its [`backend`].
 //!
 //! A connection reads all complete commands, runs them, and sends the replies. Commands that arrive in
@@ -14,23 +13,17 @@
 //!
 //! # Caveats
 //!
-//! - A database is a namespace: `--redis-databases` names the first ones.
-//! - A hash is a JSON object of strings, which HTTP and `raftctl` read and write, unless it is large.
-//! - If the member that has the connection dies, the client does not know whether its last command ran.
+//! If the member that has the connection dies, the client does not know whether its last command ran.
 
 mod backend;
 mod batch;
 mod commands;
 mod connection;
-mod expiry;
 mod keyspace;
 mod link;
 mod messages;
 mod outcome;
 mod pipeline;
-mod reply;
-mod request;
-mod script;
 mod session;
 mod transaction;
 mod waiting;
@@ -44,13 +37,12 @@ use tokio_util::sync::CancellationToken;
 use super::Gateway;
 use crate::{
     process::connections::{Capacity, PendingLogin},
+    redis::commands::Cursors,
     service::{Identity, Visit, budget::Account},
 };
 use backend::{Backend, Backends};
-use commands::Cursors;
 use connection::Connection;
 use outcome::{Failed, Outcome, existing};
-use script::Scripts;
 use session::{Origin, Session};
 use waiting::Lines;
 
@@ -71,12 +63,9 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) fn new(gateway: Arc<Gateway>, databases: Vec<String>) -> Self {
-        let (cursors, databases) = (Arc::new(Cursors::new()), Arc::from(databases));
-        let scripts = Scripts::new(Arc::clone(&cursors), Arc::clone(&databases));
-        gateway
-            .service
-            .run_scripts_with(Box::new(move |supervisor| scripts.interpreter(supervisor)));
+    pub(super) fn new(gateway: Arc<Gateway>) -> Self {
+        let scripts = gateway.service.scripts();
+        let (cursors, databases) = (Arc::clone(&scripts.cursors), Arc::clone(&scripts.databases));
         Self {
             backends: Backends::new(&gateway.client(Identity::Cluster)),
             gateway,

@@ -4,7 +4,7 @@ use std::io;
 
 use common::{Error, Rejection};
 
-use super::reply::Reply;
+use crate::redis::reply::Reply;
 
 /// Why a command has no regular reply.
 pub(super) enum Failed {

@@ -5,14 +5,16 @@ use std::{net::SocketAddr, sync::Arc, time::Instant};
 use bytes::Bytes;
 use common::{transport::Socket, types::Grant};
 
-use super::{
-    ARGUMENT_BYTES,
-    messages::Subscriptions,
-    reply::{Reply, Version},
-    request::Request,
-    transaction::Watched,
+use super::{ARGUMENT_BYTES, messages::Subscriptions, transaction::Watched};
+use crate::{
+    redis::{
+        reply::{Reply, Version},
+        request::Request,
+    },
+    server::Gateway,
+    service::Bounds,
+    state_machine::Account,
 };
-use crate::{server::Gateway, service::Bounds, state_machine::Account};
 
 /// The number of databases that clients know, as in Redis.
 const DATABASES: usize = 16;

@@ -26,15 +26,18 @@ use common::{
 use super::{
     Backend, Outcome,
     batch::{Batch, Pending},
-    commands::{self, Draft, Planned, Results, Steps, results_size},
+    commands::{self, Planned},
     connection::Connection,
     existing,
     pipeline::store_if,
-    reply::Reply,
     session::Transaction,
 };
 use crate::{
     limits::{MAX_COMMAND_BYTES, MAX_REPLY, MAX_WATCHED},
+    redis::{
+        commands::{Draft, Results, Steps, results_size},
+        reply::Reply,
+    },
     service::{budget::Use, returned_values},
     state_machine::cost::estimate::largest_reply,
     watch::Guard,

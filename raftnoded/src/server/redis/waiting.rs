@@ -31,13 +31,14 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
-use super::{
-    Outcome, TIMEOUT,
-    commands::{Awaited, Draft},
-    connection::Connection,
-    reply::Reply,
+use super::{Outcome, TIMEOUT, connection::Connection};
+use crate::{
+    redis::{
+        commands::{Awaited, Draft},
+        reply::Reply,
+    },
+    watch::Guard,
 };
-use crate::watch::Guard;
 
 /// How often a waiting command checks that its member has a leader.
 const TICK: Duration = Duration::from_secs(1);

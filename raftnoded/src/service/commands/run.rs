@@ -11,7 +11,10 @@ use super::{
     put::expires_now,
     txn::{check_comparisons, may_compare},
 };
-use crate::service::limits::{OPERATION_BYTES, check_key, check_size};
+use crate::{
+    redis::commands::Limits,
+    service::limits::{OPERATION_BYTES, check_key, check_size},
+};
 
 impl CommandRules for Run {
     fn limits(&self, bounds: &Bounds) -> Result<usize, Error> {
@@ -45,9 +48,12 @@ impl CommandRules for Run {
     }
 }
 
-impl Bounds {
-    /// Checks a step of a [`Run`]. Returns the size of its keys and values.
-    pub fn check_step(&self, step: &Step) -> Result<usize, Error> {
+impl Limits for Bounds {
+    fn max_request(&self) -> usize {
+        self.max_frame_bytes()
+    }
+
+    fn check_step(&self, step: &Step) -> Result<usize, Error> {
         if let Step::Touch(touch) = step
             && expires_now(touch)
         {

@@ -4,7 +4,7 @@ use super::{
     Plan, Reply, Request, Session, clients::own_line, integer, option, server::REDIS_VERSION,
     syntax_error, unsupported, wrong_number,
 };
-use crate::{server::redis::reply::Version, service::check_name};
+use crate::{redis::reply::Version, service::check_name};
 
 pub(super) fn ping(session: &mut Session, mut request: Request) -> Plan<Reply> {
     Ok(match request.len() {

@@ -4,19 +4,12 @@ use bytes::Bytes;
 use common::types::NamespaceInfo;
 
 use super::{COMMANDS, Pattern, Plan, Reply, Request, Session, Unbatched, option, unsupported};
-use crate::server::redis::expiry;
 
 /// The version of Redis whose commands clients can expect.
 pub(super) const REDIS_VERSION: &str = "7.2.0";
 
 /// The names in the list of masters. Other commands accept any name, but redis-py searches the list.
 const MASTER_NAMES: [&str; 2] = ["raftnode", "mymaster"];
-
-pub(in crate::server::redis) fn time() -> Reply {
-    let now = expiry::now();
-    let parts = [now.as_secs(), now.subsec_micros().into()];
-    Reply::Array(parts.map(|part| Reply::text(part.to_string())).into())
-}
 
 /// Clients can do without the details of commands.
 pub(super) fn command(_: &mut Session, request: Request) -> Plan<Reply> {

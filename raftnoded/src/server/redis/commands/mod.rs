@@ -1,0 +1,139 @@
+//! Decides how a connection continues with a command, and runs the commands that need its session.
+//!
+//! [`redis::commands`](crate::redis::commands) has all others.
+
+mod clients;
+mod connection;
+mod server;
+mod unbatched;
+
+use bytes::Bytes;
+use common::{protocol::TopicKind, types::Txn};
+
+use super::session::{Session, Transaction};
+use crate::redis::{
+    commands::{
+        Awaited, COMMANDS, Draft, Drafted, Handler, OnSession, Pattern, Plan, Scan, find, integer,
+        option, syntax_error, time, unsupported, wrong_number,
+    },
+    reply::Reply,
+    request::Request,
+};
+pub(super) use server::{Sections, info};
+pub(super) use unbatched::Census;
+
+/// Commands that control a transaction, such as MULTI and EXEC.
+const NEVER_QUEUED: [&str; 6] = ["multi", "exec", "discard", "watch", "reset", "quit"];
+
+/// Commands for a subscriber in version 2 of the protocol, besides those that change its subscriptions.
+const WHILE_LISTENING: [&str; 3] = ["ping", "quit", "reset"];
+
+/// How a command continues.
+pub(super) enum Planned {
+    Reply(Reply),
+    Steps(Draft),
+    Unbatched(Unbatched),
+}
+
+/// A command that runs between two runs.
+pub(super) enum Unbatched {
+    /// Counts the keys of the selected database.
+    Count,
+    /// Deletes all keys of namespaces.
+    Flush(Vec<String>),
+    Watch(Vec<Bytes>),
+    Exec(Transaction),
+    /// Replies 1 if the comparisons held, else 0.
+    Txn(Txn),
+    Scan(Scan),
+    Keys(Pattern),
+    Info(Sections),
+    Clients(clients::Selection),
+    Block(Awaited, Draft),
+    Subscribe(TopicKind, Vec<Bytes>),
+    Unsubscribe(TopicKind, Vec<Bytes>),
+    Census(Census),
+}
+
+/// Plans a command.
+pub(super) fn plan(session: &mut Session, request: Request) -> Planned {
+    let (name, handler) = match find(&request) {
+        Ok(found) => found,
+        Err(error) => {
+            session.break_transaction();
+            return Planned::Reply(error);
+        }
+    };
+    if session.only_listens() && !name.ends_with("subscribe") && !WHILE_LISTENING.contains(&name) {
+        return Planned::Reply(Reply::error(format!(
+            "Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
+        )));
+    }
+    if session.in_transaction() && !NEVER_QUEUED.contains(&name) {
+        if let Handler::Unbatched(_) = handler {
+            session.break_transaction();
+            let name = name.to_uppercase();
+            return Planned::Reply(Reply::error(format!("{name} does not work in MULTI")));
+        }
+        return Planned::Reply(session.queue(request));
+    }
+    if name == "client"
+        && let Some(selection) = clients::Selection::of(&request)
+    {
+        return selection.map_or_else(Planned::Reply, |it| {
+            Planned::Unbatched(Unbatched::Clients(it))
+        });
+    }
+    let awaited = match handler {
+        Handler::Blocks(_, awaited) => awaited(&request).transpose(),
+        _ => None,
+    };
+    match (run(session, handler, request), awaited) {
+        (_, Some(Err(error))) => Planned::Reply(error),
+        (Planned::Steps(draft), Some(Ok(awaited))) => {
+            Planned::Unbatched(Unbatched::Block(awaited, draft))
+        }
+        (planned, _) => planned,
+    }
+}
+
+/// Plans a command of a transaction.
+pub(super) fn plan_queued(session: &mut Session, request: Request) -> Planned {
+    match find(&request) {
+        Ok((_, handler)) => run(session, handler, request),
+        Err(error) => Planned::Reply(error),
+    }
+}
+
+fn run(session: &mut Session, handler: Handler, request: Request) -> Planned {
+    let (settings, hub) = (&session.settings, session.gateway.service.hub().ok());
+    let planned = match handler.draft(request, &settings.namespace, settings.version, hub) {
+        Drafted::Steps(draft) => Ok(Planned::Steps(draft)),
+        Drafted::Session(command, request) => reply(session, command, request).map(Planned::Reply),
+        Drafted::Unbatched(command, request) => {
+            unbatched::plan(session, command, request).map(Planned::Unbatched)
+        }
+    };
+    planned.unwrap_or_else(Planned::Reply)
+}
+
+fn reply(session: &mut Session, command: OnSession, mut request: Request) -> Plan<Reply> {
+    match command {
+        OnSession::Auth => connection::auth(session, request),
+        OnSession::Client => connection::client(session, request),
+        OnSession::Command => server::command(session, request),
+        OnSession::Config => server::config(session, request),
+        OnSession::Discard => session.discard(),
+        OnSession::Echo => Ok(Reply::maybe(request.pop())),
+        OnSession::Hello => connection::hello(session, request),
+        OnSession::Multi => session.multi(),
+        OnSession::Ping => connection::ping(session, request),
+        OnSession::Quit => session.quit(),
+        OnSession::Reset => session.reset(),
+        OnSession::Role => server::role(session, request),
+        OnSession::Select => connection::select(session, request),
+        OnSession::Sentinel => server::sentinel(session, request),
+        OnSession::Time => Ok(time()),
+        OnSession::Unwatch => session.unwatch(),
+    }
+}
