@@ -30,7 +30,7 @@ const FREE: u64 = 8 << 20;
 const SUBSCRIBERS: usize = 400;
 
 /// Enough to fill the buffers of a socket, and the memory for messages.
-const MESSAGES: usize = 24;
+const MESSAGES: usize = 16;
 
 fn large() -> String {
     "v".repeat(LARGE)
@@ -92,7 +92,7 @@ impl Load {
         };
         let put = request(0, 60_000, put);
         self.stall(4, open, &Vec::from_iter((0..100).flat_map(get)), 1);
-        self.stall(8, open, &put[..LARGE / 2], 1);
+        self.stall(4, open, &put[..LARGE / 2], 1);
         self.flood(1, open, &put);
     }
 
@@ -105,9 +105,9 @@ impl Load {
         let get = json!({"get": {"key": "large"}});
         let txn = json!({"namespace": "default", "then": vec![get; 7]}).to_string();
         let put = message("PUT /v1/kv/default/flood", &large());
-        self.stall(20, open, &message("GET /v1/kv/default/large?meta", ""), 20);
+        self.stall(12, open, &message("GET /v1/kv/default/large?meta", ""), 20);
         self.stall(2, open, &message("POST /v1/txn", &txn), 2);
-        self.stall(8, open, &put[..LARGE / 2], 1);
+        self.stall(4, open, &put[..LARGE / 2], 1);
         self.flood(1, open, &put);
     }
 
@@ -116,8 +116,8 @@ impl Load {
         let set = command("SET flood").arg(large()).get_packed_command();
         let echo = command("ECHO").arg(large()).get_packed_command();
         let script = eval("return ('x'):rep(1e6)").get_packed_command();
-        self.stall(20, open, &command("GET large").get_packed_command(), 20);
-        self.stall(8, open, &set[..LARGE / 2], 1);
+        self.stall(12, open, &command("GET large").get_packed_command(), 20);
+        self.stall(4, open, &set[..LARGE / 2], 1);
         self.stall(2, open, &script, 20);
         // These pipelines are longer than any that a member buffers.
         self.stall(2, open, &echo, 200);

@@ -12,7 +12,7 @@ use common::{
     types::{DEFAULT_MAX_VALUE_BYTES, MAX_DELETE_BYTES, MAX_KEY_BYTES},
 };
 
-use crate::process::memory::{OVERDRAFT, Pools};
+use crate::process::memory::OVERDRAFT;
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
@@ -172,7 +172,7 @@ pub const MAX_PATTERNS: usize = 10_000;
 
 const _: () = assert!(LARGEST_VALUE < MAX_COMMAND_BYTES && MAX_COMMAND_BYTES < OVERDRAFT);
 const _: () = assert!(MAX_COMMAND_KEYS <= MAX_PARTS && MAX_WATCHED <= MAX_PARTS);
-const _: () = assert!(MAX_SUBSCRIPTION_BYTES <= Pools::SMALL.buffers);
+const _: () = assert!(MAX_SUBSCRIPTION_BYTES < OVERDRAFT);
 
 // Scripts
 

@@ -23,10 +23,11 @@ const RESERVE: u64 = 256 << 20;
 
 /// The memory that one Redis connection at a time may take beyond [`Pools::buffers`], for a long pipeline or a large
 /// reply.
-pub const OVERDRAFT: usize = 80 << 20;
+pub const OVERDRAFT: usize = 66 << 20;
 
-/// The part of [`RESERVE`] that no pool gets: for the newest log entries, watches and stacks.
-const OWN_USE: usize = 32 << 20;
+/// The part of [`RESERVE`] that no pool gets: for the newest log entries, watches, stacks and the allocator. A full
+/// member without clients maps about this much besides its data.
+const OWN_USE: usize = 110 << 20;
 
 /// Pools grow with the reserve up to this size. Larger ones would only make queues longer.
 const MAX_RESERVE: u64 = 2 << 30;
@@ -60,19 +61,20 @@ impl Pools {
     ///
     /// A low limit does not enlarge them, because other programs may need the rest.
     pub fn new(available: u64, limit: u64) -> Self {
-        let left = available.saturating_sub(limit).max(RESERVE);
-        Self::of(reserve(available).min(left).clamp(RESERVE / 2, MAX_RESERVE))
+        let left = reserve(available).min(available.saturating_sub(limit));
+        Self::of(left.clamp(RESERVE, MAX_RESERVE))
     }
 
     const fn of(reserve: u64) -> Self {
-        let unit = (reserve / 32) as usize;
+        // There are 20 units. They get five eighths of each further byte of the reserve.
+        let unit = (4 << 20) + ((reserve - RESERVE) / 32) as usize;
         Self {
-            buffers: 5 * unit,
+            buffers: 4 * unit,
             uploads: unit,
             results: 2 * unit,
-            requests: 2 * unit,
-            outcomes: unit,
-            replies: 3 * unit,
+            requests: 3 * unit,
+            outcomes: 2 * unit,
+            replies: 4 * unit,
             // A longer queue would only add latency.
             writes: if unit < 16 << 20 { 2 * unit } else { 32 << 20 },
             messages: 2 * unit,
@@ -100,8 +102,9 @@ impl Pools {
     }
 }
 
-// No pool grows faster than the reserve, so this also holds for each larger one.
+// The pools grow evenly, so they also fit each reserve between these two.
 const _: () = assert!(Pools::SMALL.total() + OVERDRAFT + OWN_USE <= RESERVE as usize);
+const _: () = assert!(Pools::of(MAX_RESERVE).total() + OVERDRAFT + OWN_USE <= MAX_RESERVE as usize);
 
 /// Returns the lowest limit of the machine, the cgroups and the process, in bytes.
 pub fn available() -> u64 {
@@ -247,13 +250,13 @@ mod tests {
     #[test]
     fn the_pools_follow_the_reserve() {
         for (available, limit, total) in [
-            (100, 50, 72),
-            (512, 256, 144),
-            (512, 16, 144),
-            (4096, 3072, 544),
-            (4096, 3584, 288),
-            (4096, 9000, 144),
-            (1 << 20, 16, 1056),
+            (100, 50, 80),
+            (512, 256, 80),
+            (512, 16, 80),
+            (4096, 3072, 536),
+            (4096, 3584, 240),
+            (4096, 9000, 80),
+            (1 << 20, 16, 1112),
         ] {
             let pools = Pools::new(available << 20, limit << 20);
             assert_eq!(pools.total() >> 20, total, "{limit} of {available} MiB");

@@ -111,8 +111,8 @@ impl Batcher {
         interpreter: Option<Box<dyn Interpreter>>,
         until: Instant,
     ) -> Answer {
-        // The largest value takes all the room, and must not be rejected forever.
-        let size = (command.len() * COPIES + OVERHEAD).min(self.max_bytes);
+        // A large value must not be rejected forever, although a busy queue is never empty.
+        let size = (command.len() * COPIES + OVERHEAD).min(self.max_bytes / 4 * 3);
         let size = u32::try_from(size).unwrap_or(u32::MAX);
         let Ok(permit) = Arc::clone(&self.room).try_acquire_many_owned(size) else {
             return Err(ProposeError::Overloaded);

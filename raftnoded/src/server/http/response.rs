@@ -38,7 +38,8 @@ pub(super) fn attach(mut reserved: Reserved, response: Response) -> Response {
     if let Some(size) = response.body().size_hint().exact() {
         match usize::try_from(size).unwrap_or(usize::MAX) {
             ..=ALLOWANCE => return response,
-            size => reserved.shrink(size),
+            // The buffer of an encoder doubles when it grows.
+            size => reserved.shrink(size.saturating_mul(2)),
         }
     }
     response.map(|body| {
@@ -111,7 +112,7 @@ mod tests {
         let all = reserve(usize::MAX).unwrap();
         let body = attach(all, value.clone().into_response()).into_body();
         assert_eq!(body.size_hint().exact(), Some(value.len() as u64));
-        assert!(reserve(Pools::SMALL.replies - value.len()).is_some());
+        assert!(reserve(Pools::SMALL.replies - 2 * value.len()).is_some());
         assert!(reserve(usize::MAX).is_none());
         assert!(body.collect().await.unwrap().to_bytes() == value);
         assert!(reserve(usize::MAX).is_some());

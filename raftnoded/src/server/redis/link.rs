@@ -1,8 +1,8 @@
 //! The socket of a connection, with its buffers.
 //!
 //! Many clients send a whole pipeline before they read a reply. So a link keeps reading while its replies are
-//! stuck, and keeps the commands in a backlog. They run when the client reads, or while the backlog is larger
-//! than the replies, which keeps the sum small.
+//! stuck, and keeps the commands in a backlog. They run when the client reads, or while the replies are smaller
+//! than both the backlog and their own commands. So a link holds little more than the client has sent.
 
 use std::{
     collections::VecDeque,
@@ -36,11 +36,11 @@ const PAUSE: Duration = Duration::from_secs(30);
 /// Commands run until the unsent replies have this size.
 const MIN_UNSENT: usize = 1 << 20;
 
-/// The same for a large backlog.
+/// The same for a large backlog, if the replies are no larger than their commands.
 const MAX_UNSENT: usize = 16 << 20;
 
-const _: () = assert!(MAX_BACKLOG + MAX_UNSENT <= OVERDRAFT);
-const _: () = assert!(MAX_COMMAND_BYTES + MAX_UNSENT <= OVERDRAFT);
+const _: () = assert!(MAX_BACKLOG + MIN_UNSENT < OVERDRAFT);
+const _: () = assert!(MAX_COMMAND_BYTES + MIN_UNSENT < OVERDRAFT);
 
 /// The most bytes to read at once.
 const CHUNK: usize = 64 * 1024;
@@ -194,6 +194,8 @@ pub(super) struct Link {
     pub(super) input: BytesMut,
     /// The length of the input before the parser took commands from it.
     received: usize,
+    /// The bytes that the parser got since the output was last empty.
+    consumed: usize,
     /// Whether the client may send commands without reading the replies.
     pub(super) reads_ahead: bool,
 }
@@ -212,6 +214,7 @@ impl Link {
             usage,
             input: BytesMut::new(),
             received: 0,
+            consumed: 0,
             reads_ahead: false,
         }
     }
@@ -226,6 +229,10 @@ impl Link {
         let Some(chunk) = self.stream.backlog.pop() else {
             return Ok(false);
         };
+        if self.stream.output.len == 0 {
+            self.consumed = 0;
+        }
+        self.consumed = self.consumed.saturating_add(chunk.len());
         self.input.unsplit(chunk);
         self.received = self.input.len();
         Ok(true)
@@ -312,7 +319,7 @@ impl Link {
         match goal {
             Goal::Input => backlog > 0 || self.stream.has_ended,
             Goal::Output if !self.reads_ahead || !self.usage.has_room() => unsent <= ALLOWANCE,
-            Goal::Output => unsent <= backlog.clamp(MIN_UNSENT, MAX_UNSENT),
+            Goal::Output => unsent <= backlog.min(self.consumed).clamp(MIN_UNSENT, MAX_UNSENT),
             Goal::Message => unsent <= SMALL_MESSAGE,
             Goal::Room => self.usage.has_room(),
             Goal::Sent => !self.stream.is_sending(),
@@ -328,8 +335,10 @@ impl Link {
                 return Ok(());
             }
             let (unparsed, is_sending) = (self.unparsed(), self.stream.is_sending());
+            // Further replies have taken the place of their commands.
+            let buffered = unparsed + self.stream.output.len.saturating_sub(MIN_UNSENT);
             let reads_ahead =
-                self.reads_ahead && (is_sending || goal == Goal::Closed) && unparsed < MAX_BACKLOG;
+                self.reads_ahead && (is_sending || goal == Goal::Closed) && buffered < MAX_BACKLOG;
             let wants_input = !self.stream.has_ended && (goal == Goal::Input || reads_ahead);
             let reads = wants_input && (unparsed <= ALLOWANCE || self.usage.has_room());
             let is_throttled = wants_input && !reads;

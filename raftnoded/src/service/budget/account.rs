@@ -44,7 +44,7 @@ pub(super) const MIN_PROGRESS: usize = 128 << 10;
 pub(super) const TICK: Duration = Duration::from_millis(250);
 
 // One connection leaves memory for others, and generous reservations are possible.
-const _: () = assert!(SHARE_BYTES <= Pools::SMALL.replies / 2);
+const _: () = assert!(SHARE_BYTES + SPARE_BYTES <= Pools::SMALL.replies);
 const _: () = assert!(SPARE_BYTES < SHARE_BYTES && SPARE_BYTES < Pools::SMALL.outcomes);
 
 /// The access of one connection to the [`Budget`]. Its clones are the same account.

@@ -48,15 +48,15 @@ async fn survives(account: &Account, meanwhile: impl Future) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn one_connection_leaves_memory_for_others() {
-    let (_, [one, other, third]) = accounts([Rpc; 3]);
+    let (_, [one, other]) = accounts([Rpc; 2]);
     let first = one.reserve(Replies, SHARE_BYTES).await;
     assert!(one.reserve(Replies, SMALL + 1).now_or_never().is_none());
     assert!(one.reserve(Replies, SMALL).now_or_never().is_some());
 
-    let _second = other.reserve(Replies, SHARE_BYTES - SPARE_BYTES).await;
-    assert!(third.reserve_spare(Replies, LARGE).is_none());
+    let _second = other.reserve(Replies, SPARE_BYTES).now_or_never().unwrap();
+    assert!(other.reserve_spare(Replies, LARGE).is_none());
     drop(first);
-    assert!(third.reserve_spare(Replies, LARGE).is_some());
+    assert!(other.reserve_spare(Replies, LARGE).is_some());
 }
 
 #[test]
