@@ -13,7 +13,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -37,6 +37,12 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Pause of a writer after an error.
 const PAUSE: Duration = Duration::from_millis(5);
+
+/// Writes at full speed after those that the test waited for, so that its next fault interrupts some.
+const BURST: usize = 200;
+
+/// Pause of a writer between later writes. Each write must be verified, which takes longer than making it.
+const SLOW_PACE: Duration = Duration::from_millis(20);
 
 /// Outcomes of the writes.
 #[derive(Default)]
@@ -154,6 +160,8 @@ fn value_of(key: &str) -> Bytes {
 /// Writers that run in the background.
 pub(crate) struct Load {
     journal: Arc<Mutex<Journal>>,
+    /// The number of acknowledged writes that the test last waited for.
+    goal: Arc<AtomicUsize>,
     stop: Arc<AtomicBool>,
     writers: Vec<JoinHandle<()>>,
 }
@@ -174,6 +182,7 @@ impl Load {
     fn spawn(cluster: &Cluster, name: &str, writers: usize, clients: usize) -> Self {
         let mut load = Self {
             journal: Arc::default(),
+            goal: Arc::default(),
             stop: Arc::default(),
             writers: Vec::new(),
         };
@@ -187,6 +196,7 @@ impl Load {
                 keys: format!("{name}/{number}"),
                 addresses: addresses.clone(),
                 journal: Arc::clone(&load.journal),
+                goal: Arc::clone(&load.goal),
                 stop: Arc::clone(&load.stop),
             };
             load.writers.push(if number < clients {
@@ -202,6 +212,7 @@ impl Load {
     pub(crate) async fn more(&self, count: usize) {
         let acknowledged = || self.journal.lock().acknowledged.len();
         let goal = acknowledged() + count;
+        self.goal.store(goal, Ordering::Relaxed);
         wait_for("writes are acknowledged", async || {
             (acknowledged() >= goal).then_some(())
         })
@@ -230,11 +241,16 @@ struct Writer {
     keys: String,
     addresses: Vec<String>,
     journal: Arc<Mutex<Journal>>,
+    goal: Arc<AtomicUsize>,
     stop: Arc<AtomicBool>,
 }
 
 impl Writer {
-    fn next(&self, count: &mut usize) -> Option<String> {
+    async fn next(&self, count: &mut usize) -> Option<String> {
+        let acknowledged = self.journal.lock().acknowledged.len();
+        if acknowledged > self.goal.load(Ordering::Relaxed) + BURST {
+            tokio::time::sleep(SLOW_PACE).await;
+        }
         *count += 1;
         (!self.stop.load(Ordering::Relaxed)).then(|| format!("{}/{count:06}", self.keys))
     }
@@ -251,7 +267,7 @@ impl Writer {
             }
         };
         let mut count = 0;
-        while let Some(key) = self.next(&mut count) {
+        while let Some(key) = self.next(&mut count).await {
             let request = Put::new(NAMESPACE, key.clone(), value_of(&key));
             let outcome = client.write(request).await.map(drop);
             let failed = outcome.is_err();
@@ -274,7 +290,7 @@ impl Writer {
                 continue;
             };
             let direct = direct.with_timeout(TIMEOUT);
-            while let Some(key) = self.next(&mut count) {
+            while let Some(key) = self.next(&mut count).await {
                 let outcome = direct.put(NAMESPACE, key.clone(), value_of(&key)).await;
                 let failed = outcome.is_err();
                 self.journal.lock().record(key, outcome.map(drop));
