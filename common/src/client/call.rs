@@ -182,6 +182,8 @@ impl Client {
             match read(line.into(), context_until(deadline)).await {
                 Ok(Err(error)) if !consistency.is_stale() && error.is_retryable() => {}
                 Ok(reply) => return reply,
+                // A `LocalMember` does not know the query. The call below checks the protocol.
+                Err(RpcError::Send(_)) => {}
                 Err(_) => return Err(self.not_sent(None)),
             }
         }

@@ -120,7 +120,6 @@ async fn another_leader_is_reached_over_the_network() {
 #[tokio::test]
 async fn an_operation_of_a_newer_protocol_is_not_sent() {
     let (_, client) = Inside::start(None).await;
-    let client = client.with_timeout(Duration::from_millis(200));
     let newer = client.namespace("default").describe_history().await;
     assert!(
         matches!(newer, Err(Error::UpgradeRequired { .. })),
