@@ -281,6 +281,9 @@ async fn clients_that_do_not_read_share_one_budget() {
             });
         }
     });
+    let longest = vec![with("GET", [&key]); 60_000];
+    let replies = Client::connect(&address).pipeline(&longest);
+    assert!(replies.iter().all(|reply| reply == "3000 bytes"));
     limited.assert_unharmed("a long pipeline").await;
 
     // Together, these replies are larger than the memory.

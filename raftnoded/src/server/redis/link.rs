@@ -3,6 +3,9 @@
 //! Many clients send a whole pipeline before they read a reply. So a link keeps reading while its replies are
 //! stuck, and keeps the commands in a backlog. They run when the client reads, or while the replies are smaller
 //! than both the backlog and their own commands. So a link holds little more than the client has sent.
+//!
+//! `ulimit -d` also counts memory that the allocator keeps for reuse, so the pools alone do not protect a full
+//! member. A large backlog therefore grows in blocks that go back to the kernel, and only while enough is left.
 
 use std::{
     collections::VecDeque,
@@ -25,7 +28,7 @@ use tokio_util::io::poll_read_buf;
 
 use crate::{
     limits::{MAX_BACKLOG, MAX_COMMAND_BYTES},
-    process::memory::OVERDRAFT,
+    process::memory::{self, OVERDRAFT},
     redis::reply::{Reply, Version, head},
     service::budget::{ALLOWANCE, Usage, Use},
 };
@@ -41,6 +44,12 @@ const MAX_UNSENT: usize = 16 << 20;
 
 const _: () = assert!(MAX_BACKLOG + MIN_UNSENT < OVERDRAFT);
 const _: () = assert!(MAX_COMMAND_BYTES + MIN_UNSENT < OVERDRAFT);
+
+/// A backlog of this size grows by as much at a time. The allocator maps such a block on its own.
+const BLOCK: usize = 8 << 20;
+
+/// The [`memory::mappable`] that a backlog leaves to the other clients.
+const LEFT_TO_OTHERS: u64 = 56 << 20;
 
 /// The most bytes to read at once.
 const CHUNK: usize = 64 * 1024;
@@ -90,6 +99,31 @@ impl Chunks {
                 self.pop();
             }
         }
+    }
+
+    /// Moves the next bytes to `input`. Returns their number, or `None` if there is no part.
+    fn move_to(&mut self, input: &mut BytesMut) -> Option<usize> {
+        let first = self.parts.front()?;
+        if self.taken == 0 && first.capacity() < BLOCK {
+            let count = first.len();
+            input.unsplit(self.pop()?);
+            return Some(count);
+        }
+        // A copy, because a command would keep the whole block in memory.
+        let count = first.len().min(CHUNK);
+        input.extend_from_slice(&first[..count]);
+        self.advance(count);
+        Some(count)
+    }
+
+    /// Returns whether more bytes need a new block.
+    fn needs_block(&self) -> bool {
+        let is_full = |last: &BytesMut| last.len() == last.capacity();
+        self.len >= BLOCK && self.parts.back().is_some_and(is_full)
+    }
+
+    fn may_grow(&self) -> bool {
+        !self.needs_block() || memory::mappable() >= BLOCK as u64 + LEFT_TO_OTHERS
     }
 
     fn memory(&self) -> usize {
@@ -158,7 +192,18 @@ impl Stream {
 
     fn poll_receive(&mut self, cx: &mut Context<'_>, wanted: usize) -> Poll<io::Result<usize>> {
         let socket = Pin::new(&mut self.socket);
-        let read = if wanted <= SMALL_READ {
+        if self.backlog.needs_block() {
+            self.backlog.parts.push_back(BytesMut::with_capacity(BLOCK));
+        }
+        let read = if self.backlog.len >= BLOCK
+            && let Some(last) = self.backlog.parts.back_mut()
+        {
+            let wanted = wanted.min(last.capacity() - last.len());
+            debug_assert!(wanted > 0);
+            let count = ready!(poll_read_buf(socket, cx, &mut last.limit(wanted)))?;
+            self.backlog.len += count;
+            Poll::Ready(Ok(count))
+        } else if wanted <= SMALL_READ {
             // The stack is in the CPU's cache, and a command then keeps only its own bytes.
             let mut buffer = [MaybeUninit::uninit(); SMALL_READ];
             let mut buffer = ReadBuf::uninit(&mut buffer);
@@ -226,14 +271,13 @@ impl Link {
             self.input = BytesMut::from(&self.input[..]);
         }
         self.wait(Goal::Input).await?;
-        let Some(chunk) = self.stream.backlog.pop() else {
+        let Some(count) = self.stream.backlog.move_to(&mut self.input) else {
             return Ok(false);
         };
         if self.stream.output.len == 0 {
             self.consumed = 0;
         }
-        self.consumed = self.consumed.saturating_add(chunk.len());
-        self.input.unsplit(chunk);
+        self.consumed = self.consumed.saturating_add(count);
         self.received = self.input.len();
         Ok(true)
     }
@@ -310,7 +354,7 @@ impl Link {
     }
 
     fn report_buffers(&mut self) {
-        let bytes = self.unparsed() + self.stream.output.memory();
+        let bytes = self.input.len() + self.stream.backlog.memory() + self.stream.output.memory();
         self.usage.hold(Use::Buffers, bytes);
     }
 
@@ -337,8 +381,10 @@ impl Link {
             let (unparsed, is_sending) = (self.unparsed(), self.stream.is_sending());
             // Further replies have taken the place of their commands.
             let buffered = unparsed + self.stream.output.len.saturating_sub(MIN_UNSENT);
-            let reads_ahead =
-                self.reads_ahead && (is_sending || goal == Goal::Closed) && buffered < MAX_BACKLOG;
+            let reads_ahead = self.reads_ahead
+                && (is_sending || goal == Goal::Closed)
+                && buffered < MAX_BACKLOG
+                && self.stream.backlog.may_grow();
             let wants_input = !self.stream.has_ended && (goal == Goal::Input || reads_ahead);
             let reads = wants_input && (unparsed <= ALLOWANCE || self.usage.has_room());
             let is_throttled = wants_input && !reads;
