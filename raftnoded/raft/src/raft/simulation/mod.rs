@@ -21,7 +21,7 @@
 //! failed run:
 //!
 //! ```text
-//! RAFTNODE_SEEDS=17..18 RAFTNODE_TRACE=1 cargo test -p raftnoded simulation::tests::all_seeds
+//! RAFTNODE_SEEDS=17..18 RAFTNODE_TRACE=1 cargo test -p raftnoded-raft simulation::tests::all_seeds
 //! ```
 //!
 //! # Caveats

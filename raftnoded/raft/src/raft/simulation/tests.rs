@@ -35,7 +35,7 @@ fn run(plan: Plan) -> Report {
 fn again(report: &Report) -> String {
     let (seed, thread) = (report.seed, std::thread::current());
     format!(
-        "{}\nseed {seed}: RAFTNODE_SEEDS={seed}..{} RAFTNODE_TRACE=1 cargo test -p raftnoded {}",
+        "{}\nseed {seed}: RAFTNODE_SEEDS={seed}..{} RAFTNODE_TRACE=1 cargo test -p raftnoded-raft {}",
         report.trace,
         seed + 1,
         thread.name().unwrap_or_default()
@@ -216,7 +216,7 @@ fn detects_a_lost_lease() {
     is_caught_in(plan, Sabotage::ClocksAreFast, &[Property::LeaseSurvives]);
 }
 
-/// Run it with `cargo test -p raftnoded simulation_speed -- --ignored --nocapture`.
+/// Run it with `cargo test -p raftnoded-raft simulation_speed -- --ignored --nocapture`.
 #[test]
 #[ignore = "measures; run it by name"]
 fn simulation_speed() {

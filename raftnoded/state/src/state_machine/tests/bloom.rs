@@ -210,7 +210,7 @@ fn a_full_filter_keeps_its_error_rate() {
 }
 
 #[test]
-#[ignore = "takes a minute: `cargo test -p raftnoded --lib full_filters -- --ignored --nocapture`"]
+#[ignore = "takes a minute: `cargo test -p raftnoded-state --lib full_filters -- --ignored --nocapture`"]
 fn full_filters_of_a_million_items_keep_their_error_rates() {
     for error_rate in [0.01, 0.001, 0.0001] {
         assert!(measure(1_000_000, error_rate) <= error_rate);

@@ -172,7 +172,7 @@ fn the_room_of_a_user_holds_5000_writes_per_second() {
 }
 
 #[test]
-#[ignore = "takes a minute: `cargo test -p raftnoded --lib a_user_sustains -- --ignored --nocapture`"]
+#[ignore = "takes a minute: `cargo test -p raftnoded-state --lib a_user_sustains -- --ignored --nocapture`"]
 fn a_user_sustains_5000_writes_per_second() {
     let mut store = upgraded(TestEngine::memory());
     let bytes = write_for(&mut store, 400);
