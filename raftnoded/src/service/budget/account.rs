@@ -305,6 +305,7 @@ impl Account {
             let (mut waited, before) = (Duration::ZERO, transferred());
             loop {
                 sleep(TICK).await;
+                self.0.budget.measure();
                 if !self.holds_any() || transferred().wrapping_sub(before) >= MIN_PROGRESS {
                     break;
                 }
@@ -369,8 +370,10 @@ impl Reserved {
     /// Frees all but `bytes`.
     pub fn shrink(&mut self, bytes: usize) {
         match &mut self.0 {
-            Some(Held { shared, .. }) if bytes > SMALL => {
-                drop(shared.split(shared.num_permits().saturating_sub(bytes)));
+            Some(held) if bytes > SMALL => {
+                let kept = held.account.0.budget.pool(held.purpose).weigh(bytes);
+                let freed = held.shared.num_permits().saturating_sub(kept);
+                drop(held.shared.split(freed));
             }
             Some(_) | None => self.0 = None,
         }

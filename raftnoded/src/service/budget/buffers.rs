@@ -32,6 +32,8 @@ pub(super) const REPAID: usize = 128 << 10;
 /// The pool.
 pub(super) struct Buffers {
     pub(super) size: usize,
+    /// The size, or less while memory is scarce.
+    limit: AtomicUsize,
     pub(super) used: AtomicUsize,
     pub(super) demand: Demand,
     freed: Notify,
@@ -43,6 +45,7 @@ impl Buffers {
     pub(super) fn new(size: usize) -> Self {
         Self {
             size,
+            limit: AtomicUsize::new(size),
             used: AtomicUsize::new(0),
             demand: Demand::default(),
             freed: Notify::new(),
@@ -52,7 +55,13 @@ impl Buffers {
     }
 
     pub(super) fn is_exhausted(&self) -> bool {
-        self.used.load(Relaxed) > self.size
+        self.used.load(Relaxed) > self.limit.load(Relaxed)
+    }
+
+    pub(super) fn set_limit(&self, limit: usize) {
+        if self.limit.swap(limit, Relaxed) < limit {
+            self.freed.notify_waiters();
+        }
     }
 
     /// Waits until the pool has room. Returns the right to overdraw it, if that comes first.
@@ -135,7 +144,8 @@ impl Usage {
         } else if bytes < before {
             let used = pool.used.fetch_sub(before - bytes, Relaxed);
             debug_assert!(used >= before);
-            if used > pool.size && used - (before - bytes) <= pool.size {
+            let limit = pool.limit.load(Relaxed);
+            if used > limit && used - (before - bytes) <= limit {
                 pool.freed.notify_waiters();
             }
         }

@@ -68,9 +68,11 @@ impl Demand {
     }
 }
 
-/// Memory that requests reserve before they take it. A permit is a byte.
+/// Memory that requests reserve before they take it.
 pub(super) struct MemoryPool {
     pub(super) size: usize,
+    /// The permits for each byte. It is 1 unless memory is scarce.
+    pub(super) weight: AtomicUsize,
     pub(super) demand: Demand,
     free: Arc<Semaphore>,
     /// Only the first request of each queue waits for the semaphore. Both kinds of lock are fair.
@@ -91,10 +93,15 @@ impl MemoryPool {
     pub(super) fn new(size: usize) -> Self {
         Self {
             size,
+            weight: AtomicUsize::new(1),
             demand: Demand::default(),
             free: Arc::new(Semaphore::new(size)),
             queues: Default::default(),
         }
+    }
+
+    pub(super) fn weigh(&self, bytes: usize) -> usize {
+        bytes.saturating_mul(self.weight.load(Relaxed))
     }
 
     pub(super) fn free(&self) -> usize {
@@ -106,7 +113,7 @@ impl MemoryPool {
         if self.demand.exists() {
             return None;
         }
-        let wanted = permits(bytes, self.size);
+        let wanted = permits(self.weigh(bytes), self.size);
         Arc::clone(&self.free).try_acquire_many_owned(wanted).ok()
     }
 
@@ -117,7 +124,7 @@ impl MemoryPool {
         }
         let granted = async {
             let _first = self.queues[queue].lock().await;
-            acquire(&self.free, permits(bytes, self.size)).await
+            acquire(&self.free, permits(self.weigh(bytes), self.size)).await
         };
         // Boxed to keep the request's future small.
         Box::pin(self.demand.wait(granted)).await

@@ -58,7 +58,7 @@ use strum::{IntoStaticStr, VariantArray};
 use tokio::sync::{Mutex, MutexGuard};
 
 use super::commands::Plan;
-use crate::process::memory::Pools;
+use crate::process::memory::{Pools, mappable};
 use buffers::Buffers;
 use memory::MemoryPool;
 use threads::Threads;
@@ -71,6 +71,12 @@ const SMALL: usize = 4 << 10;
 
 /// The same for a protocol in which a connection has one request at a time.
 pub const ALLOWANCE: usize = 32 << 10;
+
+/// With less [`mappable`] memory than this, memory is scarce.
+const SCARCE_BYTES: u64 = 48 << 20;
+
+/// How many times a byte counts while memory is scarce.
+const SCARCE_WEIGHT: usize = 4;
 
 /// The bytes that requests read on the runtime before other tasks run.
 const TURN_BYTES: usize = 1 << 20;
@@ -151,6 +157,23 @@ impl Budget {
 
     fn pool(&self, purpose: Purpose) -> &MemoryPool {
         &self.pools[purpose as usize]
+    }
+
+    /// Measures whether memory is scarce.
+    ///
+    /// `ulimit -d` also counts what the allocator keeps for reuse. It never returns that, so waiting would not help.
+    /// But fewer large requests at a time fit in what it has.
+    fn measure(&self) {
+        self.set_scarce(mappable() < SCARCE_BYTES);
+    }
+
+    fn set_scarce(&self, is_scarce: bool) {
+        let weight = if is_scarce { SCARCE_WEIGHT } else { 1 };
+        // Only these hold copies for as long as a client likes.
+        for purpose in [Purpose::Uploads, Purpose::Replies] {
+            self.pool(purpose).weight.store(weight, Relaxed);
+        }
+        self.buffers.set_limit(self.buffers.size / weight);
     }
 
     /// Returns the state of each pool.

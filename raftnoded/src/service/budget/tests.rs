@@ -59,6 +59,19 @@ async fn one_connection_leaves_memory_for_others() {
     assert!(other.reserve_spare(Replies, LARGE).is_some());
 }
 
+#[tokio::test(start_paused = true)]
+async fn fewer_requests_fit_while_memory_is_scarce() {
+    let (budget, [http, redis]) = accounts([Http, Redis]);
+    let mut usage = Usage::new(redis);
+    usage.hold(Use::Buffers, Pools::SMALL.buffers / 2);
+    budget.set_scarce(true);
+    let _half = http.reserve(Replies, Pools::SMALL.replies / 2).await;
+    assert!(http.reserve(Replies, LARGE).now_or_never().is_none());
+    assert!(!usage.has_room());
+    budget.set_scarce(false);
+    assert!(usage.has_room());
+}
+
 #[test]
 fn only_large_requests_are_rejected() {
     let (_, [account]) = accounts([Rpc]);
