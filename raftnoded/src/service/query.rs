@@ -16,7 +16,7 @@ use super::{
     budget::pool::Pool,
     commands::{Plan, QueryRules, of_query},
     limits::{check_access, check_namespaces},
-    read::{Members, Read, ReadView, Reading, Source},
+    read::{ASK_LEADER, Members, Read, ReadView, Reading, Source},
 };
 use crate::{backup, limits::PAGE_BYTES, state_machine};
 
@@ -64,6 +64,10 @@ impl Read for Query {
             let reply = read_keys(reading, self).await?;
             if reading.is_stale() || !shows_expired(&reply) {
                 return Ok(reply);
+            }
+            // A follower cannot log the time, so a second read here could show another expired key.
+            if reading.source != Source::Leader {
+                return Err(ASK_LEADER);
             }
         }
         // Boxed to keep the request's future small.

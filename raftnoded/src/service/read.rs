@@ -214,7 +214,7 @@ impl Service {
 }
 
 /// The error with which a follower leaves a read to the leader. Clients never get it.
-const ASK_LEADER: Error = Error::NotLeader { leader: None };
+pub(super) const ASK_LEADER: Error = Error::NotLeader { leader: None };
 
 /// Returns whether a result may tell something about the data. An error can, for example, name a key and its type.
 ///
