@@ -207,14 +207,14 @@ fn patterns_match_as_in_lua() {
         local parts = {"a", "b", ".", "%a", "%W", "[a-c]", "[^]a]", "[%d-]", "*", "+", "-", "?", "(", ")", "()", "^",
             "$", "%1", "%b()", "%f[%w]", "%", "[", " "}
         local texts = {"", "aab", "a (b(c)) 1-2]", "abab ab"}
-        local seed, out = 1, {}
+        local seed, out = SEED, {}
         local function random(n) seed = seed * 16807 % 2147483647 return seed % n + 1 end
         local function note(ok, ...)
             local values = {...}
             for i = 1, select('#', ...) do values[i] = tostring(values[i]) end
             out[#out + 1] = ok and table.concat(values, ",") or "error"
         end
-        for _ = 1, 2000 do
+        for _ = 1, 50 do
             local pattern = ""
             for _ = 1, random(5) do pattern = pattern .. parts[random(#parts)] end
             local text = texts[random(#texts)]
@@ -234,12 +234,16 @@ fn patterns_match_as_in_lua() {
         end
         return table.concat(out, " | ") .. "\n"
     "#;
-    let expected: String = Lua::new().load(script).eval().unwrap();
-    let found = run(script).unwrap();
-    for (found, expected) in found.lines().skip(1).zip(expected.lines()) {
-        assert_eq!(found, expected);
+    // One long script would reach the time limit on a busy machine.
+    for seed in 1..=40 {
+        let script = script.replace("SEED", &seed.to_string());
+        let expected: String = Lua::new().load(&script).eval().unwrap();
+        let found = run(&script).unwrap();
+        for (found, expected) in found.lines().skip(1).zip(expected.lines()) {
+            assert_eq!(found, expected);
+        }
+        assert!(found.len() > expected.len());
     }
-    assert!(found.len() > expected.len());
 }
 
 #[test]
