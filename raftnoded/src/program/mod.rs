@@ -118,23 +118,8 @@ pub fn main_with_failpoints(variable: &str) -> ExitCode {
     main_with(Some(variable))
 }
 
-/// Lets mimalloc map only the used part of a page if the process has a limit. Each thread has a page of up to 4 MiB
-/// for each size of buffer, and the limit would count all of it.
-#[allow(unsafe_code)]
-fn commit_pages_on_demand() {
-    unsafe extern "C" {
-        // It only stores a number.
-        safe fn mi_option_set(option: std::ffi::c_int, value: std::ffi::c_long);
-    }
-    const PAGE_COMMIT_ON_DEMAND: std::ffi::c_int = 40;
-    if memory::mappable() < u64::MAX {
-        mi_option_set(PAGE_COMMIT_ON_DEMAND, 1);
-    }
-}
-
 fn main_with(failpoints: Option<&str>) -> ExitCode {
     memory::fit_allocator();
-    commit_pages_on_demand();
     // Only the owner can read new files.
     rustix::process::umask(Mode::from_raw_mode(0o077));
     match execute(Arguments::parse(), failpoints) {

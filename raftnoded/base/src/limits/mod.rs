@@ -5,7 +5,8 @@
 //! that breaks a relation does not compile.
 //!
 //! Three kinds of numbers are elsewhere. The limits that clients check are public, in [`common::types`]. The sizes of
-//! memory pools depend on the machine, and are in [`Pools`]. A number that only tunes one module is in that module.
+//! memory pools depend on the machine, and are in [`Pools`](crate::process::memory::Pools). A number that only tunes
+//! one module is in that module.
 
 use common::{
     transport::MAX_REPLY_BYTES,

@@ -145,6 +145,7 @@ pub fn fit_allocator() {
     }
     const ARENA_EAGER_COMMIT: c_int = 4;
     const ARENA_RESERVE_KIB: c_int = 23;
+    const PAGE_COMMIT_ON_DEMAND: c_int = 40;
     const ARENA_MAX_OBJECT_KIB: c_int = 45;
 
     let is_limited = |resource| getrlimit(resource).current.is_some();
@@ -154,6 +155,8 @@ pub fn fit_allocator() {
         return;
     }
     mi_option_set(ARENA_EAGER_COMMIT, 0);
+    // Each thread has a page of up to 4 MiB for each size of buffer, and the limit would count all of it.
+    mi_option_set(PAGE_COMMIT_ON_DEMAND, 1);
     mi_option_set(ARENA_MAX_OBJECT_KIB, 6 << 10);
     #[cfg(target_env = "gnu")]
     {
