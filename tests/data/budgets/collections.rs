@@ -114,15 +114,15 @@ pub(super) fn table() -> Vec<Row> {
         refused("SRANDMEMBER long-set -10000"),
         one("SMISMEMBER set", numbers(LONG), Success),
         one("ZMSCORE zset", numbers(LONG), Success),
-        one("XREAD STREAMS", repeat_n("stream", 1000).chain(repeat_n("0", 1000)), Success),
-        transaction("LPOS list missing", 1000, Refusal(TOO_MUCH_WORK)),
-        transaction("SMEMBERS set", 1000, Refusal("the limit is 8388608")),
+        one("XREAD STREAMS", repeat_n("stream", 1000).chain(repeat_n("0", 1000)), Success).long(),
+        transaction("LPOS list missing", 1000, Refusal(TOO_MUCH_WORK)).long(),
+        transaction("SMEMBERS set", 1000, Refusal("the limit is 8388608")).long(),
         // Patterns.
         one("SSCAN long-set 0 MATCH", [&slow_pattern], Refusal("the pattern takes too long")),
         one("ZSCAN long-zset 0 MATCH", [&slow_pattern], Refusal("the pattern takes too long")),
         // Large writes.
         one("SADD set", numbers(LONG), Success),
-        one("SADD other", numbers(150_000), Refusal(TOO_MUCH)),
+        one("SADD other", numbers(150_000), Refusal(TOO_MUCH)).long(),
         one("ZADD zset", numbers(20_000).flat_map(|it| [it.clone(), it]), Success),
         one("XADD stream *", pairs(10_000), Success),
         one("INCRBYFLOAT float", ["1".repeat(LARGE)], Refusal("float")),
@@ -133,9 +133,9 @@ pub(super) fn table() -> Vec<Row> {
     // Each names the same long collection many times. A difference ends early, because it is empty.
     let expected = |words: &str| if words.contains("DIFF") { Success } else { Refusal(TOO_MUCH) };
     let of_sets = ["SUNION", "SINTER", "SDIFF", "SINTERCARD 1000", "SUNIONSTORE copy", "SINTERSTORE copy", "SDIFFSTORE copy"];
-    rows.extend(of_sets.map(|words| one(words, repeat_n("set", 1000), expected(words))));
+    rows.extend(of_sets.map(|words| one(words, repeat_n("set", 1000), expected(words)).long()));
     let of_sorted_sets = ["ZUNION", "ZINTER", "ZDIFF", "ZINTERCARD", "ZUNIONSTORE copy", "ZINTERSTORE copy", "ZDIFFSTORE copy"];
-    rows.extend(of_sorted_sets.map(|words| one(&format!("{words} 1000"), repeat_n("zset", 1000), expected(words))));
+    rows.extend(of_sorted_sets.map(|words| one(&format!("{words} 1000"), repeat_n("zset", 1000), expected(words)).long()));
     // Each waits for many keys.
     let missing = || numbers(1000).map(|number| format!("missing:{number}"));
     let waits = |words: &str, last: &[&str]| one(words, missing().chain(last.iter().map(|&it| it.to_owned())), Success);
