@@ -232,17 +232,19 @@ fn patterns_match_as_in_lua() {
                 return all
             end))
         end
-        return table.concat(out, " | ") .. "\n"
+        return table.concat(out, " | ") .. "\n" .. seed .. "\n"
     "#;
     // One long script would reach the time limit on a busy machine.
-    for seed in 1..=40 {
-        let script = script.replace("SEED", &seed.to_string());
+    let mut seed = "1".to_owned();
+    for _ in 0..40 {
+        let script = script.replace("SEED", &seed);
         let expected: String = Lua::new().load(&script).eval().unwrap();
         let found = run(&script).unwrap();
         for (found, expected) in found.lines().skip(1).zip(expected.lines()) {
             assert_eq!(found, expected);
         }
         assert!(found.len() > expected.len());
+        seed = expected.lines().last().unwrap().to_owned();
     }
 }
 
