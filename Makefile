@@ -202,8 +202,8 @@ PREVIOUS := cd06c7c
 PREVIOUS_BIN := $(CACHE)/releases/$(PREVIOUS)
 
 # The release gets our profiles and our build directory, so it uses the dependencies that are already built.
-# The wrapper turns off the optimization of its own crates. Cargo hashes the path of the wrapper into their file
-# names, and puts the programs into another target directory. So it cannot mistake either for ours.
+# A compiler wrapper builds the release's crates without optimization. Cargo hashes the wrapper's path into their file
+# names, and the programs go into another target directory. So Cargo never confuses the two builds.
 previous-release: setup-rocksdb ## Build the programs of a release once (PREVIOUS=cd06c7c)
 	@[ ! -d $(PREVIOUS_BIN) ] || exit 0
 	git cat-file -e $(PREVIOUS) || { echo "this needs the history: git fetch --unshallow" >&2; exit 1; }

@@ -83,7 +83,7 @@ impl Buffers {
     }
 }
 
-/// What a connection holds memory for.
+/// The purpose of a connection's memory.
 #[derive(Clone, Copy)]
 pub enum Use {
     /// Bytes from and for the client.

@@ -13,7 +13,7 @@
 use super::{Applier, StoreError, cost::check_reply};
 use crate::limits::MAX_REPLY;
 
-/// What happens when operations return or cost too much.
+/// The behaviour when operations exceed the limit of the reply size or of the work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
     /// All operations are undone. An error undoes them, too.
