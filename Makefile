@@ -136,10 +136,10 @@ demo-stop: ## Stop the members of the demo; their data stays
 CORES := $(shell getconf _NPROCESSORS_ONLN)
 
 # All tests use one build of the whole workspace, with or without RocksDB. Clippy compiles it, so that one pass
-# both lints and builds.
+# both lints and builds. The feature `simulation` also gives the daemon its failpoints.
 CARGO := RUSTC_WORKSPACE_WRAPPER=clippy-driver cargo
-WITH_ROCKSDB := --locked --workspace --features raftnoded/failpoints
-WITHOUT_ROCKSDB := --locked --workspace $(NO_ROCKSDB),raftnoded/failpoints
+WITH_ROCKSDB := --locked --workspace --features tests/simulation
+WITHOUT_ROCKSDB := --locked --workspace $(NO_ROCKSDB),tests/simulation
 
 # The build for `make test`. With test-all among the goals, both tiers share one.
 HAS_ROCKSDB := $(filter test-all,$(MAKECMDGOALS))
@@ -178,7 +178,7 @@ test-one: setup ## Run the tests whose names contain NAME, in the tier that they
 	crate=$$(cd raftnoded; ls -d {base,state,raft}/src/"$${name%%::*}" 2>/dev/null | cut -d / -f 1 || true)
 	if [[ $$name != *rocksdb* && $$crate ]]; then
 	  # Only one crate is built. The other packages give its dependencies the features that they have in `make test`.
-	  build=(--locked --lib -p "raftnoded-$$crate" -p tests -p raftctl --features tests/daemon)
+	  build=(--locked --lib -p "raftnoded-$$crate" -p tests -p raftctl --features tests/simulation)
 	elif [[ $$name == *rocksdb* || $$(count $(WITHOUT_ROCKSDB) --test tests -- --ignored $(SKIP_ON_REQUEST)) != 0 ]]; then
 	  $(MAKE) --no-print-directory setup-all
 	  $(prebuilt-rocksdb)

@@ -1,7 +1,7 @@
 //! End-to-end tests: real `raftnoded` and `raftctl` processes, driven over the wire.
 //!
-//! The tests link only `raftnode`, the public client library. They wait for conditions with a
-//! deadline, never for a fixed time.
+//! The tests use only `raftnode`, the public client library. They wait for conditions with a
+//! deadline, never for a fixed time. A test that needs no process runs its members in a simulation.
 //!
 //! `make test` runs the tests that are not ignored. `make test-all` adds those that are marked
 //! `#[ignore = "test-all: REASON"]`. The other ignored tests name the command that runs them.
@@ -41,6 +41,26 @@ macro_rules! open_and_closed {
             $(#[ignore = $reason])?
             async fn closed() {
                 super::$test(crate::harness::cluster::Access::Closed).await;
+            }
+        }
+    };
+}
+
+/// Defines a test that runs an async function with its members inside the test, in simulated time. Without the
+/// feature `simulation`, they are processes.
+macro_rules! simulated {
+    ($test:ident) => {
+        mod $test {
+            #[cfg(feature = "simulation")]
+            #[test]
+            fn simulated() {
+                crate::harness::simulation::run(super::$test);
+            }
+
+            #[cfg(not(feature = "simulation"))]
+            #[tokio::test]
+            async fn processes() {
+                super::$test().await;
             }
         }
     };

@@ -98,7 +98,6 @@ async fn founders_killed_during_formation_still_form_one_cluster() {
     assert_eq!(first.cluster_id, last.cluster_id);
 }
 
-#[tokio::test]
 async fn a_member_reports_that_it_waits_for_the_others() {
     let mut cluster = Cluster::prepare(3, &[]);
     cluster.member(0).start();
@@ -129,6 +128,8 @@ async fn a_member_reports_that_it_waits_for_the_others() {
     cluster.member(0).terminate();
     assert!(cluster.member(0).exited().await.success());
 }
+
+simulated!(a_member_reports_that_it_waits_for_the_others);
 
 #[tokio::test]
 async fn a_reachable_member_needs_init_to_create_a_cluster() {
@@ -163,7 +164,6 @@ async fn a_reachable_member_needs_init_to_create_a_cluster() {
     assert_eq!(cluster.member(0).refused().await.0, Some(2));
 }
 
-#[tokio::test]
 async fn founders_with_different_lists_do_not_form_a_cluster() {
     let mut cluster = Cluster::prepare(3, &[]);
     let list: Vec<String> = [0, 1]
@@ -188,3 +188,5 @@ async fn founders_with_different_lists_do_not_form_a_cluster() {
         assert_eq!(status.role, Role::Forming);
     }
 }
+
+simulated!(founders_with_different_lists_do_not_form_a_cluster);

@@ -144,7 +144,6 @@ async fn rocksdb_stores_more_than_its_memory() {
     assert_eq!(client.namespace("default").count("").await, Ok(600));
 }
 
-#[tokio::test]
 async fn a_follower_with_less_memory_lags_until_the_data_fits() {
     let mut cluster = Cluster::start(&SNAPSHOTS).await;
     let small = cluster.follower().await;
@@ -171,6 +170,8 @@ async fn a_follower_with_less_memory_lags_until_the_data_fits() {
     .await;
     cluster.assert_replicas_equal("default").await;
 }
+
+simulated!(a_follower_with_less_memory_lags_until_the_data_fits);
 
 /// The steps of docs/memory.md.
 #[tokio::test]

@@ -104,7 +104,6 @@ async fn a_transaction_is_atomic_across_namespaces() {
     cluster.assert_replicas_equal("bank").await;
 }
 
-#[tokio::test]
 async fn a_full_namespace_accepts_only_writes_that_do_not_grow_it() {
     let cluster = Cluster::single(&[]).await;
     let client = cluster.client().await;
@@ -167,3 +166,5 @@ async fn a_full_namespace_accepts_only_writes_that_do_not_grow_it() {
         .expect("put of the same size");
     exceeded(put("new".to_owned(), "v").await, "max-keys", 11);
 }
+
+simulated!(a_full_namespace_accepts_only_writes_that_do_not_grow_it);

@@ -113,7 +113,6 @@ async fn increments_are_applied_once_while_leaders_fail() {
     assert_eq!(counted.not_increasing.load(Ordering::Relaxed), 0);
 }
 
-#[tokio::test]
 async fn a_retry_gets_the_first_reply_after_leader_changes_and_restarts() {
     let settings = ["--snapshot-every", "1MiB", "--log-segment", "4MiB"];
     let mut cluster = Cluster::start(&settings).await;
@@ -197,6 +196,8 @@ async fn a_retry_gets_the_first_reply_after_leader_changes_and_restarts() {
         .expect("get");
     assert_eq!(found.entry, None, "a write was applied twice");
 }
+
+simulated!(a_retry_gets_the_first_reply_after_leader_changes_and_restarts);
 
 #[tokio::test]
 async fn a_single_put_costs_one_log_entry() {

@@ -32,7 +32,6 @@ async fn exists(client: &Client, key: &'static str) -> bool {
         .is_some()
 }
 
-#[tokio::test]
 async fn an_expired_key_does_not_reappear() {
     let cluster = Cluster::start(&[]).await;
     let client = cluster.client().await;
@@ -79,6 +78,8 @@ async fn an_expired_key_does_not_reappear() {
     })
     .await;
 }
+
+simulated!(an_expired_key_does_not_reappear);
 
 async fn expiry_survives_a_leader_change_and_a_restart(store: &str) {
     let mut cluster = Cluster::start(&["--store", store]).await;
@@ -171,7 +172,6 @@ async fn keys_expire_with_their_lease() {
     );
 }
 
-#[tokio::test]
 async fn a_new_leader_gives_no_time_back() {
     let cluster = Cluster::start(&[]).await;
     let client = cluster.client().await;
@@ -196,7 +196,8 @@ async fn a_new_leader_gives_no_time_back() {
     assert!(age > Duration::from_secs(2), "{age:?}");
 }
 
-#[tokio::test]
+simulated!(a_new_leader_gives_no_time_back);
+
 async fn a_lease_survives_an_outage_that_is_longer_than_its_ttl() {
     let mut cluster = Cluster::start(&[]).await;
     let leader = cluster.leader().await;
@@ -220,3 +221,5 @@ async fn a_lease_survives_an_outage_that_is_longer_than_its_ttl() {
     let renewed = client.write(KeepAliveLease { id }).await;
     renewed.expect("the lease is live");
 }
+
+simulated!(a_lease_survives_an_outage_that_is_longer_than_its_ttl);

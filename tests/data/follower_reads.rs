@@ -32,7 +32,6 @@ async fn a_follower_shows_each_acknowledged_write_even_if_it_lags() {
     }
 }
 
-#[tokio::test]
 async fn only_a_voter_in_the_same_term_replaces_the_round_of_the_leader() {
     let mut cluster = Cluster::start(&["--election-timeout", "3s"]).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
@@ -69,3 +68,5 @@ async fn only_a_voter_in_the_same_term_replaces_the_round_of_the_leader() {
         assert_eq!(ask(witness, Duration::from_millis(300)).await, None);
     }
 }
+
+simulated!(only_a_voter_in_the_same_term_replaces_the_round_of_the_leader);

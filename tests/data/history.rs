@@ -138,7 +138,6 @@ async fn a_follower_serves_past_reads_changes_undo_and_purge() {
     cluster.assert_replicas_equal("default").await;
 }
 
-#[tokio::test]
 async fn a_paged_list_at_one_revision_ignores_later_writes() {
     let cluster = Cluster::single(&[]).await;
     let space = cluster.client().await.namespace("default");
@@ -162,6 +161,8 @@ async fn a_paged_list_at_one_revision_ignores_later_writes() {
     assert_eq!(listed, before.entries);
     assert_eq!(space.count("").at(before.revision).await, Ok(30));
 }
+
+simulated!(a_paged_list_at_one_revision_ignores_later_writes);
 
 async fn a_watch_resumes_after_a_snapshot_and_a_restart_of_all_members(store: &str) {
     let mut cluster = Cluster::start(&["--store", store]).await;
@@ -217,7 +218,6 @@ async fn a_watch_resumes_after_a_snapshot_and_a_restart_of_all_members(store: &s
 
 on_both_stores!(a_watch_resumes_after_a_snapshot_and_a_restart_of_all_members);
 
-#[tokio::test]
 async fn no_member_serves_a_purged_value_to_a_watch() {
     let cluster = Cluster::start(&[]).await;
     let space = cluster.client().await.namespace("default");
@@ -254,7 +254,8 @@ async fn no_member_serves_a_purged_value_to_a_watch() {
     }
 }
 
-#[tokio::test]
+simulated!(no_member_serves_a_purged_value_to_a_watch);
+
 async fn an_idle_cluster_trims_old_changes() {
     let cluster = Cluster::start(&[]).await;
     let space = cluster.client().await.namespace("default");
@@ -283,7 +284,8 @@ async fn an_idle_cluster_trims_old_changes() {
     assert_eq!(space.get("k").await.unwrap().expect("key").value, "second");
 }
 
-#[tokio::test]
+simulated!(an_idle_cluster_trims_old_changes);
+
 async fn a_history_gives_way_when_memory_is_low() {
     const LIMIT: u64 = 16 << 20;
     let cluster = Cluster::single(&["--max-memory", &LIMIT.to_string()]).await;
@@ -323,3 +325,5 @@ async fn a_history_gives_way_when_memory_is_low() {
     })
     .await;
 }
+
+simulated!(a_history_gives_way_when_memory_is_low);

@@ -66,7 +66,6 @@ async fn every_member_serves_reads_and_writes() {
     cluster.assert_replicas_equal("default").await;
 }
 
-#[tokio::test]
 async fn a_client_that_follows_the_leader_is_redirected() {
     let cluster = Cluster::start(&[]).await;
     let follower = cluster.follower().await;
@@ -102,6 +101,8 @@ async fn a_client_that_follows_the_leader_is_redirected() {
     );
 }
 
+simulated!(a_client_that_follows_the_leader_is_redirected);
+
 /// Repeats a request until its reply is in time. A member gives up only just before the deadline.
 async fn replied<T>(request: impl AsyncFn() -> Result<T, Error>) -> Result<T, Error> {
     wait_for("a reply in time", async || match request().await {
@@ -111,7 +112,6 @@ async fn replied<T>(request: impl AsyncFn() -> Result<T, Error>) -> Result<T, Er
     .await
 }
 
-#[tokio::test]
 async fn without_a_majority_only_stale_reads_work() {
     let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
     let client = cluster.client().await;
@@ -173,6 +173,8 @@ async fn without_a_majority_only_stale_reads_work() {
     assert_eq!((entry.value, entry.version), ("v".into(), 1));
 }
 
+simulated!(without_a_majority_only_stale_reads_work);
+
 async fn keys_and_values_are_arbitrary_bytes(store: &str) {
     let mut cluster = Cluster::single(&["--store", store]).await;
     let every: Bytes = (0..=255).collect();
@@ -222,7 +224,6 @@ async fn keys_and_values_are_arbitrary_bytes(store: &str) {
 
 on_both_stores!(keys_and_values_are_arbitrary_bytes);
 
-#[tokio::test]
 async fn lists_have_bounds_pages_and_both_directions() {
     let cluster = Cluster::single(&[]).await;
     let direct = cluster.direct(0).await;
@@ -296,7 +297,8 @@ async fn lists_have_bounds_pages_and_both_directions() {
     }
 }
 
-#[tokio::test]
+simulated!(lists_have_bounds_pages_and_both_directions);
+
 async fn deletes_return_counts_and_reset_versions() {
     let cluster = Cluster::start(&[]).await;
     let follower = cluster.follower().await;
@@ -320,3 +322,5 @@ async fn deletes_return_counts_and_reset_versions() {
     assert_eq!(left.into_keys().collect::<Vec<_>>(), ["b/1"]);
     cluster.assert_replicas_equal("default").await;
 }
+
+simulated!(deletes_return_counts_and_reset_versions);

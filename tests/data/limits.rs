@@ -14,7 +14,6 @@ use crate::harness::cluster::{Cluster, Direct, greet, wait_for};
 
 const MIB: usize = 1024 * 1024;
 
-#[tokio::test]
 async fn a_value_above_the_limit_is_rejected_before_the_log() {
     let cluster = Cluster::start(&[]).await;
     for index in 0..3 {
@@ -60,7 +59,8 @@ async fn a_value_above_the_limit_is_rejected_before_the_log() {
     cluster.assert_replicas_equal("default").await;
 }
 
-#[tokio::test]
+simulated!(a_value_above_the_limit_is_rejected_before_the_log);
+
 async fn the_value_limit_is_configurable() {
     let cluster = Cluster::single(&["--max-value-bytes", "100"]).await;
     let direct = cluster.direct(0).await;
@@ -80,6 +80,8 @@ async fn the_value_limit_is_configurable() {
     let found = direct.get("default", "k", Consistency::Linearizable).await;
     assert_eq!(found.expect("get").entry.expect("key").value.len(), 8 * MIB);
 }
+
+simulated!(the_value_limit_is_configurable);
 
 #[tokio::test]
 async fn connections_above_the_limit_are_rejected_with_a_reason() {
@@ -117,7 +119,6 @@ async fn connections_above_the_limit_are_rejected_with_a_reason() {
     .await;
 }
 
-#[tokio::test]
 async fn requests_above_the_concurrency_limit_wait() {
     let mut cluster = Cluster::start(&["--max-in-flight", "16"]).await;
     let leader = cluster.leader().await;
@@ -134,7 +135,8 @@ async fn requests_above_the_concurrency_limit_wait() {
     cluster.leader().await;
 }
 
-#[tokio::test]
+simulated!(requests_above_the_concurrency_limit_wait);
+
 async fn a_write_that_times_out_has_an_unknown_outcome() {
     let mut cluster = Cluster::start(&[]).await;
     let leader = cluster.leader().await;
@@ -161,6 +163,8 @@ async fn a_write_that_times_out_has_an_unknown_outcome() {
     let value = found.expect("get").entry.expect("key").value;
     assert!(value == "v" || value == "later", "{value:?}");
 }
+
+simulated!(a_write_that_times_out_has_an_unknown_outcome);
 
 #[tokio::test]
 async fn an_entry_may_be_larger_than_the_log_files_of_a_member() {

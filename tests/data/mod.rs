@@ -2,6 +2,8 @@
 
 mod budgets;
 mod bulk;
+#[cfg(feature = "simulation")]
+mod clocks;
 mod conditions;
 mod coordination;
 mod exactly_once;

@@ -94,7 +94,6 @@ async fn namespaces_can_be_managed_through_every_member() {
     cluster.assert_replicas_equal("orders").await;
 }
 
-#[tokio::test]
 async fn a_put_creates_its_namespace_unless_disabled() {
     let open = Cluster::single(&[]).await;
     let direct = open.direct(0).await;
@@ -113,6 +112,8 @@ async fn a_put_creates_its_namespace_unless_disabled() {
         .expect("namespace");
     direct.put("fresh", "k", "v").await.expect("put");
 }
+
+simulated!(a_put_creates_its_namespace_unless_disabled);
 
 /// Number of keys in the deleted namespace, and the size of each value.
 const KEYS: u64 = 30_000;

@@ -146,7 +146,6 @@ async fn an_isolated_member_becomes_stale() {
     );
 }
 
-#[tokio::test]
 async fn a_client_skips_a_member_that_is_too_stale() {
     let mut cluster = Cluster::start(&[]).await;
     let put = cluster
@@ -178,6 +177,8 @@ async fn a_client_skips_a_member_that_is_too_stale() {
     let age = reply.staleness.expect("staleness").age;
     assert!(age.is_some_and(|age| age < CONNECTED), "{age:?}");
 }
+
+simulated!(a_client_skips_a_member_that_is_too_stale);
 
 #[tokio::test]
 async fn a_maximum_age_requires_a_stale_read() {

@@ -1,4 +1,4 @@
-//! Clusters of real processes, faults, workloads and their checks.
+//! Clusters of real or simulated processes, faults, workloads and their checks.
 
 pub(crate) mod background;
 pub(crate) mod cluster;
@@ -12,6 +12,8 @@ pub(crate) mod redis_server;
 pub(crate) mod resp;
 pub(crate) mod run;
 mod seed;
+#[cfg(feature = "simulation")]
+pub(crate) mod simulation;
 mod skip;
 mod variable;
 pub(crate) mod wire;

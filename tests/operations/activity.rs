@@ -38,7 +38,6 @@ fn latencies(activity: &Activity, kind: OperationKind) -> Latencies {
     found.map_or_else(Latencies::default, |found| found.latencies.clone())
 }
 
-#[tokio::test]
 async fn the_status_of_an_unreachable_member_is_relayed() {
     let mut cluster = Cluster::start(&[]).await;
     cluster.settled().await;
@@ -61,6 +60,8 @@ async fn the_status_of_an_unreachable_member_is_relayed() {
     let down = client.status_of(third, timeout).await.unwrap_err();
     assert!(matches!(down, Error::Unreachable { .. }), "{down}");
 }
+
+simulated!(the_status_of_an_unreachable_member_is_relayed);
 
 /// Adds up the latencies of all members.
 async fn total(cluster: &Cluster, kind: OperationKind) -> Latencies {
@@ -86,7 +87,6 @@ async fn in_namespace(cluster: &Cluster, name: &str) -> (u64, u64) {
     sum
 }
 
-#[tokio::test]
 async fn requests_are_counted_where_they_are_executed() {
     let began = Instant::now();
     let cluster = Cluster::start(&[]).await;
@@ -139,7 +139,8 @@ async fn requests_are_counted_where_they_are_executed() {
     assert!(leading.namespaces.is_empty() && leading.log.is_empty());
 }
 
-#[tokio::test]
+simulated!(requests_are_counted_where_they_are_executed);
+
 async fn statistics_of_a_deleted_namespace_are_removed() {
     let cluster = Cluster::start(&[]).await;
     let client = cluster.client().await;
@@ -189,6 +190,8 @@ async fn statistics_of_a_deleted_namespace_are_removed() {
     assert_eq!(in_namespace(&cluster, "shop").await, (0, 0));
     assert_eq!(in_namespace(&cluster, "depot").await, (1, 0));
 }
+
+simulated!(statistics_of_a_deleted_namespace_are_removed);
 
 /// Returns the election of the leader of a term, as reported by a member.
 async fn election(cluster: &Cluster, index: usize, term: u64) -> Election {
@@ -290,7 +293,6 @@ async fn every_member_reports_the_cause_of_an_election() {
     }
 }
 
-#[tokio::test]
 async fn a_paused_leader_is_reported_as_silent() {
     let mut cluster = Cluster::start(&[]).await;
     cluster.settled().await;
@@ -316,6 +318,8 @@ async fn a_paused_leader_is_reported_as_silent() {
     assert_eq!((reported.from, reported.to), (Some(id(paused)), id(second)));
 }
 
+simulated!(a_paused_leader_is_reported_as_silent);
+
 const SECRET: &[u8] = b"a secret value";
 
 fn assert_secret_is_absent(activity: &Activity) {
@@ -325,7 +329,6 @@ fn assert_secret_is_absent(activity: &Activity) {
     assert!(!windows.any(|window| window == SECRET));
 }
 
-#[tokio::test]
 async fn the_log_tail_has_keys_but_no_values() {
     let mut cluster = Cluster::start(&[]).await;
     let client = cluster.client().await;
@@ -385,7 +388,8 @@ async fn the_log_tail_has_keys_but_no_values() {
     }
 }
 
-#[tokio::test]
+simulated!(the_log_tail_has_keys_but_no_values);
+
 async fn reads_without_values_report_sizes() {
     let cluster = Cluster::single(&[]).await;
     let direct = cluster.direct(0).await;
@@ -445,3 +449,5 @@ async fn reads_without_values_report_sizes() {
     let get = direct.get("default", "k", Consistency::Linearizable).await;
     assert_eq!(get.expect("get").entry.expect("key").size, 3);
 }
+
+simulated!(reads_without_values_report_sizes);

@@ -120,7 +120,6 @@ async fn redis(connection: &mut BufReader<Socket>, command: &str) {
     assert_eq!(reply, "+OK\r\n");
 }
 
-#[tokio::test]
 async fn an_active_token_keeps_its_session_among_many_others() {
     let setup = Setup::start().await;
     let valid = setup.valid_tokens().await;
@@ -140,7 +139,8 @@ async fn an_active_token_keeps_its_session_among_many_others() {
     assert!(after <= before, "older tokens were not evicted first");
 }
 
-#[tokio::test]
+simulated!(an_active_token_keeps_its_session_among_many_others);
+
 async fn eviction_interrupts_no_watch_lock_or_connection() {
     let setup = Setup::start().await;
     let others = setup.valid_tokens().await;
@@ -174,3 +174,5 @@ async fn eviction_interrupts_no_watch_lock_or_connection() {
     redis(&mut connection, "SET k v").await;
     while events.next().await.expect("stream").expect("event").name != "put" {}
 }
+
+simulated!(eviction_interrupts_no_watch_lock_or_connection);

@@ -1,6 +1,9 @@
 //! Opens the log and the state of a data directory.
 
-use std::{path::Path, sync::Arc};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use super::identity::Store;
 use crate::{
@@ -8,7 +11,7 @@ use crate::{
     process::failure::{DATA, Failure, SETTINGS},
     raft::{log::LogStore, machine::files::SnapshotFiles},
     state_machine,
-    wal::{self, REPLACE},
+    wal::REPLACE,
 };
 
 pub(crate) struct Opened {
@@ -50,14 +53,13 @@ fn no_rocksdb() -> Failure {
     )
 }
 
-/// Opens everything. `on_failure` is called when the log can no longer be written.
+/// Opens everything. `open_log` gets the directory of the log.
 pub(crate) fn open(
     path: &Path,
     store: Store,
     memory: u64,
     cluster_id: u128,
-    options: wal::Options,
-    on_failure: impl Fn(String) + Send + Sync + 'static,
+    open_log: impl FnOnce(PathBuf) -> Result<LogStore, Failure>,
 ) -> Result<Opened, Failure> {
     let snapshot = path.join("snapshot");
     let files = SnapshotFiles::open(snapshot.clone()).map_err(Failure::io("use", &snapshot))?;
@@ -71,11 +73,7 @@ pub(crate) fn open(
     if !writes.is_empty() {
         engine.write(writes)?;
     }
-    let log = LogStore::open(
-        path.join("wal"),
-        options,
-        Box::new(move |error| on_failure(error.to_string())),
-    )?;
+    let log = open_log(path.join("wal"))?;
     let applied = state_machine::applied(&*engine)?.map(|entry| entry.index);
     let purged = log.purged().map(|entry| entry.index);
     if applied >= purged {

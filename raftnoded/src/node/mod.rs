@@ -10,8 +10,6 @@
 
 mod cluster;
 mod systemd;
-#[cfg(test)]
-mod tests;
 mod upkeep;
 
 use std::{
@@ -43,7 +41,7 @@ use crate::{
     },
     raft::{
         Compaction, Consensus, FreeSpace, MemorySpace, NodeInfo, NodeState, PeerServer, Settings,
-        clock, machine::Machine,
+        clock, log::LogStore, machine::Machine,
     },
     server::Server,
     service::{
@@ -51,7 +49,7 @@ use crate::{
     },
     state_machine,
     tls::{GivenCertificate, Keys, Origin},
-    wal,
+    wal::{self, SimulatedDisk},
     watch::Hub,
 };
 
@@ -73,15 +71,19 @@ pub(crate) struct Node {
     peers: PeerServer,
     /// Whether the member has known a leader.
     ready: watch::Sender<bool>,
-    clock: clock::Source,
     disk: Arc<Disk>,
+    /// The disk for the log, if the member runs inside a test.
+    simulated: Option<SimulatedDisk>,
     /// Background tasks, which end with the node.
     tasks: Vec<AbortOnDropHandle<()>>,
 }
 
 impl Node {
     /// Opens the data directory and the ports, and answers from then on.
-    pub(crate) async fn bind(config: Config) -> Result<Self, Failure> {
+    pub(crate) async fn bind(
+        config: Config,
+        simulated: Option<SimulatedDisk>,
+    ) -> Result<Self, Failure> {
         let ready = watch::Sender::new(false);
         tasks::essential("the service manager", systemd::start(ready.subscribe()));
         let found = migrate::read_identity(&config.data_dir)?;
@@ -163,7 +165,9 @@ impl Node {
                 )
             })?;
         }
-        let disk = Disk::new(directory.path(), config.disk_reserve.map(|size| size.0))
+        let reserve = config.disk_reserve.map(|size| size.0);
+        let free = simulated.as_ref().map(|disk| Arc::clone(&disk.free));
+        let disk = Disk::new(directory.path(), reserve, free)
             .map_err(Failure::io("use", directory.path()))?;
         let service = Service::new(LocalNode {
             certificate: certificate.clone(),
@@ -217,16 +221,10 @@ impl Node {
             directory,
             identity,
             service,
-            clock: clock::monotonic(),
+            simulated,
             tasks: certificate_watch.into_iter().chain([disk_watch]).collect(),
             disk,
         })
-    }
-
-    #[cfg(test)]
-    fn with_clock(mut self, clock: clock::Source) -> Self {
-        self.clock = clock;
-        self
     }
 
     /// Describes this process to others.
@@ -329,7 +327,7 @@ impl Node {
             membership.cluster_id,
             files.clone(),
             self.identity.store == Store::Memory,
-            Arc::clone(&self.clock),
+            clock::monotonic(),
             hub.clone(),
         )?;
         let space = FreeSpace::new(Arc::clone(&self.disk), log.clone(), memory, adds_data);
@@ -397,11 +395,15 @@ impl Node {
             segment_bytes: self.config.log_segment.0 as u32,
             fsync: self.config.fsync == Fsync::Always,
         };
+        let simulated = self.simulated.clone();
+        let on_failure = Box::new(move |error: &io::Error| {
+            log_failure.send_replace(Some(error.to_string()));
+        });
         let opening = tokio::task::spawn_blocking(move || {
-            let on_failure = move |reason| {
-                log_failure.send_replace(Some(reason));
-            };
-            open::open(&path, store, memory, cluster_id, options, on_failure)
+            open::open(&path, store, memory, cluster_id, |log| match simulated {
+                Some(disk) => LogStore::open_simulated(log, &disk),
+                None => LogStore::open(log, options, on_failure),
+            })
         });
         opening
             .await

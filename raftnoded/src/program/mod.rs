@@ -7,6 +7,9 @@ mod environment;
 mod maintenance;
 pub(crate) mod offline;
 mod output;
+#[cfg(feature = "failpoints")]
+#[doc(hidden)]
+pub mod simulated;
 
 use std::{
     backtrace::{Backtrace, BacktraceStatus},
@@ -260,7 +263,7 @@ async fn serve(config: Config, mut stdout: NonBlocking) -> Result<(), Failure> {
     handle_signals(stop);
     let (data_dir, closed) = (config.data_dir.clone(), config.closed);
     let node = tokio::select! {
-        node = Node::bind(config) => node?,
+        node = Node::bind(config, None) => node?,
         Ok(_) = shutdown.wait_for(|stop| *stop) => return Ok(()),
     };
     let info = node.info().clone();

@@ -8,7 +8,6 @@ use common::{
 use super::{add_waiting, joined, members, operator, put, set, wait_for_members};
 use crate::harness::cluster::{Access, Cluster, FAST_ELECTIONS, free_port, wait_for};
 
-#[tokio::test]
 async fn a_leader_can_be_demoted_and_promoted_again() {
     let cluster = Cluster::start(&[]).await;
     let client = operator(&cluster).await;
@@ -35,6 +34,8 @@ async fn a_leader_can_be_demoted_and_promoted_again() {
         wait_for_members(&cluster, &["n1", "n2", "n3"], &[]).await;
     }
 }
+
+simulated!(a_leader_can_be_demoted_and_promoted_again);
 
 #[tokio::test]
 async fn members_with_new_addresses_update_the_cluster() {
@@ -129,7 +130,6 @@ async fn members_that_move_at_the_same_time_find_each_other(access: Access) {
 
 open_and_closed!(members_that_move_at_the_same_time_find_each_other);
 
-#[tokio::test]
 async fn a_new_address_is_verified() {
     let mut cluster = Cluster::start(&[]).await;
     let index = cluster.add(&["--wait"]);
@@ -175,3 +175,5 @@ async fn a_new_address_is_verified() {
         "{unknown:?}"
     );
 }
+
+simulated!(a_new_address_is_verified);

@@ -38,7 +38,6 @@ async fn nodes_join_through_any_address_and_become_voters() {
     cluster.assert_replicas_equal("default").await;
 }
 
-#[tokio::test]
 async fn a_waiting_node_can_be_added() {
     let mut cluster = Cluster::start(&[]).await;
     let index = cluster.add(&["--wait"]);
@@ -65,7 +64,8 @@ async fn a_waiting_node_can_be_added() {
     cluster.settled().await;
 }
 
-#[tokio::test]
+simulated!(a_waiting_node_can_be_added);
+
 async fn only_waiting_nodes_can_be_added() {
     let mut cluster = Cluster::start(&[]).await;
     let other = Cluster::single(&[]).await;
@@ -116,7 +116,8 @@ async fn only_waiting_nodes_can_be_added() {
     wait_for_members(&cluster, &["n1", "n2", "n3"], &[]).await;
 }
 
-#[tokio::test]
+simulated!(only_waiting_nodes_can_be_added);
+
 async fn names_are_unique() {
     let mut cluster = Cluster::start(&[]).await;
     let peer = cluster.members()[0].peer().to_owned();
@@ -144,7 +145,8 @@ async fn names_are_unique() {
     wait_for_members(&cluster, &["n1", "n2", "n3"], &[]).await;
 }
 
-#[tokio::test]
+simulated!(names_are_unique);
+
 async fn a_joining_node_retries_until_there_is_a_leader() {
     let mut cluster = Cluster::prepare(1, &[]);
     let peer = cluster.members()[0].peer().to_owned();
@@ -163,3 +165,5 @@ async fn a_joining_node_retries_until_there_is_a_leader() {
     cluster.member(0).start();
     wait_for_members(&cluster, &["n1", "n2"], &[]).await;
 }
+
+simulated!(a_joining_node_retries_until_there_is_a_leader);

@@ -24,7 +24,6 @@ async fn exits_after_removal(cluster: &mut Cluster, index: usize) {
     assert!(stderr.contains("was removed from the cluster"), "{stderr}");
 }
 
-#[tokio::test]
 async fn a_leader_can_be_removed() {
     let mut cluster = Cluster::start(&[]).await;
     let client = operator(&cluster).await;
@@ -62,6 +61,8 @@ async fn a_leader_can_be_removed() {
     put(&client, "default", "k").await;
 }
 
+simulated!(a_leader_can_be_removed);
+
 async fn a_member_that_was_down_learns_of_its_removal(access: Access) {
     let mut cluster = access.start(3, &[]).await;
     let client = operator(&cluster).await;
@@ -94,7 +95,6 @@ async fn a_member_that_was_down_learns_of_its_removal(access: Access) {
 
 open_and_closed!(a_member_that_was_down_learns_of_its_removal);
 
-#[tokio::test]
 async fn a_removal_that_risks_the_majority_is_rejected() {
     let mut cluster = Cluster::start(&[]).await;
     let client = operator(&cluster).await;
@@ -128,7 +128,8 @@ async fn a_removal_that_risks_the_majority_is_rejected() {
     put(&client, "default", "k").await;
 }
 
-#[tokio::test]
+simulated!(a_removal_that_risks_the_majority_is_rejected);
+
 async fn ids_are_never_reused() {
     let mut cluster = Cluster::single(&[]).await;
     for expected in 2..5 {
@@ -151,6 +152,8 @@ async fn ids_are_never_reused() {
     }
     wait_for_members(&cluster, &["n1"], &[]).await;
 }
+
+simulated!(ids_are_never_reused);
 
 #[tokio::test]
 async fn leadership_can_be_transferred() {

@@ -213,7 +213,6 @@ async fn a_long_poll_returns_the_next_cursor() {
     }
 }
 
-#[tokio::test]
 async fn a_stopping_member_closes_its_streams() {
     let mut cluster = Cluster::single(&[]).await;
     let path = "/v1/watch/default?key=k";
@@ -226,3 +225,5 @@ async fn a_stopping_member_closes_its_streams() {
     while events.next().await.expect("clean end").is_some() {}
     cluster.member(0).exited().await;
 }
+
+simulated!(a_stopping_member_closes_its_streams);

@@ -190,7 +190,6 @@ async fn watches_see_every_change_while_members_are_killed() {
     }
 }
 
-#[tokio::test]
 async fn the_initial_entries_and_later_changes_fit_together() {
     let cluster = Cluster::start(&[]).await;
     let client = cluster.client().await;
@@ -241,7 +240,8 @@ async fn the_initial_entries_and_later_changes_fit_together() {
     assert_eq!(watched.replay(), content);
 }
 
-#[tokio::test]
+simulated!(the_initial_entries_and_later_changes_fit_together);
+
 async fn events_have_a_kind_a_time_and_the_previous_value() {
     let cluster = Cluster::start(&[]).await;
     let follower = cluster.follower().await;
@@ -307,7 +307,8 @@ async fn events_have_a_kind_a_time_and_the_previous_value() {
     );
 }
 
-#[tokio::test]
+simulated!(events_have_a_kind_a_time_and_the_previous_value);
+
 async fn a_watch_continues_after_its_namespace_is_deleted_and_recreated() {
     let cluster = Cluster::single(&[]).await;
     let client = cluster.client().await;
@@ -337,7 +338,8 @@ async fn a_watch_continues_after_its_namespace_is_deleted_and_recreated() {
     );
 }
 
-#[tokio::test]
+simulated!(a_watch_continues_after_its_namespace_is_deleted_and_recreated);
+
 async fn a_watch_without_a_history_continues_at_another_member_or_reports_compaction() {
     let settings = [
         "--watch-history",
@@ -432,7 +434,8 @@ async fn a_watch_without_a_history_continues_at_another_member_or_reports_compac
     assert_eq!(resynced.next().await, Ok(WatchItem::Ready));
 }
 
-#[tokio::test]
+simulated!(a_watch_without_a_history_continues_at_another_member_or_reports_compaction);
+
 async fn a_cursor_within_a_transaction_is_valid_on_every_member() {
     let cluster = Cluster::start(&[]).await;
     let client = cluster.client().await;
@@ -475,7 +478,8 @@ async fn a_cursor_within_a_transaction_is_valid_on_every_member() {
     }
 }
 
-#[tokio::test]
+simulated!(a_cursor_within_a_transaction_is_valid_on_every_member);
+
 async fn a_watch_leaves_a_paused_member() {
     let mut cluster = Cluster::start(&[]).await;
     let follower = cluster.follower().await;
@@ -489,7 +493,8 @@ async fn a_watch_leaves_a_paused_member() {
     cluster.member(follower).resume();
 }
 
-#[tokio::test]
+simulated!(a_watch_leaves_a_paused_member);
+
 async fn a_stopping_member_does_not_wait_for_watchers() {
     let mut cluster = Cluster::single(&[]).await;
     let direct = cluster.direct(0).await;
@@ -505,6 +510,8 @@ async fn a_stopping_member_does_not_wait_for_watchers() {
     assert_eq!(reply.expect("reply"), Err(Error::ShuttingDown));
     assert_eq!(status.code(), Some(0));
 }
+
+simulated!(a_stopping_member_does_not_wait_for_watchers);
 
 /// Returns a request for a change that never happens.
 fn long_poll(max_wait: Duration) -> WatchRequest {

@@ -5,16 +5,16 @@ use std::{
     ffi::OsString,
     fs::{self, File, OpenOptions},
     path::{Path, PathBuf},
-    process::{Child, Command, ExitStatus, Stdio},
+    process::{Command, ExitStatus, Stdio},
     sync::{
         Arc,
         atomic::{AtomicU32, Ordering},
     },
 };
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 
-use super::{program, wait_for};
+use super::{Process, program, wait_for};
 
 /// The default program of a member.
 const DAEMON: &str = "raftnoded";
@@ -36,7 +36,7 @@ pub(crate) struct Member {
     settings: Vec<String>,
     environment: BTreeMap<String, OsString>,
     memory_limit: Option<u64>,
-    process: Option<Child>,
+    process: Option<Box<dyn Process>>,
     paused: bool,
     /// The process id, shared with background tasks. 0 if there is no process.
     shared_pid: Arc<AtomicU32>,
@@ -165,6 +165,18 @@ impl Member {
     /// Starts the process. Its output is appended to that of earlier processes.
     pub(crate) fn start(&mut self) {
         assert!(!self.is_running(), "{} runs already", self.name);
+        #[cfg(feature = "simulation")]
+        if let Some(simulation) = crate::harness::simulation::Simulation::of_thread() {
+            assert!(
+                self.program == Path::new(DAEMON)
+                    && self.environment.is_empty()
+                    && self.memory_limit.is_none(),
+                "another program, a variable or a memory limit needs a real process"
+            );
+            let process = simulation.start(&self.data, &self.command(), self.output_file("stderr"));
+            self.process = Some(Box::new(process));
+            return;
+        }
         let child = self
             .command()
             .stdin(Stdio::null())
@@ -173,7 +185,7 @@ impl Member {
             .spawn()
             .expect("raftnoded starts");
         self.shared_pid.store(child.id(), Ordering::Relaxed);
-        self.process = Some(child);
+        self.process = Some(Box::new(child));
     }
 
     fn output_file(&self, stream: &str) -> File {
@@ -219,9 +231,10 @@ impl Member {
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
-        let process = self.process.as_ref().expect("running member");
-        // The process was not waited for yet, so its id is still valid.
-        kill_process(Pid::from_child(process), signal).expect("signal is sent");
+        self.process
+            .as_ref()
+            .expect("running member")
+            .signal(signal);
     }
 
     /// Sends SIGKILL without waiting.
@@ -235,7 +248,7 @@ impl Member {
     pub(crate) fn kill(&mut self) -> Option<ExitStatus> {
         self.send_kill();
         let process = self.process.as_mut()?;
-        let status = process.wait().expect("exit status");
+        let status = process.wait();
         self.clear_process();
         Some(status)
     }
@@ -265,10 +278,7 @@ impl Member {
     /// Waits until the process exits without a kill.
     pub(crate) async fn exited(&mut self) -> ExitStatus {
         let process = self.process.as_mut().expect("running member");
-        let status = wait_for("the member exits", async || {
-            process.try_wait().expect("status")
-        })
-        .await;
+        let status = wait_for("the member exits", async || process.try_wait()).await;
         self.clear_process();
         status
     }
@@ -276,7 +286,7 @@ impl Member {
     /// Returns whether the process has exited.
     pub(crate) fn has_exited(&mut self) -> bool {
         if let Some(process) = &mut self.process
-            && let Ok(Some(_)) = process.try_wait()
+            && process.try_wait().is_some()
         {
             self.clear_process();
         }

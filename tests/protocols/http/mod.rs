@@ -290,7 +290,6 @@ async fn malformed_requests_do_not_affect_other_clients() {
     background.finish().await;
 }
 
-#[tokio::test]
 async fn only_the_redis_port_waits_for_the_first_request() {
     let redis = format!("127.0.0.1:{}", free_port());
     let cluster = Cluster::single(&["--redis-listen", &redis]).await;
@@ -298,6 +297,8 @@ async fn only_the_redis_port_waits_for_the_first_request() {
     assert!(is_closed(&mut connect(cluster.address(0))));
     assert_eq!(exchange(&mut pooled, b"PING\r\n"), "+PONG\r\n");
 }
+
+simulated!(only_the_redis_port_waits_for_the_first_request);
 
 #[tokio::test]
 async fn probes_work_at_the_connection_limit() {

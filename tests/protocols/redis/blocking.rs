@@ -35,7 +35,6 @@ async fn start() -> (Cluster, String, Client) {
     (cluster, address, other)
 }
 
-#[tokio::test]
 async fn a_write_through_another_member_wakes_a_client() {
     let (_cluster, address, mut other) = start().await;
     for (command, write, reply) in [
@@ -56,7 +55,8 @@ async fn a_write_through_another_member_wakes_a_client() {
     assert_eq!(left, "0; [b]; [d]; 1");
 }
 
-#[tokio::test]
+simulated!(a_write_through_another_member_wakes_a_client);
+
 async fn a_client_that_stopped_waiting_takes_no_element() {
     let (_cluster, address, mut other) = start().await;
     let mut late = Client::connect(&address);
@@ -73,6 +73,8 @@ async fn a_client_that_stopped_waiting_takes_no_element() {
     assert_eq!(next.receive(), "[list a]");
     assert_eq!(late.run("LRANGE list 0 -1"), "[b]");
 }
+
+simulated!(a_client_that_stopped_waiting_takes_no_element);
 
 #[tokio::test]
 async fn a_client_keeps_waiting_when_the_leader_is_killed() {

@@ -5,7 +5,6 @@ use crate::harness::{
     resp::Client,
 };
 
-#[tokio::test]
 async fn an_expired_collection_leaves_no_element_behind() {
     let cluster = Cluster::start(&[]).await;
     let mut client = Client::connect(cluster.address(cluster.follower().await));
@@ -30,6 +29,8 @@ async fn an_expired_collection_leaves_no_element_behind() {
         );
     }
 }
+
+simulated!(an_expired_collection_leaves_no_element_behind);
 
 #[tokio::test]
 async fn elements_count_for_the_quotas() {
@@ -65,7 +66,6 @@ async fn elements_count_for_the_quotas() {
     assert_eq!(replies, "2; 4000 bytes; 2");
 }
 
-#[tokio::test]
 async fn a_hash_may_be_larger_than_a_value() {
     let cluster = Cluster::start(&[]).await;
     let mut client = Client::connect(cluster.address(cluster.follower().await));
@@ -77,3 +77,5 @@ async fn a_hash_may_be_larger_than_a_value() {
     let found = client.run("TYPE h; HVALS h; PERSIST h");
     assert_eq!(found, "hash; [600000 bytes 600000 bytes]; 1");
 }
+
+simulated!(a_hash_may_be_larger_than_a_value);

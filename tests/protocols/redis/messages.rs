@@ -44,7 +44,6 @@ async fn all_members_deliver_messages_in_one_order() {
     }
 }
 
-#[tokio::test]
 async fn only_a_transaction_that_runs_in_the_same_database_publishes() {
     let cluster = Cluster::start(&[]).await;
     let mut subscriber = Client::connect(cluster.address(0));
@@ -67,7 +66,8 @@ async fn only_a_transaction_that_runs_in_the_same_database_publishes() {
     assert_eq!(subscriber.receive(), "[pmessage n* notes b]");
 }
 
-#[tokio::test]
+simulated!(only_a_transaction_that_runs_in_the_same_database_publishes);
+
 async fn pubsub_counts_the_subscribers_of_all_members() {
     let cluster = Cluster::start(&[]).await;
     let [_first, _second, third] = subscribers(&cluster);
@@ -80,3 +80,5 @@ async fn pubsub_counts_the_subscribers_of_all_members() {
     })
     .await;
 }
+
+simulated!(pubsub_counts_the_subscribers_of_all_members);

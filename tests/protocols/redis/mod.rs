@@ -172,7 +172,6 @@ fn exchange(socket: &mut TcpStream, request: &[u8]) -> String {
     String::from_utf8_lossy(&reply[..length]).into_owned()
 }
 
-#[tokio::test]
 async fn a_transaction_that_does_not_run_selects_no_database() {
     let cluster = Cluster::single(&[]).await;
     let mut socket = connect(cluster.address(0));
@@ -189,7 +188,8 @@ async fn a_transaction_that_does_not_run_selects_no_database() {
     }
 }
 
-#[tokio::test]
+simulated!(a_transaction_that_does_not_run_selects_no_database);
+
 async fn a_reply_has_the_version_that_was_selected_before_its_command() {
     let cluster = Cluster::single(&[]).await;
     let mut socket = connect(cluster.address(0));
@@ -198,7 +198,8 @@ async fn a_reply_has_the_version_that_was_selected_before_its_command() {
     assert!(replies.ends_with("\r\n_\r\n"), "{replies}");
 }
 
-#[tokio::test]
+simulated!(a_reply_has_the_version_that_was_selected_before_its_command);
+
 async fn a_reply_that_is_too_large_does_not_shift_the_next_ones() {
     let cluster = Cluster::single(&[]).await;
     let url = format!("redis://{}", cluster.address(0));
@@ -213,6 +214,8 @@ async fn a_reply_that_is_too_large_does_not_shift_the_next_ones() {
     let expected = "-ERR the reply is too large; read fewer keys\r\n$1\r\ns\r\n";
     assert_eq!(&replies[..replies.len().min(200)], expected);
 }
+
+simulated!(a_reply_that_is_too_large_does_not_shift_the_next_ones);
 
 #[tokio::test]
 async fn malformed_requests_do_not_affect_other_clients() {

@@ -5,7 +5,6 @@ use crate::harness::{
     resp::{Client, command, eval},
 };
 
-#[tokio::test]
 async fn all_members_know_a_loaded_script() {
     let mut cluster = Cluster::start(&[]).await;
     let leader = cluster.leader().await;
@@ -30,6 +29,8 @@ async fn all_members_know_a_loaded_script() {
     let reply = client.run(&call);
     assert!(reply.starts_with("-NOSCRIPT "), "{reply}");
 }
+
+simulated!(all_members_know_a_loaded_script);
 
 async fn time_and_chance_have_the_same_effects_everywhere(store: &str) {
     let mut cluster = Cluster::start(&["--store", store]).await;

@@ -19,7 +19,6 @@ use crate::{
     security::closed,
 };
 
-#[tokio::test]
 async fn no_argument_is_ignored() {
     let cluster = Cluster::single(&[]).await;
     let mut client = Client::connect(cluster.address(0));
@@ -66,7 +65,8 @@ async fn no_argument_is_ignored() {
     }
 }
 
-#[tokio::test]
+simulated!(no_argument_is_ignored);
+
 async fn an_expiry_in_the_past_hides_the_key_at_once() {
     let cluster = Cluster::single(&[]).await;
     let mut client = Client::connect(cluster.address(0));
@@ -93,6 +93,8 @@ async fn an_expiry_in_the_past_hides_the_key_at_once() {
         assert_eq!(client.run("EXEC"), replies, "{before}; {command}");
     }
 }
+
+simulated!(an_expiry_in_the_past_hides_the_key_at_once);
 
 #[tokio::test]
 async fn mset_stores_all_keys_or_none() {
@@ -142,7 +144,6 @@ async fn mset_stores_all_keys_or_none() {
 }
 
 /// The keys are too many for one page, or their values are too large.
-#[tokio::test]
 async fn pipelined_msets_keep_their_order_and_share_log_entries() {
     let cluster = Cluster::single(&[]).await;
     let mut client = Client::connect(cluster.address(0));
@@ -157,6 +158,8 @@ async fn pipelined_msets_keep_their_order_and_share_log_entries() {
     let entries = cluster.status(0).await.expect("status").last_log - before;
     assert!(entries < 50, "{entries}");
 }
+
+simulated!(pipelined_msets_keep_their_order_and_share_log_entries);
 
 #[tokio::test]
 async fn mget_never_shows_a_part_of_mset() {
@@ -188,7 +191,6 @@ async fn mget_never_shows_a_part_of_mset() {
     });
 }
 
-#[tokio::test]
 async fn watch_sees_every_change_through_any_member() {
     // The history of watches is not needed.
     let cluster = Cluster::start(&["--watch-history", "0"]).await;
@@ -222,7 +224,8 @@ async fn watch_sees_every_change_through_any_member() {
     }
 }
 
-#[tokio::test]
+simulated!(watch_sees_every_change_through_any_member);
+
 async fn reset_logs_out() {
     let cluster = closed::start(1, &[]).await;
     let client = client_of(cluster.address(0));
@@ -250,7 +253,8 @@ async fn reset_logs_out() {
     );
 }
 
-#[tokio::test]
+simulated!(reset_logs_out);
+
 async fn the_body_of_an_http_request_does_not_run() {
     let cluster = Cluster::single(&[]).await;
     let mut client = Client::connect(cluster.address(0));
@@ -270,7 +274,8 @@ async fn the_body_of_an_http_request_does_not_run() {
     assert_eq!(client.run("GET k"), "kept");
 }
 
-#[tokio::test]
+simulated!(the_body_of_an_http_request_does_not_run);
+
 async fn the_redis_port_waits_for_the_first_command() {
     let port = format!("127.0.0.1:{}", free_port());
     let cluster = Cluster::single(&["--redis-listen", &port]).await;
@@ -281,3 +286,5 @@ async fn the_redis_port_waits_for_the_first_command() {
     assert_eq!(closed.expect("the connection ends"), 0);
     assert_eq!(exchange(&mut early, b"PING\r\n"), "+PONG\r\n");
 }
+
+simulated!(the_redis_port_waits_for_the_first_command);

@@ -36,6 +36,9 @@ const DEFAULT_RESERVE: u64 = 256 << 20;
 /// otherwise.
 const MARGIN: u64 = 64 << 20;
 
+/// The size of a simulated disk.
+pub const SIMULATED_SIZE: u64 = 100 << 30;
+
 /// How full the disk is.
 #[derive(
     Clone,
@@ -97,6 +100,8 @@ fn floor(reserve: u64) -> u64 {
 #[derive(Debug)]
 pub struct Disk {
     directory: PathBuf,
+    /// In a simulation, this replaces the free bytes of the file system.
+    simulated: Option<Arc<AtomicU64>>,
     reserve: u64,
     total: AtomicU64,
     free: AtomicU64,
@@ -105,10 +110,15 @@ pub struct Disk {
 
 impl Disk {
     /// Checks the file system of a directory.
-    pub fn new(directory: &Path, reserve: Option<u64>) -> io::Result<Arc<Self>> {
-        let (total, free) = ask(directory)?;
+    pub fn new(
+        directory: &Path,
+        reserve: Option<u64>,
+        simulated: Option<Arc<AtomicU64>>,
+    ) -> io::Result<Arc<Self>> {
+        let (total, free) = ask(directory, simulated.as_deref())?;
         let disk = Self {
             directory: directory.to_owned(),
+            simulated,
             reserve: reserve.unwrap_or(DEFAULT_RESERVE.min(total / 20)),
             total: AtomicU64::new(total),
             free: AtomicU64::new(free),
@@ -156,7 +166,7 @@ impl Disk {
     }
 
     fn look(&self) {
-        match ask(&self.directory) {
+        match ask(&self.directory, self.simulated.as_deref()) {
             Ok((total, free)) => {
                 self.total.store(total, Relaxed);
                 self.note(free);
@@ -183,7 +193,10 @@ impl Disk {
 }
 
 /// Returns the total bytes, and the free bytes for this process.
-fn ask(directory: &Path) -> io::Result<(u64, u64)> {
+fn ask(directory: &Path, simulated: Option<&AtomicU64>) -> io::Result<(u64, u64)> {
+    if let Some(free) = simulated {
+        return Ok((SIMULATED_SIZE, free.load(Relaxed)));
+    }
     let found = rustix::fs::statvfs(directory)?;
     let unit = found.f_frsize;
     Ok((
@@ -243,12 +256,12 @@ mod tests {
     #[test]
     fn a_directory_has_a_file_system() {
         let directory = tempfile::tempdir().unwrap();
-        let disk = Disk::new(directory.path(), Some(0)).unwrap();
+        let disk = Disk::new(directory.path(), Some(0), None).unwrap();
         assert!(disk.total() >= disk.free() && disk.total() > 0);
         assert!(disk.has_room(0) && !disk.has_room(u64::MAX));
-        let small = Disk::new(directory.path(), None).unwrap();
+        let small = Disk::new(directory.path(), None, None).unwrap();
         assert!(small.reserve() <= small.total() / 20);
-        let missing = Disk::new(&directory.path().join("missing"), None);
+        let missing = Disk::new(&directory.path().join("missing"), None, None);
         assert!(missing.is_err());
     }
 }

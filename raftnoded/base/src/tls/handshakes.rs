@@ -13,7 +13,7 @@ use tokio_rustls::{LazyConfigAcceptor, TlsStream};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{GivenCertificate, Keys};
-use crate::process::failure::Failure;
+use crate::process::{failure::Failure, tasks};
 
 /// The first byte of a TLS connection.
 const TLS: u8 = 0x16;
@@ -96,8 +96,10 @@ impl Handshakes {
             let is_ours = begun.client_hello().server_name() == Some(MEMBER_NAME);
             begun.into_stream(if is_ours { ours } else { others }).await
         };
-        let Some(runtime) = &self.runtime else {
-            return Err(io::ErrorKind::ConnectionAborted.into());
+        let runtime = match &self.runtime {
+            _ if tasks::is_simulated() => &runtime::Handle::current(),
+            Some(runtime) => runtime.handle(),
+            None => return Err(io::ErrorKind::ConnectionAborted.into()),
         };
         let stream = AbortOnDropHandle::new(runtime.spawn(handshake)).await??;
         Ok(Socket::Tls(Box::new(TlsStream::from(stream))))

@@ -77,7 +77,10 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::{
     engine::Engine,
-    process::{failure::Failure, tasks::essential},
+    process::{
+        failure::Failure,
+        tasks::{self, essential},
+    },
     state_machine::{self, Interpreter, Reply},
     tls::Keys,
 };
@@ -478,9 +481,7 @@ fn start_failure(error: impl std::fmt::Display) -> Failure {
 async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
-    // In the simulation, another thread would finish at a random moment.
-    #[cfg(test)]
-    if simulation::runtime::is_simulated() {
+    if tasks::is_simulated() {
         return Ok(work());
     }
     tokio::task::spawn_blocking(work)

@@ -23,6 +23,7 @@ use crate::{
     },
     engine::{Engine, Memory, Reader, Record, Writes},
     process::failure::Failure,
+    raft::log::LogStore,
     raft::salvage::{Salvaged, salvage},
     state_machine::{self, Applier, Proposal, layout::keys::Key},
     wal,
@@ -83,8 +84,7 @@ async fn replayed(path: &Path) -> (Salvaged, Vec<Record>) {
         identity.store,
         crate::process::memory::available(),
         own.cluster,
-        options,
-        |_| {},
+        |log| LogStore::open(log, options, Box::new(|_| {})),
     )
     .unwrap();
     assert_eq!(opened.log.owner(), Some(own));

@@ -15,7 +15,10 @@ use crate::{
         open::{self, Opened},
     },
     process::failure::{DATA, Failure},
-    raft::salvage::{Salvaged, salvage},
+    raft::{
+        log::LogStore,
+        salvage::{Salvaged, salvage},
+    },
     state_machine::SnapshotWriter,
     wal,
 };
@@ -100,8 +103,7 @@ impl Recovery {
             identity.store,
             crate::process::memory::available(),
             membership.cluster_id,
-            options,
-            |_| {},
+            |log| LogStore::open(log, options, Box::new(|_| {})),
         );
         let mut opened = opened.map_err(in_original)?;
         let log = original.join("wal");

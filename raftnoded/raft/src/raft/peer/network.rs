@@ -30,7 +30,7 @@ use openraft::{
     },
 };
 use tokio::{
-    sync::{Mutex, Semaphore, mpsc},
+    sync::{Mutex, Semaphore},
     time::{Instant, Sleep},
 };
 use tokio_util::task::AbortOnDropHandle;
@@ -51,6 +51,7 @@ use crate::{
         election::leader::{LeaderTerm, Leadership},
         log::size_of,
         machine::{Progress, SnapshotData},
+        run_blocking,
         types::{LogId, MemberId, MemberInfo, TypeConfig, Vote},
     },
     state_machine::SnapshotWriter,
@@ -348,27 +349,13 @@ impl Link {
         };
         send_in_time(&mut connection, begin).await?;
 
-        // Reading the view may block, and encoding it keeps a core busy.
-        let (chunks, mut receive) = mpsc::channel::<io::Result<Bytes>>(2);
         let cluster_id = context.id.cluster;
-        tokio::task::spawn_blocking(move || {
-            let encode = || -> io::Result<()> {
-                let mut writer = SnapshotWriter::new(view, cluster_id).map_err(io::Error::other)?;
-                while let Some(chunk) = writer.next_chunk().map_err(io::Error::other)? {
-                    if chunks.blocking_send(Ok(chunk.into())).is_err() {
-                        break;
-                    }
-                }
-                Ok(())
-            };
-            if let Err(error) = encode() {
-                let _ = chunks.blocking_send(Err(error));
-            }
-        });
-        while let Some(chunk) = receive.recv().await {
-            let chunk = chunk?;
+        let writer = run_blocking(move || SnapshotWriter::new(view, cluster_id)).await?;
+        let mut next = encode_chunk(writer.map_err(io::Error::other)?).await?;
+        while let (writer, Some(chunk)) = next {
             let bytes = chunk.len();
-            send_in_time(&mut connection, SnapshotFrame::Chunk(chunk)).await?;
+            let sending = send_in_time(&mut connection, SnapshotFrame::Chunk(chunk));
+            ((), next) = tokio::try_join!(sending, encode_chunk(writer))?;
             transfer.add(bytes);
         }
         send_in_time(&mut connection, SnapshotFrame::End).await?;
@@ -385,6 +372,15 @@ impl Link {
             SnapshotReply::Failed { message } => Err(io::Error::other(message)),
         }
     }
+}
+
+/// Encodes the next chunk of a snapshot on another thread: reading may block, and encoding keeps a core busy.
+async fn encode_chunk(mut writer: SnapshotWriter) -> io::Result<(SnapshotWriter, Option<Bytes>)> {
+    let encode = move || {
+        let chunk = writer.next_chunk().map_err(io::Error::other)?;
+        Ok((writer, chunk.map(Bytes::from)))
+    };
+    run_blocking(encode).await?
 }
 
 async fn send_in_time(

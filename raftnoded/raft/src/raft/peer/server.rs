@@ -16,7 +16,6 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use common::{
     transport::{self, Connection, MAX_HANDSHAKE_BYTES, Peer, framed},
     types::TransferDirection,
@@ -30,7 +29,7 @@ use parking_lot::RwLock;
 use tempfile::TempPath;
 use tokio::{
     net::{TcpListener, TcpStream},
-    sync::{Semaphore, mpsc, watch},
+    sync::{Semaphore, watch},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -52,6 +51,7 @@ use crate::{
         codec::{Append, AppendReply, AppendResult, decode_applied_members},
         election::leader::LeaderTerm,
         machine::SnapshotData,
+        run_blocking,
         types::{
             AppliedMembers, Entry, LogId, MemberId, SnapshotMeta, StoredMembership, TypeConfig,
             Vote, log_id, position,
@@ -595,27 +595,7 @@ impl Consensus {
         self.check_space(bytes)?;
         let direction = TransferDirection::Receiving;
         let transfer = self.peers.begin_transfer(from, direction, bytes);
-        let (chunks, receive) = mpsc::channel(4);
-        let consensus = self.clone();
-        let written = tokio::task::spawn_blocking(move || consensus.write(receive, &transfer));
-        let mut complete = false;
-        while let Some(frame) = connection.next().await.transpose()? {
-            match frame {
-                SnapshotFrame::Chunk(chunk) if !chunks.is_closed() => {
-                    // If writing failed, the writer returns the error.
-                    let _ = chunks.send(chunk).await;
-                }
-                frame => {
-                    complete = matches!(frame, SnapshotFrame::End);
-                    break;
-                }
-            }
-        }
-        drop(chunks);
-        let path = written.await??;
-        if !complete {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
+        let path = self.receive_chunks(connection, transfer).await?;
         let (path, meta) = self.verify(path).await?;
         let snapshot = Snapshot {
             meta,
@@ -633,24 +613,33 @@ impl Consensus {
         Err(io::Error::new(io::ErrorKind::StorageFull, message))
     }
 
-    /// Writes chunks to a file. Blocks.
-    fn write(
+    /// Writes chunks to a file, each while the next one arrives. No thread waits for the network.
+    async fn receive_chunks(
         &self,
-        mut chunks: mpsc::Receiver<Bytes>,
-        transfer: &TransferGuard,
+        connection: &mut Connection<SnapshotFrame, SnapshotReply>,
+        transfer: TransferGuard,
     ) -> io::Result<TempPath> {
-        let mut file = self.files.incoming()?;
+        let files = self.files.clone();
+        let mut file = run_blocking(move || files.incoming()).await??;
+        let mut frame = connection.next().await.transpose()?;
         let mut unchecked = 0;
-        while let Some(chunk) = chunks.blocking_recv() {
-            unchecked += chunk.len();
+        while let Some(SnapshotFrame::Chunk(chunk)) = frame {
+            let bytes = chunk.len();
+            unchecked += bytes;
             if unchecked >= CHECK_SPACE_EVERY {
                 unchecked = 0;
-                self.check_space(0)?;
+                let consensus = self.clone();
+                run_blocking(move || consensus.check_space(0)).await??;
             }
-            file.write_all(&chunk)?;
-            transfer.add(chunk.len());
+            let writing = run_blocking(move || file.write_all(&chunk).map(|()| file));
+            let receiving = connection.next().map(Option::transpose);
+            (file, frame) = tokio::try_join!(async { writing.await? }, receiving)?;
+            transfer.add(bytes);
         }
-        file.finish()
+        if !matches!(frame, Some(SnapshotFrame::End)) {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        run_blocking(move || file.finish()).await?
     }
 
     /// Checks a snapshot before openraft sees it, which trusts it.
@@ -673,7 +662,7 @@ impl Consensus {
             };
             Ok((path, meta))
         };
-        tokio::task::spawn_blocking(verify).await?
+        run_blocking(verify).await?
     }
 }
 

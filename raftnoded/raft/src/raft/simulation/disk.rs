@@ -1,12 +1,11 @@
-//! A disk that loses unsynced records in a crash: all of them, or those after a random one.
+//! Decides when the disk of a member syncs and what a crash removes, and reports both to the invariants.
 //!
 //! One sync runs at a time. It covers what was written before it began, and takes some milliseconds
-//! or longer. The log itself detects and drops a record that is torn, so a simulated crash cuts
-//! between two records.
+//! or longer. A crash removes the unsynced records: all of them, or those after a random one.
 
-use std::{collections::VecDeque, io, ops::ControlFlow, sync::Arc};
+use std::{io, sync::Arc};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rand::RngExt;
 
 use super::{
@@ -17,232 +16,113 @@ use super::{
 use crate::{
     process::failure::Failure,
     raft::log::{LogStore, index::record},
-    wal::{
-        Done, Journal, OpenError, Record, RecordPosition, RecordRef, RecordTooLarge, Visit,
-        encoded_size,
-    },
+    wal::{Done, Journal, Record, RecordPosition, RecordRef, RecordTooLarge, SimulatedDisk},
 };
-
-/// The size of a log segment: small, so that some are released.
-const SEGMENT_BYTES: u64 = 16 << 10;
 
 /// The disk of one member. It survives the member's processes.
 pub(super) struct Disk {
     node: u64,
     world: Arc<World>,
-    content: Mutex<Content>,
-}
-
-#[derive(Default)]
-struct Content {
-    /// Counts the processes that opened it. Handles of earlier processes are invalid.
-    opened: u64,
-    records: VecDeque<Stored>,
-    /// The number of records released before the first one.
-    dropped: u64,
-    /// How many records survive a crash, and how many the member was told do. They differ only with
-    /// sabotage.
-    durable: u64,
-    claimed: u64,
+    sabotage: Option<Sabotage>,
+    content: SimulatedDisk,
+    /// How many records are durable, as far as the member knows. Only sabotage makes it wrong.
+    claimed: Mutex<u64>,
     /// How many records the running sync covers.
-    syncing: Option<u64>,
-    /// Callbacks, each with the number of records that must be synced first.
-    waiting: VecDeque<(u64, Done)>,
-    /// Segments to release, each with the number of records that must be durable first.
-    releases: VecDeque<(u64, u32)>,
-    end: u64,
-}
-
-struct Stored {
-    position: u64,
-    record: Record,
-    /// Whether a crash spares it.
-    kept: bool,
-}
-
-impl Content {
-    fn written(&self) -> u64 {
-        self.dropped + self.records.len() as u64
-    }
-
-    fn range(&self, from: u64, upto: u64) -> impl Iterator<Item = &Stored> {
-        let skip = usize::try_from(from.saturating_sub(self.dropped)).unwrap_or(usize::MAX);
-        let take = usize::try_from(upto.saturating_sub(from)).unwrap_or(usize::MAX);
-        self.records.iter().skip(skip).take(take)
-    }
-
-    fn place(&mut self, payload: usize) -> RecordPosition {
-        let size = encoded_size(payload) as u64;
-        if self.end % SEGMENT_BYTES + size > SEGMENT_BYTES {
-            self.end = self.end.next_multiple_of(SEGMENT_BYTES);
-        }
-        let position = position(self.end);
-        self.end += size;
-        position
-    }
-
-    /// Removes released segments.
-    fn release(&mut self) {
-        while let Some((upto, segment)) = self.releases.front().copied()
-            && upto <= self.durable
-        {
-            self.releases.pop_front();
-            while let Some(first) = self.records.front()
-                && position(first.position).segment() < segment
-                && self.dropped < upto
-            {
-                self.records.pop_front();
-                self.dropped += 1;
-            }
-        }
-    }
-}
-
-fn position(linear: u64) -> RecordPosition {
-    RecordPosition::from_u64(((linear / SEGMENT_BYTES) << 32) | (linear % SEGMENT_BYTES))
-}
-
-fn linear(position: RecordPosition) -> u64 {
-    u64::from(position.segment()) * SEGMENT_BYTES + u64::from(position.offset())
+    syncing: Mutex<Option<u64>>,
 }
 
 impl Disk {
     pub(super) fn new(node: u64, world: Arc<World>) -> Arc<Self> {
         Arc::new(Self {
             node,
+            sabotage: world.with(|inner| inner.plan.sabotage),
             world,
-            content: Mutex::default(),
+            content: SimulatedDisk::default(),
+            claimed: Mutex::default(),
+            syncing: Mutex::default(),
         })
-    }
-
-    fn content(&self) -> MutexGuard<'_, Content> {
-        self.content.lock()
     }
 
     /// Opens the log.
     pub(super) fn open(self: &Arc<Self>) -> Result<LogStore, Failure> {
         let directory = format!("disk-{}", self.node).into();
-        LogStore::recover(directory, SEGMENT_BYTES, |_, visit| {
-            self.open_journal(visit)
+        LogStore::recover(directory, SimulatedDisk::SEGMENT_BYTES, |_, visit| {
+            Ok(Box::new(Observed {
+                log: self.content.open(visit),
+                disk: Arc::clone(self),
+                opened: self.content.crashes(),
+            }))
         })
     }
 
-    fn open_journal(
-        self: &Arc<Self>,
-        visit: &mut Visit<'_>,
-    ) -> Result<Box<dyn Journal>, OpenError> {
-        let content = self.content();
-        for stored in &content.records {
-            let Record {
-                kind,
-                term,
-                index,
-                payload,
-            } = &stored.record;
-            let found = RecordRef {
-                kind: *kind,
-                term: *term,
-                index: *index,
-                payload,
-            };
-            if let ControlFlow::Break(()) = visit(position(stored.position), found) {
-                break;
-            }
-        }
-        Ok(Box::new(File {
-            disk: Arc::clone(self),
-            opened: content.opened,
-        }))
+    /// Returns whether a record survives a crash after it was synced.
+    fn keeps(&self, record: &Record) -> bool {
+        self.sabotage != Some(Sabotage::VoteIsNotSaved) || record.kind != record::VOTE
     }
 
     /// Ends the process that wrote to it. Only durable records are certain to survive.
     pub(super) fn crash(&self) {
-        let mut content = self.content();
-        content.opened += 1;
-        content.syncing = None;
-        content.waiting.clear();
-        content.releases.clear();
-        let (written, durable) = (content.written(), content.durable);
+        *self.syncing.lock() = None;
+        let (node, unsynced) = (self.node, self.content.unsynced());
+        let (durable, written) = (unsynced.start, unsynced.end);
+        let least = match self.sabotage {
+            Some(Sabotage::SyncedIsLost) => durable.saturating_sub(3),
+            _ => durable,
+        };
         let left = self.world.with(|inner| {
-            let lost = inner.plan.sabotage == Some(Sabotage::SyncedIsLost);
-            let least = if lost {
-                durable.saturating_sub(3)
-            } else {
-                durable
-            };
             let left = inner.rng.random_range(least..=written);
-            let node = self.node;
             inner.note(format_args!(
                 "disk {node} keeps {left} records of {written}, {durable} synced"
             ));
-            left.max(content.dropped)
+            left
         });
-        let lost = content
-            .range(left, content.claimed)
-            .find(|stored| is_entry(&stored.record))
-            .map(|stored| stored.record.index);
-        let keep = usize::try_from(left - content.dropped).unwrap_or(usize::MAX);
-        content.records.truncate(keep);
-        content.records.retain(|stored| stored.kept);
-        // All records found are synced before the log is used.
-        content.durable = content.written();
-        content.claimed = content.durable;
-        content.end = content.records.back().map_or(content.end, |last| {
-            last.position + encoded_size(last.record.payload.len()) as u64
-        });
-        let found = content.records.iter().map(|stored| &stored.record);
+        let mut claimed = self.claimed.lock();
+        let lost = self.content.records(left..*claimed);
+        let lost = lost.into_iter().find(is_entry).map(|entry| entry.index);
+        self.content.crash(left, |record| self.keeps(record));
+        *claimed = self.content.unsynced().start;
+        let found = self.content.records(0..*claimed);
         self.world
-            .with(|inner| inner.invariants.recovered(self.node, found, lost));
+            .with(|inner| inner.invariants.recovered(node, &found, lost));
     }
 
-    /// Ends the running sync, and begins the next one if a callback waits for it.
+    /// Ends the running sync, and begins the next one if something waits for it.
     pub(super) fn synced(&self, opened: u64) {
-        let mut done = Vec::new();
-        {
-            let mut content = self.content();
-            if content.opened != opened {
-                return;
-            }
-            let Some(upto) = content.syncing.take() else {
-                return;
-            };
-            self.advance(&mut content, upto, upto);
-            content.release();
-            while content
-                .waiting
-                .front()
-                .is_some_and(|(for_, _)| *for_ <= upto)
-            {
-                done.extend(content.waiting.pop_front().map(|(_, done)| done));
-            }
-            if !content.waiting.is_empty() {
-                self.begin_sync(&mut content);
-            }
+        if self.content.crashes() != opened {
+            return;
         }
-        for done in done {
-            done(Ok(()));
-        }
-    }
-
-    fn advance(&self, content: &mut Content, durable: u64, claimed: u64) {
+        let Some(upto) = self.syncing.lock().take() else {
+            return;
+        };
+        let synced = self.content.records(self.content.unsynced().start..upto);
         self.world.with(|inner| {
-            let invariants = &mut inner.invariants;
-            for stored in content.range(content.durable, durable) {
-                if stored.kept {
-                    invariants.durable(self.node, &stored.record);
-                }
-            }
-            for stored in content.range(content.claimed, claimed) {
-                invariants.claimed(self.node, &stored.record);
+            for record in synced.iter().filter(|record| self.keeps(record)) {
+                inner.invariants.durable(self.node, record);
             }
         });
-        content.durable = content.durable.max(durable);
-        content.claimed = content.claimed.max(claimed);
+        self.claim(upto);
+        self.content.sync(upto);
+        self.begin_sync();
     }
 
-    fn begin_sync(&self, content: &mut Content) {
-        content.syncing = Some(content.written());
-        let (node, opened) = (self.node, content.opened);
+    /// Notes that the member considers the records before number `upto` durable.
+    fn claim(&self, upto: u64) {
+        let mut claimed = self.claimed.lock();
+        for record in self.content.records(*claimed..upto) {
+            self.world
+                .with(|inner| inner.invariants.claimed(self.node, &record));
+        }
+        *claimed = upto.max(*claimed);
+    }
+
+    /// Begins a sync if none runs, and something waits for one.
+    fn begin_sync(&self) {
+        let mut syncing = self.syncing.lock();
+        if syncing.is_some() || !self.content.needs_sync() {
+            return;
+        }
+        *syncing = Some(self.content.unsynced().end);
+        let (node, opened) = (self.node, self.content.crashes());
         self.world.with(|inner| {
             let takes = if inner.rng.random_ratio(1, 50) {
                 inner.rng.random_range(20..150)
@@ -252,79 +132,44 @@ impl Disk {
             inner.schedule(takes, Event::Synced { node, opened });
         });
     }
+}
 
+/// The log, opened by one process.
+struct Observed {
+    log: Box<dyn Journal>,
+    disk: Arc<Disk>,
+    /// The number of crashes before that process.
+    opened: u64,
+}
+
+impl Journal for Observed {
     fn append(
         &self,
-        opened: u64,
         records: &[RecordRef<'_>],
-        done: Option<Done>,
-    ) -> Vec<RecordPosition> {
-        let mut content = self.content();
-        if content.opened != opened {
-            // The callback is dropped with the process.
-            let placed = records
-                .iter()
-                .map(|found| content.place(found.payload.len()));
-            return placed.collect();
-        }
-        let sabotage = self.world.with(|inner| inner.plan.sabotage);
-        let mut positions = Vec::with_capacity(records.len());
-        for found in records {
-            let position = content.place(found.payload.len());
-            positions.push(position);
-            let record = Record {
-                kind: found.kind,
-                term: found.term,
-                index: found.index,
-                payload: found.payload.to_vec().into(),
-            };
-            let (node, end) = (self.node, content.written());
-            self.world.with(|inner| {
+        mut done: Option<Done>,
+    ) -> Result<Vec<RecordPosition>, RecordTooLarge> {
+        let (disk, node) = (&self.disk, self.disk.node);
+        let is_running = disk.content.crashes() == self.opened;
+        let lies = is_running && disk.sabotage == Some(Sabotage::AcknowledgedBeforeSync);
+        let early = done.take_if(|_| lies);
+        let first = disk.content.unsynced().end;
+        let positions = self.log.append(records, done)?;
+        let written = disk.content.unsynced().end;
+        for (number, record) in (first..).zip(disk.content.records(first..written)) {
+            disk.world.with(|inner| {
                 inner.note(format_args!(
-                    "disk {node} record {end}: kind {} at {}-{}",
+                    "disk {node} record {number}: kind {} at {}-{}",
                     record.kind, record.term, record.index
                 ));
                 inner.invariants.recorded(node, &record);
             });
-            let forgets = sabotage == Some(Sabotage::VoteIsNotSaved);
-            content.records.push_back(Stored {
-                position: linear(position),
-                kept: !(forgets && record.kind == record::VOTE),
-                record,
-            });
         }
-        let Some(done) = done else {
-            return positions;
-        };
-        let written = content.written();
-        if sabotage == Some(Sabotage::AcknowledgedBeforeSync) {
-            let durable = content.durable;
-            self.advance(&mut content, durable, written);
-            drop(content);
+        if let Some(done) = early {
+            disk.claim(written);
             done(Ok(()));
-            return positions;
         }
-        content.waiting.push_back((written, done));
-        if content.syncing.is_none() {
-            self.begin_sync(&mut content);
-        }
-        positions
-    }
-}
-
-/// The log, opened by one process.
-struct File {
-    disk: Arc<Disk>,
-    opened: u64,
-}
-
-impl Journal for File {
-    fn append(
-        &self,
-        records: &[RecordRef<'_>],
-        done: Option<Done>,
-    ) -> Result<Vec<RecordPosition>, RecordTooLarge> {
-        Ok(self.disk.append(self.opened, records, done))
+        disk.begin_sync();
+        Ok(positions)
     }
 
     fn read_range(
@@ -332,36 +177,16 @@ impl Journal for File {
         from: RecordPosition,
         max_bytes: usize,
     ) -> io::Result<Vec<(RecordPosition, Record)>> {
-        let content = self.disk.content();
-        let from = linear(from);
-        let first = content
-            .records
-            .partition_point(|stored| stored.position < from);
-        let mut found = Vec::new();
-        let mut taken = 0;
-        for stored in content.records.range(first..) {
-            taken += encoded_size(stored.record.payload.len());
-            if taken > max_bytes && !found.is_empty() {
-                break;
-            }
-            found.push((position(stored.position), stored.record.clone()));
-        }
-        Ok(found)
+        self.log.read_range(from, max_bytes)
     }
 
     fn release(&self, before_segment: u32) {
-        let mut content = self.disk.content();
-        if content.opened == self.opened {
-            let written = content.written();
-            content.releases.push_back((written, before_segment));
-            if content.syncing.is_none() {
-                self.disk.begin_sync(&mut content);
-            }
-        }
+        self.log.release(before_segment);
+        self.disk.begin_sync();
     }
 
     fn end(&self) -> RecordPosition {
-        position(self.disk.content().end)
+        self.log.end()
     }
 
     fn close(&self) -> io::Result<()> {

@@ -120,7 +120,7 @@ impl Member {
             Machine::new(Arc::clone(&engine), CLUSTER, files, true, source, hub).map_err(words)?;
         let (progress, clock) = (machine.progress(), machine.clock());
         let space = FreeSpace::new(
-            disk::Disk::new(directory, Some(0)).map_err(words)?,
+            disk::Disk::new(directory, Some(0), None).map_err(words)?,
             log.clone(),
             crate::raft::MemorySpace::new(Arc::clone(&engine), u64::MAX, u64::MAX),
             |_| true,

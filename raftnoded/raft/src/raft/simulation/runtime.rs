@@ -24,6 +24,7 @@ use rand::{Rng, SeedableRng, TryRng, rngs::StdRng};
 use tokio::task::AbortHandle;
 
 use super::watch::Ordered;
+use crate::process::tasks;
 
 /// Ended tasks are removed from the list when it has this many.
 const MANY_TASKS: usize = 256;
@@ -36,11 +37,7 @@ thread_local! {
 /// Starts a simulation on this thread: its random numbers come from the seed from now on.
 pub(super) fn simulate(seed: u64) {
     RNG.set(Some(StdRng::seed_from_u64(seed)));
-}
-
-/// Returns whether this thread runs a simulation.
-pub(in crate::raft) fn is_simulated() -> bool {
-    RNG.with_borrow(Option::is_some)
+    tasks::simulate_this_thread();
 }
 
 /// The tasks of one run of a member, from its start to its end.

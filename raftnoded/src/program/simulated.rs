@@ -1,0 +1,40 @@
+//! Runs a member inside a test. This module has no stable interface, and no release contains it.
+
+use std::ffi::OsString;
+
+use clap::Parser;
+use futures::future::BoxFuture;
+use tokio::sync::watch;
+
+use super::Arguments;
+use crate::{
+    config::Config,
+    node::Node,
+    process::failure::{Failure, SETTINGS},
+};
+
+pub use crate::{process::tasks::simulate_this_thread, wal::SimulatedDisk};
+
+/// Runs the member of a command line until `shutdown` is true, and returns its exit code.
+///
+/// The log is on `disk`. The other files are in the data directory. The future is boxed so that this crate compiles
+/// it, and not the test as well.
+pub fn run(
+    arguments: Vec<OsString>,
+    disk: SimulatedDisk,
+    shutdown: watch::Receiver<bool>,
+) -> BoxFuture<'static, u8> {
+    let running = async move {
+        let arguments = Arguments::try_parse_from(arguments);
+        let arguments = arguments.map_err(|error| Failure::new(SETTINGS, error))?;
+        let config = Config::new(&arguments.options)?;
+        Node::bind(config, Some(disk)).await?.run(shutdown).await
+    };
+    Box::pin(async move {
+        let Err(failure) = running.await else {
+            return 0;
+        };
+        tracing::error!(error = %failure, "failed");
+        failure.exit_code
+    })
+}
