@@ -165,7 +165,7 @@ pub(super) fn encode(element: &Element) -> Slice {
     record::encode(element)
 }
 
-pub fn decode(place: &[u8], stored: &[u8]) -> Result<Element, EngineError> {
+pub(crate) fn decode(place: &[u8], stored: &[u8]) -> Result<Element, EngineError> {
     let key = Key::decode(place)?;
     if !stored.is_empty() {
         return record::decode(key, stored);

@@ -108,7 +108,7 @@ fn target<'a>(meter: &'a Meter, namespace: &'a str, key: &'a Bytes) -> Target<'a
 }
 
 /// Changes the fields of a key. It keeps its expiry, and is deleted with its last field.
-pub fn change<T>(
+pub(crate) fn change<T>(
     applier: &mut Applier<'_>,
     namespace: &str,
     key: &Bytes,
@@ -134,7 +134,7 @@ pub fn change<T>(
 }
 
 /// Returns the fields of a value, and counts the work. A missing value has none.
-pub fn parse(
+pub(crate) fn parse(
     applier: &Applier<'_>,
     namespace: &str,
     key: &Bytes,

@@ -329,7 +329,7 @@ impl<'a, 'b> Writer<'a, 'b> {
 }
 
 /// Deletes the records of a short collection whose entry is gone.
-pub fn erase(applier: &mut Applier<'_>, record: &Record) -> Result<(), StoreError> {
+pub(crate) fn erase(applier: &mut Applier<'_>, record: &Record) -> Result<(), StoreError> {
     let meter = Meter::new(0);
     let (namespace, key, kind) = ("", &Bytes::new(), record.kind);
     let target = Target {

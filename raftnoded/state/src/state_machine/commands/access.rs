@@ -202,7 +202,10 @@ fn not_found(what: impl std::fmt::Display) -> StoreError {
     Rejection::AccessNotFound { what }.into()
 }
 
-pub fn change(applier: &mut Applier<'_>, change: &ChangeAccess) -> Result<Revision, StoreError> {
+pub(crate) fn change(
+    applier: &mut Applier<'_>,
+    change: &ChangeAccess,
+) -> Result<Revision, StoreError> {
     match change {
         ChangeAccess::SetGrants(set) => set_grants(applier, set)?,
         ChangeAccess::Remove(grantee) => {

@@ -134,11 +134,11 @@ impl<'a> Blocks<'a> {
 }
 
 /// Returns the record of a filter.
-pub fn decode(key: Key<'_>, value: &[u8]) -> Result<FilterRecord, EngineError> {
+pub(crate) fn decode(key: Key<'_>, value: &[u8]) -> Result<FilterRecord, EngineError> {
     postcard::from_bytes(value).map_err(|error| record::corrupt(key, error.to_string()))
 }
 
-pub fn add(applier: &mut Applier<'_>, add: &AddItems) -> Result<AddItemsReply, StoreError> {
+pub(crate) fn add(applier: &mut Applier<'_>, add: &AddItems) -> Result<AddItemsReply, StoreError> {
     let (name, key) = (&add.namespace, &add.key);
     let found = entry::shown(applier, name, key)?;
     entry::check(add.condition, name, key, found.as_ref())?;
@@ -182,7 +182,7 @@ pub fn add(applier: &mut Applier<'_>, add: &AddItems) -> Result<AddItemsReply, S
     })
 }
 
-pub fn load(applier: &mut Applier<'_>, load: &LoadFilter) -> Result<PutReply, StoreError> {
+pub(crate) fn load(applier: &mut Applier<'_>, load: &LoadFilter) -> Result<PutReply, StoreError> {
     let (name, key) = (&load.namespace, &load.key);
     let found = entry::shown(applier, name, key)?;
     entry::check(load.condition, name, key, found.as_ref())?;
@@ -254,12 +254,12 @@ fn store(
 }
 
 /// Counts the work of looking up items.
-pub fn charge(applier: &Applier<'_>, items: &[Bytes]) -> Result<(), EngineError> {
+pub(crate) fn charge(applier: &Applier<'_>, items: &[Bytes]) -> Result<(), EngineError> {
     applier.charge((items.len() * BLOOM_BLOCK_BYTES) as u64)
 }
 
 /// Returns a byte for each item: 1 if the filter may have it, 0 if it does not.
-pub fn look_up(
+pub(crate) fn look_up(
     reader: &dyn Reader,
     record: &FilterRecord,
     items: &[Bytes],

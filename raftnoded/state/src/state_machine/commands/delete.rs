@@ -34,7 +34,10 @@ const PIECE_BYTES: usize = 256 << 10;
 /// the default history of watches.
 pub(crate) const MANY_KEYS: u64 = 200_000;
 
-pub fn delete(applier: &mut Applier<'_>, delete: &Delete) -> Result<DeleteReply, StoreError> {
+pub(crate) fn delete(
+    applier: &mut Applier<'_>,
+    delete: &Delete,
+) -> Result<DeleteReply, StoreError> {
     let name = &delete.namespace;
     let mut space = namespace::require(&applier.batch, name)?;
     // Sorting is work, too.
@@ -78,7 +81,7 @@ pub fn delete(applier: &mut Applier<'_>, delete: &Delete) -> Result<DeleteReply,
     })
 }
 
-pub fn delete_prefix(
+pub(crate) fn delete_prefix(
     applier: &mut Applier<'_>,
     delete: &DeletePrefix,
 ) -> Result<DeleteReply, StoreError> {
@@ -143,7 +146,7 @@ fn first_records(
 }
 
 /// Deletes a key that exists.
-pub fn one(applier: &mut Applier<'_>, name: &str, key: &Bytes) -> Result<(), StoreError> {
+pub(crate) fn one(applier: &mut Applier<'_>, name: &str, key: &Bytes) -> Result<(), StoreError> {
     delete(applier, &Delete::new(name, vec![key.clone()])).map(drop)
 }
 
@@ -168,7 +171,7 @@ pub(crate) fn without_parts(
 }
 
 /// Removes an entry. The caller stores the record of the namespace.
-pub fn remove(
+pub(crate) fn remove(
     applier: &mut Applier<'_>,
     name: &str,
     space: &mut NamespaceRecord,

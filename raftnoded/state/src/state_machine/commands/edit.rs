@@ -23,7 +23,7 @@ use crate::state_machine::{
 /// A new value, unless it stays the same, and the result of the edit.
 type Edited = (Option<(Vec<u8>, Content)>, i64);
 
-pub fn edit(applier: &mut Applier<'_>, edit: &Edit) -> Result<EditReply, StoreError> {
+pub(crate) fn edit(applier: &mut Applier<'_>, edit: &Edit) -> Result<EditReply, StoreError> {
     let (namespace, key) = (&edit.namespace, &edit.key);
     let limit = applier.policy.max_value_bytes;
     let result = match &edit.change {
@@ -173,7 +173,7 @@ fn splice(old: Option<&[u8]>, offset: u64, bytes: &[u8], limit: u64) -> Result<E
 }
 
 /// Rejects a value that is too large, unless it was as large before.
-pub fn check_size(size: u64, before: u64, limit: u64) -> Result<(), Rejection> {
+pub(crate) fn check_size(size: u64, before: u64, limit: u64) -> Result<(), Rejection> {
     match size > limit && size > before {
         true => Err(Rejection::ValueTooLarge { size, limit }),
         false => Ok(()),
@@ -184,7 +184,10 @@ fn signed(count: usize) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }
 
-pub fn rename(applier: &mut Applier<'_>, rename: &Rename) -> Result<RenameReply, StoreError> {
+pub(crate) fn rename(
+    applier: &mut Applier<'_>,
+    rename: &Rename,
+) -> Result<RenameReply, StoreError> {
     let Rename {
         namespace,
         from,

@@ -57,7 +57,7 @@ pub(crate) fn deadlines(reader: &dyn Reader) -> Result<Scan<'_>, EngineError> {
 }
 
 /// Decodes a key of the index.
-pub fn deadline(key: &[u8]) -> Result<(u64, Due<'_>), EngineError> {
+pub(crate) fn deadline(key: &[u8]) -> Result<(u64, Due<'_>), EngineError> {
     let decoded = Key::decode(key)?;
     let Key::Deadline(at, due) = decoded else {
         return Err(record::corrupt(decoded, "it is among the deadlines"));
@@ -108,7 +108,7 @@ fn place(id: NamespaceId, key: &[u8], life: Life) -> Option<Slice> {
 
 /// Removes expired entries, leases, sessions and tokens, at most `limit`, earliest first. It stops early if
 /// histories could not keep more.
-pub fn expire(applier: &mut Applier<'_>, limit: u32) -> Result<(), EngineError> {
+pub(crate) fn expire(applier: &mut Applier<'_>, limit: u32) -> Result<(), EngineError> {
     let limit = limit as usize;
     // One more than is removed, to learn whether more are left. Removing something never makes
     // something else due.
@@ -213,12 +213,12 @@ fn remove_lease(
 }
 
 /// Returns the time from `now` until an end.
-pub fn until(end: u64, now: u64) -> Duration {
+pub(crate) fn until(end: u64, now: u64) -> Duration {
     Duration::from_millis(end.saturating_sub(now))
 }
 
 /// Adds a TTL to the clock.
-pub fn after(clock: u64, ttl: Duration) -> u64 {
+pub(crate) fn after(clock: u64, ttl: Duration) -> u64 {
     let ttl = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
     clock.saturating_add(ttl)
 }

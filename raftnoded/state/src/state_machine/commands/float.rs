@@ -15,7 +15,7 @@ const PLACES: u32 = 17;
 /// No number has more text.
 const MAX_TEXT: usize = 5000;
 
-pub fn add(applier: &mut Applier<'_>, add: &AddFloat) -> Result<Bytes, StoreError> {
+pub(crate) fn add(applier: &mut Applier<'_>, add: &AddFloat) -> Result<Bytes, StoreError> {
     let (namespace, key) = (&add.namespace, &add.key);
     if let Some(field) = &add.field {
         return hash::change(applier, namespace, key, |hash| {

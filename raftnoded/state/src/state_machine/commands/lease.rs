@@ -108,7 +108,7 @@ fn info(id: u64, lease: &LeaseRecord, now: u64) -> LeaseInfo {
     }
 }
 
-pub fn find(reader: &dyn Reader, id: u64) -> Result<Option<LeaseRecord>, EngineError> {
+pub(crate) fn find(reader: &dyn Reader, id: u64) -> Result<Option<LeaseRecord>, EngineError> {
     let key = Key::Lease(id);
     match reader.get(&key.encode())? {
         Some(bytes) => record::decode(key, &bytes).map(Some),
@@ -122,7 +122,7 @@ fn require(reader: &dyn Reader, id: u64) -> Result<LeaseRecord, EngineError> {
 }
 
 /// Returns a lease that has not expired and that the user may use.
-pub fn live(
+pub(crate) fn live(
     reader: &dyn Reader,
     user: Author,
     id: u64,
@@ -134,7 +134,7 @@ pub fn live(
 }
 
 /// Returns the entries of a lease that are left, in the order of their removal.
-pub fn entries(reader: &dyn Reader, id: u64) -> Result<Scan<'_>, EngineError> {
+pub(crate) fn entries(reader: &dyn Reader, id: u64) -> Result<Scan<'_>, EngineError> {
     let lease = require(reader, id)?;
     let (mut start, end) = keys::leased(id, 0);
     if let Some((space, key)) = &lease.removed_to {
@@ -155,7 +155,7 @@ pub(crate) fn attached(place: &[u8]) -> Result<(NamespaceId, &[u8]), EngineError
     Ok((id, key))
 }
 
-pub fn grant(applier: &mut Applier<'_>, ttl: Duration) -> LeaseInfo {
+pub(crate) fn grant(applier: &mut Applier<'_>, ttl: Duration) -> LeaseInfo {
     let id = applier.index;
     let lease = LeaseRecord {
         owner: applier.author.user,
@@ -170,14 +170,14 @@ pub fn grant(applier: &mut Applier<'_>, ttl: Duration) -> LeaseInfo {
     info(id, &lease, applier.clock)
 }
 
-pub fn keep_alive(applier: &mut Applier<'_>, id: u64) -> Result<LeaseInfo, StoreError> {
+pub(crate) fn keep_alive(applier: &mut Applier<'_>, id: u64) -> Result<LeaseInfo, StoreError> {
     let mut lease = live(&applier.batch, applier.author, id, applier.clock)?;
     let ends = expiry::after(applier.clock, lease.ttl);
     end_at(applier, id, &mut lease, ends);
     Ok(info(id, &lease, applier.clock))
 }
 
-pub fn revoke(applier: &mut Applier<'_>, id: u64) -> Result<DeleteReply, StoreError> {
+pub(crate) fn revoke(applier: &mut Applier<'_>, id: u64) -> Result<DeleteReply, StoreError> {
     let mut lease = live(&applier.batch, applier.author, id, applier.clock)?;
     let now = applier.clock;
     end_at(applier, id, &mut lease, now);
@@ -218,7 +218,7 @@ pub(crate) fn recount(
 }
 
 /// Stores which entries of an expired lease are removed.
-pub fn removed_to(
+pub(crate) fn removed_to(
     applier: &mut Applier<'_>,
     id: u64,
     space: NamespaceId,
@@ -231,7 +231,7 @@ pub fn removed_to(
 }
 
 /// Removes a lease without entries.
-pub fn forget(applier: &mut Applier<'_>, id: u64) -> Result<(), EngineError> {
+pub(crate) fn forget(applier: &mut Applier<'_>, id: u64) -> Result<(), EngineError> {
     let lease = require(&applier.batch, id)?;
     applier
         .batch

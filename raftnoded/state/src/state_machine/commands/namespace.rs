@@ -86,7 +86,7 @@ pub fn has_dropped(reader: &dyn Reader) -> Result<bool, EngineError> {
     Ok(first.transpose()?.is_some() || recent::has_expired(reader)?)
 }
 
-pub fn initialize(batch: &mut Batch<'_>) {
+pub(crate) fn initialize(batch: &mut Batch<'_>) {
     let next = record::encode_number(DEFAULT_ID + 1);
     batch.put(Key::NextNamespaceId.encode(), next);
     let record = NamespaceRecord {
@@ -113,7 +113,10 @@ fn next_id(reader: &dyn Reader) -> Result<NamespaceId, EngineError> {
     record::decode_number(key, &next)
 }
 
-pub fn find(reader: &dyn Reader, name: &str) -> Result<Option<NamespaceRecord>, EngineError> {
+pub(crate) fn find(
+    reader: &dyn Reader,
+    name: &str,
+) -> Result<Option<NamespaceRecord>, EngineError> {
     let key = Key::Namespace(name);
     match reader.get(&key.encode())? {
         Some(bytes) => record::decode(key, &bytes).map(Some),
@@ -121,11 +124,11 @@ pub fn find(reader: &dyn Reader, name: &str) -> Result<Option<NamespaceRecord>, 
     }
 }
 
-pub fn require(reader: &dyn Reader, name: &str) -> Result<NamespaceRecord, StoreError> {
+pub(crate) fn require(reader: &dyn Reader, name: &str) -> Result<NamespaceRecord, StoreError> {
     find(reader, name)?.ok_or_else(|| not_found(name))
 }
 
-pub fn not_found(name: &str) -> StoreError {
+pub(crate) fn not_found(name: &str) -> StoreError {
     let namespace = name.to_owned();
     Rejection::NamespaceNotFound { namespace }.into()
 }
@@ -146,12 +149,12 @@ pub(crate) fn by_id(
     Ok(Some((name, record)))
 }
 
-pub fn store(batch: &mut Batch<'_>, name: &str, record: &NamespaceRecord) {
+pub(crate) fn store(batch: &mut Batch<'_>, name: &str, record: &NamespaceRecord) {
     batch.put(Key::Namespace(name).encode(), record::encode(record));
 }
 
 /// Returns the record of a new namespace. It writes nothing; [`start`] does.
-pub fn draft(
+pub(crate) fn draft(
     applier: &Applier<'_>,
     settings: NamespaceSettings,
 ) -> Result<NamespaceRecord, StoreError> {
@@ -169,7 +172,7 @@ pub fn draft(
 }
 
 /// Gives a new namespace its id and its history. The caller stores its record.
-pub fn start(applier: &mut Applier<'_>, name: &str, space: &NamespaceRecord) {
+pub(crate) fn start(applier: &mut Applier<'_>, name: &str, space: &NamespaceRecord) {
     reserve_id(applier, name, space);
     history::limits::start(applier, space);
 }
@@ -182,7 +185,7 @@ fn reserve_id(applier: &mut Applier<'_>, name: &str, space: &NamespaceRecord) {
         .put(Key::Name(space.id).encode(), name.as_bytes());
 }
 
-pub fn create(
+pub(crate) fn create(
     applier: &mut Applier<'_>,
     create: &CreateNamespace,
 ) -> Result<NamespaceInfo, StoreError> {
@@ -197,7 +200,10 @@ pub fn create(
     Ok(info(name, &space, Hidden::default()))
 }
 
-pub fn set(applier: &mut Applier<'_>, set: &SetNamespace) -> Result<NamespaceInfo, StoreError> {
+pub(crate) fn set(
+    applier: &mut Applier<'_>,
+    set: &SetNamespace,
+) -> Result<NamespaceInfo, StoreError> {
     let mut space = require(&applier.batch, &set.name)?;
     let settings = &mut space.settings;
     set.max_keys.apply(&mut settings.max_keys);
@@ -209,7 +215,7 @@ pub fn set(applier: &mut Applier<'_>, set: &SetNamespace) -> Result<NamespaceInf
     Ok(info(&set.name, &space, hidden))
 }
 
-pub fn delete(
+pub(crate) fn delete(
     applier: &mut Applier<'_>,
     delete: &DeleteNamespace,
 ) -> Result<DeleteReply, StoreError> {
@@ -239,7 +245,7 @@ pub fn delete(
 
 /// Empties a namespace in constant time: it gets a new id, and the old one is dropped. Returns the number of
 /// its keys.
-pub fn replace(
+pub(crate) fn replace(
     applier: &mut Applier<'_>,
     name: &str,
     old: &NamespaceRecord,
@@ -265,7 +271,7 @@ fn store_dropped(batch: &mut Batch<'_>, id: NamespaceId, reclaimed_to: Option<By
 
 /// Removes entries of dropped namespaces and dropped parts, at most `limit`, lowest id
 /// first. Also removes as many records of expired replies.
-pub fn reclaim(applier: &mut Applier<'_>, limit: u32) -> Result<(), EngineError> {
+pub(crate) fn reclaim(applier: &mut Applier<'_>, limit: u32) -> Result<(), EngineError> {
     let dropped = scan(&applier.batch, keys::dropped(), false)
         .take(limit as usize)
         .collect::<Result<Vec<_>, _>>()?;

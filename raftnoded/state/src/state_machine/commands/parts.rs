@@ -72,7 +72,7 @@ pub(crate) fn store_dropped(applier: &mut Applier<'_>, id: u64, reclaimed_to: Op
 }
 
 /// Removes dropped parts, at most `limit`, lowest id first.
-pub fn reclaim(applier: &mut Applier<'_>, limit: usize) -> Result<(), EngineError> {
+pub(crate) fn reclaim(applier: &mut Applier<'_>, limit: usize) -> Result<(), EngineError> {
     let marks = scan(&applier.batch, keys::dropped_parts(), false).take(limit);
     let mut left = limit;
     for (place, state) in marks.collect::<Result<Vec<_>, _>>()? {

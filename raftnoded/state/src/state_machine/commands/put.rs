@@ -38,12 +38,12 @@ pub enum Content {
     },
 }
 
-pub fn put(applier: &mut Applier<'_>, put: &Put) -> Result<PutReply, StoreError> {
+pub(crate) fn put(applier: &mut Applier<'_>, put: &Put) -> Result<PutReply, StoreError> {
     store(applier, put, Content::Value, None)
 }
 
 /// Replaces a value. The key keeps its expiry.
-pub fn keep(
+pub(crate) fn keep(
     applier: &mut Applier<'_>,
     namespace: &str,
     key: &Bytes,
@@ -58,7 +58,7 @@ pub fn keep(
 }
 
 /// Stores the value of another entry, with its expiry.
-pub fn moved(
+pub(crate) fn moved(
     applier: &mut Applier<'_>,
     namespace: &str,
     key: &Bytes,
@@ -74,7 +74,7 @@ pub fn moved(
     store(applier, &put, content, Some(from.head.life))
 }
 
-pub fn store(
+pub(crate) fn store(
     applier: &mut Applier<'_>,
     put: &Put,
     content: Content,
@@ -223,7 +223,7 @@ fn life(
 }
 
 /// Changes the life of an entry, and nothing else. There is no event.
-pub fn touch(applier: &mut Applier<'_>, touch: &Touch) -> Result<TouchReply, StoreError> {
+pub(crate) fn touch(applier: &mut Applier<'_>, touch: &Touch) -> Result<TouchReply, StoreError> {
     let (name, key) = (&touch.namespace, &touch.key);
     let mut space = namespace::require(&applier.batch, name)?;
     let place = Key::Entry(space.id, key);
@@ -264,7 +264,7 @@ pub fn touch(applier: &mut Applier<'_>, touch: &Touch) -> Result<TouchReply, Sto
     })
 }
 
-pub fn increment(
+pub(crate) fn increment(
     applier: &mut Applier<'_>,
     increment: &Increment,
 ) -> Result<IncrementReply, StoreError> {
@@ -301,7 +301,7 @@ pub fn increment(
 
 /// Parses an optional minus sign and digits. It ignores ASCII whitespace around them, because a value
 /// that was written with an editor or through a pipe usually ends in a newline.
-pub fn number(value: &[u8]) -> Option<i64> {
+pub(crate) fn number(value: &[u8]) -> Option<i64> {
     let text = std::str::from_utf8(value.trim_ascii()).ok()?;
     let digits = text.strip_prefix('-').unwrap_or(text);
     digits

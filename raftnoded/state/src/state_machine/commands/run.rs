@@ -78,7 +78,7 @@ impl Joiner {
 }
 
 /// Takes a step. A refusal is its result.
-pub fn take(applier: &mut Applier<'_>, step: &Step) -> Result<StepResult, StoreError> {
+pub(crate) fn take(applier: &mut Applier<'_>, step: &Step) -> Result<StepResult, StoreError> {
     let result = applier.checked(|applier| attempt(applier, step));
     debug_assert!(
         result.iter().all(|it| step.expects(it)),

@@ -60,7 +60,7 @@ pub fn schedule(reader: &dyn Reader, name: &str) -> Result<Schedule, StoreError>
 
 /// Returns the record of a paused schedule for that of a schedule, and other records as they are. The
 /// state of a new cluster needs this: a test restore must not write to the storage of the old cluster.
-pub fn paused((place, bytes): Record) -> Record {
+pub(crate) fn paused((place, bytes): Record) -> Record {
     let Ok(key @ Key::Schedule(_)) = Key::decode(&place) else {
         return (place, bytes);
     };
@@ -95,7 +95,7 @@ pub fn is_free(schedule: &Schedule, member: u64, clock: u64) -> bool {
     })
 }
 
-pub fn change(
+pub(crate) fn change(
     applier: &mut Applier<'_>,
     ChangeSchedule { name, change }: &ChangeSchedule,
 ) -> Result<Box<Schedule>, StoreError> {

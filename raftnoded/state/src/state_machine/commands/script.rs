@@ -32,7 +32,7 @@ pub fn script_id(text: &[u8]) -> ScriptId {
     sha1_smol::Sha1::from(text).digest().bytes()
 }
 
-pub fn text(reader: &dyn Reader, id: ScriptId) -> Result<Option<Slice>, EngineError> {
+pub(crate) fn text(reader: &dyn Reader, id: ScriptId) -> Result<Option<Slice>, EngineError> {
     reader.get(&Key::Script(id).encode())
 }
 
@@ -45,7 +45,10 @@ pub fn apply(applier: &mut Applier<'_>, effects: &Effects) -> Result<Bytes, Stor
     Ok(effects.reply.clone())
 }
 
-pub fn change_texts(applier: &mut Applier<'_>, change: &TextChange) -> Result<(), EngineError> {
+pub(crate) fn change_texts(
+    applier: &mut Applier<'_>,
+    change: &TextChange,
+) -> Result<(), EngineError> {
     let (new, room) = match change {
         TextChange::Keep => return Ok(()),
         TextChange::Store(new) => (Some((script_id(new), new)), MAX_STORED_SCRIPTS),

@@ -62,7 +62,7 @@ fn new(floor: u64, date: u64) -> HistoryRecord {
 }
 
 /// Gives a new namespace its history, unless its keys are meant to expire.
-pub fn start(applier: &mut Applier<'_>, space: &NamespaceRecord) {
+pub(crate) fn start(applier: &mut Applier<'_>, space: &NamespaceRecord) {
     if applier.has(Feature::Histories) && space.settings.default_ttl.is_none() {
         // The command that creates the namespace may also write to it.
         let history = new(applier.index.saturating_sub(1), applier.date);
@@ -145,7 +145,10 @@ pub(super) fn remove_first(
     bytes
 }
 
-pub fn set(applier: &mut Applier<'_>, set: &SetHistory) -> Result<Option<HistoryInfo>, StoreError> {
+pub(crate) fn set(
+    applier: &mut Applier<'_>,
+    set: &SetHistory,
+) -> Result<Option<HistoryInfo>, StoreError> {
     let id = namespace::require(&applier.batch, &set.namespace)?.id;
     if set.max_age == Change::Clear {
         clear(applier, id)?;
@@ -161,7 +164,7 @@ pub fn set(applier: &mut Applier<'_>, set: &SetHistory) -> Result<Option<History
     Ok(Some(history.info(&set.namespace)))
 }
 
-pub fn purge(applier: &mut Applier<'_>, purge: &PurgeHistory) -> Result<u64, StoreError> {
+pub(crate) fn purge(applier: &mut Applier<'_>, purge: &PurgeHistory) -> Result<u64, StoreError> {
     let id = namespace::require(&applier.batch, &purge.namespace)?.id;
     match &purge.key {
         None => clear(applier, id)?,
@@ -239,7 +242,11 @@ fn is_due(history: &HistoryRecord, last: &Head, now_ms: u64) -> bool {
 }
 
 /// Removes the chunks that are beyond the limits of a history, and others until `bytes` are removed.
-pub fn trim(applier: &mut Applier<'_>, id: NamespaceId, bytes: u64) -> Result<(), EngineError> {
+pub(crate) fn trim(
+    applier: &mut Applier<'_>,
+    id: NamespaceId,
+    bytes: u64,
+) -> Result<(), EngineError> {
     let Some(mut history) = current(applier, id)? else {
         return Ok(());
     };

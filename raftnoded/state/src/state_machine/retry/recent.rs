@@ -92,7 +92,10 @@ fn bucket_of(id: u128) -> Slot {
 }
 
 /// Returns the stored reply to a command of the current author, and the key of its record.
-pub fn find(applier: &Applier<'_>, id: u128) -> Result<Option<(Key<'static>, Slice)>, EngineError> {
+pub(crate) fn find(
+    applier: &Applier<'_>,
+    id: u128,
+) -> Result<Option<(Key<'static>, Slice)>, EngineError> {
     let user = applier.author.user;
     let Usage(sizes) = Usage::read(applier, user)?;
     let tables = kept_minutes(applier.clock).zip(sizes);
@@ -136,7 +139,7 @@ fn find_in<'a>(key: Key<'_>, bucket: &'a [u8], id: u128) -> Result<Option<&'a [u
 }
 
 /// Whether the current author may store another reply.
-pub fn has_room(applier: &Applier<'_>) -> Result<bool, EngineError> {
+pub(crate) fn has_room(applier: &Applier<'_>) -> Result<bool, EngineError> {
     Ok(match Usage::read(applier, applier.author.user)?.total() {
         ..MIN_KEPT_PER_USER => true,
         MAX_KEPT_PER_USER.. => false,
@@ -145,7 +148,7 @@ pub fn has_room(applier: &Applier<'_>) -> Result<bool, EngineError> {
 }
 
 /// Stores the reply to a command of the current author.
-pub fn store(applier: &mut Applier<'_>, id: u128, reply: &[u8]) -> Result<(), EngineError> {
+pub(crate) fn store(applier: &mut Applier<'_>, id: u128, reply: &[u8]) -> Result<(), EngineError> {
     debug_assert!(!reply.is_empty(), "an empty reply stands for pieces");
     let (minute, user) = (applier.clock / MINUTE, applier.author.user);
     let place = Key::Recent(minute, user, bucket_of(id)).encode();
@@ -186,13 +189,13 @@ fn expired(reader: &dyn Reader, clock: u64) -> Result<Scan<'_>, EngineError> {
 }
 
 /// Whether [`reclaim`] has work.
-pub fn has_expired(reader: &dyn Reader) -> Result<bool, EngineError> {
+pub(crate) fn has_expired(reader: &dyn Reader) -> Result<bool, EngineError> {
     let first = expired(reader, clock(reader)?)?.next();
     Ok(first.transpose()?.is_some())
 }
 
 /// Removes records of the tables that are no longer kept, at most `limit`.
-pub fn reclaim(applier: &mut Applier<'_>, limit: usize) -> Result<(), EngineError> {
+pub(crate) fn reclaim(applier: &mut Applier<'_>, limit: usize) -> Result<(), EngineError> {
     let doomed = expired(&applier.batch, applier.clock)?
         .take(limit)
         .map(|found| found.map(|(place, _)| place))

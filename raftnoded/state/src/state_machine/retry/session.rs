@@ -79,7 +79,10 @@ impl<'a> SmallReplies<'a> {
 }
 
 /// Decodes the record of a session.
-pub fn decode(id: u64, stored: &[u8]) -> Result<(SessionRecord, SmallReplies<'_>), EngineError> {
+pub(crate) fn decode(
+    id: u64,
+    stored: &[u8],
+) -> Result<(SessionRecord, SmallReplies<'_>), EngineError> {
     let key = Key::Session(id);
     let (session, bytes): (SessionRecord, _) = record::split(key, stored)?;
     let mut small = SmallReplies {
@@ -101,7 +104,7 @@ pub fn decode(id: u64, stored: &[u8]) -> Result<(SessionRecord, SmallReplies<'_>
     }
 }
 
-pub fn open(applier: &mut Applier<'_>, ttl: Duration) -> u64 {
+pub(crate) fn open(applier: &mut Applier<'_>, ttl: Duration) -> u64 {
     let id = applier.index;
     let session = SessionRecord {
         owner: applier.author.user,
@@ -175,7 +178,7 @@ fn remove_replies(
 
 /// Removes a session at its deadline, or moves the deadline if the session was used. So a use does
 /// not have to update the index.
-pub fn expire(applier: &mut Applier<'_>, id: u64) -> Result<(), EngineError> {
+pub(crate) fn expire(applier: &mut Applier<'_>, id: u64) -> Result<(), EngineError> {
     let key = Key::Session(id);
     let stored = applier.batch.get(&key.encode())?;
     let stored = stored.ok_or_else(|| record::corrupt(key, "it is missing"))?;
