@@ -21,6 +21,11 @@ const MIN_MEMORY: usize = 2 << 20;
 /// The process may need this many times the memory that Lua counts: growing a buffer copies it.
 const COPIES: u64 = 3;
 
+/// The stack that a script may use. Its thread has 2 MiB, and the rest is for the calls between two checks.
+///
+/// A limit of the depth is not enough, because the size of a frame depends on the build.
+const MAX_STACK: usize = 3 << 19;
+
 /// A limit that a script has exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Exceeded {
@@ -38,6 +43,8 @@ pub(super) enum Exceeded {
         "the leader has too little free memory for the script, so it changed nothing; do less in one call, or give the members more memory"
     )]
     FreeMemory,
+    #[error("the script nests its calls or tables too deeply, and changed nothing; nest less")]
+    Stack,
     #[error(
         "the reply of the script is larger than 2 MiB, so the script changed nothing; return less"
     )]
@@ -67,6 +74,8 @@ impl From<Halt> for Exceeded {
 /// The resource usage of the current script.
 pub(super) struct Usage {
     began: Instant,
+    /// The [`stack_position`] at the start.
+    stack: usize,
     instructions: Cell<u64>,
     exceeded: Cell<Option<Exceeded>>,
 }
@@ -100,10 +109,18 @@ pub(super) fn out_of_memory(lua: &Lua) -> mlua::Error {
     }
 }
 
-/// Starts to count for a new script.
+/// Returns an address near the top of the stack.
+#[inline(never)]
+fn stack_position() -> usize {
+    let marker = 0u8;
+    std::ptr::from_ref(std::hint::black_box(&marker)).addr()
+}
+
+/// Starts to count for a new script, which must run on this thread.
 pub(super) fn reset(lua: &Lua) {
     let usage = Usage {
         began: Instant::now(),
+        stack: stack_position(),
         instructions: Cell::new(0),
         exceeded: Cell::new(None),
     };
@@ -126,7 +143,8 @@ pub(super) fn stop(lua: &Lua, limit: Exceeded) -> mlua::Error {
     mlua::Error::runtime(limit)
 }
 
-/// Counts instructions, or the same work of a library function.
+/// Counts instructions, or the same work of a library function. It also checks the stack, so a deep recursion must
+/// call it at each level.
 pub(super) fn spend(lua: &Lua, instructions: u64) -> mlua::Result<()> {
     let limit = lua.app_data_ref::<Usage>().and_then(|usage| {
         usage
@@ -135,7 +153,9 @@ pub(super) fn spend(lua: &Lua, instructions: u64) -> mlua::Result<()> {
         let has_many = usage.instructions.get() > MAX_INSTRUCTIONS;
         let new = || has_many.then_some(Exceeded::Instructions);
         let late = || (usage.began.elapsed() > MAX_TIME).then_some(Exceeded::Time);
-        usage.exceeded.get().or_else(new).or_else(late)
+        let is_deep = usage.stack.abs_diff(stack_position()) > MAX_STACK;
+        let deep = is_deep.then_some(Exceeded::Stack);
+        usage.exceeded.get().or_else(new).or_else(late).or(deep)
     });
     limit.map_or(Ok(()), |limit| Err(stop(lua, limit)))
 }

@@ -159,6 +159,10 @@ fn what_would_hang_or_crash_lua_is_an_error() {
         ),
         ("\x1bLua", "Error compiling"),
     ] {
+        // Without optimization, frames are larger, so the stack may end before the limit of the depth.
+        if text.contains("1001") && run(text) == Err(Failure::Exceeded(Exceeded::Stack)) {
+            continue;
+        }
         assert!(error(text).contains(message), "{text}: {}", error(text));
     }
     assert_eq!(value("(''):rep(2^31 - 1)"), "");
