@@ -7,8 +7,7 @@ use std::ops::Range;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-/// The maximum number of arguments, as in Redis.
-const MAX_ARGUMENTS: i64 = 1024 * 1024;
+use crate::limits::MAX_ARGUMENTS;
 
 /// A parser keeps memory for this number of arguments.
 const FEW_ARGUMENTS: usize = 64;

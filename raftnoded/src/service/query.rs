@@ -18,7 +18,11 @@ use super::{
     limits::{check_access, check_namespaces},
     read::{ASK_LEADER, Members, Read, ReadView, Reading, Source},
 };
-use crate::{backup, limits::PAGE_BYTES, state_machine};
+use crate::{
+    backup,
+    limits::{MAX_VIEWS, PAGE_BYTES},
+    state_machine,
+};
 
 /// The maximum number of leases in a page.
 const PAGE_LEASES: usize = 10_000;
@@ -28,9 +32,6 @@ const LEASE_KEYS: usize = 1000;
 
 /// The maximum number of keys and items that are read on the runtime.
 const FEW_KEYS: usize = 1000;
-
-/// The maximum number of open views. Each keeps old data that was overwritten or deleted.
-const MAX_VIEWS: usize = 64;
 
 /// Returns the pool of open views.
 pub(super) fn views() -> Pool<ReadView> {

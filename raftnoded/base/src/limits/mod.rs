@@ -8,6 +8,8 @@
 //! memory pools depend on the machine, and are in [`Pools`](crate::process::memory::Pools). A number that only tunes
 //! one module is in that module.
 
+use std::time::Duration;
+
 use common::{
     transport::MAX_REPLY_BYTES,
     types::{DEFAULT_MAX_VALUE_BYTES, MAX_DELETE_BYTES, MAX_KEY_BYTES},
@@ -36,6 +38,9 @@ pub const MAX_PARTS: usize = 250_000;
 
 /// The maximum number of grants that a command gives.
 pub const MAX_GRANTS: usize = 1000;
+
+/// The maximum number of open listings of one revision. Each keeps old data that was overwritten or deleted.
+pub const MAX_VIEWS: usize = 64;
 
 /// Returns the maximum size of a request for this `--max-value-bytes`. It is well above the largest value, so that a
 /// value that is a little too large gets an error and does not break the connection.
@@ -68,13 +73,6 @@ const _: () = assert!(MAX_REPLY as usize + LARGEST_VALUE < MAX_REPLY_BYTES);
 /// The maximum memory of the deletes by prefix in a command: enough for a million keys of 32 bytes.
 pub const MAX_DELETION_BYTES: u64 = 128 << 20;
 
-/// The maximum work of an atomic command. Work is counted in bytes that are read or written.
-pub const MAX_WORK: u64 = 512 << 20;
-
-/// The maximum size of the values that an atomic command leaves changed. They are in memory together. With the
-/// default settings, no command adds more data.
-pub const MAX_CHANGED: u64 = 32 << 20;
-
 /// The least that the data of a member may exceed `--max-memory`. The last write below the limit must fit, with the
 /// overhead of its records.
 pub const MIN_OVERSHOOT: u64 = MAX_CHANGED + MAX_CHANGED / 8;
@@ -86,6 +84,19 @@ const _: () = assert!(RUN_WORK <= MAX_CHANGED && MAX_CHANGED < MAX_WORK);
 
 /// The maximum size of the entries in the reply to a command.
 pub const MAX_REPLY: u64 = 8 << 20;
+
+/// The maximum work of an atomic command. Work is counted in bytes that are read or written.
+pub const MAX_WORK: u64 = 512 << 20;
+
+/// The maximum size of the values that an atomic command leaves changed. They are in memory together. With the
+/// default settings, no command adds more data.
+pub const MAX_CHANGED: u64 = 32 << 20;
+
+/// The size after which a scan of a collection ends.
+pub const SCAN_BYTES: u64 = 1 << 20;
+
+/// The maximum number of elements that a scan of a collection can ask for.
+pub const MAX_SCAN: u64 = 10_000;
 
 /// The work after which a run ends early.
 pub const RUN_WORK: u64 = 8 << 20;
@@ -147,6 +158,12 @@ const _: () = assert!(2 * 3 * MAX_KEY_BYTES < MAX_HEAD_BYTES);
 
 // Redis
 
+/// The maximum number of arguments of a command, as in Redis.
+pub const MAX_ARGUMENTS: i64 = 1024 * 1024;
+
+/// The maximum number of random fields of a JSON value in a reply.
+pub const MAX_SAMPLE: u64 = 200_000;
+
 /// The maximum size of the keys or values that one command reads or returns.
 pub const MAX_COMMAND_BYTES: usize = 64 * MIB;
 
@@ -180,6 +197,21 @@ const _: () = assert!(MAX_SUBSCRIPTION_BYTES < OVERDRAFT);
 /// The maximum number of instructions of a script: about a tenth of a second.
 pub const MAX_INSTRUCTIONS: u64 = 10_000_000;
 
+/// The longest time of a script. An instruction can take milliseconds, for example to join large strings.
+pub const MAX_SCRIPT_TIME: Duration = Duration::from_secs(2);
+
+/// Returns the maximum size of the steps with which one script writes, for this `--max-value-bytes`.
+pub const fn max_script_effects(max_value_bytes: u64) -> u64 {
+    match 2 * max_value_bytes {
+        ..MIN_SCRIPT_EFFECTS => MIN_SCRIPT_EFFECTS,
+        MAX_SCRIPT_EFFECTS.. => MAX_SCRIPT_EFFECTS,
+        bytes => bytes,
+    }
+}
+
+const MIN_SCRIPT_EFFECTS: u64 = 4 << 20;
+const MAX_SCRIPT_EFFECTS: u64 = LARGEST_VALUE as u64 + MIN_SCRIPT_EFFECTS;
+
 /// The maximum memory of an interpreter.
 pub const MAX_SCRIPT_MEMORY: usize = 64 * MIB;
 
@@ -193,3 +225,6 @@ pub const MAX_JUMPS: usize = 10_000;
 // A script can return a value of the default size, and can hold each reply that it gets.
 const _: () = assert!(DEFAULT_MAX_VALUE_BYTES < MAX_SCRIPT_REPLY);
 const _: () = assert!(MAX_SCRIPT_REPLY as u64 <= MAX_REPLY && MAX_REPLY < MAX_SCRIPT_MEMORY as u64);
+
+// A log entry holds the writes and the reply of a script.
+const _: () = assert!(MAX_SCRIPT_EFFECTS as usize + MAX_SCRIPT_REPLY < MAX_ENTRY);

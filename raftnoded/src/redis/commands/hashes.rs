@@ -20,13 +20,10 @@ use super::{
     wrong_number,
 };
 use crate::{
-    limits::MAX_COMMAND_BYTES,
+    limits::{MAX_COMMAND_BYTES, MAX_SAMPLE},
     redis::reply::WRONG_TYPE,
     state_machine::{Fields, sample_positions},
 };
-
-/// The most random fields of a JSON value in a reply.
-const MAX_SAMPLE: u64 = 200_000;
 
 /// Reads a hash. A JSON value comes whole, and is parsed here, so that other clients do not wait for that.
 fn look(

@@ -1,19 +1,13 @@
 //! The limits of a script. Once it has exceeded one, every further check fails, so `pcall` cannot hide that.
 
-use std::{
-    cell::Cell,
-    time::{Duration, Instant},
-};
+use std::{cell::Cell, time::Instant};
 
 use mlua::Lua;
 
 use crate::{
-    limits::{MAX_INSTRUCTIONS, MAX_SCRIPT_MEMORY},
+    limits::{MAX_INSTRUCTIONS, MAX_SCRIPT_MEMORY, MAX_SCRIPT_TIME},
     state_machine::Halt,
 };
-
-/// The longest time. An instruction can take milliseconds, for example to join large strings.
-const MAX_TIME: Duration = Duration::from_secs(2);
 
 /// The memory that a script gets in any case. It may release a lock in a full cluster.
 const MIN_MEMORY: usize = 2 << 20;
@@ -152,7 +146,7 @@ pub(super) fn spend(lua: &Lua, instructions: u64) -> mlua::Result<()> {
             .set(usage.instructions.get() + instructions);
         let has_many = usage.instructions.get() > MAX_INSTRUCTIONS;
         let new = || has_many.then_some(Exceeded::Instructions);
-        let late = || (usage.began.elapsed() > MAX_TIME).then_some(Exceeded::Time);
+        let late = || (usage.began.elapsed() > MAX_SCRIPT_TIME).then_some(Exceeded::Time);
         let is_deep = usage.stack.abs_diff(stack_position()) > MAX_STACK;
         let deep = is_deep.then_some(Exceeded::Stack);
         usage.exceeded.get().or_else(new).or_else(late).or(deep)

@@ -25,7 +25,7 @@ use super::{
 };
 use crate::{
     engine::{EngineError, Reader, Slice},
-    limits::{MAX_ENTRY, MAX_REPLY},
+    limits::{MAX_ENTRY, MAX_REPLY, max_script_effects},
 };
 
 /// A run that may end early does so after this many bytes of effects and replies.
@@ -99,7 +99,7 @@ impl Stage<'_, '_> {
                 self.steps = proposal::extend(std::mem::take(&mut self.steps), step);
             }
         }
-        if self.steps.len() as u64 > max_effects(self.applier.policy.max_value_bytes) {
+        if self.steps.len() as u64 > max_script_effects(self.applier.policy.max_value_bytes) {
             return Err(Halt::TooManyEffects);
         }
         self.applier.check_cost().map_err(|_| Halt::TooMuchWork)?;
@@ -130,11 +130,6 @@ impl Stage<'_, '_> {
     pub fn change_texts(&mut self, change: TextChange) {
         self.texts = change;
     }
-}
-
-/// Returns the maximum size of the steps with which one script writes.
-fn max_effects(max_value_bytes: u64) -> u64 {
-    (2 * max_value_bytes).clamp(4 << 20, 36 << 20)
 }
 
 /// The next batch of the leader.

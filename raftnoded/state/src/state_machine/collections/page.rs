@@ -9,7 +9,7 @@ use common::{
 use super::{Meter, State, format, reader::Elements};
 use crate::{
     engine::{Reader, Slice},
-    limits::{MAX_PAGE, PAGE_BYTES},
+    limits::{MAX_PAGE, MAX_SCAN, PAGE_BYTES, SCAN_BYTES},
     state_machine::{StoreError, clock, commands::namespace},
 };
 
@@ -21,15 +21,14 @@ const CURSOR_BYTES: usize = 6;
 
 /// Continues a scan in the order of the hashes. Any member can, because the cursor is a position.
 pub(super) fn scan(set: &Elements<'_>, cursor: u64, count: u64) -> Result<Answer, StoreError> {
-    if cursor == 0 && set.len() <= SHORT && set.record.bytes <= PAGE_BYTES as u64 {
+    if cursor == 0 && set.len() <= SHORT && set.record.bytes <= SCAN_BYTES {
         return Ok(Answer::Numbered(0, set.collect(set.all(End::Front))?));
     }
     let (mut elements, mut bytes, mut last) = (Vec::new(), 0, 0);
     for found in set.named_from(&cursor.to_be_bytes()[8 - CURSOR_BYTES..]) {
         let (place, stored) = found?;
         let position = (format::edge(&place) >> (128 - 8 * CURSOR_BYTES)) as u64;
-        let is_full =
-            elements.len() as u64 >= count.clamp(1, MAX_PAGE as u64) || bytes > PAGE_BYTES as u64;
+        let is_full = elements.len() as u64 >= count.clamp(1, MAX_SCAN) || bytes > SCAN_BYTES;
         if is_full && position != last {
             return Ok(Answer::Numbered(position, elements));
         }
