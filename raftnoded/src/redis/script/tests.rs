@@ -125,6 +125,19 @@ fn each_string_of_a_reply_checks_the_limits() {
 }
 
 #[test]
+fn a_recursion_with_large_frames_ends_before_the_stack() {
+    fn descend(lua: &Lua) -> mlua::Result<()> {
+        let frame = std::hint::black_box([0_u8; 16 << 10]);
+        limits::spend(lua, 1)?;
+        descend(lua).inspect(|()| _ = std::hint::black_box(&frame))
+    }
+    let lua = Lua::new();
+    limits::reset(&lua);
+    let error = descend(&lua).unwrap_err().to_string();
+    assert!(error.contains("too deeply"), "{error}");
+}
+
+#[test]
 fn the_handler_of_xpcall_gets_the_table_of_an_error() {
     let handled = "xpcall(function() error({err = 'no'}) end, function(e) return e.err end)";
     assert_eq!(value(&format!("select(2, {handled})")), "no");
@@ -160,7 +173,7 @@ fn what_would_hang_or_crash_lua_is_an_error() {
         ("\x1bLua", "Error compiling"),
     ] {
         // Without optimization, frames are larger, so the stack may end before the limit of the depth.
-        if text.contains("1001") && run(text) == Err(Failure::Exceeded(Exceeded::Stack)) {
+        if message.contains("nest") && run(text) == Err(Failure::Exceeded(Exceeded::Stack)) {
             continue;
         }
         assert!(error(text).contains(message), "{text}: {}", error(text));
