@@ -72,27 +72,17 @@ pub(crate) async fn wait_at_most<T>(
 
 /// Returns the path of a program of this workspace. It is next to the test binary.
 pub(crate) fn program(name: impl AsRef<Path>) -> PathBuf {
-    let path = place(name);
+    let own = std::env::current_exe().expect("path of the test binary");
+    let profile = own.parent().and_then(Path::parent);
+    let path = profile
+        .expect("test binary lies in PROFILE/deps")
+        .join(name);
     assert!(
         path.exists(),
         "{} is missing: run `cargo build --workspace` first",
         path.display()
     );
     path
-}
-
-/// Returns whether a program of this workspace was built.
-pub(crate) fn is_built(name: &str) -> bool {
-    place(name).exists()
-}
-
-fn place(name: impl AsRef<Path>) -> PathBuf {
-    let own = std::env::current_exe().expect("path of the test binary");
-    let profile = own
-        .parent()
-        .and_then(Path::parent)
-        .expect("test binary lies in PROFILE/deps");
-    profile.join(name)
 }
 
 /// Whether a cluster uses TLS and requires tokens.

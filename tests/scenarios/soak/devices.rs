@@ -12,7 +12,7 @@ use crate::{
         faults::{
             clocks::WallClock,
             disks::{Disks, Filler},
-            failpoints::{UNSYNCED, are_built, is_killed},
+            failpoints::{UNSYNCED, is_killed},
         },
         run::Run,
     },
@@ -78,11 +78,6 @@ impl Devices {
     /// Returns why there is no clock.
     pub(super) fn has_clock(&self) -> Result<(), String> {
         self.clock.as_ref().map(drop).map_err(Clone::clone)
-    }
-
-    /// Returns why there are no failpoints.
-    pub(super) fn has_failpoints(&self) -> Result<(), String> {
-        are_built()
     }
 
     fn disks(&self) -> &Disks {

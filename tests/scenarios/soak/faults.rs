@@ -133,18 +133,8 @@ const FAULTS: &[Fault] = &[
         Devices::has_disks,
     ),
     alone("change a clock", 2, Kind::ChangeClock, Devices::has_clock),
-    alone(
-        "kill at a failpoint",
-        3,
-        Kind::KillAtFailpoint,
-        Devices::has_failpoints,
-    ),
-    alone(
-        "fail a sync of the log",
-        2,
-        Kind::FailSync,
-        Devices::has_failpoints,
-    ),
+    alone("kill at a failpoint", 3, Kind::KillAtFailpoint, |_| Ok(())),
+    alone("fail a sync of the log", 2, Kind::FailSync, |_| Ok(())),
     alone(
         "make a follower need a snapshot",
         2,

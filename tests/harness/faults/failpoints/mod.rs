@@ -11,7 +11,7 @@ use std::{os::unix::process::ExitStatusExt, process::ExitStatus};
 use rustix::process::Signal;
 
 use crate::harness::{
-    cluster::{Cluster, Member, is_built},
+    cluster::{Cluster, Member},
     run::Run,
 };
 
@@ -22,17 +22,6 @@ const VARIABLE: &str = "RAFTNODED_FAILPOINTS";
 
 /// Discards unsynced parts of the log when the process exits, as a power cut does.
 pub(crate) const UNSYNCED: &str = "wal.unsynced";
-
-/// Checks that the program with failpoints was built.
-///
-/// # Errors
-/// Says how to build it.
-pub(crate) fn are_built() -> Result<(), String> {
-    if is_built(PROGRAM) {
-        return Ok(());
-    }
-    Err(format!("{PROGRAM} is missing; `make test-all` builds it"))
-}
 
 /// Sets the failpoints of a member from its next start on.
 pub(crate) fn set(member: &mut Member, failpoints: &[&str]) {
