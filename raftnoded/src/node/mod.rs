@@ -358,6 +358,9 @@ impl Node {
             engine,
             hub,
         });
+        let service = Arc::clone(&self.service);
+        let resize = tasks::restarting("memory pools", move || Arc::clone(&service).resize_pools());
+        self.tasks.push(resize);
         systemd::status(&systemd::describe(&consensus));
         self.service.set_ready();
         Ok(consensus)

@@ -83,6 +83,9 @@ pub(crate) use observe::clients::Visit;
 /// The longest time that a greeting waits for a leader.
 const MAX_LEADER_WAIT: Duration = Duration::from_secs(1);
 
+/// How often the pools follow the size of the data.
+const RESIZE_EVERY: Duration = Duration::from_millis(100);
+
 /// The fixed properties of a member.
 #[derive(Clone, Debug)]
 pub struct LocalNode {
@@ -237,6 +240,17 @@ impl Service {
         let start = || FollowerReads::start(replica.consensus.clone(), self.keys());
         self.follower_reads.get_or_init(start);
         let _ = self.replica.set(Arc::new(replica));
+    }
+
+    /// Lends the pools memory that the data does not use, and takes it back when the data grows.
+    pub async fn resize_pools(self: Arc<Self>) {
+        while let Some(replica) = self.replica.get() {
+            let pools = replica.consensus.free_space().memory().current_pools();
+            let messages = pools.for_messages(self.node.bounds.max_value_bytes);
+            replica.hub.channels().resize(messages);
+            self.budget.resize(pools).await;
+            tokio::time::sleep(RESIZE_EVERY).await;
+        }
     }
 
     /// Notes that the member waits to join an existing cluster.

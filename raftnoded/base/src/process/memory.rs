@@ -32,6 +32,9 @@ const OWN_USE: usize = 110 << 20;
 /// Pools grow with the reserve up to this size. Larger ones would only make queues longer.
 const MAX_RESERVE: u64 = 2 << 30;
 
+/// The steps in which the reserve grows while the data leaves memory unused.
+const BORROW_STEP: u64 = 32 << 20;
+
 /// The sizes of the pools that all clients of a member share, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pools {
@@ -61,8 +64,17 @@ impl Pools {
     ///
     /// A low limit does not enlarge them, because other programs may need the rest.
     pub fn new(available: u64, limit: u64) -> Self {
-        let left = reserve(available).min(available.saturating_sub(limit));
-        Self::of(left.clamp(RESERVE, MAX_RESERVE))
+        Self::borrowing(available, limit, 0)
+    }
+
+    /// Returns the pools of such a member while its data leaves `unused` bytes of the limit free.
+    ///
+    /// They borrow up to half of these bytes. The other half lets the data grow while the pools shrink again.
+    pub fn borrowing(available: u64, limit: u64, unused: u64) -> Self {
+        let own = reserve(available).min(available.saturating_sub(limit));
+        // The pools take five eighths of this. Whole steps keep them from changing with each write.
+        let borrowed = unused / 5 * 4 / BORROW_STEP * BORROW_STEP;
+        Self::of(own.max(RESERVE).saturating_add(borrowed).min(MAX_RESERVE))
     }
 
     const fn of(reserve: u64) -> Self {
@@ -87,6 +99,11 @@ impl Pools {
         self.messages.max(3 * max_value_bytes)
     }
 
+    /// Returns the most memory that clients can take with these pools.
+    pub const fn peak(&self) -> usize {
+        self.total() + OVERDRAFT
+    }
+
     const fn total(&self) -> usize {
         let Self {
             buffers,
@@ -103,8 +120,8 @@ impl Pools {
 }
 
 // The pools grow evenly, so they also fit each reserve between these two.
-const _: () = assert!(Pools::SMALL.total() + OVERDRAFT + OWN_USE <= RESERVE as usize);
-const _: () = assert!(Pools::of(MAX_RESERVE).total() + OVERDRAFT + OWN_USE <= MAX_RESERVE as usize);
+const _: () = assert!(Pools::SMALL.peak() + OWN_USE <= RESERVE as usize);
+const _: () = assert!(Pools::of(MAX_RESERVE).peak() + OWN_USE <= MAX_RESERVE as usize);
 
 /// Returns the lowest limit of the machine, the cgroups and the process, in bytes.
 pub fn available() -> u64 {
@@ -264,6 +281,13 @@ mod tests {
             let pools = Pools::new(available << 20, limit << 20);
             assert_eq!(pools.total() >> 20, total, "{limit} of {available} MiB");
         }
+    }
+
+    #[test]
+    fn the_pools_borrow_at_most_half_of_the_unused_memory() {
+        let total = |unused: u64| Pools::borrowing(1 << 30, 768 << 20, unused << 20).total() >> 20;
+        assert_eq!([0, 39, 256, 768].map(total), [80, 80, 200, 460]);
+        assert!((0..9000).all(|unused| total(unused) <= 80 + unused as usize / 2));
     }
 
     #[test]

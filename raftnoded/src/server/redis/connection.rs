@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    ARGUMENT_BYTES, Backend, Failed, Outcome, Server, TIMEOUT,
+    ARGUMENT_BYTES, Backend, Failed, Outcome, Server,
     batch::{Batch, Pending},
     commands::{self, Planned, Unbatched},
     link::Link,
@@ -355,10 +355,9 @@ impl<'a> Connection<'a> {
         }
         loop {
             self.link.room().await?;
-            let (account, deadline) = (self.link.usage.account(), Instant::now() + TIMEOUT);
-            let reserved = account
-                .reserve_until(Purpose::Results, bytes, deadline)
-                .await?;
+            // No deadline, because Redis clients do not retry.
+            let account = self.link.usage.account();
+            let reserved = account.reserve(Purpose::Results, bytes).await;
             if self.link.usage.has_room() {
                 return Ok(reserved);
             }

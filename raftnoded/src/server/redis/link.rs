@@ -381,9 +381,11 @@ impl Link {
             let (unparsed, is_sending) = (self.unparsed(), self.stream.is_sending());
             // Further replies have taken the place of their commands.
             let buffered = unparsed + self.stream.output.len.saturating_sub(MIN_UNSENT);
+            // They do not count while other connections leave enough of the pool.
             let reads_ahead = self.reads_ahead
                 && (is_sending || goal == Goal::Closed)
-                && buffered < MAX_BACKLOG
+                && unparsed < MAX_BACKLOG
+                && (buffered < MAX_BACKLOG || self.usage.fits(MIN_UNSENT))
                 && self.stream.backlog.may_grow();
             let wants_input = !self.stream.has_ended && (goal == Goal::Input || reads_ahead);
             let reads = wants_input && (unparsed <= ALLOWANCE || self.usage.has_room());

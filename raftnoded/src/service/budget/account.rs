@@ -175,7 +175,7 @@ impl Account {
     /// Reserves memory for a request. It cannot wait, because it already is in memory.
     pub(in crate::service) fn reserve_request(&self, bytes: usize) -> Result<Reserved, Error> {
         // The largest request does not need an empty pool, which a busy member never has.
-        let most = self.0.budget.pool(Purpose::Requests).size / 4 * 3;
+        let most = self.0.budget.pool(Purpose::Requests).size() / 4 * 3;
         let reserved = self.try_reserve(Purpose::Requests, bytes.min(most));
         reserved.ok_or_else(|| overloaded(Purpose::Requests))
     }
@@ -280,7 +280,7 @@ impl Account {
 
     fn keeps_others_waiting(&self) -> bool {
         let is_wanted = |it: &Purpose| self.holds(*it) && self.0.budget.pool(*it).demand.exists();
-        let has_buffers = self.0.is_charged.load(Relaxed) && self.0.budget.buffers.demand.exists();
+        let has_buffers = self.0.is_charged.load(Relaxed) && self.0.budget.buffers.is_wanted();
         self.0.transfers.load(Relaxed) > 0
             && (has_buffers || Purpose::VARIANTS.iter().any(is_wanted))
     }
@@ -311,6 +311,9 @@ impl Account {
                 }
                 if self.keeps_others_waiting() {
                     waited += TICK;
+                } else {
+                    // Short waits must not add up over the life of an idle connection.
+                    waited = waited.saturating_sub(TICK / 8);
                 }
                 if waited >= PATIENCE {
                     self.0.budget.evictions.fetch_add(1, Relaxed);
@@ -362,7 +365,7 @@ impl Reserved {
     /// Returns whether this is enough for a reply.
     fn covers(&self, bytes: usize) -> bool {
         self.0.as_ref().map_or(bytes <= SMALL, |held| {
-            let most = held.account.0.budget.pool(held.purpose).size;
+            let most = held.account.0.budget.pool(held.purpose).size();
             bytes.min(most) <= held.shared.num_permits()
         })
     }

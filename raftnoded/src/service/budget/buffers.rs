@@ -21,6 +21,7 @@ use super::{
     ALLOWANCE, Account, Budget,
     memory::{Demand, acquire},
 };
+use crate::process::memory::OVERDRAFT;
 
 /// How long a connection works before it lets other tasks run.
 const TIME_SLICE: Duration = Duration::from_millis(2);
@@ -31,7 +32,7 @@ pub(super) const REPAID: usize = 128 << 10;
 
 /// The pool.
 pub(super) struct Buffers {
-    pub(super) size: usize,
+    size: AtomicUsize,
     /// The size, or less while memory is scarce.
     limit: AtomicUsize,
     pub(super) used: AtomicUsize,
@@ -44,7 +45,7 @@ pub(super) struct Buffers {
 impl Buffers {
     pub(super) fn new(size: usize) -> Self {
         Self {
-            size,
+            size: size.into(),
             limit: AtomicUsize::new(size),
             used: AtomicUsize::new(0),
             demand: Demand::default(),
@@ -52,6 +53,26 @@ impl Buffers {
             overdraft: Arc::new(Semaphore::new(1)),
             next_slice: Mutex::new(()),
         }
+    }
+
+    pub(super) fn size(&self) -> usize {
+        self.size.load(Relaxed)
+    }
+
+    pub(super) fn resize(&self, size: usize) {
+        if self.size.swap(size, Relaxed) != size {
+            self.set_limit(size);
+        }
+    }
+
+    /// Returns whether `bytes` more fit in the pool and its overdraft together.
+    fn fits(&self, bytes: usize) -> bool {
+        self.used.load(Relaxed) + bytes <= self.size() + OVERDRAFT
+    }
+
+    /// Returns whether a connection waits, or the pool has shrunk far below what the connections hold.
+    pub(super) fn is_wanted(&self) -> bool {
+        self.demand.exists() || !self.fits(0)
     }
 
     pub(super) fn is_exhausted(&self) -> bool {
@@ -165,6 +186,11 @@ impl Usage {
     /// Returns whether the connection may take more memory.
     pub fn has_room(&self) -> bool {
         self.overdraft.is_some() || !self.pool().is_exhausted()
+    }
+
+    /// Returns whether `bytes` more fit in the pool and its overdraft together.
+    pub fn fits(&self, bytes: usize) -> bool {
+        self.pool().fits(bytes)
     }
 
     /// Returns the budget that limits the connection, unless the connection may overdraw it.

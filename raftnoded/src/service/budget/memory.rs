@@ -70,7 +70,7 @@ impl Demand {
 
 /// Memory that requests reserve before they take it.
 pub(super) struct MemoryPool {
-    pub(super) size: usize,
+    size: AtomicUsize,
     /// The permits for each byte. It is 1 unless memory is scarce.
     pub(super) weight: AtomicUsize,
     pub(super) demand: Demand,
@@ -92,12 +92,37 @@ pub(super) async fn acquire(from: &Arc<Semaphore>, permits: u32) -> Option<Owned
 impl MemoryPool {
     pub(super) fn new(size: usize) -> Self {
         Self {
-            size,
+            size: size.into(),
             weight: AtomicUsize::new(1),
             demand: Demand::default(),
             free: Arc::new(Semaphore::new(size)),
             queues: Default::default(),
         }
+    }
+
+    pub(super) fn size(&self) -> usize {
+        self.size.load(Relaxed)
+    }
+
+    /// Changes the size. To shrink, it waits for the memory as a request does. Calls must not overlap.
+    pub(super) async fn resize(&self, size: usize) {
+        let before = self.size();
+        if size >= before {
+            self.free.add_permits(size - before);
+            return self.size.store(size, Relaxed);
+        }
+        let shrinking = async {
+            // A request that waited behind this could ask for more than is left, and would wait forever.
+            let mut locked = Vec::new();
+            for queue in &self.queues {
+                locked.push(queue.lock().await);
+            }
+            if let Some(excess) = acquire(&self.free, permits(before - size, before)).await {
+                excess.forget();
+            }
+            self.size.store(size, Relaxed);
+        };
+        self.demand.wait(shrinking).await;
     }
 
     pub(super) fn weigh(&self, bytes: usize) -> usize {
@@ -113,7 +138,7 @@ impl MemoryPool {
         if self.demand.exists() {
             return None;
         }
-        let wanted = permits(self.weigh(bytes), self.size);
+        let wanted = permits(self.weigh(bytes), self.size());
         Arc::clone(&self.free).try_acquire_many_owned(wanted).ok()
     }
 
@@ -124,7 +149,7 @@ impl MemoryPool {
         }
         let granted = async {
             let _first = self.queues[queue].lock().await;
-            acquire(&self.free, permits(self.weigh(bytes), self.size)).await
+            acquire(&self.free, permits(self.weigh(bytes), self.size())).await
         };
         // Boxed to keep the request's future small.
         Box::pin(self.demand.wait(granted)).await

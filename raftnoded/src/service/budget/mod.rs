@@ -1,8 +1,8 @@
 //! The memory and the threads that all requests of a member share, whatever their protocol.
 //!
 //! [`limits`](super::limits) bounds one request, and this bounds their sum. Each connection has an [`Account`], with
-//! which it reserves memory before it takes it. Small requests and replies count nowhere, so they never wait for large
-//! ones. [`Pools`] has the sizes.
+//! which it reserves memory before it takes it. Small requests and replies count nowhere. [`Pools`] has the sizes. They
+//! [change](Budget::resize) with the memory that the data leaves unused.
 //!
 //! | resource | if it is used up |
 //! | --- | --- |
@@ -54,6 +54,7 @@ use std::{
 };
 
 use common::Error;
+use futures::future::join_all;
 use strum::{IntoStaticStr, VariantArray};
 use tokio::sync::{Mutex, MutexGuard};
 
@@ -100,6 +101,18 @@ pub enum Purpose {
     Replies,
 }
 
+impl Purpose {
+    fn size(self, sizes: &Pools) -> usize {
+        match self {
+            Self::Uploads => sizes.uploads,
+            Self::Results => sizes.results,
+            Self::Requests => sizes.requests,
+            Self::Outcomes => sizes.outcomes,
+            Self::Replies => sizes.replies,
+        }
+    }
+}
+
 /// The number of pools.
 const POOLS: usize = Purpose::VARIANTS.len();
 
@@ -134,15 +147,10 @@ pub struct Budget {
 impl Budget {
     /// Creates a budget with pools of these sizes.
     pub fn new(sizes: Pools) -> Self {
-        let size = |purpose| match purpose {
-            Purpose::Uploads => sizes.uploads,
-            Purpose::Results => sizes.results,
-            Purpose::Requests => sizes.requests,
-            Purpose::Outcomes => sizes.outcomes,
-            Purpose::Replies => sizes.replies,
-        };
         Self {
-            pools: std::array::from_fn(|index| MemoryPool::new(size(Purpose::VARIANTS[index]))),
+            pools: std::array::from_fn(|index| {
+                MemoryPool::new(Purpose::VARIANTS[index].size(&sizes))
+            }),
             buffers: Buffers::new(sizes.buffers),
             evictions: AtomicU64::new(0),
             decoder: Threads::new(1),
@@ -153,6 +161,13 @@ impl Budget {
             next_turn: Mutex::new(()),
             exclusive: Mutex::new(()),
         }
+    }
+
+    /// Changes the sizes of the pools. Returns when requests have freed what no longer fits. Calls must not overlap.
+    pub async fn resize(&self, sizes: Pools) {
+        self.buffers.resize(sizes.buffers);
+        let pools = Purpose::VARIANTS.iter().zip(&self.pools);
+        join_all(pools.map(|(purpose, pool)| pool.resize(purpose.size(&sizes)))).await;
     }
 
     fn pool(&self, purpose: Purpose) -> &MemoryPool {
@@ -173,20 +188,20 @@ impl Budget {
         for purpose in [Purpose::Uploads, Purpose::Replies] {
             self.pool(purpose).weight.store(weight, Relaxed);
         }
-        self.buffers.set_limit(self.buffers.size / weight);
+        self.buffers.set_limit(self.buffers.size() / weight);
     }
 
     /// Returns the state of each pool.
     pub(super) fn gauges(&self) -> Vec<Gauges> {
         let of = |(purpose, pool): (&Purpose, &MemoryPool)| Gauges {
             name: purpose.into(),
-            size: pool.size,
-            used: pool.size - pool.free(),
+            size: pool.size(),
+            used: pool.size().saturating_sub(pool.free()),
             delayed: pool.demand.delayed(),
         };
         let buffers = Gauges {
             name: "buffers",
-            size: self.buffers.size,
+            size: self.buffers.size(),
             used: self.buffers.used.load(Relaxed),
             delayed: self.buffers.demand.delayed(),
         };

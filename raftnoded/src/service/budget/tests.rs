@@ -60,6 +60,47 @@ async fn one_connection_leaves_memory_for_others() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn borrowed_memory_returns_and_leaves_no_request_waiting() {
+    let (budget, [slow, next, redis]) = accounts([Http, Http, Redis]);
+    let large = Pools::borrowing(1 << 30, 768 << 20, 768 << 20);
+    budget.resize(large).await;
+    let held = slow.reserve(Results, large.results).now_or_never().unwrap();
+    let mut usage = Usage::new(redis.clone());
+    usage.hold(Use::Session, large.buffers);
+    assert!(usage.has_room());
+
+    let mut shrinking = pin!(budget.resize(Pools::SMALL));
+    assert!((&mut shrinking).now_or_never().is_none());
+    let mut whole = pin!(next.reserve(Results, ALL));
+    assert!((&mut whole).now_or_never().is_none());
+    for account in [&slow, &redis] {
+        let _transfer = account.transfer();
+        assert!(!survives(account, sleep(FOREVER)).await);
+    }
+    drop((held, usage));
+    let both = timeout(FOREVER, async { tokio::join!(shrinking, whole) });
+    let _whole = both.await.unwrap();
+    assert_eq!(used(&budget), Pools::SMALL.results);
+}
+
+#[tokio::test(start_paused = true)]
+async fn short_waits_do_not_add_up_for_an_idle_client() {
+    let (_, [idle, other]) = accounts([Http; 2]);
+    let _held = (idle.reserve(Replies, ALL).await, idle.transfer());
+    let now_and_then = async {
+        loop {
+            assert!(
+                timeout(2 * TICK, other.reserve(Replies, LARGE))
+                    .await
+                    .is_err()
+            );
+            sleep(5 * PATIENCE).await;
+        }
+    };
+    assert!(survives(&idle, now_and_then).await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn fewer_requests_fit_while_memory_is_scarce() {
     let (budget, [http, redis]) = accounts([Http, Redis]);
     let mut usage = Usage::new(redis);

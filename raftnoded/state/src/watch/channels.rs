@@ -114,7 +114,7 @@ pub struct Channels(Arc<Shared>);
 #[derive(Default)]
 struct Shared {
     /// The memory for all waiting messages.
-    max_bytes: usize,
+    max_bytes: AtomicUsize,
     state: Mutex<State>,
     used: Arc<AtomicUsize>,
     next_id: AtomicU64,
@@ -124,7 +124,7 @@ impl Channels {
     /// Creates channels whose waiting messages take at most `max_bytes`.
     pub fn new(max_bytes: usize) -> Self {
         Self(Arc::new(Shared {
-            max_bytes,
+            max_bytes: max_bytes.into(),
             ..Shared::default()
         }))
     }
@@ -181,15 +181,23 @@ impl Channels {
         }
     }
 
+    /// Changes the memory for waiting messages. If they no longer fit, the slowest subscribers lose theirs.
+    pub fn resize(&self, max_bytes: usize) {
+        if self.0.max_bytes.swap(max_bytes, Relaxed) > max_bytes {
+            self.make_room(&self.0.state.lock());
+        }
+    }
+
     fn make_room(&self, state: &State) {
-        if self.0.used.load(Relaxed) <= self.0.max_bytes {
+        let max_bytes = self.0.max_bytes.load(Relaxed);
+        if self.0.used.load(Relaxed) <= max_bytes {
             return;
         }
         let inboxes = state.inboxes.values();
         let lags = inboxes.map(|it| (it.queue.lock().lag(state.delivered), it));
         let mut lags: Vec<_> = lags.filter(|(lag, _)| *lag > 0).collect();
         lags.sort_unstable_by_key(|(lag, _)| *lag);
-        while self.0.used.load(Relaxed) > self.0.max_bytes
+        while self.0.used.load(Relaxed) > max_bytes
             && let Some((_, slowest)) = lags.pop()
         {
             self.lose(slowest);

@@ -94,9 +94,22 @@ impl MemorySpace {
         self.resident.store(resident, Relaxed);
     }
 
-    /// Returns the division of the memory that is not for data.
+    /// Returns the pools for clients, without borrowed memory.
     pub fn pools(&self) -> memory::Pools {
         memory::Pools::new(self.available, self.limit)
+    }
+
+    /// Returns the pools for clients, with the memory that the data can spare now.
+    pub fn current_pools(&self) -> memory::Pools {
+        let own = self.pools();
+        // `ulimit -d` and `-v` count what the allocator keeps, so the data would not get its memory back.
+        if memory::mappable() < u64::MAX {
+            return own;
+        }
+        let limit = self.limit.min(memory::default_limit(self.available));
+        let free = self.free().saturating_sub(own.peak() as u64);
+        let unused = limit.saturating_sub(self.used()).min(free);
+        memory::Pools::borrowing(self.available, self.limit, unused)
     }
 
     fn ceiling(&self) -> u64 {
