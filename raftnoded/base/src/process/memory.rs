@@ -286,7 +286,8 @@ mod tests {
     #[test]
     fn the_pools_borrow_at_most_half_of_the_unused_memory() {
         let total = |unused: u64| Pools::borrowing(1 << 30, 768 << 20, unused << 20).total() >> 20;
-        assert_eq!([0, 39, 256, 768].map(total), [80, 80, 200, 460]);
+        // The pool of writes stops growing at 32 MiB.
+        assert_eq!([0, 39, 256, 768].map(total), [80, 80, 200, 446]);
         assert!((0..9000).all(|unused| total(unused) <= 80 + unused as usize / 2));
     }
 
