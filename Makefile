@@ -135,9 +135,9 @@ demo-stop: ## Stop the members of the demo; their data stays
 
 CORES := $(shell getconf _NPROCESSORS_ONLN)
 
-# All tests use one build of the whole workspace, with or without RocksDB. Clippy compiles it, so that one pass
-# both lints and builds. The feature `simulation` also gives the daemon its failpoints.
-CARGO := RUSTC_WORKSPACE_WRAPPER=clippy-driver cargo
+# All tests use one build of the whole workspace, with or without RocksDB. The feature `simulation` also gives the
+# daemon its failpoints.
+CARGO := RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.cargo/test-compiler cargo
 WITH_ROCKSDB := --locked --workspace --features tests/simulation
 WITHOUT_ROCKSDB := --locked --workspace $(NO_ROCKSDB),tests/simulation
 
