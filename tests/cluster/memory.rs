@@ -3,7 +3,7 @@
 use common::{Client, Error, types::Consistency};
 
 use crate::harness::{
-    cluster::{Cluster, wait_for},
+    cluster::{Cluster, DEFAULT_TIMEOUT, wait_for},
     resp as redis,
 };
 
@@ -44,9 +44,10 @@ async fn alarm(cluster: &Cluster, index: usize, words: &str) {
 async fn compact(cluster: &Cluster) {
     let leader = cluster.leader().await;
     let applied = cluster.status(leader).await.expect("status").applied;
+    let (client, route) = (cluster.client().await, cluster.address(leader));
     wait_for("the log is purged", async || {
-        // It fails for a member that is down.
-        cluster.raftctl(leader).run(&["snapshot", "trigger"]);
+        let snapshot = client.trigger_snapshot_of(route, DEFAULT_TIMEOUT).await;
+        snapshot.expect("snapshot");
         (cluster.status(leader).await?.purged + 1 >= applied).then_some(())
     })
     .await;

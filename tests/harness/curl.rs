@@ -7,7 +7,7 @@ use std::{
 
 use serde_json::Value;
 
-use crate::harness::cluster::Cluster;
+use crate::harness::{cluster::Cluster, simulation::forbid_programs};
 
 /// A response.
 #[derive(Debug)]
@@ -49,6 +49,7 @@ impl Response {
 
 /// Runs curl. Returns `None` if there was no response.
 pub(crate) fn curl(arguments: &[&str]) -> Option<Response> {
+    forbid_programs();
     let output = Command::new("curl")
         .args(["--silent", "--include", "--path-as-is", "--max-time", "60"])
         .args(arguments)

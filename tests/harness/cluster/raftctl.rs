@@ -11,6 +11,7 @@ use std::{
 use common::token::Token;
 
 use super::program;
+use crate::harness::simulation::forbid_programs;
 
 /// Runs raftctl with fixed endpoints.
 #[derive(Clone)]
@@ -91,6 +92,7 @@ impl Raftctl {
 
     /// Returns the command without arguments, and with an otherwise empty environment.
     pub(crate) fn command(&self) -> Command {
+        forbid_programs();
         let mut command = Command::new(program(&self.program));
         command
             .env_clear()
