@@ -7,7 +7,7 @@ use std::{
 
 use serde_json::Value;
 
-use crate::harness::{cluster::Cluster, simulation::forbid_programs};
+use crate::harness::{assert_not_simulated, cluster::Cluster};
 
 /// A response.
 #[derive(Debug)]
@@ -49,7 +49,7 @@ impl Response {
 
 /// Runs curl. Returns `None` if there was no response.
 pub(crate) fn curl(arguments: &[&str]) -> Option<Response> {
-    forbid_programs();
+    assert_not_simulated();
     let output = Command::new("curl")
         .args(["--silent", "--include", "--path-as-is", "--max-time", "60"])
         .args(arguments)

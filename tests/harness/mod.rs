@@ -22,3 +22,13 @@ pub(crate) mod workload;
 pub(crate) use seed::{SEED, seed};
 pub(crate) use skip::skip;
 pub(crate) use variable::variable;
+
+/// Fails a simulated test that is about to start a client program. Such a test could miss that the program reached
+/// no member.
+fn assert_not_simulated() {
+    #[cfg(feature = "simulation")]
+    assert!(
+        simulation::Simulation::of_thread().is_none(),
+        "a program cannot reach simulated members: use a client in the test, or remove `simulated!`"
+    );
+}

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use portable_pty::{Child, CommandBuilder, MasterPty, PtySize, native_pty_system};
 
 use super::{DEFAULT_TIMEOUT, program};
-use crate::harness::simulation::forbid_programs;
+use crate::harness::assert_not_simulated;
 
 /// A program on a pseudo-terminal.
 pub(super) struct Pty {
@@ -29,7 +29,7 @@ impl Pty {
         (columns, lines): (u16, u16),
         mut sink: impl FnMut(&[u8]) + Send + 'static,
     ) -> Self {
-        forbid_programs();
+        assert_not_simulated();
         // The default is the home directory, which may not exist.
         command.cwd(std::env::temp_dir());
         let pair = native_pty_system()

@@ -11,7 +11,7 @@ use std::{
 use common::token::Token;
 
 use super::program;
-use crate::harness::simulation::forbid_programs;
+use crate::harness::assert_not_simulated;
 
 /// Runs raftctl with fixed endpoints.
 #[derive(Clone)]
@@ -92,7 +92,7 @@ impl Raftctl {
 
     /// Returns the command without arguments, and with an otherwise empty environment.
     pub(crate) fn command(&self) -> Command {
-        forbid_programs();
+        assert_not_simulated();
         let mut command = Command::new(program(&self.program));
         command
             .env_clear()

@@ -111,16 +111,6 @@ pub(crate) fn heal() {
     current().network.lock().cuts.clear();
 }
 
-/// Fails a simulated test that is about to start a client program. Such a test could miss that the program reached
-/// no member.
-#[track_caller]
-pub(crate) fn forbid_programs() {
-    assert!(
-        Simulation::of_thread().is_none(),
-        "a program cannot reach simulated members: use a client in the test, or remove `simulated!`"
-    );
-}
-
 fn current() -> Arc<Simulation> {
     Simulation::of_thread().expect("the test is marked with `simulated!`")
 }
