@@ -165,8 +165,8 @@ test-all: test setup-all previous-release ## Run make test, and add RocksDB, fau
 	cargo fetch --quiet --locked
 	.ci/tool cargo-deny --offline --locked check bans licenses sources
 	$(prebuilt-rocksdb)
-	# This lints the code for a daemon without RocksDB and failpoints.
-	cargo clippy --locked --workspace $(NO_ROCKSDB) -- -D warnings
+	# This lints the code without RocksDB and the simulation. The benchmarks are built without the simulation, too.
+	cargo clippy --locked --workspace $(NO_ROCKSDB) --lib --bins --test tests -- -D warnings
 	RUSTDOCFLAGS="-D warnings" cargo doc $(WITH_ROCKSDB) --no-deps --document-private-items
 	export RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(CORES) < 8 ? $(CORES) : 8))}
 	$(CARGO) test $(WITH_ROCKSDB) --test tests -- --ignored $(SKIP_ON_REQUEST)
