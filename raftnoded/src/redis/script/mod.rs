@@ -10,6 +10,8 @@
 //!
 //! A script that fails keeps its earlier writes, as in Redis. One that exceeds a limit has no effect.
 
+#[cfg(test)]
+mod advisories;
 mod calls;
 mod library;
 mod limits;

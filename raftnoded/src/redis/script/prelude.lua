@@ -80,10 +80,15 @@ local function check_position(position)
   end
 end
 
+-- Lua computes the size of the range in an `int`, which can overflow unless the range starts at 1.
 local function unpack(list, first, last)
   -- The arguments count towards the limit of 8,000 values.
   if not (first or last) then
     return raw_unpack(list)
+  end
+  -- Lua gets the end that was checked, because the length of a weak table can change.
+  if last == nil and type(list) == "table" then
+    last = #list
   end
   check_position(first)
   check_position(last)

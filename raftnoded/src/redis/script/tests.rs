@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Runs a script whose commands return their arguments.
-fn run_in(sandbox: &mut Sandbox, text: &str) -> Result<String, Failure> {
+pub(super) fn run_in(sandbox: &mut Sandbox, text: &str) -> Result<String, Failure> {
     let id = script_id(text.as_bytes());
     sandbox.compile(id, text.as_bytes())?;
     let invocation = Invocation {
@@ -30,17 +30,17 @@ fn run_in(sandbox: &mut Sandbox, text: &str) -> Result<String, Failure> {
     Ok(String::from_utf8_lossy(&reply).into_owned())
 }
 
-fn run(text: &str) -> Result<String, Failure> {
+pub(super) fn run(text: &str) -> Result<String, Failure> {
     run_in(&mut Sandbox::new().unwrap(), text)
 }
 
 /// Returns the text of an expression.
-fn value(expression: &str) -> String {
+pub(super) fn value(expression: &str) -> String {
     let reply = run(&format!("return tostring(({expression}))")).unwrap();
     reply.split_once("\r\n").unwrap().1.trim_end().to_owned()
 }
 
-fn error(text: &str) -> String {
+pub(super) fn error(text: &str) -> String {
     match run(text) {
         Err(Failure::Error(Reply::Error(message))) => message,
         other => panic!("{text}: {other:?}"),
