@@ -108,7 +108,11 @@ pub use peer::{
     protocol::{Admission, JoinRequest, NodeInfo, NodeState, PEER_PROTOCOL},
     server::PeerServer,
 };
-pub use space::{free::FreeSpace, memory::MemorySpace};
+pub use space::{
+    Claim,
+    free::FreeSpace,
+    memory::{MemorySpace, Reservation},
+};
 pub use upgrade::{RequiredLevel, UpgradeStep};
 
 type RaftHandle = Raft<TypeConfig, Machine>;

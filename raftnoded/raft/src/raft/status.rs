@@ -102,6 +102,12 @@ impl Consensus {
         }
     }
 
+    /// Returns whether several heartbeats are overdue. This is known long before an election.
+    pub fn misses_heartbeats(&self) -> bool {
+        self.since_leader()
+            .is_none_or(|age| age > 3 * self.settings.heartbeat)
+    }
+
     /// Returns how far the other members lag behind, ordered by id; empty unless this member leads.
     pub fn lags(&self) -> Vec<Lag> {
         if !self.leads() {

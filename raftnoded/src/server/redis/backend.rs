@@ -16,13 +16,14 @@ use crate::service::Identity;
 
 /// Runs the commands of connections with the same rights.
 pub(super) struct Backend {
+    /// Its writes have no timeout, so a connection must [`attend`](super::attend) them.
     pub(super) client: Client,
     pub(super) pipeline: Pipeline,
 }
 
 impl Backend {
     fn new(client: &Client) -> Arc<Self> {
-        let client = client.with_timeout(TIMEOUT);
+        let client = client.with_timeout(TIMEOUT).patient(Arc::default());
         Arc::new(Self {
             pipeline: Pipeline::new(&client),
             client,
