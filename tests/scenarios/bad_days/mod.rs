@@ -4,6 +4,7 @@
 //! random member. It checks the [`promises`] after each. A failure names its seed and its day.
 
 mod conditions;
+mod green;
 mod operations;
 mod promises;
 mod world;
