@@ -110,7 +110,13 @@ pub(super) async fn jobs_move_and_none_vanishes(world: &mut World, condition: Co
         let mut redis = world.redis().await;
         condition.renew(world).await;
         let next = redis.run("LINDEX a:ready 0").await;
-        let commands = match world.rng.random_range(0..6) {
+        let mut other = world.redis().await;
+        let commands = match world.rng.random_range(0..7) {
+            // A pool may give the retry another connection.
+            6 => {
+                assert_eq!(other.run("LPOP a:ready").await, next);
+                vec![command(&format!("ZADD a:reserved 1 {next}"))]
+            }
             0 => vec![command("BLMOVE a:ready a:active LEFT RIGHT 1")],
             1 => vec![eval(
                 "redis.call('zadd', 'a:reserved', 1, redis.call('lpop', 'a:ready'))",

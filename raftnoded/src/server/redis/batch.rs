@@ -263,7 +263,9 @@ impl Connection<'_> {
             }
         };
         let (steps, bytes) = (&work.steps[command.clone()], work.steps.size(command));
-        if steps.len() != 1 || !self.may_requeue(steps, bytes) {
+        if steps.len() != 1
+            || !(self.may_requeue(steps, bytes) || self.may_borrow(&steps[0], bytes))
+        {
             return Ok(refusal);
         }
         // Boxed, because each connection needs memory for the largest future.
@@ -285,8 +287,7 @@ impl Connection<'_> {
     /// Makes the reply to a command from the next results.
     pub(super) async fn answer(&mut self, call: Call, results: &mut Results) -> io::Result<Reply> {
         if let Some(result) = results.0.front() {
-            self.credit
-                .earn(result, self.session.bounds.max_frame_bytes());
+            self.earn(result);
         }
         if !call.takes_long(results) {
             return Ok(call.answer(results));
