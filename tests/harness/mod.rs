@@ -15,7 +15,6 @@ mod seed;
 #[cfg(feature = "simulation")]
 pub(crate) mod simulation;
 mod skip;
-pub(crate) mod table;
 mod variable;
 pub(crate) mod wire;
 pub(crate) mod workload;

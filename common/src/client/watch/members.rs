@@ -88,7 +88,7 @@ impl Members {
             }
             if began.elapsed() >= self.client.timeout {
                 return Err(Error::NoLeader {
-                    reason: format!("{} hears from no leader, or is behind", member.address()),
+                    reason: format!("{} hears from no leader", member.address()),
                 });
             }
             tokio::time::sleep(PAUSE).await;
@@ -114,7 +114,7 @@ impl Members {
                     }
                     // It may miss changes.
                     Error::NoLeader {
-                        reason: format!("{address} hears from no leader, or is behind"),
+                        reason: format!("{address} hears from no leader"),
                     }
                 }
                 Err(error) => error,

@@ -13,6 +13,7 @@ use super::{
     Answer, Plan, Reply, Request,
     collections::{
         ElementScan, On, elements, first_name, found, name, names, number, sample, sample_with,
+        too_many,
     },
     distinct, integer,
     strings::edit,
@@ -77,7 +78,7 @@ fn look_in(fields: Fields, lookup: &Lookup) -> Plan<Found> {
             )
         }
         Lookup::Sample(sample) if sample.repeats && sample.count > MAX_SAMPLE => {
-            return Err(Reply::too_many());
+            return Err(too_many());
         }
         Lookup::Sample(sample) => {
             let (all, positions): (Vec<_>, _) = (all.collect(), sample_positions(*sample, length));

@@ -9,7 +9,7 @@ use common::{
 };
 
 use super::{
-    Audit, Bounds, Checked, Claim, CommandRules, Cost, Label, Place, Plan, QueryRules, Rights, Uses,
+    Audit, Bounds, Checked, CommandRules, Cost, Label, Place, Plan, QueryRules, Rights, Uses,
 };
 use crate::service::limits::check_ttl;
 
@@ -24,8 +24,7 @@ impl CommandRules for GrantLease {
     }
 
     fn cost(&self, _: Uses<'_, '_>) -> Cost {
-        // Each lock has a lease.
-        Cost::adds(0).claiming(Claim::Work)
+        Cost::adds(0)
     }
 
     fn audit(&self) -> Option<Audit> {

@@ -52,8 +52,7 @@ impl CommandRules for SetNamespace {
     }
 
     fn cost(&self, _: Uses<'_, '_>) -> Cost {
-        // A quota can stop the tenant that fills the cluster.
-        Cost::NO_GROWTH
+        Cost::adds(0)
     }
 
     fn audit(&self) -> Option<Audit> {

@@ -7,10 +7,10 @@ use common::{
     types::{Increment, Lifetime, OperationKind, Put, Touch},
 };
 
-use super::{Audit, Bounds, Checked, Claim, CommandRules, Cost, Label, Place, Rights, Uses};
+use super::{Audit, Bounds, Checked, CommandRules, Cost, Label, Place, Rights, Uses};
 use crate::{
     service::limits::{check_key, check_lifetime, check_size},
-    state_machine::{cost::estimate::DataUse, is_lock},
+    state_machine::cost::estimate::DataUse,
 };
 
 impl CommandRules for Put {
@@ -29,11 +29,7 @@ impl CommandRules for Put {
         if self.previous {
             uses(DataUse::Returns(&self.namespace, &self.key));
         }
-        let cost = Cost::adds(self.key.len() + self.value.len());
-        match is_lock(self) {
-            true => cost.claiming(Claim::Work),
-            false => cost,
-        }
+        Cost::adds(self.key.len() + self.value.len())
     }
 
     fn audit(&self) -> Option<Audit> {
@@ -60,9 +56,8 @@ impl CommandRules for Touch {
     fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
         uses(DataUse::Rewrites(&self.namespace, &self.key, 0));
         match expires_now(self) {
-            true => Cost::REMOVES,
-            // An expiry frees space later, and the holder of a lock renews it.
-            false => Cost::adds(0).claiming(Claim::Work),
+            true => Cost::NO_GROWTH,
+            false => Cost::adds(0),
         }
     }
 

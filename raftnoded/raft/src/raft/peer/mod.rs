@@ -1,7 +1,6 @@
 //! Communication between members: the protocol, both of its sides, and the state of each peer.
 
 pub mod discovery;
-mod links;
 pub(super) mod network;
 mod pace;
 pub(super) mod protocol;
