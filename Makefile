@@ -49,6 +49,8 @@ setup-all: setup-rocksdb
 	$(call install,command -v faketime,faketime)
 	$(call install,python3 -m pip --version,python3-pip)
 	$(call install,command -v node && command -v npm,nodejs npm)
+	$(call install,dpkg -s ruby-sidekiq,ruby ruby-sidekiq)
+	$(call install,dpkg -s php-illuminate-queue,php-cli php-redis $(addprefix php-illuminate-,queue redis container events bus))
 	$(call install,command -v go,golang-go)
 	$(call install,command -v tclsh,tcl)
 	$(call install,command -v openssl,openssl)
@@ -242,13 +244,14 @@ fuzz: setup ## Feed mutated input to every parser (FUZZ_MINUTES=10 in all)
 
 SOAK_STORE ?= memory
 SOAK_MINUTES ?= 60
+SOAK_TESTS := $(if $(filter bad_days,$(SOAK_ONLY)),,soak::random_faults) $(if $(filter random_faults,$(SOAK_ONLY)),,bad_days::soak::)
 SOAK_BUILD := $(if $(filter rocksdb,$(SOAK_STORE)),$(WITH_ROCKSDB),$(WITHOUT_ROCKSDB))
 
-soak: setup-all ## Inject faults at random and check every answer (SOAK_MINUTES=60, SOAK_STORE=memory, SOAK_REPORT=FILE)
+soak: setup-all ## Inject faults at random and check every answer (SOAK_MINUTES=60, SOAK_STORE=memory, SOAK_ONLY=bad_days, SOAK_REPORT=FILE)
 	@$(prebuilt-rocksdb)
 	$(CARGO) build $(SOAK_BUILD) --bins
 	export SOAK_STORE=$(SOAK_STORE) SOAK_MINUTES=$(SOAK_MINUTES) SOAK_REPORT=$(abspath $(SOAK_REPORT))
-	$(CARGO) test $(SOAK_BUILD) --test tests -- --ignored --nocapture scenarios::soak::
+	$(CARGO) test $(SOAK_BUILD) --test tests -- --ignored --nocapture --test-threads 1 $(SOAK_TESTS)
 
 fix: setup ## Format, and apply the fixes of clippy
 	@cargo clippy $(FIRST_TIER) --all-targets --fix --allow-dirty --allow-staged

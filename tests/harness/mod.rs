@@ -15,6 +15,7 @@ mod seed;
 #[cfg(feature = "simulation")]
 pub(crate) mod simulation;
 mod skip;
+pub(crate) mod table;
 mod variable;
 pub(crate) mod wire;
 pub(crate) mod workload;

@@ -15,6 +15,8 @@
 //! history      16 past lists and events through kills, partitions and snapshots
 //! queues       17 numbers move between lists, while members are killed and paused
 //! ```
+//!
+//! `bad_days` crosses all operations with conditions such as full memory, in a simulation.
 
 /// Defines a test of the second tier for each store.
 macro_rules! scenario {
@@ -23,6 +25,8 @@ macro_rules! scenario {
     };
 }
 
+#[cfg(feature = "simulation")]
+mod bad_days;
 mod broken;
 mod clocks;
 mod damage;

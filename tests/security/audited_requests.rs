@@ -2,6 +2,12 @@
 
 use std::{fs, path::Path};
 
+use common::{
+    Client, ClientConfig,
+    protocol::{Run, Script, Step},
+    token::Token,
+    transport::Credentials,
+};
 use hyper::Method;
 
 use super::closed::{local, start, wait_for_level};
@@ -54,6 +60,49 @@ async fn a_requested_backup_is_audited_and_works_without_the_audit_log() {
     succeeds(&["log-level", "info"]);
     let refused = local(&cluster, 0, &["backup", "schedule", "pause", "daily"]);
     assert!(refused.stderr.contains("audit.log"), "{refused:?}");
+}
+
+#[tokio::test]
+async fn a_namespace_of_a_first_write_and_a_flush_of_scripts_are_audited() {
+    let directory = tempfile::tempdir().expect("directory");
+    let file = directory.path().join("audit.log");
+    let cluster = start(1, &["--audit-log", file.to_str().expect("path")]).await;
+    wait_for_level(&cluster).await;
+    let added = local(&cluster, 0, &["user", "add", "ada", "script", "write:*"]);
+    let token: Token = added.text().trim().parse().expect("token");
+    let mut config = ClientConfig::new([cluster.address(0)]);
+    config.credentials = Some(Credentials::new(token));
+    let client = Client::new(config);
+    for _ in 0..2 {
+        client.namespace("put").put("k", "v").await.expect("put");
+    }
+    for request in [
+        &["eval", "redis.call('rpush', 'k', 1)", "0"][..],
+        &["script", "flush"],
+    ] {
+        let script = Script {
+            namespace: "scripted".to_owned(),
+            request: request.iter().map(|&word| word.into()).collect(),
+            version: 2,
+        };
+        let steps = vec![Step::Script(script)];
+        let run = client.request(Run {
+            steps,
+            ..Run::default()
+        });
+        run.await.expect("script");
+    }
+    let expected = [
+        "ada, create namespace, put, ok",
+        "ada, create namespace, scripted, ok",
+        "ada, flush scripts, all, ok",
+    ];
+    wait_for("the file has the audit lines", async || {
+        let mut lines = lines(&file, &["user", "action", "subject", "result"])?;
+        lines.retain(|line| line.starts_with("ada, ") && !line.contains("login"));
+        (lines == expected).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -1,8 +1,8 @@
 //! One request, from its first attempt to its reply: what is retried, and what an error means.
 
 use std::{
-    future::Future,
-    sync::Arc,
+    future::{Future, pending},
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::{Duration, Instant},
 };
 
@@ -22,7 +22,8 @@ use crate::{
     },
     transport::{OversizedMessage, context_until},
     types::{
-        self, Consistency, FeatureLevel, OpenSession, ReadQuery, Rejection, Tag, WriteCommand,
+        self, Consistency, FeatureLevel, GetRevision, OpenSession, ReadQuery, Rejection, Tag,
+        WriteCommand,
     },
 };
 
@@ -38,6 +39,12 @@ const MIN_ATTEMPT: Duration = Duration::from_secs(1);
 
 /// The longest time for such an attempt.
 const MAX_ATTEMPT: Duration = Duration::from_secs(5);
+
+/// A read may take longer than an attempt, as long as its member answers a probe after each such pause, and within it.
+const PROBE: Duration = Duration::from_millis(MAX_ATTEMPT.as_millis() as u64 / 2);
+
+/// The timeout of a write that has none.
+const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// The effect of a retry.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -230,7 +237,7 @@ impl Client {
     /// See [`Client::apply`]. Only `raftnoded` may use it.
     #[doc(hidden)]
     pub async fn submit(&self, command: &Command) -> Result<Outcome, Error> {
-        let deadline = Instant::now() + self.timeout;
+        let deadline = Instant::now() + self.write_timeout();
         let sessions = match &self.writes {
             _ if command.retry() == Retry::Idempotent => {
                 return self.send(deadline, Kind::Idempotent, None, command).await;
@@ -274,13 +281,23 @@ impl Client {
         }
     }
 
+    fn write_timeout(&self) -> Duration {
+        self.is_withdrawn.as_ref().map_or(self.timeout, |_| FOREVER)
+    }
+
+    fn is_withdrawn(&self) -> bool {
+        self.is_withdrawn
+            .as_ref()
+            .is_some_and(|it| it.load(Relaxed))
+    }
+
     /// Returns a tag for a write that fits into no open session.
     async fn new_ticket(
         &self,
         sessions: &Arc<Sessions>,
         deadline: Instant,
     ) -> Result<Ticket, Error> {
-        let opening = sessions.ticket(|ttl| async move {
+        let opening = sessions.ticket(self.write_timeout(), |ttl| async move {
             let open = Command::OpenSession(OpenSession { ttl });
             match self.send(deadline, Kind::Idempotent, None, &open).await {
                 Ok(outcome) => <OpenSession as Payload<Command>>::reply(outcome),
@@ -343,10 +360,16 @@ impl Client {
                 Ok(_) if Instant::now() >= deadline => {
                     return Err(doubt.unwrap_or_else(|| self.not_sent(last)));
                 }
+                Ok(_) if doubt.is_none() && self.is_withdrawn() => return Err(self.not_sent(last)),
                 Ok(link) => {
                     let replies = link.replies();
                     let until = self.attempt_until(kind, deadline);
-                    match attempt(link.clone(), context_until(until)).await {
+                    let result = tokio::select! {
+                        biased;
+                        result = attempt(link.clone(), context_until(until)) => result,
+                        () = self.hangs(&link, kind, until) => Err(RpcError::DeadlineExceeded),
+                    };
+                    match result {
                         Err(RpcError::Send(error)) => unsendable(&*error),
                         Ok(reply) => {
                             link.count_reply();
@@ -423,11 +446,32 @@ impl Client {
     fn attempt_until(&self, kind: Kind, deadline: Instant) -> Instant {
         let limit = match kind {
             _ if self.router.config.relay => return deadline,
-            Kind::Write => return deadline,
+            // A retry of a long read would start from the beginning.
+            Kind::Write | Kind::Read(_) => return deadline,
             Kind::Once | Kind::Idempotent => (self.timeout / 3).clamp(MIN_ATTEMPT, MAX_ATTEMPT),
-            Kind::Read(_) => MAX_ATTEMPT,
         };
         deadline.min(Instant::now() + limit)
+    }
+
+    /// Returns when the member that runs a long read no longer serves others.
+    async fn hangs(&self, link: &Link, kind: Kind, until: Instant) {
+        let consistency = match kind {
+            Kind::Read(consistency) if until > Instant::now() + MAX_ATTEMPT => consistency,
+            _ => return pending().await,
+        };
+        loop {
+            tokio::time::sleep(PROBE).await;
+            let context = context_until(Instant::now() + PROBE);
+            let probe = link
+                .data
+                .read(context, self.on_behalf_of, consistency, GetRevision.into());
+            // Boxed, because the future of each request has room for it.
+            match Box::pin(probe).await {
+                Ok(Ok(_) | Err(Error::Overloaded { .. })) => {}
+                Ok(Err(error)) if !error.is_retryable() => {}
+                Ok(Err(_)) | Err(_) => return,
+            }
+        }
     }
 
     /// Replaces the timeout in an error: a member that forwards gives the leader less time.

@@ -28,7 +28,10 @@ mod session;
 mod tests;
 mod watch;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 
 use crate::{
     error::{Error, format_duration},
@@ -104,6 +107,8 @@ pub struct Client {
     writes: Writes,
     /// The client that this member serves.
     on_behalf_of: Option<TokenId>,
+    /// Present if writes have no deadline. See [`Client::patient`].
+    is_withdrawn: Option<Arc<AtomicBool>>,
 }
 
 /// Where the tags of writes come from.
@@ -170,6 +175,7 @@ impl Client {
                 Writes::Tagged(None)
             },
             on_behalf_of: None,
+            is_withdrawn: None,
             router: Arc::new(Router::new(config, local)),
         }
     }
@@ -179,6 +185,17 @@ impl Client {
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self {
             timeout,
+            ..self.clone()
+        }
+    }
+
+    /// Returns a client on the same connection whose writes wait for a majority, however long that takes. Once
+    /// `is_withdrawn` is set, a write fails unless an attempt may have been applied. Only `raftnoded` may use it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn patient(&self, is_withdrawn: Arc<AtomicBool>) -> Self {
+        Self {
+            is_withdrawn: Some(is_withdrawn),
             ..self.clone()
         }
     }

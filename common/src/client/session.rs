@@ -79,13 +79,17 @@ impl Sessions {
         }
     }
 
-    /// Returns a tag for a write. Calls `open` with a TTL if it needs a new session.
-    pub(super) async fn ticket<O, F>(self: &Arc<Self>, open: O) -> Result<Ticket, Error>
+    /// Returns a tag for a write that may take `timeout`. Calls `open` with a TTL if it needs a new session.
+    pub(super) async fn ticket<O, F>(
+        self: &Arc<Self>,
+        timeout: Duration,
+        open: O,
+    ) -> Result<Ticket, Error>
     where
         O: Fn(Duration) -> F,
         F: Future<Output = Result<u64, Error>>,
     {
-        if let Some(ticket) = self.take().or_else(|| self.single()) {
+        if let Some(ticket) = self.take().or_else(|| self.single(timeout)) {
             return Ok(ticket);
         }
         let _one_at_a_time = self.opening.lock().await;
@@ -107,10 +111,12 @@ impl Sessions {
 
     /// Returns a random id for a write. Returns `None` if the client got one recently, or if retries may
     /// take longer than the cluster stores the reply.
-    fn single(self: &Arc<Self>) -> Option<Ticket> {
+    fn single(self: &Arc<Self>, timeout: Duration) -> Option<Ticket> {
         let now = Instant::now();
         let mut last = self.single.lock();
-        if self.ttl > ONCE_RETENTION || last.is_some_and(|at| now - at < self.ttl) {
+        if self.ttl.max(timeout.saturating_mul(2)) > ONCE_RETENTION
+            || last.is_some_and(|at| now - at < self.ttl)
+        {
             return None;
         }
         *last = Some(now);
@@ -159,7 +165,7 @@ mod tests {
             *opened += 100;
             Ok(*opened)
         };
-        sessions.ticket(open).await.unwrap()
+        sessions.ticket(Duration::ZERO, open).await.unwrap()
     }
 
     /// Session and number of a write.
@@ -218,7 +224,7 @@ mod tests {
     async fn a_session_that_cannot_be_opened_is_tried_again_by_the_next_write() {
         let sessions = busy(&Mutex::new(0)).await;
         let failed = sessions
-            .ticket(|_| async { Err(Error::ShuttingDown) })
+            .ticket(Duration::ZERO, |_| async { Err(Error::ShuttingDown) })
             .await;
         assert_eq!(failed.err(), Some(Error::ShuttingDown));
         assert_eq!(place(ticket(&sessions, &Mutex::new(0)).await.tag).0, 100);
@@ -228,5 +234,9 @@ mod tests {
     async fn long_retries_need_a_session() {
         let sessions = Arc::new(Sessions::new(ONCE_RETENTION));
         assert_eq!(place(ticket(&sessions, &Mutex::new(0)).await.tag), (100, 1));
+        // A client can raise its timeout after it was created.
+        let sessions = Arc::new(Sessions::new(TTL));
+        let long = sessions.ticket(ONCE_RETENTION, |_| async { Ok(7) }).await;
+        assert_eq!(place(long.unwrap().tag), (7, 1));
     }
 }

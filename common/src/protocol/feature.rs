@@ -71,6 +71,11 @@ features! {
         /// A log entry may be larger than a log file.
         LargeEntries,
     }
+    protocol 10, level 2 {
+        /// Quotas judge a transaction, a script or a move as a whole, and have a reserve for jobs and locks. A limit
+        /// that refuses a step of an atomic run refuses all of it.
+        NetEffects,
+    }
 }
 
 const _: () = assert!(Feature::Base.protocol() == PROTOCOL_VERSION);

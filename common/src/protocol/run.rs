@@ -66,6 +66,11 @@ pub struct Script {
     pub version: u8,
 }
 
+/// Says that an atomic run stores jobs that its client has taken before. It may then use the reserve of a full
+/// namespace or cluster, as if it had taken them itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Requeue;
+
 /// The writes and the reply of a [`Script`] that ran on the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Effects {
@@ -110,6 +115,7 @@ impl StepResult {
             | Self::ItemsAdded(_)
             | Self::Float(_)
             | Self::Published
+            | Self::Requeued
             | Self::Failed(_) => &[],
         };
         entries.iter().map(|entry| entry.value.len() as u64).sum()

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     AddFloat, Answer, Effects, Fault,
     Feature::*,
-    HasLargeHashes, Lookup, Message, Mutation, OnCollection, PurgeHistory, ReadSteps,
+    HasLargeHashes, Lookup, Message, Mutation, OnCollection, PurgeHistory, ReadSteps, Requeue,
     Retry::{Idempotent, NeedsTag, OnlyReads},
     Run, RunReply, Script, SetHistory, SetLargeHashes, Since, StepsReply, Undo,
     generate::{
@@ -128,6 +128,7 @@ requests! {
         Script(Script)                      -> Scripted(Bytes),             Scripts, NeedsTag;
         /// Only the leader creates it.
         Effects(Effects)                    -> Scripted(Bytes),             Scripts, NeedsTag;
+        Requeue(Requeue)                    -> Requeued,                    NetEffects, NeedsTag;
     }
 }
 
@@ -156,6 +157,7 @@ replies! {
         Scripted(Bytes),
         /// The step changed nothing.
         Failed(Fault),
+        Requeued,
     }
 }
 

@@ -593,6 +593,8 @@ pub struct Run {
     /// Run all steps, or reject the command with [`Rejection::ReplyTooLarge`] if they return more than 8 MiB of
     /// values or cost too much. Otherwise, the run ends early when it has read and written about 8 MiB of
     /// values, after at least one step. The caller sends the other steps again.
+    ///
+    /// From feature level 2 on, a quota or a size limit that refuses a step also rejects the whole command.
     pub all_or_none: bool,
 }
 

@@ -160,6 +160,8 @@ pub struct MemberDetails {
     pub max_memory_bytes: u64,
     /// The requests that have been waiting for memory for more than a second.
     pub waiting_for_memory: u64,
+    /// The ids of the voters to which it cannot connect. They may also be down.
+    pub unreachable_voters: Vec<u64>,
 }
 
 /// A file system.

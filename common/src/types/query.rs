@@ -139,8 +139,8 @@ impl Consistency {
 pub struct Staleness {
     /// The reply has every write up to this log index.
     pub applied: u64,
-    /// The time since the member last heard from a leader; for a leader, from a majority. `None` if
-    /// it never did. Writes acknowledged before that time are missing only if the member lags.
+    /// The time since the member had applied everything that was committed. `None` if it never had. The reply has
+    /// every write that was acknowledged before that time.
     pub age: Option<Duration>,
 }
 

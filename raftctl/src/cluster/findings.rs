@@ -2,8 +2,8 @@
 //!
 //! - An *outage*: writes fail, because there is no leader or no majority.
 //! - A *problem*: the cluster works, but somebody should do something. A member does not respond, is
-//!   far behind, reports an alarm, rejects writes, has clients that wait for memory, or its disk is
-//!   nearly full.
+//!   far behind, reports an alarm, rejects writes, has clients that wait for memory, cannot connect
+//!   to another one, or its disk is nearly full.
 //! - A *notice*: all is well, but may not stay so. A member joins, versions differ, log syncs are
 //!   slow, quotas fill up.
 
@@ -74,6 +74,7 @@ impl Survey {
             findings.extend(disk(seen));
             findings.extend(memory_waits(seen));
         }
+        findings.extend(self.broken_links().map(|(from, to)| broken_link(from, to)));
         let help = "`raftctl members add HOST:PORT` adds another one";
         let even = even_voters(self.voters);
         findings.extend(even.map(|what| Finding::new(Weight::Notice, what, help)));
@@ -253,6 +254,16 @@ fn disk(seen: &MemberReport) -> Option<Finding> {
     let what = format!("{name}: disk {used} % full, {free} free");
     let help = "free disk space; a member with a full disk accepts no writes";
     Some(Finding::new(weight, what, help).about(seen))
+}
+
+fn broken_link(from: &MemberReport, to: &MemberReport) -> Finding {
+    let (name, other) = (label(&from.member), label(&to.member));
+    let what = format!(
+        "{name} cannot connect to {other} at {}",
+        to.member.peer_address
+    );
+    let help = "check the firewall and the network; an election needs this link, so stop no member";
+    Finding::new(Weight::Problem, what, help).about(from)
 }
 
 fn memory_waits(seen: &MemberReport) -> Option<Finding> {

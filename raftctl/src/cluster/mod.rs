@@ -39,6 +39,9 @@ pub(crate) use upgrade::NextStep;
 /// respond to this client. Several heartbeat intervals.
 const IN_CONTACT: Duration = Duration::from_secs(1);
 
+/// The others notice within this time that a member has started.
+const LINK_CHECK: Duration = Duration::from_secs(5);
+
 /// The health of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
@@ -341,7 +344,23 @@ impl Survey {
     /// Returns the number of voters, and how many of them can acknowledge a write.
     pub(crate) fn counts(&self) -> Counts {
         let able = |seen: &&MemberReport| seen.member.voter && seen.can_acknowledge();
-        Counts::of(self.voters, self.membership().filter(able).count())
+        let mut counts = Counts::of(self.voters, self.membership().filter(able).count());
+        // The members that remain may be unable to elect a leader.
+        if self.broken_links().any(|(from, _)| from.member.voter) {
+            counts.tolerates = 0;
+        }
+        counts
+    }
+
+    /// Returns each member that cannot connect to a voter that runs, with that voter.
+    fn broken_links(&self) -> impl Iterator<Item = (&MemberReport, &MemberReport)> {
+        let has_run =
+            |to: &&MemberReport| to.is_up() && to.status().is_some_and(|it| it.uptime > LINK_CHECK);
+        self.membership().flat_map(move |from| {
+            let ids = from.details.iter().flat_map(|it| &it.unreachable_voters);
+            let voters = ids.filter_map(|id| self.member(*id)).filter(has_run);
+            voters.map(move |to| (from, to))
+        })
     }
 
     /// Returns the report of the leader.

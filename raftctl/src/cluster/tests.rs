@@ -107,6 +107,19 @@ fn three_responding_members_are_healthy() {
 }
 
 #[test]
+fn a_broken_link_is_a_problem_unless_its_end_is_down() {
+    let mut details = MemberDetails::default();
+    details.unreachable_voters = vec![3];
+    let mut all = survey(all_well(), &[]);
+    all.add_details(&all_well()[1], &details);
+    assert_eq!(all.reasons(), ["n1 cannot connect to n3 at 127.0.0.1:7523"]);
+    assert_eq!(all.counts().tolerates, 0);
+    let mut two = survey(all_well()[..2].to_vec(), &[3]);
+    two.add_details(&all_well()[1], &details);
+    assert_eq!(two.reasons().len(), 1);
+}
+
+#[test]
 fn a_member_that_is_down_is_still_there_and_degrades() {
     let mut answers = all_well();
     answers.pop();

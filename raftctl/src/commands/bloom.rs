@@ -150,7 +150,15 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             let space = space(at).await?;
             let (mut added, mut given) = (0, 0);
             while let Some(part) = parts.recv().await {
-                let reply = space.bloom_add(at.key.clone(), part?).await?;
+                let adding =
+                    async { Ok::<_, Failure>(space.bloom_add(at.key.clone(), part?).await?) };
+                let reply = adding.await.map_err(|failure| match given {
+                    0 => failure,
+                    _ => failure.after(
+                        &format!("the filter has the first {}", counted(given, "item")),
+                        "run the command again; an item is added only once",
+                    ),
+                })?;
                 given += reply.added.len() as u64;
                 added += reply.added.iter().filter(|added| **added).count() as u64;
             }

@@ -74,7 +74,11 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
                 .await?
                 .write(ChangeAccess::SetGrants(set))
                 .await?;
-            let token = token::create(ca, Some(name), "", *expires, invocation).await?;
+            let token = token::create(ca, Some(name), "", *expires, invocation).await;
+            let token = token.map_err(|failure| {
+                let done = format!("user {name} was created without a token");
+                failure.after(&done, "create one with `raftctl token new`")
+            })?;
             let text = format!("user {name} was created; this token cannot be shown again");
             invocation.output.note(&text);
             token::print(&token, &invocation.output)
@@ -104,7 +108,16 @@ pub(super) async fn set(
         },
     };
     client.write(ChangeAccess::SetGrants(set)).await?;
-    let list = client.read(ListAccess, Default::default()).await?;
+    let list = client
+        .read(ListAccess, Default::default())
+        .await
+        .map_err(|error| {
+            let done = format!("{to} has the new grants");
+            Failure::from(error).after(
+                &done,
+                "list them with `raftctl user ls` or `raftctl role ls`",
+            )
+        })?;
     let found = list.grantees.iter().find(|one| one.grantee == to);
     let grants = words(found.map_or(&[], |found| &found.grants));
     let record = Record::new()

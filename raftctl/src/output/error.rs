@@ -139,6 +139,33 @@ impl Failure {
             .with_details(details(error))
     }
 
+    /// Returns the message without its promise that nothing was changed. That holds only for one request.
+    pub(crate) fn cause(&self) -> String {
+        self.to_string().replace("; nothing was changed", "")
+    }
+
+    /// Converts the failure of a later request of a command. `done` says what the earlier ones have changed.
+    pub(crate) fn after(self, done: &str, hint: &str) -> Self {
+        if matches!(self, Self::Output(_) | Self::Silent(_)) {
+            return self;
+        }
+        let cause = self.cause();
+        let hint = match self.hint() {
+            Some(first) => format!("{first}; then {hint}"),
+            None => hint.to_owned(),
+        };
+        let failure = Self::new(
+            self.exit(),
+            self.code(),
+            format!("{done}, but then: {cause}"),
+        );
+        match &self {
+            Self::Api(error) => failure.with_details(details(error)),
+            _ => failure,
+        }
+        .with_hint(hint)
+    }
+
     /// Converts the error of a request for the changes of a revision. If they are too old, the error would
     /// name the state before that revision.
     pub(crate) fn of_change(error: Error, revision: Option<Revision>) -> Self {

@@ -172,6 +172,12 @@ fn leader(shared: &Shared, survey: &Survey) -> (String, String, Style) {
         return (long, format!("— electing t{term} {time}"), theme::WARNING);
     }
     match &survey.leader {
+        // It still calls itself the leader, but writes fail.
+        Some(_) if !survey.has_quorum() => (
+            "leader — none, no quorum".to_owned(),
+            "— no quorum".to_owned(),
+            theme::BAD,
+        ),
         Some(leader) => {
             let name = label(leader);
             let long = format!("leader ★ {}", cut(name, 24));

@@ -44,7 +44,20 @@ impl Reply {
     }
 
     pub(crate) fn too_large() -> Self {
-        Self::error("the reply is too large; read fewer keys")
+        Self::Error(TOO_LARGE.to_owned())
+    }
+
+    pub(crate) fn too_many() -> Self {
+        Self::Error(TOO_MANY.to_owned())
+    }
+
+    pub(crate) fn too_slow() -> Self {
+        Self::Error(TOO_SLOW.to_owned())
+    }
+
+    /// Returns whether this is one of the three errors above. Redis lacks them, so no program expects them.
+    pub(crate) fn is_limit(&self) -> bool {
+        matches!(self, Self::Error(message) if [TOO_LARGE, TOO_MANY, TOO_SLOW].contains(&message.as_str()))
     }
 
     /// Returns whether this error says that there is no room.
@@ -244,6 +257,12 @@ impl From<Fault> for Reply {
         })
     }
 }
+
+const TOO_LARGE: &str = "ERR the reply is too large; read fewer keys";
+
+const TOO_MANY: &str = "ERR the command needs too many elements, and changed nothing; use a smaller range or count, or scan";
+
+const TOO_SLOW: &str = "ERR the pattern takes too long to match; use a shorter one";
 
 pub(crate) const WRONG_TYPE: &str =
     "WRONGTYPE Operation against a key holding the wrong kind of value";

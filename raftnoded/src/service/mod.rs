@@ -356,6 +356,13 @@ impl Service {
         consensus.is_some_and(|it| it.leader().is_some() && !it.has_lost_quorum())
     }
 
+    /// Returns whether writes wait for a leader or a majority, rather than for work.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.replica
+            .get()
+            .is_none_or(|it| it.consensus.misses_heartbeats())
+    }
+
     /// Returns the limits of this member.
     pub fn bounds(&self) -> &Bounds {
         &self.node.bounds

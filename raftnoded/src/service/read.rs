@@ -94,7 +94,7 @@ impl Source {
     }
 }
 
-/// The time since a member last heard from a leader, if it ever did.
+/// The time since a member had applied everything that was committed, if it ever had.
 type Age = Option<Duration>;
 
 /// A state that does not change.
@@ -300,7 +300,7 @@ impl Reading<'_> {
 
 /// Returns how old the state may be, unless that exceeds `max_age`.
 fn age(replica: &Replica, max_age: Option<Duration>) -> Result<Age, Error> {
-    let age = replica.consensus.since_leader();
+    let age = replica.consensus.state_age();
     match max_age {
         Some(max_age) if age.is_none_or(|age| age > max_age) => {
             Err(Error::TooStale { age, max_age })

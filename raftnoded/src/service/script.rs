@@ -1,4 +1,4 @@
-//! The rules for the calls of a script. The leader knows them only while the script runs.
+//! The rules for a rehearsal. The leader learns the calls of a script, and the net effect of a request, only then.
 
 use std::sync::Arc;
 
@@ -7,24 +7,31 @@ use common::{Error, protocol::Step};
 use super::{
     Service,
     access::{Need, Permit},
-    check_name, commands,
+    check_name,
+    commands::{self, Cost},
 };
 use crate::{
     process::memory,
+    raft::Claim,
     redis::{
         commands::Limits,
         script::{Scripts, Supervisor},
     },
-    state_machine::{Interpreter, KeyRange},
+    state_machine::{Interpreter, KeyRange, NetEffect},
     watch::Hub,
 };
 
-/// Checks the calls of the scripts in one request.
+/// The growth that a rehearsal may try, although the process has no memory for it.
+const MIN_SCRATCH: u64 = 2 << 20;
+
+/// Checks the calls of the scripts in one request, and its net effect.
 struct Rules {
     service: Arc<Service>,
     permit: Permit,
-    /// The bytes that the calls so far may add.
-    growth: u64,
+    /// The cost of the steps that are not admitted yet.
+    pending: Cost,
+    /// The growth of the steps that are admitted.
+    admitted: u64,
 }
 
 impl Supervisor for Rules {
@@ -51,13 +58,37 @@ impl Supervisor for Rules {
         self.service.check_level(step.since().level)?;
         self.service
             .check_permit(&self.permit, &Need::Steps(std::slice::from_ref(step)))?;
-        if let Some(growth) = commands::of_step(step).cost(&mut |_| {}).growth {
-            let space = self.service.replica()?.consensus.free_space();
-            space.accepts(false)?;
-            drop(space.memory().reserve(self.growth + growth)?);
-            self.growth += growth;
+        let cost = commands::of_step(step).cost(&mut |_| {});
+        self.pending = Cost::of_all([self.pending, cost].into_iter());
+        // The scratch state takes memory, too.
+        let Some(growth) = self.pending.growth.filter(|it| *it > MIN_SCRATCH) else {
+            return Ok(());
+        };
+        let space = self.service.replica()?.consensus.free_space();
+        match growth > space.memory().free() {
+            true => space.admit(growth, Claim::Data),
+            false => Ok(()),
         }
+    }
+
+    fn admit(&mut self, effect: NetEffect) -> Result<(), Error> {
+        let Cost { growth, claim, .. } = std::mem::replace(&mut self.pending, Cost::NO_GROWTH);
+        let Some(growth) = growth else {
+            return Ok(());
+        };
+        let (bytes, claim) = match u64::try_from(effect.growth) {
+            Err(_) => (0, Claim::Control),
+            Ok(net) if net == 0 || effect.has_taken => (net, Claim::Work),
+            Ok(_) => (growth, claim),
+        };
+        let space = self.service.replica()?.consensus.free_space();
+        space.admit(self.admitted + bytes, claim)?;
+        self.admitted += bytes;
         Ok(())
+    }
+
+    fn forget(&mut self) {
+        self.pending = Cost::NO_GROWTH;
     }
 
     fn check_listing(&self, namespace: &str, prefix: &[u8]) -> Result<(), Error> {
@@ -78,11 +109,17 @@ impl Service {
         &self.scripts
     }
 
-    pub(super) fn interpreter(&self, permit: &Permit) -> Result<Box<dyn Interpreter>, Error> {
+    /// Returns the interpreter for a request. `unadmitted` is the cost of its own steps, unless they have their room.
+    pub(super) fn interpreter(
+        &self,
+        permit: &Permit,
+        unadmitted: Option<Cost>,
+    ) -> Result<Box<dyn Interpreter>, Error> {
         Ok(self.scripts.interpreter(Box::new(Rules {
             service: self.own.upgrade().ok_or(Error::ShuttingDown)?,
             permit: permit.clone(),
-            growth: 0,
+            pending: unadmitted.unwrap_or(Cost::NO_GROWTH),
+            admitted: 0,
         })))
     }
 }

@@ -95,7 +95,8 @@ impl Service {
             while !permit.is_current(replica).await {
                 permit = self.permit(call.sender, need()).await?;
             }
-            let in_contact = replica.consensus.leader().is_some();
+            // The client then asks another member.
+            let in_contact = replica.consensus.leader().is_some() && !replica.consensus.is_behind();
             if !found.events.is_empty() || !in_contact || Instant::now() >= until {
                 let events = found.events.iter();
                 return Ok(WatchReply {

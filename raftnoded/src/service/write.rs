@@ -15,7 +15,7 @@ use super::{
     observe::activity::Work,
 };
 use crate::{
-    raft::ProposeError,
+    raft::{Claim, ProposeError, Reservation},
     state_machine::{self, Interpreter, Policy, Reply, cost::estimate},
 };
 
@@ -36,21 +36,13 @@ impl Service {
             || async {
                 let replica = self.replica()?;
                 let space = replica.consensus.free_space();
-                let (
-                    Cost {
-                        growth,
-                        is_exclusive,
-                        ..
-                    },
-                    uses,
-                ) = commands::cost_of(command);
-                let _turn = match is_exclusive {
+                let (cost, uses) = commands::cost_of(command);
+                let _turn = match cost.is_exclusive {
                     // Boxed, because the future of each request has room for it.
                     true => Some(Box::pin(self.budget.exclude(call.reply_deadline())).await?),
                     false => None,
                 };
-                let _reserved = growth.map(|it| space.memory().reserve(it)).transpose()?;
-                space.accepts(growth.is_none())?;
+                let reserved = reserve(replica, command, cost)?;
                 let policy = Policy {
                     create_namespaces: self.node.config.auto_create_namespaces,
                     max_value_bytes: self.node.bounds.max_value_bytes as u64,
@@ -79,8 +71,10 @@ impl Service {
                         Ok(()) => {
                             let has_scripts =
                                 matches!(command, Command::Run(run) if run.has_scripts());
-                            let interpreter =
-                                has_scripts.then(|| self.interpreter(&permit)).transpose()?;
+                            let unadmitted = reserved.as_ref().err().copied();
+                            let interpreter = (has_scripts || unadmitted.is_some())
+                                .then(|| self.interpreter(&permit, unadmitted))
+                                .transpose()?;
                             self.propose(&permit, call, entry, interpreter).await
                         }
                         Err(error) => Err(error),
@@ -93,6 +87,9 @@ impl Service {
                     // After `NotLeader`, the next leader audits it.
                     if !matches!(result, Err(Error::NotLeader { .. })) {
                         self.audit_result(line, result.as_ref().err());
+                    }
+                    if let (Ok(outcome), Some(_)) = (&result, self.keys()) {
+                        self.audit_new_namespaces(call.sender, outcome);
                     }
                     return result;
                 }
@@ -190,6 +187,28 @@ impl Service {
                 Err(ProposeError::Unknown { reason }) => Error::OutcomeUnknown { reason },
             },
         )
+    }
+}
+
+/// Reserves room for a command. In a full cluster, a transaction that also removes data gets none. Its cost is returned
+/// instead, because a rehearsal must admit it by its net effect.
+fn reserve<'a>(
+    replica: &'a Replica,
+    command: &Command,
+    cost: Cost,
+) -> Result<Result<Option<Reservation<'a>>, Cost>, Error> {
+    let space = replica.consensus.free_space();
+    let is_atomic = || {
+        matches!(command, Command::Txn(_))
+            || matches!(command, Command::Run(run) if run.all_or_none)
+    };
+    match space.reserve(cost.growth, cost.claim) {
+        Err(Error::ReadOnly { .. })
+            if cost.removes && is_atomic() && replica.consensus.has(Feature::Scripts) =>
+        {
+            space.accepts(Claim::Control).map(|()| Err(cost))
+        }
+        reserved => reserved.map(Ok),
     }
 }
 

@@ -65,7 +65,7 @@ fn scripts() -> Vec<Row> {
         row("eval", [eval("local function f() return 1 + f() end f()")], Refusal("stack overflow")),
         row("eval", repeat_n(eval("while true do end"), 20), Refusal("changed nothing")),
         row("eval", repeat_n(eval("return ('x'):rep(2e6)"), 20), Success),
-        transaction("EVAL repeat\tuntil\tfalse 0", 1000, Refusal("scripts of the transaction are too slow")),
+        transaction("EVAL repeat\tuntil\tfalse 0", 1000, Refusal("changed nothing")),
         one("EVAL_RO", ["while true do end", "0"], Refusal("changed nothing")),
         one(&format!("EVALSHA {unknown} 50000"), numbers(LONG), Refusal("NOSCRIPT")),
         one(&format!("EVALSHA_RO {unknown} 0"), numbers(LONG), Refusal("NOSCRIPT")),

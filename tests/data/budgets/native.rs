@@ -1,6 +1,6 @@
 //! The requests of the native and classic protocols, and the routes of HTTP.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use common::{
@@ -24,7 +24,10 @@ use tokio::{
 };
 
 use super::Limited;
-use crate::harness::cluster::{Http, greet, within};
+use crate::harness::{
+    cluster::{Http, greet, within},
+    table::{assert_complete, variant, variants},
+};
 
 const MIB: usize = 1 << 20;
 
@@ -412,28 +415,6 @@ fn routes() -> Vec<(&'static str, &'static str, String, u16)> {
         ("delete /v1/leases/{id}", "", none(), 200),
         ("delete /v1/ns/{namespace}", "", none(), 200),
     ]
-}
-
-/// Returns the names of the variants of an enum.
-fn variants<T: DeserializeOwned>() -> BTreeSet<String> {
-    let error = serde_json::from_str::<T>("\"?\"")
-        .err()
-        .expect("no such variant");
-    let error = error.to_string();
-    let quoted = error.split('`').skip(3).step_by(2);
-    quoted.map(str::to_owned).collect()
-}
-
-/// Returns the name of a variant, without encoding all of it.
-fn variant(value: &impl Serialize) -> String {
-    let mut start = [0; 64];
-    let _ = serde_json::to_writer(&mut start[..], value);
-    let start = String::from_utf8_lossy(&start);
-    start.split('"').nth(1).expect("name").to_owned()
-}
-
-fn assert_complete<'a, T: Serialize + DeserializeOwned + 'a>(table: impl Iterator<Item = &'a T>) {
-    assert_eq!(table.map(variant).collect::<BTreeSet<_>>(), variants::<T>());
 }
 
 async fn connect<Req, Resp>(

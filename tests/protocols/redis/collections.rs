@@ -57,7 +57,6 @@ async fn elements_count_for_the_quotas() {
         format!("RPUSH list short {value}"),
         format!("EVAL redis.call('RPUSH','list',ARGV[1]) 0 {value}"),
         "SADD set a".to_owned(),
-        "LMOVE list other LEFT LEFT".to_owned(),
     ] {
         let reply = client.run(&command);
         assert!(reply.starts_with("-OOM "), "{command:.40}: {reply}");

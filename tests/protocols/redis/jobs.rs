@@ -1,7 +1,8 @@
-//! A real job queue loses no job when leaders are killed.
+//! Real job queues lose no job when leaders are killed, or when the cluster is full.
 
 use std::{collections::BTreeSet, process::Stdio, time::Duration};
 
+use common::types::{Change, Consistency, DescribeNamespace, SetNamespace};
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     process::Command,
@@ -12,7 +13,7 @@ use tokio::{
 use super::program;
 use crate::harness::{
     cluster::{Cluster, wait_for},
-    resp::Client,
+    resp::{Client, command},
 };
 
 const JOBS: usize = 10_000;
@@ -87,4 +88,71 @@ async fn bullmq_finishes_every_job_while_leaders_are_killed() {
     .await;
     let left = client.run("EXISTS bull:jobs:wait bull:jobs:active bull:jobs:failed");
     assert_eq!(left, "0");
+}
+
+/// Runs a program that adds jobs or works them off. Returns the numbers that it prints.
+async fn drain(name: &str, url: &str, mode: &str, jobs: usize) -> BTreeSet<usize> {
+    let mut command = Command::from(program(name));
+    command
+        .args([url, mode, &jobs.to_string()])
+        .stderr(Stdio::inherit());
+    let process = command.stdout(Stdio::piped()).kill_on_drop(true).spawn();
+    let output = timeout(TIMEOUT, process.expect("program starts").wait_with_output()).await;
+    let output = output.unwrap_or_else(|_| panic!("{name} waits for a job in {url}"));
+    let output = output.expect("output");
+    assert!(output.status.success(), "{name} fails in {url}: {output:?}");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    printed
+        .lines()
+        .map(|line| line.parse().expect("number"))
+        .collect()
+}
+
+#[tokio::test]
+#[ignore = "test-all: needs Node.js, Ruby and PHP"]
+async fn workers_drain_their_queues_at_a_quota_and_with_full_memory() {
+    const JOBS: usize = 50;
+    let programs = ["drain.mjs", "drain.rb", "drain.php"];
+    let cluster = Cluster::start(&["--max-memory", "16MiB"]).await;
+    let (client, address) = (
+        cluster.client().await,
+        cluster.address(cluster.follower().await),
+    );
+    let url = |database: usize| format!("redis://{address}/{database}");
+    for (database, name) in (1..).zip(programs.repeat(2)) {
+        drain(name, &url(database), "add", JOBS).await;
+    }
+    for (database, name) in (1..).zip(programs) {
+        let describe = DescribeNamespace {
+            name: format!("{database}"),
+        };
+        let space = client.read(describe, Consistency::Linearizable);
+        let space = space.await.expect("namespace");
+        let quota = SetNamespace {
+            name: space.name,
+            max_keys: Change::Set(space.keys),
+            max_bytes: Change::Set(space.bytes),
+            ..SetNamespace::default()
+        };
+        client.write(quota).await.expect("quota");
+        assert_eq!(
+            drain(name, &url(database), "work", JOBS).await,
+            (0..JOBS).collect()
+        );
+    }
+    let mut redis = Client::connect(address);
+    let mut is_stored = |key: usize| {
+        let set = command(&format!("SET {key}"))
+            .arg(vec![0_u8; 500_000])
+            .to_owned();
+        redis.pipeline(&[set]) == ["OK"]
+    };
+    let mut keys = 0..100;
+    for (database, name) in (4..).zip(programs) {
+        assert!(!keys.all(&mut is_stored), "the memory is not full");
+        assert_eq!(
+            drain(name, &url(database), "work", JOBS).await,
+            (0..JOBS).collect()
+        );
+    }
 }

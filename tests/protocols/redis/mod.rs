@@ -3,7 +3,7 @@
 //! ```text
 //! blocking     commands that wait for an element
 //! collections  expiry and quotas
-//! jobs         a job queue survives killed leaders
+//! jobs         job queues survive killed leaders and a full cluster
 //! messages     subscribers on all members
 //! scripts      Lua in a cluster
 //! semantics    commands mean what they mean in Redis
@@ -52,10 +52,18 @@ fn program(name: &str) -> Command {
         node.arg(NODE.join(name));
         return node;
     }
+    let file = packages::directory("protocols/redis").join(name);
+    for (extension, interpreter) in [(".rb", "ruby"), (".php", "php")] {
+        if name.ends_with(extension) {
+            let mut command = Command::new(interpreter);
+            command.arg(file);
+            return command;
+        }
+    }
     let mut python = Command::new("python3");
     python
         .arg("-B")
-        .arg(packages::directory("protocols/redis").join(name))
+        .arg(file)
         .env("PYTHONPATH", packages::python("protocols/redis"));
     python
 }

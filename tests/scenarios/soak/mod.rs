@@ -71,7 +71,8 @@ async fn random_faults() {
     };
     let seed = variable(SEED, rand::random_range(0..1_000_000_000));
     let mut plan = Plan::with_seed(store, seed).with_fast_elections();
-    plan.command = format!("SOAK_MINUTES={minutes} SOAK_STORE={store} make soak");
+    plan.command =
+        format!("SOAK_MINUTES={minutes} SOAK_STORE={store} SOAK_ONLY=random_faults make soak");
     plan.settings.extend(devices::RESERVE.map(str::to_owned));
     let (mut cluster, links) = plan.prepare_behind_links();
     // Declared before the run, so that it is dropped afterwards.

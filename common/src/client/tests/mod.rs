@@ -22,7 +22,7 @@ use crate::{
         Connection, Hello, HelloReply, MAX_HANDSHAKE_BYTES, PROTOCOL_VERSION, Welcome, framed,
         reframe,
     },
-    types::{Command, Leader, Outcome, Put, PutReply, Tag},
+    types::{Command, Leader, Outcome, Put, PutReply, Query, QueryReply, Tag},
 };
 
 /// Longer than any operation takes.
@@ -168,6 +168,7 @@ async fn play(socket: TcpStream, me: Leader, script: Arc<Mutex<Script>>) {
     let _ = connection.send(greet(&me, &script).await).await;
     let mut connection: Connection<ClientMessage<DataRequest>, Response<DataResponse>> =
         reframe(connection, 5_000);
+    let mut count = None;
     while let Some(Ok(message)) = connection.next().await {
         let ClientMessage::Request(request) = message else {
             continue;
@@ -190,6 +191,33 @@ async fn play(socket: TcpStream, me: Leader, script: Arc<Mutex<Script>>) {
                 let _ = connection
                     .send(respond(DataResponse::Write(Ok(session))))
                     .await;
+                continue;
+            }
+            // A count takes until the second probe, which is longer than an attempt.
+            DataRequest::Read {
+                query: Query::Count(_),
+                ..
+            } => {
+                script.lock().requests += 1;
+                count = Some((request.id, 0));
+                continue;
+            }
+            DataRequest::Read {
+                query: Query::GetRevision(_),
+                ..
+            } if count.is_some() => {
+                let revision = DataResponse::Read(Ok(QueryReply::Revision(1)));
+                let _ = connection.send(respond(revision)).await;
+                count = count.map(|(id, probes)| (id, probes + 1));
+                if let Some((request_id, 2)) = count {
+                    let message = Ok(DataResponse::Read(Err(Error::ViewNotFound)));
+                    let _ = connection
+                        .send(Response {
+                            request_id,
+                            message,
+                        })
+                        .await;
+                }
                 continue;
             }
             DataRequest::Read { .. } => {
@@ -267,6 +295,14 @@ async fn a_silent_leader_is_replaced_by_the_new_one() {
     for _ in 0..3 {
         assert_eq!(client.write(put("k")).await.unwrap().revision, 2);
     }
+}
+
+#[tokio::test]
+async fn a_long_read_is_not_repeated_while_its_member_answers() {
+    let member = Played::start(1, Greeting::Leads, Behaviour::Done).await;
+    let client = Client::connect(config([&member])).await.unwrap();
+    let counted = client.namespace("default").count("prefix").await;
+    assert_eq!((counted, member.requests()), (Err(Error::ViewNotFound), 1));
 }
 
 #[tokio::test]

@@ -88,7 +88,7 @@ impl Members {
             }
             if began.elapsed() >= self.client.timeout {
                 return Err(Error::NoLeader {
-                    reason: format!("{} hears from no leader", member.address()),
+                    reason: format!("{} hears from no leader, or is behind", member.address()),
                 });
             }
             tokio::time::sleep(PAUSE).await;
@@ -114,7 +114,7 @@ impl Members {
                     }
                     // It may miss changes.
                     Error::NoLeader {
-                        reason: format!("{address} hears from no leader"),
+                        reason: format!("{address} hears from no leader, or is behind"),
                     }
                 }
                 Err(error) => error,

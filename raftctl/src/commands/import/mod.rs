@@ -141,7 +141,11 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
                 Some(_) => (Exit::TIMEOUT, ErrorCode::OutcomeUnknown.as_str()),
                 None => (failure.exit(), failure.code()),
             };
-            let message = format!("{name}, {failure}; {}", import.stored());
+            let cause = match import.imported {
+                0 => failure.to_string(),
+                _ => failure.cause(),
+            };
+            let message = format!("{name}, {cause}; {}", import.stored());
             return Err(
                 Failure::new(exit, code, message).with_hint(match failure.hint() {
                     Some(hint) if code == "invalid_input" && import.imported > 0 => {

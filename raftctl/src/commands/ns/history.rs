@@ -89,9 +89,14 @@ impl HistoryArgs {
         }
     }
 
+    /// Returns whether an option changes the history.
+    pub(super) fn is_given(self) -> bool {
+        self.history.is_some() || self.history_bytes.is_some()
+    }
+
     /// Changes the history of a namespace, if an option says so.
     pub(super) async fn apply(self, namespace: &str, client: &Client) -> Result<(), Error> {
-        if self.history.is_none() && self.history_bytes.is_none() {
+        if !self.is_given() {
             return Ok(());
         }
         let age = self.history.unwrap_or_default();

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use common::{
+    Error,
     json::time::parse_ttl,
     types::{
         Change, Consistency, CreateNamespace, DeleteNamespace, DescribeNamespace, ListNamespaces,
@@ -20,7 +21,6 @@ use crate::{
     output::{
         Failure, Record, Tone, Value,
         text::{counted, escape, exact, grouped, size},
-        warning,
     },
 };
 use history::{Histories, HistoryArgs};
@@ -195,20 +195,16 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
                 .apply(&mut settings.default_ttl);
             let name = name.clone();
             let info = client.write(CreateNamespace { name, settings }).await?;
-            if let Err(error) = args.history.apply(&info.name, &client).await {
-                warning(&format!(
-                    "namespace {:?} was created, but its history is not set; `raftctl ns set` does that",
-                    info.name
-                ));
-                return Err(error.into());
-            }
+            let partly = |missing: &str, error: Error| {
+                let done = format!("namespace {:?} was created without {missing}", info.name);
+                Failure::from(error).after(&done, "add that with `raftctl ns set`")
+            };
+            let history = args.history.apply(&info.name, &client).await;
+            history.map_err(|error| partly("the settings of its history and hashes", error))?;
             let is_large = args.large_hashes == Some(true);
-            if is_large && let Err(error) = client.set_large_hashes(&info.name, true).await {
-                warning(&format!(
-                    "namespace {:?} was created, but without large hashes; `raftctl ns set` turns them on",
-                    info.name
-                ));
-                return Err(error.into());
+            if is_large {
+                let set = client.set_large_hashes(&info.name, true).await;
+                set.map_err(|error| partly("large hashes", error))?;
             }
             let histories = histories(Some(&info.name), Default::default()).await;
             let (name, id, revision) = (escape(&info.name), info.id, info.create_revision);
@@ -249,10 +245,23 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
                 .await?;
             // This is the write that an unfinished upgrade rejects, so it comes first.
             args.history.apply(name, &client).await?;
+            let mut done = Vec::from_iter(args.history.is_given().then_some("history"));
+            let partly = |done: &[&str], error: Error| match done.join(" and ") {
+                parts if parts.is_empty() => error.into(),
+                parts => Failure::from(error).after(
+                    &format!("namespace {name:?} has the new settings of its {parts}"),
+                    "run the command again",
+                ),
+            };
             if let Some(is_on) = args.large_hashes {
-                client.set_large_hashes(name, is_on).await?;
+                let set = client.set_large_hashes(name, is_on).await;
+                set.map_err(|error| partly(&done, error))?;
+                done.push("hashes");
             }
-            let info = client.write(set).await?;
+            let info = client
+                .write(set)
+                .await
+                .map_err(|error| partly(&done, error))?;
             let is_large = match args.large_hashes {
                 Some(is_on) => is_on,
                 // The write has succeeded, so a failed read must not report an error.

@@ -48,6 +48,15 @@ impl IntoIterator for Writes {
     }
 }
 
+/// A record that was written since a savepoint.
+pub struct Changed<'a> {
+    pub key: &'a [u8],
+    /// Its value at the savepoint.
+    pub before: Option<Slice>,
+    /// Its value now.
+    pub after: Option<&'a Slice>,
+}
+
 /// Collects writes over a reader, and reads as if they were written already.
 pub struct Batch<'a> {
     base: &'a dyn Reader,
@@ -118,6 +127,23 @@ impl<'a> Batch<'a> {
     /// Returns whether a savepoint is set.
     pub fn has_savepoint(&self) -> bool {
         !self.savepoints.is_empty()
+    }
+
+    /// Returns the records in a range that were written since the last savepoint. It counts no work.
+    pub fn changes<'b>(
+        &'b self,
+        start: Bound<&'b [u8]>,
+        end: Bound<&'b [u8]>,
+    ) -> impl Iterator<Item = Result<Changed<'b>, EngineError>> {
+        let undo = self.savepoints.last().into_iter();
+        let written = undo.flat_map(move |undo| undo.range::<[u8], _>((start, end)));
+        written.map(|(key, before)| {
+            Ok(Changed {
+                key,
+                before: before.clone().map_or_else(|| self.base.get(key), Ok)?,
+                after: self.writes.0.get(key).and_then(Option::as_ref),
+            })
+        })
     }
 
     /// Undoes everything since the last savepoint, and removes it.

@@ -77,6 +77,20 @@ pub const MAX_DELETION_BYTES: u64 = 128 << 20;
 /// overhead of its records.
 pub const MIN_OVERSHOOT: u64 = MAX_CHANGED + MAX_CHANGED / 8;
 
+/// The least memory above `--max-memory` that jobs and locks may take. Operators get as much again.
+pub const MIN_MEMORY_RESERVE: u64 = 8 << 20;
+
+/// The least that jobs and locks may exceed a quota on bytes.
+pub const MIN_QUOTA_RESERVE_BYTES: u64 = 256 << 10;
+
+/// The least that jobs and locks may exceed a quota on keys.
+pub const MIN_QUOTA_RESERVE_KEYS: u64 = 256;
+
+/// A large limit has a reserve of this fraction.
+pub const RESERVE_DIVISOR: u64 = 16;
+
+// A follower with the same limit stores what the leader takes from the reserve.
+const _: () = assert!(2 * MIN_MEMORY_RESERVE < MIN_OVERSHOOT);
 const _: () = assert!(max_request(DEFAULT_MAX_VALUE_BYTES) as u64 <= MAX_CHANGED);
 const _: () = assert!(RUN_WORK <= MAX_CHANGED && MAX_CHANGED < MAX_WORK);
 

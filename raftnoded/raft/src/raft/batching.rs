@@ -33,7 +33,7 @@ use super::{
     clock::Clock,
     election::leader::Leadership,
     scripted::Rehearsals,
-    space::free::FreeSpace,
+    space::{Claim, free::FreeSpace},
     types::{Proposal, TypeConfig},
 };
 use crate::{
@@ -56,7 +56,7 @@ pub(super) type Answer = Result<Reply, ProposeError>;
 
 struct Waiting {
     command: Vec<u8>,
-    /// Runs the scripts of the command, if it has any.
+    /// Present if the command needs a rehearsal.
     interpreter: Option<Box<dyn Interpreter>>,
     answer: oneshot::Sender<Answer>,
     /// Set by the batch that takes the write, or by the caller that withdraws it: the first one
@@ -169,7 +169,7 @@ async fn propose_batches(
             };
         }
         // The disk may have filled up while the writes waited.
-        if let Err(rejection) = space.accepts(true) {
+        if let Err(rejection) = space.accepts(Claim::Control) {
             for write in batch.drain(..) {
                 let _ = write
                     .answer
@@ -200,7 +200,7 @@ fn stamp(batch: &mut [Waiting], now: u64) {
     }
 }
 
-/// Replaces scripts by their effects. A write whose scripts did not run gets its answer, and leaves the batch.
+/// Replaces scripts by their effects. A write that is refused or left out gets its answer, and leaves the batch.
 async fn rehearse(rehearsals: &Rehearsals, batch: &mut Vec<Waiting>) {
     let Some(last) = batch.iter().rposition(|it| it.interpreter.is_some()) else {
         return;
@@ -212,11 +212,15 @@ async fn rehearse(rehearsals: &Rehearsals, batch: &mut Vec<Waiting>) {
     let mut entries = rehearsals.run(drafts.collect()).await.map(Vec::into_iter);
     for (mut write, has_scripts) in mem::take(batch).into_iter().zip(scripted) {
         if has_scripts {
-            match entries.as_mut().map(|entries| entries.next().flatten()) {
-                Ok(Some(entry)) => write.command = entry,
-                left_out => {
-                    let answer = left_out.map(|_| Err(Refusal::Misplaced));
-                    let _ = write.answer.send(answer.map_err(|error| error.clone()));
+            let next = entries.as_mut().map_err(|error| error.clone());
+            match next.map(|entries| entries.next().unwrap_or(Err(Refusal::Misplaced))) {
+                Ok(Ok(entry)) => write.command = entry,
+                Ok(Err(refusal)) => {
+                    let _ = write.answer.send(Ok(Err(refusal)));
+                    continue;
+                }
+                Err(error) => {
+                    let _ = write.answer.send(Err(error));
                     continue;
                 }
             }

@@ -36,6 +36,7 @@ mod batching;
 pub mod clock;
 mod codec;
 mod election;
+mod freshness;
 #[cfg(test)]
 mod fuzz;
 pub mod log;
@@ -108,7 +109,11 @@ pub use peer::{
     protocol::{Admission, JoinRequest, NodeInfo, NodeState, PEER_PROTOCOL},
     server::PeerServer,
 };
-pub use space::{free::FreeSpace, memory::MemorySpace};
+pub use space::{
+    Claim,
+    free::FreeSpace,
+    memory::{MemorySpace, Reservation},
+};
 pub use upgrade::{RequiredLevel, UpgradeStep};
 
 type RaftHandle = Raft<TypeConfig, Machine>;
@@ -215,6 +220,7 @@ pub struct Consensus {
     peers: Peers,
     standby: Arc<Standby>,
     leadership: Arc<Leadership>,
+    freshness: Arc<freshness::Freshness>,
     samples: Arc<LogSamples>,
     changes: Arc<Changes>,
     levels: Arc<Levels>,
@@ -281,6 +287,7 @@ impl Consensus {
             peers,
             standby,
             leadership,
+            freshness: Arc::default(),
             samples: Arc::default(),
             changes: Arc::default(),
             levels: Arc::new(Levels::new(Arc::clone(&server.required))),
@@ -313,6 +320,7 @@ impl Consensus {
             "standby connections",
             self.clone().keep_standby_connections(),
         );
+        essential("links", self.clone().check_links());
         essential("disk space and memory", self.clone().watch_free_space());
         essential("membership", self.clone().watch_membership());
         essential("other clusters", self.clone().watch_strangers());

@@ -1,4 +1,4 @@
-//! Prepares a batch of writes that has scripts. See [`Rehearsal`].
+//! Prepares a batch of writes that has scripts, or transactions for a full cluster. See [`Rehearsal`].
 //!
 //! Scripts block other writes, so a batch has a time budget. Scripts stop themselves at their limits. One that
 //! is stuck in a library function is abandoned with its thread.
@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 use super::{ProposeError, run_blocking};
 use crate::{
     engine::{Engine, EngineError, Reader},
-    state_machine::{Interpreter, Rehearsal},
+    state_machine::{Interpreter, Refusal, Rehearsal},
 };
 
 /// After this time, the other scripts of a batch wait for the next one.
@@ -32,8 +32,11 @@ const STUCK: Duration = Duration::from_secs(4);
 /// The maximum number of rehearsals. All but the latest one are abandoned.
 const THREADS: usize = 2;
 
-/// A stamped log entry, with an interpreter if it has scripts.
+/// A stamped log entry, with an interpreter if it needs a rehearsal.
 pub(super) type Draft = (Vec<u8>, Option<Box<dyn Interpreter>>);
+
+/// The final entry for a draft. [`Refusal::Misplaced`] says that it must wait for the next batch.
+type Rehearsed = Result<Vec<u8>, Refusal>;
 
 /// Runs the scripts of one batch at a time.
 pub(super) struct Rehearsals {
@@ -49,11 +52,8 @@ impl Rehearsals {
         }
     }
 
-    /// Returns the final entry for each draft with scripts, or `None` if it must wait for the next batch.
-    pub(super) async fn run(
-        &self,
-        drafts: Vec<Draft>,
-    ) -> Result<Vec<Option<Vec<u8>>>, ProposeError> {
+    /// Returns a result for each draft with an interpreter.
+    pub(super) async fn run(&self, drafts: Vec<Draft>) -> Result<Vec<Rehearsed>, ProposeError> {
         // A retry of an applied write must not be reported as failed, so both errors are retryable.
         let overloaded = |reason: &str| {
             ProposeError::Rejected(Error::Overloaded {
@@ -80,27 +80,32 @@ impl Rehearsals {
     }
 }
 
-fn rehearse(state: &dyn Reader, drafts: Vec<Draft>) -> Result<Vec<Option<Vec<u8>>>, EngineError> {
+fn rehearse(state: &dyn Reader, drafts: Vec<Draft>) -> Result<Vec<Rehearsed>, EngineError> {
     let (began, mut rehearsal) = (Instant::now(), Rehearsal::new(state)?);
     let (mut entries, mut bytes) = (Vec::new(), 0);
     let mut drafts = drafts.into_iter().peekable();
-    while let Some((mut entry, interpreter)) = drafts.next() {
-        if let Some(mut interpreter) = interpreter {
+    while let Some((entry, interpreter)) = drafts.next() {
+        let mut entry = Some(entry);
+        if let (Some(draft), Some(mut interpreter)) = (&entry, interpreter) {
             let started = Instant::now();
             let has_time = |is_atomic| match is_atomic {
                 true => started.elapsed() < TRANSACTION_TIME,
                 false => began.elapsed() < BATCH_TIME,
             };
-            entry = rehearsal.rehearse(&entry, &mut *interpreter, has_time)?;
-            bytes += entry.len();
-            entries.push(Some(entry.clone()));
+            let rehearsed = rehearsal.rehearse(draft, &mut *interpreter, has_time)?;
+            entry = rehearsed.as_ref().ok().cloned();
+            bytes += entry.as_ref().map_or(0, Vec::len);
+            entries.push(rehearsed.map_err(Refusal::from));
         }
         let is_over = began.elapsed() >= BATCH_TIME || bytes > BATCH_BYTES;
         if drafts.peek().is_none() || (is_over && !entries.is_empty()) {
             break;
         }
-        rehearsal.pass(&entry)?;
+        if let Some(entry) = entry {
+            rehearsal.pass(&entry)?;
+        }
     }
-    entries.extend(drafts.filter(|(_, it)| it.is_some()).map(|_| None));
+    let left_out = drafts.filter(|(_, interpreter)| interpreter.is_some());
+    entries.extend(left_out.map(|_| Err(Refusal::Misplaced)));
     Ok(entries)
 }

@@ -102,6 +102,28 @@ impl Consensus {
         }
     }
 
+    /// Returns the time since the state had everything that was committed, if it ever had. See
+    /// [`freshness`](super::freshness).
+    pub fn state_age(&self) -> Option<Duration> {
+        let (applied, now) = (self.applied(), Instant::now());
+        // A new leader may still apply what its predecessor has committed.
+        match self.leads() && self.freshness.behind(applied, now).is_none() {
+            true => self.since_quorum(),
+            false => self.freshness.age(applied, now),
+        }
+    }
+
+    /// Returns whether this member has long known of a commit that it has not applied.
+    pub fn is_behind(&self) -> bool {
+        self.freshness.behind(self.applied(), Instant::now()) > Some(Lag::MAX_BEHIND)
+    }
+
+    /// Returns whether several heartbeats are overdue. This is known long before an election.
+    pub fn misses_heartbeats(&self) -> bool {
+        self.since_leader()
+            .is_none_or(|age| age > 3 * self.settings.heartbeat)
+    }
+
     /// Returns how far the other members lag behind, ordered by id; empty unless this member leads.
     pub fn lags(&self) -> Vec<Lag> {
         if !self.leads() {

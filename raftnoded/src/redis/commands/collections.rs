@@ -60,18 +60,12 @@ impl On<'_> {
 /// Takes the result of a step for a collection.
 pub(super) fn found(results: &mut Results) -> Plan<Found> {
     if let Some(Rejection::ReplyTooLarge { .. }) = results.rejection() {
-        return Err(too_many());
+        return Err(Reply::too_many());
     }
     match results.next()? {
         StepResult::Found(found) | StepResult::Mutated(found) => Ok(found),
         _ => Err(mismatch()),
     }
-}
-
-pub(super) fn too_many() -> Reply {
-    Reply::error(
-        "the command needs too many elements, and changed nothing; use a smaller range or count, or scan",
-    )
 }
 
 pub(super) fn number(found: Found) -> Reply {

@@ -13,7 +13,6 @@ use super::{
     Answer, Plan, Reply, Request,
     collections::{
         ElementScan, On, elements, first_name, found, name, names, number, sample, sample_with,
-        too_many,
     },
     distinct, integer,
     strings::edit,
@@ -78,7 +77,7 @@ fn look_in(fields: Fields, lookup: &Lookup) -> Plan<Found> {
             )
         }
         Lookup::Sample(sample) if sample.repeats && sample.count > MAX_SAMPLE => {
-            return Err(too_many());
+            return Err(Reply::too_many());
         }
         Lookup::Sample(sample) => {
             let (all, positions): (Vec<_>, _) = (all.collect(), sample_positions(*sample, length));

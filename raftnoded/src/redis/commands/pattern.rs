@@ -52,9 +52,7 @@ impl Pattern {
                 None => return Ok(at == pattern.len()),
             };
             let left = self.steps_left.checked_sub(length);
-            self.steps_left = left.ok_or_else(|| {
-                Reply::error("the pattern takes too long to match; use a shorter one")
-            })?;
+            self.steps_left = left.ok_or_else(Reply::too_slow)?;
             if is_star {
                 at += 1;
                 if at == pattern.len() {

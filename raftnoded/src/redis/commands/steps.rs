@@ -46,6 +46,8 @@ pub(crate) struct Steps {
     steps: Vec<Step>,
     /// The size of the steps up to and including each one.
     sums: Vec<usize>,
+    /// Why the first command that exceeded a limit was left out.
+    refusal: Option<Box<Error>>,
 }
 
 impl Steps {
@@ -85,6 +87,11 @@ impl Steps {
         self.steps
     }
 
+    /// Fails if a command was left out because of a limit. A transaction or a script must not go on without it.
+    pub(crate) fn check(&mut self) -> Result<(), Error> {
+        self.refusal.take().map_or(Ok(()), |error| Err(*error))
+    }
+
     /// Adds the steps of a command in a namespace, or none if one of them exceeds a limit.
     pub(crate) fn add<T>(
         &mut self,
@@ -95,9 +102,11 @@ impl Steps {
         let before = self.len();
         let added = add(&mut self.steps).and_then(|added| {
             let measured = self.measure(before, namespace, limits);
-            measured
-                .map(|()| added)
-                .map_err(|error| Reply::from(&error))
+            measured.map(|()| added).map_err(|error| {
+                let reply = Reply::from(&error);
+                self.refusal.get_or_insert_with(|| Box::new(error));
+                reply
+            })
         });
         if added.is_err() {
             self.truncate(before);

@@ -13,7 +13,7 @@ use crate::{
         reply::Reply,
         request::Request,
     },
-    state_machine::Stage,
+    state_machine::{Halt, Stage},
 };
 
 /// The maximum size of the keys that KEYS and DBSIZE scan in a script. The scan blocks all other writes.
@@ -34,9 +34,9 @@ impl From<Reply> for Stop {
     }
 }
 
-impl From<common::Error> for Stop {
-    fn from(error: common::Error) -> Self {
-        Self::Error(Reply::from(&error))
+impl From<Halt> for Stop {
+    fn from(halt: Halt) -> Self {
+        Self::Exceeded(halt.into())
     }
 }
 
@@ -59,6 +59,7 @@ impl Host<'_, '_, '_> {
             Err(error) => Err(error.into()),
         };
         match result {
+            Ok(reply) | Err(Stop::Error(reply)) if reply.is_limit() => Err(Exceeded::Command),
             Ok(reply) | Err(Stop::Error(reply)) => Ok(reply),
             Err(Stop::Exceeded(limit)) => Err(limit),
         }
@@ -66,20 +67,18 @@ impl Host<'_, '_, '_> {
 
     fn run(&mut self, draft: Draft) -> Result<Reply, Stop> {
         let mut steps = Steps::default();
-        let call = draft.add_to(&mut steps, &self.namespace, self.supervisor.limits())?;
-        let steps = steps.into_vec();
+        let call = draft.add_to(&mut steps, &self.namespace, self.supervisor.limits());
+        self.stage.require(steps.check())?;
+        let (call, steps) = (call?, steps.into_vec());
         for step in &steps {
             if self.only_reads && !step.only_reads() {
                 return Err(
                     Reply::error("Write commands are not allowed from read-only scripts.").into(),
                 );
             }
-            self.supervisor.check(step)?;
+            self.stage.require(self.supervisor.check(step))?;
         }
-        let results = self
-            .stage
-            .take(&steps)
-            .map_err(|halt| Stop::Exceeded(halt.into()))?;
+        let results = self.stage.take(&steps)?;
         Ok(call.answer(&mut Results(results.into())))
     }
 
@@ -100,7 +99,9 @@ impl Host<'_, '_, '_> {
                     Ok(Err(_)) => return Err(Reply::error("DB index is out of range").into()),
                     Err(_) => String::from_utf8_lossy(&request[1]).into_owned(),
                 };
-                self.supervisor.check_name(&name)?;
+                self.supervisor
+                    .check_name(&name)
+                    .map_err(|error| Reply::from(&error))?;
                 self.namespace = name;
                 Reply::OK
             }
@@ -144,7 +145,7 @@ impl Host<'_, '_, '_> {
             let (bytes, next) = self.add_keys(&mut scan, page, &mut keys)?;
             visited += bytes;
             if visited > MAX_LISTED_BYTES {
-                return Err(Reply::error("too many keys for a script; use SCAN").into());
+                return Err(Stop::Exceeded(Exceeded::Keys));
             }
             page = next;
             if page.is_none() {
@@ -168,13 +169,9 @@ impl Host<'_, '_, '_> {
             page,
             ..List::default()
         };
-        self.supervisor
-            .check_listing(&list.namespace, &list.prefix)?;
-        let Some(page) = self
-            .stage
-            .list(&list)
-            .map_err(|halt| Stop::Exceeded(halt.into()))?
-        else {
+        let allowed = self.supervisor.check_listing(&list.namespace, &list.prefix);
+        self.stage.require(allowed)?;
+        let Some(page) = self.stage.list(&list)? else {
             return Ok((0, None));
         };
         let bytes = page

@@ -51,8 +51,15 @@ pub(super) enum Exceeded {
         "the commands of the script use too much stored data, and changed nothing; do less in one call"
     )]
     Work,
-    #[error("the script changed nothing, because the leader cannot read its state")]
-    State,
+    #[error("the script lists too many keys, and changed nothing; use SCAN")]
+    Keys,
+    #[error(
+        "a command of the script is too large or too slow, so the script changed nothing; do less in one call"
+    )]
+    Command,
+    /// The client gets the reason from the [`Stage`](crate::state_machine::Stage) instead.
+    #[error("a command of the script was refused")]
+    Refused,
 }
 
 impl From<Halt> for Exceeded {
@@ -60,7 +67,7 @@ impl From<Halt> for Exceeded {
         match halt {
             Halt::TooManyEffects => Self::Effects,
             Halt::TooMuchWork => Self::Work,
-            Halt::Broken => Self::State,
+            Halt::Refused => Self::Refused,
         }
     }
 }

@@ -8,7 +8,8 @@
 //! | [`values`] | Converts between replies and Lua values. |
 //! | [`library`] | `cjson`, `cmsgpack`, `struct`, `bit`, and patterns that can be stopped. |
 //!
-//! A script that fails keeps its earlier writes, as in Redis. One that exceeds a limit has no effect.
+//! A script that fails keeps its earlier writes, as in Redis. One that meets a limit of ours, or lacks a right, has no
+//! effect.
 
 #[cfg(test)]
 mod advisories;
@@ -35,7 +36,7 @@ use super::{
     reply::{Reply, Version},
 };
 use crate::{
-    state_machine::{Interpreter, ScriptId, Stage, script_id},
+    state_machine::{Interpreter, NetEffect, ScriptId, Stage, script_id},
     watch::Hub,
 };
 use calls::Host;
@@ -58,8 +59,14 @@ pub(crate) trait Supervisor: Send {
     /// Returns the subscriptions on this member.
     fn hub(&self) -> Option<&Hub>;
 
-    /// Checks the rights for a step, and that the cluster has its feature and room for it.
+    /// Checks the rights for a step, and that the cluster has its feature.
     fn check(&mut self, step: &Step) -> Result<(), Error>;
+
+    /// See [`Interpreter::admit`].
+    fn admit(&mut self, effect: NetEffect) -> Result<(), Error>;
+
+    /// Forgets the steps that were not admitted.
+    fn forget(&mut self);
 
     /// Checks the right to list the keys with a prefix.
     fn check_listing(&self, namespace: &str, prefix: &[u8]) -> Result<(), Error>;
@@ -106,7 +113,7 @@ struct Request {
 }
 
 impl Interpreter for Request {
-    fn run(&mut self, script: &Script, stage: &mut Stage<'_, '_>) -> Result<Bytes, Bytes> {
+    fn run(&mut self, script: &Script, stage: &mut Stage<'_, '_>) -> Result<Bytes, Error> {
         let version = if script.version == 3 {
             Version::Three
         } else {
@@ -124,8 +131,24 @@ impl Interpreter for Request {
         });
         match result {
             Ok(reply) | Err(Failure::Error(reply)) => Ok(reply.encode(version)),
-            Err(Failure::Exceeded(limit)) => Err(Reply::error(limit).encode(version)),
+            Err(Failure::Exceeded(limit)) => Err(Error::Invalid {
+                message: limit.to_string(),
+            }),
         }
+    }
+
+    fn admit(&mut self, effect: NetEffect) -> Result<(), Error> {
+        self.supervisor.admit(effect)
+    }
+
+    fn refuse(&mut self, error: &Error) -> Bytes {
+        self.supervisor.forget();
+        let reply = match error {
+            Error::Invalid { message } => Reply::error(message),
+            error => Reply::from(error),
+        };
+        // An error is the same in both versions.
+        reply.encode(Version::Two)
     }
 }
 

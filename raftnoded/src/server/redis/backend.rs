@@ -11,21 +11,24 @@ use std::{
 use common::{Client, token::TokenId};
 use parking_lot::Mutex;
 
-use super::{TIMEOUT, pipeline::Pipeline};
+use super::{TIMEOUT, pipeline::Pipeline, requeue::Lenders};
 use crate::service::Identity;
 
 /// Runs the commands of connections with the same rights.
 pub(super) struct Backend {
+    /// Its writes have no timeout, so a connection must [`attend`](super::attend) them.
     pub(super) client: Client,
     pub(super) pipeline: Pipeline,
+    pub(super) lenders: Lenders,
 }
 
 impl Backend {
     fn new(client: &Client) -> Arc<Self> {
-        let client = client.with_timeout(TIMEOUT);
+        let client = client.with_timeout(TIMEOUT).patient(Arc::default());
         Arc::new(Self {
             pipeline: Pipeline::new(&client),
             client,
+            lenders: Lenders::default(),
         })
     }
 }

@@ -33,6 +33,7 @@
 use std::{collections::VecDeque, io, ops::Range};
 
 use common::{
+    Rejection,
     protocol::{Run, StepResult},
     types::MAX_DELETE_BYTES,
 };
@@ -142,6 +143,13 @@ impl Work {
     }
 }
 
+fn exceeds_quota(result: &StepResult) -> bool {
+    matches!(
+        result,
+        StepResult::Rejected(Rejection::QuotaExceeded { .. })
+    )
+}
+
 impl Connection<'_> {
     /// Runs the steps of a batch, and writes its replies. The batch is empty afterwards.
     pub(super) async fn finish(&mut self, batch: &mut Batch) -> io::Result<()> {
@@ -218,7 +226,7 @@ impl Connection<'_> {
             let stored = backend.pipeline.store(steps.into_vec(), bytes);
             async move { (version, call, stored.await) }
         });
-        for (version, call, stored) in join_all(queued.collect::<Vec<_>>()).await {
+        for (version, call, stored) in self.attend(join_all(queued.collect::<Vec<_>>())).await? {
             let reply = match stored {
                 Ok(results) => self.answer(call, &mut Results(results.into())).await?,
                 Err(error) => Reply::from(&error),
@@ -232,28 +240,55 @@ impl Connection<'_> {
     /// Like [`fetch`](Self::fetch), but returns an error that concerns only this command.
     ///
     /// A full cluster rejects a request with any step that adds data. Reads and deletes must still work, so
-    /// the command then runs alone.
+    /// the command then runs alone. A worker may also [`requeue`](super::requeue) a job.
     async fn fetch_or_refuse(
         &mut self,
         work: &mut Work,
         command: Range<usize>,
     ) -> Outcome<Option<Reply>> {
         let mut is_alone = false;
-        loop {
+        let refusal = loop {
             match self.fetch(work, command.clone()).await {
                 Err(Failed::Reply(full)) if full.is_full() && work.results.0.is_empty() => {
                     if is_alone {
-                        return Ok(Some(full));
+                        break Some(full);
                     }
                     (is_alone, work.window) = (true, Window::one());
                 }
+                // Another attempt keeps the order only if the commands behind it have changed nothing, either.
+                Ok(true) if !command.is_empty() && work.results.0.iter().all(exceeds_quota) => {
+                    break None;
+                }
                 fetched => return Ok((!fetched?).then(Reply::too_large)),
             }
+        };
+        let (steps, bytes) = (&work.steps[command.clone()], work.steps.size(command));
+        if steps.len() != 1
+            || !(self.may_requeue(steps, bytes) || self.may_borrow(&steps[0], bytes))
+        {
+            return Ok(refusal);
+        }
+        // Boxed, because each connection needs memory for the largest future.
+        match Box::pin(self.requeue(steps[0].clone())).await {
+            Ok(Some(result)) => {
+                work.results.0.pop_front();
+                work.results.0.push_front(result);
+                Ok(None)
+            }
+            Ok(None) => Ok(refusal),
+            Err(Failed::Reply(error)) => {
+                work.results.0.pop_front();
+                Ok(Some(error))
+            }
+            Err(failed) => Err(failed),
         }
     }
 
     /// Makes the reply to a command from the next results.
     pub(super) async fn answer(&mut self, call: Call, results: &mut Results) -> io::Result<Reply> {
+        if let Some(result) = results.0.front() {
+            self.earn(result);
+        }
         if !call.takes_long(results) {
             return Ok(call.answer(results));
         }
@@ -348,7 +383,9 @@ impl Connection<'_> {
             limited_by = self.link.usage.limited_by();
         }
         let steps = work.steps[steps].to_vec();
-        let more = backend.pipeline.run(steps, bytes, limited_by).await?;
+        let more = self
+            .attend(backend.pipeline.run(steps, bytes, limited_by))
+            .await??;
         let size = results_size(&more);
         if is_trial && size > ALLOWANCE {
             work.needs_room = true;

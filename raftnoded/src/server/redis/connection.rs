@@ -19,6 +19,7 @@ use super::{
     commands::{self, Planned, Unbatched},
     link::Link,
     pipeline::{MAX_BYTES, MAX_STEPS},
+    requeue::Credit,
     session::Session,
 };
 use crate::{
@@ -44,6 +45,7 @@ pub(super) struct Connection<'a> {
     pub(super) backend: Arc<Backend>,
     pub(super) link: Link,
     pub(super) session: Session,
+    pub(super) credit: Credit,
     /// Cancelled when the member stops.
     pub(super) stopping: CancellationToken,
     caller: Caller,
@@ -101,6 +103,7 @@ impl<'a> Connection<'a> {
             backend: Arc::clone(&server.backends.cluster),
             link,
             session,
+            credit: Credit::default(),
             stopping,
             caller,
             visit,
@@ -329,7 +332,8 @@ impl<'a> Connection<'a> {
             Unbatched::Watch(keys) => self.watch(keys).await,
             Unbatched::Exec(transaction) => self.exec(transaction).await,
             Unbatched::Txn(txn) => {
-                let reply = self.backend.client.write(txn).await?;
+                let backend = self.backend.clone();
+                let reply = self.attend(backend.client.write(txn)).await??;
                 Ok(Reply::Integer(reply.succeeded.into()))
             }
             Unbatched::Scan(scan) => self.scan(scan).await,

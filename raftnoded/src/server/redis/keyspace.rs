@@ -66,7 +66,8 @@ impl Connection<'_> {
         let service = &self.server.gateway.service;
         service.check_steps(self.sender, &steps).await?;
         for name in namespaces {
-            existing(self.backend.client.namespace(name).delete_prefix("").await)?;
+            let space = self.backend.client.namespace(name);
+            existing(self.attend(space.delete_prefix("").into_future()).await?)?;
         }
         Ok(Reply::OK)
     }

@@ -5,6 +5,8 @@
 //! - [`connection`]: reads the commands of a client, and checks its token. [`session`] has its state, and
 //!   [`link`] its socket.
 //! - [`batch`], [`transaction`] and [`keyspace`]: run the commands of one connection.
+//! - [`attend`]: withdraws the commands of a client that has left.
+//! - [`requeue`]: lets a worker put a job back into a full cluster.
 //! - [`waiting`] and [`messages`]: blocking commands, and subscriptions.
 //! - [`pipeline`]: runs the batches of all connections together. Each token has one, in its [`backend`].
 //!
@@ -15,6 +17,7 @@
 //!
 //! If the member that has the connection dies, the client does not know whether its last command ran.
 
+mod attend;
 mod backend;
 mod batch;
 mod commands;
@@ -24,6 +27,7 @@ mod link;
 mod messages;
 mod outcome;
 mod pipeline;
+mod requeue;
 mod session;
 mod transaction;
 mod waiting;
@@ -46,7 +50,7 @@ use outcome::{Failed, Outcome, existing};
 use session::{Origin, Session};
 use waiting::Lines;
 
-/// How long a command may take, for example while there is no leader.
+/// How long a read may take, for example while there is no leader. A write waits for as long as its client does.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The memory that an argument can need as a step, as a result and in a reply, without its bytes.

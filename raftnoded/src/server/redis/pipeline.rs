@@ -6,10 +6,15 @@
 //!
 //! The commands of one connection stay together and in order. A request may end after any step. Connections
 //! that got no result are the first in the next request, so an expensive pipeline cannot keep others waiting.
+//!
+//! The steps of a connection that has stopped waiting are dropped, unless the leader may have received them.
 
 use std::{
     collections::VecDeque,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::{Duration, Instant},
 };
 
@@ -20,7 +25,7 @@ use common::{
 };
 use tokio::sync::{Mutex, mpsc, oneshot};
 
-use super::TIMEOUT;
+use super::{TIMEOUT, attend::CHECK_EVERY};
 use crate::{process::tasks, service::budget::Budget};
 
 /// The maximum number of steps in a request, unless one command has more.
@@ -32,7 +37,7 @@ pub(super) const MAX_BYTES: usize = 256 * 1024;
 /// The maximum number of turns of the event loop that a request waits for more commands.
 const MAX_TURNS: usize = 8;
 
-/// How long a request may take at least, although its commands have waited.
+/// How long a read may take at least, although its commands have waited.
 const MIN_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Runs the steps of all connections: those that only read, those of [`Pipeline::store`], and others.
@@ -271,18 +276,38 @@ async fn run_all(
         };
         let deadline = first.deadline.max(earliest_deadline);
         let left = deadline.saturating_duration_since(Instant::now());
-        let (mut ran, rest) = perform(
-            &client.with_timeout(left.max(MIN_TIMEOUT)),
-            steps,
-            is_atomic,
-        )
-        .await;
+        let is_withdrawn = Arc::new(AtomicBool::new(false));
+        let client = match only_read(&steps) {
+            true => client.with_timeout(left.max(MIN_TIMEOUT)),
+            false => client.patient(Arc::clone(&is_withdrawn)),
+        };
+        let (mut ran, rest) = tokio::select! {
+            biased;
+            performed = perform(&client, steps, is_atomic) => performed,
+            () = all_left(&together, &is_withdrawn) => continue,
+        };
         match ran.as_ref().map(Vec::len) {
             Ok(1..) => earliest_deadline = Instant::now() + TIMEOUT,
             Ok(0) if left.is_zero() => ran = Err(Error::DeadlineExceeded { timeout: TIMEOUT }),
+            // The others go again.
+            Err(error) if is_withdrawn.load(Relaxed) && error.is_retryable() => {
+                ran = Ok(Vec::new())
+            }
             _ => {}
         }
         waiting.settle(together, ran, rest);
+    }
+}
+
+/// Returns when no connection waits for a request. Sets `is_withdrawn` when the first one stops.
+async fn all_left(together: &Together, is_withdrawn: &AtomicBool) {
+    let has_left = |(_, submission): &(usize, Submission)| submission.reply.is_closed();
+    loop {
+        tokio::time::sleep(CHECK_EVERY).await;
+        if together.iter().all(has_left) {
+            return;
+        }
+        is_withdrawn.store(together.iter().any(has_left), Relaxed);
     }
 }
 
@@ -307,6 +332,9 @@ impl Waiting {
     fn take(&mut self) -> (Together, Vec<Step>) {
         let (mut together, mut steps, mut bytes) = (Together::new(), Vec::new(), 0);
         while let Some(mut next) = self.submissions.pop_front() {
+            if next.reply.is_closed() {
+                continue;
+            }
             if next
                 .limited_by
                 .as_ref()

@@ -7,8 +7,8 @@
 //! # Caveats
 //!
 //! - A change of that kind is missed if it is committed while the entry is on its way to the log.
-//! - A run cannot undo its steps, and a quota can reject each key of MSET. So commands that only store values
-//!   become a [`Txn`](common::types::Txn). For others with MSET, the quota is checked before. Concurrent
+//! - Without [`Feature::NetEffects`], a quota can reject each step of a run. So commands that only store values
+//!   become a [`Txn`](common::types::Txn). For others with MSET, the quota is then checked before. Concurrent
 //!   writes can use it up.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use common::{
     Rejection,
-    protocol::{Run, Step, StepResult},
+    protocol::{Feature, Requeue, Run, Step, StepResult},
     types::{
         Comparison, Consistency, DescribeNamespace, Get, MAX_DELETE_BYTES, NamespaceInfo, Operator,
         Quota, Revision, Target,
@@ -182,6 +182,13 @@ impl Connection<'_> {
                     unit.replies.push(Pending::Ready(error));
                 }
             }
+            unit.steps.check()?;
+            if let Some(Pending::Ready(reply)) = unit
+                .replies
+                .pop_if(|it| matches!(it, Pending::Ready(reply) if reply.is_limit()))
+            {
+                return Err(reply.into());
+            }
             if bytes > MAX_REPLY as usize {
                 return Err(Reply::too_large().into());
             }
@@ -283,12 +290,16 @@ impl Connection<'_> {
         }
         if is_txn && watched.keys.is_empty() {
             let stored = self.backend.pipeline.store(steps.into_vec(), bytes);
-            return Ok(Some(stored.await?));
+            return Ok(Some(self.attend(stored).await??));
         }
-        for namespace in all_or_none.iter().filter(|_| !is_txn) {
+        let needs_guess = !is_txn && !service.has(Feature::NetEffects);
+        for namespace in all_or_none.iter().filter(|_| needs_guess) {
             self.check_quota(namespace, &steps).await?;
         }
-        let (compare, steps) = (watched.comparisons(), steps.into_vec());
+        let (compare, mut steps) = (watched.comparisons(), steps.into_vec());
+        if self.may_requeue(&steps, bytes) {
+            steps.push(Step::Requeue(Requeue));
+        }
         let _reserved = self.expect(self.max_result_bytes(&steps)).await?;
         if !watched.keys.is_empty() {
             service.current_hub().await?;
@@ -305,7 +316,10 @@ impl Connection<'_> {
             };
             return self.submit(run).await;
         }
-        Ok(store_if(&self.backend.client, compare, &steps).await?)
+        let backend = self.backend.clone();
+        Ok(self
+            .attend(store_if(&backend.client, compare, &steps))
+            .await??)
     }
 
     /// Runs steps outside the pipeline.
@@ -316,8 +330,13 @@ impl Connection<'_> {
 
     async fn submit(&mut self, run: Run) -> Outcome<Option<Vec<StepResult>>> {
         let count = run.steps.len();
-        let results = self.backend.client.request(run).await?.results;
-        if results.as_ref().is_some_and(|it| it.len() < count) {
+        let backend = self.backend.clone();
+        let results = self.attend(backend.client.request(run)).await??.results;
+        if let Some(results) = results.as_ref().filter(|it| it.len() < count) {
+            // The leader has replaced all steps by the reason why it refuses them.
+            if let [StepResult::Scripted(error)] = &results[..] {
+                return Err(Reply::Encoded(error.clone()).into());
+            }
             return Err(Reply::error("the scripts of the transaction are too slow or too large, so it changed nothing; split it").into());
         }
         let bytes = results_size(results.iter().flatten());
@@ -393,6 +412,7 @@ fn writes(namespace: &str, steps: &Steps) -> BTreeMap<Bytes, Write> {
             | Step::Rename(_)
             | Step::Lookup(_)
             | Step::Publish(_)
+            | Step::Requeue(_)
             | Step::Script(_)
             | Step::Effects(_) => continue,
         };

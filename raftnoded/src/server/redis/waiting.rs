@@ -1,7 +1,7 @@
 //! Blocking commands. They wait on the member of their client, and nothing about them is replicated.
 //!
-//! Each attempt is an ordinary write or read, so a new leader returns the same element to a retry. An attempt is
-//! never abandoned: a timeout or a closed socket counts only between attempts.
+//! Each attempt is an ordinary write or read, so a new leader returns the same element to a retry. The timeout
+//! of the command counts only between attempts.
 //!
 //! Pops wait in a line for each key. Only the first one watches the key. It calls as many others as the key has
 //! elements, so one push costs one attempt on each member, however many clients wait.
@@ -24,14 +24,14 @@ use std::{
 
 use bytes::Bytes;
 use common::types::CollectionKind;
-use futures::{StreamExt, stream::FuturesUnordered};
+use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
     time::{Instant, sleep, sleep_until},
 };
 
-use super::{Outcome, TIMEOUT, connection::Connection};
+use super::{Outcome, TIMEOUT, attend::aborted, connection::Connection};
 use crate::{
     redis::{
         commands::{Awaited, Draft},
@@ -173,6 +173,10 @@ impl Connection<'_> {
             &self.server.gateway.service,
             self.session.settings.namespace.clone(),
         );
+        // The command may have waited in the socket of a member that hung.
+        if self.link.closed().now_or_never().is_some() {
+            return Err(aborted("a blocked client has left").into());
+        }
         let mut reply = self.run_alone(draft.clone()).await?;
         if !is_nothing(&reply) {
             return Ok(reply);
@@ -263,7 +267,6 @@ impl Connection<'_> {
     ) -> io::Result<Woken> {
         let mut changes: FuturesUnordered<_> = guards.into_iter().map(Guard::changed).collect();
         let mut in_contact = Instant::now();
-        let ended = |reason| io::Error::new(io::ErrorKind::ConnectionAborted, reason);
         let woken = loop {
             let timed_out = async {
                 match deadline {
@@ -273,8 +276,8 @@ impl Connection<'_> {
             };
             tokio::select! {
                 biased;
-                closed = self.link.closed() => return closed.and(Err(ended("a blocked client has left"))),
-                () = self.stopping.cancelled() => return Err(ended("the member stops")),
+                closed = self.link.closed() => return closed.and(Err(aborted("a blocked client has left"))),
+                () = self.stopping.cancelled() => return Err(aborted("the member stops")),
                 () = timed_out => break Woken::TimedOut,
                 Some(()) = changes.next() => break Woken::Changed,
                 () = place.waiter.wake.notified() => break Woken::Changed,

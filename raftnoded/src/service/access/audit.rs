@@ -16,7 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use common::{Error, json, token::TokenId, types::Grant};
+use common::{Error, json, protocol::Outcome, token::TokenId, types::Grant};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -26,6 +26,7 @@ use crate::{
     backup,
     process::connections::LogLimit,
     service::{Caller, Identity, Protocol, Service, internal},
+    state_machine,
 };
 
 /// A client gets one line per interval for its successful logins. Over HTTP, each request is a login.
@@ -240,18 +241,9 @@ impl Service {
             if self.keys().is_none() {
                 return Ok(None);
             }
-            let account = self.account(sender);
-            let account = account.as_ref();
-            let user = account.map_or("(operator of a member)", |it| &*it.name);
-            let line = Box::new(Line {
-                user: Some(user.to_owned()),
-                token: account.map(|it| it.token.to_string()),
-                action: audit.action,
-                subject: audit.subject,
-                result: "started".to_owned(),
-                ..Line::default()
-            });
-            if audit.is_announced
+            let is_announced = audit.is_announced;
+            let line = self.line_of(sender, audit);
+            if is_announced
                 && let Some(file) = &self.audit.file
                 && let Some(writing) = self.audit.write(Line::clone(&line))
             {
@@ -269,6 +261,39 @@ impl Service {
             }
             Ok(Some(line))
         })
+    }
+
+    fn line_of(&self, sender: Identity, audit: Audit) -> Box<Line> {
+        let account = self.account(sender);
+        let account = account.as_ref();
+        let user = account.map_or("(operator of a member)", |it| &*it.name);
+        Box::new(Line {
+            user: Some(user.to_owned()),
+            token: account.map(|it| it.token.to_string()),
+            action: audit.action,
+            subject: audit.subject,
+            result: "started".to_owned(),
+            ..Line::default()
+        })
+    }
+
+    /// Records the namespaces that a write has created because they were missing.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "few commands store a key")]
+    pub(crate) fn audit_new_namespaces(&self, sender: Identity, outcome: &Outcome) {
+        let revision = match outcome {
+            Outcome::Put(reply) if reply.namespace_created => reply.revision,
+            Outcome::Incremented(reply) => reply.revision,
+            Outcome::Edited(reply) => reply.revision,
+            Outcome::ItemsAdded(reply) => reply.revision,
+            Outcome::Txn(reply) => reply.revision,
+            Outcome::Ran(reply) => reply.revision,
+            _ => return,
+        };
+        let Ok(replica) = self.replica() else { return };
+        for name in state_machine::created_by(&*replica.engine, revision).unwrap_or_default() {
+            let line = self.line_of(sender, Audit::after("create namespace", name));
+            self.audit_result(Some(line), None);
+        }
     }
 
     /// Records the result of a request: its error, if it failed.

@@ -11,7 +11,7 @@ use common::{
 };
 
 use super::{
-    Audit, Bounds, Checked, CommandRules, Cost, Label, Place, Plan, QueryRules, Rights, Uses,
+    Audit, Bounds, Checked, Claim, CommandRules, Cost, Label, Place, Plan, QueryRules, Rights, Uses,
 };
 use crate::{
     limits::MAX_GRANTS,
@@ -43,7 +43,9 @@ impl CommandRules for ChangeAccess {
 
     fn cost(&self, _: Uses<'_, '_>) -> Cost {
         match self {
-            Self::CreateToken(create) if create.user.is_some() => Cost::adds(0),
+            Self::CreateToken(create) if create.user.is_some() => {
+                Cost::adds(0).claiming(Claim::Control)
+            }
             // An operator must be able to revoke rights, and to invite a member with more space.
             Self::CreateToken(_) | Self::SetGrants(_) | Self::Remove(_) | Self::RemoveToken(_) => {
                 Cost::NO_GROWTH

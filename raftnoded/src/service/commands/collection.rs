@@ -299,7 +299,7 @@ impl CommandRules for Box<OnCollection<Mutation>> {
         let (contents, grows) = of_mutation(&self.operation);
         let (count, bytes, _) = contents.values;
         let growth = match grows {
-            false => Cost::NO_GROWTH,
+            false => Cost::REMOVES,
             // The size of a copy is unknown.
             true if contents.sources[0].len() == 1 => Cost::adds(1 << 20),
             // A sorted set has each member twice.

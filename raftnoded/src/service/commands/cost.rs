@@ -5,6 +5,7 @@ use common::protocol::{Command, Step};
 use super::{of_command, of_step};
 use crate::{
     limits::MAX_CHANGED,
+    raft::Claim,
     state_machine::cost::estimate::{DataUse, UseCounts},
 };
 
@@ -19,27 +20,44 @@ pub(crate) type Uses<'f, 'a> = &'f mut dyn FnMut(DataUse<'a>);
 pub(crate) struct Cost {
     /// The number of operations, keys, fields and items in its lists. Each takes memory.
     pub(crate) parts: usize,
-    /// About how many bytes it can add to the state. A member with a full disk or full memory accepts only
-    /// commands with `None`.
+    /// About how many bytes it can add to the state.
     pub(crate) growth: Option<u64>,
+    /// How much of the reserve of a full cluster it may use.
+    pub(crate) claim: Claim,
+    /// Whether it may remove data. Only its net effect then shows whether it grows.
+    pub(crate) removes: bool,
     /// Whether it may scan a history, and take all free memory. Such commands run one at a time.
     pub(crate) is_exclusive: bool,
 }
 
 impl Cost {
-    /// The cost of a command that frees space, now or later, or that an operator needs in a full cluster.
-    pub(super) const NO_GROWTH: Self = Self {
+    /// The cost of a command that adds nothing, or that an operator needs in a full cluster.
+    pub(crate) const NO_GROWTH: Self = Self {
         parts: 0,
         growth: None,
+        claim: Claim::Control,
+        removes: false,
         is_exclusive: false,
+    };
+
+    /// The cost of a step or an operation that may free space.
+    pub(super) const REMOVES: Self = Self {
+        removes: true,
+        ..Self::NO_GROWTH
     };
 
     /// Returns the cost of a command that adds a few records, with this many bytes of keys and values.
     pub(super) fn adds(bytes: usize) -> Self {
         Self {
             growth: Some(RECORDS.saturating_add(bytes as u64).min(MAX_CHANGED)),
+            claim: Claim::Data,
             ..Self::NO_GROWTH
         }
+    }
+
+    /// See [`claim`](Self::claim).
+    pub(super) fn claiming(self, claim: Claim) -> Self {
+        Self { claim, ..self }
     }
 
     /// See [`is_exclusive`](Self::is_exclusive).
@@ -59,13 +77,15 @@ impl Cost {
     }
 
     /// Returns the cost of the steps or operations of a command. Each is a part.
-    pub(super) fn of_all(costs: impl Iterator<Item = Self>) -> Self {
+    pub(crate) fn of_all(costs: impl Iterator<Item = Self>) -> Self {
         costs.fold(Self::NO_GROWTH, |total, one| Self {
             parts: total.parts + 1 + one.parts,
             growth: match (total.growth, one.growth) {
                 (Some(total), Some(one)) => Some((total + one).min(MAX_CHANGED)),
                 (total, one) => total.or(one),
             },
+            claim: total.claim.min(one.claim),
+            removes: total.removes || one.removes,
             is_exclusive: total.is_exclusive || one.is_exclusive,
         })
     }
@@ -92,7 +112,7 @@ pub(crate) fn returned_values(step: &Step) -> usize {
     counts.returned
 }
 
-/// Returns whether a member with a full disk or full memory rejects a command.
+/// Returns whether a command may add data.
 pub(crate) fn adds_data(command: &Command) -> bool {
     of_command(command).cost(&mut |_| {}).growth.is_some()
 }

@@ -36,7 +36,7 @@ impl CommandRules for Delete {
                 uses(DataUse::Returns(&self.namespace, key));
             }
         }
-        Cost::NO_GROWTH.with_parts(self.keys.len())
+        Cost::REMOVES.with_parts(self.keys.len())
     }
 
     fn audit(&self) -> Option<Audit> {
@@ -61,7 +61,7 @@ impl CommandRules for DeletePrefix {
 
     fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
         uses(DataUse::DeletesPrefix(self));
-        Cost::NO_GROWTH
+        Cost::REMOVES
     }
 
     fn audit(&self) -> Option<Audit> {

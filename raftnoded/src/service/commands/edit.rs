@@ -7,7 +7,7 @@ use common::{
     types::{Edit, Rename, ValueChange},
 };
 
-use super::{Audit, Bounds, Checked, CommandRules, Cost, Label, Place, Rights, Uses};
+use super::{Audit, Bounds, Checked, Claim, CommandRules, Cost, Label, Place, Rights, Uses};
 use crate::{
     service::limits::{OPERATION_BYTES, check_key, check_key_bytes, check_size},
     state_machine::cost::estimate::DataUse,
@@ -64,7 +64,7 @@ impl CommandRules for Edit {
             ValueChange::SetFields { fields, .. } => {
                 (adds(json_size(fields)).with_parts(fields.len()), 0)
             }
-            ValueChange::RemoveFields(names) => (Cost::NO_GROWTH.with_parts(names.len()), 0),
+            ValueChange::RemoveFields(names) => (Cost::REMOVES.with_parts(names.len()), 0),
             ValueChange::IncrementField { field, .. } => (adds(field.len()), 0),
             ValueChange::Merge(_) => (adds(HYPERLOGLOG), 0),
             ValueChange::MergeKeys(keys) => (adds(HYPERLOGLOG).with_parts(keys.len()), 0),
@@ -130,7 +130,7 @@ impl CommandRules for Rename {
 
     fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
         uses(DataUse::Rewrites(&self.namespace, &self.from, 0));
-        Cost::adds(0)
+        Cost::adds(self.to.len()).claiming(Claim::Work)
     }
 
     fn audit(&self) -> Option<Audit> {

@@ -9,7 +9,7 @@ use common::{
 };
 
 use super::{
-    Audit, Bounds, Checked, CommandRules, Cost, Label, Place, Plan, QueryRules, Rights, Uses,
+    Audit, Bounds, Checked, Claim, CommandRules, Cost, Label, Place, Plan, QueryRules, Rights, Uses,
 };
 use crate::service::limits::check_ttl;
 
@@ -24,7 +24,8 @@ impl CommandRules for GrantLease {
     }
 
     fn cost(&self, _: Uses<'_, '_>) -> Cost {
-        Cost::adds(0)
+        // Each lock has a lease.
+        Cost::adds(0).claiming(Claim::Work)
     }
 
     fn audit(&self) -> Option<Audit> {

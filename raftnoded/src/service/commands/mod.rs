@@ -48,6 +48,7 @@ use super::{
         rights::{Checked, Rights},
     },
 };
+use crate::raft::Claim;
 
 pub(crate) use cost::{Cost, Uses, adds_data, cost_of, returned_values, uses_of};
 pub(crate) use history::past_namespace;
@@ -67,8 +68,7 @@ pub(crate) trait CommandRules {
     /// It may run before [`limits`](Self::limits), so it must accept any input.
     fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost;
 
-    /// Returns the audit line, if the command is for operators. Only whole commands get a line, so such a
-    /// payload must not be a step or an operation.
+    /// Returns the audit line, if the command is for operators. A run gets the line of its first step that has one.
     fn audit(&self) -> Option<Audit>;
 
     /// Returns how statistics, slow requests and the tail of the log show the command.

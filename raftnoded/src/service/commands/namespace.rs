@@ -52,7 +52,8 @@ impl CommandRules for SetNamespace {
     }
 
     fn cost(&self, _: Uses<'_, '_>) -> Cost {
-        Cost::adds(0)
+        // A quota can stop the tenant that fills the cluster.
+        Cost::NO_GROWTH
     }
 
     fn audit(&self) -> Option<Audit> {

@@ -7,10 +7,10 @@ use common::{
     types::{Increment, Lifetime, OperationKind, Put, Touch},
 };
 
-use super::{Audit, Bounds, Checked, CommandRules, Cost, Label, Place, Rights, Uses};
+use super::{Audit, Bounds, Checked, Claim, CommandRules, Cost, Label, Place, Rights, Uses};
 use crate::{
     service::limits::{check_key, check_lifetime, check_size},
-    state_machine::cost::estimate::DataUse,
+    state_machine::{cost::estimate::DataUse, is_lock},
 };
 
 impl CommandRules for Put {
@@ -29,7 +29,11 @@ impl CommandRules for Put {
         if self.previous {
             uses(DataUse::Returns(&self.namespace, &self.key));
         }
-        Cost::adds(self.key.len() + self.value.len())
+        let cost = Cost::adds(self.key.len() + self.value.len());
+        match is_lock(self) {
+            true => cost.claiming(Claim::Work),
+            false => cost,
+        }
     }
 
     fn audit(&self) -> Option<Audit> {
@@ -56,8 +60,9 @@ impl CommandRules for Touch {
     fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
         uses(DataUse::Rewrites(&self.namespace, &self.key, 0));
         match expires_now(self) {
-            true => Cost::NO_GROWTH,
-            false => Cost::adds(0),
+            true => Cost::REMOVES,
+            // An expiry frees space later, and the holder of a lock renews it.
+            false => Cost::adds(0).claiming(Claim::Work),
         }
     }
 

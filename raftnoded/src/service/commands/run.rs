@@ -2,7 +2,7 @@
 
 use common::{
     Error,
-    protocol::{Run, Step},
+    protocol::{Requeue, Run, Step},
     types::MAX_DELETE_BYTES,
 };
 
@@ -40,11 +40,34 @@ impl CommandRules for Run {
     }
 
     fn audit(&self) -> Option<Audit> {
-        None
+        self.steps.iter().find_map(|step| of_step(step).audit())
     }
 
     fn activity(&self) -> Label<'_> {
         Label::write("run", Place::Steps(&self.steps))
+    }
+}
+
+impl CommandRules for Requeue {
+    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
+        Ok(0)
+    }
+
+    fn rights(&self, _: &Rights<'_>) -> Checked {
+        // Whoever may write can also take an element.
+        Ok(())
+    }
+
+    fn cost(&self, _: Uses<'_, '_>) -> Cost {
+        Cost::REMOVES
+    }
+
+    fn audit(&self) -> Option<Audit> {
+        None
+    }
+
+    fn activity(&self) -> Label<'_> {
+        Label::write("requeue", Place::Cluster)
     }
 }
 

@@ -33,12 +33,17 @@ impl CommandRules for Script {
 
     fn cost(&self, uses: Uses<'_, '_>) -> Cost {
         uses(DataUse::RunsScript);
-        // A script may release a lock or finish a job in a full cluster. Only its calls that add data fail there.
-        Cost::NO_GROWTH.with_parts(self.request.len())
+        // The leader admits a script by its net effect.
+        Cost::REMOVES.with_parts(self.request.len())
     }
 
     fn audit(&self) -> Option<Audit> {
-        None
+        let [command, subcommand, ..] = &self.request[..] else {
+            return None;
+        };
+        // The scripts of all users are gone. Other connections share the run, so a full disk must not fail it.
+        (command.eq_ignore_ascii_case(b"script") && subcommand.eq_ignore_ascii_case(b"flush"))
+            .then(|| Audit::after("flush scripts", "all"))
     }
 
     fn activity(&self) -> Label<'_> {

@@ -157,6 +157,8 @@ impl Service {
             raftnode_is_leader = u8::from(leads);
             /// Problems that `raftctl status` explains.
             raftnode_alarms = status.alarms.len();
+            /// Voters to which the member cannot connect.
+            raftnode_unreachable_voters = self.unreachable_voters().len();
             /// 1 if /readyz succeeds.
             raftnode_ready = u8::from(self.check_ready(false).is_ok());
             /// Current Raft term.
@@ -165,7 +167,7 @@ impl Service {
             raftnode_leader_contact_age_seconds = status.since_leader.unwrap_or(status.uptime).as_secs_f64();
         });
         samples!(metrics.counter {
-            /// Time without a leader before elections, in seconds.
+            /// Time without a leader, in seconds. It grows when there is one again.
             raftnode_leaderless_seconds_total = elections.leaderless.as_secs_f64();
         });
         metrics

@@ -42,7 +42,14 @@ impl Service {
             .iter()
             .map(|it| it.delayed as u64)
             .sum();
+        details.unreachable_voters = self.unreachable_voters();
         details
+    }
+
+    pub(super) fn unreachable_voters(&self) -> Vec<u64> {
+        self.replica
+            .get()
+            .map_or_else(Vec::new, |it| it.consensus.unreachable_voters())
     }
 
     /// Returns the next step of an upgrade, for clients that know no levels.
@@ -150,6 +157,19 @@ impl Service {
             .is_none_or(|since| since > CONTACT_TIMEOUT)
         {
             return missing("has not heard from a leader with a majority for 5 s");
+        }
+        if self
+            .replica
+            .get()
+            .is_some_and(|it| it.consensus.is_behind())
+        {
+            return missing("is more than 2 s behind the leader");
+        }
+        if status
+            .leader
+            .is_some_and(|id| self.unreachable_voters().contains(&id))
+        {
+            return missing("cannot connect to the leader; check the firewall and the network");
         }
         // The commit index at the first check after the start.
         let start = *self.committed_at_start.get_or_init(|| status.commit);

@@ -45,6 +45,10 @@ pub struct Applier<'a> {
     /// The feature level.
     pub(super) level: FeatureLevel,
     pub(super) cost: Spent,
+    /// Whether the current step is part of a [whole](Self::as_whole) that checks the quotas at its end.
+    pub(super) defers_quotas: bool,
+    /// The number of steps that took elements out of a collection.
+    pub(super) taken: u64,
     pub(super) events: Vec<Event>,
     /// The size of the events of the current entry, including those that were not kept.
     pub(super) event_bytes: usize,
@@ -93,6 +97,8 @@ impl<'a> Applier<'a> {
             access: None,
             level: level::level(base)?,
             cost: Spent::default(),
+            defers_quotas: false,
+            taken: 0,
             events: Vec::new(),
             event_bytes: 0,
             max_event_bytes: usize::MAX - 1,
@@ -267,7 +273,7 @@ impl<'a> Applier<'a> {
         change: impl FnOnce(&mut Self) -> T,
         keeps: impl FnOnce(&T) -> bool,
     ) -> T {
-        let (events, event_bytes) = (self.events.len(), self.event_bytes);
+        let (events, event_bytes, taken) = (self.events.len(), self.event_bytes, self.taken);
         let (recorded, messages) = (self.recorder.savepoint(), self.messages.len());
         self.batch.set_savepoint();
         let result = change(self);
@@ -278,7 +284,7 @@ impl<'a> Applier<'a> {
             self.recorder.roll_back(recorded);
             self.events.truncate(events);
             self.messages.truncate(messages);
-            self.event_bytes = event_bytes;
+            (self.event_bytes, self.taken) = (event_bytes, taken);
         }
         result
     }

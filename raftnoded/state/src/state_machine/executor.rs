@@ -5,7 +5,7 @@
 //! | | transaction | run | call of a script |
 //! | --- | --- | --- | --- |
 //! | mode | atomic | as the run says | atomic if it has several steps |
-//! | a refused operation | fails all | is a result | is a result, but a quota fails all |
+//! | a refused operation | fails all | is a result, but a limit fails an atomic run | is a result, but a limit fails the script |
 //! | an entry in the reply counts | [`Entry::size`](common::types::Entry::size) | the length of its value | as in a run |
 //! | the size of changes is limited | no | if atomic | for the whole script |
 //! | steps on one collection are joined | | yes | no |
@@ -16,7 +16,7 @@ use crate::limits::MAX_REPLY;
 /// The behaviour when operations exceed the limit of the reply size or of the work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
-    /// All operations are undone. An error undoes them, too.
+    /// All operations are undone. An error undoes them, too, and quotas judge their [net effect](super::net).
     Atomic,
     /// The remaining operations do not run. The first one always does.
     Partial,
@@ -66,7 +66,7 @@ pub(super) fn execute<O, R>(
         Ok(results)
     };
     match mode {
-        Mode::Atomic => applier.atomically(in_order),
+        Mode::Atomic => applier.as_whole(in_order).map(|(results, _)| results),
         Mode::Partial => in_order(applier),
     }
 }

@@ -47,6 +47,7 @@ mod fuzz;
 mod history;
 pub mod layout;
 mod level;
+mod net;
 mod proposal;
 mod quota;
 mod range;
@@ -65,7 +66,7 @@ pub use commands::{
     expiry::{next_deadline, next_end},
     kv::{count, get, get_live, get_many, list},
     lease::{describe_lease, leases},
-    namespace::{describe, exists, has_dropped, namespaces},
+    namespace::{created_by, describe, exists, has_dropped, namespaces},
     run::read_steps,
     schedule::{is_free, is_wanted, schedule, schedules},
     script::{ScriptId, script_id},
@@ -85,7 +86,9 @@ pub use history::{
 };
 pub use layout::fields::Fields;
 pub use level::{SUPPORTED_LEVEL, level};
+pub use net::NetEffect;
 pub use proposal::{Action, COMMAND_VERSION, Policy, Proposal, Upkeep, encode, level_of, stamp};
+pub use quota::is_lock;
 pub use range::KeyRange;
 pub use refusal::{Refusal, Reply, StoredReply};
 pub use rehearsal::{Halt, Interpreter, Rehearsal, Stage};

@@ -4,6 +4,9 @@
 //! they are subtracted where a count is needed. That is cheap, because the leader removes expired
 //! entries many times a second.
 //!
+//! A full namespace must still run its jobs and grant its locks. So they may exceed the quotas on keys and bytes by a
+//! reserve. See [`net`](super::net) for jobs.
+//!
 //! # Caveats
 //!
 //! A put subtracts at most [`MAX_LOOKUPS`] expired entries. If more are left, it may be rejected
@@ -11,7 +14,10 @@
 
 use std::collections::BTreeMap;
 
-use common::types::{NamespaceSettings, Quota, Rejection};
+use common::{
+    protocol::Feature,
+    types::{Condition, Lifetime, Put, Quota, Rejection},
+};
 
 use super::{
     StoreError,
@@ -24,64 +30,122 @@ use super::{
         record::{self, NamespaceRecord},
     },
 };
-use crate::engine::{EngineError, Reader};
+use crate::{
+    engine::{EngineError, Reader},
+    limits::{MIN_QUOTA_RESERVE_BYTES, MIN_QUOTA_RESERVE_KEYS, RESERVE_DIVISOR},
+};
 
 /// The maximum number of expired entries that a put reads.
 const MAX_LOOKUPS: usize = 1000;
+
+/// The maximum size of the value of a contender for a lock.
+const MAX_CONTENDER_BYTES: usize = 1024;
+
+/// The maximum size of the value of a lock in the style of Redis. It is a random token.
+const MAX_OWNER_BYTES: usize = 64;
+
+/// Returns whether a put takes a lock: it creates a small key that expires.
+///
+/// That is a key that ends in the id of its lease, or the `SET KEY TOKEN NX PX` of Redis.
+pub fn is_lock(put: &Put) -> bool {
+    put.condition == Some(Condition::Absent)
+        && match put.lifetime {
+            Lifetime::Lease(id) => {
+                put.value.len() <= MAX_CONTENDER_BYTES
+                    && put.key.ends_with(format!("/{id:016x}").as_bytes())
+            }
+            Lifetime::Ttl(_) => put.value.len() <= MAX_OWNER_BYTES,
+            Lifetime::Default | Lifetime::Keep | Lifetime::Forever | Lifetime::Initial(_) => false,
+        }
+}
+
+/// The usage of a namespace after a change, with its expired entries.
+pub(super) struct Wanted {
+    /// The number of keys, if it grows.
+    pub keys: Option<u64>,
+    /// The size of keys and values, if it grows.
+    pub bytes: Option<u64>,
+    /// Whether the change may use the reserve.
+    pub uses_reserve: bool,
+}
+
+fn exceeded(name: &str, quota: Quota, wanted: u64, limit: u64) -> StoreError {
+    let namespace = name.to_owned();
+    StoreError::from(Rejection::QuotaExceeded {
+        namespace,
+        quota,
+        wanted,
+        limit,
+    })
+}
 
 /// Rejects a value of `length` bytes that would exceed a quota. It accepts each one that does not increase
 /// the usage, so that a namespace stays usable after its quota was lowered. In a collection, the `largest` new
 /// element counts as one value.
 pub(super) fn check(
     applier: &Applier<'_>,
-    (name, key): (&str, &[u8]),
+    put: &Put,
     (length, largest): (u64, u64),
     space: &NamespaceRecord,
     found: Option<&Found>,
 ) -> Result<(), StoreError> {
-    let exceeded = |quota, wanted, limit| {
-        let namespace = name.to_owned();
-        Err(StoreError::from(Rejection::QuotaExceeded {
-            namespace,
-            quota,
-            wanted,
-            limit,
-        }))
-    };
-    let NamespaceSettings {
-        max_keys,
-        max_bytes,
-        max_value_bytes,
-        default_ttl: _,
-    } = space.settings;
-    if let Some(limit) = max_value_bytes.filter(|limit| largest > *limit) {
-        return exceeded(Quota::Value, largest, limit);
+    let (name, key) = (&put.namespace, &put.key);
+    if let Some(limit) = space.settings.max_value_bytes.filter(|it| largest > *it) {
+        return Err(exceeded(name, Quota::Value, largest, limit));
+    }
+    if applier.defers_quotas
+        || space
+            .settings
+            .max_keys
+            .or(space.settings.max_bytes)
+            .is_none()
+    {
+        return Ok(());
     }
     let live = found.filter(|found| found.is_live(applier.clock));
     let old = live.map_or(0, |found| size(key, found));
     let new = key.len() as u64 + length;
-    let max_keys = max_keys.filter(|_| live.is_none());
-    let max_bytes = max_bytes.filter(|_| new > old);
-    let beyond = |keys, bytes| {
-        let keys = max_keys.filter(|limit| keys > *limit);
-        let bytes = max_bytes.filter(|limit| bytes > *limit);
-        (keys, bytes)
+    let wanted = Wanted {
+        keys: live.is_none().then(|| space.keys + 1),
+        bytes: (new > old).then(|| space.bytes + new - old),
+        uses_reserve: applier.has(Feature::NetEffects) && is_lock(put),
     };
-    // Most puts are within the quota even if expired entries count.
-    let keys = space.keys + u64::from(live.is_none());
-    let bytes = space.bytes + new - old;
-    if beyond(keys, bytes) == (None, None) {
+    check_usage(applier, name, space, wanted)
+}
+
+/// Rejects a usage that exceeds the quota on keys or on bytes.
+pub(super) fn check_usage(
+    applier: &Applier<'_>,
+    name: &str,
+    space: &NamespaceRecord,
+    wanted: Wanted,
+) -> Result<(), StoreError> {
+    let check_one = |quota, used: Option<u64>, hidden: u64, limit: Option<u64>, least: u64| {
+        let (Some(used), Some(limit)) = (used, limit) else {
+            return Ok(());
+        };
+        let reserve = match wanted.uses_reserve {
+            true => least.max(limit / RESERVE_DIVISOR),
+            false => 0,
+        };
+        match used.saturating_sub(hidden) {
+            used if used > limit.saturating_add(reserve) => Err((quota, used, limit)),
+            _ => Ok(()),
+        }
+    };
+    let check_both = |hidden: Hidden| {
+        let (limit, least) = (space.settings.max_keys, MIN_QUOTA_RESERVE_KEYS);
+        check_one(Quota::Keys, wanted.keys, hidden.keys, limit, least)?;
+        let (limit, least) = (space.settings.max_bytes, MIN_QUOTA_RESERVE_BYTES);
+        check_one(Quota::Bytes, wanted.bytes, hidden.bytes, limit, least)
+    };
+    // Most writes are within the quota even if expired entries count.
+    if check_both(Hidden::default()).is_ok() {
         return Ok(());
     }
     let hidden = hidden(&applier.batch, space.id, applier.clock, MAX_LOOKUPS)?;
     applier.charge(hidden.lookups as u64 * cost::INDEX_WORK)?;
-    let keys = keys.saturating_sub(hidden.keys);
-    let bytes = bytes.saturating_sub(hidden.bytes);
-    match beyond(keys, bytes) {
-        (Some(limit), _) => exceeded(Quota::Keys, keys, limit),
-        (None, Some(limit)) => exceeded(Quota::Bytes, bytes, limit),
-        (None, None) => Ok(()),
-    }
+    check_both(hidden).map_err(|(quota, used, limit)| exceeded(name, quota, used, limit))
 }
 
 /// Expired entries that are still stored.

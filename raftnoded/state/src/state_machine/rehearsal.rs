@@ -3,22 +3,28 @@
 //! Lua is not deterministic, and a script can hang. So no script is in the log. The leader applies the entries of
 //! its next batch to a scratch copy of the state, and replaces each script by its [`Effects`].
 //!
+//! The leader thereby knows the [net effect](super::net) before it logs anything. A full cluster admits a script by
+//! that, and rehearses a transaction that both adds and removes data for the same reason.
+//!
 //! # Invariants
 //!
 //! - A rehearsed entry names its index. At that index, it follows the same entries as in the rehearsal, because a
 //!   batch is appended as a whole. Anywhere else it changes nothing.
 //! - It has the fingerprint of the request, so a retry gets the first reply.
+//! - A script or a transaction that one of our limits refuses changes nothing.
+//! - A refusal that depends on the data goes through the log, because this member may no longer lead.
 //! - The scratch state is made by applying the final entries, exactly as the members will.
 
 use bytes::Bytes;
 use common::{
+    Error,
     protocol::{Command, Effects, Run, Script, Step, StepResult, TextChange},
-    types::{List, ListReply, Rejection},
+    types::{List, ListReply},
 };
 
 use super::{
-    Action, Applier, Proposal, Refusal, ScriptId, StoreError, applied,
-    commands::{kv, run, script},
+    Action, Applier, NetEffect, Proposal, Refusal, ScriptId, StoreError, applied,
+    commands::{self, kv, run, script},
     cost,
     executor::{Mode, execute},
     proposal, retry,
@@ -31,10 +37,16 @@ use crate::{
 /// A run that may end early does so after this many bytes of effects and replies.
 const RUN_BYTES: u64 = 1 << 20;
 
-/// Runs the scripts of one request.
+/// Runs the scripts of one request, and decides whether the cluster has room for it.
 pub trait Interpreter: Send {
-    /// Runs a command, and returns its reply. `Err` undoes its steps, and has the reply, too.
-    fn run(&mut self, script: &Script, stage: &mut Stage<'_, '_>) -> Result<Bytes, Bytes>;
+    /// Runs a script, and returns its reply. It fails if the script has exceeded a limit.
+    fn run(&mut self, script: &Script, stage: &mut Stage<'_, '_>) -> Result<Bytes, Error>;
+
+    /// Checks that memory and disk have room for the steps since the last call.
+    fn admit(&mut self, effect: NetEffect) -> Result<(), Error>;
+
+    /// Forgets the steps that were not admitted. Returns the reply that tells the client why.
+    fn refuse(&mut self, error: &Error) -> Bytes;
 }
 
 /// Why a script must stop.
@@ -44,8 +56,8 @@ pub enum Halt {
     TooManyEffects,
     /// Its steps have done more work than a transaction may.
     TooMuchWork,
-    /// The state cannot be read.
-    Broken,
+    /// A step was refused, or the state cannot be read. The [`Stage`] keeps the reason.
+    Refused,
 }
 
 /// The state as a script sees it.
@@ -59,38 +71,34 @@ pub struct Stage<'a, 'b> {
 impl Stage<'_, '_> {
     fn or_halt<T>(&mut self, result: Result<T, StoreError>) -> Result<T, Halt> {
         result.map_err(|error| {
-            self.error = Some(error);
-            Halt::Broken
+            self.error.get_or_insert(error);
+            Halt::Refused
         })
     }
 
-    /// Takes the steps of a command, which have passed their limits and rights. If a quota rejects one of several,
-    /// none has an effect.
+    /// Fails the script if one of its commands does not pass a limit or a check of rights.
+    pub fn require<T>(&mut self, checked: Result<T, Error>) -> Result<T, Halt> {
+        self.or_halt(checked.map_err(|error| Refusal::from(error).into()))
+    }
+
+    /// Takes the steps of a command, which have passed their limits and rights.
     pub fn take(&mut self, steps: &[Step]) -> Result<Vec<StepResult>, Halt> {
-        let is_atomic = steps.len() > 1;
-        let mode = Mode::atomic_if(is_atomic);
         let taken = execute(
             self.applier,
             steps,
-            mode,
+            Mode::atomic_if(steps.len() > 1),
             StepResult::size,
             |applier, rest, results| {
                 let result = run::take(applier, &rest[0])?;
-                if is_atomic
-                    && let StepResult::Rejected(quota @ Rejection::QuotaExceeded { .. }) = result
-                {
-                    return Err(quota.into());
-                }
+                run::check_limits(rest, std::slice::from_ref(&result))?;
                 results.push(result);
                 Ok(())
             },
         );
-        let results = match taken {
-            Err(StoreError::Refused(Refusal::Rejected(rejection))) => {
-                vec![StepResult::Rejected(rejection); steps.len()]
-            }
-            taken => self.or_halt(taken)?,
-        };
+        if !matches!(taken, Err(StoreError::Engine(_))) {
+            self.applier.check_cost().map_err(|_| Halt::TooMuchWork)?;
+        }
+        let results = self.or_halt(taken)?;
         debug_assert_eq!(results.len(), steps.len());
         for (step, result) in steps.iter().zip(&results) {
             if !step.only_reads()
@@ -102,7 +110,6 @@ impl Stage<'_, '_> {
         if self.steps.len() as u64 > max_script_effects(self.applier.policy.max_value_bytes) {
             return Err(Halt::TooManyEffects);
         }
-        self.applier.check_cost().map_err(|_| Halt::TooMuchWork)?;
         Ok(results)
     }
 
@@ -156,38 +163,46 @@ impl<'a> Rehearsal<'a> {
         Ok(())
     }
 
-    /// Returns the entry that replaces the next one. It starts no second script unless `has_time`, which learns
-    /// whether the run is atomic.
+    /// Returns the entry that replaces the next one, or why the cluster has no room for it. It starts no second script
+    /// unless `has_time`, which learns whether the run is atomic.
     ///
-    /// The new entry has only the steps that ran. An atomic run that does not fit has none.
+    /// The new entry has only the steps that ran. If an atomic run with scripts is refused, one step with the reason
+    /// replaces all. If it does not fit, it has none.
     pub fn rehearse(
         &self,
         entry: &[u8],
         interpreter: &mut dyn Interpreter,
         has_time: impl Fn(bool) -> bool,
-    ) -> Result<Vec<u8>, EngineError> {
+    ) -> Result<Result<Vec<u8>, Error>, EngineError> {
         let mut proposal = decode(entry)?;
         let mut scratch = self.applier.scratch(self.index, &proposal)?;
-        if let Action::Write {
-            command: Command::Run(run),
-            tag,
-            ..
-        } = &mut proposal.action
-        {
+        if let Action::Write { command, tag, .. } = &mut proposal.action {
             // A retry gets the first reply, and must not hold up the cluster again.
-            if tag.map_or(Ok(false), |tag| retry::is_answered(&scratch, tag))? {
-                run.steps.clear();
+            let is_retry = tag.map_or(Ok(false), |tag| retry::is_answered(&scratch, tag))?;
+            if let Command::Run(run) = command
+                && run.has_scripts()
+            {
+                run.steps = match is_retry {
+                    true => Vec::new(),
+                    false => replace_scripts(&mut scratch, run, interpreter, has_time)?,
+                };
+                debug_assert!(!run.has_scripts(), "no script is in the log");
+            } else if !is_retry {
+                match scratch.as_whole(|applier| commands::run(applier, command)) {
+                    Ok((_, effect)) => {
+                        if let Err(error) = interpreter.admit(effect) {
+                            return Ok(Err(error));
+                        }
+                    }
+                    // The members will refuse it, too.
+                    Err(StoreError::Refused(_)) => {}
+                    Err(StoreError::Engine(error)) => return Err(error),
+                }
             }
-            run.steps = match take_all(&mut scratch, run, interpreter, has_time) {
-                Ok(steps) if !run.all_or_none || steps.len() == run.steps.len() => steps,
-                Err(StoreError::Engine(error)) => return Err(error),
-                Ok(_) | Err(StoreError::Refused(_)) => Vec::new(),
-            };
-            debug_assert!(!run.has_scripts(), "no script is in the log");
         }
         let entry = proposal::encode_rehearsed(&proposal, self.index);
         if entry.len() <= MAX_ENTRY {
-            return Ok(entry);
+            return Ok(Ok(entry));
         }
         if let Action::Write {
             command: Command::Run(run),
@@ -196,7 +211,7 @@ impl<'a> Rehearsal<'a> {
         {
             run.steps.clear();
         }
-        Ok(proposal::encode_rehearsed(&proposal, self.index))
+        Ok(Ok(proposal::encode_rehearsed(&proposal, self.index)))
     }
 }
 
@@ -207,7 +222,51 @@ fn decode(entry: &[u8]) -> Result<Proposal, EngineError> {
     })
 }
 
+/// Runs `change` as a whole, and undoes it unless the cluster has room for its net effect.
+fn admitted<T>(
+    applier: &mut Applier<'_>,
+    interpreter: &mut dyn Interpreter,
+    change: impl FnOnce(&mut Applier<'_>, &mut dyn Interpreter) -> Result<T, StoreError>,
+) -> Result<T, StoreError> {
+    applier.atomically(|applier| {
+        let (result, effect) = applier.as_whole(|applier| change(applier, interpreter))?;
+        interpreter.admit(effect).map_err(Refusal::from)?;
+        Ok(result)
+    })
+}
+
+/// Returns the effects of a script, or of an atomic run, that was refused.
+fn refused(interpreter: &mut dyn Interpreter, refusal: Refusal) -> Effects {
+    Effects {
+        reply: interpreter.refuse(&refusal.into()),
+        ..Effects::default()
+    }
+}
+
 /// Takes the steps of a run, and returns those for the log.
+fn replace_scripts(
+    scratch: &mut Applier<'_>,
+    run: &Run,
+    interpreter: &mut dyn Interpreter,
+    has_time: impl Fn(bool) -> bool,
+) -> Result<Vec<Step>, EngineError> {
+    let taken = match run.all_or_none {
+        true => admitted(scratch, interpreter, |applier, interpreter| {
+            take_all(applier, run, interpreter, has_time)
+        }),
+        false => take_all(scratch, run, interpreter, has_time),
+    };
+    match taken {
+        Ok(steps) if !run.all_or_none || steps.len() == run.steps.len() => Ok(steps),
+        Ok(_) => Ok(Vec::new()),
+        Err(StoreError::Refused(refusal)) if run.all_or_none => {
+            Ok(vec![Step::Effects(refused(interpreter, refusal))])
+        }
+        Err(StoreError::Refused(_)) => Ok(Vec::new()),
+        Err(StoreError::Engine(error)) => Err(error),
+    }
+}
+
 fn take_all(
     scratch: &mut Applier<'_>,
     run: &Run,
@@ -220,6 +279,9 @@ fn take_all(
         let Step::Script(script) = &rest[0] else {
             let done = results.len();
             joiner.take(applier, rest, results)?;
+            if run.all_or_none {
+                run::check_limits(rest, &results[done..])?;
+            }
             steps.extend_from_slice(&rest[..results.len() - done]);
             return Ok(());
         };
@@ -230,54 +292,51 @@ fn take_all(
         if scripts > 0 && (is_full || !has_time(run.all_or_none)) {
             return Ok(());
         }
-        let effects = perform(applier, script, interpreter)?;
+        let mut texts = TextChange::Keep;
+        let mut play = |applier: &mut Applier<'_>, interpreter: &mut dyn Interpreter| {
+            perform(applier, script, interpreter, &mut texts)
+        };
+        let played = match run.all_or_none {
+            true => play(applier, interpreter),
+            false => admitted(applier, interpreter, play),
+        };
+        let effects = match played {
+            Err(StoreError::Refused(refusal)) if !run.all_or_none => refused(interpreter, refusal),
+            played => played?,
+        };
+        script::change_texts(applier, &texts)?;
         bytes += (effects.steps.len() + effects.reply.len()) as u64;
         scripts += 1;
         results.push(StepResult::Scripted(effects.reply.clone()));
-        steps.push(Step::Effects(effects));
+        steps.push(Step::Effects(Effects { texts, ..effects }));
         Ok(())
     })?;
     Ok(steps)
 }
 
-/// Runs a script. If it fails, its steps are undone, but it still has a reply and may change the stored texts.
+/// Runs a script. If it fails, the caller undoes its steps. Its change of the stored `texts` holds in either case.
 fn perform(
     applier: &mut Applier<'_>,
     script: &Script,
     interpreter: &mut dyn Interpreter,
-) -> Result<Effects, EngineError> {
-    let play = |applier: &mut Applier<'_>| {
-        let mut stage = Stage {
-            applier,
-            steps: Vec::new(),
-            texts: TextChange::Keep,
-            error: None,
-        };
-        let reply = interpreter.run(script, &mut stage);
-        let texts = stage.texts;
-        let (steps, reply, has_succeeded) = match (stage.error, reply) {
-            (Some(error), _) => return Err(error),
-            (None, Ok(reply)) => (stage.steps.into(), reply, true),
-            (None, Err(reply)) => (Bytes::new(), reply, false),
-        };
-        Ok((
-            Effects {
-                texts,
-                steps,
-                reply,
-            },
-            has_succeeded,
-        ))
-    };
+    texts: &mut TextChange,
+) -> Result<Effects, StoreError> {
     // A script has the limits of a transaction. Its reads are not in the log, so they do not count for the run.
     let spent = std::mem::replace(&mut applier.cost, cost::Spent::tracking());
-    let played = applier.tentatively(play, |played| matches!(played, Ok((_, true))));
-    applier.cost = spent;
-    let effects = match played {
-        Ok((effects, _)) => effects,
-        Err(StoreError::Refused(_)) => Effects::default(),
-        Err(StoreError::Engine(error)) => return Err(error),
+    let mut stage = Stage {
+        applier,
+        steps: Vec::new(),
+        texts: TextChange::Keep,
+        error: None,
     };
-    script::change_texts(applier, &effects.texts)?;
-    Ok(effects)
+    let reply = interpreter.run(script, &mut stage);
+    (stage.applier.cost, *texts) = (spent, stage.texts);
+    if let Some(error) = stage.error {
+        return Err(error);
+    }
+    Ok(Effects {
+        texts: TextChange::Keep,
+        steps: stage.steps.into(),
+        reply: reply.map_err(Refusal::from)?,
+    })
 }

@@ -301,6 +301,8 @@ impl Elections {
         let from = self.last.replace(leader);
         let last = self.list.back().map_or(0, |(last, _)| last.term);
         if from == Some(leader) || leader.term <= last {
+            // The same leader has its majority again.
+            self.totals.leaderless += now.saturating_duration_since(gone.unwrap_or(now));
             return;
         }
         let (cause, since) = match from {
@@ -419,6 +421,14 @@ mod tests {
         test.handed_over(leader(1, 1), 1890);
         test.second(None, Some(1900));
         test.is(Some(1), 2, ElectionCause::HandedOver, 100);
+    }
+
+    #[test]
+    fn an_outage_counts_without_an_election() {
+        let mut test = Test::new();
+        test.elections.no_leader(Some(test.at(1000)));
+        test.elections.elected(leader(1, 1), None, test.at(9000));
+        assert_eq!(test.elections.totals.leaderless.as_millis(), 8200);
     }
 
     #[test]

@@ -13,10 +13,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use common::Error;
+use common::{Error, types::Lag};
 use openraft::async_runtime::WatchReceiver;
 
-use crate::raft::Consensus;
+use crate::{process::disk::Level, raft::Consensus};
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 
@@ -78,7 +78,14 @@ impl Consensus {
             }
         }
         let wait_until = until.min(Instant::now() + FAST_RETRY_INTERVAL);
-        while self.purge().await? && Instant::now() < wait_until {
+        // A member that has no room for the log may have room for the snapshot, if keys were deleted since.
+        let is_stuck =
+            |lag: &Lag| lag.behind > Lag::MAX_BEHIND && self.peers.disk(lag.id) >= Level::Full;
+        let retain = match self.lags().iter().any(is_stuck) {
+            true => 0,
+            false => self.settings.compaction.retain,
+        };
+        while self.purge(retain).await? && Instant::now() < wait_until {
             tokio::time::sleep(POLL_EVERY).await;
         }
         Ok((durable().saturating_sub(1), self.purged()))
@@ -90,10 +97,10 @@ impl Consensus {
         purged.map(|id| id.index())
     }
 
-    /// Requests the purge of everything that need not be kept. Returns whether there was anything.
-    async fn purge(&self) -> Result<bool, Error> {
+    /// Requests the purge of what a snapshot covers, except for `retain` bytes. Returns whether there was anything.
+    async fn purge(&self, retain: u64) -> Result<bool, Error> {
         let durable = self.progress.durable.load(Ordering::Acquire);
-        let upto = self.log.purgeable(self.settings.compaction.retain);
+        let upto = self.log.purgeable(retain);
         let Some(upto) = upto.min(durable.checked_sub(1)) else {
             return Ok(false);
         };
@@ -131,7 +138,7 @@ impl Consensus {
                     asked = Some(Instant::now());
                 }
             }
-            if !self.is_running() || self.purge().await.is_err() {
+            if !self.is_running() || self.purge(compaction.retain).await.is_err() {
                 return;
             }
         }

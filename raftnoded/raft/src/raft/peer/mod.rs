@@ -1,6 +1,7 @@
 //! Communication between members: the protocol, both of its sides, and the state of each peer.
 
 pub mod discovery;
+mod links;
 pub(super) mod network;
 mod pace;
 pub(super) mod protocol;

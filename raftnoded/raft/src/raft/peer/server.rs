@@ -463,6 +463,7 @@ impl Consensus {
         let _end = ended.clone().drop_guard();
         let disk_full = Arc::new(AtomicBool::new(false));
         let (space, log, full) = (self.space.clone(), self.log.clone(), disk_full.clone());
+        let (freshness, progress) = (self.freshness.clone(), self.progress.clone());
         let requests = requests
             .take_while(|request| {
                 if let Err(error) = request {
@@ -473,6 +474,10 @@ impl Consensus {
             .filter_map(|request| ready(request.ok().map(|append| append.0)))
             .take_while(move |request| {
                 let committed = request.leader_commit.map(|id| id.index());
+                if let Some(index) = committed {
+                    let (term, applied) = (request.vote.leader_id.term, *progress.applied.borrow());
+                    freshness.heard(term, index, applied, std::time::Instant::now());
+                }
                 let reject = !space.can_store(new_entries(request, log.last_index()), committed);
                 full.store(reject, Ordering::Relaxed);
                 ready(!reject)

@@ -50,6 +50,8 @@ struct Peer {
     disk: Level,
     transfer: Option<SnapshotTransfer>,
     unreachable: bool,
+    /// How many checks of the link to it have failed in a row.
+    failed_checks: u32,
     rejections: LogLimit,
 }
 
@@ -111,6 +113,21 @@ impl Peers {
     pub fn since_leader(&self) -> Option<Duration> {
         let last = self.0.lock().values().filter_map(|peer| peer.led).max();
         last.map(|at| at.elapsed())
+    }
+
+    /// Notes the result of a check of the link to a member.
+    pub(super) fn note_check(&self, id: u64, works: bool) {
+        self.update(id, |peer| {
+            peer.failed_checks = if works {
+                0
+            } else {
+                peer.failed_checks.saturating_add(1)
+            };
+        });
+    }
+
+    pub(super) fn failed_checks(&self, id: u64) -> u32 {
+        self.read(id, |peer| peer.failed_checks)
     }
 
     /// Notes a reply to this member as the leader.

@@ -5,7 +5,7 @@
 //!
 //! - If its own disk is full and a majority has space, it hands leadership over.
 //! - Otherwise, if its own disk is full or those of a majority are, it accepts only writes that
-//!   free space, such as deletes.
+//!   free space, such as deletes, and those with a [`Claim`] to the reserve.
 //! - If even the reserve of its own disk or of a majority is nearly used up, it accepts nothing.
 //!
 //! It rejects writes before they are queued, so they certainly have no effect. A follower accepts
@@ -31,6 +31,7 @@ use common::{Error, protocol::Command};
 use openraft::EntryPayload;
 use parking_lot::Mutex;
 
+use super::{Claim, memory::Reservation};
 use crate::{
     process::{
         disk::{Disk, Level},
@@ -70,7 +71,7 @@ enum Accepts {
     All,
     /// Nothing until another member leads.
     HandingOver,
-    /// Writes that free space.
+    /// Writes that free space, or that may use the reserve.
     Deletes,
     Nothing,
 }
@@ -173,9 +174,30 @@ impl FreeSpace {
         self.disk.has_room(bytes)
     }
 
-    /// Checks whether a leader accepts a write. `frees_space` is for writes such as deletes.
-    pub fn accepts(&self, frees_space: bool) -> Result<(), Error> {
+    /// Checks whether a leader accepts a write that may add this many bytes.
+    pub fn admit(&self, bytes: u64, claim: Claim) -> Result<(), Error> {
+        self.memory.admit(bytes, claim)?;
+        self.accepts(claim)
+    }
+
+    /// Like [`admit`](Self::admit), and counts the bytes until the result is dropped. `None` adds nothing.
+    pub fn reserve(
+        &self,
+        bytes: Option<u64>,
+        claim: Claim,
+    ) -> Result<Option<Reservation<'_>>, Error> {
+        let reserved = bytes.map(|it| self.memory.reserve(it, claim)).transpose()?;
+        self.accepts(claim).map(|()| reserved)
+    }
+
+    /// Checks the last decision of the leader, and its own disk.
+    pub fn accepts(&self, claim: Claim) -> Result<(), Error> {
         let has_space = self.disk_level() < Level::Exhausted;
+        let has_reserve = || match claim {
+            Claim::Data => false,
+            Claim::Work => self.disk.free() >= self.disk.reserve() / 2,
+            Claim::Control => true,
+        };
         let (accepts, reason) = &*self.accepts.lock();
         match accepts {
             Accepts::All if has_space => Ok(()),
@@ -183,7 +205,7 @@ impl FreeSpace {
                 reason: "its disk is full, and another member is about to lead".to_owned(),
                 retry_after: HANDING_OVER,
             }),
-            Accepts::Deletes if has_space && frees_space => Ok(()),
+            Accepts::Deletes if has_space && has_reserve() => Ok(()),
             Accepts::Deletes | Accepts::Nothing => Err(Error::ReadOnly {
                 reason: match reason.is_empty() {
                     true => self.describe(),
@@ -265,6 +287,7 @@ impl FreeSpace {
             tracing::info!("taking writes again");
         }
         *current = (accepts, reason);
+        self.memory.set_cluster_full(rejects);
     }
 }
 

@@ -6,9 +6,12 @@
 //! ```text
 //! data >  70 % of --max-memory           the leader trims histories
 //! data >= 80 % of --max-memory    low    an alarm
-//! data >= --max-memory            full   as a leader, it accepts only deletes
+//! data >= --max-memory            full   as a leader, it accepts no new data
 //! data >  the ceiling             full   as a follower, it stores only deletes, too
 //! ```
+//!
+//! A full leader still accepts the writes with a [`Claim`] to the reserve. The reserve starts where the data stood when
+//! the cluster became full, because the last write or a lowered limit may have left the data far above the limit.
 //!
 //! A follower reaches the ceiling only if the leader has a higher limit. It then lags, and stays alive.
 //! But it stores an entry that no majority takes without it, because deletes would wait behind that forever.
@@ -29,9 +32,10 @@ use common::Error;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::Claim;
 use crate::{
     engine::Engine,
-    limits::MIN_OVERSHOOT,
+    limits::{MIN_MEMORY_RESERVE, MIN_OVERSHOOT, RESERVE_DIVISOR},
     process::{disk::Level, memory},
 };
 
@@ -52,6 +56,8 @@ pub struct MemorySpace {
     resident: AtomicU64,
     /// The growth of the writes that were accepted and are not applied yet.
     reserved: AtomicU64,
+    /// The size of the data when the cluster became full, while it is full.
+    full_at: Mutex<Option<u64>>,
     /// The size of a snapshot that was too large, or 0.
     refused: AtomicU64,
     /// The index of the last uncommitted entry that did not fit, and when it first arrived.
@@ -78,6 +84,7 @@ impl MemorySpace {
             available,
             resident: AtomicU64::new(0),
             reserved: AtomicU64::new(0),
+            full_at: Mutex::default(),
             refused: AtomicU64::new(0),
             waiting: Mutex::default(),
         }
@@ -178,21 +185,45 @@ impl MemorySpace {
         })
     }
 
-    /// Reserves memory for a write that may add this many bytes.
-    pub fn reserve(&self, bytes: u64) -> Result<Reservation<'_>, Error> {
-        if let Some(reason) = self.read_only() {
-            return Err(Error::ReadOnly { reason });
-        }
-        let used = self.used();
-        if used.saturating_add(bytes) > self.ceiling() {
+    /// Notes whether the cluster rejects new data, for whatever reason.
+    pub(super) fn set_cluster_full(&self, is_full: bool) {
+        let mut full_at = self.full_at.lock();
+        *full_at = (is_full || self.level() == Level::Full).then(|| full_at.unwrap_or(self.used()));
+    }
+
+    /// Checks that a write that may add this many bytes fits.
+    pub(super) fn admit(&self, bytes: u64, claim: Claim) -> Result<(), Error> {
+        let (used, own_reason) = (self.used(), self.read_only());
+        let full_at = || self.full_at.lock().or(own_reason.as_ref().map(|_| used));
+        let reason = if claim > Claim::Data
+            && let Some(full_at) = full_at()
+        {
+            let reserve = MIN_MEMORY_RESERVE.max(self.limit / RESERVE_DIVISOR);
+            let growth = used.saturating_add(bytes).saturating_sub(full_at);
+            let is_critical = self.resident.load(Relaxed) >= self.available / 20 * 19;
+            let fits = match claim {
+                Claim::Control => growth <= 2 * reserve,
+                Claim::Data | Claim::Work => growth <= reserve && !is_critical,
+            };
+            (!fits).then(|| format!("its reserve of memory is used up: {}", self.figures()))
+        } else if used.saturating_add(bytes) > self.ceiling() && own_reason.is_none() {
             let (bytes, figures) = (ByteSize(bytes), self.figures());
-            let reason = format!("this write may take {bytes} of memory, and {figures}");
-            return Err(Error::ReadOnly { reason });
-        }
-        let before = used + self.reserved.fetch_add(bytes, Relaxed);
+            Some(format!(
+                "this write may take {bytes} of memory, and {figures}"
+            ))
+        } else {
+            own_reason
+        };
+        reason.map_or(Ok(()), |reason| Err(Error::ReadOnly { reason }))
+    }
+
+    /// Like [`admit`](Self::admit), and counts the bytes until the write is applied.
+    pub(super) fn reserve(&self, bytes: u64, claim: Claim) -> Result<Reservation<'_>, Error> {
+        self.admit(bytes, claim)?;
+        let before = self.used() + self.reserved.fetch_add(bytes, Relaxed);
         let reserved = &self.reserved;
         let reservation = Reservation { reserved, bytes };
-        if before >= self.limit || before + bytes > self.ceiling() {
+        if claim == Claim::Data && (before >= self.limit || before + bytes > self.ceiling()) {
             return Err(Error::Overloaded {
                 reason: "earlier writes may fill its memory".to_owned(),
                 retry_after: RETRY_AFTER,
@@ -264,23 +295,43 @@ mod tests {
             store(&space, bytes * MIB);
             assert_eq!(space.level(), level, "{bytes} MiB");
             assert_eq!(space.alarms().count(), usize::from(level == Level::Low));
-            assert_eq!(space.reserve(1).is_err(), level == Level::Full);
+            assert_eq!(space.reserve(1, Claim::Data).is_err(), level == Level::Full);
         }
         space.resident.store(900 * MIB, Relaxed);
         assert!(space.read_only().unwrap().contains("the process takes"));
     }
 
     #[test]
+    fn the_reserve_starts_where_the_cluster_became_full() {
+        let space = space();
+        let admitted =
+            || [Claim::Data, Claim::Work, Claim::Control].map(|it| space.admit(1, it).is_ok());
+        for (mebibytes, expected) in [
+            (80, [false, true, true]),
+            (90, [false, false, true]),
+            (100, [false, false, false]),
+            (1, [true, true, true]),
+        ] {
+            store(&space, mebibytes * MIB);
+            space.set_cluster_full(false);
+            assert_eq!(admitted(), expected, "{mebibytes} MiB");
+        }
+    }
+
+    #[test]
     fn writes_in_progress_count() {
         let space = space();
-        let first = space.reserve(10 * MIB).unwrap();
-        assert!(matches!(space.reserve(1), Err(Error::Overloaded { .. })));
+        let first = space.reserve(10 * MIB, Claim::Data).unwrap();
+        assert!(matches!(
+            space.reserve(1, Claim::Data),
+            Err(Error::Overloaded { .. })
+        ));
         drop(first);
         assert!(matches!(
-            space.reserve(50 * MIB),
+            space.reserve(50 * MIB, Claim::Data),
             Err(Error::ReadOnly { .. })
         ));
-        assert!(space.reserve(1).is_ok());
+        assert!(space.reserve(1, Claim::Data).is_ok());
         assert_eq!(space.reserved.load(Relaxed), 0);
     }
 

@@ -2,3 +2,14 @@
 
 pub(super) mod free;
 pub(super) mod memory;
+
+/// How much of the reserve of a full cluster a write may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Claim {
+    /// None of it: the write adds data.
+    Data,
+    /// Half of it: the write moves a job, takes a lock, or lets a key expire.
+    Work,
+    /// All of it: the write frees space, or an operator needs it.
+    Control,
+}

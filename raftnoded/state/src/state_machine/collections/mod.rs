@@ -172,7 +172,9 @@ fn run(
             Ok(number(list.len()))
         }),
         Mutation::Pop { others, end, count } => pop(applier, target, others, *end, *count),
-        Mutation::Move { from, to, onto } => list::move_value(applier, target, *from, to, *onto),
+        Mutation::Move { from, to, onto } => applier
+            .as_whole(|applier| list::move_value(applier, target, *from, to, *onto))
+            .map(|(answer, _)| answer),
         Mutation::Replace { rank, value } => {
             target.change(applier, |list| list::replace(list, *rank, value))
         }
@@ -196,7 +198,9 @@ fn run(
         }
         Mutation::RemoveSpan(span) => target.change(applier, |set| set::remove_span(set, span)),
         Mutation::PopRandom(sample) => target.change(applier, |set| set::pop_random(set, *sample)),
-        Mutation::MoveMember { name, to } => set::move_member(applier, target, name, to),
+        Mutation::MoveMember { name, to } => applier
+            .as_whole(|applier| set::move_member(applier, target, name, to))
+            .map(|(answer, _)| answer),
         Mutation::StoreSelection(source, selection) => {
             let source = target.with_key(source).read(applier)?;
             let elements = source.select(selection)?;

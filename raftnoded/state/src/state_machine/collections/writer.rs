@@ -63,7 +63,11 @@ impl<'a> Target<'a> {
         change: impl FnOnce(&mut Writer<'_, '_>) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         let mut writer = Writer::open(applier, self)?;
+        let length = writer.len();
         let result = change(&mut writer)?;
+        // Producers trim streams, and a small hash is no collection.
+        let holds_jobs = !matches!(self.kind, CollectionKind::Stream | CollectionKind::Hash);
+        writer.applier.taken += u64::from(holds_jobs && writer.len() < length);
         writer.finish(Lifetime::Keep)?;
         Ok(result)
     }

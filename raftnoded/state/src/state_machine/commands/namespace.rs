@@ -77,6 +77,19 @@ pub fn namespaces(reader: &dyn Reader) -> Result<Vec<NamespaceInfo>, EngineError
     Ok(all)
 }
 
+/// Returns the namespaces that a recent revision has created.
+pub fn created_by(reader: &dyn Reader, revision: u64) -> Result<Vec<String>, EngineError> {
+    let mut names = Vec::new();
+    for id in (DEFAULT_ID..next_id(reader)?).rev() {
+        match by_id(reader, id)? {
+            Some((name, space)) if space.create_revision == revision => names.push(name),
+            Some((_, space)) if space.create_revision > revision => {}
+            _ => break,
+        }
+    }
+    Ok(names)
+}
+
 /// Whether entries of deleted namespaces are left, parts of deleted keys, or expired replies.
 pub fn has_dropped(reader: &dyn Reader) -> Result<bool, EngineError> {
     let namespaces = scan(reader, keys::dropped(), false);

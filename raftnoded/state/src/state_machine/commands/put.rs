@@ -108,13 +108,7 @@ pub(crate) fn store(
         Content::Value | Content::HyperLogLog => (None, None, length),
     };
     let size = sketch.unwrap_or(length);
-    quota::check(
-        applier,
-        (name, key),
-        (size, largest),
-        &space,
-        found.as_ref(),
-    )?;
+    quota::check(applier, put, (size, largest), &space, found.as_ref())?;
     let mut previous = None;
     if let Some(found) = live.filter(|_| put.previous) {
         found.value(name, key)?;

@@ -1,6 +1,9 @@
 //! Several steps in one log entry or read, each with its own result.
 
-use common::protocol::{Command, Fault, Outcome, Run, RunReply, Step, StepResult, StepsReply};
+use common::{
+    protocol::{Command, Fault, Feature, Outcome, Run, RunReply, Step, StepResult, StepsReply},
+    types::Rejection,
+};
 
 use super::{bloom, delete, edit, float, put, script, txn};
 use crate::{
@@ -21,8 +24,14 @@ const MAX_KEPT: u64 = 4096;
 
 pub fn run(applier: &mut Applier<'_>, run: &Run) -> Result<RunReply, StoreError> {
     let mut joiner = Joiner::default();
+    let is_whole = run.all_or_none && applier.has(Feature::NetEffects);
     let results = take_all(applier, run, |applier, steps, results| {
-        joiner.take(applier, steps, results)
+        let done = results.len();
+        joiner.take(applier, steps, results)?;
+        match is_whole {
+            true => Ok(check_limits(steps, &results[done..])?),
+            false => Ok(()),
+        }
     })?;
     Ok(RunReply {
         revision: applier.index,
@@ -44,6 +53,34 @@ pub(crate) fn take_all(
     }
     let mode = Mode::atomic_if(run.all_or_none);
     execute(applier, &run.steps, mode, StepResult::size, take).map(Some)
+}
+
+/// Fails if one of our limits has refused a step.
+///
+/// Redis continues a transaction after an error such as a wrong type. But it lacks these limits, so programs do not
+/// expect that they cut a transaction or a script in two.
+pub(crate) fn check_limits(steps: &[Step], results: &[StepResult]) -> Result<(), Rejection> {
+    for (step, result) in steps.iter().zip(results) {
+        let StepResult::Rejected(rejection) = result else {
+            continue;
+        };
+        // They only change existing keys, so a missing namespace is like a missing key.
+        let needs_key = matches!(
+            step,
+            Step::Delete(_) | Step::Touch(_) | Step::TouchValue(_) | Step::Rename(_)
+        );
+        let is_limit = matches!(
+            rejection,
+            Rejection::QuotaExceeded { .. }
+                | Rejection::ValueTooLarge { .. }
+                | Rejection::ReplyTooLarge { .. }
+                | Rejection::NamespacesExhausted
+        );
+        if is_limit || (!needs_key && matches!(rejection, Rejection::NamespaceNotFound { .. })) {
+            return Err(rejection.clone());
+        }
+    }
+    Ok(())
 }
 
 /// Takes the steps of one run, and joins those that are a [series](collections::mutate_series).
@@ -127,6 +164,10 @@ fn attempt(applier: &mut Applier<'_>, step: &Step) -> Result<StepResult, StoreEr
             applier.cost.add(message.content.len() as u64);
             applier.messages.push(message.clone());
             StepResult::Published
+        }
+        Step::Requeue(_) => {
+            applier.taken += 1;
+            StepResult::Requeued
         }
         Step::Script(_) => return Err(Fault::Unsupported.into()),
         Step::Effects(effects) => StepResult::Scripted(script::apply(applier, effects)?),

@@ -4,7 +4,7 @@
 //! They are a cache, as in Redis: a client sends a text again if it is missing.
 
 use bytes::Bytes;
-use common::protocol::{Effects, Step, TextChange};
+use common::protocol::{Effects, Feature, Step, TextChange};
 
 use super::run;
 use crate::{
@@ -38,9 +38,13 @@ pub(crate) fn text(reader: &dyn Reader, id: ScriptId) -> Result<Option<Slice>, E
 
 /// Repeats what a script did, and returns its reply.
 pub fn apply(applier: &mut Applier<'_>, effects: &Effects) -> Result<Bytes, StoreError> {
-    for step in effects.steps().filter(|it| !matches!(it, Step::Effects(_))) {
-        run::take(applier, &step)?;
-    }
+    // The rehearsal has checked the quotas on the same state.
+    let is_part = applier.defers_quotas;
+    applier.defers_quotas |= applier.has(Feature::NetEffects);
+    let mut steps = effects.steps().filter(|it| !matches!(it, Step::Effects(_)));
+    let taken = steps.try_for_each(|step| run::take(applier, &step).map(drop));
+    applier.defers_quotas = is_part;
+    taken?;
     change_texts(applier, &effects.texts)?;
     Ok(effects.reply.clone())
 }

@@ -1,6 +1,9 @@
 //! Scripts run on the leader, and the log has only their effects.
 
-use common::protocol::{End, Script};
+use common::{
+    Error,
+    protocol::{End, Script},
+};
 
 use super::{
     collections::{elements, push},
@@ -15,17 +18,26 @@ struct Counter {
 }
 
 impl Interpreter for Counter {
-    fn run(&mut self, _: &Script, stage: &mut Stage<'_, '_>) -> Result<Bytes, Bytes> {
+    fn run(&mut self, _: &Script, stage: &mut Stage<'_, '_>) -> Result<Bytes, Error> {
         self.runs += 1;
         let number = Bytes::from(self.runs.to_string());
         stage
             .take(&[push(End::Back, vec![number.clone()])])
             .unwrap();
         if self.exceeds_limit {
-            Err(number)
+            Err(Error::ShuttingDown)
         } else {
             Ok(number)
         }
+    }
+
+    fn admit(&mut self, effect: NetEffect) -> Result<(), Error> {
+        assert!(effect.growth > 0 && !effect.has_taken, "{effect:?}");
+        Ok(())
+    }
+
+    fn refuse(&mut self, _: &Error) -> Bytes {
+        "refused".into()
     }
 }
 
@@ -48,7 +60,10 @@ fn rehearse(store: &Store, tag: u128, counter: &mut Counter) -> Vec<u8> {
     let policy = Request::new(0, reclaim(0)).policy();
     let entry = encode(&command, Some(Tag::Once(tag)), policy, Author::default());
     let rehearsal = Rehearsal::new(&**store.engine()).unwrap();
-    rehearsal.rehearse(&entry, counter, |_| true).unwrap()
+    rehearsal
+        .rehearse(&entry, counter, |_| true)
+        .unwrap()
+        .unwrap()
 }
 
 fn apply(store: &mut Store, entry: &[u8]) -> Reply {
@@ -99,7 +114,7 @@ fn a_script_over_a_limit_has_a_reply_and_no_effects() {
             exceeds_limit: true,
         },
     );
-    let results = Some(vec![StepResult::Scripted("1".into())]);
+    let results = Some(vec![StepResult::Scripted("refused".into())]);
     let (reply, revision) = (apply(&mut store, &entry), store.index);
     assert_eq!(reply, Ok(Outcome::Ran(RunReply { revision, results })));
     assert_eq!(elements(&store, "list"), []);

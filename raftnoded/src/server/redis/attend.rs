@@ -1,0 +1,61 @@
+//! Waits for the cluster on behalf of a client, and notices when that client leaves.
+//!
+//! A write has no timeout, because most programs take an error other than a lost connection for fatal. Instead it is
+//! withdrawn when its client leaves. Otherwise a worker that has given up would still take a job.
+//!
+//! # Caveats
+//!
+//! A client that has only closed its sending side looks the same, and expects its commands to run. So they are withdrawn
+//! only if the cluster is stalled, or takes longer than [`TIMEOUT`].
+
+use std::{io, time::Duration};
+
+use tokio::time::{Instant, sleep};
+
+use super::{TIMEOUT, connection::Connection};
+
+/// How soon a client that has left is noticed. Most requests end before that.
+pub(super) const CHECK_EVERY: Duration = Duration::from_millis(20);
+
+/// Returns the error that ends a connection without a reply.
+pub(super) fn aborted(reason: &'static str) -> io::Error {
+    io::Error::new(io::ErrorKind::ConnectionAborted, reason)
+}
+
+impl Connection<'_> {
+    /// Waits for a request. Fails and drops it if the client has left, or the member stops.
+    pub(super) async fn attend<T>(&mut self, request: impl Future<Output = T>) -> io::Result<T> {
+        let abandoned = async {
+            sleep(CHECK_EVERY).await;
+            // Boxed, because each connection needs memory for the largest future.
+            Box::pin(self.abandoned()).await
+        };
+        tokio::select! {
+            biased;
+            result = request => Ok(result),
+            error = abandoned => Err(error),
+        }
+    }
+
+    async fn abandoned(&mut self) -> io::Error {
+        let (service, link) = (&self.server.gateway.service, &mut self.link);
+        let left = async {
+            if let Err(error) = link.closed().await {
+                return error;
+            }
+            let began = Instant::now();
+            while !service.is_stalled() && began.elapsed() < TIMEOUT {
+                sleep(CHECK_EVERY).await;
+            }
+            aborted("the client has left while its command waited")
+        };
+        let stopped = async {
+            self.stopping.cancelled().await;
+            sleep(TIMEOUT).await;
+        };
+        tokio::select! {
+            error = left => error,
+            () = stopped => aborted("the member stops"),
+        }
+    }
+}

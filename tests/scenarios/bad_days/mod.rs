@@ -1,0 +1,62 @@
+//! Operations against conditions: the promises of `docs/guarantees.md` hold on a bad day.
+//!
+//! A day stores data in a closed cluster of three, begins one of the [`conditions`], and draws [`operations`] for a
+//! random member. It checks the [`promises`] after each. A failure names its seed and its day.
+
+mod conditions;
+mod green;
+mod operations;
+mod promises;
+mod world;
+
+use rand::seq::SliceRandom;
+
+use crate::harness::{SEED, seed, simulation};
+use conditions::Condition;
+use world::World;
+
+/// Has each condition once, in a random order, with this many operations of each kind.
+async fn week(seed: u64, operations: usize) {
+    let mut world = World::start(seed).await;
+    operations::assert_tables_are_complete(&mut world).await;
+    let mut conditions = Condition::ALL;
+    conditions.shuffle(&mut world.rng);
+    for condition in conditions {
+        eprintln!("{SEED}={seed}: {condition:?}");
+        world.reset().await;
+        condition.begin(&mut world).await;
+        promises::jobs_move_and_none_vanishes(&mut world, condition).await;
+        promises::the_cluster_can_be_managed(&mut world, condition).await;
+        for _ in 0..operations {
+            promises::a_refused_redis_request_changes_nothing(&mut world, condition).await;
+        }
+        for _ in 0..operations / 3 {
+            promises::a_refused_command_changes_nothing(&mut world, condition).await;
+        }
+        promises::only_clients_that_wait_are_served(&mut world).await;
+        condition.end(&mut world).await;
+    }
+}
+
+#[test]
+fn the_promises_hold_under_each_condition() {
+    simulation::run(async || week(seed(), 40).await);
+}
+
+mod soak {
+    use std::time::Instant;
+
+    use super::*;
+    use crate::harness::variable;
+
+    #[test]
+    #[ignore = "runs for an hour: make soak"]
+    fn with_new_seeds() {
+        let (began, minutes) = (Instant::now(), variable("SOAK_MINUTES", 60.0));
+        let mut seed = variable(SEED, rand::random_range(0..1_000_000_000));
+        while began.elapsed().as_secs_f64() < 60.0 * minutes {
+            simulation::run(async || week(seed, 200).await);
+            seed += 1;
+        }
+    }
+}
