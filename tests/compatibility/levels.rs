@@ -14,7 +14,7 @@ use crate::harness::cluster::{
 };
 
 /// The feature level of this release.
-pub(super) const LATEST: FeatureLevel = 2;
+pub(crate) const LATEST: FeatureLevel = 2;
 
 /// Returns `raftctl upgrade status` as JSON.
 pub(super) fn upgrade_status(raftctl: &Raftctl) -> Option<Value> {
@@ -59,7 +59,7 @@ fn change_level(member: &Member, from: FeatureLevel, to: FeatureLevel) {
     fs::write(file, format!("# checksum {checksum:08x}\n{changed}")).expect("identity");
 }
 
-async fn join(cluster: &mut Cluster, settings: &[&str]) -> usize {
+pub(crate) async fn join(cluster: &mut Cluster, settings: &[&str]) -> usize {
     let first = cluster.members()[0].peer().to_owned();
     let index = cluster.add(&[&["--join", &first], settings].concat());
     cluster.member(index).start();
@@ -70,9 +70,13 @@ async fn join(cluster: &mut Cluster, settings: &[&str]) -> usize {
     index
 }
 
-/// Starts a voter and a learner at a level, as after `raftnoded init` of an earlier release.
-async fn at_level(level: FeatureLevel, closed: bool) -> Cluster {
-    let mut cluster = Cluster::prepare(1, &[]);
+/// Starts one member at a level, as after `raftnoded init` of an earlier release.
+pub(crate) async fn found_at_level(
+    level: FeatureLevel,
+    closed: bool,
+    settings: &[&str],
+) -> Cluster {
+    let mut cluster = Cluster::prepare(1, settings);
     if closed {
         cluster.close();
     }
@@ -87,6 +91,12 @@ async fn at_level(level: FeatureLevel, closed: bool) -> Cluster {
     change_level(first, LATEST, level);
     cluster.start_all();
     cluster.leader().await;
+    cluster
+}
+
+/// Starts a voter and a learner at a level.
+async fn at_level(level: FeatureLevel, closed: bool) -> Cluster {
+    let mut cluster = found_at_level(level, closed, &[]).await;
     join(&mut cluster, &["--learner"]).await;
     wait_for_level(&cluster, level).await;
     cluster

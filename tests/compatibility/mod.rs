@@ -2,7 +2,7 @@
 
 mod command_line;
 mod formats;
-mod levels;
+pub(crate) mod levels;
 mod migration;
 mod released;
 mod rolling;

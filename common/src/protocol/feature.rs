@@ -75,6 +75,8 @@ features! {
         /// Quotas judge a transaction, a script or a move as a whole, and have a reserve for jobs and locks. A limit
         /// that refuses a step of an atomic run refuses all of it.
         NetEffects,
+        /// A key can expire at a date. A history ages only while the clock of the cluster runs.
+        Dates,
     }
 }
 

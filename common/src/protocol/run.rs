@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::{Step, StepResult, mismatch};
 use crate::{
     error::Error,
-    types::{self, Comparison, Revision},
+    types::{self, Comparison, Put, Revision, Touch},
 };
 
 /// A [`types::Run`] that can have newer steps.
@@ -71,6 +71,32 @@ pub struct Script {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Requeue;
 
+/// A write after which its key expires at a date. That date replaces the TTL of the write.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Dated {
+    /// In milliseconds since 1970.
+    pub date: u64,
+    pub write: ExpiringWrite,
+}
+
+/// The steps that can set an expiry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ExpiringWrite {
+    Put(Put),
+    Touch(Touch),
+    TouchValue(Touch),
+}
+
+impl From<ExpiringWrite> for Step {
+    fn from(write: ExpiringWrite) -> Self {
+        match write {
+            ExpiringWrite::Put(put) => Self::Put(put),
+            ExpiringWrite::Touch(touch) => Self::Touch(touch),
+            ExpiringWrite::TouchValue(touch) => Self::TouchValue(touch),
+        }
+    }
+}
+
 /// The writes and the reply of a [`Script`] that ran on the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Effects {
@@ -116,6 +142,7 @@ impl StepResult {
             | Self::Float(_)
             | Self::Published
             | Self::Requeued
+            | Self::Date(_)
             | Self::Failed(_) => &[],
         };
         entries.iter().map(|entry| entry.value.len() as u64).sum()

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AddFloat, Answer, Effects, Fault,
+    AddFloat, Answer, Dated, Effects, Fault,
     Feature::*,
     HasLargeHashes, Lookup, Message, Mutation, OnCollection, PurgeHistory, ReadSteps, Requeue,
     Retry::{Idempotent, NeedsTag, OnlyReads},
@@ -129,6 +129,10 @@ requests! {
         /// Only the leader creates it.
         Effects(Effects)                    -> Scripted(Bytes),             Scripts, NeedsTag;
         Requeue(Requeue)                    -> Requeued,                    NetEffects, NeedsTag;
+        /// It has the result of its write.
+        Dated(Box<Dated>),                                                  Dates, NeedsTag;
+        /// Returns the `Date` of a key.
+        GetDate(Get),                                                       Dates, OnlyReads;
     }
 }
 
@@ -158,6 +162,8 @@ replies! {
         /// The step changed nothing.
         Failed(Fault),
         Requeued,
+        /// The date of a key, if a [`Dated`] write has set its expiry.
+        Date(Option<u64>),
     }
 }
 

@@ -160,8 +160,8 @@ pub struct MemberDetails {
     pub max_memory_bytes: u64,
     /// The requests that have been waiting for memory for more than a second.
     pub waiting_for_memory: u64,
-    /// The ids of the voters to which it cannot connect. They may also be down.
-    pub unreachable_voters: Vec<u64>,
+    /// The voters to which it cannot connect: the id of each, and the address that fails. They may also be down.
+    pub unreachable_voters: Vec<(u64, String)>,
 }
 
 /// A file system.

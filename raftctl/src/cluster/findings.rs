@@ -74,8 +74,8 @@ impl Survey {
             findings.extend(disk(seen));
             findings.extend(memory_waits(seen));
         }
-        findings.extend(self.broken_links().map(|(from, to)| broken_link(from, to)));
-        let help = "`raftctl members add HOST:PORT` adds another one";
+        findings.extend(self.broken_links().map(broken_link));
+        let help = format!("`{}` adds another one", self.command_to_add());
         let even = even_voters(self.voters);
         findings.extend(even.map(|what| Finding::new(Weight::Notice, what, help)));
         findings.extend(self.versions());
@@ -88,6 +88,22 @@ impl Survey {
         // The sort is stable.
         findings.sort_by_key(|finding| Reverse(finding.weight));
         findings
+    }
+
+    /// Returns the command with which an operator starts to add a member.
+    pub(crate) fn command_to_add(&self) -> &'static str {
+        match self.is_closed {
+            true => "raftctl members invite",
+            false => "raftctl members add HOST:PORT",
+        }
+    }
+
+    fn command_to_replace(&self, seen: &MemberReport) -> String {
+        let name = self.reference(&seen.member);
+        match self.is_closed {
+            true => format!("raftctl members invite --replace {name}"),
+            false => format!("raftctl members replace {name} HOST:PORT"),
+        }
     }
 
     fn outages(&self) -> Vec<Finding> {
@@ -164,9 +180,15 @@ impl Survey {
             Health::Waiting if self.waits_to_be_added().is_some() => return None,
             // Without a quorum, no member can be replaced.
             Health::Unreachable if self.has_quorum() => format!(
-                "start it again; if it is permanently lost, `raftctl members replace {} HOST:PORT`",
-                self.reference(&seen.member)
+                "start it again; if it is permanently lost, `{}`",
+                self.command_to_replace(seen)
             ),
+            // It cannot reach the deletes in the log, so it needs a snapshot without the values.
+            _ if lacks_memory_to_catch_up(seen) => {
+                "give it more memory; or delete keys, erase their history with \
+                 `raftctl history purge NS --all`, and run `raftctl snapshot trigger`"
+                    .to_owned()
+            }
             Health::ReadOnly => read_only_advice(&seen.detail()).to_owned(),
             Health::CatchingUp => "`raftctl status --watch` shows the progress".to_owned(),
             Health::Removed => "stop its process".to_owned(),
@@ -237,6 +259,11 @@ fn behind(seen: &MemberReport) -> Option<String> {
     Some(format!("{entries}{time} behind"))
 }
 
+fn lacks_memory_to_catch_up(seen: &MemberReport) -> bool {
+    let has_stopped = seen.health == Health::ReadOnly || !seen.keeps_up;
+    has_stopped && behind(seen).is_some() && seen.detail().contains("--max-memory")
+}
+
 fn disk(seen: &MemberReport) -> Option<Finding> {
     let status = seen.status()?;
     let disk = status.disk.filter(|disk| disk.total > 0)?;
@@ -256,13 +283,10 @@ fn disk(seen: &MemberReport) -> Option<Finding> {
     Some(Finding::new(weight, what, help).about(seen))
 }
 
-fn broken_link(from: &MemberReport, to: &MemberReport) -> Finding {
+fn broken_link((from, to, address): (&MemberReport, &MemberReport, &str)) -> Finding {
     let (name, other) = (label(&from.member), label(&to.member));
-    let what = format!(
-        "{name} cannot connect to {other} at {}",
-        to.member.peer_address
-    );
-    let help = "check the firewall and the network; an election needs this link, so stop no member";
+    let what = format!("{name} cannot connect to {other} at {address}");
+    let help = "check the firewall and the network; a change of the leader needs this link, so stop no member";
     Finding::new(Weight::Problem, what, help).about(from)
 }
 

@@ -243,6 +243,8 @@ pub(crate) struct Survey {
     pub(crate) members: Vec<MemberReport>,
     /// Notes about the endpoints.
     pub(crate) remarks: Vec<String>,
+    /// Whether new members need a token.
+    pub(crate) is_closed: bool,
     /// The address of a member that relays connections to the others.
     relay: Option<String>,
     /// The time since the leader heard from a majority or, if the leader did not respond, since
@@ -346,20 +348,21 @@ impl Survey {
         let able = |seen: &&MemberReport| seen.member.voter && seen.can_acknowledge();
         let mut counts = Counts::of(self.voters, self.membership().filter(able).count());
         // The members that remain may be unable to elect a leader.
-        if self.broken_links().any(|(from, _)| from.member.voter) {
+        if self.broken_links().any(|(from, ..)| from.member.voter) {
             counts.tolerates = 0;
         }
         counts
     }
 
-    /// Returns each member that cannot connect to a voter that runs, with that voter.
-    fn broken_links(&self) -> impl Iterator<Item = (&MemberReport, &MemberReport)> {
+    /// Returns each member that cannot connect to a voter that runs, with that voter and the address that fails.
+    fn broken_links(&self) -> impl Iterator<Item = (&MemberReport, &MemberReport, &str)> {
         let has_run =
             |to: &&MemberReport| to.is_up() && to.status().is_some_and(|it| it.uptime > LINK_CHECK);
         self.membership().flat_map(move |from| {
-            let ids = from.details.iter().flat_map(|it| &it.unreachable_voters);
-            let voters = ids.filter_map(|id| self.member(*id)).filter(has_run);
-            voters.map(move |to| (from, to))
+            let voters = from.details.iter().flat_map(|it| &it.unreachable_voters);
+            voters.filter_map(move |(id, address)| {
+                Some((from, self.member(*id).filter(has_run)?, &**address))
+            })
         })
     }
 

@@ -109,7 +109,7 @@ fn three_responding_members_are_healthy() {
 #[test]
 fn a_broken_link_is_a_problem_unless_its_end_is_down() {
     let mut details = MemberDetails::default();
-    details.unreachable_voters = vec![3];
+    details.unreachable_voters = vec![(3, "127.0.0.1:7523".to_owned())];
     let mut all = survey(all_well(), &[]);
     all.add_details(&all_well()[1], &details);
     assert_eq!(all.reasons(), ["n1 cannot connect to n3 at 127.0.0.1:7523"]);

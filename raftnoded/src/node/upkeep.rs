@@ -10,7 +10,6 @@ use std::{
 };
 
 use crate::{
-    backup,
     engine::Engine,
     raft::Consensus,
     state_machine::{self, Upkeep},
@@ -73,8 +72,8 @@ pub(crate) async fn trim(consensus: Consensus, engine: Arc<dyn Engine>) {
         let mut pause = IDLE;
         while consensus.leads() {
             let (view, shortage) = (engine.snapshot(), consensus.free_space().shortage());
-            let began = Instant::now();
-            let search = move || state_machine::due_trims(&*view, backup::now(), shortage);
+            let (began, date) = (Instant::now(), consensus.date().millis());
+            let search = move || state_machine::due_trims(&*view, date, shortage);
             // If the state cannot be read, the member stops when it applies the next entry.
             let Ok(Ok(due)) = tokio::task::spawn_blocking(search).await else {
                 break;

@@ -1,10 +1,14 @@
 //! Times in commands: durations, or dates in Unix time.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
-use common::types::MAX_TTL;
+use common::{
+    protocol::{Dated, ExpiringWrite, Step},
+    types::MAX_TTL,
+};
 
 use super::reply::Reply;
+use crate::raft::Date;
 
 /// How a time is given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,40 +34,68 @@ impl Unit {
     }
 }
 
-/// Returns the time since 1970.
-pub(crate) fn now() -> Duration {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default()
+/// When a key expires. The default is the past.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Expiry {
+    /// The time until then.
+    pub(crate) ttl: Duration,
+    /// The date that the cluster stores instead.
+    date: Option<u64>,
 }
 
-/// Returns the time until a date or the end of a duration, or `None` if it has passed.
-pub(crate) fn ttl(time: i64, unit: Unit, command: &str) -> Result<Option<Duration>, Reply> {
-    let scale = match unit {
-        Unit::Seconds | Unit::UnixSeconds => 1000,
-        Unit::Milliseconds | Unit::UnixMilliseconds => 1,
-    };
-    let now = i64::try_from(now().as_millis()).unwrap_or(i64::MAX);
-    let start = match unit {
-        Unit::Seconds | Unit::Milliseconds => 0,
-        Unit::UnixSeconds | Unit::UnixMilliseconds => now,
-    };
-    let left = time.checked_mul(scale).and_then(|time| {
-        // Redis stores the date, which must fit.
-        time.checked_add(now - start)?;
-        Some(time.saturating_sub(start))
-    });
-    let left = left.ok_or_else(|| invalid(command))?;
-    let left = u64::try_from(left).ok().filter(|left| *left > 0);
-    Ok(left.map(|left| Duration::from_millis(left).min(MAX_TTL)))
-}
-
-/// Returns the TTL of a value, or `None` for a date in the past. The number must be positive.
-pub(crate) fn positive(time: i64, unit: Unit, command: &str) -> Result<Option<Duration>, Reply> {
-    if time <= 0 {
-        return Err(invalid(command));
+impl Expiry {
+    pub(crate) fn has_passed(self) -> bool {
+        self.ttl.is_zero()
     }
-    ttl(time, unit, command)
+
+    /// Returns the step for a write that has this TTL.
+    pub(crate) fn step(self, write: ExpiringWrite) -> Step {
+        match self.date {
+            Some(date) => Step::Dated(Box::new(Dated { date, write })),
+            None => write.into(),
+        }
+    }
+}
+
+/// The date of the cluster. No command reads the wall clock of its member, which may be wrong.
+#[derive(Clone, Default)]
+pub(crate) struct Calendar {
+    pub(crate) date: Date,
+    /// Whether the cluster has [`Feature::Dates`](common::protocol::Feature::Dates). If not, a date becomes a TTL.
+    pub(crate) stores_dates: bool,
+}
+
+impl Calendar {
+    /// Returns the expiry at a date, or at the end of a duration.
+    pub(crate) fn expiry(&self, time: i64, unit: Unit, command: &str) -> Result<Expiry, Reply> {
+        let scale = match unit {
+            Unit::Seconds | Unit::UnixSeconds => 1000,
+            Unit::Milliseconds | Unit::UnixMilliseconds => 1,
+        };
+        let millis = time.checked_mul(scale).ok_or_else(|| invalid(command))?;
+        let millis = u64::try_from(millis).unwrap_or(0);
+        let (mut ttl, mut date) = (Duration::from_millis(millis), None);
+        if let Unit::UnixSeconds | Unit::UnixMilliseconds = unit {
+            // The leader decides if this member cannot tell whether the date has passed.
+            let least = u64::from(self.stores_dates && !self.date.is_known());
+            ttl = Duration::from_millis(millis.saturating_sub(self.date.millis()).max(least));
+            date = (self.stores_dates && !ttl.is_zero() && ttl < MAX_TTL).then_some(millis);
+        } else if ttl > MAX_TTL && i64::try_from(millis.saturating_add(self.date.millis())).is_err()
+        {
+            // Redis stores the date, which must fit.
+            return Err(invalid(command));
+        }
+        let ttl = ttl.min(MAX_TTL);
+        Ok(Expiry { ttl, date })
+    }
+
+    /// The same for a new value. The number must be positive.
+    pub(crate) fn positive(&self, time: i64, unit: Unit, command: &str) -> Result<Expiry, Reply> {
+        if time <= 0 {
+            return Err(invalid(command));
+        }
+        self.expiry(time, unit, command)
+    }
 }
 
 fn invalid(command: &str) -> Reply {

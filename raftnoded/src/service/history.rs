@@ -15,7 +15,6 @@ use super::{
     read::{Members, Read, ReadView, Reading},
 };
 use crate::{
-    backup,
     limits::PAGE_BYTES,
     state_machine::{self, Past},
 };
@@ -47,7 +46,7 @@ impl Read for HistoryQuery {
         let state = &*view.state;
         Ok(match self {
             Self::At(moment, query) => {
-                let past = Past::new(state, past_namespace(query)?, *moment, backup::now())?;
+                let past = Past::new(state, past_namespace(query)?, *moment, view.date.millis())?;
                 HistoryReply::At(read_past(&past, query, view)?)
             }
             Self::Changes(list) => {

@@ -63,7 +63,7 @@ impl Read for Query {
         // These replies show whether a key has expired, so the search for expired keys is rarely needed.
         if let Plan::Key(_) | Plan::Keys | Plan::Elements = self.rules().plan() {
             let reply = read_keys(reading, self).await?;
-            if reading.is_stale() || !shows_expired(&reply) {
+            if reading.is_stale() || !may_show_expired(reading, &reply)? {
                 return Ok(reply);
             }
             // A follower cannot log the time, so a second read here could show another expired key.
@@ -131,7 +131,7 @@ impl Read for Query {
             Query::GetRevision(_) => QueryReply::Revision(revision),
             Query::ListSchedules(_) => {
                 let schedules = state_machine::schedules(state)?;
-                let now = backup::now();
+                let now = view.date.millis();
                 let described = schedules.into_iter().map(|it| backup::describe(it, now));
                 QueryReply::Schedules(described.collect())
             }
@@ -241,15 +241,19 @@ fn read_key(reading: &Reading<'_>, get: &Get) -> Result<GetReply, Error> {
     })
 }
 
-/// Returns whether a reply has an entry that has expired since the last write.
-fn shows_expired(reply: &QueryReply) -> bool {
-    let expired = |entry: &Entry| entry.ttl.is_some_and(|ttl| ttl.is_zero());
+/// Returns whether a reply may have an entry that has expired since the last write.
+fn may_show_expired(reading: &Reading<'_>, reply: &QueryReply) -> Result<bool, Error> {
+    let judge =
+        |entries: &[Option<Entry>]| match entries.iter().flatten().filter_map(|it| it.ttl).min() {
+            Some(ttl) => Ok(ttl.is_zero() || reading.is_date_outdated()?),
+            None => Ok(false),
+        };
     match reply {
-        QueryReply::Entry(reply) => reply.entry.as_ref().is_some_and(expired),
-        QueryReply::Found(reply) => reply.entries.iter().flatten().any(expired),
-        QueryReply::Steps(reply) => reply.has_expired,
+        QueryReply::Entry(reply) => judge(std::slice::from_ref(&reply.entry)),
+        QueryReply::Found(reply) => judge(&reply.entries),
+        QueryReply::Steps(reply) => Ok(reply.has_expired || reading.is_date_outdated()?),
+        QueryReply::Elements(_) => reading.is_tick_due(),
         QueryReply::Entries(_)
-        | QueryReply::Elements(_)
         | QueryReply::LargeHashes(_)
         | QueryReply::Count(_)
         | QueryReply::Namespace(_)
@@ -262,6 +266,6 @@ fn shows_expired(reply: &QueryReply) -> bool {
         | QueryReply::Schedules(_)
         | QueryReply::Blocks(_)
         | QueryReply::Access(_)
-        | QueryReply::Sender(_) => false,
+        | QueryReply::Sender(_) => Ok(false),
     }
 }

@@ -5,7 +5,8 @@
 //! 2. It takes a permit.
 //! 3. It makes sure that its state is recent enough for that source.
 //! 4. It runs the query on a [`ReadView`].
-//! 5. It checks that the permit is still current. If not, it discards the result, even an error.
+//! 5. It checks that the permit is still current. If not, it discards the result, even an error. A scan could then
+//!    start again forever, so it only needs the right in its view, and a new permit at its end.
 //!
 //! # Invariants
 //!
@@ -13,7 +14,10 @@
 //! - A read that waits for a thread has no view yet, so it keeps no old data in memory.
 //! - The member that gives the final result counts the read, even if that result is a refusal.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
 
 use common::{
     Client, Error,
@@ -30,7 +34,7 @@ use super::{
 use crate::process::failpoint::{self, Switch};
 use crate::{
     engine::{Reader, View},
-    raft::ReadError,
+    raft::{Date, ReadError},
     state_machine::{self, Upkeep},
 };
 
@@ -105,6 +109,7 @@ pub(super) struct ReadView {
     pub(super) revision: u64,
     /// The time of the cluster, from which TTLs count.
     pub(super) now: u64,
+    pub(super) date: Date,
     /// The age of the state, if the read is stale.
     pub(super) staleness: Option<Staleness>,
 }
@@ -118,6 +123,8 @@ pub(super) struct Reading<'a> {
     call: &'a Call,
     /// Only a stale read has an age. It is measured before the view is taken, so the view is never older.
     age: Option<Age>,
+    /// Whether a scan has run on a view with the same rights as the permit.
+    is_permitted_scan: AtomicBool,
 }
 
 impl Service {
@@ -200,9 +207,15 @@ impl Service {
                     Source::Stale { max_age } => Some(age(replica, max_age)?),
                     Source::Leader | Source::Follower { .. } => None,
                 },
+                is_permitted_scan: AtomicBool::new(false),
             };
             let result = request.run(&reading).await;
             if !reveals_data(&result) || reading.permit.is_current(replica).await {
+                return result;
+            }
+            if reading.is_permitted_scan.load(Relaxed) {
+                // Boxed, because the future of each request has room for it.
+                Box::pin(self.permit(call.sender, Need::Read(request.rules()))).await?;
                 return result;
             }
             // No permit is current while a follower loads a snapshot, so the leader may be much faster.
@@ -251,6 +264,7 @@ impl Reading<'_> {
             state,
             revision,
             now: self.now(),
+            date: self.replica.consensus.date().clone(),
             staleness: self.staleness(revision),
         })
     }
@@ -264,9 +278,28 @@ impl Reading<'_> {
         let threads = self.service.budget.threads_for(request.rules().plan());
         let replying = threads.run(|| {
             let (view, permit, request) = (view(), self.permit.clone(), request.clone());
+            if let (Plan::Scan, Ok(view)) = (request.rules().plan(), &view) {
+                let access = state_machine::access_revision(&*view.state);
+                let is_same = access.is_ok_and(|it| it == permit.author().access);
+                self.is_permitted_scan.store(is_same, Relaxed);
+            }
             move || request.reply(&view?, &permit)
         });
         replying.await?
+    }
+
+    /// Returns whether the state may misjudge a key with a date, as after an outage.
+    pub(super) fn is_date_outdated(&self) -> Result<bool, Error> {
+        let (state, date) = (&*self.replica.engine, self.replica.consensus.date());
+        Ok(!date.is_known() || state_machine::is_date_outdated(state, self.now(), date.millis())?)
+    }
+
+    /// Returns whether any key may have expired since the last write.
+    pub(super) fn is_tick_due(&self) -> Result<bool, Error> {
+        match state_machine::next_end(&*self.replica.engine)? {
+            Some(end) => Ok(end <= self.now() || self.is_date_outdated()?),
+            None => Ok(false),
+        }
     }
 
     /// Hides what has expired since the last write, unless the read is stale.
@@ -276,8 +309,10 @@ impl Reading<'_> {
         if self.is_stale() {
             return Ok(());
         }
-        let next_end = state_machine::next_end(&*self.replica.engine)?;
-        if next_end.is_none_or(|end| end > self.now()) {
+        if self.source == Source::Leader {
+            self.replica.consensus.date().known().await;
+        }
+        if !self.is_tick_due()? {
             return Ok(());
         }
         if self.source != Source::Leader {

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use common::{Error, protocol::Step};
+use common::{
+    Error,
+    protocol::{Feature, Step},
+};
 
 use super::{
     Service,
@@ -15,6 +18,7 @@ use crate::{
     raft::Claim,
     redis::{
         commands::Limits,
+        expiry::Calendar,
         script::{Scripts, Supervisor},
     },
     state_machine::{Interpreter, KeyRange, NetEffect},
@@ -51,6 +55,10 @@ impl Supervisor for Rules {
 
     fn hub(&self) -> Option<&Hub> {
         self.service.hub().ok()
+    }
+
+    fn calendar(&self) -> Calendar {
+        self.service.calendar()
     }
 
     /// The log entry has the access revision of the permit, so a later change of the rights repeats the script.
@@ -107,6 +115,16 @@ impl Service {
     /// Returns the state that the scripts on this member share.
     pub(crate) fn scripts(&self) -> &Scripts {
         &self.scripts
+    }
+
+    /// Returns the date of the cluster, for the commands of Redis.
+    pub(crate) fn calendar(&self) -> Calendar {
+        self.replica
+            .get()
+            .map_or_else(Calendar::default, |it| Calendar {
+                date: it.consensus.date().clone(),
+                stores_dates: it.consensus.has(Feature::Dates),
+            })
     }
 
     /// Returns the interpreter for a request. `unadmitted` is the cost of its own steps, unless they have their room.

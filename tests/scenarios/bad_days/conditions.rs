@@ -24,19 +24,25 @@ pub(super) enum Condition {
     QuotaOnValues,
     /// The token may only use the keys that start with `a:`.
     RestrictedToken,
+    /// The wall clock of one member is days ahead or behind.
+    WrongClock,
     /// All members have lost power. The other conditions also have values at their limit.
     AfterRestart,
+    /// The cluster was restored twice from one backup.
+    AfterRestore,
 }
 
 impl Condition {
-    pub(super) const ALL: [Self; 7] = [
+    pub(super) const ALL: [Self; 9] = [
         Self::MemoryFull,
         Self::DiskFull,
         Self::QuotaOnKeys,
         Self::QuotaOnBytes,
         Self::QuotaOnValues,
         Self::RestrictedToken,
+        Self::WrongClock,
         Self::AfterRestart,
+        Self::AfterRestore,
     ];
 
     pub(super) async fn begin(self, world: &mut World) {
@@ -65,6 +71,13 @@ impl Condition {
             Self::QuotaOnBytes => set.max_bytes = Change::Set(usage.bytes / divisor),
             Self::QuotaOnValues => set.max_value_bytes = Change::Set(100),
             Self::RestrictedToken => return world.grant(&["script", "write:shop/a:"]).await,
+            Self::WrongClock => {
+                super::dates::set_one_clock(world).await;
+                return;
+            }
+            Self::AfterRestore => {
+                return super::restore::revisions_grow_and_watches_start_over(world).await;
+            }
             Self::AfterRestart => {
                 world.cluster.kill_all();
                 world.cluster.start_all();

@@ -1,17 +1,19 @@
 //! Green means working: a member that cannot serve says so.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use common::{
     Error,
-    types::{Consistency, Cursor, Put, WatchRequest, WatchTarget},
+    types::{Condition, Consistency, Cursor, Lifetime, Put, WatchRequest, WatchTarget},
 };
 use hyper::Method;
+use rand::RngExt;
 use tokio::time::sleep;
 
+use super::world::{SHOP, World};
 use crate::harness::{
-    cluster::{Cluster, DEFAULT_TIMEOUT, Http, wait_for, within},
-    simulation::{cut, heal},
+    cluster::{Cluster, DEFAULT_TIMEOUT, FAST_ELECTIONS, Http, wait_for, within},
+    simulation::{cut, heal, machine},
 };
 
 async fn is_ready(cluster: &Cluster, index: usize) -> bool {
@@ -19,6 +21,107 @@ async fn is_ready(cluster: &Cluster, index: usize) -> bool {
     let response = http.send(Method::GET, "/readyz", &[], "").await;
     response.expect("response").status().is_success()
 }
+
+/// Longer than it takes to notice any fault.
+const NOTICE: Duration = Duration::from_secs(9);
+
+/// Returns whether the metrics of any member say that a voter may fail.
+async fn tolerates_a_failure(cluster: &Cluster) -> bool {
+    for index in 0..3 {
+        let mut http = Http::new(cluster.address(index));
+        let response = http.send(Method::GET, "/metrics", &[], "").await;
+        let metrics = response.expect("metrics").into_body();
+        if String::from_utf8_lossy(&metrics).contains("\nraftnode_failures_tolerated 1") {
+            return true;
+        }
+    }
+    false
+}
+
+/// Returns a write that works under each condition.
+fn lock(key: &str) -> Put {
+    Put {
+        condition: Some(Condition::Absent),
+        lifetime: Lifetime::Ttl(Duration::from_secs(129_600)),
+        ..Put::new(SHOP, key.to_owned(), "v")
+    }
+}
+
+/// A disk may hang, or a link may break in one direction. What is still green must work.
+pub(super) async fn green_means_working(world: &mut World) {
+    let (cluster, rng) = (&mut world.cluster, &mut world.rng);
+    cluster.settled().await;
+    let leader = cluster.leader().await;
+    let follower = (leader + rng.random_range(1..3)) % 3;
+    let [first, second, third] =
+        [leader, follower, 3 - leader - follower].map(|it| &cluster.members()[it]);
+    let fault = rng.random_range(0..6);
+    match fault {
+        0 => {}
+        1 => cut(first, second),
+        2 => cut(second, first),
+        3 => cut(second, third),
+        _ => machine(second).stall_disk(true),
+    }
+    let written = world.admin.write(lock("a:green")).await.expect("put");
+    let acknowledged = Instant::now();
+    sleep(NOTICE).await;
+    for index in 0..3 {
+        let context = format!("fault {fault} at {follower}, leader {leader}, member {index}");
+        let (direct, since) = (cluster.direct(index).await, acknowledged.elapsed());
+        let stale = direct.get(SHOP, "a:green", Consistency::Stale { max_age: None });
+        let state = stale.await.expect("stale read").staleness.expect("age");
+        assert!(
+            state.applied >= written.revision
+                || state
+                    .age
+                    .is_none_or(|age| age + Duration::from_millis(100) >= since),
+            "{context}: {state:?} lacks a write of {since:?} ago"
+        );
+        if is_ready(cluster, index).await {
+            let key = format!("a:green{index}");
+            direct.write(None, lock(&key)).await.expect(&context);
+            let read = direct.get(SHOP, key, Consistency::Linearizable).await;
+            assert!(read.expect(&context).entry.is_some(), "{context}");
+        } else {
+            assert!(fault != 0 && index == follower, "{context} is not ready");
+        }
+    }
+    if tolerates_a_failure(cluster).await {
+        assert_eq!(fault, 0, "the next failure could stop the cluster");
+        let victim = rng.random_range(0..3);
+        cluster.member(victim).kill();
+        world.admin.write(lock("a:tolerated")).await.expect("put");
+        cluster.member(victim).start();
+    }
+    heal();
+    machine(&cluster.members()[follower]).stall_disk(false);
+    cluster.settled().await;
+}
+
+async fn a_member_that_is_cut_off_with_a_former_leader_is_not_fresh() {
+    let cluster = Cluster::start_many(5, &FAST_ELECTIONS).await;
+    cluster.settled().await;
+    let leader = cluster.leader().await;
+    let member = |step: usize| &cluster.members()[(leader + step) % 5];
+    for (few, many) in [0, 1]
+        .into_iter()
+        .flat_map(|few| (2..5).map(move |many| (few, many)))
+    {
+        cut(member(few), member(many));
+        cut(member(many), member(few));
+    }
+    sleep(NOTICE).await;
+    let (follower, max_age) = ((leader + 1) % 5, Some(NOTICE / 2));
+    let direct = cluster.direct(follower).await;
+    let read = direct
+        .get("default", "k", Consistency::Stale { max_age })
+        .await;
+    assert!(matches!(read, Err(Error::TooStale { .. })), "{read:?}");
+    assert!(!is_ready(&cluster, follower).await);
+}
+
+simulated!(a_member_that_is_cut_off_with_a_former_leader_is_not_fresh);
 
 async fn a_member_that_stores_nothing_is_not_fresh() {
     let mut cluster = Cluster::start(&[]).await;
@@ -86,11 +189,17 @@ async fn a_member_reports_a_broken_link() {
     let id = cluster.status(other).await.expect("status").id;
     cut(&cluster.members()[one], &cluster.members()[other]);
     wait_for("the link is reported", async || {
-        unreachable().await.filter(|it| *it == [id])
+        unreachable()
+            .await
+            .filter(|it| matches!(it[..], [(to, _)] if to == id))
     })
     .await;
     assert!(is_ready(&cluster, one).await);
+    let tolerates =
+        async |expected| (tolerates_a_failure(&cluster).await == expected).then_some(());
+    wait_for("the metrics agree", async || tolerates(false).await).await;
     heal();
+    wait_for("the metrics recover", async || tolerates(true).await).await;
     wait_for("the report ends", async || {
         unreachable().await.filter(Vec::is_empty)
     })

@@ -4,9 +4,14 @@
 //! random member. It checks the [`promises`] after each. A failure names its seed and its day.
 
 mod conditions;
+mod dates;
 mod green;
 mod operations;
 mod promises;
+mod remedies;
+mod restore;
+mod subcommands;
+mod withdrawal;
 mod world;
 
 use rand::seq::SliceRandom;
@@ -27,15 +32,42 @@ async fn week(seed: u64, operations: usize) {
         condition.begin(&mut world).await;
         promises::jobs_move_and_none_vanishes(&mut world, condition).await;
         promises::the_cluster_can_be_managed(&mut world, condition).await;
-        for _ in 0..operations {
-            promises::a_refused_redis_request_changes_nothing(&mut world, condition).await;
-        }
-        for _ in 0..operations / 3 {
-            promises::a_refused_command_changes_nothing(&mut world, condition).await;
-        }
+        refusals(&mut world, condition, operations).await;
         promises::only_clients_that_wait_are_served(&mut world).await;
+        green::green_means_working(&mut world).await;
+        dates::a_date_is_a_date(&mut world).await;
         condition.end(&mut world).await;
     }
+}
+
+/// Checks the refusals of a cluster that still has the feature level of the previous release.
+async fn unfinished_upgrade(seed: u64, operations: usize) {
+    let mut world = World::start_upgrading(seed).await;
+    for condition in [
+        Condition::MemoryFull,
+        Condition::QuotaOnBytes,
+        Condition::RestrictedToken,
+    ] {
+        eprintln!("{SEED}={seed}: {condition:?} during an upgrade");
+        world.reset().await;
+        condition.begin(&mut world).await;
+        refusals(&mut world, condition, operations).await;
+        condition.end(&mut world).await;
+    }
+}
+
+async fn refusals(world: &mut World, condition: Condition, operations: usize) {
+    for _ in 0..operations {
+        promises::a_refused_redis_request_changes_nothing(world, condition).await;
+    }
+    for _ in 0..operations / 3 {
+        promises::a_refused_command_changes_nothing(world, condition).await;
+    }
+}
+
+#[test]
+fn refusals_change_nothing_during_an_upgrade() {
+    simulation::run(async || unfinished_upgrade(seed(), 30).await);
 }
 
 #[test]
@@ -56,6 +88,7 @@ mod soak {
         let mut seed = variable(SEED, rand::random_range(0..1_000_000_000));
         while began.elapsed().as_secs_f64() < 60.0 * minutes {
             simulation::run(async || week(seed, 200).await);
+            simulation::run(async || unfinished_upgrade(seed, 100).await);
             seed += 1;
         }
     }

@@ -15,6 +15,7 @@ use tokio::{
     time::timeout,
 };
 
+use crate::compatibility::levels::{LATEST, found_at_level, join};
 use crate::harness::{
     cluster::{Access, Cluster, DEFAULT_TIMEOUT, FAST_ELECTIONS, client_config},
     resp::{command, show},
@@ -72,13 +73,31 @@ pub(super) struct World {
     pub(super) token: Token,
     /// The member that gets the Redis commands of the day.
     pub(super) member: usize,
+    /// Whether the exceptions for an unfinished upgrade apply.
+    pub(super) is_upgrading: bool,
+}
+
+fn settings() -> Vec<&'static str> {
+    let limits = ["--max-memory", "16MiB", "--max-value-bytes", "64KiB"];
+    [&limits[..], &FAST_ELECTIONS].concat()
 }
 
 impl World {
     pub(super) async fn start(seed: u64) -> Self {
-        let limits = ["--max-memory", "16MiB", "--max-value-bytes", "64KiB"];
-        let settings = [&limits[..], &FAST_ELECTIONS].concat();
-        let cluster = Access::Closed.start(3, &settings).await;
+        let cluster = Access::Closed.start(3, &settings()).await;
+        Self::new(cluster, seed, false).await
+    }
+
+    /// Starts a cluster with the feature level of the previous release.
+    pub(super) async fn start_upgrading(seed: u64) -> Self {
+        let mut cluster = found_at_level(LATEST - 1, true, &settings()).await;
+        for _ in 0..2 {
+            join(&mut cluster, &settings()).await;
+        }
+        Self::new(cluster, seed, true).await
+    }
+
+    async fn new(cluster: Cluster, seed: u64, is_upgrading: bool) -> Self {
         let admin = cluster.client().await;
         let user = SetGrants {
             to: Grantee::User("app".to_owned()),
@@ -92,6 +111,7 @@ impl World {
             rng: StdRng::seed_from_u64(seed),
             admin,
             member: 0,
+            is_upgrading,
         }
     }
 

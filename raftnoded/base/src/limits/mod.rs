@@ -31,6 +31,11 @@ pub const DEFAULT_WATCH_HISTORY: u64 = 16 << 20;
 /// The default of `--log-segment`. Half of a segment must hold a value, so this works with each `--max-value-bytes`.
 pub const DEFAULT_LOG_SEGMENT: u64 = 2 * LARGEST_VALUE as u64;
 
+// Time
+
+/// How much two wall clocks may differ before one counts as wrong.
+pub const MAX_CLOCK_SKEW: Duration = Duration::from_secs(5);
+
 // Requests
 
 /// The maximum number of operations, keys, fields and items in a request.
@@ -214,6 +219,9 @@ pub const MAX_INSTRUCTIONS: u64 = 10_000_000;
 /// The longest time of a script. An instruction can take milliseconds, for example to join large strings.
 pub const MAX_SCRIPT_TIME: Duration = Duration::from_secs(2);
 
+/// The longest time to compile a script. Constants with the same hash take quadratic time.
+pub const MAX_COMPILE_TIME: Duration = Duration::from_secs(1);
+
 /// Returns the maximum size of the steps with which one script writes, for this `--max-value-bytes`.
 pub const fn max_script_effects(max_value_bytes: u64) -> u64 {
     match 2 * max_value_bytes {
@@ -233,7 +241,7 @@ pub const MAX_SCRIPT_MEMORY: usize = 64 * MIB;
 pub const MAX_SCRIPT_REPLY: usize = 2 * MIB;
 
 /// The maximum number of `and`, `or`, `elseif` and `break` in a text. Lua compiles a chain of them in quadratic
-/// time, and nothing can stop it.
+/// time.
 pub const MAX_JUMPS: usize = 10_000;
 
 // A script can return a value of the default size, and can hold each reply that it gets.

@@ -17,7 +17,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    time::{Instant, SystemTime, UNIX_EPOCH},
+    time::Instant,
 };
 
 use bytes::Bytes;
@@ -29,7 +29,7 @@ use openraft::{
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::{
-    ProposeError, RaftHandle, ReadError,
+    Date, ProposeError, RaftHandle, ReadError,
     clock::Clock,
     election::leader::Leadership,
     scripted::Rehearsals,
@@ -84,6 +84,7 @@ impl Batcher {
     pub(super) fn start(
         raft: RaftHandle,
         clock: Clock,
+        date: Date,
         space: Arc<FreeSpace>,
         engine: Arc<dyn Engine>,
     ) -> Self {
@@ -91,7 +92,7 @@ impl Batcher {
         let max_bytes = space.memory().pools().writes;
         tasks::essential(
             "writes",
-            propose_batches(raft, clock, space, Rehearsals::new(engine), waiting),
+            propose_batches(raft, clock, date, space, Rehearsals::new(engine), waiting),
         );
         Self {
             queue,
@@ -149,12 +150,14 @@ fn stopped() -> ProposeError {
 async fn propose_batches(
     raft: RaftHandle,
     clock: Clock,
+    date: Date,
     space: Arc<FreeSpace>,
     rehearsals: Rehearsals,
     mut waiting: mpsc::UnboundedReceiver<Waiting>,
 ) {
     let mut batch = Vec::new();
     while let Some(first) = waiting.recv().await {
+        date.known().await;
         let mut bytes = 0;
         let mut next = Some(first);
         while let Some(write) = next {
@@ -178,7 +181,7 @@ async fn propose_batches(
         } else if !batch.is_empty() {
             match clock.stamp(&raft).await {
                 Some(now) => {
-                    stamp(&mut batch, now);
+                    stamp(&mut batch, now, date.millis());
                     rehearse(&rehearsals, &mut batch).await;
                     propose_batch(&raft, mem::take(&mut batch)).await;
                 }
@@ -192,9 +195,7 @@ async fn propose_batches(
     }
 }
 
-fn stamp(batch: &mut [Waiting], now: u64) {
-    let date = SystemTime::now().duration_since(UNIX_EPOCH);
-    let date = u64::try_from(date.unwrap_or_default().as_millis()).unwrap_or(u64::MAX);
+fn stamp(batch: &mut [Waiting], now: u64, date: u64) {
     for write in batch {
         state_machine::stamp(&mut write.command, now, date);
     }

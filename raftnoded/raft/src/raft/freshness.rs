@@ -5,7 +5,8 @@
 //!
 //! # Caveats
 //!
-//! A leader without a majority still sends heartbeats. The members that are cut off with it seem fresh.
+//! A leader that has lost its majority sends no commit index. Until it notices the loss, the members that are cut off
+//! with it seem fresh.
 
 use std::{
     collections::VecDeque,

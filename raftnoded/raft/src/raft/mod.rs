@@ -35,6 +35,7 @@
 mod batching;
 pub mod clock;
 mod codec;
+mod date;
 mod election;
 mod freshness;
 #[cfg(test)]
@@ -102,6 +103,7 @@ use types::{MemberId, MemberInfo, TypeConfig};
 use upgrade::Levels;
 
 pub use codec::is_closed;
+pub use date::Date;
 pub use log::{Content, EntryInfo, compaction::Compaction};
 pub use peer::protocol::{is_from_node, redirect};
 pub use peer::{
@@ -215,6 +217,7 @@ pub struct Consensus {
     space: Arc<FreeSpace>,
     progress: Arc<Progress>,
     clock: Clock,
+    date: Date,
     batcher: Batcher,
     read_index: ReadIndex,
     peers: Peers,
@@ -268,11 +271,13 @@ impl Consensus {
         let raft = Raft::new(id.node, config, factory, log.clone(), machine).await;
         let raft = raft.map_err(start_failure)?;
         let new_keys = settings.member_keys.iter().copied().collect();
+        let date = Date::default();
         let consensus = Self {
             id,
             batcher: Batcher::start(
                 raft.clone(),
                 clock.clone(),
+                date.clone(),
                 Arc::clone(&space),
                 Arc::clone(&engine),
             ),
@@ -284,6 +289,7 @@ impl Consensus {
             space,
             progress,
             clock,
+            date,
             peers,
             standby,
             leadership,

@@ -10,12 +10,15 @@ use common::types::{Election, Lag, Latencies, Leader, Member, Role, SnapshotTran
 use openraft::{ServerState, async_runtime::WatchReceiver};
 
 use super::{
-    Consensus,
+    Consensus, Date,
     election::leader::{ElectionTotals, quorum_age},
     membership::quorum,
     types::{AppliedMembers, LogId},
 };
-use crate::process::disk::Level;
+use crate::{process::disk::Level, state_machine};
+
+/// A state of this age is behind, whatever the cause. It is much longer than an election.
+const MAX_AGE: Duration = Duration::from_secs(5);
 
 /// The state of consensus on this member.
 #[derive(Clone, Debug)]
@@ -113,9 +116,10 @@ impl Consensus {
         }
     }
 
-    /// Returns whether this member has long known of a commit that it has not applied.
+    /// Returns whether this member has long known of a commit that it has not applied, or has long learned of none.
     pub fn is_behind(&self) -> bool {
         self.freshness.behind(self.applied(), Instant::now()) > Some(Lag::MAX_BEHIND)
+            || self.state_age() > Some(MAX_AGE.max(self.settings.silence()))
     }
 
     /// Returns whether several heartbeats are overdue. This is known long before an election.
@@ -162,8 +166,12 @@ impl Consensus {
         let able = self.acknowledging(Level::Low);
         let mut voters = self.members();
         voters.retain(|member| member.voter);
-        let count = voters.iter().filter(|it| able.contains(&it.id)).count();
-        count.saturating_sub(quorum(voters.len()))
+        let able = &able & &voters.iter().map(|it| it.id).collect();
+        // The members that remain may be unable to elect a leader.
+        match self.has_broken_link(&able) {
+            true => 0,
+            false => able.len().saturating_sub(quorum(voters.len())),
+        }
     }
 
     /// Returns the snapshots in transfer.
@@ -191,7 +199,7 @@ impl Consensus {
         self.leadership.election_totals()
     }
 
-    /// Returns the problems with other members that an operator should solve.
+    /// Returns the problems with other members or their clocks that an operator should solve.
     pub fn alarms(&self) -> Vec<String> {
         let term = self.view().term;
         let mut members = self.members();
@@ -204,7 +212,7 @@ impl Consensus {
                 last.map_or(0, |last| last.index())
             )
         });
-        alarms.collect()
+        alarms.chain(self.date.alarm()).collect()
     }
 
     /// Waits until the state contains an index. Returns whether it does.
@@ -243,10 +251,18 @@ impl Consensus {
         self.clock.now()
     }
 
+    /// Returns the date of the cluster.
+    pub fn date(&self) -> &Date {
+        &self.date
+    }
+
     /// Returns the time until the leader must write a tick of the clock, if something has a deadline.
     pub fn until_tick(&self) -> Option<Duration> {
         // If the state cannot be read, the member stops when it applies the next entry.
-        self.clock.until_tick().ok()?
+        let left = self.clock.until_tick().ok()??;
+        let is_due =
+            state_machine::is_date_outdated(&*self.engine, self.clock(), self.date.millis());
+        Some(if is_due.ok()? { Duration::ZERO } else { left })
     }
 
     /// Returns the bytes of the state on disk.

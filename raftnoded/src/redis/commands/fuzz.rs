@@ -64,21 +64,23 @@ fn redis() {
                 Err(malformed) => return Err(format!("{malformed:?}")),
             };
             let last = request.last().cloned().unwrap_or_default();
-            let Ok((
-                name,
-                Handler::Steps(add)
-                | Handler::Inspects(add)
-                | Handler::Lists(add)
-                | Handler::Blocks(add, _)
-                | Handler::StoresPairs(add),
-            )) = find(&request)
-            else {
+            let calendar = || Calendar {
+                stores_dates: true,
+                ..Default::default()
+            };
+            let drafted = find(&request).map(|(name, handler)| {
+                (
+                    name,
+                    handler.draft(request, "default", Version::Two, None, calendar),
+                )
+            });
+            let Ok((name, Drafted::Steps(draft))) = drafted else {
                 rejected = true;
                 continue;
             };
             seen += name;
             let mut steps = Vec::new();
-            let Ok(answer) = add("default", request, &mut steps) else {
+            let Ok(answer) = draft.add.run("default", draft.request, &mut steps) else {
                 rejected = true;
                 continue;
             };

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::{
     Rejection,
-    protocol::Step,
-    types::{Condition, Delete, Entry, Lifetime, Rename, Touch, TouchWhen},
+    protocol::{ExpiringWrite, Step, StepResult},
+    types::{Condition, Delete, Entry, Get, Lifetime, Rename, Touch, TouchWhen},
 };
 
 use super::{
@@ -14,7 +14,7 @@ use super::{
     integer, option,
 };
 use crate::{
-    redis::expiry::{self, Unit},
+    redis::expiry::{Calendar, Unit},
     state_machine::Fields,
 };
 
@@ -98,8 +98,8 @@ pub(super) fn renamenx(namespace: &str, request: Request, steps: &mut Vec<Step>)
     }))
 }
 
-fn touch(namespace: &str, key: &Bytes, lifetime: Lifetime, when: TouchWhen) -> Step {
-    Step::Touch(Touch {
+fn touch(namespace: &str, key: &Bytes, lifetime: Lifetime, when: TouchWhen) -> ExpiringWrite {
+    ExpiringWrite::Touch(Touch {
         namespace: namespace.to_owned(),
         key: key.clone(),
         lifetime,
@@ -114,7 +114,7 @@ fn touched(results: &mut Results) -> Result<Reply, Reply> {
 
 pub(super) fn persist(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
     let (lifetime, when) = (Lifetime::Forever, TouchWhen::Expires);
-    steps.push(touch(namespace, &request[1], lifetime, when));
+    steps.push(touch(namespace, &request[1], lifetime, when).into());
     Ok(Box::new(touched))
 }
 
@@ -122,9 +122,10 @@ fn expire_in(
     namespace: &str,
     request: Request,
     steps: &mut Vec<Step>,
+    calendar: &Calendar,
     (unit, name): (Unit, &str),
 ) -> Plan<Answer> {
-    let ttl = expiry::ttl(integer(&request[2])?, unit, name)?;
+    let expiry = calendar.expiry(integer(&request[2])?, unit, name)?;
     let mut when = None;
     for argument in &request[3..] {
         let new = match &*option(argument) {
@@ -164,31 +165,69 @@ fn expire_in(
     }
     let key = &request[1];
     // The past is earlier than any expiry.
-    if let (None, None | Some(TouchWhen::Earlier)) = (ttl, when) {
+    if expiry.has_passed() && matches!(when, None | Some(TouchWhen::Earlier)) {
         steps.push(delete(namespace, vec![key.clone()]));
         return Ok(Box::new(deleted));
     }
     // A delete cannot depend on the expiry. A TTL of zero hides the key from the next step on.
-    let lifetime = Lifetime::Ttl(ttl.unwrap_or(Duration::ZERO));
-    steps.push(touch(namespace, key, lifetime, when.unwrap_or_default()));
+    let (lifetime, when) = (Lifetime::Ttl(expiry.ttl), when.unwrap_or_default());
+    steps.push(expiry.step(touch(namespace, key, lifetime, when)));
     Ok(Box::new(touched))
 }
 
-pub(super) fn expire(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    expire_in(namespace, request, steps, (Unit::Seconds, "expire"))
+pub(super) fn expire(
+    namespace: &str,
+    request: Request,
+    steps: &mut Vec<Step>,
+    calendar: &Calendar,
+) -> Plan<Answer> {
+    expire_in(
+        namespace,
+        request,
+        steps,
+        calendar,
+        (Unit::Seconds, "expire"),
+    )
 }
 
-pub(super) fn pexpire(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    expire_in(namespace, request, steps, (Unit::Milliseconds, "pexpire"))
+pub(super) fn pexpire(
+    namespace: &str,
+    request: Request,
+    steps: &mut Vec<Step>,
+    calendar: &Calendar,
+) -> Plan<Answer> {
+    expire_in(
+        namespace,
+        request,
+        steps,
+        calendar,
+        (Unit::Milliseconds, "pexpire"),
+    )
 }
 
-pub(super) fn expireat(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    expire_in(namespace, request, steps, (Unit::UnixSeconds, "expireat"))
+pub(super) fn expireat(
+    namespace: &str,
+    request: Request,
+    steps: &mut Vec<Step>,
+    calendar: &Calendar,
+) -> Plan<Answer> {
+    expire_in(
+        namespace,
+        request,
+        steps,
+        calendar,
+        (Unit::UnixSeconds, "expireat"),
+    )
 }
 
-pub(super) fn pexpireat(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn pexpireat(
+    namespace: &str,
+    request: Request,
+    steps: &mut Vec<Step>,
+    calendar: &Calendar,
+) -> Plan<Answer> {
     let unit = Unit::UnixMilliseconds;
-    expire_in(namespace, request, steps, (unit, "pexpireat"))
+    expire_in(namespace, request, steps, calendar, (unit, "pexpireat"))
 }
 
 /// Replies with a number made from the TTL, -1 without one, or -2 for a missing key.
@@ -196,7 +235,7 @@ fn remaining(
     namespace: &str,
     request: &Request,
     steps: &mut Vec<Step>,
-    number: fn(Duration) -> u128,
+    number: impl FnOnce(Duration, &mut Results) -> u128 + Send + 'static,
 ) -> Plan<Answer> {
     steps.push(read(namespace, &request[1]));
     Ok(Box::new(move |results| {
@@ -204,7 +243,7 @@ fn remaining(
             None => -2,
             Some(entry) => match entry.ttl {
                 None => -1,
-                Some(ttl) => i64::try_from(number(ttl)).unwrap_or(i64::MAX),
+                Some(ttl) => i64::try_from(number(ttl, results)).unwrap_or(i64::MAX),
             },
         }))
     }))
@@ -215,25 +254,48 @@ fn rounded(time: Duration) -> u128 {
 }
 
 pub(super) fn ttl(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    remaining(namespace, &request, steps, rounded)
+    remaining(namespace, &request, steps, |ttl, _| rounded(ttl))
 }
 
 pub(super) fn pttl(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    remaining(namespace, &request, steps, |ttl| ttl.as_millis())
+    remaining(namespace, &request, steps, |ttl, _| ttl.as_millis())
 }
 
-pub(super) fn expiretime(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    remaining(namespace, &request, steps, |ttl| {
-        rounded(expiry::now() + ttl)
-    })
+/// The same for the date of the expiry.
+fn expiry_date(
+    namespace: &str,
+    request: &Request,
+    steps: &mut Vec<Step>,
+    calendar: &Calendar,
+    number: fn(Duration) -> u128,
+) -> Plan<Answer> {
+    let Calendar { date, stores_dates } = calendar.clone();
+    let answer = remaining(namespace, request, steps, move |ttl, results| {
+        number(match stores_dates.then(|| results.next()) {
+            Some(Ok(StepResult::Date(Some(stored)))) => Duration::from_millis(stored),
+            _ => date.now().saturating_add(ttl),
+        })
+    });
+    steps.extend(stores_dates.then(|| Step::GetDate(Get::new(namespace, request[1].clone()))));
+    answer
+}
+
+pub(super) fn expiretime(
+    namespace: &str,
+    request: Request,
+    steps: &mut Vec<Step>,
+    calendar: &Calendar,
+) -> Plan<Answer> {
+    expiry_date(namespace, &request, steps, calendar, rounded)
 }
 
 pub(super) fn pexpiretime(
     namespace: &str,
     request: Request,
     steps: &mut Vec<Step>,
+    calendar: &Calendar,
 ) -> Plan<Answer> {
-    remaining(namespace, &request, steps, |ttl| {
-        (expiry::now() + ttl).as_millis()
+    expiry_date(namespace, &request, steps, calendar, |date| {
+        date.as_millis()
     })
 }

@@ -25,7 +25,7 @@ use bytes::Bytes;
 use common::{protocol::Step, types::Get};
 
 use super::{
-    expiry,
+    expiry::Calendar,
     reply::{Reply, Version},
     request::Request,
 };
@@ -53,6 +53,9 @@ pub(crate) type Plan<T> = Result<T, Reply>;
 /// Adds the steps of a command in a namespace.
 pub(crate) type AddSteps = fn(&str, Request, &mut Vec<Step>) -> Plan<Answer>;
 
+/// The same for a command that sets or reads an expiry.
+pub(crate) type AddTimed = fn(&str, Request, &mut Vec<Step>, &Calendar) -> Plan<Answer>;
+
 /// The effect of a command with steps. See [`Handler`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
@@ -67,6 +70,8 @@ enum Kind {
 pub(crate) enum Handler {
     /// Adds steps to a run.
     Steps(AddSteps),
+    /// Adds steps that may depend on the date.
+    Timed(AddTimed),
     /// Adds steps, and parses the values that they read.
     Inspects(AddSteps),
     /// Adds steps, and converts the elements that they return.
@@ -137,9 +142,11 @@ impl Handler {
         namespace: &str,
         version: Version,
         hub: Option<&Hub>,
+        calendar: impl FnOnce() -> Calendar,
     ) -> Drafted {
         let (add, kind) = match self {
             Self::Steps(add) => (Add::Steps(add), Kind::Plain),
+            Self::Timed(add) => (Add::Timed(add, calendar()), Kind::Plain),
             Self::Inspects(add) => (Add::Steps(add), Kind::Inspects),
             Self::Lists(add) | Self::Blocks(add, _) => (Add::Steps(add), Kind::Lists),
             Self::StoresPairs(add) => (Add::Steps(add), Kind::StoresPairs),
@@ -165,6 +172,7 @@ pub(crate) enum Scripted {
 /// Plans a command of a script.
 pub(crate) fn plan_scripted(
     hub: Option<&Hub>,
+    calendar: impl FnOnce() -> Calendar,
     namespace: &str,
     request: Request,
 ) -> Plan<Scripted> {
@@ -182,10 +190,14 @@ pub(crate) fn plan_scripted(
     if let Handler::Script = handler {
         return Ok(Scripted::Other(request));
     }
-    Ok(match handler.draft(request, namespace, Version::Two, hub) {
-        Drafted::Steps(draft) => Scripted::Steps(draft),
-        Drafted::Session(_, request) | Drafted::Unbatched(_, request) => Scripted::Other(request),
-    })
+    Ok(
+        match handler.draft(request, namespace, Version::Two, hub, calendar) {
+            Drafted::Steps(draft) => Scripted::Steps(draft),
+            Drafted::Session(_, request) | Drafted::Unbatched(_, request) => {
+                Scripted::Other(request)
+            }
+        },
+    )
 }
 
 /// Looks a command up, and checks the number of its arguments.
@@ -217,8 +229,8 @@ pub(crate) fn find(request: &Request) -> Result<(&'static str, Handler), Reply> 
 }
 
 /// Returns the reply to TIME.
-pub(crate) fn time() -> Reply {
-    let now = expiry::now();
+pub(crate) fn time(calendar: &Calendar) -> Reply {
+    let now = calendar.date.now();
     let parts = [now.as_secs(), now.subsec_micros().into()];
     Reply::Array(parts.map(|part| Reply::text(part.to_string())).into())
 }

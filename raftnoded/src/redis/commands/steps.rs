@@ -13,7 +13,9 @@ use common::{
     types::{CollectionKind, Entry, Get, Lifetime, Put, PutReply},
 };
 
-use super::{AddSteps, Answer, Kind, Plan, Reply, Request, messages, mismatch, streams};
+use super::{
+    AddSteps, AddTimed, Answer, Calendar, Kind, Plan, Reply, Request, messages, mismatch, streams,
+};
 use crate::redis::reply::{Version, WRONG_TYPE};
 
 /// The size of a step in a request without its names and values.
@@ -148,9 +150,10 @@ impl Index<Range<usize>> for Steps {
 }
 
 /// How a command adds its steps.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(super) enum Add {
     Steps(AddSteps),
+    Timed(AddTimed, Calendar),
     /// A message with this many receivers.
     Message(u64),
     /// A script for a client with this protocol.
@@ -158,9 +161,15 @@ pub(super) enum Add {
 }
 
 impl Add {
-    fn run(self, namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+    pub(super) fn run(
+        self,
+        namespace: &str,
+        request: Request,
+        steps: &mut Vec<Step>,
+    ) -> Plan<Answer> {
         match self {
             Self::Steps(add) => add(namespace, request, steps),
+            Self::Timed(add, calendar) => add(namespace, request, steps, &calendar),
             Self::Message(receivers) => messages::publish(namespace, request, steps, receivers),
             Self::Script(version) => {
                 let (namespace, version) = (namespace.to_owned(), version as u8);

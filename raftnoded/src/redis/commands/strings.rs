@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use common::{
     Error,
-    protocol::{AddFloat, Fault, Step},
+    protocol::{AddFloat, ExpiringWrite, Fault, Step},
     types::{
         Comparison, Condition, Delete, Edit, Entry, Increment, Lifetime, Operation, Put, Target,
         Touch, TouchWhen, Txn, ValueChange,
@@ -14,7 +14,7 @@ use super::{
     Answer, Limits, Plan, Reply, Request, arguments, get as read, get_all, integer, option,
     steps::has_value, syntax_error, wrong_number,
 };
-use crate::redis::expiry::{self, Unit};
+use crate::redis::expiry::{Calendar, Expiry, Unit};
 
 pub(super) fn get(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
     steps.push(read(namespace, &request[1]));
@@ -63,9 +63,14 @@ pub(super) fn getrange(namespace: &str, request: Request, steps: &mut Vec<Step>)
     }))
 }
 
-pub(super) fn set(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn set(
+    namespace: &str,
+    request: Request,
+    steps: &mut Vec<Step>,
+    calendar: &Calendar,
+) -> Plan<Answer> {
     let mut put = Put::new(namespace, request[1].clone(), request[2].clone());
-    let mut has_expired = false;
+    let mut expiry = None;
     let mut options = request[3..].iter();
     while let Some(argument) = options.next() {
         match &*option(argument) {
@@ -76,14 +81,13 @@ pub(super) fn set(namespace: &str, request: Request, steps: &mut Vec<Step>) -> P
             name if put.lifetime == Lifetime::Default => {
                 let unit = Unit::parse(name).ok_or_else(syntax_error)?;
                 let time = options.next().ok_or_else(syntax_error)?;
-                let ttl = expiry::positive(integer(time)?, unit, "set")?;
-                has_expired = ttl.is_none();
-                put.lifetime = Lifetime::Ttl(ttl.unwrap_or_default());
+                let given = calendar.positive(integer(time)?, unit, "set")?;
+                (put.lifetime, expiry) = (Lifetime::Ttl(given.ttl), Some(given));
             }
             _ => return Err(syntax_error()),
         }
     }
-    if has_expired {
+    if expiry.is_some_and(Expiry::has_passed) {
         return set_expired(put, steps);
     }
     let previous = put.previous;
@@ -92,7 +96,7 @@ pub(super) fn set(namespace: &str, request: Request, steps: &mut Vec<Step>) -> P
     if reads {
         steps.push(read(namespace, &request[1]));
     }
-    steps.push(Step::Put(put));
+    steps.push(expiry.unwrap_or_default().step(ExpiringWrite::Put(put)));
     Ok(Box::new(move |results| {
         let existing = match reads {
             true => results.value()?,
@@ -146,12 +150,11 @@ fn set_for(
     namespace: &str,
     request: Request,
     steps: &mut Vec<Step>,
+    calendar: &Calendar,
     (unit, name): (Unit, &str),
 ) -> Plan<Answer> {
     let [key, time, value] = arguments(request);
-    // A positive duration has not passed.
-    let ttl = expiry::positive(integer(&time)?, unit, name)?;
-    let lifetime = Lifetime::Ttl(ttl.unwrap_or_default());
+    let lifetime = Lifetime::Ttl(calendar.positive(integer(&time)?, unit, name)?.ttl);
     let timed = Put {
         lifetime,
         ..Put::new(namespace, key, value)
@@ -159,12 +162,34 @@ fn set_for(
     put(timed, steps)
 }
 
-pub(super) fn setex(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    set_for(namespace, request, steps, (Unit::Seconds, "setex"))
+pub(super) fn setex(
+    namespace: &str,
+    request: Request,
+    steps: &mut Vec<Step>,
+    calendar: &Calendar,
+) -> Plan<Answer> {
+    set_for(
+        namespace,
+        request,
+        steps,
+        calendar,
+        (Unit::Seconds, "setex"),
+    )
 }
 
-pub(super) fn psetex(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    set_for(namespace, request, steps, (Unit::Milliseconds, "psetex"))
+pub(super) fn psetex(
+    namespace: &str,
+    request: Request,
+    steps: &mut Vec<Step>,
+    calendar: &Calendar,
+) -> Plan<Answer> {
+    set_for(
+        namespace,
+        request,
+        steps,
+        calendar,
+        (Unit::Milliseconds, "psetex"),
+    )
 }
 
 pub(super) fn setnx(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
@@ -207,16 +232,23 @@ fn take(namespace: &str, key: &Bytes, steps: &mut Vec<Step>) -> Plan<Answer> {
     }))
 }
 
-pub(super) fn getex(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn getex(
+    namespace: &str,
+    request: Request,
+    steps: &mut Vec<Step>,
+    calendar: &Calendar,
+) -> Plan<Answer> {
+    let mut expiry = Expiry::default();
     let lifetime = match &request[2..] {
         [] => None,
         [persist] if option(persist) == "persist" => Some(Lifetime::Forever),
         [unit, time] => {
             let unit = Unit::parse(&option(unit)).ok_or_else(syntax_error)?;
-            let Some(ttl) = expiry::positive(integer(time)?, unit, "getex")? else {
+            expiry = calendar.positive(integer(time)?, unit, "getex")?;
+            if expiry.has_passed() {
                 return take(namespace, &request[1], steps);
-            };
-            Some(Lifetime::Ttl(ttl))
+            }
+            Some(Lifetime::Ttl(expiry.ttl))
         }
         _ => return Err(syntax_error()),
     };
@@ -224,12 +256,12 @@ pub(super) fn getex(namespace: &str, request: Request, steps: &mut Vec<Step>) ->
     steps.push(read(namespace, key));
     let touches = lifetime.is_some();
     steps.extend(lifetime.map(|lifetime| {
-        Step::TouchValue(Touch {
+        expiry.step(ExpiringWrite::TouchValue(Touch {
             namespace: namespace.to_owned(),
             key: key.clone(),
             lifetime,
             when: TouchWhen::Always,
-        })
+        }))
     }));
     Ok(Box::new(move |results| {
         let value = results.value()?;

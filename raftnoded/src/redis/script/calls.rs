@@ -52,8 +52,8 @@ pub(super) struct Host<'a, 'b, 'c> {
 
 impl Host<'_, '_, '_> {
     pub(super) fn call(&mut self, request: Request) -> Result<Reply, Exceeded> {
-        let result = match commands::plan_scripted(self.supervisor.hub(), &self.namespace, request)
-        {
+        let (hub, calendar) = (self.supervisor.hub(), || self.supervisor.calendar());
+        let result = match commands::plan_scripted(hub, calendar, &self.namespace, request) {
             Ok(Scripted::Steps(draft)) => self.run(draft),
             Ok(Scripted::Other(request)) => self.run_other(request),
             Err(error) => Err(error.into()),
@@ -87,7 +87,7 @@ impl Host<'_, '_, '_> {
         Ok(match (&*option(&request[0]), request.len()) {
             ("ping", 1) => Reply::Text("PONG"),
             ("ping" | "echo", 2) => Reply::maybe(request.pop()),
-            ("time", _) => commands::time(),
+            ("time", _) => commands::time(&self.supervisor.calendar()),
             ("select", _) => {
                 let name = match integer(&request[1]).map(usize::try_from) {
                     Ok(Ok(number)) => self

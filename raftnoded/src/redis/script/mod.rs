@@ -33,6 +33,7 @@ use parking_lot::Mutex;
 
 use super::{
     commands::{Cursors, Limits, integer, option, syntax_error, unsupported, wrong_number},
+    expiry::Calendar,
     reply::{Reply, Version},
 };
 use crate::{
@@ -58,6 +59,9 @@ pub(crate) trait Supervisor: Send {
 
     /// Returns the subscriptions on this member.
     fn hub(&self) -> Option<&Hub>;
+
+    /// Returns the date of the cluster.
+    fn calendar(&self) -> Calendar;
 
     /// Checks the rights for a step, and that the cluster has its feature.
     fn check(&mut self, step: &Step) -> Result<(), Error>;

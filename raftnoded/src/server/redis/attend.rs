@@ -40,7 +40,11 @@ impl Connection<'_> {
     async fn abandoned(&mut self) -> io::Error {
         let (service, link) = (&self.server.gateway.service, &mut self.link);
         let left = async {
-            if let Err(error) = link.closed().await {
+            // The client may wait for the replies to its earlier commands.
+            if let Err(error) = link.send().await {
+                return error;
+            }
+            if let Err(error) = link.hung_up(CHECK_EVERY).await {
                 return error;
             }
             let began = Instant::now();

@@ -21,7 +21,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use common::transport::Socket;
 use futures::future::poll_immediate;
 use tokio::{
-    io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf},
+    io::{AsyncRead, AsyncWrite, AsyncWriteExt, Interest, ReadBuf},
     time::{Instant, sleep, timeout},
 };
 use tokio_util::io::poll_read_buf;
@@ -341,6 +341,17 @@ impl Link {
     /// Sends replies and keeps further commands until the client closes the connection.
     pub(super) async fn closed(&mut self) -> io::Result<()> {
         self.wait(Goal::Closed).await
+    }
+
+    /// Waits until the client closes the connection, and reads nothing. A client that floods would otherwise fill its
+    /// backlog during each slow command, and never release that memory.
+    pub(super) async fn hung_up(&self, check_every: Duration) -> io::Result<()> {
+        let socket = self.stream.socket.tcp();
+        // The socket stays ready while it has unread commands.
+        while !self.stream.has_ended && !socket.ready(Interest::READABLE).await?.is_read_closed() {
+            sleep(check_every).await;
+        }
+        Ok(())
     }
 
     /// Sends all replies, and closes the connection.

@@ -413,6 +413,8 @@ fn writes(namespace: &str, steps: &Steps) -> BTreeMap<Bytes, Write> {
             | Step::Lookup(_)
             | Step::Publish(_)
             | Step::Requeue(_)
+            | Step::Dated(_)
+            | Step::GetDate(_)
             | Step::Script(_)
             | Step::Effects(_) => continue,
         };

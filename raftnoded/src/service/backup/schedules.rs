@@ -321,7 +321,7 @@ impl From<StorageError> for Error {
 
 /// Returns the time of a backup that this member should make now.
 fn turn(replica: &Replica, schedule: &Schedule) -> Option<u64> {
-    let (consensus, now) = (&replica.consensus, backup::now());
+    let (consensus, now) = (&replica.consensus, replica.consensus.date().millis());
     let id = consensus.node_id();
     let due = backup::due(schedule, now)?;
     let pause = match consensus.view().role == Role::Leader && consensus.members().len() > 1 {
@@ -329,7 +329,8 @@ fn turn(replica: &Replica, schedule: &Schedule) -> Option<u64> {
         false => 0,
     };
     let clock = consensus.clock().saturating_sub(pause);
-    let is_my_turn = now >= earliest(schedule, id, due, pause, now)
+    let is_my_turn = consensus.date().is_known()
+        && now >= earliest(schedule, id, due, pause, now)
         && state_machine::is_free(schedule, id, clock);
     is_my_turn.then_some(due)
 }
@@ -391,7 +392,7 @@ async fn delete_old(storage: &Storage, schedule: &Schedule, verified: u64) -> Re
 
 /// Returns the schedules of a cluster.
 pub(crate) fn all(replica: &Replica) -> Vec<ScheduleInfo> {
-    let now = backup::now();
+    let now = replica.consensus.date().millis();
     // If the state cannot be read, the member stops elsewhere.
     let schedules = state_machine::schedules(&*replica.engine).unwrap_or_default();
     let described = schedules.into_iter().map(|it| backup::describe(it, now));

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use common::{
     Error,
+    protocol::{Dated, ExpiringWrite},
     types::{Increment, Lifetime, OperationKind, Put, Touch},
 };
 
@@ -78,6 +79,35 @@ impl CommandRules for Touch {
 /// Returns whether the key expires at once: an expiry in the past, in the Redis protocol. Only a step may do that.
 pub(super) fn expires_now(touch: &Touch) -> bool {
     touch.lifetime == Lifetime::Ttl(Duration::ZERO)
+}
+
+fn of_write(write: &ExpiringWrite) -> &dyn CommandRules {
+    match write {
+        ExpiringWrite::Put(put) => put,
+        ExpiringWrite::Touch(touch) | ExpiringWrite::TouchValue(touch) => touch,
+    }
+}
+
+impl CommandRules for Box<Dated> {
+    fn limits(&self, bounds: &Bounds) -> Result<usize, Error> {
+        of_write(&self.write).limits(bounds)
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        of_write(&self.write).rights(user)
+    }
+
+    fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
+        of_write(&self.write).cost(uses)
+    }
+
+    fn audit(&self) -> Option<Audit> {
+        None
+    }
+
+    fn activity(&self) -> Label<'_> {
+        of_write(&self.write).activity()
+    }
 }
 
 impl CommandRules for Increment {

@@ -159,6 +159,8 @@ impl Service {
             raftnode_alarms = status.alarms.len();
             /// Voters to which the member cannot connect.
             raftnode_unreachable_voters = self.unreachable_voters().len();
+            /// How far the wall clock is ahead of the date of the cluster, in seconds.
+            raftnode_clock_offset_seconds = self.replica.get().map_or(0.0, |it| it.consensus.date().offset());
             /// 1 if /readyz succeeds.
             raftnode_ready = u8::from(self.check_ready(false).is_ok());
             /// Current Raft term.

@@ -46,7 +46,7 @@ impl Service {
         details
     }
 
-    pub(super) fn unreachable_voters(&self) -> Vec<u64> {
+    pub(super) fn unreachable_voters(&self) -> Vec<(u64, String)> {
         self.replica
             .get()
             .map_or_else(Vec::new, |it| it.consensus.unreachable_voters())
@@ -163,11 +163,11 @@ impl Service {
             .get()
             .is_some_and(|it| it.consensus.is_behind())
         {
-            return missing("is more than 2 s behind the leader");
+            return missing("is more than 2 s behind, or its leader has no majority");
         }
         if status
             .leader
-            .is_some_and(|id| self.unreachable_voters().contains(&id))
+            .is_some_and(|id| self.unreachable_voters().iter().any(|it| it.0 == id))
         {
             return missing("cannot connect to the leader; check the firewall and the network");
         }

@@ -15,6 +15,7 @@ use super::{
         expiry, namespace,
     },
     cost::Spent,
+    date::Epoch,
     event::{Event, Names},
     history::{self, limits::Purge, recorder::Recorder},
     layout::{keys::Key, record},
@@ -36,6 +37,7 @@ pub struct Applier<'a> {
     pub(super) index: u64,
     /// The date of the current entry, in milliseconds since 1970.
     pub(super) date: u64,
+    pub(super) epoch: Epoch,
     /// The leader's policy for the current command.
     pub(super) policy: Policy,
     /// The author of the current command.
@@ -92,6 +94,7 @@ impl<'a> Applier<'a> {
             stored_clock: clock,
             index: 0,
             date: 0,
+            epoch: Epoch::of(base)?,
             policy: Policy::default(),
             author: Author::default(),
             access: None,
@@ -148,8 +151,7 @@ impl<'a> Applier<'a> {
     }
 
     fn perform(&mut self, proposal: &Proposal) -> Result<Reply, EngineError> {
-        self.date = proposal.date;
-        self.clock = self.clock.max(proposal.now);
+        self.set_time(proposal.now, proposal.date)?;
         if proposal
             .index
             .is_some_and(|expected| expected != self.index)
@@ -214,8 +216,8 @@ impl<'a> Applier<'a> {
     ) -> Result<Applier<'_>, EngineError> {
         let mut scratch = Applier::new(&self.batch)?;
         scratch.limit_events(0);
-        (scratch.index, scratch.date) = (index, proposal.date);
-        scratch.clock = self.clock.max(proposal.now);
+        (scratch.index, scratch.clock) = (index, self.clock);
+        scratch.set_time(proposal.now, proposal.date)?;
         if let Action::Write { policy, .. } = proposal.action {
             (scratch.policy, scratch.author) = (policy, proposal.author);
         }

@@ -12,8 +12,8 @@
 //!   expired; [`quota`] subtracts them.
 //! - An id is never reused. A namespace that is created again does not show old entries.
 //! - Each entry belongs to a namespace, or to a dropped one that is being reclaimed.
-//! - All entries, leases and sessions that can expire are in the index of deadlines or of their lease,
-//!   and nothing else is.
+//! - All entries, leases and sessions that can expire are in the index of deadlines, of dates or of their
+//!   lease, and nothing else is.
 //! - A refused command changes nothing except the reply that is stored for its retries, and has no
 //!   events.
 //! - The cost of a log entry is limited by its size, its `limit`, or [`cost`]. Exceptions are deletes by prefix,
@@ -40,6 +40,7 @@ mod apply;
 mod collections;
 mod commands;
 pub mod cost;
+mod date;
 mod event;
 mod executor;
 #[cfg(test)]
@@ -76,6 +77,7 @@ pub use common::{
     snapshot::{LAYOUT_VERSION, Position},
     types::{EventKind, Rejection},
 };
+pub use date::is_date_outdated;
 pub use event::Event;
 pub use history::{
     changes::{events, list_changes},

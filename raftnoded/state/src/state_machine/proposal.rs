@@ -8,8 +8,8 @@
 //! release keeps its bytes at every level.
 //!
 //! The leader stamps time and date when it proposes the entry. The time is the clock of the cluster
-//! in milliseconds; the state machine knows no other. The date is the wall clock in milliseconds since
-//! 1970, which users see in watches.
+//! in milliseconds. The [date](super::date) is the one that a majority of the wall clocks has reached, in
+//! milliseconds since 1970.
 
 use common::{
     protocol::{Command, FIRST_COMMAND_VERSION, Feature},

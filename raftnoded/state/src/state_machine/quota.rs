@@ -197,10 +197,10 @@ fn walk(
     mut lookups: usize,
     mut visit: impl FnMut(NamespaceId, u64),
 ) -> Result<usize, EngineError> {
-    for found in expiry::deadlines(reader)? {
+    for found in expiry::passed(reader, clock)? {
         let (place, length) = found?;
         let (at, due) = expiry::deadline(&place)?;
-        if at > clock || lookups == 0 {
+        if lookups == 0 {
             break;
         }
         lookups -= 1;

@@ -652,8 +652,12 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
         if self.unanswered == 0 {
             self.timeout.as_mut().reset(Instant::now() + APPEND_TIMEOUT);
         }
-        while let Some(request) = next {
+        while let Some(mut request) = next {
             self.term = request.vote.leader_id.term;
+            // Another leader may have committed more, so the follower must not count as fresh.
+            if request.entries.is_empty() && self.link.context.leadership.has_lost_quorum() {
+                request.leader_commit = None;
+            }
             connection.feed(Append(request)).await?;
             self.unanswered += 1;
             next = if self.unanswered < self.link.context.in_flight {

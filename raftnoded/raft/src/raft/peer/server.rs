@@ -240,6 +240,11 @@ impl PeerServer {
                     }
                 }
             }
+            (Request::Check { cluster, to }, Phase::Member(consensus))
+                if (cluster, to) == (consensus.id.cluster, consensus.id.node) =>
+            {
+                consensus.answer_check()
+            }
             (Request::Join(request), Phase::Member(consensus)) => consensus.join(&request).await,
             (Request::UpdateAddresses(update), Phase::Member(consensus)) => {
                 consensus.update_addresses(&update).await
@@ -334,7 +339,9 @@ impl PeerServer {
         let is_allowed = match request {
             // The reply to `Open` says if the caller was removed.
             Request::Open { from, .. } => is_member(from.node) || peer.is_certified_by(keys.ca()),
-            Request::Identify | Request::Admit(_) => peer.is_certified_by(keys.ca()),
+            Request::Identify | Request::Admit(_) | Request::Check { .. } => {
+                peer.is_certified_by(keys.ca())
+            }
             Request::UpdateAddresses(update) => is_member(update.member.node),
             Request::Dismiss(_) | Request::LogLost { .. } => match self.phase() {
                 Phase::Member(consensus) => consensus.is_member_key(peer.key()),

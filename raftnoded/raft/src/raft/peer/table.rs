@@ -14,6 +14,7 @@ use common::types::{SnapshotTransfer, TransferDirection};
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 
+use super::links::Checks;
 use crate::{
     process::{connections::LogLimit, disk::Level},
     raft::{
@@ -50,8 +51,7 @@ struct Peer {
     disk: Level,
     transfer: Option<SnapshotTransfer>,
     unreachable: bool,
-    /// How many checks of the link to it have failed in a row.
-    failed_checks: u32,
+    checks: Checks,
     rejections: LogLimit,
 }
 
@@ -115,19 +115,13 @@ impl Peers {
         last.map(|at| at.elapsed())
     }
 
-    /// Notes the result of a check of the link to a member.
-    pub(super) fn note_check(&self, id: u64, works: bool) {
-        self.update(id, |peer| {
-            peer.failed_checks = if works {
-                0
-            } else {
-                peer.failed_checks.saturating_add(1)
-            };
-        });
+    /// Notes the results of the checks of the link to a member.
+    pub(super) fn set_checks(&self, id: u64, checks: Checks) {
+        self.update(id, |peer| peer.checks = checks);
     }
 
-    pub(super) fn failed_checks(&self, id: u64) -> u32 {
-        self.read(id, |peer| peer.failed_checks)
+    pub(super) fn checks(&self, id: u64) -> Checks {
+        self.read(id, |peer| peer.checks.clone())
     }
 
     /// Notes a reply to this member as the leader.

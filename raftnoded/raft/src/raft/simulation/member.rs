@@ -26,7 +26,7 @@ use crate::{
     engine::{Batch, Engine, View},
     process::disk,
     raft::{
-        Compaction, FreeSpace, RaftHandle, Settings,
+        Compaction, Date, FreeSpace, RaftHandle, Settings,
         batching::{Batcher, ReadIndex},
         clock::{self, Clock},
         election::leader::Leadership,
@@ -119,6 +119,9 @@ impl Member {
         let machine =
             Machine::new(Arc::clone(&engine), CLUSTER, files, true, source, hub).map_err(words)?;
         let (progress, clock) = (machine.progress(), machine.clock());
+        // Nothing reads the wall clocks of other members here.
+        let date = Date::default();
+        date.set_voters(&[0], 0);
         let space = FreeSpace::new(
             disk::Disk::new(directory, Some(0), None).map_err(words)?,
             log.clone(),
@@ -141,7 +144,7 @@ impl Member {
             raft.initialize(founders).await.map_err(words)?;
         }
         Ok(Self {
-            batcher: Batcher::start(raft.clone(), clock.clone(), space, engine.clone()),
+            batcher: Batcher::start(raft.clone(), clock.clone(), date, space, engine.clone()),
             read_index: ReadIndex::start(raft.clone(), Arc::new(Leadership::new(node, ELECTION))),
             metrics: raft.metrics(),
             raft,

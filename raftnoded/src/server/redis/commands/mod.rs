@@ -107,7 +107,15 @@ pub(super) fn plan_queued(session: &mut Session, request: Request) -> Planned {
 
 fn run(session: &mut Session, handler: Handler, request: Request) -> Planned {
     let (settings, hub) = (&session.settings, session.gateway.service.hub().ok());
-    let planned = match handler.draft(request, &settings.namespace, settings.version, hub) {
+    let calendar = || session.gateway.service.calendar();
+    let drafted = handler.draft(
+        request,
+        &settings.namespace,
+        settings.version,
+        hub,
+        calendar,
+    );
+    let planned = match drafted {
         Drafted::Steps(draft) => Ok(Planned::Steps(draft)),
         Drafted::Session(command, request) => reply(session, command, request).map(Planned::Reply),
         Drafted::Unbatched(command, request) => {
@@ -133,7 +141,7 @@ fn reply(session: &mut Session, command: OnSession, mut request: Request) -> Pla
         OnSession::Role => server::role(session, request),
         OnSession::Select => connection::select(session, request),
         OnSession::Sentinel => server::sentinel(session, request),
-        OnSession::Time => Ok(time()),
+        OnSession::Time => Ok(time(&session.gateway.service.calendar())),
         OnSession::Unwatch => session.unwatch(),
     }
 }

@@ -6,18 +6,19 @@
 //!   other clock.
 //! - An entry is live while `clock < its end`, or while `clock < the end of its lease`. Reads, writes
 //!   and counts ignore an expired entry at once, even if it is still stored.
-//! - An index has each end, ordered by time, so [`expire`] finds what is due without a search.
-//! - `swept <= clock`, and `swept <= every deadline in the index`. Scans start there, because an LSM
-//!   tree would otherwise walk over its own tombstones.
+//! - An [`Index`] has each end, ordered by time, so [`expire`] finds what is due without a search.
+//! - `swept <= every deadline in its index`. Scans start there, because an LSM tree would otherwise
+//!   walk over its own tombstones.
 
 use std::time::Duration;
 
 use super::{access, delete, lease, namespace, parts};
 use crate::{
-    engine::{EngineError, Reader, Scan, Slice},
+    engine::{EngineError, Reader, Record, Scan, Slice},
     state_machine::{
         apply::Applier,
         clock,
+        date::Epoch,
         layout::{
             entry,
             keys::{self, Due, Key, NamespaceId},
@@ -27,38 +28,101 @@ use crate::{
     },
 };
 
+/// An index of deadlines. Dates have their own, because an outage moves them against the clock.
+#[derive(Clone, Copy)]
+enum Index {
+    Clock,
+    Dates,
+}
+
+impl Index {
+    /// Returns the indexes, each with its own time at which the clock was zero.
+    fn both(reader: &dyn Reader) -> Result<[(Self, Epoch); 2], EngineError> {
+        Ok([
+            (Self::Clock, Epoch::default()),
+            (Self::Dates, Epoch::of(reader)?),
+        ])
+    }
+
+    fn swept(self) -> Key<'static> {
+        match self {
+            Self::Clock => Key::Swept,
+            Self::Dates => Key::SweptDates,
+        }
+    }
+
+    /// Returns the deadlines from a time on, earliest first.
+    fn scan(self, reader: &dyn Reader, from: u64) -> Result<Scan<'_>, EngineError> {
+        let range = match (self, record::find(reader, self.swept())?) {
+            (Self::Clock, swept) => keys::deadlines(from.max(swept.unwrap_or(0))),
+            (Self::Dates, Some(swept)) => keys::dates(from.max(swept)),
+            // No key has ever had a date.
+            (Self::Dates, None) => return Ok(Box::new(std::iter::empty())),
+        };
+        Ok(scan(reader, range, false))
+    }
+
+    fn first(self, reader: &dyn Reader, from: u64) -> Result<Option<u64>, EngineError> {
+        let first = self.scan(reader, from)?.next();
+        first.map(|found| Ok(deadline(&found?.0)?.0)).transpose()
+    }
+
+    /// Returns the deadlines up to a time, earliest first.
+    fn due(
+        self,
+        reader: &dyn Reader,
+        now: u64,
+    ) -> Result<impl Iterator<Item = Result<Record, EngineError>>, EngineError> {
+        let is_later = move |(place, _): &Record| deadline(place).is_ok_and(|(at, _)| at > now);
+        Ok(self
+            .scan(reader, 0)?
+            .take_while(move |found| !found.as_ref().is_ok_and(is_later)))
+    }
+}
+
 /// Returns the earliest deadline, even if it has passed.
 pub fn next_deadline(reader: &dyn Reader) -> Result<Option<u64>, EngineError> {
-    first_deadline(deadlines(reader)?)
+    earliest(reader, None)
 }
 
 /// Returns the earliest deadline after the clock of the state: from then on, reads show less.
 pub fn next_end(reader: &dyn Reader) -> Result<Option<u64>, EngineError> {
     match clock(reader)?.checked_add(1) {
-        Some(from) => first_deadline(scan(reader, keys::deadlines(from), false)),
+        Some(from) => earliest(reader, Some(from)),
         None => Ok(None),
     }
 }
 
-fn first_deadline(mut deadlines: Scan<'_>) -> Result<Option<u64>, EngineError> {
-    match deadlines.next() {
-        Some(found) => Ok(Some(deadline(&found?.0)?.0)),
-        None => Ok(None),
-    }
+/// Returns the earliest deadline in both indexes, as a time of the clock.
+fn earliest(reader: &dyn Reader, from: Option<u64>) -> Result<Option<u64>, EngineError> {
+    let [one, other] = Index::both(reader)?.map(|(index, epoch)| {
+        let first = index.first(reader, from.map_or(0, |from| epoch.date(from)));
+        first.map(|first| first.map(|at| epoch.clock(at)))
+    });
+    Ok(one?.into_iter().chain(other?).min())
 }
 
-/// Returns the index of deadlines, earliest first.
-pub(crate) fn deadlines(reader: &dyn Reader) -> Result<Scan<'_>, EngineError> {
-    let swept = match reader.get(&Key::Swept.encode())? {
-        Some(bytes) => record::decode(Key::Swept, &bytes)?,
-        None => 0,
-    };
-    Ok(scan(reader, keys::deadlines(swept), false))
+/// Returns the earliest date of an entry, even if it has passed.
+pub(crate) fn first_date(reader: &dyn Reader) -> Result<Option<u64>, EngineError> {
+    Index::Dates.first(reader, 0)
 }
 
-/// Decodes a key of the index.
+/// Returns the records of all deadlines that have passed.
+pub(crate) fn passed(
+    reader: &dyn Reader,
+    clock: u64,
+) -> Result<impl Iterator<Item = Result<Record, EngineError>>, EngineError> {
+    let [one, other] =
+        Index::both(reader)?.map(|(index, epoch)| index.due(reader, epoch.date(clock)));
+    Ok(one?.chain(other?))
+}
+
+/// Decodes a key of an index.
 pub(crate) fn deadline(key: &[u8]) -> Result<(u64, Due<'_>), EngineError> {
     let decoded = Key::decode(key)?;
+    if let Key::Date(date, id, key) = decoded {
+        return Ok((date, Due::Entry(id, key)));
+    }
     let Key::Deadline(at, due) = decoded else {
         return Err(record::corrupt(decoded, "it is among the deadlines"));
     };
@@ -70,16 +134,32 @@ pub(crate) fn end_of(reader: &dyn Reader, life: Life) -> Result<Option<u64>, Eng
     match life {
         Life::Forever => Ok(None),
         Life::Until(end) => Ok(Some(end)),
+        Life::Date(date) => Ok(Some(Epoch::of(reader)?.clock(date))),
         Life::Lease(id) => Ok(Some(lease::find(reader, id)?.map_or(0, |lease| lease.ends))),
     }
 }
 
 /// Adds an entry to the index of its deadline or lease. The caller counts the entries of a lease with
 /// [`lease::recount`].
-pub(crate) fn track(applier: &mut Applier<'_>, id: NamespaceId, key: &[u8], life: Life, size: u64) {
+pub(crate) fn track(
+    applier: &mut Applier<'_>,
+    id: NamespaceId,
+    key: &[u8],
+    life: Life,
+    size: u64,
+) -> Result<(), EngineError> {
     if let Some(place) = place(id, key, life) {
         applier.batch.put(place, record::encode(&size));
     }
+    // Unlike the end of a TTL, a date can be in the past.
+    if let Life::Date(date) = life
+        && record::find(&applier.batch, Key::SweptDates)?.is_none_or(|swept: u64| date < swept)
+    {
+        applier
+            .batch
+            .put(Key::SweptDates.encode(), record::encode(&date));
+    }
+    Ok(())
 }
 
 /// Removes an entry from the index of its deadline or lease.
@@ -94,7 +174,7 @@ pub(crate) fn untrack(
     }
     match life {
         Life::Lease(lease) => lease::recount(applier, lease, -1),
-        Life::Forever | Life::Until(_) => Ok(()),
+        Life::Forever | Life::Until(_) | Life::Date(_) => Ok(()),
     }
 }
 
@@ -102,6 +182,7 @@ fn place(id: NamespaceId, key: &[u8], life: Life) -> Option<Slice> {
     match life {
         Life::Forever => None,
         Life::Until(end) => Some(Key::Deadline(end, Due::Entry(id, key)).encode()),
+        Life::Date(date) => Some(Key::Date(date, id, key).encode()),
         Life::Lease(lease) => Some(Key::Leased(lease, id, key).encode()),
     }
 }
@@ -109,20 +190,27 @@ fn place(id: NamespaceId, key: &[u8], life: Life) -> Option<Slice> {
 /// Removes expired entries, leases, sessions and tokens, at most `limit`, earliest first. It stops early if
 /// histories could not keep more.
 pub(crate) fn expire(applier: &mut Applier<'_>, limit: u32) -> Result<(), EngineError> {
-    let limit = limit as usize;
+    let mut left = limit as usize;
+    for (index, epoch) in Index::both(&applier.batch)? {
+        left -= sweep(applier, index, epoch.date(applier.clock), left)?;
+    }
+    Ok(())
+}
+
+/// Does that for one index, whose time is `now`. Returns how much of the limit it has used.
+fn sweep(
+    applier: &mut Applier<'_>,
+    index: Index,
+    now: u64,
+    limit: usize,
+) -> Result<usize, EngineError> {
     // One more than is removed, to learn whether more are left. Removing something never makes
     // something else due.
-    let mut due = Vec::new();
-    for found in deadlines(&applier.batch)?.take(limit + 1) {
-        let (place, _) = found?;
-        if deadline(&place)?.0 > applier.clock {
-            break;
-        }
-        due.push(place);
-    }
+    let due = index.due(&applier.batch, now)?.take(limit + 1);
+    let due = due.collect::<Result<Vec<_>, _>>()?;
     let mut removed = 0;
     let mut left = None;
-    for place in &due {
+    for (place, _) in &due {
         let (at, what) = deadline(place)?;
         if removed == limit || applier.recorder.is_half_full() {
             left = Some(at);
@@ -152,12 +240,12 @@ pub(crate) fn expire(applier: &mut Applier<'_>, limit: u32) -> Result<(), Engine
         }
     }
     if removed > 0 {
-        let swept = left.unwrap_or(applier.clock);
+        let swept = left.unwrap_or(now);
         applier
             .batch
-            .put(Key::Swept.encode(), record::encode(&swept));
+            .put(index.swept().encode(), record::encode(&swept));
     }
-    Ok(())
+    Ok(removed)
 }
 
 /// Removes an expired entry.

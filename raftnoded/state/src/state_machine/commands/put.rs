@@ -191,8 +191,7 @@ fn track(
             lease::recount(applier, lease, 1)?;
         }
     }
-    expiry::track(applier, space.id, key, life, size);
-    Ok(())
+    expiry::track(applier, space.id, key, life, size)
 }
 
 fn life(
@@ -218,6 +217,15 @@ fn life(
 
 /// Changes the life of an entry, and nothing else. There is no event.
 pub(crate) fn touch(applier: &mut Applier<'_>, touch: &Touch) -> Result<TouchReply, StoreError> {
+    touch_with(applier, touch, None)
+}
+
+/// The same, but a `life` replaces the lifetime in the command.
+pub(crate) fn touch_with(
+    applier: &mut Applier<'_>,
+    touch: &Touch,
+    life: Option<Life>,
+) -> Result<TouchReply, StoreError> {
     let (name, key) = (&touch.namespace, &touch.key);
     let mut space = namespace::require(&applier.batch, name)?;
     let place = Key::Entry(space.id, key);
@@ -225,7 +233,10 @@ pub(crate) fn touch(applier: &mut Applier<'_>, touch: &Touch) -> Result<TouchRep
     let mut changed = false;
     if let Some(found) = &found {
         let before = Some(found.head.life);
-        let life = life(applier, touch.lifetime, before, &space.settings)?;
+        let life = match life {
+            Some(life) => life,
+            None => self::life(applier, touch.lifetime, before, &space.settings)?,
+        };
         // Nothing expires later than never.
         let end = |at: Option<u64>| at.unwrap_or(u64::MAX);
         let (old, new) = (found.expires(), expiry::end_of(&applier.batch, life)?);

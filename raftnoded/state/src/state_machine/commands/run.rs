@@ -1,8 +1,11 @@
 //! Several steps in one log entry or read, each with its own result.
 
 use common::{
-    protocol::{Command, Fault, Feature, Outcome, Run, RunReply, Step, StepResult, StepsReply},
-    types::Rejection,
+    protocol::{
+        Command, ExpiringWrite, Fault, Feature, Outcome, Run, RunReply, Step, StepResult,
+        StepsReply,
+    },
+    types::{Rejection, Touch},
 };
 
 use super::{bloom, delete, edit, float, put, script, txn};
@@ -15,7 +18,7 @@ use crate::{
         clock,
         collections::{self, Meter, State},
         executor::{Mode, execute},
-        layout::entry,
+        layout::{entry, record::Life},
     },
 };
 
@@ -68,7 +71,7 @@ pub(crate) fn check_limits(steps: &[Step], results: &[StepResult]) -> Result<(),
         let needs_key = matches!(
             step,
             Step::Delete(_) | Step::Touch(_) | Step::TouchValue(_) | Step::Rename(_)
-        );
+        ) || matches!(step, Step::Dated(it) if !matches!(it.write, ExpiringWrite::Put(_)));
         let is_limit = matches!(
             rejection,
             Rejection::QuotaExceeded { .. }
@@ -154,11 +157,22 @@ fn attempt(applier: &mut Applier<'_>, step: &Step) -> Result<StepResult, StoreEr
         }
         Step::Mutate(mutation) => StepResult::Mutated(collections::mutate(applier, mutation)?),
         Step::AddFloat(add) => StepResult::Float(float::add(applier, add)?),
-        Step::TouchValue(touch) => {
-            if let Some(found) = entry::shown(applier, &touch.namespace, &touch.key)? {
-                found.value(&touch.namespace, &touch.key)?;
+        Step::TouchValue(touch) => touch_value(applier, touch, None)?,
+        Step::Dated(dated) => {
+            let life = Some(Life::Date(dated.date));
+            match &dated.write {
+                ExpiringWrite::Put(put) => {
+                    StepResult::Put(put::store(applier, put, put::Content::Value, life)?)
+                }
+                ExpiringWrite::Touch(touch) => {
+                    StepResult::Touched(put::touch_with(applier, touch, life)?)
+                }
+                ExpiringWrite::TouchValue(touch) => touch_value(applier, touch, life)?,
             }
-            StepResult::Touched(put::touch(applier, touch)?)
+        }
+        Step::GetDate(get) => {
+            let found = entry::shown(applier, &get.namespace, &get.key)?;
+            StepResult::Date(found.and_then(|it| it.date()))
         }
         Step::Publish(message) => {
             applier.cost.add(message.content.len() as u64);
@@ -172,6 +186,17 @@ fn attempt(applier: &mut Applier<'_>, step: &Step) -> Result<StepResult, StoreEr
         Step::Script(_) => return Err(Fault::Unsupported.into()),
         Step::Effects(effects) => StepResult::Scripted(script::apply(applier, effects)?),
     })
+}
+
+fn touch_value(
+    applier: &mut Applier<'_>,
+    touch: &Touch,
+    life: Option<Life>,
+) -> Result<StepResult, StoreError> {
+    if let Some(found) = entry::shown(applier, &touch.namespace, &touch.key)? {
+        found.value(&touch.namespace, &touch.key)?;
+    }
+    put::touch_with(applier, touch, life).map(StepResult::Touched)
 }
 
 /// Takes the first steps that only read, until their results have `max_bytes`. TTLs are from `now` on.
@@ -212,10 +237,13 @@ fn read(state: State<'_>, step: &Step, now: u64) -> Result<StepResult, StoreErro
     if let Step::Lookup(lookup) = step {
         return collections::look_up(state, lookup);
     }
-    let Step::Get(get) = step else {
+    let (Step::Get(get) | Step::GetDate(get)) = step else {
         return Err(Fault::Unsupported.into());
     };
     let found = state.find(&get.namespace, &get.key)?;
+    if let Step::GetDate(_) = step {
+        return Ok(StepResult::Date(found.and_then(|it| it.date())));
+    }
     let entry: Option<Result<_, EngineError>> = found.map(|it| it.answer(state.reader, get, now));
     Ok(StepResult::Entry(entry.transpose()?))
 }

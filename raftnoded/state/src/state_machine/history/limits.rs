@@ -22,6 +22,7 @@ use crate::{
         apply::Applier,
         commands::namespace,
         cost::INDEX_WORK,
+        date::Today,
         layout::{
             keys::{Key, NamespaceId},
             record::{self, NamespaceRecord},
@@ -229,14 +230,9 @@ fn purge_key(applier: &mut Applier<'_>, id: NamespaceId, key: &[u8]) -> Result<(
     Ok(())
 }
 
-/// Whether a change of this date is too old.
-fn has_aged(history: &HistoryRecord, date: u64, now_ms: u64) -> bool {
-    u128::from(now_ms.saturating_sub(date)) > history.max_age.as_millis()
-}
-
 /// Whether a history has to lose its first chunk, which ends with this change.
-fn is_due(history: &HistoryRecord, last: &Head, now_ms: u64) -> bool {
-    has_aged(history, last.date, now_ms)
+fn is_due(history: &HistoryRecord, last: &Head, today: &Today) -> bool {
+    today.is_older(last.date, history.max_age)
         || last.revision <= history.floor
         || history.counted() > history.limit()
 }
@@ -250,10 +246,11 @@ pub(crate) fn trim(
     let Some(mut history) = current(applier, id)? else {
         return Ok(());
     };
+    let today = Today::new(&applier.batch, applier.date)?;
     let mut removed = 0;
     for chunk in (history.first..history.end).take(TRIM_CHUNKS) {
         let first = log::summary(&applier.batch, id, chunk)?;
-        if removed >= bytes && !is_due(&history, &first.0, applier.date) {
+        if removed >= bytes && !is_due(&history, &first.0, &today) {
             break;
         }
         removed += remove_first(&mut applier.batch, id, &mut history, first);
@@ -270,6 +267,7 @@ pub fn due_trims(
     needed: u64,
 ) -> Result<Vec<Upkeep>, EngineError> {
     let trim = |namespace, bytes| Upkeep::Trim { namespace, bytes };
+    let today = Today::new(reader, now_ms)?;
     let mut due = Vec::new();
     let (mut shared, mut largest_shared) = (0, None);
     let (mut total, mut largest) = (0, None);
@@ -281,7 +279,7 @@ pub fn due_trims(
         if is_due(
             &history,
             &log::summary(reader, id, history.first)?.0,
-            now_ms,
+            &today,
         ) {
             due.push(trim(id, 0));
         }

@@ -111,11 +111,7 @@ pub(super) fn find(
     reader: &dyn Reader,
     id: NamespaceId,
 ) -> Result<Option<HistoryRecord>, EngineError> {
-    let key = Key::History(id);
-    let stored = reader.get(&key.encode())?;
-    stored
-        .map(|stored| record::decode(key, &stored))
-        .transpose()
+    record::find(reader, Key::History(id))
 }
 
 /// Returns all histories, by the id of their namespace.

@@ -14,9 +14,10 @@ use common::{
 use super::log::{CONTINUE, Change, Log, Old, Replaced, STOP};
 use crate::{
     engine::{EngineError, Reader, Slice},
+    limits::MAX_CLOCK_SKEW,
     state_machine::{
         KeyRange, StoreError,
-        commands::{bloom, kv, namespace},
+        commands::{bloom, expiry, kv, namespace},
         layout::{
             entry::{Found, not_a_filter},
             keys::{self, Key},
@@ -25,9 +26,6 @@ use crate::{
         read_elements, scan,
     },
 };
-
-/// How far the clock of a client may be ahead of the member's.
-const CLOCK_SKEW_MS: u64 = 5000;
 
 /// A namespace after a revision.
 pub struct Past<'a> {
@@ -49,7 +47,8 @@ impl<'a> Past<'a> {
         let log = Log::of_view(view, namespace)?;
         let revision = match moment {
             Moment::Revision(revision) => revision,
-            Moment::Date(date) if date > now_ms.saturating_add(CLOCK_SKEW_MS) => {
+            // The clock of the client may be ahead.
+            Moment::Date(date) if expiry::until(date, now_ms) > MAX_CLOCK_SKEW => {
                 return Err(log.unavailable(moment, true));
             }
             Moment::Date(date) if date >= log.history.floor_ms => {

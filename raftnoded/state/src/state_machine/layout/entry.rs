@@ -62,6 +62,14 @@ impl Found {
         self.expires
     }
 
+    /// Returns the date of its expiry, if that was given as a date.
+    pub(crate) fn date(&self) -> Option<u64> {
+        match self.head.life {
+            Life::Date(date) => Some(date),
+            Life::Forever | Life::Until(_) | Life::Lease(_) => None,
+        }
+    }
+
     pub(crate) fn is_live(&self, clock: u64) -> bool {
         self.expires.is_none_or(|at| clock < at)
     }
@@ -145,7 +153,7 @@ impl Found {
                 .map(|at| Duration::from_millis(at.saturating_sub(now))),
             lease: match self.head.life {
                 Life::Lease(id) => Some(id),
-                Life::Forever | Life::Until(_) => None,
+                Life::Forever | Life::Until(_) | Life::Date(_) => None,
             },
             bloom: self.as_filter().map(|it| Box::new(it.filter.clone())),
         }

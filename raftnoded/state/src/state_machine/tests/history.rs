@@ -71,7 +71,7 @@ impl Store {
     /// Applies the steps that a leader would propose.
     fn trim(&mut self, needed: u64) {
         for _ in 0..1000 {
-            let due = due_trims(&**self.engine(), self.now, needed).unwrap();
+            let due = due_trims(&**self.engine(), self.now + self.epoch, needed).unwrap();
             if due.is_empty() {
                 return;
             }
@@ -364,4 +364,22 @@ fn a_bloom_filter_has_a_past_but_no_past_blocks() {
         panic!("no undo")
     };
     assert_eq!(reply.keys, [("moved".into(), UndoEffect::SkipNotKept)]);
+}
+
+#[test]
+fn a_history_ages_only_if_the_date_and_the_clock_agree() {
+    let mut store = store();
+    store.epoch = 1000 * HOUR;
+    store.apply(&[raise(2), put(DEFAULT, b"k", b"v"), delete_all()]);
+    let (deleted, age) = (store.index, DEFAULT_HISTORY_AGE.as_millis() as u64);
+    // More jumps than are stored.
+    for _ in 0..100 {
+        store.epoch += 2 * age;
+        store.trim(0);
+    }
+    for (now, has_aged) in [(age, false), (age + 1, true)] {
+        store.now = now;
+        store.trim(0);
+        assert_eq!(store.history(DEFAULT).unwrap().oldest == deleted, has_aged);
+    }
 }

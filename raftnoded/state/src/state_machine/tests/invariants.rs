@@ -7,6 +7,7 @@ use super::{
     super::{
         collections::format::{self, Record},
         commands::bloom,
+        date::Epoch,
         history::HistoryRecord,
         layout::{
             keys::{Due, Key},
@@ -29,12 +30,16 @@ struct Walk {
     next_id: u32,
     clock: u64,
     swept: u64,
+    epoch: Epoch,
+    swept_dates: Option<u64>,
     namespaces: BTreeMap<String, NamespaceRecord>,
     dropped: BTreeMap<u32, DroppedRecord>,
     names: BTreeMap<u32, String>,
     entries: BTreeMap<Place, (EntryHead, Vec<u8>)>,
     /// By their end, with the length of the value.
     mortal: BTreeMap<(u64, Place), u64>,
+    /// The same by their date.
+    dated: BTreeMap<(u64, Place), u64>,
     due_leases: BTreeMap<u64, u64>,
     due_sessions: BTreeMap<u64, u64>,
     due_tokens: BTreeMap<u64, u64>,
@@ -133,6 +138,14 @@ fn read(reader: &dyn Reader) -> Walk {
             Key::NextNamespaceId => walk.next_id = number(key, &value),
             Key::Clock => walk.clock = record::decode(key, &value).unwrap(),
             Key::Swept => walk.swept = record::decode(key, &value).unwrap(),
+            Key::Epoch => walk.epoch = record::decode(key, &value).unwrap(),
+            Key::SweptDates => walk.swept_dates = record::find(reader, key).unwrap(),
+            Key::Jumps => {}
+            Key::Date(date, id, user_key) => {
+                assert!(walk.swept_dates.unwrap() <= date, "swept beyond {key}");
+                let length = record::decode(key, &value).unwrap();
+                walk.dated.insert((date, (id, user_key.to_vec())), length);
+            }
             Key::Namespace(name) => {
                 let record = record::decode(key, &value).unwrap();
                 walk.namespaces.insert(name.to_owned(), record);
@@ -298,6 +311,7 @@ fn check_names(walk: &Walk) {
 /// Checks that the index of deadlines has exactly the entries that expire.
 fn check_lives(walk: &Walk) {
     let mut mortal = BTreeMap::new();
+    let mut dated = BTreeMap::new();
     let mut leased = BTreeMap::new();
     for (place, (head, value)) in &walk.entries {
         let length = head.size(value);
@@ -306,12 +320,16 @@ fn check_lives(walk: &Walk) {
             Life::Until(end) => {
                 mortal.insert((end, place.clone()), length);
             }
+            Life::Date(date) => {
+                dated.insert((date, place.clone()), length);
+            }
             Life::Lease(id) => {
                 leased.insert((id, place.clone()), length);
             }
         }
     }
     assert_eq!(walk.mortal, mortal);
+    assert_eq!(walk.dated, dated);
     assert_eq!(walk.leased, leased);
     let ends: BTreeMap<u64, u64> = (walk.leases.iter())
         .map(|(id, lease)| (*id, lease.ends))
@@ -437,6 +455,7 @@ fn check_counts(walk: &Walk, reader: &dyn Reader) {
             let ended = match head.life {
                 Life::Forever => false,
                 Life::Until(end) => end <= walk.clock,
+                Life::Date(date) => date <= walk.epoch.date(walk.clock),
                 Life::Lease(id) => walk.leases[&id].ends <= walk.clock,
             };
             if !ended {

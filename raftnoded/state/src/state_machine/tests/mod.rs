@@ -6,7 +6,7 @@ mod budget;
 mod collections;
 mod cost;
 mod damage;
-
+mod dates;
 mod history;
 mod invariants;
 mod level;
@@ -98,6 +98,8 @@ struct Store {
     index: u64,
     /// The time stamped on the next command.
     now: u64,
+    /// How far the date of the next command is ahead of that time.
+    epoch: u64,
     /// The room that the leader gives each command.
     room: Option<u64>,
     /// The events since the last time they were taken.
@@ -110,6 +112,7 @@ impl Store {
             engine,
             index: 0,
             now: 0,
+            epoch: 0,
             room: None,
             events: Vec::new(),
         };
@@ -142,6 +145,7 @@ impl Store {
         for request in requests {
             self.index += 1;
             let mut proposal = request.decoded();
+            proposal.date += self.epoch;
             if let Action::Write { policy, .. } = &mut proposal.action {
                 policy.room = self.room;
             }
@@ -181,7 +185,7 @@ impl Store {
     }
 }
 
-/// A rejected command may write only the reply that is kept for its retries, and the changes of earlier commands.
+/// A rejected command may write only the time, the reply that is kept for its retries, and the changes of earlier commands.
 fn check_untouched(before: &Writes, after: &Writes) {
     let changed = after.iter().filter(|(key, value)| {
         let mut earlier = before.iter();
@@ -193,6 +197,8 @@ fn check_untouched(before: &Writes, after: &Writes) {
             matches!(
                 key,
                 keys::Key::Session(_)
+                    | keys::Key::Epoch
+                    | keys::Key::Jumps
                     | keys::Key::History(_)
                     | keys::Key::Changes(..)
                     | keys::Key::Replaced(..)

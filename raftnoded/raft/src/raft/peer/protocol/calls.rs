@@ -66,10 +66,7 @@ pub async fn call(
     timeout: Duration,
 ) -> io::Result<(Connection<Reply, Hello>, Reply)> {
     let call = async {
-        let connecting = tokio::time::timeout(CONNECT_TIMEOUT, connect(address));
-        let socket = connecting
-            .await
-            .unwrap_or_else(|_| Err(timed_out(CONNECT_TIMEOUT)))?;
+        let socket = connect(address).await?;
         transport::tune(&socket)?;
         let socket = match keys {
             Some(keys) => expected.check(address, keys, socket).await?,
@@ -84,7 +81,15 @@ pub async fn call(
         .unwrap_or_else(|_| Err(timed_out(timeout)))
 }
 
-async fn connect(address: &str) -> io::Result<TcpStream> {
+/// Opens a TCP connection.
+pub(crate) async fn connect(address: &str) -> io::Result<TcpStream> {
+    let connecting = tokio::time::timeout(CONNECT_TIMEOUT, resolve_and_connect(address));
+    connecting
+        .await
+        .unwrap_or_else(|_| Err(timed_out(CONNECT_TIMEOUT)))
+}
+
+async fn resolve_and_connect(address: &str) -> io::Result<TcpStream> {
     if let Ok(address) = address.parse::<SocketAddr>() {
         return TcpStream::connect(address).await;
     }

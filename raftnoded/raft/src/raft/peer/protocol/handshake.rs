@@ -1,6 +1,6 @@
 //! The first frame of a connection between members, and its reply.
 
-use std::{io, ops::RangeInclusive};
+use std::{io, ops::RangeInclusive, time::Duration};
 
 use bytes::BytesMut;
 use common::{
@@ -20,7 +20,7 @@ use crate::{
 
 /// The highest version of this protocol. A hello has the lowest version that knows its request, so members
 /// of different releases work together.
-pub const PEER_PROTOCOL: u32 = 6;
+pub const PEER_PROTOCOL: u32 = 7;
 
 /// The versions that this program accepts.
 const VERSIONS: RangeInclusive<u32> = 5..=PEER_PROTOCOL;
@@ -108,6 +108,8 @@ pub enum Request {
     /// Asks whether a node supports a feature level. Only a node that does not replies
     /// [`Reply::Refused`], as raftnode 0.1 does.
     Level(LevelRequest),
+    /// Checks the link to a member of a cluster.
+    Check { cluster: u128, to: u64 },
     /// Stands for any request of another protocol version.
     #[serde(skip)]
     Unknown,
@@ -126,6 +128,7 @@ impl Request {
             | Self::LogLost { .. }
             | Self::Unknown => 5,
             Self::Level(_) => 6,
+            Self::Check { .. } => 7,
         }
     }
 }
@@ -179,6 +182,13 @@ pub enum Reply {
     ClientPort {
         name: String,
         peer_address: String,
+    },
+    /// The link works.
+    Checked {
+        /// The wall clock of the member, since 1970.
+        date: Duration,
+        /// The voters to which it cannot connect.
+        unreachable: Vec<u64>,
     },
 }
 

@@ -15,7 +15,7 @@ mod handshake;
 mod messages;
 mod redirect;
 
-pub(crate) use calls::{Expected, Found, ask, call, identify, no_peer_port, open};
+pub(crate) use calls::{Expected, Found, ask, call, connect, identify, no_peer_port, open};
 pub(crate) use handshake::{AddressUpdate, Channel, Hello, LevelRequest, Reply, Request};
 pub use handshake::{Admission, JoinRequest, NodeInfo, NodeState, PEER_PROTOCOL};
 pub(crate) use messages::{

@@ -13,6 +13,9 @@
 //! 00 09                      feature level, unless 0    u8
 //! 00 0a                      reclaimed single replies   the key of the last one
 //! 00 0b                      size of all scripts        u64
+//! 00 10                      the date at clock zero     milliseconds, i64
+//! 00 11                      no key has an earlier date milliseconds, u64
+//! 00 12                      jumps of the date          a list of Jump
 //! 10 <name>                  namespace by name          NamespaceRecord
 //! 11 <id: u32>               dropped namespace          DroppedRecord
 //! 12 <id: u32>               name of a live namespace   its bytes
@@ -28,6 +31,7 @@
 //! 30 <at: u64> 02 <lease>    end of a lease             nothing
 //! 30 <at: u64> 03 <session>  deadline of a session      nothing
 //! 30 <at: u64> 04 <token>    end of a token             nothing
+//! 31 <date: u64> <id> <key>  date of an entry           length of its value, u64
 //! 40 <lease: u64>            lease                      LeaseRecord
 //! 41 <lease> <id> <key>      entry of a lease           length of its value, u64
 //! 50 <session: u64>          session                    SessionRecord, small replies
@@ -73,6 +77,7 @@ const CHANGES: u8 = 0x22;
 const REPLACED: u8 = 0x23;
 const ELEMENT: u8 = 0x24;
 const DEADLINE: u8 = 0x30;
+const DATE: u8 = 0x31;
 const LEASE: u8 = 0x40;
 const LEASED: u8 = 0x41;
 const SESSION: u8 = 0x50;
@@ -113,6 +118,9 @@ const ACCESS: u8 = 0x08;
 const LEVEL: u8 = 0x09;
 const RECENT_RECLAIMED: u8 = 0x0a;
 const SCRIPT_BYTES: u8 = 0x0b;
+const EPOCH: u8 = 0x10;
+const SWEPT_DATES: u8 = 0x11;
+const JUMPS: u8 = 0x12;
 
 /// The id of a namespace. It is never reused.
 pub type NamespaceId = u32;
@@ -144,6 +152,12 @@ pub enum Key<'a> {
     RecentReclaimed,
     /// The size of all scripts.
     ScriptBytes,
+    /// The date minus the clock, in milliseconds.
+    Epoch,
+    /// The date before which there is no [`Key::Date`].
+    SweptDates,
+    /// The latest jumps of the date.
+    Jumps,
     /// A namespace, by name.
     Namespace(&'a str),
     /// A deleted namespace with entries.
@@ -168,6 +182,8 @@ pub enum Key<'a> {
     Element(u64, u8, &'a [u8]),
     /// A deadline.
     Deadline(u64, Due<'a>),
+    /// An entry that expires at a date.
+    Date(u64, NamespaceId, &'a [u8]),
     /// A lease.
     Lease(u64),
     /// An entry of a lease.
@@ -246,6 +262,9 @@ impl<'a> Key<'a> {
             Key::Level => Slice::from([META, LEVEL]),
             Key::RecentReclaimed => Slice::from([META, RECENT_RECLAIMED]),
             Key::ScriptBytes => Slice::from([META, SCRIPT_BYTES]),
+            Key::Epoch => Slice::from([META, EPOCH]),
+            Key::SweptDates => Slice::from([META, SWEPT_DATES]),
+            Key::Jumps => Slice::from([META, JUMPS]),
             Key::LargeHashes(name) => join(&[&[LARGE_HASHES], name.as_bytes()]),
             Key::Element(id, section, rest) => {
                 join(&[&[ELEMENT], &id.to_be_bytes(), &[section], rest])
@@ -271,6 +290,9 @@ impl<'a> Key<'a> {
                     Due::Token(id) => (DEADLINE_TOKEN, &id.to_be_bytes()[..], &[][..]),
                 };
                 join(&[&[DEADLINE], &at, &[kind], id, key])
+            }
+            Key::Date(date, id, key) => {
+                join(&[&[DATE], &date.to_be_bytes(), &id.to_be_bytes(), key])
             }
             Key::Lease(id) => join(&[&[LEASE], &id.to_be_bytes()]),
             Key::Leased(lease, id, key) => {
@@ -326,6 +348,9 @@ impl<'a> Key<'a> {
             [META, LEVEL] => Some(Key::Level),
             [META, RECENT_RECLAIMED] => Some(Key::RecentReclaimed),
             [META, SCRIPT_BYTES] => Some(Key::ScriptBytes),
+            [META, EPOCH] => Some(Key::Epoch),
+            [META, SWEPT_DATES] => Some(Key::SweptDates),
+            [META, JUMPS] => Some(Key::Jumps),
             [LARGE_HASHES, name @ ..] => std::str::from_utf8(name).ok().map(Key::LargeHashes),
             [ELEMENT, rest @ ..] => leading(rest).and_then(|(id, rest)| {
                 let (section, rest) = rest.split_first()?;
@@ -366,6 +391,14 @@ impl<'a> Key<'a> {
                     _ => None,
                 };
                 due.map(|due| Key::Deadline(u64::from_be_bytes(at), due))
+            }),
+            [DATE, rest @ ..] => leading(rest).and_then(|(date, rest)| {
+                let (id, key) = leading(rest)?;
+                Some(Key::Date(
+                    u64::from_be_bytes(date),
+                    u32::from_be_bytes(id),
+                    key,
+                ))
             }),
             [LEASE, id @ ..] => exact(id).map(|id| Key::Lease(u64::from_be_bytes(id))),
             [LEASED, rest @ ..] => leading(rest).and_then(|(lease, rest)| {
@@ -436,6 +469,9 @@ impl std::fmt::Display for Key<'_> {
             Key::Level => f.write_str("feature level"),
             Key::RecentReclaimed => f.write_str("end of reclaimed replies"),
             Key::ScriptBytes => f.write_str("size of the scripts"),
+            Key::Epoch => f.write_str("epoch"),
+            Key::SweptDates => f.write_str("end of expiry by date"),
+            Key::Jumps => f.write_str("jumps of the date"),
             Key::LargeHashes(name) => write!(f, "large hashes of namespace {name}"),
             Key::Element(id, section, rest) => {
                 write!(f, "element {section}/{} of collection {id}", hex(rest))
@@ -458,6 +494,9 @@ impl std::fmt::Display for Key<'_> {
             Key::Deadline(at, Due::Lease(id)) => write!(f, "deadline {at} of lease {id}"),
             Key::Deadline(at, Due::Session(id)) => write!(f, "deadline {at} of session {id}"),
             Key::Deadline(at, Due::Token(id)) => write!(f, "deadline {at} of token {id:016x}"),
+            Key::Date(date, id, key) => {
+                write!(f, "date {date} of entry {id}/{}", key.escape_ascii())
+            }
             Key::Lease(id) => write!(f, "lease {id}"),
             Key::Leased(lease, id, key) => {
                 write!(f, "entry {id}/{} of lease {lease}", key.escape_ascii())
@@ -571,6 +610,12 @@ pub fn deadlines(from: u64) -> Range {
     let (_, end) = tagged(DEADLINE);
     let first = join(&[&[DEADLINE], &from.to_be_bytes()]);
     (Bound::Included(first), end)
+}
+
+/// Returns the range of the entries that expire at a date and later.
+pub fn dates(from: u64) -> Range {
+    let (_, end) = tagged(DATE);
+    (Bound::Included(Key::Date(from, 0, &[]).encode()), end)
 }
 
 /// Returns the range of the deadlines of replies to single writes at a time and later.

@@ -157,13 +157,20 @@ proptest! {
 /// The layout is a disk format: these bytes may never change.
 #[test]
 fn layout_is_fixed() {
-    let cases: [(Key<'_>, &[u8]); 28] = [
+    let cases: [(Key<'_>, &[u8]); 32] = [
         (Key::Applied, b"\x00\x00"),
         (Key::Membership, b"\x00\x01"),
         (Key::Layout, b"\x00\x02"),
         (Key::NextNamespaceId, b"\x00\x03"),
         (Key::Clock, b"\x00\x04"),
         (Key::Swept, b"\x00\x05"),
+        (Key::Epoch, b"\x00\x10"),
+        (Key::SweptDates, b"\x00\x11"),
+        (Key::Jumps, b"\x00\x12"),
+        (
+            Key::Date(259, 258, b"k"),
+            b"\x31\0\0\0\0\0\0\x01\x03\0\0\x01\x02k",
+        ),
         (Key::Outcomes, b"\x00\x06"),
         (Key::NextPartsId, b"\x00\x07"),
         (Key::Access, b"\x00\x08"),

@@ -8,10 +8,10 @@ use common::{
     types::{Grant, NamespaceSettings},
 };
 use postcard::ser_flavors::Size;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::keys::{self, Key, NamespaceId};
-use crate::engine::{EngineError, Slice};
+use crate::engine::{EngineError, Reader, Slice};
 
 const FORM: u8 = 0;
 
@@ -59,6 +59,8 @@ pub enum Life {
     Until(u64),
     /// Together with this lease.
     Lease(u64),
+    /// At this [date](crate::state_machine::date), in milliseconds since 1970.
+    Date(u64),
 }
 
 /// A lease.
@@ -148,6 +150,15 @@ pub fn decode<'a, T: Deserialize<'a>>(key: Key<'_>, bytes: &'a [u8]) -> Result<T
         return Err(corrupt(key, reason));
     }
     Ok(record)
+}
+
+/// Reads a record, if it exists.
+pub(crate) fn find<T: DeserializeOwned>(
+    reader: &dyn Reader,
+    key: Key<'_>,
+) -> Result<Option<T>, EngineError> {
+    let stored = reader.get(&key.encode())?;
+    stored.map(|stored| decode(key, &stored)).transpose()
 }
 
 /// Encodes an entry: its head, then its value.

@@ -1,0 +1,235 @@
+//! The date of the cluster: the latest one that the wall clocks of a majority of the voters have reached.
+//!
+//! Each member reads the clocks of the voters when it checks its [links](super::peer::links). So a minority of wrong
+//! clocks has no effect, whichever member leads or serves a client. The last reading of a voter that is down keeps
+//! running, and still counts.
+//!
+//! # Caveats
+//!
+//! - A voter of an earlier release does not tell its date, and counts as agreeing.
+//! - If only a bare majority has been read, the clock that is furthest behind decides. Dates then pass late, not early.
+
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+};
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+
+use super::membership::quorum;
+use crate::limits::MAX_CLOCK_SKEW;
+
+/// How long the first requests after a start wait for the clocks of a majority.
+const START_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The error of reading two clocks one after the other.
+const PRECISION: Duration = Duration::from_millis(1);
+
+/// Returns the time since 1970 by the wall clock of this machine.
+pub(super) fn wall_clock() -> Duration {
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default()
+}
+
+/// Both clocks of this machine at one moment.
+#[derive(Clone, Copy)]
+struct Local {
+    monotonic: Instant,
+    wall: Duration,
+}
+
+impl Local {
+    fn now() -> Self {
+        Self {
+            monotonic: Instant::now(),
+            wall: wall_clock(),
+        }
+    }
+}
+
+/// A reading of the wall clock of another voter.
+#[derive(Clone, Copy)]
+struct Reading {
+    date: Duration,
+    /// The reply may have been on its way for this long.
+    round_trip: Duration,
+    received: Local,
+}
+
+impl Reading {
+    /// Returns what the other clock shows at a later moment.
+    fn at(self, now: Local) -> Duration {
+        // Either clock of this machine may have jumped.
+        let elapsed =
+            (now.monotonic - self.received.monotonic).min(now.wall.abs_diff(self.received.wall));
+        let earliest = self.date.saturating_add(elapsed);
+        // Clocks that agree give the exact date, without the delay of the network.
+        match (now.wall + PRECISION).checked_sub(earliest) {
+            Some(ahead) if ahead <= self.round_trip + 2 * PRECISION => now.wall,
+            _ => earliest,
+        }
+    }
+}
+
+#[derive(Default)]
+struct Clocks {
+    voters: usize,
+    /// The voters that were read. `None` stands for the clock of this machine.
+    readings: BTreeMap<u64, Option<Reading>>,
+}
+
+impl Clocks {
+    fn date(&self, now: Local) -> Duration {
+        let dates = || {
+            self.readings
+                .values()
+                .map(|it| it.map_or(now.wall, |it| it.at(now)))
+        };
+        let needed = quorum(self.voters).min(self.readings.len());
+        let is_reached = |date: &Duration| dates().filter(|other| other >= date).count() >= needed;
+        dates().filter(is_reached).max().unwrap_or(now.wall)
+    }
+}
+
+/// A member's view of the date. Clones share it.
+#[derive(Clone, Default)]
+pub struct Date(Arc<Inner>);
+
+#[derive(Default)]
+struct Inner {
+    clocks: Mutex<Clocks>,
+    is_known: watch::Sender<bool>,
+    wanted: Notify,
+}
+
+impl Date {
+    /// Returns the time since 1970.
+    pub fn now(&self) -> Duration {
+        self.0.clocks.lock().date(Local::now())
+    }
+
+    /// Returns the same in milliseconds.
+    pub fn millis(&self) -> u64 {
+        u64::try_from(self.now().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Returns false after a start, until a majority of the clocks has been read.
+    pub fn is_known(&self) -> bool {
+        *self.0.is_known.borrow()
+    }
+
+    /// Waits until the date [is known](Self::is_known). Call it only while a majority runs.
+    pub async fn known(&self) {
+        if self.is_known() {
+            return;
+        }
+        self.0.wanted.notify_one();
+        let mut is_known = self.0.is_known.subscribe();
+        // Boxed to keep the request's future small.
+        let _ = Box::pin(tokio::time::timeout(
+            START_TIMEOUT,
+            is_known.wait_for(|it| *it),
+        ))
+        .await;
+        // Links that stay broken must not delay each request. The health reports them.
+        self.0.is_known.send_replace(true);
+    }
+
+    /// Returns when a request waits for the date.
+    pub(super) async fn wanted(&self) {
+        self.0.wanted.notified().await;
+    }
+
+    /// Sets the voters. `own` is the id of this member.
+    pub(super) fn set_voters(&self, voters: &[u64], own: u64) {
+        self.update(|clocks| {
+            clocks.voters = voters.len();
+            clocks.readings.insert(own, None);
+            clocks.readings.retain(|id, _| voters.contains(id));
+        });
+    }
+
+    /// Notes the reply of a voter that was asked for its date.
+    pub(super) fn note(&self, voter: u64, asked: Instant, date: Option<Duration>) {
+        let received = Local::now();
+        let reading = date.map(|date| Reading {
+            date,
+            round_trip: received.monotonic - asked,
+            received,
+        });
+        self.update(|clocks| _ = clocks.readings.insert(voter, reading));
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Clocks)) {
+        let mut clocks = self.0.clocks.lock();
+        change(&mut clocks);
+        if clocks.readings.len() >= quorum(clocks.voters) {
+            self.0.is_known.send_replace(true);
+        }
+    }
+
+    /// Returns the seconds by which the wall clock of this machine is ahead of the date.
+    pub fn offset(&self) -> f64 {
+        let now = Local::now();
+        now.wall.as_secs_f64() - self.0.clocks.lock().date(now).as_secs_f64()
+    }
+
+    /// Returns the alarm for a wall clock that differs from the others.
+    pub(super) fn alarm(&self) -> Option<String> {
+        let offset = self.offset();
+        let (seconds, side) = (
+            offset.abs(),
+            if offset > 0.0 { "ahead of" } else { "behind" },
+        );
+        (seconds > MAX_CLOCK_SKEW.as_secs_f64()).then(|| {
+            format!("its clock is {seconds:.0} s {side} the date of the cluster: check NTP on all members")
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the date. The other clocks were read at the date 100, `elapsed` seconds ago.
+    fn date(voters: usize, own: u64, others: &[u64], elapsed: u64) -> u64 {
+        let (seconds, start) = (Duration::from_secs, Instant::now());
+        let local = |elapsed, wall| Local {
+            monotonic: start + seconds(elapsed),
+            wall: seconds(wall),
+        };
+        let others = others.iter().map(|date| {
+            Some(Reading {
+                date: seconds(*date),
+                round_trip: seconds(1),
+                received: local(0, 100),
+            })
+        });
+        let readings = (1..).zip(others.chain([None])).collect();
+        Clocks { voters, readings }
+            .date(local(elapsed, own))
+            .as_secs()
+    }
+
+    #[test]
+    fn a_minority_of_wrong_clocks_has_no_effect() {
+        for wrong in [0, 900] {
+            assert_eq!(date(3, wrong, &[100, 100], 2), 102);
+            assert_eq!(date(3, 102, &[100, wrong], 2), 102);
+            assert_eq!(date(5, wrong, &[100, 100, 100, wrong], 2), 102);
+        }
+        assert_eq!(date(3, 102, &[100, 100], 900), 102, "a monotonic jump");
+        assert_eq!(date(3, 102, &[99, 99], 2), 102, "slow replies");
+    }
+
+    #[test]
+    fn a_date_passes_when_a_majority_has_reached_it() {
+        assert_eq!(date(1, 900, &[], 0), 900);
+        assert_eq!(date(3, 100, &[800, 900], 0), 800);
+        assert_eq!(date(3, 900, &[100], 0), 100);
+        assert_eq!(date(4, 100, &[100, 900, 900], 0), 100);
+    }
+}

@@ -1,0 +1,118 @@
+//! One wrong clock changes nothing, and a date is a date.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use common::{
+    protocol::{HistoryQuery, Undo},
+    types::WatchTarget,
+};
+use rand::{RngExt, seq::IndexedRandom};
+use tokio::time::sleep;
+
+use super::world::{Redis, SHOP, World};
+use crate::harness::{
+    cluster::wait_for,
+    resp::{eval, show},
+    simulation::machine,
+};
+
+/// Returns the true date in milliseconds.
+fn today() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH);
+    since.expect("date").as_millis() as u64
+}
+
+/// Sets the wall clock of the leader, or of the member that serves the clients. Returns that member.
+pub(super) async fn set_one_clock(world: &mut World) -> usize {
+    let members = [world.cluster.leader().await, world.member];
+    let member = *members.choose(&mut world.rng).expect("member");
+    let days = [2, 2, 400, -2, -400].choose(&mut world.rng).expect("days");
+    machine(&world.cluster.members()[member]).set_date_ahead(days * 86_400);
+    member
+}
+
+pub(super) async fn correct_clocks(world: &World) {
+    for member in world.cluster.members() {
+        machine(member).set_date_ahead(0);
+    }
+    // Until the next check of the links, another wrong clock would be the second one.
+    sleep(Duration::from_secs(3)).await;
+}
+
+/// Stores a key that expires at a date, in one of the ways that Redis has. Each works in a full cluster.
+async fn store_until(world: &mut World, redis: &mut Redis, key: &str, date: u64) {
+    let way = world.rng.random_range(0..4);
+    if way > 0 {
+        assert_eq!(redis.run(&format!("SET {key} 1 NX EX 1")).await, "OK");
+    }
+    let script = eval(&format!(
+        "return redis.call('pexpireat', '{key}', '{date}')"
+    ));
+    let reply = match way {
+        0 => redis.run(&format!("SET {key} 1 NX PXAT {date}")).await,
+        1 => redis.run(&format!("PEXPIREAT {key} {date} GT")).await,
+        2 => redis.run(&format!("GETEX {key} PXAT {date}")).await,
+        _ => show(&redis.call(&script).await),
+    };
+    assert_eq!(reply, if way == 0 { "OK" } else { "1" });
+}
+
+/// One clock jumps, and the cluster may have an outage. Dates pass on time, and nothing else ends.
+pub(super) async fn a_date_is_a_date(world: &mut World) {
+    correct_clocks(world).await;
+    let mut redis = world.redis().await;
+    let (soon, later) = (today() + 6000, today() + 3_600_000);
+    assert_eq!(redis.run("SET a:ttl 1 NX EX 600").await, "OK");
+    store_until(world, &mut redis, "a:soon", soon).await;
+    let wrong = set_one_clock(world).await;
+    store_until(world, &mut redis, "a:later", later).await;
+    sleep(Duration::from_secs(3)).await;
+    let undo = Undo {
+        namespace: SHOP.to_owned(),
+        target: WatchTarget::Key("a:ttl".into()),
+        revision: None,
+    };
+    let plan = HistoryQuery::PlanUndo(undo);
+    let plan = world.admin.run_history(&plan, Default::default()).await;
+    plan.expect("the history has the change of a moment ago");
+    assert_eq!(redis.run("EXISTS a:soon").await, "1");
+
+    let outage = *["none", "restart", "pause"]
+        .choose(&mut world.rng)
+        .expect("outage");
+    match outage {
+        "restart" => world.cluster.kill_all(),
+        "pause" => (0..3).for_each(|it| world.cluster.member(it).pause()),
+        _ => {}
+    }
+    sleep(Duration::from_millis(soon + 50 - today())).await;
+    match outage {
+        "restart" => world.cluster.start_all(),
+        "pause" => (0..3).for_each(|it| world.cluster.member(it).resume()),
+        _ => {}
+    }
+    world.cluster.leader().await;
+    let mut redis = world.redis().await;
+    let read = ["GET a:soon", "GETDEL a:soon"].choose(&mut world.rng);
+    assert_eq!(
+        redis.run(read.expect("read")).await,
+        "nil",
+        "outage: {outage}"
+    );
+    assert_eq!(redis.run("PEXPIRETIME a:later").await, later.to_string());
+    let left: u64 = redis.run("PTTL a:later").await.parse().expect("number");
+    assert!(
+        later.abs_diff(today() + left) <= 1000,
+        "{left} ms, outage: {outage}"
+    );
+    assert_eq!(redis.run("DEL a:ttl a:later").await, "2");
+    for index in 0..3 {
+        wait_for("only the wrong clock has an alarm", async || {
+            let alarms = world.cluster.status(index).await?.alarms;
+            let has_alarm = alarms.iter().any(|it| it.contains("its clock is"));
+            (has_alarm == (index == wrong)).then_some(())
+        })
+        .await;
+    }
+    correct_clocks(world).await;
+}
