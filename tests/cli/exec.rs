@@ -45,6 +45,20 @@ impl Running {
         .await;
     }
 
+    pub(super) fn stdout(&self) -> String {
+        fs::read_to_string(&self.stdout).expect("stdout")
+    }
+
+    /// Waits until stdout contains a text, while the command runs.
+    pub(super) async fn shows(&mut self, text: &str) {
+        wait_for(&format!("stdout has {text:?}"), async || {
+            let exit = self.child.try_wait().expect("status");
+            assert_eq!(exit, None, "{:?}", fs::read_to_string(&self.stderr));
+            self.stdout().contains(text).then_some(())
+        })
+        .await;
+    }
+
     /// Waits until stderr contains a text.
     pub(super) async fn notes(&self, text: &str) {
         wait_for(&format!("stderr has {text:?}"), async || {

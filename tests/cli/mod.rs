@@ -12,6 +12,7 @@ mod health;
 mod history;
 mod import;
 mod keys;
+mod long_running;
 mod members;
 mod pictures;
 mod refusals;

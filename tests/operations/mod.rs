@@ -6,6 +6,7 @@ mod config;
 mod metrics;
 pub(crate) mod packaging;
 mod recovery;
+mod restore;
 mod storage;
 mod support;
 mod systemd;

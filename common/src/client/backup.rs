@@ -1,6 +1,9 @@
 //! Backups and snapshots of one member, over a separate connection to its control service.
 
-use std::time::{Duration, Instant};
+use std::{
+    panic::AssertUnwindSafe,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use tarpc::{client::RpcError, context::Context};
@@ -10,7 +13,7 @@ use super::{Client, Route, link};
 use crate::{
     error::Error,
     protocol::ControlClient,
-    transport::context_until,
+    transport::{Credentials, context_until},
     types::{
         BackupFile, CloseBackupRequest, Consistency, OpenBackupReply, OpenBackupRequest,
         ReadBackupRequest, TriggerSnapshotReply, VerifyBackupReply, VerifyBackupRequest,
@@ -37,7 +40,10 @@ use crate::{
 ///
 /// Verify a backup before you rely on it, with [`crate::snapshot::verify`].
 pub struct Backup {
-    control: ControlClient,
+    control: link::Control,
+    route: Route,
+    /// Wrapped, because this type is unwind safe in all releases.
+    credentials: AssertUnwindSafe<Option<Credentials>>,
     about: OpenBackupReply,
     offset: u64,
     timeout: Duration,
@@ -68,13 +74,18 @@ impl Backup {
         timeout: Duration,
     ) -> Result<Self, Error> {
         let deadline = Instant::now() + timeout;
-        let control = link::control(&route.into(), client.credentials(), timeout).await?;
-        let control = control.client;
+        let route = route.into();
+        let control = link::control(&route, client.credentials(), timeout).await?;
         let request = OpenBackupRequest { consistency };
-        let opened = control.open_backup(context_until(deadline), request).await;
+        let opened = control
+            .client
+            .open_backup(context_until(deadline), request)
+            .await;
         Ok(Self {
             about: reply(opened, timeout)?,
             control,
+            route,
+            credentials: AssertUnwindSafe(client.credentials().cloned()),
             offset: 0,
             timeout,
         })
@@ -96,12 +107,23 @@ impl Backup {
     /// [`Error::BackupNotFound`] if the backup was unused for too long, or why the member cannot be
     /// reached. Then start another backup.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
+        let read = self.read().await;
+        if let (Err(Error::Unauthenticated { .. }), Some(credentials)) = (&read, &*self.credentials)
+            && credentials.reload(self.control.token.as_ref())
+        {
+            self.control = link::control(&self.route, Some(credentials), self.timeout).await?;
+            return self.read().await;
+        }
+        read
+    }
+
+    async fn read(&mut self) -> Result<Option<Bytes>, Error> {
         let context = context_until(Instant::now() + self.timeout);
         let request = ReadBackupRequest {
             backup: self.about.backup,
             offset: self.offset,
         };
-        let read = self.control.read_backup(context, request).await;
+        let read = self.control.client.read_backup(context, request).await;
         let bytes = reply(read, self.timeout)?.bytes;
         self.offset += bytes.len() as u64;
         Ok(Some(bytes).filter(|bytes| !bytes.is_empty()))
@@ -131,7 +153,7 @@ impl Backup {
         let request = CloseBackupRequest {
             backup: self.about.backup,
         };
-        if let Ok(Err(error)) = self.control.close_backup(context, request).await {
+        if let Ok(Err(error)) = self.control.client.close_backup(context, request).await {
             tracing::debug!(%error, "the backup is closed already");
         }
     }

@@ -343,6 +343,8 @@ impl Client {
         let mut last = None;
         // Why an earlier attempt of this write may have been applied, if it may.
         let mut doubt = None;
+        // The cluster of the last attempt.
+        let mut restored_at = 0;
         loop {
             let routed = match self.router.current(stale, &too_old) {
                 Some(link) => Ok(link),
@@ -361,7 +363,16 @@ impl Client {
                     return Err(doubt.unwrap_or_else(|| self.not_sent(last)));
                 }
                 Ok(_) if doubt.is_none() && self.is_withdrawn() => return Err(self.not_sent(last)),
+                // The backup may lack the first reply, although others have seen the write.
+                Ok(link)
+                    if doubt.is_some() && kind == Kind::Once && link.restored_at != restored_at =>
+                {
+                    let reason =
+                        "an attempt was interrupted, then the cluster was restored".to_owned();
+                    return Err(Error::OutcomeUnknown { reason });
+                }
                 Ok(link) => {
+                    restored_at = link.restored_at;
                     let replies = link.replies();
                     let until = self.attempt_until(kind, deadline);
                     let result = tokio::select! {
@@ -375,6 +386,13 @@ impl Client {
                             link.count_reply();
                             match reply {
                                 Ok(reply) => return Ok(reply),
+                                Err(error @ Error::Unauthenticated { .. }) => {
+                                    // Boxed, because the future of each request has room for it.
+                                    if Box::pin(self.router.replace_token(&link, deadline)).await {
+                                        continue;
+                                    }
+                                    error
+                                }
                                 Err(error) => {
                                     let error = self.with_own_timeout(error);
                                     self.follow(&link, &error);

@@ -117,11 +117,11 @@ impl LockRequest {
         let began = Instant::now();
         let lease = granter.grant_lease(ttl).await?.id;
         let (keep, ends) = watch::channel(Some(began + ttl));
-        // Starts now, because a failover may delay the write for longer than the lease lasts.
-        let keeper = keep_alive(space.client.clone(), lease, ttl, keep);
-        let keeper = KeepAliveTask(tokio::spawn(keeper));
         let prefix: Bytes = [&self.name[..], b"/"].concat().into();
         let key: Bytes = [&prefix[..], place_of(lease).as_bytes()].concat().into();
+        // Starts now, because a failover may delay the write for longer than the lease lasts.
+        let keeper = keep_alive(space.clone(), key.clone(), lease, ttl, keep);
+        let keeper = KeepAliveTask(tokio::spawn(keeper));
         let put = writer.namespace(&space.name).put(key.clone(), self.value);
         let placed = match put.lease(lease).if_absent().await {
             Ok(placed) => placed,
@@ -302,7 +302,7 @@ impl Contender {
     }
 
     /// Waits until the place is lost, or may be: the lease has expired, or was not kept alive for its
-    /// TTL.
+    /// TTL, or the cluster was restored from a backup without this place.
     pub async fn lost(&self) {
         let mut ends = self.ends.clone();
         loop {
@@ -335,26 +335,47 @@ impl Contender {
     }
 }
 
-/// Keeps a lease alive until it has expired.
+/// Keeps a lease alive until it has expired, or a restore has removed its key.
 async fn keep_alive(
-    client: Client,
+    space: Namespace,
+    key: Bytes,
     id: LeaseId,
     ttl: Duration,
     ends: watch::Sender<Option<Instant>>,
 ) {
     let every = ttl / 3;
     let again = (ttl / 20).clamp(MIN_PAUSE, MAX_PAUSE);
-    let client = client.with_timeout(every.max(MIN_ATTEMPT));
+    let client = space.client.with_timeout(every.max(MIN_ATTEMPT));
+    let space = client.namespace(space.name);
+    let mut restored_at = client.router.restored_at();
     let mut pause = every;
     loop {
-        tokio::time::sleep(pause).await;
+        // A restored cluster may give the name to another contender at once, so a lost connection ends the pause.
+        let due = Instant::now() + pause;
+        loop {
+            tokio::time::sleep_until(due.min(Instant::now() + MAX_PAUSE).into()).await;
+            if Instant::now() >= due || !client.router.is_connected_to(restored_at) {
+                break;
+            }
+        }
         let began = Instant::now();
-        pause = match client.keep_alive_lease(id).await {
-            Ok(_) => {
+        let has_place = async {
+            client.keep_alive_lease(id).await?;
+            // A backup may have the lease, but not yet its key.
+            let current = client.router.restored_at();
+            let has_key = current == restored_at || space.get(key.clone()).await?.is_some();
+            restored_at = current;
+            Ok(has_key)
+        };
+        pause = match has_place.await {
+            Ok(true) => {
                 ends.send_replace(Some(began + ttl));
                 every
             }
-            Err(Error::Rejected(Rejection::LeaseNotFound { .. })) => {
+            Ok(false)
+            | Err(Error::Rejected(
+                Rejection::LeaseNotFound { .. } | Rejection::NamespaceNotFound { .. },
+            )) => {
                 ends.send_replace(None);
                 return;
             }

@@ -14,13 +14,14 @@ use tarpc::{ClientMessage, Response, client};
 use super::local::Line;
 use crate::{
     error::{Error, format_duration},
-    protocol::{ControlClient, DataClient, EmbeddedMember},
+    protocol::{ControlClient, DataClient, EmbeddedMember, Lineage},
+    token::Token,
     transport::{
         self, AwaitLeader, Connection, Credentials, Hello, HelloReply, LATEST_PROTOCOL,
         MAX_HANDSHAKE_BYTES, MAX_REPLY_BYTES, PROTOCOL_VERSION, Service, Welcome, Wire,
         context_until, exchange, framed, reframe,
     },
-    types::{Leader, NodeId},
+    types::{Leader, NodeId, Revision},
 };
 
 /// How many requests the task of a connection buffers.
@@ -80,12 +81,15 @@ impl<T: Into<String>> From<T> for Route {
 pub(super) struct Link {
     pub(super) data: DataClient<Line>,
     leads: bool,
+    /// See [`Lineage::restored_at`]. It tells apart the clusters that one client uses over time.
+    pub(super) restored_at: Revision,
     about: Arc<ServerInfo>,
 }
 
 struct ServerInfo {
     address: String,
     protocol: u32,
+    token: Option<Token>,
     closed: AtomicBool,
     replies: AtomicU64,
 }
@@ -101,13 +105,14 @@ impl Link {
         hello: Hello,
         timeout: Duration,
     ) -> Result<(Self, Welcome), Error> {
-        let (mut connection, welcome) = connect(address, credentials, hello, timeout).await?;
+        let (mut connection, welcome, token) =
+            connect(address, credentials, hello, timeout).await?;
         connection.set_backpressure_boundary(WRITE_BUFFER);
         connection
             .codec_mut()
             .limit_sent(usize::try_from(welcome.max_request_bytes).unwrap_or(usize::MAX));
         let client::NewClient { client, dispatch } = client::new(client_config(), connection);
-        let link = Self::new(address, Line::Connection(client), &welcome);
+        let link = Self::new(address, Line::Connection(client), &welcome, token);
         let closing = Arc::clone(&link.about);
         tokio::spawn(async move {
             let ended = dispatch.await;
@@ -123,19 +128,21 @@ impl Link {
     pub(super) fn local(member: &Arc<dyn EmbeddedMember>, hello: Hello) -> (Self, Welcome) {
         let welcome = member.welcome();
         let line = Line::local(member, hello.follow_leader);
-        (Self::new(member.address(), line, &welcome), welcome)
+        (Self::new(member.address(), line, &welcome, None), welcome)
     }
 
-    fn new(address: &str, line: Line, welcome: &Welcome) -> Self {
+    fn new(address: &str, line: Line, welcome: &Welcome, token: Option<Token>) -> Self {
         let about = ServerInfo {
             address: address.to_owned(),
             protocol: welcome.protocol,
+            token,
             closed: AtomicBool::new(false),
             replies: AtomicU64::new(0),
         };
         Self {
             data: line.into(),
             leads: leads(welcome),
+            restored_at: Lineage::of(&welcome.cluster_id).restored_at,
             about: Arc::new(about),
         }
     }
@@ -155,6 +162,7 @@ impl Link {
             return None;
         };
         self.leads = leads(&welcome);
+        self.restored_at = Lineage::of(&welcome.cluster_id).restored_at;
         Some((self, welcome))
     }
 
@@ -171,6 +179,11 @@ impl Link {
     /// Returns the protocol version of the connection.
     pub(super) fn protocol(&self) -> u32 {
         self.about.protocol
+    }
+
+    /// Returns the token that opened the connection.
+    pub(super) fn token(&self) -> Option<&Token> {
+        self.about.token.as_ref()
     }
 
     /// Whether the member led at its last greeting.
@@ -212,7 +225,14 @@ fn client_config() -> client::Config {
     config
 }
 
-/// Opens a connection, with its handshake.
+/// A new connection, the greeting of its member, and the token that was accepted.
+type Opened<Req, Resp> = (
+    Connection<Response<Resp>, ClientMessage<Req>>,
+    Welcome,
+    Option<Token>,
+);
+
+/// Opens a connection, with its handshake. Tries again if the token is rejected and has been replaced.
 ///
 /// # Errors
 /// [`Error::Unreachable`] if nobody responds, [`Error::Incompatible`] or [`Error::Unauthenticated`] if
@@ -220,9 +240,31 @@ fn client_config() -> client::Config {
 async fn connect<Req, Resp>(
     address: &str,
     credentials: Option<&Credentials>,
+    hello: Hello,
+    timeout: Duration,
+) -> Result<Opened<Req, Resp>, Error>
+where
+    Response<Resp>: Wire,
+    ClientMessage<Req>: Wire,
+{
+    let mut reloadable = credentials;
+    loop {
+        let used = credentials.map(Credentials::latest);
+        let token = used.as_ref().and_then(Credentials::token);
+        match connect_once(address, used.as_ref(), hello.clone(), timeout).await {
+            Err(Error::Unauthenticated { .. })
+                if reloadable.take().is_some_and(|it| it.reload(token)) => {}
+            opened => return opened,
+        }
+    }
+}
+
+async fn connect_once<Req, Resp>(
+    address: &str,
+    credentials: Option<&Credentials>,
     mut hello: Hello,
     timeout: Duration,
-) -> Result<(Connection<Response<Resp>, ClientMessage<Req>>, Welcome), Error>
+) -> Result<Opened<Req, Resp>, Error>
 where
     Response<Resp>: Wire,
     ClientMessage<Req>: Wire,
@@ -276,7 +318,7 @@ where
         }),
         Ok(Ok((_, HelloReply::Unreachable { reason }))) => Err(Error::Unreachable { reason }),
         Ok(Ok((connection, HelloReply::Welcome(welcome)))) => {
-            Ok((reframe(connection, MAX_REPLY_BYTES), welcome))
+            Ok((reframe(connection, MAX_REPLY_BYTES), welcome, hello.token))
         }
     }
 }
@@ -289,6 +331,8 @@ pub(super) struct Control {
     pub(super) protocol: u32,
     /// Whether another member relays it.
     pub(super) relayed: bool,
+    /// The token that opened it.
+    pub(super) token: Option<Token>,
 }
 
 /// Connects to the control service of a member.
@@ -300,7 +344,8 @@ pub(super) async fn control(
     credentials: Option<&Credentials>,
     timeout: Duration,
 ) -> Result<Control, Error> {
-    let connected = |(connection, welcome): (_, Welcome), relayed| Control {
+    let connected = |(connection, welcome, token): Opened<_, _>, relayed| Control {
+        token,
         protocol: welcome.protocol,
         client: ControlClient::new(client_config(), connection).spawn(),
         relayed,

@@ -9,6 +9,10 @@
 //! **Retries.** The client retries until its timeout. Each write has a [`Tag`], so the cluster applies
 //! it once, however often the client sends it. Only if the time is up, or the session of the write
 //! has expired, a write without a reply ends in [`Error::OutcomeUnknown`].
+//!
+//! **Restores.** The client uses one cluster, and rejects others with [`Error::OtherCluster`]. If its cluster has lost
+//! the majority, it moves to one that was restored from it. Watches then get [`Error::Compacted`], and a write without a
+//! reply is not retried.
 
 mod backup;
 mod call;

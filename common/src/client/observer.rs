@@ -202,8 +202,8 @@ impl Observer {
         let looked = tokio::time::timeout(timeout, async {
             let kept = self.control.is_some();
             match attempt(self.connected(timeout).await?, deadline).await {
-                // The member may have restarted.
-                Err(Error::Unreachable { .. }) if kept => {
+                // The member may have restarted, or the token was replaced.
+                Err(Error::Unreachable { .. } | Error::Unauthenticated { .. }) if kept => {
                     self.control = None;
                     attempt(self.connected(timeout).await?, deadline).await
                 }

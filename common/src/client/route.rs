@@ -13,9 +13,9 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{ClientConfig, link::Link};
 use crate::{
     error::Error,
-    protocol::EmbeddedMember,
+    protocol::{EmbeddedMember, Lineage},
     transport::context_until,
-    types::{Leader, Member},
+    types::{Leader, Member, Revision},
 };
 
 /// How often to look for the leader while another member forwards to it.
@@ -46,7 +46,8 @@ pub(super) struct State {
     standby: Option<AbortOnDropHandle<()>>,
     pub(super) leader: Option<Leader>,
     pub(super) members: Vec<Member>,
-    /// The first member's address and cluster. Members of other clusters are rejected.
+    /// The first member's address and cluster. Members of other clusters are rejected, until
+    /// [`Router::follow_restore`] chooses one.
     cluster: Option<(String, String)>,
     /// Whether [`Router::compare_endpoints`] has succeeded.
     compared: bool,
@@ -84,6 +85,18 @@ async fn keep_standby(router: Weak<Router>) {
         }
         drop(router);
         tokio::time::sleep(STANDBY_INTERVAL).await;
+    }
+}
+
+/// Returns the cluster that an error rejects, if it is a later relative of the client's.
+pub(super) fn successor(error: &Error) -> Option<&str> {
+    match error {
+        Error::OtherCluster {
+            cluster,
+            first_cluster,
+            ..
+        } if Lineage::of(cluster).succeeds(Lineage::of(first_cluster)) => Some(cluster),
+        _ => None,
     }
 }
 
@@ -226,6 +239,61 @@ impl Router {
             first: first.clone(),
             first_cluster: first_cluster.clone(),
         })
+    }
+
+    /// Moves to the latest successor of the cluster among the members that a search has rejected. Returns whether
+    /// there is one.
+    ///
+    /// The client stays while most voters of its cluster have replied: they may be electing a leader, and the other
+    /// cluster may be a test of a backup. A member never moves.
+    pub(super) fn follow_restore(&self, replied: usize, failed: &[(String, Error)]) -> bool {
+        let mut state = self.state();
+        let voters = state.members.iter().filter(|member| member.voter).count();
+        if replied > voters / 2 || self.local.is_some() || self.config.relay {
+            return false;
+        }
+        let successors = failed
+            .iter()
+            .filter_map(|(address, error)| Some((address, successor(error)?)));
+        let Some((address, cluster)) = successors.max_by_key(|(_, id)| Lineage::of(id).restored_at)
+        else {
+            return false;
+        };
+        tracing::debug!(%address, %cluster, "the cluster was restored");
+        state.cluster = Some((address.clone(), cluster.to_owned()));
+        (state.link, state.any, state.leader, state.silent) = (None, None, None, None);
+        state.open.clear();
+        true
+    }
+
+    /// Returns [`Link::restored_at`] for the current cluster.
+    pub(super) fn restored_at(&self) -> Revision {
+        let state = self.state();
+        state
+            .cluster
+            .as_ref()
+            .map_or(0, |(_, id)| Lineage::of(id).restored_at)
+    }
+
+    /// Whether the connection for writes is open, and belongs to this cluster.
+    pub(super) fn is_connected_to(&self, restored_at: Revision) -> bool {
+        let state = self.state();
+        state
+            .link
+            .as_ref()
+            .is_some_and(|link| !link.is_closed() && link.restored_at == restored_at)
+    }
+
+    /// Drops a connection whose token was rejected, if there is a new token. Returns whether there is.
+    pub(super) async fn replace_token(&self, link: &Link, deadline: Instant) -> bool {
+        let Some(credentials) = &self.config.credentials else {
+            return false;
+        };
+        let is_replaced = credentials.await_reload(link.token(), deadline).await;
+        if is_replaced {
+            self.forget(link, false);
+        }
+        is_replaced
     }
 
     /// Checks that the endpoints that are not in the list of members belong to the same cluster.

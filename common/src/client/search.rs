@@ -2,9 +2,13 @@
 //!
 //! The search tries one member after the other. If a member does not reply within [`STAGGER`], the
 //! search also tries the next one, so a stopped process or a broken network delays it only briefly.
-//! The search ends at the first member that leads.
+//! The search ends at the first member that leads. If the cluster has lost its majority and a member of a restored one
+//! replies, the search starts again in that cluster.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    time::Duration,
+};
 
 use futures::{StreamExt, stream::FuturesUnordered};
 
@@ -12,7 +16,7 @@ use super::{link::Link, route::Router};
 use crate::{
     error::Error,
     transport::{AwaitLeader, Hello, Service, Welcome},
-    types::Leader,
+    types::{Leader, NodeId},
 };
 
 /// How long to wait for a member before also trying the next one.
@@ -30,6 +34,8 @@ struct Search {
     waiting: VecDeque<String>,
     tried: Vec<String>,
     replied: Vec<String>,
+    /// The voters that have replied. A node that waits to join is none.
+    voters: BTreeSet<NodeId>,
     /// Members that were tried twice, because another one named them as the leader.
     repeated: Vec<String>,
     failed: Vec<(String, Error)>,
@@ -65,6 +71,7 @@ impl Search {
             waiting: addresses.into(),
             tried: Vec::new(),
             replied: Vec::new(),
+            voters: BTreeSet::new(),
             repeated: Vec::new(),
             failed: Vec::new(),
             silent: state.silent.clone(),
@@ -94,6 +101,9 @@ impl Search {
     fn note(&mut self, address: String, welcome: Welcome) {
         self.replied.push(address.clone());
         for member in welcome.members {
+            if member.voter && member.id == welcome.node_id {
+                self.voters.insert(member.id);
+            }
             self.waiting.push_back(member.client_address);
         }
         match welcome.leader {
@@ -221,6 +231,13 @@ impl Router {
             match reply {
                 // All members were tried.
                 None if search.waiting.is_empty() => {
+                    // A follower may reach a leader that this client cannot.
+                    if search.detour().is_none()
+                        && self.follow_restore(search.voters.len(), &search.failed)
+                    {
+                        search = Search::begin(self, avoid);
+                        continue;
+                    }
                     if awaited || !forwarding || stale {
                         break;
                     }

@@ -14,6 +14,7 @@
 //! In a closed cluster, a connection starts with a TLS handshake; see [`Credentials`].
 
 mod codec;
+mod rotation;
 mod socket;
 
 use std::{io, time::Duration};

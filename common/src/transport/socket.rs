@@ -39,7 +39,7 @@ use tokio::{
 };
 use tokio_rustls::{TlsConnector, TlsStream};
 
-use super::tune;
+use super::{rotation::Rotation, tune};
 use crate::token::{InvalidToken, KeyHash, Token};
 
 /// The name by which raftnode's own clients ask for a member. Every member has a certificate for it.
@@ -382,6 +382,7 @@ pub struct Credentials {
     token: Option<Token>,
     /// The address and the key of the only member that knows the token. It may not have a certificate yet.
     only: Option<(String, KeyHash)>,
+    pub(super) rotation: Option<Arc<Rotation>>,
 }
 
 impl Credentials {
@@ -392,6 +393,7 @@ impl Credentials {
             ca: token.ca(),
             token: Some(token),
             only: None,
+            rotation: None,
         }
     }
 
@@ -418,6 +420,7 @@ impl Credentials {
             ca,
             token: None,
             only: None,
+            rotation: None,
         }
     }
 

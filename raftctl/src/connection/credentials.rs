@@ -157,6 +157,16 @@ impl AccessArgs {
     ///
     /// It may block for a handshake, so a task must not call it.
     pub(crate) fn resolve(&self) -> Result<Access, Failure> {
+        let mut access = self.choose()?;
+        // A pipe can be read only once.
+        if let Some(path) = self.token_file.clone().filter(|path| path.is_file()) {
+            let load = move || read_token(&path).ok().map(Credentials::new);
+            access.credentials = access.credentials.map(|it| it.with_reload(load));
+        }
+        Ok(access)
+    }
+
+    fn choose(&self) -> Result<Access, Failure> {
         if let Some(directory) = &self.local {
             return local::access(directory.as_deref());
         }

@@ -148,7 +148,9 @@ impl Claim<'_> {
     /// Returns the failure if the lease has expired.
     pub(crate) fn lost(&self) -> Failure {
         let (title, ttl) = (self.title(), exact(self.ttl));
-        let message = format!("{title} was lost: its lease was not renewed for {ttl}");
+        let message = format!(
+            "{title} was lost: its lease was not renewed for {ttl}, or was removed by a revocation or a restore"
+        );
         Failure::new(Exit::ERROR, "lease_lost", message).with_hint(
             "a longer --ttl outlasts a longer outage; `raftctl status` shows the cluster",
         )

@@ -45,9 +45,11 @@ pub(super) fn access(directory: Option<&Path>) -> Result<Access, Failure> {
             let message = format!("{} is not complete", path.display());
             return Err(Failure::usage(message, "restart the member"));
         };
+        // A restored member has another token and another key.
+        let load = move || Credentials::local(&read_file(&path).ok()?).ok();
         return Ok(Access {
             endpoints: credentials.only().into_iter().map(str::to_owned).collect(),
-            credentials: Some(credentials),
+            credentials: Some(credentials.with_reload(load)),
             context: None,
             is_by_token: false,
         });

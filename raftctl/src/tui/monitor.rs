@@ -110,6 +110,7 @@ pub(crate) struct Monitor {
     pub(crate) now: Instant,
     clock: SystemTime,
     pub(crate) endpoints: Vec<String>,
+    is_closed: bool,
     /// By address.
     pub(crate) probes: BTreeMap<String, Probe>,
     /// The last picture of all members. None before the first reply.
@@ -131,13 +132,14 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
-    pub(crate) fn new(endpoints: Vec<String>) -> Self {
+    pub(crate) fn new(endpoints: Vec<String>, is_closed: bool) -> Self {
         let probes = endpoints.iter().map(|it| (it.clone(), Probe::default()));
         Self {
             now: Instant::now(),
             clock: SystemTime::now(),
             probes: probes.collect(),
             endpoints,
+            is_closed,
             survey: None,
             heard: None,
             silent: None,
@@ -419,6 +421,7 @@ impl Monitor {
             .collect();
         match cluster::assemble(replies) {
             Ok(mut survey) => {
+                survey.is_closed = self.is_closed;
                 for probe in self.probes.values() {
                     if let Some(status) = &probe.status {
                         survey.add_details(status, &probe.details);
@@ -446,6 +449,10 @@ impl Monitor {
     }
 
     fn update(&mut self, survey: Survey) {
+        let known = self.survey.as_ref().map_or("", |it| &it.cluster_id);
+        if !known.is_empty() && !survey.cluster_id.is_empty() && known != survey.cluster_id {
+            self.start_over(&survey.cluster_id);
+        }
         let majority = survey.voters > 0 && survey.voters_up >= survey.quorum();
         self.electing = match survey.leader {
             None if majority => self.electing.or(Some(self.now)),
@@ -462,6 +469,18 @@ impl Monitor {
             self.follow(seen);
         }
         self.survey = Some(survey);
+    }
+
+    /// Forgets the previous cluster, as after a restore. Its ids, terms and indexes mean nothing in the new one.
+    fn start_over(&mut self, cluster_id: &str) {
+        for probe in self.probes.values_mut() {
+            probe.status.take_if(|it| it.cluster_id != cluster_id);
+        }
+        self.survey = None;
+        self.samples.clear();
+        self.elections.clear();
+        self.catching_up.clear();
+        self.add_event(theme::WARNING, "the cluster was replaced".to_owned());
     }
 
     /// Reports when a member begins to catch up, and when it has caught up.

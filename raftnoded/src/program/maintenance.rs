@@ -17,9 +17,7 @@ use common::json::time::date_in_seconds;
 use tokio::runtime::Builder;
 
 use super::{
-    offline::{
-        Choice, DEFAULT_BUMP, Folder, Recovery, Source, extract, init, restore, resume_recovery,
-    },
+    offline::{Bump, Choice, Folder, Recovery, Source, extract, init, restore, resume_recovery},
     print,
 };
 use crate::{
@@ -47,8 +45,8 @@ Run it on one machine, and let the others join with new data directories. A rest
 create a cluster on each. The command that starts the member gets the other settings.
 
 The backup is verified before anything is written. The new cluster has a new id, and members of the old one \
-cannot take part. Its revisions are higher than those of the old cluster, so watchers that resume from an old \
-revision must read again. Leases keep their remaining time, which starts with the first start. \
+cannot take part. Its revisions come from the date, so check the clock first. They are higher than all earlier \
+ones, and watchers must read again. Leases keep their remaining time, which starts with the first start. \
 Backup schedules are paused; `raftctl backup schedule resume` continues them. Old tokens no longer work, \
 unless you give --ca with the old tls/ca.key.
 
@@ -138,10 +136,9 @@ pub(super) struct RestoreArguments {
     #[arg(long, group = "choice")]
     pub(super) list: bool,
 
-    /// Add this to the revisions of the backup. It must be more than the old cluster wrote
-    /// afterwards
-    #[arg(long, value_name = "N", default_value_t = DEFAULT_BUMP, value_parser = clap::value_parser!(u64).range(1..))]
-    bump_revision: u64,
+    /// Add at least this to the revision of the backup [default: the date decides]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    bump_revision: Option<u64>,
 }
 
 #[derive(Args)]
@@ -151,9 +148,9 @@ pub(super) struct RecoverArguments {
     #[arg(long, value_name = "NAME")]
     confirm: Option<String>,
 
-    /// Add this to the revisions of the survivor. It must be more than the lost members had written
-    #[arg(long, value_name = "N", default_value_t = DEFAULT_BUMP, value_parser = clap::value_parser!(u64).range(1..))]
-    bump_revision: u64,
+    /// Add at least this to the revision of the survivor [default: the date decides]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    bump_revision: Option<u64>,
 }
 
 /// Writes a new CA to a file.
@@ -265,13 +262,16 @@ pub(super) fn run_restore(
     config: &Config,
 ) -> Result<(), Failure> {
     let name = config.name.as_ref().unwrap_or(&config.default_name);
+    let source = arguments.source.find()?.buffered(&config.data_dir)?;
+    let bump = Bump::now(arguments.bump_revision);
     let restored = restore(
-        &arguments.source.find()?.buffered(&config.data_dir)?,
+        &source,
         &config.data_dir,
         name,
         config.store.unwrap_or_default(),
-        arguments.bump_revision,
+        bump,
     )?;
+    print(bump.warning(restored.saved));
     // A closed cluster stays closed.
     let given = &Options {
         insecure: given.insecure.filter(|_| !restored.closed),
@@ -321,7 +321,9 @@ pub(super) fn run_recover(
     let runtime = runtime.map_err(|error| Failure::new(1, error))?;
     let examined = Recovery::examine(&config.data_dir, config.name.as_deref(), config.store);
     let recovery = runtime.block_on(examined)?;
-    print(&describe(&recovery, arguments.bump_revision));
+    let bump = Bump::now(arguments.bump_revision);
+    print(&describe(&recovery, bump.beyond(recovery.salvaged.last)?));
+    print(bump.warning(recovery.salvaged.last));
     let name = recovery.identity.name.clone();
     match &arguments.confirm {
         Some(given) if *given == name => {}
@@ -344,18 +346,20 @@ pub(super) fn run_recover(
             }
         }
         None => {
+            let flag = arguments
+                .bump_revision
+                .map(|bump| format!(" --bump-revision {bump}"));
             print(&format!(
-                "nothing was changed; to create the new cluster: raftnoded recover {} --bump-revision \
-                 {} {}\n",
+                "nothing was changed; to create the new cluster: raftnoded recover {}{} {}\n",
                 settings(given, &config.data_dir, &name),
-                arguments.bump_revision,
+                flag.unwrap_or_default(),
                 shell::flag("confirm", &name),
             ));
             return Ok(());
         }
     }
     let given = &of_survivor(given, config, recovery.identity.addresses.clone());
-    let (cluster_id, beyond, kept) = recovery.create_cluster(arguments.bump_revision)?;
+    let (cluster_id, beyond, kept) = recovery.create_cluster(bump)?;
     print(&format!(
         "recovered: new cluster {cluster_id:032x} in {}, its revisions are beyond {beyond}\n\
          the old directory is kept as {}\n\
@@ -368,7 +372,7 @@ pub(super) fn run_recover(
 }
 
 /// Describes the survivor, and what recovering it means.
-fn describe(recovery: &Recovery, bump: u64) -> String {
+fn describe(recovery: &Recovery, beyond: u64) -> String {
     let (found, own) = (&recovery.salvaged, recovery.membership.node_id);
     let name = &recovery.identity.name;
     let place = |position: Option<Position>| {
@@ -412,7 +416,7 @@ fn describe(recovery: &Recovery, bump: u64) -> String {
          - Acknowledged writes that never reached {name} are lost. If another member survives whose last \
          log entry has a higher term or index, recover that one.\n\
          - The other members are rejected from then on. They can join again with empty directories.\n\
-         - Watchers of the old cluster must read again: revisions continue beyond {}.\n\n\
+         - Watchers of the old cluster must read again: revisions continue beyond {beyond}.\n\n\
          The command creates a new cluster of one, {name} with id 1, in this directory. It keeps the \
          old files.\n",
         recovery.identity.store,
@@ -420,7 +424,6 @@ fn describe(recovery: &Recovery, bump: u64) -> String {
         place(found.applied),
         place(found.committed),
         place(found.last),
-        found.last.map_or(0, |last| last.index).saturating_add(bump),
     );
     text
 }

@@ -1,19 +1,32 @@
 //! Runs a member inside a test. This module has no stable interface, and no release contains it.
 
-use std::ffi::OsString;
+use std::{ffi::OsString, path::Path};
 
 use clap::Parser;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 
-use super::Arguments;
+use super::{
+    Arguments,
+    offline::{self, Bump, Source},
+};
 use crate::{
-    config::Config,
+    config::{Config, Store},
     node::Node,
     process::failure::{Failure, SETTINGS},
 };
 
 pub use crate::{process::tasks::simulate_this_thread, wal::SimulatedDisk};
+
+/// Restores a backup into the memory store, at the simulated date.
+///
+/// # Errors
+/// The message of `raftnoded restore`.
+pub fn restore(backup: &Path, data_dir: &Path, name: &str) -> Result<(), String> {
+    let (source, bump) = (Source::from(backup), Bump::now(None));
+    let restored = offline::restore(&source, data_dir, name, Store::Memory, bump);
+    restored.map(drop).map_err(|failure| failure.to_string())
+}
 
 /// Runs the member of a command line until `shutdown` is true, and returns its exit code.
 ///

@@ -138,6 +138,13 @@ impl Member {
         self.settings.clear();
     }
 
+    /// Removes a flag and its value from the next start on.
+    pub(crate) fn unset(&mut self, flag: &str) {
+        if let Some(at) = self.settings.iter().position(|it| it == flag) {
+            self.settings.drain(at..at + 2);
+        }
+    }
+
     /// Returns the command line of this member.
     pub(crate) fn command(&self) -> Command {
         let mut command = match self.memory_limit {

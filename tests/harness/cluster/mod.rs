@@ -13,6 +13,7 @@ mod ports;
 mod process;
 mod pty;
 mod raftctl;
+mod restore;
 mod screen;
 mod slot;
 

@@ -95,10 +95,14 @@ impl Machine {
         self.jumped.fetch_add(time.as_nanos() as u64, Relaxed);
     }
 
+    /// Erases the log. Without its directory, it would look like the log of another member.
+    pub(crate) fn erase_log(&self) {
+        self.disk.lock().crash(0, |_| false);
+    }
+
     pub(super) fn start(self: Arc<Self>, command: &Command, log: File) -> impl Process + use<> {
         if !self.data.exists() {
-            // A log without its directory would look like the log of another member.
-            self.disk.lock().crash(0, |_| false);
+            self.erase_log();
         }
         let log = Arc::new(log);
         *self.log.lock() = Some(Arc::clone(&log));

@@ -55,3 +55,20 @@ async fn a_member_that_comes_back_in_another_cluster_gets_no_requests() {
     assert_eq!(client.write(put("k")).await.unwrap().revision, 2);
     assert_eq!(wiped.requests(), requests);
 }
+
+#[tokio::test]
+async fn a_write_without_a_reply_is_not_repeated_after_a_restore() {
+    let member = Played::start(1, Greeting::Leads, Behaviour::HangUp).await;
+    member.belongs_to("a");
+    let client = Client::connect(config([&member])).await.unwrap();
+    let restored = crate::protocol::Lineage::descendant(0xa, 100);
+    member.belongs_to(format!("{restored:032x}").leak());
+    let lost = client.write(put("k")).await;
+    assert!(
+        matches!(lost, Err(Error::OutcomeUnknown { .. })),
+        "{lost:?}"
+    );
+    assert_eq!(member.requests(), 1);
+    member.becomes(Greeting::Leads, Behaviour::Done);
+    client.write(put("k")).await.unwrap();
+}

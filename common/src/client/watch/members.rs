@@ -7,7 +7,12 @@ use std::{
 
 use tarpc::client::RpcError;
 
-use super::super::{Client, link::Link, local::Line, route::Router};
+use super::super::{
+    Client,
+    link::Link,
+    local::Line,
+    route::{Router, successor},
+};
 use crate::{
     error::Error,
     protocol::{DataClient, EmbeddedMember},
@@ -119,13 +124,19 @@ impl Members {
                 }
                 Err(error) => error,
             };
+            if let (Error::Unauthenticated { .. }, Some(link)) = (&error, self.link.take()) {
+                let deadline = Instant::now() + self.client.timeout;
+                match self.router().replace_token(&link, deadline).await {
+                    true => continue,
+                    false => return Err(error),
+                }
+            }
             self.try_next_member();
             failed += 1;
             match &error {
-                Error::Invalid { .. }
-                | Error::TooLarge { .. }
-                | Error::Unauthenticated { .. }
-                | Error::Forbidden { .. } => return Err(error),
+                Error::Invalid { .. } | Error::TooLarge { .. } | Error::Forbidden { .. } => {
+                    return Err(error);
+                }
                 error => tracing::debug!(%address, %error, "the watch continues at another member"),
             }
             failures.note(address, error);
@@ -137,7 +148,16 @@ impl Members {
                 self.compacted.clear();
                 return Err(Error::Compacted { oldest });
             }
-            if began.elapsed() >= self.client.timeout {
+            if failures.take(|it| successor(it).is_some()).is_some() {
+                // The search for a leader decides whether the client moves.
+                self.client.revision().await?;
+                (failed, failures) = (0, Failures::default());
+            } else if let Some(error) =
+                failures.take(|it| matches!(it, Error::Unauthenticated { .. }))
+            {
+                // Only now, because a node that waits to join accepts no token.
+                return Err(error);
+            } else if began.elapsed() >= self.client.timeout {
                 return Err(failures.final_error());
             }
             tokio::time::sleep(PAUSE).await;
@@ -172,8 +192,11 @@ impl Members {
         request: &WatchRequest,
     ) -> Result<WatchReply, Error> {
         let link = match &self.link {
-            Some(link) if !link.is_closed() => link.clone(),
+            Some(link) if !link.is_closed() && link.restored_at == self.router().restored_at() => {
+                link.clone()
+            }
             _ => {
+                self.link = None;
                 let link = self.router().dial_member(address).await?;
                 self.link = Some(link.clone());
                 link
@@ -213,11 +236,16 @@ impl Failures {
         self.last.push((address, error));
     }
 
+    /// Removes the first error of a kind, and returns it.
+    fn take(&mut self, is_wanted: impl Fn(&Error) -> bool) -> Option<Error> {
+        let index = self.last.iter().position(|(_, error)| is_wanted(error))?;
+        Some(self.last.remove(index).1)
+    }
+
     /// Returns the error of a member that replied, or else the reasons of all.
     fn final_error(mut self) -> Error {
-        let replied = |(_, error): &(String, Error)| !matches!(error, Error::Unreachable { .. });
-        if let Some(index) = self.last.iter().position(replied) {
-            return self.last.swap_remove(index).1;
+        if let Some(error) = self.take(|it| !matches!(it, Error::Unreachable { .. })) {
+            return error;
         }
         let reasons: Vec<String> = self
             .last

@@ -17,6 +17,9 @@ use crate::tui::{text::width, theme};
 /// The minimum space between two columns. It may double.
 const GAP: u16 = 2;
 
+/// The width of the largest number.
+const MAX_NUMBER: u16 = 20;
+
 /// A column of a table.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Column {
@@ -237,22 +240,7 @@ impl Table {
         cells: impl Fn(&Row) -> Vec<Cell>,
     ) {
         self.columns = columns;
-        let places = places(columns, area.width.saturating_sub(2));
         let titles = 1.min(area.height);
-        let mut write = |y: u16, cells: &[Cell]| {
-            for (at, x, wide) in &places {
-                let (text, style) = &cells[*at];
-                let free = wide.saturating_sub(u16::try_from(width(text)).unwrap_or(*wide));
-                let indent = if columns[*at].right { free } else { 0 };
-                let place = Rect::new(area.x + 1 + x + indent, y, wide - indent, 1);
-                let text = Span::styled(text, *style);
-                put(buffer, place.intersection(area), 0, text);
-            }
-        };
-        let head: Vec<Cell> = (0..columns.len())
-            .map(|at| self.title(columns, at))
-            .collect();
-        write(area.y, &head);
         self.area = Rect {
             y: area.y + titles,
             height: area.height - titles,
@@ -267,8 +255,24 @@ impl Table {
             .offset
             .clamp((at + 1).saturating_sub(height).min(at), at);
         self.offset = self.offset.min(rows.len().saturating_sub(height));
-        for (line, row) in self.area.rows().zip(&rows[self.offset..]) {
-            write(line.y, &cells(row));
+        let shown: Vec<_> = rows[self.offset..].iter().take(height).map(cells).collect();
+        let places = places(&widened(columns, &shown), area.width.saturating_sub(2));
+        let mut write = |y: u16, cells: &[Cell]| {
+            for (at, x, wide) in &places {
+                let (text, style) = &cells[*at];
+                let free = wide.saturating_sub(u16::try_from(width(text)).unwrap_or(*wide));
+                let indent = if columns[*at].right { free } else { 0 };
+                let place = Rect::new(area.x + 1 + x + indent, y, wide - indent, 1);
+                let text = Span::styled(text, *style);
+                put(buffer, place.intersection(area), 0, text);
+            }
+        };
+        let head: Vec<Cell> = (0..columns.len())
+            .map(|at| self.title(columns, at))
+            .collect();
+        write(area.y, &head);
+        for (line, cells) in self.area.rows().zip(&shown) {
+            write(line.y, cells);
         }
         let line = self.area.rows().nth(at - self.offset);
         if let Some(line) = line.filter(|_| !rows.is_empty()) {
@@ -291,6 +295,22 @@ impl Table {
         };
         (title, theme::BOLD)
     }
+}
+
+/// Widens the columns whose numbers do not fit. After a restore, revisions and leases have 16 digits.
+fn widened(columns: &[Column], rows: &[Vec<Cell>]) -> Vec<Column> {
+    let mut columns = columns.to_vec();
+    for cells in rows {
+        for (column, (text, _)) in columns.iter_mut().zip(cells) {
+            if !column.grows
+                && text.bytes().all(|it| it.is_ascii_digit())
+                && let Ok(digits @ ..=MAX_NUMBER) = u16::try_from(text.len())
+            {
+                column.width = column.width.max(digits);
+            }
+        }
+    }
+    columns
 }
 
 /// Chooses the columns that fit. Returns their index, position and width.

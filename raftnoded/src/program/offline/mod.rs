@@ -5,8 +5,9 @@
 //!
 //! The last two start with the state of another cluster. This changes:
 //!
-//! - *Cluster id and incarnation.* Members of the old cluster and the new one reject each other.
-//! - *Revisions.* They continue beyond the old ones ([`DEFAULT_BUMP`]). So a watcher that has seen
+//! - *Cluster id and incarnation.* Members of the old cluster and the new one reject each other. Clients recognize
+//!   the [`Lineage`] in the id.
+//! - *Revisions.* They continue beyond the old ones ([`Bump`]). So a watcher that has seen
 //!   later revisions of the old cluster gets `Compacted`, and no condition on such a revision holds
 //!   by accident.
 //! - *Schedules of backups* are paused, so that a test does not write to the storage of the old cluster.
@@ -31,6 +32,7 @@
 
 mod extract;
 mod recovery;
+mod revision;
 mod source;
 mod swap;
 #[cfg(test)]
@@ -45,8 +47,11 @@ use std::{
     path::Path,
 };
 
+use common::protocol::Lineage;
+
 pub(crate) use extract::extract;
 pub(crate) use recovery::Recovery;
+pub(crate) use revision::Bump;
 pub(crate) use source::{Choice, Folder, Source};
 pub(crate) use swap::resume_recovery;
 
@@ -56,14 +61,10 @@ use crate::{
         identity::{DataDirectory, Identity, LOST_AND_FOUND, Membership, is_vacant},
         migrate, open,
     },
-    process::failure::{DATA, Failure, SETTINGS},
+    process::failure::{DATA, Failure},
     raft::{RequiredLevel, is_closed, machine::files::SnapshotFiles},
     state_machine::{self, CopyError, Header, LAYOUT_VERSION, Position, SUPPORTED_LEVEL, Summary},
 };
-
-/// How far the revisions of a new cluster are beyond those of its first state, by default: more
-/// than any cluster writes between its last backup and its end.
-pub(crate) const DEFAULT_BUMP: u64 = 1_000_000_000;
 
 const BUFFER: usize = 1 << 20;
 
@@ -108,30 +109,23 @@ struct Plan<'a> {
 }
 
 impl<'a> Plan<'a> {
-    /// `saved` is the position of the state, and `bump` is added to it.
+    /// `saved` is the position of the state in the cluster `parent`.
     fn new(
         name: &'a str,
         store: Store,
+        parent: u128,
         saved: Option<Position>,
-        bump: u64,
+        bump: Bump,
     ) -> Result<Self, Failure> {
-        let saved = saved.unwrap_or(Position { term: 1, index: 0 });
-        let index = saved.index.checked_add(bump);
-        let Some(index) = index.filter(|index| *index < u64::MAX / 2) else {
-            let message = format!(
-                "--bump-revision {bump} on top of revision {} leaves too few revisions; use a smaller number",
-                saved.index
-            );
-            return Err(Failure::new(SETTINGS, message));
-        };
+        let index = bump.beyond(saved)?;
         Ok(Self {
             name,
             store,
             header: Header {
-                cluster_id: rand::random(),
+                cluster_id: Lineage::descendant(parent, index),
                 layout: LAYOUT_VERSION,
                 applied: Some(Position {
-                    term: saved.term,
+                    term: saved.map_or(1, |saved| saved.term),
                     index,
                 }),
                 membership: None,
@@ -214,7 +208,7 @@ pub(crate) fn restore(
     data_dir: &Path,
     name: &str,
     store: Store,
-    bump: u64,
+    bump: Bump,
 ) -> Result<Restored, Failure> {
     // The volume of a container may be the only place for the backup.
     let backup = source.entry_in(data_dir);
@@ -234,7 +228,7 @@ pub(crate) fn restore(
     }
     let verified = state_machine::verify(source.open()?);
     let (saved, _) = verified.map_err(|error| rejected(error, source))?;
-    let mut plan = Plan::new(name, store, saved.applied, bump)?;
+    let mut plan = Plan::new(name, store, saved.cluster_id, saved.applied, bump)?;
     plan.closed = saved
         .membership
         .is_some_and(|membership| is_closed(&membership));

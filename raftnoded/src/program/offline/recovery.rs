@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{DRAFT, Plan, rejected, remove, segment_bytes, swap, sync_all};
+use super::{Bump, DRAFT, Plan, rejected, remove, segment_bytes, swap, sync_all};
 use crate::{
     config::Store,
     data_dir::{
@@ -128,10 +128,11 @@ impl Recovery {
 
     /// Puts a new cluster in the place of the old one. Returns its id, the highest revision
     /// that it never uses, and where the old files are.
-    pub(crate) fn create_cluster(self, bump: u64) -> Result<(u128, u64, PathBuf), Failure> {
+    pub(crate) fn create_cluster(self, bump: Bump) -> Result<(u128, u64, PathBuf), Failure> {
         let (name, store) = (&self.identity.name, self.identity.store);
-        let mut plan = Plan::new(name, store, self.salvaged.last, bump)?;
-        plan.replaces = self.membership.cluster_id;
+        let parent = self.membership.cluster_id;
+        let mut plan = Plan::new(name, store, parent, self.salvaged.last, bump)?;
+        plan.replaces = parent;
         plan.closed = self.membership.closed;
         let original = &self.original;
         let writer = SnapshotWriter::new(self.opened.engine.snapshot(), plan.replaces);

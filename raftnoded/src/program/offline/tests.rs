@@ -6,6 +6,11 @@ use crate::{
     state_machine::{Applier, Author, Policy, Proposal, SnapshotWriter},
 };
 
+/// Returns a bump by exactly this number.
+fn by(revisions: u64) -> Bump {
+    Bump::at(std::time::Duration::ZERO, Some(revisions))
+}
+
 fn stores() -> Vec<Store> {
     vec![
         Store::Memory,
@@ -48,7 +53,7 @@ fn a_restored_state_equals_the_saved_one_on_every_engine() {
         let saved = Position { term: 3, index: 20 };
         let hash = backup(&file, Some(saved));
         let data_dir = directory.path().join("data");
-        let restored = restore(&Source::from(&*file), &data_dir, "n1", kind, 100).unwrap();
+        let restored = restore(&Source::from(&*file), &data_dir, "n1", kind, by(100)).unwrap();
         assert_eq!((restored.from, restored.saved), (7, Some(saved)));
         assert_eq!(restored.beyond, 120);
 
@@ -82,9 +87,11 @@ fn a_restored_state_equals_the_saved_one_on_every_engine() {
 fn a_bump_leaves_enough_revisions() {
     let saved = Some(Position { term: 1, index: 20 });
     for bump in [u64::MAX, u64::MAX - 20, u64::MAX / 2] {
-        let rejected = Plan::new("n1", Store::Memory, saved, bump).err().unwrap();
+        let rejected = Plan::new("n1", Store::Memory, 7, saved, by(bump))
+            .err()
+            .unwrap();
         assert_eq!(rejected.exit_code, 2);
     }
-    let empty = Plan::new("n1", Store::Memory, None, 10).unwrap();
+    let empty = Plan::new("n1", Store::Memory, 7, None, by(10)).unwrap();
     assert_eq!(empty.header.applied, Some(Position { term: 1, index: 10 }));
 }

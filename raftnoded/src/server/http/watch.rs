@@ -84,6 +84,10 @@ pub(super) struct Options {
     /// Send the current keys first, as `entry` events, then `ready`. Only for a stream.
     #[serde(default)]
     initial: bool,
+    /// If changes were lost, as after a restore, send `resync`, the current keys and `ready` instead of the error
+    /// `compacted`. Only for a stream.
+    #[serde(default)]
+    resync: bool,
     /// Include the value before each change.
     #[serde(default)]
     previous: bool,
@@ -110,7 +114,7 @@ impl Options {
             start,
             previous: self.previous,
             keys_only: self.keys_only,
-            resync: false,
+            resync: self.resync,
         })
     }
 }
@@ -177,6 +181,12 @@ pub(super) async fn watch(
         return Err(Problem::invalid(
             "initial needs the header `Accept: text/event-stream`; or list the keys, then watch \
              from the revision of the list",
+        ));
+    }
+    if options.resync {
+        return Err(Problem::invalid(
+            "resync needs the header `Accept: text/event-stream`; or list the keys again after the error \
+             `compacted`",
         ));
     }
     poll(namespace, &options, client.watch(wanted), &account).await
