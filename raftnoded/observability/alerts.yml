@@ -24,7 +24,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} does not respond"
-          description: Start it, or replace it with `raftctl members replace`.
+          description: Start it. If it is lost, `raftctl health` prints the command that replaces it.
 
       - alert: RaftnodeNoFailureTolerated
         expr: >

@@ -91,6 +91,7 @@ pub(crate) async fn ask(
         survey.add_details(&report.status, &report.details);
     }
     survey.relay = relay;
+    survey.is_closed = client.credentials().is_some();
     let far: Vec<&str> = survey
         .membership()
         .filter(|seen| far.contains(&seen.member.id))
@@ -207,6 +208,7 @@ pub(crate) fn assemble(replies: Vec<Reply>) -> Result<Survey, Error> {
         voters_up,
         members,
         remarks,
+        is_closed: false,
         relay: None,
         in_contact: leader.in_contact,
         quorum_lost: leader.quorum_lost,

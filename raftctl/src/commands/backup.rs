@@ -222,6 +222,12 @@ async fn change(client: &Client, name: &str, change: ScheduleChange) -> Result<S
     Ok(*client.write(ChangeSchedule { name, change }).await?)
 }
 
+/// Lists the schedules after a change. An error says what was `done`.
+async fn list_after(client: &Client, done: &str) -> Result<Vec<ScheduleInfo>, Failure> {
+    let schedules = client.read(ListSchedules, Consistency::default()).await;
+    schedules.map_err(|error| Failure::from(error).after(done, "see `raftctl backup schedule ls`"))
+}
+
 async fn schedule(command: &ScheduleCommand, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let client = invocation.connect().await?;
@@ -247,7 +253,7 @@ async fn schedule(command: &ScheduleCommand, invocation: &Invocation) -> Result<
         ScheduleCommand::Delete(it) => (&it.name, "deleted", ScheduleChange::Delete),
     };
     change(&client, name, wanted).await?;
-    let schedules = client.read(ListSchedules, Consistency::default()).await?;
+    let schedules = list_after(&client, &format!("the schedule {name} was {done}")).await?;
     let info = schedules.iter().find(|info| info.schedule.name == *name);
     let record = match info {
         Some(info) => describe(info, None),
@@ -308,7 +314,7 @@ async fn make(name: &str, invocation: &Invocation) -> Result<(), Failure> {
     };
     let last = loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        let schedules = client.read(ListSchedules, Consistency::default()).await?;
+        let schedules = list_after(&client, &format!("the backup {name} was requested")).await?;
         let mut schedules = schedules.into_iter().map(|info| info.schedule);
         let schedule = schedules.find(|it| it.name == name).ok_or_else(gone)?;
         if schedule.last != before.last

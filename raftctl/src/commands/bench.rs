@@ -218,9 +218,21 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
         .buffered(CONNECTING)
         .try_collect()
         .await?;
-    prepare(&plan, &clients, output).await?;
+    match clients[0].create_namespace(&load.namespace).await {
+        Ok(_) | Err(Error::Rejected(Rejection::NamespaceExists { .. })) => {}
+        Err(error) => return Err(error.into()),
+    }
+    // Writes are concurrent, so the outcome of some is unknown.
+    let partly = |failure: Failure| {
+        let name = &load.namespace;
+        let done = format!("namespace {name:?} exists and may have keys of the benchmark");
+        failure.after(&done, "run the command again")
+    };
+    prepare(&plan, &clients, output).await.map_err(partly)?;
     let watchers = match plan.watch {
-        Some(args) => watch(args, &load.namespace, &clients).await?,
+        Some(args) => watch(args, &load.namespace, &clients)
+            .await
+            .map_err(partly)?,
         None => Vec::new(),
     };
     let tally = measure(&plan, &clients, watchers, output).await;
@@ -229,7 +241,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
         .as_ref()
         .filter(|_| tally.results.is_empty())
     {
-        return Err(error.clone().into());
+        return Err(partly(error.clone().into()));
     }
     let record = tally.record(&plan, connections);
     let style = output.style();
@@ -244,7 +256,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
     output.print_as(&record, text)
 }
 
-/// Creates the namespace, and the keys if they are to be read.
+/// Creates the keys if they are to be read.
 async fn prepare(plan: &Plan, clients: &[Client], output: &Output) -> Result<(), Failure> {
     let LoadArgs {
         namespace,
@@ -252,10 +264,6 @@ async fn prepare(plan: &Plan, clients: &[Client], output: &Output) -> Result<(),
         value_size,
         ..
     } = &plan.load;
-    match clients[0].create_namespace(namespace).await {
-        Ok(_) | Err(Error::Rejected(Rejection::NamespaceExists { .. })) => {}
-        Err(error) => return Err(error.into()),
-    }
     let fills = match plan.fill {
         Fill::Auto => plan.reads_percent > 0 && !has_keys(&plan.load, &clients[0]).await?,
         Fill::Always => true,

@@ -25,7 +25,12 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let consistency = args.read.consistency()?;
-    let space = invocation.connect().await?.namespace(&args.namespace);
+    let mut client = invocation.connect().await?;
+    // A stale read must work without a leader.
+    if args.prefix.is_some() && !consistency.is_stale() {
+        client = invocation.for_many_keys(&client).await?;
+    }
+    let space = client.namespace(&args.namespace);
     let mut count = space
         .count(args.prefix.clone().unwrap_or_default())
         .consistency(consistency);

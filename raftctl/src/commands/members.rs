@@ -49,6 +49,8 @@ pub(crate) enum Command {
     /// shows the effect on the quorum, then waits. If the wait times out, the exit code is 7, and
     /// the cluster still completes the change.
     ///
+    /// In a closed cluster, the node also needs the --token that `raftctl members invite` prints.
+    ///
     /// Plain output of all membership changes: NAME, ID, KIND, ADDRESS, PEER_ADDRESS, VOTERS,
     /// QUORUM, TOLERATES.
     Add {
@@ -108,6 +110,8 @@ pub(crate) enum Command {
     ///
     /// Start the new node with `raftnoded --wait`. Once it has caught up, it becomes a voter and the
     /// old member is removed, in one step.
+    ///
+    /// In a closed cluster, the node also needs the --token that `raftctl members invite` prints.
     Replace {
         /// The old member: its name, or its id as id:2
         #[arg(value_name = "MEMBER")]
@@ -432,8 +436,11 @@ impl Changes<'_> {
         let effect = Effect::of(Change::Remove(seen), self.cluster);
         if effect.after.voters == 0 {
             let message = format!("{name} is the only voter; nothing was changed");
-            return Err(Failure::new(Exit::PRECONDITION, "only_voter", message)
-                .with_hint("add another member first: `raftctl members add HOST:PORT`"));
+            let hint = format!(
+                "add another member first: `{}`",
+                self.cluster.command_to_add()
+            );
+            return Err(Failure::new(Exit::PRECONDITION, "only_voter", message).with_hint(hint));
         }
         self.invocation.output.note(&effect.to_string());
         let clause = format!("this {verb} {}", described(seen));
@@ -467,6 +474,7 @@ impl Changes<'_> {
                 }
                 // The first attempt may still succeed.
                 Err(Error::ChangeInProgress { .. }) => {}
+                Err(error) if error.is_retryable() => {}
                 again => reply = again,
             }
         }

@@ -77,7 +77,10 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             let token = token::create(ca, Some(name), "", *expires, invocation).await;
             let token = token.map_err(|failure| {
                 let done = format!("user {name} was created without a token");
-                failure.after(&done, "create one with `raftctl token new`")
+                failure.after(
+                    &done,
+                    &format!("create one with `raftctl token new {name}`"),
+                )
             })?;
             let text = format!("user {name} was created; this token cannot be shown again");
             invocation.output.note(&text);

@@ -443,7 +443,8 @@ fn hint(error: &Error) -> Option<String> {
         }
         Error::NodeUnavailable { .. } => {
             "start the new node with `raftnoded --wait` and a new data directory, and check that \
-             the leader can reach its --peer-listen address"
+             the leader can reach its --peer-listen address; a closed cluster also needs the --token of \
+             `raftctl members invite`"
         }
         Error::QuorumAtRisk { .. } => {
             "start the missing members first (`raftctl health` names them), or add new ones"

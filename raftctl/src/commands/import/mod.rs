@@ -141,9 +141,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
                 Some(_) => (Exit::TIMEOUT, ErrorCode::OutcomeUnknown.as_str()),
                 None => (failure.exit(), failure.code()),
             };
-            let cause = match import.imported {
-                0 => failure.to_string(),
-                _ => failure.cause(),
+            let cause = match import.has_written() {
+                true => failure.cause(),
+                false => failure.to_string(),
             };
             let message = format!("{name}, {cause}; {}", import.stored());
             return Err(

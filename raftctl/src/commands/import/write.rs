@@ -48,6 +48,17 @@ pub(super) struct Import<'a> {
     skipped_filter: Option<Bytes>,
     /// The collection whose further parts follow.
     unfinished: Option<Unfinished>,
+    remains: Option<(Bytes, Remains)>,
+}
+
+/// What a key that takes several writes leaves behind if the import ends now.
+enum Remains {
+    /// The old value was deleted to make room for a Bloom filter.
+    Deleted,
+    /// A Bloom filter without some of its blocks.
+    Filter,
+    /// The first parts of a collection, under another key.
+    Draft,
 }
 
 enum Unfinished {
@@ -71,6 +82,7 @@ impl<'a> Import<'a> {
             expects_conflicts: false,
             skipped_filter: None,
             unfinished: None,
+            remains: None,
         }
     }
 
@@ -236,12 +248,16 @@ impl<'a> Import<'a> {
         } else if self.skipped_filter.as_ref() == Some(&item.key) {
             return Ok(None);
         }
+        self.remains = (!is_first).then(|| (item.key.clone(), Remains::Filter));
         if is_first && self.on_conflict == OnConflict::Overwrite {
             let delete = self
                 .client
                 .namespace(self.namespace)
                 .delete(item.key.clone());
             match delete.await {
+                Ok(reply) if reply.deleted > 0 => {
+                    self.remains = Some((item.key.clone(), Remains::Deleted));
+                }
                 Ok(_) | Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => {}
                 Err(error) => return Err(error),
             }
@@ -260,6 +276,7 @@ impl<'a> Import<'a> {
                 self.created_namespace |= reply.namespace_created;
                 self.revision = Some(reply.revision);
                 self.imported += u64::from(is_first);
+                self.remains = None;
                 Ok(None)
             }
             Err(Error::Rejected(Rejection::ConditionFailed { .. })) => {
@@ -268,6 +285,7 @@ impl<'a> Import<'a> {
                 }
                 self.skipped += 1;
                 self.skipped_filter = Some(item.key.clone());
+                self.remains = None;
                 Ok(None)
             }
             Err(error) => Err(error),
@@ -299,10 +317,12 @@ impl<'a> Import<'a> {
             Some(mut loader) => {
                 loader.add(part.elements.clone()).await?;
                 self.unfinished = Some(Unfinished::Loading(loader));
+                self.remains = Some((item.key.clone(), Remains::Draft));
                 return Ok(None);
             }
             None => None,
         };
+        self.remains = None;
         match revision {
             Some(_) => (self.revision, self.imported) = (revision, self.imported + 1),
             None if self.on_conflict != OnConflict::Skip => return Ok(Some(item.clone())),
@@ -321,6 +341,11 @@ impl<'a> Import<'a> {
         }
     }
 
+    /// Returns whether the import may have changed something.
+    pub(super) fn has_written(&self) -> bool {
+        self.imported > 0 || self.remains.is_some() || self.in_doubt.is_some()
+    }
+
     /// Describes the progress: "imported 12 keys (up to line 12)".
     pub(super) fn stored(&self) -> String {
         let mut text = format!("imported {}", counted(self.imported, "key"));
@@ -332,6 +357,16 @@ impl<'a> Import<'a> {
         }
         if let Some(lines) = self.in_doubt {
             text.push_str(&format!("; {} may be stored", self.named(lines)));
+        }
+        if let Some((key, remains)) = &self.remains {
+            let key = quote(key);
+            text.push_str(&match remains {
+                Remains::Deleted => format!("; the old value of key {key} was deleted"),
+                Remains::Filter => format!("; the Bloom filter {key} is incomplete"),
+                Remains::Draft => {
+                    format!("; a part of key {key} may stay in KEY:loading:... for an hour")
+                }
+            });
         }
         text
     }

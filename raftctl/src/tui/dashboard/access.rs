@@ -24,7 +24,8 @@ impl Dashboard {
             return;
         }
         // The grant may have been removed, and the last state of the members would look current.
-        self.shared.monitor = Monitor::new(self.shared.settings.endpoints.clone());
+        let is_closed = self.shared.requests.client.credentials().is_some();
+        self.shared.monitor = Monitor::new(self.shared.settings.endpoints.clone(), is_closed);
         let names: BTreeSet<_> = rights.scopes().map(Scope::namespace).collect();
         let only = names.first().filter(|_| names.len() == 1).copied();
         match (self.screen, only.flatten().map(str::to_owned)) {

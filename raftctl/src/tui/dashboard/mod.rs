@@ -86,7 +86,10 @@ impl Dashboard {
     pub(crate) fn new(settings: Settings, requests: Requests) -> Self {
         Self {
             shared: Shared {
-                monitor: Monitor::new(settings.endpoints.clone()),
+                monitor: Monitor::new(
+                    settings.endpoints.clone(),
+                    requests.client.credentials().is_some(),
+                ),
                 settings,
                 frozen: None,
                 rights: Rights::new(requests.client.credentials()),

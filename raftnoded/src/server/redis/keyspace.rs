@@ -2,8 +2,9 @@
 
 use bytes::{Bytes, BytesMut};
 use common::{
+    Error,
     protocol::Step,
-    types::{Consistency, Delete, Entry, List, ListReply},
+    types::{Consistency, Count, Delete, Entry, List, ListNamespaces, ListReply, ReadQuery},
 };
 
 use super::{
@@ -18,6 +19,7 @@ use crate::{
         commands::{Pattern, Scan, type_of},
         reply::Reply,
     },
+    server::MAX_TIMEOUT,
     service::budget::Use,
 };
 
@@ -51,11 +53,40 @@ fn filter(
     Ok((count, Bytes::copy_from_slice(&encoded)))
 }
 
+/// Returns the error for a namespace that was not emptied, after the others in `emptied` were.
+fn partly_flushed(error: &Error, emptied: &[&str]) -> Reply {
+    match Reply::from(error) {
+        Reply::Error(text) if !emptied.is_empty() => Reply::Error(format!(
+            "{}; these namespaces were already emptied: {}",
+            text.replace("; nothing was changed", ""),
+            emptied.join(", ")
+        )),
+        reply => reply,
+    }
+}
+
 impl Connection<'_> {
+    /// Runs a query that may pass over millions of expired or deleted keys, or wait for other scans. A Redis client
+    /// cannot ask for more time, so the query gets it unless the cluster is stalled.
+    async fn read_long<Q: ReadQuery + Clone>(&mut self, query: Q) -> Outcome<Option<Q::Reply>> {
+        let client = &self.backend.client;
+        let result = match client.read(query.clone(), Consistency::Linearizable).await {
+            Err(Error::DeadlineExceeded { .. }) if !self.server.gateway.service.is_stalled() => {
+                let client = client.with_timeout(MAX_TIMEOUT);
+                // Boxed, because each connection needs memory for the largest future.
+                Box::pin(self.attend(client.read(query, Consistency::Linearizable))).await?
+            }
+            result => result,
+        };
+        Ok(existing(result)?)
+    }
+
     pub(super) async fn count(&mut self) -> Outcome<Reply> {
-        let name = &self.session.settings.namespace;
-        let count = self.backend.client.namespace(name).count("").await;
-        let count = existing(count)?.unwrap_or_default();
+        let count = Count {
+            namespace: self.session.settings.namespace.clone(),
+            prefix: Bytes::new(),
+        };
+        let count = self.read_long(count).await?.map_or(0, |it| it.count);
         Ok(Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX)))
     }
 
@@ -65,9 +96,12 @@ impl Connection<'_> {
         let steps: Vec<_> = namespaces.iter().map(all).collect();
         let service = &self.server.gateway.service;
         service.check_steps(self.sender, &steps).await?;
-        for name in namespaces {
+        let mut emptied = Vec::new();
+        for name in &namespaces {
             let space = self.backend.client.namespace(name);
-            existing(self.attend(space.delete_prefix("").into_future()).await?)?;
+            let deleted = existing(self.attend(space.delete_prefix("").into_future()).await?);
+            let deleted = deleted.map_err(|error| partly_flushed(&error, &emptied))?;
+            emptied.extend(deleted.map(|_| name.as_str()));
         }
         Ok(Reply::OK)
     }
@@ -76,7 +110,7 @@ impl Connection<'_> {
         let mut namespaces = Vec::new();
         if sections.has("Keyspace") {
             let _reserved = self.expect(PAGE_BYTES).await?;
-            namespaces = self.backend.client.namespaces().await?;
+            namespaces = self.read_long(ListNamespaces).await?.unwrap_or_default();
         }
         let text = commands::info(
             &self.session,
@@ -136,8 +170,7 @@ impl Connection<'_> {
         keys: &mut Keys,
     ) -> Outcome<Option<Bytes>> {
         let reserved = self.expect(PAGE_BYTES).await?;
-        let page = self.backend.client.read(list, Consistency::Linearizable);
-        let Some(ListReply { entries, next, .. }) = existing(page.await)? else {
+        let Some(ListReply { entries, next, .. }) = self.read_long(list).await? else {
             return Ok(None);
         };
         let bytes = size(&entries);

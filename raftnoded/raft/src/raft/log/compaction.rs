@@ -77,10 +77,15 @@ impl Consensus {
                 tokio::time::sleep(POLL_EVERY).await;
             }
         }
-        let wait_until = until.min(Instant::now() + FAST_RETRY_INTERVAL);
         // A member that has no room for the log may have room for the snapshot, if keys were deleted since.
         let is_stuck =
-            |lag: &Lag| lag.behind > Lag::MAX_BEHIND && self.peers.disk(lag.id) >= Level::Full;
+            |lag: &Lag| lag.matched < Some(goal) && self.peers.disk(lag.id) >= Level::Full;
+        // One that is only slow catches up in this time.
+        let patience = until.min(began + Lag::MAX_BEHIND);
+        while self.lags().iter().any(is_stuck) && Instant::now() < patience {
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+        let wait_until = until.min(Instant::now() + FAST_RETRY_INTERVAL);
         let retain = match self.lags().iter().any(is_stuck) {
             true => 0,
             false => self.settings.compaction.retain,

@@ -241,9 +241,10 @@ fn partly_applied(error: Error, part: &str) -> Problem {
     if error.code() == ErrorCode::InvalidTag {
         return error.into();
     }
+    let cause = error.to_string().replace("; nothing was changed", "");
     let detail = format!(
         "the namespace has its other settings, but perhaps not those of its {part}; set them again with PATCH \
-         (cause: {error})"
+         (cause: {cause})"
     );
     Problem::new(
         StatusCode::GATEWAY_TIMEOUT,

@@ -5,7 +5,8 @@
 //! reads all requests at once, and buffers replies without limit.
 //!
 //! A request counts until its reply is written to the socket, its deadline passes, or the client
-//! cancels it. At the limit, cancellations are not read either.
+//! cancels it. A client that closes its connection cancels all its requests, so a write that still waits for a
+//! leader is withdrawn. At the limit, neither is noticed.
 //!
 //! The task of a write checks whether there is memory for it. So the conversation lets these tasks run
 //! after each [`YIELD_AFTER_BYTES`]. Otherwise it would hold many requests that are then rejected.
@@ -145,7 +146,10 @@ where
             }
             () = incoming.advance() => continue,
             received = connection.next(), if may_read => received.transpose()?,
-            () = &mut stopped, if reads => None,
+            () = &mut stopped, if reads => {
+                (reads, incoming) = (false, Incoming::None);
+                continue;
+            }
         };
         let message = match received {
             Some(Received::Message(message)) => message,
@@ -159,8 +163,8 @@ where
                 decoded.map_err(io::Error::other)??
             }
             None => {
-                (reads, incoming) = (false, Incoming::None);
-                continue;
+                running.clear();
+                break;
             }
         };
         match message {

@@ -1,0 +1,72 @@
+//! A native or HTTP client that leaves withdraws the write that its member has not sent.
+
+use common::{
+    api::{DataRequest, DataResponse},
+    transport::{Connection, Hello, HelloReply, Service, framed, reframe},
+    types::Put,
+};
+use futures::{SinkExt, StreamExt};
+use tarpc::{ClientMessage, Request, Response};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+};
+
+use crate::harness::cluster::{Cluster, DEFAULT_TIMEOUT, FAST_ELECTIONS, wait_for, within};
+
+#[tokio::test]
+async fn a_closed_connection_ends_a_write_that_waits_for_a_leader() {
+    let mut cluster = Cluster::start_many(2, &FAST_ELECTIONS).await;
+    cluster.kill_all();
+    cluster.member(0).start();
+    wait_for("the member runs without a leader", async || {
+        let status = cluster.status(0).await?;
+        (status.members.len() == 2 && status.leader.is_none()).then_some(())
+    })
+    .await;
+    let connect = async || {
+        TcpStream::connect(cluster.address(0))
+            .await
+            .expect("connection")
+    };
+
+    let mut native: Connection<HelloReply, Hello> = framed(connect().await.into(), 1 << 20);
+    native
+        .send(Hello::new(Service::Data, false))
+        .await
+        .expect("hello");
+    native.next().await.expect("reply").expect("welcome");
+    let mut native: Connection<Response<DataResponse>, ClientMessage<DataRequest>> =
+        reframe(native, 1 << 20);
+    let request = Request {
+        context: within(DEFAULT_TIMEOUT),
+        id: 1,
+        message: DataRequest::Write {
+            on_behalf_of: None,
+            tag: None,
+            command: Put::new("default", "native", "v").into(),
+        },
+    };
+    native
+        .send(ClientMessage::Request(request))
+        .await
+        .expect("request");
+    native.close().await.expect("end");
+    // A write that kept waiting would get an error at its deadline.
+    let reply = native.next().await;
+    assert!(reply.is_none(), "{reply:?}");
+
+    let mut http = connect().await;
+    let put = "PUT /v1/kv/default/http?timeout=60s HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\nv";
+    http.write_all(put.as_bytes()).await.expect("request");
+    http.shutdown().await.expect("end");
+    let mut response = String::new();
+    http.read_to_string(&mut response).await.expect("end");
+    assert_eq!(response, "");
+
+    cluster.member(1).start();
+    cluster.settled().await;
+    let space = cluster.client().await.namespace("default");
+    space.put("later", "v").await.expect("put");
+    assert_eq!(space.count("").await, Ok(1));
+}
