@@ -71,3 +71,20 @@ async fn a_failed_script_keeps_its_writes_unless_it_exceeded_a_limit() {
     assert!(replies[1].contains("changed nothing"), "{replies:?}");
     assert_eq!(replies[2], "[failed]");
 }
+
+/// Unit tests are not optimized, so their stack ends before this depth.
+#[tokio::test]
+async fn cjson_nests_up_to_its_limit() {
+    let cluster = Cluster::single(&[]).await;
+    let mut client = Client::connect(cluster.address(0));
+    for level in ["{t}", "{a = t}"] {
+        let replies = client.pipeline(&[1000, 1001].map(|depth| {
+            eval(&format!(
+                "local t = 1 for i = 1, {depth} do t = {level} end
+                 t = cjson.encode(t) return cjson.encode(cjson.decode(t)) == t"
+            ))
+        }));
+        assert_eq!(replies[0], "1");
+        assert!(replies[1].contains("excessive nesting"), "{replies:?}");
+    }
+}

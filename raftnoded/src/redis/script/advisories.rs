@@ -138,3 +138,18 @@ fn an_error_or_a_status_is_one_line() {
     assert!(thrown.starts_with(b"-E a  b "), "{thrown:?}");
     assert_refused("error({})", "unknown error");
 }
+
+/// CVE-2025-46817. The lookup subtracts 1 from an `int`, so this tests the C compiler.
+#[test]
+fn the_lowest_index_is_outside_the_array() {
+    assert_eq!(value("({1, 2})[-2 ^ 31]"), "nil");
+    assert_eq!(value("({1, 2, [-2 ^ 31] = 7})[-2 ^ 31]"), "7");
+}
+
+/// CVE-2025-49844
+#[test]
+fn the_name_of_a_script_survives_collections_in_the_parser() {
+    let comments: String = (0..100_000).map(|it| format!("-- {it}\n")).collect();
+    assert_refused(&format!("{comments}error('x')"), "user_script:100001: x");
+    assert_refused(&format!("{comments}?"), "user_script:100001: unexpected");
+}

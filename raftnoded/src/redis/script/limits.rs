@@ -30,6 +30,10 @@ pub(super) enum Exceeded {
     #[error("the script ran for more than 2 seconds, and changed nothing; do less in one call")]
     Time,
     #[error(
+        "the script takes more than a second to compile, and changed nothing; pass its data as arguments"
+    )]
+    CompileTime,
+    #[error(
         "the script needs more than 64 MiB of memory, and changed nothing; do less in one call"
     )]
     Memory,

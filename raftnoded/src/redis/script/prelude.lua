@@ -1,4 +1,4 @@
--- Builds the globals that scripts see, and returns them with the function that runs a script.
+-- Builds the globals that scripts see, and returns the functions that compile and run a script.
 --
 -- The limits are checked between instructions. So each C function that can loop for long is replaced or guarded.
 
@@ -95,19 +95,24 @@ local function unpack(list, first, last)
   return raw_unpack(list, first, last)
 end
 
+-- Returns the highest length that a C function may find. A sparse table can get longer when an element is collected.
+local function longest(list)
+  return getmetatable(list) ~= nil and native.is_weak(list) and table.maxn(list) or #list
+end
+
 function table.insert(list, ...)
   if protected[list] then
     error("Attempt to modify a readonly table", 2)
   elseif select("#", ...) == 2 and type(list) == "table" then
     check_position((...))
-    check_position(#list)
+    check_position(longest(list))
   end
   insert(list, ...)
 end
 
 function table.remove(list, position)
   if position and type(list) == "table" then
-    check_position(#list)
+    check_position(longest(list))
   end
   return remove(list, position)
 end
@@ -312,6 +317,16 @@ raw_setmetatable(visible, {
 local globals = protect(visible)
 visible._G = globals
 
+-- Returns the script whose text `read` returns in pieces, or nil and an error.
+local function compile(read)
+  -- The parser does not protect the name from the collector, so it must be an argument.
+  local script, problem = load(read, "@user_script")
+  if script then
+    return setfenv(script, globals)
+  end
+  return nil, explain(problem)
+end
+
 local place
 
 -- Notes the line of the script in which an error happened.
@@ -337,4 +352,4 @@ local function run(script, host, keys, arguments)
   return nil, { explain(result), place }, is_resp3
 end
 
-return globals, run
+return compile, run

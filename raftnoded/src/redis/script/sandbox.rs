@@ -2,12 +2,10 @@
 //!
 //! A script sees only the globals that `prelude.lua` lists. It cannot load code, so no bytecode reaches Lua.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, time::Instant};
 
 use bytes::Bytes;
-use mlua::{
-    Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value, VmState, chunk::ChunkMode,
-};
+use mlua::{Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value, VmState};
 
 use super::{
     hex, library,
@@ -15,7 +13,7 @@ use super::{
     values,
 };
 use crate::{
-    limits::{MAX_JUMPS, MAX_SCRIPT_MEMORY},
+    limits::{MAX_COMPILE_TIME, MAX_JUMPS, MAX_SCRIPT_MEMORY},
     redis::{
         reply::{Reply, Version},
         request::Request,
@@ -28,6 +26,12 @@ const HOOK_INSTRUCTIONS: u32 = 50;
 
 /// The number of instructions that a command counts.
 const CALL_INSTRUCTIONS: u64 = 20;
+
+/// The number of bytes that are compiled between two checks of the time.
+const COMPILE_BYTES: usize = 1024;
+
+/// Lua takes a text that starts with this byte for bytecode.
+const BYTECODE: u8 = 0x1b;
 
 /// The maximum number of compiled scripts.
 const MAX_COMPILED: usize = 500;
@@ -69,7 +73,8 @@ pub(super) type Commands<'a> = dyn FnMut(Request) -> Result<Reply, Exceeded> + '
 
 pub(super) struct Sandbox {
     lua: Lua,
-    globals: Table,
+    /// The function `compile` of the prelude.
+    compile: Function,
     /// The function `run` of the prelude.
     run: Function,
     /// Each has whether it declares that it only reads.
@@ -144,7 +149,7 @@ impl Sandbox {
                 LuaOptions::new(),
             )?;
             let prelude = lua.load(include_str!("prelude.lua")).set_name("=prelude");
-            let (globals, run) = prelude.call(library::natives(&lua)?)?;
+            let (compile, run) = prelude.call(library::natives(&lua)?)?;
             lua.set_memory_limit(MAX_SCRIPT_MEMORY)?;
             let every = HookTriggers::new().every_nth_instruction(HOOK_INSTRUCTIONS);
             lua.set_global_hook(every, |lua, _| {
@@ -153,7 +158,7 @@ impl Sandbox {
             let compiled = HashMap::new();
             Ok::<_, mlua::Error>(Self {
                 lua,
-                globals,
+                compile,
                 run,
                 compiled,
             })
@@ -181,6 +186,25 @@ impl Sandbox {
         )
     }
 
+    /// Gives a text to the compiler in pieces, because no hook can stop it.
+    fn load(&self, text: &[u8]) -> mlua::Result<Function> {
+        if text.first() == Some(&BYTECODE) {
+            return Err(mlua::Error::runtime("attempt to load a binary chunk"));
+        }
+        let (began, mut pieces) = (Instant::now(), text.chunks(COMPILE_BYTES));
+        let (function, problem): (Option<Function>, Value) = self.lua.scope(|scope| {
+            let read = scope.create_function_mut(|lua, ()| {
+                if began.elapsed() > MAX_COMPILE_TIME {
+                    return Err(limits::stop(lua, Exceeded::CompileTime));
+                }
+                pieces.next().map(|it| lua.create_string(it)).transpose()
+            })?;
+            self.compile.call(read)
+        })?;
+        let message = problem.as_string().map(|it| it.to_string_lossy());
+        function.ok_or_else(|| mlua::Error::runtime(message.unwrap_or_default()))
+    }
+
     /// Compiles a script, unless that was done.
     pub(super) fn compile(&mut self, id: ScriptId, text: &[u8]) -> Result<(), Failure> {
         if self.compiled.contains_key(&id) {
@@ -189,12 +213,7 @@ impl Sandbox {
         limits::reset(&self.lua);
         let (body, only_reads) = split_shebang(text)?;
         check_jumps(body)?;
-        let chunk = self
-            .lua
-            .load(body)
-            .set_name("@user_script")
-            .set_mode(ChunkMode::Text);
-        let function = chunk.set_environment(self.globals.clone()).into_function();
+        let function = self.load(body);
         let function =
             function.map_err(|it| self.failure("Error compiling script (new function): ", &it))?;
         if self.compiled.len() >= MAX_COMPILED {

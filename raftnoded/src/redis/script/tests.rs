@@ -293,3 +293,34 @@ fn libraries_give_the_results_of_redis() {
         assert_eq!(value(expression), expected, "{expression}");
     }
 }
+
+#[test]
+fn the_compiler_has_a_time_limit() {
+    // Lua hashes every second byte of these strings. Compiling all would take minutes.
+    let similar = |number: u32| {
+        let digits: String = format!("{number:016}")
+            .chars()
+            .flat_map(|it| [it, 'x'])
+            .collect();
+        format!("'{digits}',")
+    };
+    let text = |count| format!("return #{{{}}}", String::from_iter((0..count).map(similar)));
+    assert_eq!(run(&text(100)).unwrap(), ":100\r\n");
+    assert_eq!(run(&text(200_000)), Err(Exceeded::CompileTime.into()));
+}
+
+#[test]
+fn a_weak_table_cannot_hide_its_length() {
+    // The length is 2 with the last element, and 2^29 without it.
+    let elements: String = (0..=30).map(|it| format!("[2 ^ {it}] = 1,")).collect();
+    let weak =
+        |elements| format!("setmetatable({{{elements}}}, {{__mode = 'v', __metatable = false}})");
+    for call in ["table.insert(t, 1, 0)", "table.remove(t, 1)"] {
+        let message = error(&format!(
+            "local t = {} assert(#t == 2) {call}",
+            weak(&*elements)
+        ));
+        assert!(message.contains("out of bounds"), "{message}");
+    }
+    assert_eq!(value(&format!("table.remove({}, 1)", weak("7, 8"))), "7");
+}

@@ -192,28 +192,37 @@ impl Encoder<'_> {
         }
         self.out.push(b'{');
         let start = self.out.len();
-        table.for_each(|key: Value, value: Value| {
+        // `for_each` is a C call, and Lua nests at most 200 of them.
+        for pair in table.pairs::<Value, Value>() {
+            let (key, value) = pair?;
             if self.out.len() > start {
                 self.out.push(b',');
             }
-            match (key.as_string(), number(&key)) {
-                (Some(name), _) => self.string(&name.as_bytes())?,
-                (_, Some(number)) => {
-                    self.out.push(b'"');
-                    self.number(number)?;
-                    self.out.push(b'"');
-                }
-                _ => {
-                    return Err(error(format!(
-                        "Cannot serialise {}: table key must be a number or string",
-                        key.type_name()
-                    )));
-                }
-            }
-            self.out.push(b':');
-            self.value(&value, depth)
-        })?;
+            self.key(&key)?;
+            self.value(&value, depth)?;
+        }
         self.out.push(b'}');
+        Ok(())
+    }
+
+    // Its variables would take stack at each level.
+    #[inline(never)]
+    fn key(&mut self, key: &Value) -> mlua::Result<()> {
+        match (key.as_string(), number(key)) {
+            (Some(name), _) => self.string(&name.as_bytes())?,
+            (_, Some(number)) => {
+                self.out.push(b'"');
+                self.number(number)?;
+                self.out.push(b'"');
+            }
+            _ => {
+                return Err(error(format!(
+                    "Cannot serialise {}: table key must be a number or string",
+                    key.type_name()
+                )));
+            }
+        }
+        self.out.push(b':');
         Ok(())
     }
 }

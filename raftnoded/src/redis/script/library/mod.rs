@@ -35,6 +35,7 @@ pub(super) fn natives(lua: &Lua) -> mlua::Result<Table> {
     let natives = lua.create_table()?;
     natives.set("explain", lua.create_function(explain)?)?;
     natives.set("find", lua.create_function(patterns::find)?)?;
+    natives.set("is_weak", lua.create_function(is_weak)?)?;
     natives.set("random", lua.create_function(random)?)?;
     natives.set(
         "randomseed",
@@ -80,6 +81,13 @@ fn explain(lua: &Lua, problem: Value) -> mlua::Result<Value> {
         other => other,
     };
     limits::spend(lua, 100).map(|()| explained)
+}
+
+/// Returns whether the collector may remove elements of a table. A script can hide the metatable from the prelude.
+fn is_weak(_: &Lua, table: Table) -> mlua::Result<bool> {
+    table
+        .metatable()
+        .map_or(Ok(false), |it| it.raw_get("__mode"))
 }
 
 fn random(lua: &Lua, (first, second): (Option<f64>, Option<f64>)) -> mlua::Result<f64> {
