@@ -9,7 +9,10 @@ use common::{
 use rand::RngExt;
 use tokio::time::sleep;
 
-use super::world::{MAX_VALUE, SHOP, World};
+use super::{
+    dates,
+    world::{MAX_VALUE, SHOP, World},
+};
 use crate::harness::{cluster::wait_for, simulation::machine};
 
 /// The namespace that takes the memory.
@@ -72,7 +75,7 @@ impl Condition {
             Self::QuotaOnValues => set.max_value_bytes = Change::Set(100),
             Self::RestrictedToken => return world.grant(&["script", "write:shop/a:"]).await,
             Self::WrongClock => {
-                super::dates::set_one_clock(world).await;
+                dates::set_one_clock(world).await;
                 return;
             }
             Self::AfterRestore => {

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::world::{Redis, SHOP, World};
 use crate::harness::{
     cluster::wait_for,
-    resp::{eval, show},
+    resp::{command, eval, show},
     simulation::machine,
 };
 
@@ -93,9 +93,17 @@ pub(super) async fn a_date_is_a_date(world: &mut World) {
     }
     world.cluster.leader().await;
     let mut redis = world.redis().await;
-    let read = ["GET a:soon", "GETDEL a:soon"].choose(&mut world.rng);
+    let reads = [
+        command("GET a:soon"),
+        command("GETDEL a:soon"),
+        eval("return redis.call('keys', 'a:soon')[1]"),
+    ];
     assert_eq!(
-        redis.run(read.expect("read")).await,
+        show(
+            &redis
+                .call(reads.choose(&mut world.rng).expect("read"))
+                .await
+        ),
         "nil",
         "outage: {outage}"
     );

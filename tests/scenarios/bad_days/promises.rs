@@ -176,7 +176,9 @@ pub(super) async fn the_cluster_can_be_managed(world: &mut World, condition: Con
     let mut redis = world.redis().await;
     assert_eq!(redis.run("SET a:mutex token NX EX 60").await, "OK");
     assert_eq!(redis.run("EXPIRE a:mutex 120").await, "1");
-    assert_eq!(redis.run("DEL a:mutex").await, "1");
+    let script = eval("return redis.call('set', 'a:scripted', 'token', 'nx', 'ex', 60)");
+    assert_eq!(show(&redis.call(&script).await), "OK");
+    assert_eq!(redis.run("DEL a:mutex a:scripted").await, "2");
 }
 
 /// Without a majority, the commands of clients that leave have no effect. That of a client that stays is applied once.

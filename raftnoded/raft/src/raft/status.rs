@@ -225,6 +225,9 @@ impl Consensus {
 
     /// Waits until the leader differs from `before`, or until the timeout.
     pub async fn leader_changed(&self, before: Option<u64>, timeout: Duration) {
+        // A node that joins can hear a leader before it knows that member. Its caller sees no leader, and would spin.
+        let heard = self.leadership.leader();
+        let before = before.or_else(|| heard.filter(|_| self.leader().is_none()));
         let _ = tokio::time::timeout(timeout, self.leadership.changed(before)).await;
     }
 

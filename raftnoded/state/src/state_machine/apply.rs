@@ -20,6 +20,7 @@ use super::{
     history::{self, limits::Purge, recorder::Recorder},
     layout::{keys::Key, record},
     level,
+    net::Tally,
     proposal::{Action, Policy, Proposal, Upkeep},
     retry,
 };
@@ -49,8 +50,7 @@ pub struct Applier<'a> {
     pub(super) cost: Spent,
     /// Whether the current step is part of a [whole](Self::as_whole) that checks the quotas at its end.
     pub(super) defers_quotas: bool,
-    /// The number of steps that took elements out of a collection.
-    pub(super) taken: u64,
+    pub(super) tally: Tally,
     pub(super) events: Vec<Event>,
     /// The size of the events of the current entry, including those that were not kept.
     pub(super) event_bytes: usize,
@@ -101,7 +101,7 @@ impl<'a> Applier<'a> {
             level: level::level(base)?,
             cost: Spent::default(),
             defers_quotas: false,
-            taken: 0,
+            tally: Tally::default(),
             events: Vec::new(),
             event_bytes: 0,
             max_event_bytes: usize::MAX - 1,
@@ -275,7 +275,7 @@ impl<'a> Applier<'a> {
         change: impl FnOnce(&mut Self) -> T,
         keeps: impl FnOnce(&T) -> bool,
     ) -> T {
-        let (events, event_bytes, taken) = (self.events.len(), self.event_bytes, self.taken);
+        let (events, event_bytes, tally) = (self.events.len(), self.event_bytes, self.tally);
         let (recorded, messages) = (self.recorder.savepoint(), self.messages.len());
         self.batch.set_savepoint();
         let result = change(self);
@@ -286,7 +286,7 @@ impl<'a> Applier<'a> {
             self.recorder.roll_back(recorded);
             self.events.truncate(events);
             self.messages.truncate(messages);
-            (self.event_bytes, self.taken) = (event_bytes, taken);
+            (self.event_bytes, self.tally) = (event_bytes, tally);
         }
         result
     }
@@ -301,13 +301,18 @@ impl<'a> Applier<'a> {
         self.clock
     }
 
-    /// Returns the changes, with the position of the last entry.
-    pub fn finish(mut self, last: Option<Position>) -> Applied {
-        self.recorder.flush(&mut self.batch);
+    /// Writes the clock to the batch, where reads look for it.
+    pub(super) fn store_clock(&mut self) {
         if self.clock > self.stored_clock {
             let clock = record::encode(&self.clock);
             self.batch.put(Key::Clock.encode(), clock);
         }
+    }
+
+    /// Returns the changes, with the position of the last entry.
+    pub fn finish(mut self, last: Option<Position>) -> Applied {
+        self.recorder.flush(&mut self.batch);
+        self.store_clock();
         if let Some(last) = last {
             self.batch.put(Key::Applied.encode(), record::encode(&last));
         }

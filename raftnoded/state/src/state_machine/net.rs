@@ -32,6 +32,15 @@ pub struct NetEffect {
     pub has_taken: bool,
 }
 
+/// Counts the steps that decide whether a change may use the reserve.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Tally {
+    /// The steps that took elements out of a collection.
+    pub taken: u64,
+    /// The steps that added data, other than a lock.
+    pub grown: u64,
+}
+
 /// A namespace whose record has changed.
 struct Changed {
     name: String,
@@ -48,7 +57,7 @@ impl Applier<'_> {
         change: impl FnOnce(&mut Self) -> Result<T, StoreError>,
     ) -> Result<(T, NetEffect), StoreError> {
         self.atomically(|applier| {
-            let (is_part, taken) = (applier.defers_quotas, applier.taken);
+            let (is_part, before) = (applier.defers_quotas, applier.tally);
             let checks_quotas = applier.has(Feature::NetEffects) && !is_part;
             applier.defers_quotas |= checks_quotas;
             let result = change(applier);
@@ -56,7 +65,7 @@ impl Applier<'_> {
             let result = result?;
             let mut effect = NetEffect {
                 growth: 0,
-                has_taken: applier.taken > taken,
+                has_taken: applier.tally.taken > before.taken,
             };
             for changed in changed_namespaces(applier)? {
                 let (space, (keys, bytes)) = (&changed.space, changed.before);
@@ -66,7 +75,7 @@ impl Applier<'_> {
                     let wanted = Wanted {
                         keys: (space.keys > keys).then_some(space.keys),
                         bytes: (space.bytes > bytes).then_some(space.bytes),
-                        uses_reserve: effect.has_taken,
+                        uses_reserve: effect.has_taken || applier.tally.grown == before.grown,
                     };
                     quota::check_usage(applier, &changed.name, space, wanted)?;
                 }

@@ -115,6 +115,7 @@ impl Stage<'_, '_> {
 
     /// Returns a page of keys. A missing namespace has none.
     pub fn list(&mut self, list: &List) -> Result<Option<ListReply>, Halt> {
+        self.applier.store_clock();
         let page = match kv::list(
             &self.applier.batch,
             list,

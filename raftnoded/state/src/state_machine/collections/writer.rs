@@ -67,7 +67,7 @@ impl<'a> Target<'a> {
         let result = change(&mut writer)?;
         // Producers trim streams, and a small hash is no collection.
         let holds_jobs = !matches!(self.kind, CollectionKind::Stream | CollectionKind::Hash);
-        writer.applier.taken += u64::from(holds_jobs && writer.len() < length);
+        writer.applier.tally.taken += u64::from(holds_jobs && writer.len() < length);
         writer.finish(Lifetime::Keep)?;
         Ok(result)
     }

@@ -180,7 +180,7 @@ fn attempt(applier: &mut Applier<'_>, step: &Step) -> Result<StepResult, StoreEr
             StepResult::Published
         }
         Step::Requeue(_) => {
-            applier.taken += 1;
+            applier.tally.taken += 1;
             StepResult::Requeued
         }
         Step::Script(_) => return Err(Fault::Unsupported.into()),
