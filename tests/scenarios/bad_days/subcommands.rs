@@ -28,11 +28,7 @@ const EACH_MEMBER: &str = "log-level, snapshot trigger";
 /// [`write_files`], and `<` precedes the input.
 const SEVERAL_REQUESTS: &[(&str, &str, Option<&str>)] = &[
     ("import", "shop @/keys --batch 1", Some("imported 1 key")),
-    (
-        "import",
-        "shop @/filter --on-conflict overwrite",
-        Some("\"a:old\" was deleted"),
-    ),
+    ("import", "shop @/filter --on-conflict overwrite", None),
     (
         "bloom add",
         "shop a:small < @/items",
@@ -207,6 +203,7 @@ fn write_files(shop: &Shop) {
     let head = "{\"key\":\"a:list\",\"collection\":{\"type\":\"list\",\"length\":24}}\n";
     let element = format!("{{\"element\":{{\"value\":\"{}\"}}}}\n", &large[..100_000]);
     shop.admin("bloom create source a:old --capacity 2000000");
+    shop.admin("bloom add source a:old item");
     for (name, text) in [
         ("keys", pair("a:first", "1") + &pair("b:second", &large)),
         ("filter", shop.admin("export source")),
@@ -227,7 +224,9 @@ async fn with_full_memory() {
             put => drop(put.expect("put")),
         }
     }
-    assert!(shop.check("admin").await.contains(&"import"));
+    shop.check("admin").await;
+    let old = shop.client.namespace("shop").get("a:old").await;
+    assert_eq!(old.expect("get").expect("old value").value, "value");
 }
 
 #[tokio::test]
@@ -237,7 +236,7 @@ async fn at_a_quota() {
     shop.admin("ns create load --max-keys 2");
     let partial = shop.check("admin").await;
     assert!(
-        partial.starts_with(&["import", "import", "bloom add", "import"]),
+        partial.starts_with(&["import", "bloom add", "import"]),
         "{partial:?}"
     );
 }
@@ -247,4 +246,9 @@ async fn with_a_restricted_token() {
     let shop = Shop::open().await;
     let partial = shop.check("write:shop/a: manage:load manage:new").await;
     assert!(partial.contains(&"import"), "{partial:?}");
+    // The token may overwrite this key.
+    assert_eq!(
+        shop.admin("-o plain bloom check shop a:old item"),
+        shop.admin("-o plain bloom check source a:old item")
+    );
 }

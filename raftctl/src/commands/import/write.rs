@@ -9,8 +9,8 @@ use common::{
     Client, Error, ErrorCode, Rejection,
     client::Loader,
     types::{
-        Comparison, Condition, Get, LoadElements, LoadFilter, Operation, Put, ReadElements,
-        Revision, Target, Txn, TxnResult,
+        AddItems, Comparison, Condition, Delete, Get, LoadElements, LoadFilter, Operation, Put,
+        ReadElements, Revision, Run, Step, Target, Txn, TxnResult,
     },
 };
 use tokio::time::timeout;
@@ -249,29 +249,26 @@ impl<'a> Import<'a> {
             return Ok(None);
         }
         self.remains = (!is_first).then(|| (item.key.clone(), Remains::Filter));
-        if is_first && self.on_conflict == OnConflict::Overwrite {
-            let delete = self
-                .client
-                .namespace(self.namespace)
-                .delete(item.key.clone());
-            match delete.await {
-                Ok(reply) if reply.deleted > 0 => {
-                    self.remains = Some((item.key.clone(), Remains::Deleted));
-                }
-                Ok(_) | Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        let fails = is_first && self.on_conflict == OnConflict::Fail;
+        let must_be_new = is_first && self.on_conflict != OnConflict::Skip;
         let load = LoadFilter {
             namespace: self.namespace.to_owned(),
             key: item.key.clone(),
             filter: Box::new(part.filter.clone()),
             blocks: part.blocks.clone(),
             lifetime: item.lifetime,
-            condition: fails.then_some(Condition::Absent),
+            condition: must_be_new.then_some(Condition::Absent),
         };
-        match self.client.write(load).await {
+        // A full cluster refuses this write, before an old value is touched.
+        let mut loaded = self.client.write(load.clone()).await;
+        if let Err(Error::Rejected(Rejection::ConditionFailed { .. })) = loaded
+            && is_first
+            && self.on_conflict == OnConflict::Overwrite
+        {
+            self.replace_by_empty(&load).await?;
+            let condition = None;
+            loaded = self.client.write(LoadFilter { condition, ..load }).await;
+        }
+        match loaded {
             Ok(reply) => {
                 self.created_namespace |= reply.namespace_created;
                 self.revision = Some(reply.revision);
@@ -290,6 +287,28 @@ impl<'a> Import<'a> {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// Replaces a key by a filter without items, in one step. A quota that refuses the filter keeps the old value.
+    async fn replace_by_empty(&mut self, load: &LoadFilter) -> Result<(), Error> {
+        let mut filter = load.filter.clone();
+        filter.layers.iter_mut().for_each(|layer| layer.items = 0);
+        let create = AddItems {
+            namespace: load.namespace.clone(),
+            key: load.key.clone(),
+            items: Vec::new(),
+            filter,
+            condition: None,
+        };
+        let delete = Delete::new(self.namespace, vec![load.key.clone()]);
+        let run = Run {
+            compare: Vec::new(),
+            steps: vec![Step::Delete(delete), Step::AddItems(create)],
+            all_or_none: true,
+        };
+        self.client.write(run).await?;
+        self.remains = Some((load.key.clone(), Remains::Deleted));
+        Ok(())
     }
 
     /// Writes a part of a collection. Returns the item if another key is in the way.
