@@ -193,8 +193,6 @@ pub struct Service {
     /// Running requests. It is closed when the member starts to drain.
     requests: TaskTracker,
     ready: AtomicBool,
-    /// The commit index at the first check after the start. See [`Service::check_ready`].
-    committed_at_start: OnceLock<u64>,
     /// Whether the member waits to join an existing cluster.
     joining: AtomicBool,
     /// Cancelled when the member starts to drain. It ends watches.
@@ -229,7 +227,6 @@ impl Service {
             requests: TaskTracker::new(),
             stopping: CancellationToken::new(),
             ready: AtomicBool::new(false),
-            committed_at_start: OnceLock::new(),
             joining: AtomicBool::new(false),
             node,
         })

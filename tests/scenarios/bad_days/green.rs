@@ -19,7 +19,11 @@ use crate::harness::{
 async fn is_ready(cluster: &Cluster, index: usize) -> bool {
     let mut http = Http::new(cluster.address(index));
     let response = http.send(Method::GET, "/readyz", &[], "").await;
-    response.expect("response").status().is_success()
+    let response = response.expect("response");
+    if !response.status().is_success() {
+        eprintln!("/readyz: {:?}", response.body());
+    }
+    response.status().is_success()
 }
 
 /// Longer than it takes to notice any fault.

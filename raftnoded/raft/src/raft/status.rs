@@ -108,11 +108,16 @@ impl Consensus {
     /// Returns the time since the state had everything that was committed, if it ever had. See
     /// [`freshness`](super::freshness).
     pub fn state_age(&self) -> Option<Duration> {
-        let (applied, now) = (self.applied(), Instant::now());
         // A new leader may still apply what its predecessor has committed.
-        match self.leads() && self.freshness.behind(applied, now).is_none() {
+        let has_taken_over = || {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            metrics.last_applied.map(|id| id.committed_leader_id().term)
+                == Some(metrics.current_term)
+        };
+        match self.leads() && has_taken_over() {
             true => self.since_quorum(),
-            false => self.freshness.age(applied, now),
+            false => self.freshness.age(self.applied(), Instant::now()),
         }
     }
 

@@ -171,11 +171,9 @@ impl Service {
         {
             return missing("cannot connect to the leader; check the firewall and the network");
         }
-        // The commit index at the first check after the start.
-        let start = *self.committed_at_start.get_or_init(|| status.commit);
-        match status.applied < start {
-            true => missing("is still applying writes that were made while it was down"),
-            false => Ok(()),
+        match self.replica.get().and_then(|it| it.consensus.state_age()) {
+            None => missing("is still applying writes that were made while it was down"),
+            Some(_) => Ok(()),
         }
     }
 }
