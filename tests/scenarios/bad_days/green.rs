@@ -211,3 +211,20 @@ async fn a_member_reports_a_broken_link() {
 }
 
 simulated!(a_member_reports_a_broken_link);
+
+async fn a_follower_that_cannot_forward_requests_is_not_ready() {
+    // No member listens there.
+    const ADVERTISED: &str = "127.0.0.1:9";
+    let mut cluster = Cluster::prepare(1, &["--advertise", ADVERTISED]);
+    let peer = cluster.members()[0].peer().to_owned();
+    let follower = cluster.add(&["--join", &peer]);
+    cluster.start_all();
+    wait_for("the client port is reported", async || {
+        let voters = cluster.details(follower).await?.unreachable_voters;
+        (voters == [(1, ADVERTISED.to_owned())]).then_some(())
+    })
+    .await;
+    assert!(!is_ready(&cluster, follower).await);
+}
+
+simulated!(a_follower_that_cannot_forward_requests_is_not_ready);

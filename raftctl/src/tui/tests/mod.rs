@@ -366,6 +366,23 @@ fn namespaces() -> Vec<NamespaceInfo> {
 }
 
 #[test]
+fn the_header_names_no_leader_without_a_quorum() {
+    test(|it| {
+        it.work();
+        let mut leader = statuses().remove(1);
+        leader.since_quorum = Some(Duration::from_secs(8));
+        it.poll(vec![leader], &[1, 3]);
+        it.wait(1000);
+        let frame = it.text(SIZES[1]);
+        let header = frame.lines().next().unwrap();
+        assert!(
+            header.contains("no quorum") && !header.contains('★'),
+            "{header}"
+        );
+    });
+}
+
+#[test]
 fn an_upgrade_shows_its_level_and_next_step() {
     test(|it| {
         let mut details = common::types::MemberDetails::default();

@@ -1,6 +1,6 @@
 //! The date of the cluster: the latest one that the wall clocks of a majority of the voters have reached.
 //!
-//! Each member reads the clocks of the voters when it checks its [links](super::peer::links). So a minority of wrong
+//! Each member reads the clocks of the voters when it checks its links. So a minority of wrong
 //! clocks has no effect, whichever member leads or serves a client. The last reading of a voter that is down keeps
 //! running, and still counts.
 //!
