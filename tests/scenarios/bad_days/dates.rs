@@ -64,6 +64,9 @@ pub(super) async fn a_date_is_a_date(world: &mut World) {
     let (soon, later) = (today() + 6000, today() + 3_600_000);
     assert_eq!(redis.run("SET a:ttl 1 NX EX 600").await, "OK");
     store_until(world, &mut redis, "a:soon", soon).await;
+    let left = soon.saturating_sub(today());
+    let ttl: u64 = redis.run("PTTL a:soon").await.parse().expect("TTL");
+    assert!(ttl <= left, "a TTL of {ttl} ms, {left} ms before the date");
     let wrong = set_one_clock(world).await;
     store_until(world, &mut redis, "a:later", later).await;
     sleep(Duration::from_secs(3)).await;

@@ -230,22 +230,46 @@ pub(super) fn pexpireat(
     expire_in(namespace, request, steps, calendar, (unit, "pexpireat"))
 }
 
-/// Replies with a number made from the TTL, -1 without one, or -2 for a missing key.
-fn remaining(
+/// When a key expires.
+struct End {
+    ttl: Duration,
+    /// The time since 1970.
+    date: Duration,
+}
+
+/// Replies with a number made from the expiry, -1 without one, or -2 for a missing key.
+fn end(
     namespace: &str,
     request: &Request,
     steps: &mut Vec<Step>,
-    number: impl FnOnce(Duration, &mut Results) -> u128 + Send + 'static,
+    calendar: &Calendar,
+    number: fn(End) -> u128,
 ) -> Plan<Answer> {
+    let Calendar { date, stores_dates } = calendar.clone();
     steps.push(read(namespace, &request[1]));
+    steps.extend(stores_dates.then(|| Step::GetDate(Get::new(namespace, request[1].clone()))));
     Ok(Box::new(move |results| {
-        Ok(Reply::Integer(match results.entry()? {
-            None => -2,
-            Some(entry) => match entry.ttl {
-                None => -1,
-                Some(ttl) => i64::try_from(number(ttl, results)).unwrap_or(i64::MAX),
+        let ttl = match results.entry()?.map(|entry| entry.ttl) {
+            None => return Ok(Reply::Integer(-2)),
+            Some(None) => return Ok(Reply::Integer(-1)),
+            Some(Some(ttl)) => ttl,
+        };
+        let now = date.now();
+        let end = match stores_dates.then(|| results.next()) {
+            Some(Ok(StepResult::Date(Some(stored)))) => {
+                let date = Duration::from_millis(stored);
+                // A member's copy of the clock is late by one commit, which would make the TTL end after the date.
+                let ttl = ttl.min(date.saturating_sub(now));
+                End { ttl, date }
+            }
+            _ => End {
+                ttl,
+                date: now.saturating_add(ttl),
             },
-        }))
+        };
+        Ok(Reply::Integer(
+            i64::try_from(number(end)).unwrap_or(i64::MAX),
+        ))
     }))
 }
 
@@ -253,31 +277,24 @@ fn rounded(time: Duration) -> u128 {
     (time.as_millis() + 500) / 1000
 }
 
-pub(super) fn ttl(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    remaining(namespace, &request, steps, |ttl, _| rounded(ttl))
-}
-
-pub(super) fn pttl(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    remaining(namespace, &request, steps, |ttl, _| ttl.as_millis())
-}
-
-/// The same for the date of the expiry.
-fn expiry_date(
+pub(super) fn ttl(
     namespace: &str,
-    request: &Request,
+    request: Request,
     steps: &mut Vec<Step>,
     calendar: &Calendar,
-    number: fn(Duration) -> u128,
 ) -> Plan<Answer> {
-    let Calendar { date, stores_dates } = calendar.clone();
-    let answer = remaining(namespace, request, steps, move |ttl, results| {
-        number(match stores_dates.then(|| results.next()) {
-            Some(Ok(StepResult::Date(Some(stored)))) => Duration::from_millis(stored),
-            _ => date.now().saturating_add(ttl),
-        })
-    });
-    steps.extend(stores_dates.then(|| Step::GetDate(Get::new(namespace, request[1].clone()))));
-    answer
+    end(namespace, &request, steps, calendar, |it| rounded(it.ttl))
+}
+
+pub(super) fn pttl(
+    namespace: &str,
+    request: Request,
+    steps: &mut Vec<Step>,
+    calendar: &Calendar,
+) -> Plan<Answer> {
+    end(namespace, &request, steps, calendar, |it| {
+        it.ttl.as_millis()
+    })
 }
 
 pub(super) fn expiretime(
@@ -286,7 +303,7 @@ pub(super) fn expiretime(
     steps: &mut Vec<Step>,
     calendar: &Calendar,
 ) -> Plan<Answer> {
-    expiry_date(namespace, &request, steps, calendar, rounded)
+    end(namespace, &request, steps, calendar, |it| rounded(it.date))
 }
 
 pub(super) fn pexpiretime(
@@ -295,7 +312,7 @@ pub(super) fn pexpiretime(
     steps: &mut Vec<Step>,
     calendar: &Calendar,
 ) -> Plan<Answer> {
-    expiry_date(namespace, &request, steps, calendar, |date| {
-        date.as_millis()
+    end(namespace, &request, steps, calendar, |it| {
+        it.date.as_millis()
     })
 }
