@@ -80,6 +80,11 @@ impl Machine {
         self.is_disk_stalled.store(is_stalled, Relaxed);
     }
 
+    /// Returns the free bytes that the member sees.
+    pub(crate) fn free_space(&self) -> u64 {
+        self.disk.lock().free.load(Relaxed)
+    }
+
     /// Sets the free bytes that the member sees.
     pub(crate) fn set_free_space(&self, bytes: u64) {
         self.disk.lock().free.store(bytes, Relaxed);

@@ -51,21 +51,27 @@ fn lock(key: &str) -> Put {
     }
 }
 
-/// A disk may hang, or a link may break in one direction. What is still green must work.
-pub(super) async fn green_means_working(world: &mut World) {
+/// A disk may hang or be full, or a link may break in one direction. What is still green must work.
+pub(super) async fn green_means_working(world: &mut World, day: usize) {
     let (cluster, rng) = (&mut world.cluster, &mut world.rng);
     cluster.settled().await;
     let leader = cluster.leader().await;
     let follower = (leader + rng.random_range(1..3)) % 3;
     let [first, second, third] =
         [leader, follower, 3 - leader - follower].map(|it| &cluster.members()[it]);
-    let fault = rng.random_range(0..6);
+    // The conditions come in a random order. So each week has all faults, and in other pairs.
+    let (fault, free) = (day % 6, machine(second).free_space());
     match fault {
         0 => {}
         1 => cut(first, second),
         2 => cut(second, first),
         3 => cut(second, third),
-        _ => machine(second).stall_disk(true),
+        4 => machine(second).stall_disk(true),
+        // The member still hears the leader, but stores nothing.
+        _ => {
+            machine(second).set_free_space(0);
+            sleep(NOTICE).await;
+        }
     }
     let written = world.admin.write(lock("a:green")).await.expect("put");
     let acknowledged = Instant::now();
@@ -100,6 +106,7 @@ pub(super) async fn green_means_working(world: &mut World) {
     }
     heal();
     machine(&cluster.members()[follower]).stall_disk(false);
+    machine(&cluster.members()[follower]).set_free_space(free);
     cluster.settled().await;
 }
 

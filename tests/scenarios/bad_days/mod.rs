@@ -26,7 +26,7 @@ async fn week(seed: u64, operations: usize) {
     operations::assert_tables_are_complete(&mut world).await;
     let mut conditions = Condition::ALL;
     conditions.shuffle(&mut world.rng);
-    for condition in conditions {
+    for (day, condition) in conditions.into_iter().enumerate() {
         eprintln!("{SEED}={seed}: {condition:?}");
         world.reset().await;
         condition.begin(&mut world).await;
@@ -34,7 +34,7 @@ async fn week(seed: u64, operations: usize) {
         promises::the_cluster_can_be_managed(&mut world, condition).await;
         refusals(&mut world, condition, operations).await;
         promises::only_clients_that_wait_are_served(&mut world).await;
-        green::green_means_working(&mut world).await;
+        green::green_means_working(&mut world, day).await;
         dates::a_date_is_a_date(&mut world).await;
         condition.end(&mut world).await;
     }
