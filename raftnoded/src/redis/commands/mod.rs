@@ -21,6 +21,8 @@ mod streams;
 mod strings;
 mod table;
 
+use std::sync::LazyLock;
+
 use bytes::Bytes;
 use common::{protocol::Step, types::Get};
 
@@ -200,12 +202,29 @@ pub(crate) fn plan_scripted(
     )
 }
 
+/// The names in [`COMMANDS`] as numbers, which are faster to compare.
+static NUMBERS: LazyLock<Vec<u128>> = LazyLock::new(|| {
+    COMMANDS
+        .iter()
+        .map(|it| as_number(it.0.as_bytes()))
+        .collect()
+});
+
+/// Returns the first 16 bytes of a name in lowercase. The numbers have the order of the names.
+fn as_number(name: &[u8]) -> u128 {
+    let mut bytes = [0; 16];
+    for (byte, given) in bytes.iter_mut().zip(name) {
+        *byte = given.to_ascii_lowercase();
+    }
+    u128::from_be_bytes(bytes)
+}
+
 /// Looks a command up, and checks the number of its arguments.
 pub(crate) fn find(request: &Request) -> Result<(&'static str, Handler), Reply> {
     let given = request.first().map_or(&b""[..], |name| name);
-    let lowercase = given.iter().map(u8::to_ascii_lowercase);
-    let found = COMMANDS.binary_search_by(|(name, _, _)| name.bytes().cmp(lowercase.clone()));
-    let Ok(found) = found else {
+    let found = NUMBERS.binary_search(&as_number(given)).ok();
+    let Some(found) = found.filter(|it| COMMANDS[*it].0.as_bytes().eq_ignore_ascii_case(given))
+    else {
         let name = option(given);
         let name = name.escape_debug();
         return Err(Reply::error(format!(
@@ -307,6 +326,6 @@ mod tests {
 
     #[test]
     fn commands_are_ordered_by_name() {
-        assert!(COMMANDS.is_sorted_by_key(|(name, _, _)| *name));
+        assert!(NUMBERS.is_sorted_by(|a, b| a < b));
     }
 }

@@ -8,13 +8,19 @@
 //! A client that has only closed its sending side looks the same, and expects its commands to run. So they are withdrawn
 //! only if the cluster is stalled, or takes longer than [`TIMEOUT`].
 
-use std::{io, time::Duration};
+use std::{
+    future::poll_fn,
+    io,
+    pin::pin,
+    task::{Poll, ready},
+    time::Duration,
+};
 
 use tokio::time::{Instant, sleep};
 
 use super::{TIMEOUT, connection::Connection};
 
-/// How soon a client that has left is noticed. Most requests end before that.
+/// How often a request checks for a client that has left. Most requests end before that.
 pub(super) const CHECK_EVERY: Duration = Duration::from_millis(20);
 
 /// Returns the error that ends a connection without a reply.
@@ -25,15 +31,28 @@ pub(super) fn aborted(reason: &'static str) -> io::Error {
 impl Connection<'_> {
     /// Waits for a request. Fails and drops it if the client has left, or the member stops.
     pub(super) async fn attend<T>(&mut self, request: impl Future<Output = T>) -> io::Result<T> {
-        let abandoned = async {
-            sleep(CHECK_EVERY).await;
-            // Boxed, because each connection needs memory for the largest future.
-            Box::pin(self.abandoned()).await
-        };
+        let (mut request, mut is_late) = (pin!(request), false);
+        // A timer for each command would add a twentieth to its work. So the connection's timer keeps running.
+        let soon = poll_fn(|context| {
+            if let Poll::Ready(result) = request.as_mut().poll(context) {
+                return Poll::Ready(Some(result));
+            }
+            loop {
+                ready!(self.timer.as_mut().poll(context));
+                if std::mem::replace(&mut is_late, true) {
+                    return Poll::Ready(None);
+                }
+                self.timer.as_mut().reset(Instant::now() + CHECK_EVERY);
+            }
+        });
+        if let Some(result) = soon.await {
+            return Ok(result);
+        }
         tokio::select! {
             biased;
             result = request => Ok(result),
-            error = abandoned => Err(error),
+            // Boxed, because each connection needs memory for the largest future.
+            error = Box::pin(self.abandoned()) => Err(error),
         }
     }
 

@@ -1,6 +1,11 @@
 //! One connection: it reads commands, checks its client, and runs the commands in batches.
 
-use std::{future::pending, io, pin::pin, sync::Arc};
+use std::{
+    future::pending,
+    io,
+    pin::{Pin, pin},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use common::{
@@ -10,7 +15,7 @@ use common::{
     transport::{MAX_HANDSHAKE_BYTES, Socket},
     types::MAX_LISTED_CLIENTS,
 };
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -48,6 +53,8 @@ pub(super) struct Connection<'a> {
     pub(super) credit: Credit,
     /// Cancelled when the member stops.
     pub(super) stopping: CancellationToken,
+    /// Tells [`attend`](Self::attend) that a request takes long.
+    pub(super) timer: Pin<Box<Sleep>>,
     caller: Caller,
     visit: &'a Visit,
     is_closed: bool,
@@ -105,6 +112,7 @@ impl<'a> Connection<'a> {
             session,
             credit: Credit::default(),
             stopping,
+            timer: Box::pin(sleep_until(Instant::now())),
             caller,
             visit,
             is_closed,

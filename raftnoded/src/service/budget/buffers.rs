@@ -152,9 +152,14 @@ impl Usage {
     }
 
     /// Reports how much memory the connection holds for a use.
+    #[inline]
     pub fn hold(&mut self, purpose: Use, bytes: usize) {
         self.held[purpose as usize] = bytes;
-        self.charge(self.held.iter().sum::<usize>().saturating_sub(ALLOWANCE));
+        let excess = self.held.iter().sum::<usize>().saturating_sub(ALLOWANCE);
+        // Each command reports several times, and most stay within the allowance.
+        if excess > 0 || self.is_charged() || self.overdraft.is_some() {
+            self.charge(excess);
+        }
     }
 
     fn charge(&mut self, bytes: usize) {
