@@ -72,6 +72,29 @@ async fn a_client_moves_only_after_its_cluster_has_lost_the_majority() {
 
 simulated!(a_client_moves_only_after_its_cluster_has_lost_the_majority);
 
+async fn a_node_that_waits_to_join_ends_no_watch() {
+    let mut cluster = Access::Closed.start(3, &[]).await;
+    let client = cluster.client().await.with_timeout(Duration::from_secs(1));
+    let mut watch = client.namespace("default").watch("").initial();
+    assert_eq!(watch.next().await, Some(Ok(WatchItem::Ready)));
+    let backup = cluster.save_backup().await;
+    cluster.kill_all();
+    cluster.prepare_to_join_first(1);
+    cluster.member(1).start();
+    wait_for("the client names the node", async || {
+        let error = client.revision().await.expect_err("no leader");
+        assert!(error.is_retryable(), "{error}");
+        error.to_string().contains("has not joined").then_some(())
+    })
+    .await;
+    let error = watch.next().await.expect("item").expect_err("no leader");
+    assert!(error.is_retryable(), "{error}");
+    cluster.restore(&backup).await;
+    assert_eq!(watch.next().await, Some(Ok(WatchItem::Resync)));
+}
+
+simulated!(a_node_that_waits_to_join_ends_no_watch);
+
 async fn the_backup_of_another_cluster_is_refused() {
     let mut cluster = Cluster::single(&[]).await;
     let backup = cluster.save_backup().await;

@@ -22,7 +22,7 @@ use rustls::{
     client::{
         ResolvesClientCert, Resumption,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-        verify_server_cert_signed_by_trust_anchor,
+        verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
     crypto::{CryptoProvider, aws_lc_rs, verify_tls13_signature},
     pki_types::{CertificateDer, ServerName, UnixTime},
@@ -247,6 +247,14 @@ impl Peer {
         ParsedCertificate::try_from(own).is_ok_and(|own| {
             verify_server_cert_signed_by_trust_anchor(&own, &roots, &[], always, algorithms).is_ok()
         })
+    }
+
+    /// Returns whether it is a node that no cluster has admitted yet: it has a member's name, but no CA.
+    fn is_joining(&self) -> bool {
+        let ([own], Ok(name)) = (&self.certificates[..], ServerName::try_from(MEMBER_NAME)) else {
+            return false;
+        };
+        ParsedCertificate::try_from(own).is_ok_and(|own| verify_server_name(&own, &name).is_ok())
     }
 }
 
@@ -496,6 +504,7 @@ pub async fn refuse_tls(mut socket: Socket) -> io::Result<()> {
 ///
 /// # Errors
 /// [`io::ErrorKind::PermissionDenied`] if the server belongs to another cluster, or is not closed.
+/// [`io::ErrorKind::NotConnected`] if it waits to join one.
 pub async fn connect(address: &str, credentials: Option<&Credentials>) -> io::Result<Socket> {
     let socket = TcpStream::connect(address).await?;
     tune(&socket)?;
@@ -514,6 +523,11 @@ pub async fn connect(address: &str, credentials: Option<&Credentials>) -> io::Re
     };
     match socket.peer() {
         Some(peer) if credentials.belongs(&peer) => Ok(socket),
+        // It may be the replacement of a member, so clients must keep trying.
+        Some(peer) if peer.is_joining() => Err(io::Error::new(
+            io::ErrorKind::NotConnected,
+            "it has not joined a cluster yet",
+        )),
         _ => denied(format!(
             "{address} does not belong to the cluster that the token is for; nothing was sent to it. If \
              its cluster is open, connect without a token"

@@ -27,15 +27,8 @@ impl Cluster {
         self.members[0].restore(backup);
         self.members[0].start();
         self.leader().await;
-        let first = self.members[0].peer().to_owned();
         for index in 1..self.members.len() {
-            let member = &mut self.members[index];
-            member.wipe();
-            for flag in ["--peers", "--join", "--token", "--ca"] {
-                member.unset(flag);
-            }
-            member.set(&["--join", &first]);
-            self.give_token(index);
+            self.prepare_to_join_first(index);
         }
         self.start_all();
         wait_for("all members vote", async || {
@@ -45,6 +38,18 @@ impl Cluster {
         })
         .await;
         self.settled().await;
+    }
+
+    /// Gives a stopped member an empty data directory, and lets its next start join the first member.
+    pub(crate) fn prepare_to_join_first(&mut self, index: usize) {
+        let first = self.members[0].peer().to_owned();
+        let member = &mut self.members[index];
+        member.wipe();
+        for flag in ["--peers", "--join", "--token", "--ca"] {
+            member.unset(flag);
+        }
+        member.set(&["--join", &first]);
+        self.give_token(index);
     }
 }
 

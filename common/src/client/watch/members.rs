@@ -155,7 +155,7 @@ impl Members {
             } else if let Some(error) =
                 failures.take(|it| matches!(it, Error::Unauthenticated { .. }))
             {
-                // Only now, because a node that waits to join accepts no token.
+                // Only now, because one of the addresses may belong to another cluster.
                 return Err(error);
             } else if began.elapsed() >= self.client.timeout {
                 return Err(failures.final_error());
