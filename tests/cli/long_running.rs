@@ -180,6 +180,9 @@ async fn commands_continue_with_a_rotated_token() {
     leader.shows("ada").await;
     let mut candidate = app.start("elect default chief bob --ttl 6s", &[]);
     let mut observer = app.start("elect default chief --observe", &[]);
+    // It connects again for each look.
+    let mut status = app.start("status --watch --interval 100ms", &[]);
+    status.shows("leader").await;
     candidate.notes("waiting").await;
     observer.shows("ada").await;
     watchers.have("old-token").await;
@@ -193,9 +196,10 @@ async fn commands_continue_with_a_rotated_token() {
 
     // A shell empties the file before the next token exists.
     let (old, new) = (app.token_id(), done(&app.admin, "token new app"));
+    let space = cluster.client().await.namespace("default");
     fs::write(&app.file, "").expect("file");
     revoke(old);
-    app.put("late-token");
+    space.put("app/db", "late-token").await.expect("put");
     fs::write(&app.file, new).expect("file");
     watchers.have("late-token").await;
 
@@ -207,13 +211,14 @@ async fn commands_continue_with_a_rotated_token() {
     .await;
     lock.shows("job/").await;
     leader.shows("ada").await;
+    status.shows("leader").await;
     leader.send(Signal::INT);
     candidate.shows("bob").await;
     observer.shows("bob").await;
 
     // Without a new token, a revocation ends them.
     revoke(app.token_id());
-    for command in [&mut watchers.watch, &mut lock, &mut keepalive] {
+    for command in [&mut watchers.watch, &mut lock, &mut keepalive, &mut status] {
         assert_ne!(command.exit_code().await, Some(0));
     }
     watchers.stop().await;

@@ -109,7 +109,9 @@ impl Backup {
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         let read = self.read().await;
         if let (Err(Error::Unauthenticated { .. }), Some(credentials)) = (&read, &*self.credentials)
-            && credentials.reload(self.control.token.as_ref())
+            && credentials
+                .await_reload(self.control.token.as_ref(), Instant::now() + self.timeout)
+                .await
         {
             self.control = link::control(&self.route, Some(credentials), self.timeout).await?;
             return self.read().await;

@@ -18,7 +18,7 @@ use crate::{
     error::{Error, format_duration},
     protocol::{
         Command, DataClient, Feature, HistoryQuery, HistoryReply, Outcome, Payload, Query,
-        QueryReply, ReadIndex, Retry, Since, Witness, mismatch,
+        QueryReply, ReadIndex, Requeue, Retry, Run, Since, Step, Witness, mismatch,
     },
     transport::{OversizedMessage, context_until},
     types::{
@@ -257,10 +257,21 @@ impl Client {
                 // Boxed, because the future of each write has room for it.
                 None => Box::pin(self.new_ticket(sessions, deadline)).await?,
             };
+            let cluster = self.router.restored_at();
             let sent = self
                 .send(deadline, Kind::Once, Some(ticket.tag), command)
                 .await;
             match sent {
+                // A retry was refused before it reached the log, as by a full cluster.
+                Err(unknown @ Error::OutcomeUnknown { .. }) if Instant::now() < deadline => {
+                    // Boxed, because the future of each write has room for it.
+                    match Box::pin(self.settle(deadline, ticket.tag, command)).await {
+                        _ if self.router.restored_at() != cluster => return Err(unknown),
+                        Ok(Some(outcome)) => return Ok(outcome),
+                        Ok(None) => {}
+                        Err(_) => return Err(unknown),
+                    }
+                }
                 // Only the first attempt returns these errors: nothing was applied.
                 Err(Error::Rejected(Rejection::SessionExpired { session }))
                     if Instant::now() < deadline =>
@@ -278,6 +289,25 @@ impl Client {
                 }
                 result => return result,
             }
+        }
+    }
+
+    /// Finds out whether a write was applied, and returns its reply if so. Otherwise it never will be, because an empty
+    /// write has taken its tag.
+    async fn settle(
+        &self,
+        deadline: Instant,
+        tag: Tag,
+        command: &Command,
+    ) -> Result<Option<Outcome>, Error> {
+        let empty = Command::Run(Run {
+            steps: vec![Step::Requeue(Requeue)],
+            ..Run::default()
+        });
+        let send = |command| self.send(deadline, Kind::Once, Some(tag), command);
+        match send(&empty).await {
+            Err(Error::Rejected(Rejection::TagReused)) => send(command).await.map(Some),
+            sent => sent.map(|_| None),
         }
     }
 

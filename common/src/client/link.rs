@@ -18,7 +18,7 @@ use crate::{
     token::Token,
     transport::{
         self, AwaitLeader, Connection, Credentials, Hello, HelloReply, LATEST_PROTOCOL,
-        MAX_HANDSHAKE_BYTES, MAX_REPLY_BYTES, PROTOCOL_VERSION, Service, Welcome, Wire,
+        MAX_HANDSHAKE_BYTES, MAX_REPLY_BYTES, PROTOCOL_VERSION, Reload, Service, Welcome, Wire,
         context_until, exchange, framed, reframe,
     },
     types::{Leader, NodeId, Revision},
@@ -247,15 +247,27 @@ where
     Response<Resp>: Wire,
     ClientMessage<Req>: Wire,
 {
-    let mut reloadable = credentials;
+    let mut is_first = true;
     loop {
         let used = credentials.map(Credentials::latest);
         let token = used.as_ref().and_then(Credentials::token);
-        match connect_once(address, used.as_ref(), hello.clone(), timeout).await {
-            Err(Error::Unauthenticated { .. })
-                if reloadable.take().is_some_and(|it| it.reload(token)) => {}
-            opened => return opened,
+        let opened = connect_once(address, used.as_ref(), hello.clone(), timeout).await;
+        match (&opened, credentials) {
+            (Ok(_), Some(credentials)) => credentials.note_accepted(),
+            (Err(Error::Unauthenticated { message }), Some(credentials)) => {
+                match credentials.reload(token) {
+                    Reload::Replaced if std::mem::take(&mut is_first) => continue,
+                    // The caller retries, and finds the new token then.
+                    Reload::Replaced | Reload::Expected => {
+                        let reason = message.clone();
+                        return Err(Error::Unreachable { reason });
+                    }
+                    Reload::Failed => {}
+                }
+            }
+            _ => {}
         }
+        return opened;
     }
 }
 

@@ -15,7 +15,7 @@ use futures::{StreamExt, stream::FuturesUnordered};
 use super::{link::Link, route::Router};
 use crate::{
     error::Error,
-    transport::{AwaitLeader, Hello, Service, Welcome},
+    transport::{AwaitLeader, FORWARDING, Hello, Service, Welcome},
     types::{Leader, NodeId},
 };
 
@@ -309,7 +309,10 @@ impl Router {
         address: &str,
         follow_leader: bool,
     ) -> Result<(Link, Welcome), Error> {
-        let hello = Hello::new(Service::Data, follow_leader);
+        let mut hello = Hello::new(Service::Data, follow_leader);
+        if self.config.relay {
+            hello.program.push_str(FORWARDING);
+        }
         let timeout = self.config.connect_timeout;
         let (link, welcome) = match &self.local {
             Some(member) if member.address() == address => Link::local(member, hello),

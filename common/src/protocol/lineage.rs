@@ -41,7 +41,7 @@ impl Lineage {
     }
 
     /// Reads an id in hexadecimal digits.
-    pub(crate) fn of(id: &str) -> Self {
+    pub fn of(id: &str) -> Self {
         let id = u128::from_str_radix(id, 16).unwrap_or_default();
         Self {
             family: id & FAMILY,
@@ -53,7 +53,7 @@ impl Lineage {
     }
 
     /// Whether this cluster is a relative of `other`, and was restored later.
-    pub(crate) fn succeeds(self, other: Self) -> bool {
+    pub fn succeeds(self, other: Self) -> bool {
         self.family == other.family && self.restored_at > other.restored_at
     }
 }

@@ -34,6 +34,7 @@ use crate::{
 
 pub(crate) use codec::context_until;
 pub use codec::{MessageCodec, OversizedMessage, Wire, read_postcard, write_postcard};
+pub(crate) use rotation::Reload;
 pub use socket::{
     BufferedTcp, Credentials, MEMBER_NAME, Peer, Socket, connect, key_of, refuse_tls, server_config,
 };
@@ -109,6 +110,10 @@ pub struct AwaitLeader {
     /// The address of the former leader, which does not count.
     pub other_than: Option<String>,
 }
+
+/// The end of [`Hello::program`] if a member forwards requests. Only `raftnoded` may use it.
+#[doc(hidden)]
+pub const FORWARDING: &str = " (forwarding)";
 
 impl Hello {
     /// "RNC1".

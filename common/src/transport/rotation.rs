@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use super::Credentials;
 use crate::token::Token;
 
-/// How long a client waits for a new token after the one of its connection was revoked.
+/// How long a client waits for a new token after its own was revoked.
 const GRACE: Duration = Duration::from_secs(3);
 
 /// How often it looks for one during that time.
@@ -20,7 +20,26 @@ const INTERVAL: Duration = Duration::from_millis(100);
 /// The source of new credentials, and its last result.
 pub(super) struct Rotation {
     load: Box<dyn Fn() -> Option<Credentials> + Send + Sync>,
-    latest: Mutex<Credentials>,
+    state: Mutex<State>,
+}
+
+struct State {
+    latest: Credentials,
+    /// Whether a member has ever accepted a token. Otherwise it is wrong, not revoked.
+    was_accepted: bool,
+    /// When the latest token was first rejected.
+    rejected_at: Option<Instant>,
+}
+
+/// What follows the rejection of a token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reload {
+    /// New connections have another token.
+    Replaced,
+    /// There is no other token yet, but a file may be written just after the revocation.
+    Expected,
+    /// The rejection is final.
+    Failed,
 }
 
 impl fmt::Debug for Rotation {
@@ -48,7 +67,11 @@ impl Credentials {
     pub fn with_reload(mut self, load: impl Fn() -> Option<Self> + Send + Sync + 'static) -> Self {
         self.rotation = Some(Arc::new(Rotation {
             load: Box::new(load),
-            latest: Mutex::new(self.clone()),
+            state: Mutex::new(State {
+                latest: self.clone(),
+                was_accepted: false,
+                rejected_at: None,
+            }),
         }));
         self
     }
@@ -56,32 +79,50 @@ impl Credentials {
     /// Returns the credentials for a new connection.
     pub(crate) fn latest(&self) -> Self {
         match &self.rotation {
-            Some(rotation) => rotation.latest.lock().clone(),
+            Some(rotation) => rotation.state.lock().latest.clone(),
             None => self.clone(),
         }
     }
 
-    /// Loads the credentials again. Returns whether new connections have another token than `rejected`.
-    pub(crate) fn reload(&self, rejected: Option<&Token>) -> bool {
-        let Some(rotation) = &self.rotation else {
-            return false;
-        };
-        let mut latest = rotation.latest.lock();
-        if let Some(loaded) = (rotation.load)().filter(|it| it.ca() == self.ca()) {
-            *latest = loaded;
+    /// Notes that a member has accepted the latest token.
+    pub(crate) fn note_accepted(&self) {
+        if let Some(rotation) = &self.rotation {
+            let mut state = rotation.state.lock();
+            (state.was_accepted, state.rejected_at) = (true, None);
         }
-        latest.token() != rejected
     }
 
-    /// Like [`Credentials::reload`], but waits briefly: a file may be written just after the revocation.
-    pub(crate) async fn await_reload(&self, rejected: Option<&Token>, deadline: Instant) -> bool {
-        let deadline = deadline.min(Instant::now() + GRACE);
-        while !self.reload(rejected) {
-            if self.rotation.is_none() || Instant::now() + INTERVAL >= deadline {
-                return false;
+    /// Loads the credentials again, because a token was rejected.
+    pub(crate) fn reload(&self, rejected: Option<&Token>) -> Reload {
+        let Some(rotation) = &self.rotation else {
+            return Reload::Failed;
+        };
+        let mut state = rotation.state.lock();
+        if let Some(loaded) = (rotation.load)().filter(|it| it.ca() == self.ca()) {
+            if loaded.token() != state.latest.token() {
+                state.rejected_at = None;
             }
-            tokio::time::sleep(INTERVAL).await;
+            state.latest = loaded;
         }
-        true
+        if state.latest.token() != rejected {
+            return Reload::Replaced;
+        }
+        let waited = state.rejected_at.get_or_insert_with(Instant::now).elapsed();
+        match state.was_accepted && waited < GRACE {
+            true => Reload::Expected,
+            false => Reload::Failed,
+        }
+    }
+
+    /// Like [`Credentials::reload`], but waits while a new token is expected. Returns whether there is one.
+    pub(crate) async fn await_reload(&self, rejected: Option<&Token>, deadline: Instant) -> bool {
+        loop {
+            match self.reload(rejected) {
+                Reload::Expected if Instant::now() + INTERVAL < deadline => {
+                    tokio::time::sleep(INTERVAL).await;
+                }
+                reload => return reload == Reload::Replaced,
+            }
+        }
     }
 }

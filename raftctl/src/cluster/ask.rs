@@ -5,6 +5,7 @@ use std::time::Duration;
 use common::{
     Client, Error,
     client::Route,
+    protocol::Lineage,
     transport::Credentials,
     types::{Lag, Member, MemberStatus, Role, TransferDirection},
 };
@@ -139,7 +140,7 @@ pub(crate) fn assemble(replies: Vec<Reply>) -> Result<Survey, Error> {
             Err(error) => errors.push((address, error)),
         }
     }
-    let Some(cluster_id) = majority_cluster(&reports) else {
+    let Some(cluster_id) = majority_cluster(&reports).map(|id| follow_restore(id, &reports)) else {
         return Err(unreachable(&errors));
     };
     let mut remarks = Vec::new();
@@ -381,6 +382,27 @@ fn majority_cluster(reports: &[(String, MemberStatus)]) -> Option<String> {
         .cloned()
 }
 
+/// Returns the latest relative that was restored after a cluster, unless most voters of that cluster have responded.
+/// Clients choose in the same way.
+fn follow_restore(id: String, reports: &[(String, MemberStatus)]) -> String {
+    let all = || reports.iter().map(|(_, status)| status);
+    let own = || all().filter(|status| status.cluster_id == id);
+    let has_majority = own().any(|status| {
+        let voters = || status.members.iter().filter(|member| member.voter);
+        let up = voters().filter(|voter| own().any(|other| other.id == voter.id));
+        up.count() > voters().count() / 2
+    });
+    if has_majority {
+        return id;
+    }
+    all().fold(id, |latest, status| {
+        match Lineage::of(&status.cluster_id).succeeds(Lineage::of(&latest)) {
+            true => status.cluster_id.clone(),
+            false => latest,
+        }
+    })
+}
+
 /// Returns the entry of a node that is in no membership.
 fn own_entry(status: &MemberStatus) -> Member {
     Member {
@@ -409,7 +431,7 @@ fn unreachable(errors: &[(String, Error)]) -> Error {
 
 fn reason(error: &Error) -> String {
     match error {
-        Error::Unreachable { reason } => reason.clone(),
+        Error::Unreachable { reason } | Error::Overloaded { reason, .. } => reason.clone(),
         error => error.to_string(),
     }
 }

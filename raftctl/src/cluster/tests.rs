@@ -1,5 +1,6 @@
 use common::{
     Error,
+    protocol::Lineage,
     types::{Formats, Lag, Role},
 };
 
@@ -285,6 +286,21 @@ fn a_member_reached_twice_counts_once_and_a_wrong_endpoint_is_told() {
             "127.0.0.1:9 did not respond: Connection refused"
         ]
     );
+}
+
+#[test]
+fn a_restored_member_replaces_a_cluster_without_a_majority() {
+    let restored = MemberStatus {
+        cluster_id: format!("{:032x}", Lineage::descendant(0xc0ffee, 1 << 50)),
+        members: vec![member(1)],
+        ..status(1, Role::Leader, Some(1))
+    };
+    for (survivors, expected) in [(1, &*restored.cluster_id), (2, "c0ffee")] {
+        let old = all_well().into_iter().take(survivors);
+        let replies = old.chain([restored.clone()]).enumerate();
+        let replies = replies.map(|(at, status)| (format!("host{at}:7420"), Ok(status)));
+        assert_eq!(assemble(replies.collect()).unwrap().cluster_id, expected);
+    }
 }
 
 #[test]

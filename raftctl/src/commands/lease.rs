@@ -181,17 +181,17 @@ async fn keep_alive(
     output: &Output,
 ) -> Result<(), Failure> {
     let every = (info.ttl / 3).max(MIN_PAUSE);
-    // Two attempts may fail before the lease expires.
+    // Two attempts may time out before the lease expires.
     let client = client.with_timeout(every);
-    let mut expires = began + info.ttl;
+    let (mut expires, mut has_failed) = (began + info.ttl, false);
     loop {
         output.flush()?;
-        tokio::time::sleep(every).await;
+        tokio::time::sleep(if has_failed { MIN_PAUSE } else { every }).await;
         let began = Instant::now();
         match client.write(KeepAliveLease { id: info.id }).await {
             Ok(kept) => {
                 info = kept;
-                expires = began + info.ttl;
+                (expires, has_failed) = (began + info.ttl, false);
                 output.done_as(&lease(&info), summary(&info))?;
             }
             Err(error @ Error::Rejected(Rejection::LeaseNotFound { .. })) => {
@@ -201,7 +201,11 @@ async fn keep_alive(
                 output.note(&format!("lease {} may have expired", info.id));
                 return Err(error.into());
             }
-            Err(error) => output.note(&format!("not kept alive this time: {error}")),
+            Err(_) if has_failed => {}
+            Err(error) => {
+                has_failed = true;
+                output.note(&format!("not kept alive this time: {error}"));
+            }
         }
     }
 }

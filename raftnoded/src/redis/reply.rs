@@ -55,9 +55,11 @@ impl Reply {
         Self::Error(TOO_SLOW.to_owned())
     }
 
-    /// Returns whether this is one of the three errors above. Redis lacks them, so no program expects them.
+    /// Returns whether this is one of the three errors above, or the limit of a Bloom filter. Redis lacks them,
+    /// so no program expects them.
     pub(crate) fn is_limit(&self) -> bool {
-        matches!(self, Self::Error(message) if [TOO_LARGE, TOO_MANY, TOO_SLOW].contains(&message.as_str()))
+        matches!(self, Self::Error(message) if [TOO_LARGE, TOO_MANY, TOO_SLOW].contains(&message.as_str())
+            || message.starts_with(TOO_LARGE_FILTER))
     }
 
     /// Returns whether this error says that there is no room.
@@ -263,6 +265,8 @@ const TOO_LARGE: &str = "ERR the reply is too large; read fewer keys";
 const TOO_MANY: &str = "ERR the command needs too many elements, and changed nothing; use a smaller range or count, or scan";
 
 const TOO_SLOW: &str = "ERR the pattern takes too long to match; use a shorter one";
+
+const TOO_LARGE_FILTER: &str = "ERR a Bloom filter has at most";
 
 pub(crate) const WRONG_TYPE: &str =
     "WRONGTYPE Operation against a key holding the wrong kind of value";

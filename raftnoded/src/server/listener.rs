@@ -93,7 +93,7 @@ impl Server {
         let server = Arc::clone(self);
         let stopping = connections.stopping();
         let limit = server.gateway.service.bounds().max_connections;
-        connections.accept(
+        let places = connections.accept(
             listener,
             limit,
             MAX_PENDING_LOGINS,
@@ -111,6 +111,7 @@ impl Server {
                 }
             },
         );
+        self.gateway.service.add_port(places);
     }
 
     /// Performs the TLS handshake, if there is one, and recognizes the protocol. With `may_idle`, the client

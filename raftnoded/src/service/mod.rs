@@ -54,6 +54,7 @@ use crate::{
     config::{Config, Store},
     engine::Engine,
     process::{
+        connections::Places,
         disk::Disk,
         memory::{self, Pools},
     },
@@ -189,6 +190,8 @@ pub struct Service {
     slow: SlowRequests,
     errors: Errors,
     clients: Clients,
+    /// The ports for clients.
+    ports: Mutex<Vec<Places>>,
     watches: TaskTracker,
     /// Running requests. It is closed when the member starts to drain.
     requests: TaskTracker,
@@ -223,6 +226,7 @@ impl Service {
             slow: SlowRequests::default(),
             errors: Errors::default(),
             clients: Clients::default(),
+            ports: Mutex::default(),
             watches: TaskTracker::new(),
             requests: TaskTracker::new(),
             stopping: CancellationToken::new(),

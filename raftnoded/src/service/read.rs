@@ -321,7 +321,7 @@ impl Reading<'_> {
         let tick = Upkeep::Expire { limit: 0 }.encode();
         match self
             .service
-            .propose(&self.permit, self.call, tick, None)
+            .propose(&self.permit, self.call, tick, None, drop)
             .await
         {
             // Without writes, expired keys stay visible with a TTL of zero.

@@ -36,6 +36,8 @@ struct Rules {
     pending: Cost,
     /// The growth of the steps that are admitted.
     admitted: u64,
+    /// Whether it only stores values. It then gets no reserve for new ones of the same size.
+    must_shrink: bool,
 }
 
 impl Supervisor for Rules {
@@ -84,12 +86,12 @@ impl Supervisor for Rules {
         let Some(growth) = growth else {
             return Ok(());
         };
+        let space = self.service.replica()?.consensus.free_space();
         let (bytes, claim) = match u64::try_from(effect.growth) {
-            Err(_) => (0, Claim::Control),
-            Ok(net) if net == 0 || effect.has_taken => (net, Claim::Work),
+            Err(_) => return space.accepts(Claim::Control),
+            Ok(net) if (net == 0 && !self.must_shrink) || effect.has_taken => (net, Claim::Work),
             Ok(_) => (growth, claim),
         };
-        let space = self.service.replica()?.consensus.free_space();
         space.admit(self.admitted + bytes, claim)?;
         self.admitted += bytes;
         Ok(())
@@ -138,6 +140,7 @@ impl Service {
             permit: permit.clone(),
             pending: unadmitted.unwrap_or(Cost::NO_GROWTH),
             admitted: 0,
+            must_shrink: unadmitted.is_some_and(|it| !it.removes),
         })))
     }
 }

@@ -12,10 +12,11 @@ use super::{
     access::{Need, Permit},
     budget::RETRY_AFTER,
     commands::{self, Cost},
+    internal,
     observe::activity::Work,
 };
 use crate::{
-    raft::{Claim, ProposeError, Reservation},
+    raft::{Claim, LateAnswer, ProposeError, Reservation},
     state_machine::{self, Interpreter, Policy, Reply, cost::estimate},
 };
 
@@ -42,7 +43,6 @@ impl Service {
                     true => Some(Box::pin(self.budget.exclude(call.reply_deadline())).await?),
                     false => None,
                 };
-                let reserved = reserve(replica, command, cost)?;
                 let policy = Policy {
                     create_namespaces: self.node.config.auto_create_namespaces,
                     max_value_bytes: self.node.bounds.max_value_bytes as u64,
@@ -54,6 +54,9 @@ impl Service {
                 let mut line = None;
                 loop {
                     let permit = self.permit(call.sender, Need::Write(command)).await?;
+                    let author = permit.author();
+                    let tag = tag_of(author.user, call.tag, command);
+                    let reserved = reserve(replica, command, tag, cost)?;
                     let level = || replica.consensus.level();
                     if uses.may_need_much_memory(policy.max_value_bytes, level) {
                         // Boxed, because the future of each request has room for it.
@@ -64,8 +67,6 @@ impl Service {
                     {
                         line = self.audit(call.sender, audit).await?;
                     }
-                    let author = permit.author();
-                    let tag = tag_of(author.user, call.tag, command);
                     let entry = state_machine::encode(command, tag, policy, author);
                     let proposed = match self.check_entry(replica, entry.len()) {
                         Ok(()) => {
@@ -75,7 +76,8 @@ impl Service {
                             let interpreter = (has_scripts || unadmitted.is_some())
                                 .then(|| self.interpreter(&permit, unadmitted))
                                 .transpose()?;
-                            self.propose(&permit, call, entry, interpreter).await
+                            let audit = |late| self.audit_late(call.sender, line.clone(), late);
+                            self.propose(&permit, call, entry, interpreter, audit).await
                         }
                         Err(error) => Err(error),
                     };
@@ -84,13 +86,7 @@ impl Service {
                         Ok(reply) => reply.map_err(Error::from),
                         Err(error) => Err(error),
                     };
-                    // After `NotLeader`, the next leader audits it.
-                    if !matches!(result, Err(Error::NotLeader { .. })) {
-                        self.audit_result(line, result.as_ref().err());
-                    }
-                    if let (Ok(outcome), Some(_)) = (&result, self.keys()) {
-                        self.audit_new_namespaces(call.sender, outcome);
-                    }
+                    self.audit_write(call.sender, line, &result);
                     return result;
                 }
             },
@@ -157,20 +153,21 @@ impl Service {
         Ok(())
     }
 
-    /// Proposes an encoded log entry, and waits until it is applied.
+    /// Proposes an encoded log entry, and waits until it is applied. `late` gets the answer if the wait ends earlier.
     pub(super) async fn propose(
         &self,
         _: &Permit,
         call: &Call,
         entry: Vec<u8>,
         interpreter: Option<Box<dyn Interpreter>>,
+        late: impl FnOnce(LateAnswer),
     ) -> Result<Reply, Error> {
         let until = call.reply_deadline();
         Err(
             match self
                 .replica()?
                 .consensus
-                .propose_with(entry, interpreter, until)
+                .propose_with(entry, interpreter, until, late)
                 .await
             {
                 Ok(reply) => return Ok(reply),
@@ -190,25 +187,34 @@ impl Service {
     }
 }
 
-/// Reserves room for a command. In a full cluster, a transaction that also removes data gets none. Its cost is returned
-/// instead, because a rehearsal must admit it by its net effect.
+/// Reserves room for a command. In a full cluster, one that may free space gets none. Its cost is returned instead,
+/// because a rehearsal must admit it by its net effect.
 fn reserve<'a>(
     replica: &'a Replica,
     command: &Command,
+    tag: Option<Tag>,
     cost: Cost,
 ) -> Result<Result<Option<Reservation<'a>>, Cost>, Error> {
     let space = replica.consensus.free_space();
-    let is_atomic = || {
-        matches!(command, Command::Txn(_))
-            || matches!(command, Command::Run(run) if run.all_or_none)
+    let full = match space.reserve(cost.growth, cost.claim) {
+        Err(full @ Error::ReadOnly { .. }) => full,
+        reserved => return reserved.map(Ok),
     };
-    match space.reserve(cost.growth, cost.claim) {
-        Err(Error::ReadOnly { .. })
-            if cost.removes && is_atomic() && replica.consensus.has(Feature::Scripts) =>
-        {
-            space.accepts(Claim::Control).map(|()| Err(cost))
-        }
-        reserved => reserved.map(Ok),
+    space.accepts(Claim::Control)?;
+    // A retry only fetches its reply.
+    if let Some(tag) = tag
+        && state_machine::has_reply(&*replica.engine.snapshot(), tag).map_err(internal)?
+    {
+        return Ok(Ok(None));
+    }
+    // The steps of another run may belong to several clients.
+    let is_whole = matches!(
+        command,
+        Command::Put(_) | Command::Edit(_) | Command::Txn(_)
+    ) || matches!(command, Command::Run(run) if run.all_or_none || run.steps.len() == 1);
+    match is_whole && replica.consensus.has(Feature::Scripts) {
+        true => Ok(Err(cost)),
+        false => Err(full),
     }
 }
 

@@ -6,12 +6,13 @@ use common::{
     protocol::{HistoryQuery, Undo},
     types::WatchTarget,
 };
+use hyper::Method;
 use rand::{RngExt, seq::IndexedRandom};
 use tokio::time::sleep;
 
 use super::world::{Redis, SHOP, World};
 use crate::harness::{
-    cluster::wait_for,
+    cluster::{Cluster, Http, wait_for},
     resp::{command, eval, show},
     simulation::machine,
 };
@@ -127,3 +128,19 @@ pub(super) async fn a_date_is_a_date(world: &mut World) {
     }
     correct_clocks(world).await;
 }
+
+async fn a_time_before_now_does_not_depend_on_the_member() {
+    let cluster = Cluster::start(&[]).await;
+    let follower = cluster.follower().await;
+    machine(&cluster.members()[follower]).set_date_ahead(3600);
+    let space = cluster.client().await.namespace("default");
+    for value in ["old", "new"] {
+        sleep(Duration::from_secs(10)).await;
+        space.put("k", value).await.expect("put");
+    }
+    let mut http = Http::new(cluster.address(follower));
+    let past = http.send(Method::GET, "/v1/kv/default/k?at=5s", &[], "");
+    assert_eq!(past.await.expect("response").into_body(), "old");
+}
+
+simulated!(a_time_before_now_does_not_depend_on_the_member);

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::world::{SHOP, World};
 use crate::harness::{
-    cluster::{Cluster, DEFAULT_TIMEOUT, FAST_ELECTIONS, Http, wait_for, within},
+    cluster::{Cluster, DEFAULT_TIMEOUT, Direct, FAST_ELECTIONS, Http, wait_for, within},
     simulation::{cut, heal, machine},
 };
 
@@ -235,3 +235,24 @@ async fn a_follower_that_cannot_forward_requests_is_not_ready() {
 }
 
 simulated!(a_follower_that_cannot_forward_requests_is_not_ready);
+
+async fn a_leader_without_room_for_connections_has_an_alarm_and_serves_its_followers() {
+    let cluster = Cluster::start(&["--max-connections", "8"]).await;
+    cluster.settled().await;
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let mut held = Vec::new();
+    while let Ok(direct) = Direct::open(cluster.address(leader), false).await {
+        held.push(direct);
+    }
+    let has_alarm = async |expected| {
+        let alarms = cluster.status(leader).await?.alarms;
+        (alarms.iter().any(|it| it.contains("--max-connections")) == expected).then_some(())
+    };
+    wait_for("the alarm begins", async || has_alarm(true).await).await;
+    let direct = cluster.direct(follower).await;
+    direct.put("default", "k", "v").await.expect("put");
+    drop(held);
+    wait_for("the alarm ends", async || has_alarm(false).await).await;
+}
+
+simulated!(a_leader_without_room_for_connections_has_an_alarm_and_serves_its_followers);

@@ -9,6 +9,7 @@ mod green;
 mod operations;
 mod promises;
 mod remedies;
+mod reserve;
 mod restore;
 mod subcommands;
 mod withdrawal;
@@ -32,6 +33,7 @@ async fn week(seed: u64, operations: usize) {
         condition.begin(&mut world).await;
         promises::jobs_move_and_none_vanishes(&mut world, condition).await;
         promises::the_cluster_can_be_managed(&mut world, condition).await;
+        promises::a_value_can_shrink(&mut world, condition).await;
         refusals(&mut world, condition, operations).await;
         promises::only_clients_that_wait_are_served(&mut world).await;
         green::green_means_working(&mut world, day).await;

@@ -25,7 +25,7 @@ const WRITES: &[&str] = &[
     "set $s $m nx ex $t", "setex $s $t $v", "setnx $s $v", "setrange $s $o $m", "sinterstore $e $e $e",
     "sunionstore $e $e $e", "xadd $x * $m $v", "xadd $x maxlen 1 * $m $v", "zadd $z 1 $v", "zdiffstore $z 2 $z $z",
     "zincrby $z 1 $m", "zinterstore $z 2 $z $z", "zrangestore $z $z 0 -1", "zunionstore $z 2 $z $z",
-    "rename $k $k", "renamenx $k $k",
+    "rename $k $k", "renamenx $k $k", "bf.reserve $b 0.01 100000000000",
 ];
 
 /// The commands that remove or move data, or let it expire. They work in a full cluster.

@@ -19,13 +19,18 @@ use super::{
 use crate::harness::resp::{command, eval, show};
 
 /// Parts of the errors of our limits. After any other error, Redis itself keeps the earlier writes.
-const LIMITS: [&str; 5] = [
+const LIMITS: [&str; 6] = [
     "-OOM ",
     "-NOPERM ",
     "exceeds",
     "too many elements",
     "too large",
+    "has at most",
 ];
+
+/// A script that takes a job as Laravel does.
+pub(super) const WORKER: &str =
+    "return redis.call('zadd', 'a:reserved', 1, redis.call('lpop', 'a:ready'))";
 
 fn names_a_limit(reply: &str) -> bool {
     LIMITS.iter().any(|part| reply.contains(part))
@@ -115,16 +120,19 @@ pub(super) async fn jobs_move_and_none_vanishes(world: &mut World, condition: Co
         condition.renew(world).await;
         let next = redis.run("LINDEX a:ready 0").await;
         let mut other = world.redis().await;
-        let commands = match world.rng.random_range(0..7) {
+        let commands = match world.rng.random_range(0..8) {
+            // At a shutdown, any connection returns the jobs to their end of the list.
+            7 => {
+                assert_eq!(other.run("LPOP a:ready").await, next);
+                vec![command(&format!("LPUSH a:active {next}"))]
+            }
             // A pool may give the retry another connection.
             6 => {
                 assert_eq!(other.run("LPOP a:ready").await, next);
                 vec![command(&format!("ZADD a:reserved 1 {next}"))]
             }
             0 => vec![command("BLMOVE a:ready a:active LEFT RIGHT 1")],
-            1 => vec![eval(
-                "redis.call('zadd', 'a:reserved', 1, redis.call('lpop', 'a:ready'))",
-            )],
+            1 => vec![eval(WORKER)],
             2 => vec![eval(
                 "local job = redis.call('lmove', 'a:ready', 'a:active', 'left', 'right')
                  redis.call('set', 'a:lock:' .. job, 'token', 'ex', 129600)
@@ -161,6 +169,25 @@ pub(super) async fn jobs_move_and_none_vanishes(world: &mut World, condition: Co
     redis.run("DEL a:active a:reserved").await;
 }
 
+/// A write that frees space succeeds, although it stores a value.
+pub(super) async fn a_value_can_shrink(world: &mut World, condition: Condition) {
+    condition.renew(world).await;
+    let set = "SET a:large small";
+    let commands = match world.rng.random_range(0..4) {
+        0 => vec![command(set)],
+        1 => ["MULTI", set, "EXEC"].map(command).into(),
+        2 => vec![eval("return redis.call('set', 'a:large', 'small')")],
+        _ => {
+            let space = world.client().namespace(SHOP);
+            space.put("a:large", "small").await.expect("put");
+            Vec::new()
+        }
+    };
+    let mut redis = world.redis().await;
+    let reply = show(&call_all(&mut redis, &commands).await);
+    assert_eq!(redis.run("STRLEN a:large").await, "5", "{reply}");
+}
+
 /// Operators get tokens and change quotas, and programs get locks.
 pub(super) async fn the_cluster_can_be_managed(world: &mut World, condition: Condition) {
     condition.renew(world).await;
@@ -181,6 +208,12 @@ pub(super) async fn the_cluster_can_be_managed(world: &mut World, condition: Con
     assert_eq!(redis.run("DEL a:mutex a:scripted").await, "2");
 }
 
+/// Prepares a transaction with a watched key, up to its EXEC.
+async fn watch_and_queue(redis: &mut Redis, words: &str) {
+    let commands = ["WATCH a:watched", "MULTI", words].map(command);
+    assert_eq!(show(&call_all(redis, &commands).await), "QUEUED");
+}
+
 /// Without a majority, the commands of clients that leave have no effect. That of a client that stays is applied once.
 pub(super) async fn only_clients_that_wait_are_served(world: &mut World) {
     let (mut staying, mut leaving) = (world.redis().await, Vec::new());
@@ -189,13 +222,21 @@ pub(super) async fn only_clients_that_wait_are_served(world: &mut World) {
     for _ in 0..8 {
         leaving.push(world.redis().await);
     }
+    let (mut last, mut expected) = ("DEL a:waited", "1");
+    if world.rng.random() {
+        watch_and_queue(&mut staying, last).await;
+        (last, expected) = ("EXEC", "[1]");
+    }
+    // Each of them waits for a read before its write.
+    let (mut watching, mut counting) = (world.redis().await, world.redis().await);
+    watch_and_queue(&mut watching, "SET a:left token NX EX 129600").await;
     let mut before = world.digest().await;
     let member = world.member;
     let others = (0..3).filter(|index| *index != member);
     others
         .clone()
         .for_each(|it| world.cluster.member(it).pause());
-    staying.send(&command("DEL a:waited")).await;
+    staying.send(&command(last)).await;
     sleep(Duration::from_secs(3)).await;
     let mut sent = Vec::new();
     for mut redis in leaving {
@@ -207,8 +248,14 @@ pub(super) async fn only_clients_that_wait_are_served(world: &mut World) {
         sleep(Duration::from_millis(world.rng.random_range(0..300))).await;
     }
     sleep(Duration::from_secs(world.rng.random_range(1..12))).await;
+    watching.send(&command("EXEC")).await;
+    for words in ["DBSIZE", "SET a:left token NX EX 129600"] {
+        counting.send(&command(words)).await;
+    }
+    drop((watching, counting));
+    sleep(Duration::from_millis(300)).await;
     others.for_each(|it| world.cluster.member(it).resume());
-    assert_eq!(show(&staying.receive().await), "1");
+    assert_eq!(show(&staying.receive().await), expected);
     world.cluster.settled().await;
     sleep(Duration::from_secs(1)).await;
     let mut after = world.digest().await;

@@ -1,4 +1,6 @@
-//! A native or HTTP client that leaves withdraws the write that its member has not sent.
+//! A client that leaves withdraws the write that its member has not sent. One that was sent is audited.
+
+use std::time::Duration;
 
 use common::{
     api::{DataRequest, DataResponse},
@@ -12,7 +14,7 @@ use tokio::{
     net::TcpStream,
 };
 
-use crate::harness::cluster::{Cluster, DEFAULT_TIMEOUT, FAST_ELECTIONS, wait_for, within};
+use crate::harness::cluster::{Access, Cluster, DEFAULT_TIMEOUT, FAST_ELECTIONS, wait_for, within};
 
 #[tokio::test]
 async fn a_closed_connection_ends_a_write_that_waits_for_a_leader() {
@@ -70,3 +72,24 @@ async fn a_closed_connection_ends_a_write_that_waits_for_a_leader() {
     space.put("later", "v").await.expect("put");
     assert_eq!(space.count("").await, Ok(1));
 }
+
+async fn a_write_is_audited_after_its_client_has_left() {
+    let mut cluster = Access::Closed.start(2, &[]).await;
+    cluster.settled().await;
+    let leader = cluster.leader().await;
+    let direct = cluster.direct(leader).await;
+    cluster.member(1 - leader).pause();
+    let put = direct.put("late", "k", "v");
+    let waited = tokio::time::timeout(Duration::from_millis(200), put).await;
+    assert!(waited.is_err(), "{waited:?}");
+    drop(direct);
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    cluster.member(1 - leader).resume();
+    wait_for("the new namespace has its line", async || {
+        let lines = cluster.members()[leader].events("create namespace");
+        lines.iter().any(|it| it["subject"] == "late").then_some(())
+    })
+    .await;
+}
+
+simulated!(a_write_is_audited_after_its_client_has_left);

@@ -181,7 +181,7 @@ impl World {
                 ]);
             }
         }
-        commands.push(format!("SET a:s1 {nearly}"));
+        commands.extend(["a:s1", "a:large"].map(|key| format!("SET {key} {nearly}")));
         commands.extend((0..JOBS).map(|number| format!("RPUSH a:ready job{number}")));
         for words in commands {
             let reply = redis.run(&words).await;

@@ -126,6 +126,11 @@ pub const MAX_REVISION_BYTES: u64 = 512 << 20;
 /// The maximum size of the texts of all stored scripts.
 pub const MAX_STORED_SCRIPTS: u64 = 16 << 20;
 
+/// The size that they may reach even in a full cluster.
+pub const MIN_STORED_SCRIPTS: u64 = 1 << 20;
+
+const _: () = assert!(MIN_STORED_SCRIPTS < MIN_MEMORY_RESERVE / 2);
+
 /// The maximum size of the large replies that are kept in the sessions of a user.
 pub const MAX_SESSION_BYTES: u64 = 32 << 20;
 

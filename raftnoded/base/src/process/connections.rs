@@ -34,6 +34,16 @@ pub enum Capacity {
     Exceeded,
 }
 
+/// The connections of one port that are within its limit.
+pub struct Places(Arc<Semaphore>);
+
+impl Places {
+    /// Returns whether the port refuses new connections.
+    pub fn is_full(&self) -> bool {
+        self.0.available_permits() == 0
+    }
+}
+
 /// Marks a connection that has not identified itself yet. Drop it when it has.
 pub struct PendingLogin {
     number: u64,
@@ -88,11 +98,13 @@ impl Connections {
         limit: usize,
         max_pending_logins: usize,
         serve: S,
-    ) where
+    ) -> Places
+    where
         S: Fn(TcpStream, Capacity, PendingLogin) -> F + Send + 'static,
         F: Future<Output = ()> + Send + 'static,
     {
         let free = Arc::new(Semaphore::new(limit.min(Semaphore::MAX_PERMITS)));
+        let places = Places(Arc::clone(&free));
         let excess = Arc::new(Semaphore::new(MAX_EXCESS));
         let this = self.clone();
         let (mut failed, mut full) = (LogLimit::default(), LogLimit::default());
@@ -150,6 +162,7 @@ impl Connections {
                 let _ = tokio::time::timeout(this.grace, finished).await;
                 running.shutdown().await;
             }));
+        places
     }
 
     /// Stops accepting, lets the connections finish, and aborts those that take too long.

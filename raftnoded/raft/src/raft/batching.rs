@@ -70,6 +70,36 @@ fn claim(claimed: &AtomicBool) -> bool {
     !claimed.swap(true, Ordering::AcqRel)
 }
 
+/// The answer to a write whose caller no longer waits.
+pub type LateAnswer = oneshot::Receiver<Answer>;
+
+/// A write whose caller waits. Dropping it withdraws the write, or else passes its answer on.
+struct Queued<F: FnOnce(LateAnswer)> {
+    /// The answer and who gets it, until it has arrived.
+    awaited: Option<(LateAnswer, F)>,
+    claimed: Arc<AtomicBool>,
+}
+
+impl<F: FnOnce(LateAnswer)> Queued<F> {
+    /// Ends the wait. Returns whether the write was withdrawn.
+    fn give_up(&mut self) -> bool {
+        let Some((answer, late)) = self.awaited.take() else {
+            return false;
+        };
+        let is_withdrawn = claim(&self.claimed);
+        if !is_withdrawn {
+            late(answer);
+        }
+        is_withdrawn
+    }
+}
+
+impl<F: FnOnce(LateAnswer)> Drop for Queued<F> {
+    fn drop(&mut self) {
+        self.give_up();
+    }
+}
+
 /// The queue of writes.
 #[derive(Clone)]
 pub(super) struct Batcher {
@@ -112,6 +142,17 @@ impl Batcher {
         interpreter: Option<Box<dyn Interpreter>>,
         until: Instant,
     ) -> Answer {
+        self.propose_with(command, interpreter, until, drop).await
+    }
+
+    /// The same. If the wait ends while the command is in a batch, `late` gets its answer.
+    pub(super) async fn propose_with(
+        &self,
+        command: Vec<u8>,
+        interpreter: Option<Box<dyn Interpreter>>,
+        until: Instant,
+        late: impl FnOnce(LateAnswer),
+    ) -> Answer {
         // A large value must not be rejected forever, although a busy queue is never empty.
         let size = (command.len() * COPIES + OVERHEAD).min(self.max_bytes / 4 * 3);
         let size = u32::try_from(size).unwrap_or(u32::MAX);
@@ -130,10 +171,17 @@ impl Batcher {
         if self.queue.send(waiting).is_err() {
             return Err(ProposeError::Stopped);
         }
+        let mut queued = Queued {
+            awaited: None,
+            claimed,
+        };
+        let (reply, _) = queued.awaited.insert((reply, late));
         match tokio::time::timeout_at(until.into(), reply).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(stopped()),
-            Err(_) if claim(&claimed) => Err(ProposeError::NoQuorum),
+            Ok(answer) => {
+                queued.awaited = None;
+                answer.unwrap_or_else(|_| Err(stopped()))
+            }
+            Err(_) if queued.give_up() => Err(ProposeError::NoQuorum),
             Err(_) => Err(ProposeError::Unknown {
                 reason: "no majority has confirmed it in time".to_owned(),
             }),
@@ -161,7 +209,7 @@ async fn propose_batches(
         let mut bytes = 0;
         let mut next = Some(first);
         while let Some(write) = next {
-            if !write.answer.is_closed() && claim(&write.claimed) {
+            if claim(&write.claimed) {
                 bytes += write.command.len();
                 batch.push(write);
             }

@@ -60,12 +60,21 @@ struct Reading {
 }
 
 impl Reading {
-    /// Returns what the other clock shows at a later moment.
-    fn at(self, now: Local) -> Duration {
+    /// Returns the reading as if it had arrived at a later moment.
+    fn advanced(self, now: Local) -> Self {
         // Either clock of this machine may have jumped.
         let elapsed =
             (now.monotonic - self.received.monotonic).min(now.wall.abs_diff(self.received.wall));
-        let earliest = self.date.saturating_add(elapsed);
+        Self {
+            date: self.date.saturating_add(elapsed),
+            received: now,
+            ..self
+        }
+    }
+
+    /// Returns what the other clock shows at a later moment.
+    fn at(self, now: Local) -> Duration {
+        let earliest = self.advanced(now).date;
         // Clocks that agree give the exact date, without the delay of the network.
         match (now.wall + PRECISION).checked_sub(earliest) {
             Some(ahead) if ahead <= self.round_trip + 2 * PRECISION => now.wall,
@@ -82,15 +91,47 @@ struct Clocks {
 }
 
 impl Clocks {
+    fn dates(&self, now: Local) -> impl Iterator<Item = Duration> {
+        let readings = self.readings.values();
+        readings.map(move |it| it.map_or(now.wall, |it| it.at(now)))
+    }
+
     fn date(&self, now: Local) -> Duration {
-        let dates = || {
-            self.readings
-                .values()
-                .map(|it| it.map_or(now.wall, |it| it.at(now)))
-        };
         let needed = quorum(self.voters).min(self.readings.len());
-        let is_reached = |date: &Duration| dates().filter(|other| other >= date).count() >= needed;
-        dates().filter(is_reached).max().unwrap_or(now.wall)
+        let is_reached = |date: &_| self.dates(now).filter(|it| it >= date).count() >= needed;
+        self.dates(now).filter(is_reached).max().unwrap_or(now.wall)
+    }
+
+    /// Advances the readings. In short steps, a jump of this machine's clock takes at most one step from them.
+    fn advance(&mut self, now: Local) {
+        for reading in self.readings.values_mut().flatten() {
+            *reading = reading.advanced(now);
+        }
+    }
+
+    /// Returns the alarm for a wall clock that differs from the others.
+    fn alarm(&self, now: Local) -> Option<String> {
+        let date = self.date(now);
+        let offset = now.wall.abs_diff(date);
+        if offset <= MAX_CLOCK_SKEW {
+            return None;
+        }
+        let seconds = offset.as_secs_f64();
+        let side = if now.wall > date {
+            "ahead of"
+        } else {
+            "behind"
+        };
+        let agreeing = self
+            .dates(now)
+            .filter(|it| it.abs_diff(date) <= MAX_CLOCK_SKEW);
+        let doubt = match agreeing.count() < quorum(self.voters) {
+            true => ", but no majority of the clocks agrees, so it may be right",
+            false => "",
+        };
+        Some(format!(
+            "its clock is {seconds:.0} s {side} the date of the cluster{doubt}: check NTP on all members"
+        ))
     }
 }
 
@@ -143,12 +184,13 @@ impl Date {
         self.0.wanted.notified().await;
     }
 
-    /// Sets the voters. `own` is the id of this member.
+    /// Sets the voters before each check of the links. `own` is the id of this member.
     pub(super) fn set_voters(&self, voters: &[u64], own: u64) {
         self.update(|clocks| {
             clocks.voters = voters.len();
             clocks.readings.insert(own, None);
             clocks.readings.retain(|id, _| voters.contains(id));
+            clocks.advance(Local::now());
         });
     }
 
@@ -179,14 +221,7 @@ impl Date {
 
     /// Returns the alarm for a wall clock that differs from the others.
     pub(super) fn alarm(&self) -> Option<String> {
-        let offset = self.offset();
-        let (seconds, side) = (
-            offset.abs(),
-            if offset > 0.0 { "ahead of" } else { "behind" },
-        );
-        (seconds > MAX_CLOCK_SKEW.as_secs_f64()).then(|| {
-            format!("its clock is {seconds:.0} s {side} the date of the cluster: check NTP on all members")
-        })
+        self.0.clocks.lock().alarm(Local::now())
     }
 }
 
@@ -194,24 +229,55 @@ impl Date {
 mod tests {
     use super::*;
 
-    /// Returns the date. The other clocks were read at the date 100, `elapsed` seconds ago.
-    fn date(voters: usize, own: u64, others: &[u64], elapsed: u64) -> u64 {
-        let (seconds, start) = (Duration::from_secs, Instant::now());
-        let local = |elapsed, wall| Local {
-            monotonic: start + seconds(elapsed),
-            wall: seconds(wall),
-        };
+    fn local(start: Instant, elapsed: u64, wall: u64) -> Local {
+        Local {
+            monotonic: start + Duration::from_secs(elapsed),
+            wall: Duration::from_secs(wall),
+        }
+    }
+
+    /// Returns the own clock, and others that were read at `start`, when it showed 100.
+    fn clocks(start: Instant, voters: usize, others: &[u64]) -> Clocks {
         let others = others.iter().map(|date| {
             Some(Reading {
-                date: seconds(*date),
-                round_trip: seconds(1),
-                received: local(0, 100),
+                date: Duration::from_secs(*date),
+                round_trip: Duration::from_secs(1),
+                received: local(start, 0, 100),
             })
         });
         let readings = (1..).zip(others.chain([None])).collect();
         Clocks { voters, readings }
-            .date(local(elapsed, own))
-            .as_secs()
+    }
+
+    /// Returns the date `elapsed` seconds after the other clocks were read.
+    fn date(voters: usize, own: u64, others: &[u64], elapsed: u64) -> u64 {
+        let start = Instant::now();
+        let now = local(start, elapsed, own);
+        clocks(start, voters, others).date(now).as_secs()
+    }
+
+    #[test]
+    fn old_readings_do_not_follow_the_own_clock_back() {
+        let start = Instant::now();
+        let mut clocks = clocks(start, 3, &[100, 100]);
+        for elapsed in 1..=30 {
+            clocks.advance(local(start, elapsed, 90 + elapsed));
+        }
+        let now = local(start, 30, 120);
+        assert_eq!(clocks.date(now).as_secs(), 130);
+        assert!(
+            clocks
+                .alarm(now)
+                .unwrap()
+                .contains("10 s behind the date of the cluster:")
+        );
+    }
+
+    #[test]
+    fn an_alarm_blames_no_clock_without_a_majority() {
+        let start = Instant::now();
+        let alarm = clocks(start, 3, &[40]).alarm(local(start, 0, 100));
+        assert!(alarm.unwrap().contains("it may be right"));
     }
 
     #[test]

@@ -102,6 +102,7 @@ use peer::{
 use types::{MemberId, MemberInfo, TypeConfig};
 use upgrade::Levels;
 
+pub use batching::LateAnswer;
 pub use codec::is_closed;
 pub use date::Date;
 pub use log::{Content, EntryInfo, compaction::Compaction};
@@ -416,21 +417,25 @@ impl Consensus {
 
     /// Replicates a command and returns the result of applying it.
     pub async fn propose(&self, command: Vec<u8>, until: Instant) -> Result<Reply, ProposeError> {
-        self.propose_with(command, None, until).await
+        self.propose_with(command, None, until, drop).await
     }
 
-    /// The same, with an interpreter if the command has scripts.
+    /// The same, with an interpreter if the command has scripts. If the wait ends while the command is on its way to the
+    /// log, `late` gets its answer.
     pub async fn propose_with(
         &self,
         command: Vec<u8>,
         interpreter: Option<Box<dyn Interpreter>>,
         until: Instant,
+        late: impl FnOnce(LateAnswer),
     ) -> Result<Reply, ProposeError> {
         if !self.is_at_level(state_machine::level_of(&command)) {
             // Boxed, because the future of each write has room for it.
             return Box::pin(self.propose_during_upgrade(command, interpreter, until)).await;
         }
-        self.batcher.propose(command, interpreter, until).await
+        self.batcher
+            .propose_with(command, interpreter, until, late)
+            .await
     }
 
     /// Waits until a read of the engine is linearizable.

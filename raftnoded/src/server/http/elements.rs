@@ -14,7 +14,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::{
     error::Problem,
-    request::{KeyPath, PageToken, Read, ReadOptions, Time, moment},
+    request::{KeyPath, PageToken, Read, ReadOptions, Time},
 };
 use crate::service::budget::size::JSON_GROWTH;
 
@@ -66,7 +66,7 @@ pub(super) struct Elements<'a> {
 )]
 pub(super) async fn list(place: KeyPath, read: Read<ListOptions>) -> Result<Response, Problem> {
     let options = &read.options;
-    let moment = moment(options.revision, options.at)?;
+    let moment = read.moment(options.revision, options.at)?;
     let mut query = ReadElements::new(&place.namespace, place.key.clone());
     query.limit = u32::try_from(options.limit).unwrap_or(u32::MAX);
     query.page = options.page.as_ref().map(|page| page.position.clone());

@@ -27,7 +27,7 @@ use super::{
     operations,
     request::{
         CommonOptions, ConditionalWrite, KeyPath, Namespace, NoBody, NoOptions, PageToken, Read,
-        ReadOptions, Time, Ttl, Value, Write, moment, with_age,
+        ReadOptions, Time, Ttl, Value, Write, with_age,
     },
     response::attach,
 };
@@ -75,7 +75,7 @@ pub(super) struct GetOptions {
 )]
 pub(super) async fn get(place: KeyPath, read: Read<GetOptions>) -> Result<Response, Problem> {
     let get = types::Get::new(&place.namespace, place.key.clone());
-    let moment = moment(read.options.revision, read.options.at)?;
+    let moment = read.moment(read.options.revision, read.options.at)?;
     let find = || read.client.get_or_describe(&get, moment, read.consistency);
     if !read.options.meta {
         let (reply, reserved) = read.fetch(1, find).await?;
@@ -346,7 +346,10 @@ pub(super) async fn list(
     read: Read<ListOptions>,
 ) -> Result<Response, Problem> {
     let options = &read.options;
-    let (page, mut moment) = (options.page.as_ref(), moment(options.revision, options.at)?);
+    let (page, mut moment) = (
+        options.page.as_ref(),
+        read.moment(options.revision, options.at)?,
+    );
     if options.count {
         if options.start.is_some() || options.end.is_some() || page.is_some() {
             return Err(Problem::invalid(

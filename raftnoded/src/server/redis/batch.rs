@@ -383,6 +383,7 @@ impl Connection<'_> {
             limited_by = self.link.usage.limited_by();
         }
         let steps = work.steps[steps].to_vec();
+        self.credit.note(&steps);
         let more = self
             .attend(backend.pipeline.run(steps, bytes, limited_by))
             .await??;

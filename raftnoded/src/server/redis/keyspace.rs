@@ -69,8 +69,9 @@ impl Connection<'_> {
     /// Runs a query that may pass over millions of expired or deleted keys, or wait for other scans. A Redis client
     /// cannot ask for more time, so the query gets it unless the cluster is stalled.
     async fn read_long<Q: ReadQuery + Clone>(&mut self, query: Q) -> Outcome<Option<Q::Reply>> {
-        let client = &self.backend.client;
-        let result = match client.read(query.clone(), Consistency::Linearizable).await {
+        let client = self.backend.client.clone();
+        let first = client.read(query.clone(), Consistency::Linearizable);
+        let result = match self.attend(first).await? {
             Err(Error::DeadlineExceeded { .. }) if !self.server.gateway.service.is_stalled() => {
                 let client = client.with_timeout(MAX_TIMEOUT);
                 // Boxed, because each connection needs memory for the largest future.

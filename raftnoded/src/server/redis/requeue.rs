@@ -4,17 +4,15 @@
 //! shutdown. The job would be lost if that command were refused. So a connection that has received a job earns a
 //! credit, with which its commands on collections may use the reserve. A producer receives no job, and has none.
 //!
-//! A worker with a pool may retry a job on another connection than the one that took it. A retry waits in a sorted set.
-//! So a connection also lends its credit to the others with its token and namespace, for sorted sets only. That leaves
+//! A worker with a pool may store a job on another connection than the one that took it. A retry waits in a sorted set.
+//! At a shutdown, the jobs go back to the end of the list from which they came, while producers use the other end. So a
+//! connection also lends its credit to the others with its token and namespace, for these two commands only. That leaves
 //! its own credit whole.
 
-use std::sync::{
-    Arc, Weak,
-    atomic::{AtomicUsize, Ordering::Relaxed},
-};
+use std::sync::{Arc, Weak};
 
 use common::{
-    protocol::{Answer, Feature, Requeue, Run, Step, StepResult},
+    protocol::{Answer, End, Feature, Mutation, Requeue, Run, Step, StepResult},
     types::CollectionKind,
 };
 use parking_lot::Mutex;
@@ -28,31 +26,67 @@ const GROWTH: usize = 16 << 10;
 #[derive(Default)]
 pub(super) struct Credit {
     own: usize,
-    /// The namespace of its last job, and the bytes that it lends there.
-    lent: Option<(String, Arc<AtomicUsize>)>,
+    /// The end of a list at which it last asked for a job.
+    end: Option<End>,
+    lent: Option<Arc<Mutex<Loan>>>,
 }
 
-/// The credits that the open connections of a token lend, each with its namespace.
+/// The credit that a connection lends.
+struct Loan {
+    /// The namespace of its last job.
+    namespace: String,
+    /// See [`Credit::end`].
+    end: Option<End>,
+    bytes: usize,
+}
+
+/// The loans of the open connections of a token.
 #[derive(Default)]
-pub(super) struct Lenders(Mutex<Vec<(String, Weak<AtomicUsize>)>>);
+pub(super) struct Lenders(Mutex<Vec<Weak<Mutex<Loan>>>>);
 
 impl Lenders {
-    fn add(&self, namespace: &str) -> Arc<AtomicUsize> {
-        let (lent, mut all) = (Arc::default(), self.0.lock());
+    fn add(&self, namespace: &str) -> Arc<Mutex<Loan>> {
+        let loan = Arc::new(Mutex::new(Loan {
+            namespace: namespace.to_owned(),
+            end: None,
+            bytes: 0,
+        }));
+        let mut all = self.0.lock();
         if all.len() == all.capacity() {
-            all.retain(|(_, other)| other.strong_count() > 0);
+            all.retain(|other| other.strong_count() > 0);
         }
-        all.push((namespace.to_owned(), Arc::downgrade(&lent)));
-        lent
+        all.push(Arc::downgrade(&loan));
+        loan
     }
 
-    /// Takes the credit of one job with this many bytes. Returns whether a connection had that much.
-    fn borrow(&self, namespace: &str, bytes: usize) -> bool {
-        let take = |left: usize| (left >= bytes).then(|| left.saturating_sub(bytes + GROWTH));
+    /// Takes the credit for jobs with this many bytes from the loans that suit. Returns whether they had that much.
+    fn borrow(&self, bytes: usize, suits: impl Fn(&Loan) -> bool) -> bool {
         let all = self.0.lock();
-        let lenders = all.iter().filter(|(name, _)| name == namespace);
-        let mut credits = lenders.filter_map(|(_, lent)| lent.upgrade());
-        credits.any(|lent| lent.fetch_update(Relaxed, Relaxed, take).is_ok())
+        let loans = all.iter().filter_map(Weak::upgrade);
+        let loans = Vec::from_iter(loans.filter(|it| suits(&it.lock())));
+        if loans.iter().map(|it| it.lock().bytes).sum::<usize>() < bytes {
+            return false;
+        }
+        let mut due = bytes + GROWTH;
+        for loan in loans {
+            let mut loan = loan.lock();
+            let taken = due.min(loan.bytes);
+            (due, loan.bytes) = (due - taken, loan.bytes - taken);
+        }
+        true
+    }
+}
+
+impl Credit {
+    /// Notes the steps that a connection sends.
+    pub(super) fn note(&mut self, steps: &[Step]) {
+        for step in steps {
+            if let Step::Mutate(it) = step
+                && let (CollectionKind::List, Mutation::Pop { end, .. }) = (it.kind, &it.operation)
+            {
+                self.end = Some(*end);
+            }
+        }
     }
 }
 
@@ -72,10 +106,10 @@ impl Connection<'_> {
         let limit = self.session.bounds.max_frame_bytes();
         let more = |before: usize| (before + result.size() as usize + GROWTH).min(limit);
         credit.own = more(credit.own);
-        credit.lent.take_if(|(name, _)| name != namespace);
-        let register = || (namespace.clone(), self.backend.lenders.add(namespace));
-        let (_, lent) = credit.lent.get_or_insert_with(register);
-        lent.store(more(lent.load(Relaxed)), Relaxed);
+        credit.lent.take_if(|it| it.lock().namespace != *namespace);
+        let register = || self.backend.lenders.add(namespace);
+        let mut loan = credit.lent.get_or_insert_with(register).lock();
+        (loan.end, loan.bytes) = (credit.end, more(loan.bytes));
     }
 
     /// Returns whether steps with a size of `bytes` may use the reserve. If so, it takes them from the credit.
@@ -91,9 +125,16 @@ impl Connection<'_> {
 
     /// Returns whether a step that was refused may use the credit of another connection.
     pub(super) fn may_borrow(&self, step: &Step, bytes: usize) -> bool {
-        matches!(step, Step::Mutate(it) if it.kind == CollectionKind::SortedSet
-            && self.server.gateway.service.has(Feature::NetEffects)
-            && self.backend.lenders.borrow(&it.namespace, bytes))
+        let Step::Mutate(it) = step else {
+            return false;
+        };
+        let suits = |loan: &Loan| {
+            let is_return =
+                matches!(it.operation, Mutation::Push { end, .. } if loan.end == Some(end));
+            loan.namespace == it.namespace && (is_return || it.kind == CollectionKind::SortedSet)
+        };
+        self.server.gateway.service.has(Feature::NetEffects)
+            && self.backend.lenders.borrow(bytes, suits)
     }
 
     /// Repeats a step that was refused for lack of room, now with the reserve. Returns its result.

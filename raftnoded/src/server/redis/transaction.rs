@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use common::{
-    Rejection,
+    Error, Rejection,
     protocol::{Feature, Requeue, Run, Step, StepResult},
     types::{
         Comparison, Consistency, DescribeNamespace, Get, MAX_DELETE_BYTES, NamespaceInfo, Operator,
@@ -25,6 +25,7 @@ use common::{
 
 use super::{
     Backend, Outcome,
+    attend::CHECK_EVERY,
     batch::{Batch, Pending},
     commands::{self, Planned},
     connection::Connection,
@@ -38,7 +39,7 @@ use crate::{
         commands::{Draft, Results, Steps, results_size},
         reply::Reply,
     },
-    service::{budget::Use, returned_values},
+    service::{Service, budget::Use, returned_values},
     state_machine::cost::estimate::largest_reply,
     watch::Guard,
 };
@@ -107,7 +108,7 @@ impl Connection<'_> {
         }
         let service = &self.server.gateway.service;
         // Otherwise a member that lags would take earlier changes for new ones.
-        let hub = service.current_hub().await?;
+        let hub = self.attend(service.current_hub()).await??;
         let mut guarded = Vec::with_capacity(keys.len());
         for key in &keys {
             // The key of a request would keep its whole buffer.
@@ -146,13 +147,18 @@ impl Connection<'_> {
             self.link.room().await?;
             let (bytes, limited_by) = (steps.size(0..steps.len()), self.link.usage.limited_by());
             let results = backend.pipeline.run(steps.into_vec(), bytes, limited_by);
-            found.extend(results.await?.into_iter().map(|result| match result {
-                StepResult::Entry(Some(entry)) => Some(Found {
-                    revision: entry.revision,
-                    size: entry.size,
-                }),
-                _ => None,
-            }));
+            found.extend(
+                self.attend(results)
+                    .await??
+                    .into_iter()
+                    .map(|result| match result {
+                        StepResult::Entry(Some(entry)) => Some(Found {
+                            revision: entry.revision,
+                            size: entry.size,
+                        }),
+                        _ => None,
+                    }),
+            );
         }
         Ok(found)
     }
@@ -302,7 +308,7 @@ impl Connection<'_> {
         }
         let _reserved = self.expect(self.max_result_bytes(&steps)).await?;
         if !watched.keys.is_empty() {
-            service.current_hub().await?;
+            self.attend(catch_up(service)).await??;
             let mut guards = watched.keys.values_mut();
             if guards.any(|(_, guard)| guard.has_changed()) {
                 return Ok(None);
@@ -375,6 +381,18 @@ impl Connection<'_> {
         let keys: Vec<_> = writes.keys().cloned().collect();
         let found = self.look_up(backend, namespace, &keys).await?;
         check_growth(&space, &writes, &found).map_err(|rejection| Reply::from(&rejection).into())
+    }
+}
+
+/// Waits until the guards on this member know all acknowledged changes. Like a write, it outlasts an outage.
+async fn catch_up(service: &Service) -> Result<(), Error> {
+    loop {
+        match service.current_hub().await {
+            Err(error) if error.is_retryable() && error != Error::ShuttingDown => {
+                tokio::time::sleep(CHECK_EVERY).await;
+            }
+            result => return result.map(drop),
+        }
     }
 }
 

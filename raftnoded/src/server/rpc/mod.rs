@@ -10,8 +10,8 @@ use common::{
     Error,
     protocol::{DataRequest, DataResponse, EmbeddedMember},
     transport::{
-        Connection, Hello, HelloReply, LATEST_PROTOCOL, MAX_HANDSHAKE_BYTES, PROTOCOL_VERSION,
-        Service as Wanted, Socket, Welcome, framed, reframe,
+        Connection, FORWARDING, Hello, HelloReply, LATEST_PROTOCOL, MAX_HANDSHAKE_BYTES,
+        PROTOCOL_VERSION, Service as Wanted, Socket, Welcome, framed, reframe,
     },
 };
 use futures::{FutureExt, SinkExt, StreamExt, future::BoxFuture};
@@ -84,10 +84,14 @@ async fn check(
         .await;
     let sender = sender.map_err(|error| match error {
         Error::Unauthenticated { message } => HelloReply::Unauthenticated { message },
-        error => busy(format!("the token cannot be checked now: {error}")),
+        error => {
+            let reason = error.to_string().replace("; nothing was changed", "");
+            busy(format!("the token cannot be checked now: {reason}"))
+        }
     })?;
-    // An operator must reach a member that has too many connections.
-    if capacity == Capacity::Exceeded && hello.service != Wanted::Control {
+    // Operators and the other members must reach a member that has too many connections.
+    let is_member = sender == Identity::Cluster && hello.program.ends_with(FORWARDING);
+    if capacity == Capacity::Exceeded && hello.service != Wanted::Control && !is_member {
         let limit = service.bounds().max_connections;
         return Err(busy(format!(
             "this member serves {limit} connections already (--max-connections, ulimit -n); close \

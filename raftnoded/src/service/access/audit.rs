@@ -13,6 +13,7 @@ use std::{
     net::IpAddr,
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
     time::{Duration, Instant},
 };
 
@@ -20,11 +21,15 @@ use common::{Error, json, protocol::Outcome, token::TokenId, types::Grant};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use serde::Serialize;
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::{
+    runtime::Handle,
+    task::{JoinHandle, spawn_blocking},
+};
 
 use crate::{
     backup,
     process::connections::LogLimit,
+    raft::{LateAnswer, ProposeError},
     service::{Caller, Identity, Protocol, Service, internal},
     state_machine,
 };
@@ -74,6 +79,8 @@ pub(crate) struct AuditLog {
     requests: Mutex<Repeated>,
     /// The time of each client's last login line.
     clients: Mutex<HashMap<Client, Instant>>,
+    /// The revision of the last write whose new namespaces got a line.
+    last_creation: AtomicU64,
 }
 
 #[derive(Default)]
@@ -150,6 +157,7 @@ impl AuditLog {
             logins: Mutex::default(),
             requests: Mutex::default(),
             clients: Mutex::default(),
+            last_creation: AtomicU64::default(),
         }
     }
 
@@ -277,9 +285,42 @@ impl Service {
         })
     }
 
+    /// Records the result of a write.
+    pub(crate) fn audit_write(
+        &self,
+        sender: Identity,
+        line: Option<Box<Line>>,
+        result: &Result<Outcome, Error>,
+    ) {
+        // After `NotLeader`, the next leader audits it.
+        if !matches!(result, Err(Error::NotLeader { .. })) {
+            self.audit_result(line, result.as_ref().err());
+        }
+        if let (Ok(outcome), Some(_)) = (result, self.keys()) {
+            self.audit_new_namespaces(sender, outcome);
+        }
+    }
+
+    /// Records a write that may be applied after its client has left, or has timed out.
+    pub(crate) fn audit_late(&self, sender: Identity, line: Option<Box<Line>>, answer: LateAnswer) {
+        let (Some(_), Some(this), Ok(runtime)) =
+            (self.keys(), self.own.upgrade(), Handle::try_current())
+        else {
+            return;
+        };
+        runtime.spawn(async move {
+            let result = match answer.await {
+                Ok(Ok(reply)) => reply.map_err(Error::from),
+                Ok(Err(ProposeError::Unknown { reason })) => Err(Error::OutcomeUnknown { reason }),
+                Ok(Err(_)) | Err(_) => return,
+            };
+            this.audit_write(sender, line, &result);
+        });
+    }
+
     /// Records the namespaces that a write has created because they were missing.
     #[expect(clippy::wildcard_enum_match_arm, reason = "few commands store a key")]
-    pub(crate) fn audit_new_namespaces(&self, sender: Identity, outcome: &Outcome) {
+    fn audit_new_namespaces(&self, sender: Identity, outcome: &Outcome) {
         let revision = match outcome {
             Outcome::Put(reply) if reply.namespace_created => reply.revision,
             Outcome::Incremented(reply) => reply.revision,
@@ -290,7 +331,12 @@ impl Service {
             _ => return,
         };
         let Ok(replica) = self.replica() else { return };
-        for name in state_machine::created_by(&*replica.engine, revision).unwrap_or_default() {
+        let names = state_machine::created_by(&*replica.engine, revision).unwrap_or_default();
+        // A retry gets the same reply.
+        if names.is_empty() || self.audit.last_creation.swap(revision, Relaxed) == revision {
+            return;
+        }
+        for name in names {
             let line = self.line_of(sender, Audit::after("create namespace", name));
             self.audit_result(Some(line), None);
         }

@@ -11,7 +11,7 @@ use common::{
 use super::{Audit, Bounds, Checked, Claim, CommandRules, Cost, Label, Place, Rights, Uses};
 use crate::{
     service::limits::{check_key, check_lifetime, check_size},
-    state_machine::{cost::estimate::DataUse, is_lock},
+    state_machine::{Share, cost::estimate::DataUse},
 };
 
 impl CommandRules for Put {
@@ -31,10 +31,11 @@ impl CommandRules for Put {
             uses(DataUse::Returns(&self.namespace, &self.key));
         }
         let cost = Cost::adds(self.key.len() + self.value.len());
-        match is_lock(self) {
-            true => cost.claiming(Claim::Work),
-            false => cost,
-        }
+        cost.claiming(match Share::of(self) {
+            Share::Nothing => Claim::Data,
+            Share::Half => Claim::Lock,
+            Share::Whole => Claim::Work,
+        })
     }
 
     fn audit(&self) -> Option<Audit> {

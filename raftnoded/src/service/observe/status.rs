@@ -10,7 +10,7 @@ use common::{
 use crate::{
     config::Fsync,
     data_dir::formats::formats,
-    process::tasks,
+    process::{connections::Places, tasks},
     raft::UpgradeStep,
     service::{Identity, Replica, Service, access::Need, backup::schedules},
     state_machine::SUPPORTED_LEVEL,
@@ -59,6 +59,21 @@ impl Service {
         (step == UpgradeStep::Finish).then(|| notice.to_owned())
     }
 
+    /// Adds a port whose limit of connections the status reports.
+    pub(crate) fn add_port(&self, places: Places) {
+        self.ports.lock().push(places);
+    }
+
+    fn connections_alarm(&self) -> Option<String> {
+        let limit = self.node.bounds.max_connections;
+        self.ports.lock().iter().any(Places::is_full).then(|| {
+            format!(
+                "refuses new connections, because it has {limit}: find their users with `raftctl clients`, or raise \
+                 --max-connections and ulimit -n"
+            )
+        })
+    }
+
     /// Returns the status for other parts of the member.
     pub fn status(&self) -> MemberStatus {
         let (node, config) = (&self.node, &self.node.config);
@@ -98,6 +113,7 @@ impl Service {
             }
         }
         status.alarms.extend(tasks::alarm());
+        status.alarms.extend(self.connections_alarm());
         // One member is enough to report them.
         if let Some(replica) = self
             .replica

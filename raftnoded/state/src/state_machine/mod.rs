@@ -90,10 +90,11 @@ pub use layout::fields::Fields;
 pub use level::{SUPPORTED_LEVEL, level};
 pub use net::NetEffect;
 pub use proposal::{Action, COMMAND_VERSION, Policy, Proposal, Upkeep, encode, level_of, stamp};
-pub use quota::is_lock;
+pub use quota::Share;
 pub use range::KeyRange;
 pub use refusal::{Refusal, Reply, StoredReply};
 pub use rehearsal::{Halt, Interpreter, Rehearsal, Stage};
+pub use retry::has_reply;
 pub use snapshot::{
     CopyError, FormatError, Header, SnapshotError, SnapshotWriter, Summary, copy_as, records_of,
     restore, restore_as, verify,

@@ -16,7 +16,7 @@ use super::{
         keys::{self, Key},
         record::{self, NamespaceRecord},
     },
-    quota::{self, Wanted},
+    quota::{self, Share, Wanted},
 };
 use crate::engine::{EngineError, Slice};
 
@@ -38,7 +38,30 @@ pub(super) struct Tally {
     /// The steps that took elements out of a collection.
     pub taken: u64,
     /// The steps that added data, other than a lock.
-    pub grown: u64,
+    grown: u64,
+    /// The steps that took a lock in the style of Redis.
+    locked: u64,
+}
+
+impl Tally {
+    /// Counts a step that added data.
+    pub(super) fn add(&mut self, share: Share) {
+        self.grown += u64::from(share == Share::Nothing);
+        self.locked += u64::from(share == Share::Half);
+    }
+
+    /// Returns the share of the steps since an earlier count.
+    fn share_since(self, before: Self) -> Share {
+        if self.taken > before.taken {
+            Share::Whole
+        } else if self.grown > before.grown {
+            Share::Nothing
+        } else if self.locked > before.locked {
+            Share::Half
+        } else {
+            Share::Whole
+        }
+    }
 }
 
 /// A namespace whose record has changed.
@@ -75,7 +98,7 @@ impl Applier<'_> {
                     let wanted = Wanted {
                         keys: (space.keys > keys).then_some(space.keys),
                         bytes: (space.bytes > bytes).then_some(space.bytes),
-                        uses_reserve: effect.has_taken || applier.tally.grown == before.grown,
+                        share: applier.tally.share_since(before),
                     };
                     quota::check_usage(applier, &changed.name, space, wanted)?;
                 }

@@ -44,19 +44,37 @@ const MAX_CONTENDER_BYTES: usize = 1024;
 /// The maximum size of the value of a lock in the style of Redis. It is a random token.
 const MAX_OWNER_BYTES: usize = 64;
 
-/// Returns whether a put takes a lock: it creates a small key that expires.
-///
-/// That is a key that ends in the id of its lease, or the `SET KEY TOKEN NX PX` of Redis.
-pub fn is_lock(put: &Put) -> bool {
-    put.condition == Some(Condition::Absent)
-        && match put.lifetime {
-            Lifetime::Lease(id) => {
-                put.value.len() <= MAX_CONTENDER_BYTES
-                    && put.key.ends_with(format!("/{id:016x}").as_bytes())
+/// The part of the reserve that a change may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Share {
+    Nothing,
+    /// Producers set the same keys as the locks of Redis, to detect duplicates. They must leave room for workers.
+    Half,
+    Whole,
+}
+
+impl Share {
+    /// Returns the share of a put. It has one if it takes a lock: it creates a small key that expires.
+    ///
+    /// That is a key that ends in the id of its lease, or the `SET KEY TOKEN NX PX` of Redis.
+    pub fn of(put: &Put) -> Self {
+        match put.lifetime {
+            _ if put.condition != Some(Condition::Absent) => Self::Nothing,
+            Lifetime::Lease(id)
+                if put.value.len() <= MAX_CONTENDER_BYTES
+                    && put.key.ends_with(format!("/{id:016x}").as_bytes()) =>
+            {
+                Self::Whole
             }
-            Lifetime::Ttl(_) => put.value.len() <= MAX_OWNER_BYTES,
-            Lifetime::Default | Lifetime::Keep | Lifetime::Forever | Lifetime::Initial(_) => false,
+            Lifetime::Ttl(_) if put.value.len() <= MAX_OWNER_BYTES => Self::Half,
+            Lifetime::Lease(_)
+            | Lifetime::Ttl(_)
+            | Lifetime::Default
+            | Lifetime::Keep
+            | Lifetime::Forever
+            | Lifetime::Initial(_) => Self::Nothing,
         }
+    }
 }
 
 /// The usage of a namespace after a change, with its expired entries.
@@ -65,8 +83,7 @@ pub(super) struct Wanted {
     pub keys: Option<u64>,
     /// The size of keys and values, if it grows.
     pub bytes: Option<u64>,
-    /// Whether the change may use the reserve.
-    pub uses_reserve: bool,
+    pub share: Share,
 }
 
 fn exceeded(name: &str, quota: Quota, wanted: u64, limit: u64) -> StoreError {
@@ -108,7 +125,10 @@ pub(super) fn check(
     let wanted = Wanted {
         keys: live.is_none().then(|| space.keys + 1),
         bytes: (new > old).then(|| space.bytes + new - old),
-        uses_reserve: applier.has(Feature::NetEffects) && is_lock(put),
+        share: match applier.has(Feature::NetEffects) {
+            true => Share::of(put),
+            false => Share::Nothing,
+        },
     };
     check_usage(applier, name, space, wanted)
 }
@@ -124,9 +144,11 @@ pub(super) fn check_usage(
         let (Some(used), Some(limit)) = (used, limit) else {
             return Ok(());
         };
-        let reserve = match wanted.uses_reserve {
-            true => least.max(limit / RESERVE_DIVISOR),
-            false => 0,
+        let whole = least.max(limit / RESERVE_DIVISOR);
+        let reserve = match wanted.share {
+            Share::Nothing => 0,
+            Share::Half => whole / 2,
+            Share::Whole => whole,
         };
         match used.saturating_sub(hidden) {
             used if used > limit.saturating_add(reserve) => Err((quota, used, limit)),

@@ -243,7 +243,8 @@ impl Consensus {
         }
         Err(Error::Unauthenticated {
             message: "the token of the node has expired or does not belong to this cluster; run \
-                      `raftctl members invite` on a member, and start the node with the new token"
+                      `raftctl members invite` on a member, with `--replace NAME` if the node takes the place of \
+                      one, and start the node with the new token"
                 .to_owned(),
         })
     }
@@ -311,7 +312,11 @@ impl Consensus {
         let turn = self.turn(format!("{} is being added", node.name)).await?;
         // Afterwards the highest id includes everything that is committed.
         self.confirm_leadership().await?;
-        self.check_token(node.token.as_ref()).await?;
+        match self.check_token(node.token.as_ref()).await {
+            // The token of the operator is not at fault.
+            Err(Error::Unauthenticated { message }) => return unavailable(address, message),
+            checked => checked?,
+        }
         let situation = self.situation();
         let mut members = situation.members.iter();
         if let Some((id, info)) = members.find(|(_, info)| info.incarnation == node.incarnation) {

@@ -195,6 +195,7 @@ impl FreeSpace {
         let has_space = self.disk_level() < Level::Exhausted;
         let has_reserve = || match claim {
             Claim::Data => false,
+            Claim::Lock => self.disk.free() >= self.disk.reserve() / 4 * 3,
             Claim::Work => self.disk.free() >= self.disk.reserve() / 2,
             Claim::Control => true,
         };

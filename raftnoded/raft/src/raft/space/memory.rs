@@ -203,7 +203,8 @@ impl MemorySpace {
             let is_critical = self.resident.load(Relaxed) >= self.available / 20 * 19;
             let fits = match claim {
                 Claim::Control => growth <= 2 * reserve,
-                Claim::Data | Claim::Work => growth <= reserve && !is_critical,
+                Claim::Work => growth <= reserve && !is_critical,
+                Claim::Data | Claim::Lock => growth <= reserve / 2 && !is_critical,
             };
             (!fits).then(|| format!("its reserve of memory is used up: {}", self.figures()))
         } else if used.saturating_add(bytes) > self.ceiling() && own_reason.is_none() {
@@ -304,13 +305,16 @@ mod tests {
     #[test]
     fn the_reserve_starts_where_the_cluster_became_full() {
         let space = space();
-        let admitted =
-            || [Claim::Data, Claim::Work, Claim::Control].map(|it| space.admit(1, it).is_ok());
+        let admitted = || {
+            [Claim::Data, Claim::Lock, Claim::Work, Claim::Control]
+                .map(|it| space.admit(1, it).is_ok())
+        };
         for (mebibytes, expected) in [
-            (80, [false, true, true]),
-            (90, [false, false, true]),
-            (100, [false, false, false]),
-            (1, [true, true, true]),
+            (80, [false, true, true, true]),
+            (85, [false, false, true, true]),
+            (90, [false, false, false, true]),
+            (100, [false, false, false, false]),
+            (1, [true, true, true, true]),
         ] {
             store(&space, mebibytes * MIB);
             space.set_cluster_full(false);

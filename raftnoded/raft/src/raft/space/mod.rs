@@ -8,7 +8,9 @@ pub(super) mod memory;
 pub enum Claim {
     /// None of it: the write adds data.
     Data,
-    /// Half of it: the write moves a job, takes a lock, or lets a key expire.
+    /// A quarter of it: the write looks like a lock of Redis, but may come from a producer.
+    Lock,
+    /// Half of it: the write moves a job, takes a lock with a lease, or lets a key expire.
     Work,
     /// All of it: the write frees space, or an operator needs it.
     Control,

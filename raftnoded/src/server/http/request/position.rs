@@ -1,39 +1,57 @@
 //! Options that say which state a read shows, and where a list continues.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use bytes::Bytes;
 use common::{
-    json::time::parse_moment,
+    json::time::{parse_duration, parse_moment},
     types::{Moment, Revision},
 };
 use serde::{Deserialize, Deserializer, de::Error as _};
 
+use super::Read;
 use crate::server::http::error::Problem;
 
 /// A date, or a duration before now.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::server::http) struct Time(Moment);
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::server::http) enum Time {
+    At(Moment),
+    Ago(Duration),
+}
 
 impl<'de> Deserialize<'de> for Time {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
+        if let Ok(duration) = parse_duration(&text) {
+            return Ok(Self::Ago(duration));
+        }
         let moment = parse_moment(&text).or_else(|error| match text.rsplit_once(' ') {
             // The plus sign of an offset becomes a space, unless the client has encoded it.
             Some((local, offset)) => parse_moment(&format!("{local}+{offset}")),
             None => Err(error),
         });
-        moment.map(Self).map_err(D::Error::custom)
+        moment.map(Self::At).map_err(D::Error::custom)
     }
 }
 
-/// Returns the past state that the options `revision` and `at` name, if any.
-pub(in crate::server::http) fn moment(
-    revision: Option<Revision>,
-    at: Option<Time>,
-) -> Result<Option<Moment>, Problem> {
-    match (revision, at) {
-        (Some(_), Some(_)) => Err(Problem::invalid("give revision or at, not both")),
-        _ => Ok(revision.map(Moment::Revision).or(at.map(|at| at.0))),
+impl<T> Read<T> {
+    /// Returns the past state that the options `revision` and `at` name, if any.
+    pub(in crate::server::http) fn moment(
+        &self,
+        revision: Option<Revision>,
+        at: Option<Time>,
+    ) -> Result<Option<Moment>, Problem> {
+        Ok(match (revision, at) {
+            (Some(_), Some(_)) => return Err(Problem::invalid("give revision or at, not both")),
+            (_, None) => revision.map(Moment::Revision),
+            (_, Some(Time::At(moment))) => Some(moment),
+            // The wall clock of this member may be wrong.
+            (_, Some(Time::Ago(duration))) => {
+                let today = self.gateway.service.calendar().date.now();
+                Some((UNIX_EPOCH + today.saturating_sub(duration)).into())
+            }
+        })
     }
 }
 
@@ -98,7 +116,7 @@ mod tests {
             ("last night", None),
         ] {
             let time = serde_json::from_value::<Time>(text.into()).ok();
-            assert_eq!(time.map(|it| it.0), expected.map(Moment::Date), "{text}");
+            assert_eq!(time, expected.map(Moment::Date).map(Time::At), "{text}");
         }
     }
 }

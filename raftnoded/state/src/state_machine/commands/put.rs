@@ -133,7 +133,9 @@ pub(crate) fn store(
     }
     applier.put_value(Slice::clone(&encoded), Slice::clone(&stored));
     if usage != (space.keys, space.bytes) {
-        applier.tally.grown += u64::from(space.bytes > usage.1 && !quota::is_lock(put));
+        if space.bytes > usage.1 {
+            applier.tally.add(quota::Share::of(put));
+        }
         namespace::store(&mut applier.batch, name, &space);
     }
     let replaced = match found {

@@ -9,7 +9,7 @@ use common::protocol::{Effects, Feature, Step, TextChange};
 use super::run;
 use crate::{
     engine::{EngineError, Reader, Slice},
-    limits::MAX_STORED_SCRIPTS,
+    limits::{MAX_STORED_SCRIPTS, MIN_STORED_SCRIPTS},
     state_machine::{
         StoreError,
         apply::Applier,
@@ -53,14 +53,22 @@ pub(crate) fn change_texts(
     applier: &mut Applier<'_>,
     change: &TextChange,
 ) -> Result<(), EngineError> {
-    let (new, room) = match change {
+    let new = match change {
         TextChange::Keep => return Ok(()),
-        TextChange::Store(new) => (Some((script_id(new), new)), MAX_STORED_SCRIPTS),
-        TextChange::Clear => (None, 0),
+        TextChange::Store(new) => Some((script_id(new), new)),
+        TextChange::Clear => None,
     };
     let mut bytes: u64 = match applier.batch.get(&Key::ScriptBytes.encode())? {
         Some(stored) => record::decode(Key::ScriptBytes, &stored)?,
         None => 0,
+    };
+    let room = match (new, applier.policy.room) {
+        (None, _) => 0,
+        // The texts must not take the reserve of a full cluster.
+        (_, Some(free)) if applier.has(Feature::NetEffects) => bytes
+            .saturating_add(free)
+            .clamp(MIN_STORED_SCRIPTS, MAX_STORED_SCRIPTS),
+        _ => MAX_STORED_SCRIPTS,
     };
     if let Some((id, new)) = new {
         if text(&applier.batch, id)?.is_some() {

@@ -79,6 +79,11 @@ pub(super) struct Outcomes {
     pub from: u64,
 }
 
+/// Returns whether a state has the reply for a tag.
+pub fn has_reply(state: &dyn Reader, tag: Tag) -> Result<bool, EngineError> {
+    is_answered(&Applier::new(state)?, tag)
+}
+
 /// Returns whether an earlier attempt has left its reply.
 pub(super) fn is_answered(applier: &Applier<'_>, tag: Tag) -> Result<bool, EngineError> {
     match tag {
