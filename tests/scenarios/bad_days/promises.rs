@@ -120,7 +120,15 @@ pub(super) async fn jobs_move_and_none_vanishes(world: &mut World, condition: Co
         condition.renew(world).await;
         let next = redis.run("LINDEX a:ready 0").await;
         let mut other = world.redis().await;
-        let commands = match world.rng.random_range(0..8) {
+        let commands = match world.rng.random_range(0..9) {
+            // A job that has failed too often.
+            8 => {
+                assert_eq!(other.run("LPOP a:ready").await, next);
+                let store = format!("ZADD a:reserved 1 {next}");
+                ["MULTI", &store, "ZREMRANGEBYSCORE a:reserved 0 0", "EXEC"]
+                    .map(command)
+                    .into()
+            }
             // At a shutdown, any connection returns the jobs to their end of the list.
             7 => {
                 assert_eq!(other.run("LPOP a:ready").await, next);

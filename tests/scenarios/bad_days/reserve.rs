@@ -30,6 +30,26 @@ async fn a_retry_outlasts_a_leader_that_hangs() {
 
 simulated!(a_retry_outlasts_a_leader_that_hangs);
 
+async fn a_retry_outlasts_the_member_of_its_worker() {
+    let mut world = full(Condition::MemoryFull).await;
+    let first = world.member;
+    for (job, member) in [("job0", (first + 1) % 3), ("job1", first)] {
+        world.member = first;
+        assert_eq!(world.redis().await.run("LPOP a:ready").await, job);
+        Condition::MemoryFull.renew(&world).await;
+        world.cluster.member(first).kill();
+        world.cluster.member(first).start();
+        world.cluster.settled().await;
+        world.member = member;
+        let mut redis = world.redis().await;
+        let refusal = redis.run("RPUSH a:ready new").await;
+        assert!(refusal.starts_with("-OOM "), "{refusal}");
+        assert_eq!(redis.run(&format!("ZADD a:retry 1 {job}")).await, "1");
+    }
+}
+
+simulated!(a_retry_outlasts_the_member_of_its_worker);
+
 async fn the_texts_of_scripts_do_not_take_it() {
     let world = full(Condition::MemoryFull).await;
     let mut redis = world.redis().await;

@@ -91,6 +91,14 @@ pub const MIN_QUOTA_RESERVE_BYTES: u64 = 256 << 10;
 /// The least that jobs and locks may exceed a quota on keys.
 pub const MIN_QUOTA_RESERVE_KEYS: u64 = 256;
 
+/// The bytes that a worker may add to a job when it stores it again, such as an error message.
+pub const JOB_GROWTH: u64 = 16 << 10;
+
+/// The most credit that the popped jobs of a namespace lend to its clients.
+pub const MAX_LOAN: u64 = 2 << 20;
+
+const _: () = assert!(JOB_GROWTH < MIN_QUOTA_RESERVE_BYTES && MAX_LOAN < MIN_MEMORY_RESERVE);
+
 /// A large limit has a reserve of this fraction.
 pub const RESERVE_DIVISOR: u64 = 16;
 

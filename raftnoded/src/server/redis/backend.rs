@@ -11,7 +11,7 @@ use std::{
 use common::{Client, token::TokenId};
 use parking_lot::Mutex;
 
-use super::{TIMEOUT, pipeline::Pipeline, requeue::Lenders};
+use super::{TIMEOUT, pipeline::Pipeline};
 use crate::service::Identity;
 
 /// Runs the commands of connections with the same rights.
@@ -19,7 +19,6 @@ pub(super) struct Backend {
     /// Its writes have no timeout, so a connection must [`attend`](super::attend) them.
     pub(super) client: Client,
     pub(super) pipeline: Pipeline,
-    pub(super) lenders: Lenders,
 }
 
 impl Backend {
@@ -28,7 +27,6 @@ impl Backend {
         Arc::new(Self {
             pipeline: Pipeline::new(&client),
             client,
-            lenders: Lenders::default(),
         })
     }
 }

@@ -263,9 +263,7 @@ impl Connection<'_> {
             }
         };
         let (steps, bytes) = (&work.steps[command.clone()], work.steps.size(command));
-        if steps.len() != 1
-            || !(self.may_requeue(steps, bytes) || self.may_borrow(&steps[0], bytes))
-        {
+        if steps.len() != 1 || !(self.may_requeue(steps, bytes) || self.may_borrow(steps, bytes)) {
             return Ok(refusal);
         }
         // Boxed, because each connection needs memory for the largest future.
@@ -383,7 +381,6 @@ impl Connection<'_> {
             limited_by = self.link.usage.limited_by();
         }
         let steps = work.steps[steps].to_vec();
-        self.credit.note(&steps);
         let more = self
             .attend(backend.pipeline.run(steps, bytes, limited_by))
             .await??;

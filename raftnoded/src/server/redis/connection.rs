@@ -24,7 +24,6 @@ use super::{
     commands::{self, Planned, Unbatched},
     link::Link,
     pipeline::{MAX_BYTES, MAX_STEPS},
-    requeue::Credit,
     session::Session,
 };
 use crate::{
@@ -50,7 +49,8 @@ pub(super) struct Connection<'a> {
     pub(super) backend: Arc<Backend>,
     pub(super) link: Link,
     pub(super) session: Session,
-    pub(super) credit: Credit,
+    /// The bytes that it may [store in the reserve](super::requeue).
+    pub(super) credit: usize,
     /// Cancelled when the member stops.
     pub(super) stopping: CancellationToken,
     /// Tells [`attend`](Self::attend) that a request takes long.
@@ -110,7 +110,7 @@ impl<'a> Connection<'a> {
             backend: Arc::clone(&server.backends.cluster),
             link,
             session,
-            credit: Credit::default(),
+            credit: 0,
             stopping,
             timer: Box::pin(sleep_until(Instant::now())),
             caller,

@@ -4,90 +4,24 @@
 //! shutdown. The job would be lost if that command were refused. So a connection that has received a job earns a
 //! credit, with which its commands on collections may use the reserve. A producer receives no job, and has none.
 //!
-//! A worker with a pool may store a job on another connection than the one that took it. A retry waits in a sorted set.
-//! At a shutdown, the jobs go back to the end of the list from which they came, while producers use the other end. So a
-//! connection also lends its credit to the others with its token and namespace, for these two commands only. That leaves
-//! its own credit whole.
-
-use std::sync::{Arc, Weak};
+//! A worker may also store a job on another connection, because it has a pool or its member has died. A retry waits in a
+//! sorted set. At a shutdown, the jobs go back to the end of the list from which they came, while producers use the other
+//! end. So any connection may borrow from the [loans](crate::watch::Loans) of its namespace, for these two commands only.
 
 use common::{
-    protocol::{Answer, End, Feature, Mutation, Requeue, Run, Step, StepResult},
+    protocol::{Answer, Feature, Mutation, Requeue, Run, Step, StepResult},
     types::CollectionKind,
 };
-use parking_lot::Mutex;
 
 use super::{Outcome, connection::Connection};
+use crate::limits::JOB_GROWTH;
 
-/// The bytes that a worker may add to a job, such as an error message.
-const GROWTH: usize = 16 << 10;
-
-/// The bytes that a connection may store in the reserve.
-#[derive(Default)]
-pub(super) struct Credit {
-    own: usize,
-    /// The end of a list at which it last asked for a job.
-    end: Option<End>,
-    lent: Option<Arc<Mutex<Loan>>>,
-}
-
-/// The credit that a connection lends.
-struct Loan {
-    /// The namespace of its last job.
-    namespace: String,
-    /// See [`Credit::end`].
-    end: Option<End>,
-    bytes: usize,
-}
-
-/// The loans of the open connections of a token.
-#[derive(Default)]
-pub(super) struct Lenders(Mutex<Vec<Weak<Mutex<Loan>>>>);
-
-impl Lenders {
-    fn add(&self, namespace: &str) -> Arc<Mutex<Loan>> {
-        let loan = Arc::new(Mutex::new(Loan {
-            namespace: namespace.to_owned(),
-            end: None,
-            bytes: 0,
-        }));
-        let mut all = self.0.lock();
-        if all.len() == all.capacity() {
-            all.retain(|other| other.strong_count() > 0);
-        }
-        all.push(Arc::downgrade(&loan));
-        loan
-    }
-
-    /// Takes the credit for jobs with this many bytes from the loans that suit. Returns whether they had that much.
-    fn borrow(&self, bytes: usize, suits: impl Fn(&Loan) -> bool) -> bool {
-        let all = self.0.lock();
-        let loans = all.iter().filter_map(Weak::upgrade);
-        let loans = Vec::from_iter(loans.filter(|it| suits(&it.lock())));
-        if loans.iter().map(|it| it.lock().bytes).sum::<usize>() < bytes {
-            return false;
-        }
-        let mut due = bytes + GROWTH;
-        for loan in loans {
-            let mut loan = loan.lock();
-            let taken = due.min(loan.bytes);
-            (due, loan.bytes) = (due - taken, loan.bytes - taken);
-        }
-        true
-    }
-}
-
-impl Credit {
-    /// Notes the steps that a connection sends.
-    pub(super) fn note(&mut self, steps: &[Step]) {
-        for step in steps {
-            if let Step::Mutate(it) = step
-                && let (CollectionKind::List, Mutation::Pop { end, .. }) = (it.kind, &it.operation)
-            {
-                self.end = Some(*end);
-            }
-        }
-    }
+/// Returns whether a step may store a job again.
+pub(super) fn may_store_job(step: &Step) -> bool {
+    matches!(step, Step::Mutate(it) if matches!(
+        (&it.operation, it.kind),
+        (Mutation::Push { .. }, _) | (Mutation::Add(..), CollectionKind::SortedSet)
+    ))
 }
 
 impl Connection<'_> {
@@ -99,42 +33,36 @@ impl Connection<'_> {
             StepResult::Scripted(reply) => reply.starts_with(b"$") && !reply.starts_with(b"$-1"),
             _ => false,
         };
-        if !is_job {
-            return;
+        if is_job {
+            let earned = (result.size() + JOB_GROWTH) as usize;
+            self.credit = (self.credit + earned).min(self.session.bounds.max_frame_bytes());
         }
-        let (credit, namespace) = (&mut self.credit, &self.session.settings.namespace);
-        let limit = self.session.bounds.max_frame_bytes();
-        let more = |before: usize| (before + result.size() as usize + GROWTH).min(limit);
-        credit.own = more(credit.own);
-        credit.lent.take_if(|it| it.lock().namespace != *namespace);
-        let register = || self.backend.lenders.add(namespace);
-        let mut loan = credit.lent.get_or_insert_with(register).lock();
-        (loan.end, loan.bytes) = (credit.end, more(loan.bytes));
     }
 
     /// Returns whether steps with a size of `bytes` may use the reserve. If so, it takes them from the credit.
     pub(super) fn may_requeue(&mut self, steps: &[Step], bytes: usize) -> bool {
-        let may = bytes <= self.credit.own
+        let may = bytes <= self.credit
             && steps.iter().any(|it| matches!(it, Step::Mutate(_)))
             && self.server.gateway.service.has(Feature::NetEffects);
         if may {
-            self.credit.own -= bytes;
+            self.credit -= bytes;
         }
         may
     }
 
-    /// Returns whether a step that was refused may use the credit of another connection.
-    pub(super) fn may_borrow(&self, step: &Step, bytes: usize) -> bool {
-        let Step::Mutate(it) = step else {
+    /// Returns whether steps that were refused may use the reserve with a loan. If so, it takes their size from it.
+    pub(super) fn may_borrow(&self, steps: &[Step], bytes: usize) -> bool {
+        let service = &self.server.gateway.service;
+        let (Some(Step::Mutate(it)), Ok(hub)) =
+            (steps.iter().find(|it| may_store_job(it)), service.hub())
+        else {
             return false;
         };
-        let suits = |loan: &Loan| {
-            let is_return =
-                matches!(it.operation, Mutation::Push { end, .. } if loan.end == Some(end));
-            loan.namespace == it.namespace && (is_return || it.kind == CollectionKind::SortedSet)
+        let end = match it.operation {
+            Mutation::Push { end, .. } => Some(end),
+            _ => None,
         };
-        self.server.gateway.service.has(Feature::NetEffects)
-            && self.backend.lenders.borrow(bytes, suits)
+        service.has(Feature::NetEffects) && hub.loans().borrow(&it.namespace, end, bytes as u64)
     }
 
     /// Repeats a step that was refused for lack of room, now with the reserve. Returns its result.

@@ -24,13 +24,14 @@ use common::{
 };
 
 use super::{
-    Backend, Outcome,
+    Backend, Failed, Outcome,
     attend::CHECK_EVERY,
     batch::{Batch, Pending},
     commands::{self, Planned},
     connection::Connection,
     existing,
     pipeline::store_if,
+    requeue::may_store_job,
     session::Transaction,
 };
 use crate::{
@@ -303,7 +304,8 @@ impl Connection<'_> {
             self.check_quota(namespace, &steps).await?;
         }
         let (compare, mut steps) = (watched.comparisons(), steps.into_vec());
-        if self.may_requeue(&steps, bytes) {
+        let has_credit = self.may_requeue(&steps, bytes);
+        if has_credit {
             steps.push(Step::Requeue(Requeue));
         }
         let _reserved = self.expect(self.max_result_bytes(&steps)).await?;
@@ -320,7 +322,16 @@ impl Connection<'_> {
                 steps,
                 all_or_none: true,
             };
-            return self.submit(run).await;
+            let again = (!has_credit && run.steps.iter().any(may_store_job)).then(|| run.clone());
+            return match (self.submit(run).await, again) {
+                (Err(Failed::Reply(full)), Some(mut run))
+                    if full.is_full() && self.may_borrow(&run.steps, bytes) =>
+                {
+                    run.steps.push(Step::Requeue(Requeue));
+                    self.submit(run).await
+                }
+                (result, _) => result,
+            };
         }
         let backend = self.backend.clone();
         Ok(self

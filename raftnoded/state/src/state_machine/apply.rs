@@ -20,7 +20,7 @@ use super::{
     history::{self, limits::Purge, recorder::Recorder},
     layout::{keys::Key, record},
     level,
-    net::Tally,
+    net::{Popped, Tally},
     proposal::{Action, Policy, Proposal, Upkeep},
     retry,
 };
@@ -59,6 +59,7 @@ pub struct Applier<'a> {
     pub(super) touched: Vec<Event>,
     pub(super) purges: Vec<Purge>,
     pub(super) messages: Vec<Message>,
+    pub(super) popped: Vec<Popped>,
     pub(super) names: Names,
     pub(super) recorder: Recorder,
 }
@@ -77,6 +78,8 @@ pub struct Applied {
     pub purges: Vec<Purge>,
     /// The messages for subscribers.
     pub messages: Vec<Message>,
+    /// The jobs that clients have popped.
+    pub popped: Vec<Popped>,
     /// The access revision, if it may have changed.
     pub access: Option<u64>,
 }
@@ -109,6 +112,7 @@ impl<'a> Applier<'a> {
             touched: Vec::new(),
             purges: Vec::new(),
             messages: Vec::new(),
+            popped: Vec::new(),
             names: Names::default(),
             recorder: Recorder::default(),
         })
@@ -323,6 +327,7 @@ impl<'a> Applier<'a> {
             touched: self.touched,
             purges: self.purges,
             messages: self.messages,
+            popped: self.popped,
             access: self.access,
         }
     }

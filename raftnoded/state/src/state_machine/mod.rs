@@ -88,7 +88,7 @@ pub use history::{
 };
 pub use layout::fields::Fields;
 pub use level::{SUPPORTED_LEVEL, level};
-pub use net::NetEffect;
+pub use net::{NetEffect, Popped};
 pub use proposal::{Action, COMMAND_VERSION, Policy, Proposal, Upkeep, encode, level_of, stamp};
 pub use quota::Share;
 pub use range::KeyRange;

@@ -8,7 +8,10 @@
 
 use std::ops::Bound;
 
-use common::protocol::Feature;
+use common::{
+    protocol::{Answer, End, Feature, Mutation, Step, StepResult},
+    types::CollectionKind,
+};
 
 use super::{
     Applier, StoreError,
@@ -30,6 +33,19 @@ pub struct NetEffect {
     pub growth: i64,
     /// Whether they took an element out of a list, a set or a sorted set.
     pub has_taken: bool,
+}
+
+/// Jobs that clients have popped. They may [store them again](crate::watch::Loans).
+#[derive(Debug)]
+pub struct Popped {
+    /// Their namespace.
+    pub namespace: String,
+    /// The end from which they came, if they came from a list.
+    pub end: Option<End>,
+    /// The number of commands that took them.
+    pub pops: u64,
+    /// Their size.
+    pub bytes: u64,
 }
 
 /// Counts the steps that decide whether a change may use the reserve.
@@ -73,6 +89,34 @@ struct Changed {
 }
 
 impl Applier<'_> {
+    /// Notes the jobs that steps have popped.
+    pub(super) fn note_pops(&mut self, steps: &[Step], results: &[StepResult]) {
+        for pair in steps.iter().zip(results) {
+            let (Step::Mutate(step), StepResult::Mutated(answer @ Answer::Numbered(..))) = pair
+            else {
+                continue;
+            };
+            let Mutation::Pop { end, .. } = step.operation else {
+                continue;
+            };
+            let (end, bytes) = (
+                (step.kind == CollectionKind::List).then_some(end),
+                answer.size(),
+            );
+            match self.popped.last_mut() {
+                Some(last) if (&last.namespace, last.end) == (&step.namespace, end) => {
+                    (last.pops, last.bytes) = (last.pops + 1, last.bytes + bytes);
+                }
+                _ => self.popped.push(Popped {
+                    namespace: step.namespace.clone(),
+                    end,
+                    pops: 1,
+                    bytes,
+                }),
+            }
+        }
+    }
+
     /// Runs steps [`atomically`](Self::atomically). With [`Feature::NetEffects`], the quotas on keys and bytes apply
     /// only to the result.
     pub(super) fn as_whole<T>(

@@ -1,4 +1,5 @@
-//! Recent changes, and the watchers that wait for more. [`channels`] has the subscribers of messages.
+//! Recent changes, and the watchers that wait for more. [`channels`] has the subscribers of messages, and
+//! [`loans`] what is left of recent pops.
 //!
 //! The state machine publishes events after each write. [`Hub::poll`] returns matching events, or
 //! waits for one. Nothing is kept for a watcher between two polls.
@@ -23,6 +24,7 @@
 mod channels;
 mod guard;
 mod history;
+mod loans;
 #[cfg(test)]
 mod tests;
 mod waiters;
@@ -37,6 +39,7 @@ use crate::state_machine::{Event, EventKind, KeyRange, Purge};
 pub use channels::{Channels, Lost, Subscriber, Topic, kind_of};
 pub use guard::Guard;
 use history::{History, Progress, Search};
+pub use loans::Loans;
 use waiters::{Ticket, Waiters};
 
 /// Events to search under the lock, for which writers wait.
@@ -81,7 +84,7 @@ pub struct Found {
 
 /// The history and the watchers.
 #[derive(Clone)]
-pub struct Hub(Arc<Mutex<State>>, Channels);
+pub struct Hub(Arc<Mutex<State>>, Channels, Loans);
 
 struct State {
     history: History,
@@ -102,18 +105,24 @@ impl Hub {
                 published: applied,
             })),
             Channels::new(budget),
+            Loans::default(),
         )
     }
 
     /// Gives the messages of a new hub `max_bytes`, instead of as much as the events.
     #[must_use]
     pub fn with_messages(self, max_bytes: usize) -> Self {
-        Self(self.0, Channels::new(max_bytes))
+        Self(self.0, Channels::new(max_bytes), self.2)
     }
 
     /// Returns the subscribers. Their messages are apart from the events, and displace none.
     pub fn channels(&self) -> &Channels {
         &self.1
+    }
+
+    /// Returns the credit of recently popped jobs.
+    pub fn loans(&self) -> &Loans {
+        &self.2
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -48,7 +48,7 @@ use super::{
 use crate::{
     engine::{Engine, EngineError, Reader, View},
     process::{disk::is_disk_full, metrics::Durations},
-    state_machine::{self, Applied, Applier, Event, Proposal, Purge},
+    state_machine::{self, Applied, Applier, Event, Popped, Proposal, Purge},
     watch::Hub,
 };
 use files::{READ_BUFFER, SnapshotFiles};
@@ -194,6 +194,7 @@ impl Machine {
             let done = self.apply_first(&mut steps, is_large).await?;
             self.progress.apply_durations.record(began.elapsed());
             done.purges.iter().for_each(|purge| self.hub.purge(purge));
+            self.hub.loans().add(done.popped);
             self.clock.observe(done.clock);
             self.set_applied(done.last, done.members);
             failpoint!(async ApplyAfter);
@@ -311,6 +312,7 @@ struct Done {
     touched: Vec<Event>,
     purges: Vec<Purge>,
     messages: Vec<Message>,
+    popped: Vec<Popped>,
     /// See [`Applied::skipped`].
     skipped: Option<u64>,
     /// The new membership, if the batch changed it.
@@ -382,6 +384,7 @@ fn apply_batch(
         touched,
         purges,
         messages,
+        popped,
         access,
     } = applier.finish(last.map(position));
     if let Some(access) = access {
@@ -398,6 +401,7 @@ fn apply_batch(
         touched,
         purges,
         messages,
+        popped,
         members,
         work,
     })

@@ -36,6 +36,7 @@ pub fn run(applier: &mut Applier<'_>, run: &Run) -> Result<RunReply, StoreError>
             false => Ok(()),
         }
     })?;
+    applier.note_pops(&run.steps, results.as_deref().unwrap_or_default());
     Ok(RunReply {
         revision: applier.index,
         results,
