@@ -272,7 +272,7 @@ async fn writes_are_rejected_while_a_majority_of_disks_is_full() {
     let run = small
         .cluster
         .raftctl(others[0])
-        .run(&["put", "default", "kept", "x"]);
+        .run(&["put", "default", "kept", "a longer value"]);
     assert_eq!(run.code, 9, "{run:?}");
     assert!(run.stderr.contains("rejects writes"), "{run:?}");
     // Deletes free space and are still possible.
