@@ -43,6 +43,9 @@ const MAX_ATTEMPT: Duration = Duration::from_secs(5);
 /// A read may take longer than an attempt, as long as its member answers a probe after each such pause, and within it.
 const PROBE: Duration = Duration::from_millis(MAX_ATTEMPT.as_millis() as u64 / 2);
 
+/// How often a client inside a member checks that its attempt waits for the current leader.
+const LEADER_CHECK: Duration = Duration::from_millis(10);
+
 /// The timeout of a write that has none.
 const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);
 
@@ -408,6 +411,7 @@ impl Client {
                     let result = tokio::select! {
                         biased;
                         result = attempt(link.clone(), context_until(until)) => result,
+                        () = self.deposed(&link, kind) => Err(RpcError::DeadlineExceeded),
                         () = self.hangs(&link, kind, until) => Err(RpcError::DeadlineExceeded),
                     };
                     match result {
@@ -499,6 +503,24 @@ impl Client {
             Kind::Once | Kind::Idempotent => (self.timeout / 3).clamp(MIN_ATTEMPT, MAX_ATTEMPT),
         };
         deadline.min(Instant::now() + limit)
+    }
+
+    /// Returns when the member in this process knows that another one leads. The former leader may hang, and the
+    /// commands of all Redis clients would wait behind the attempt.
+    async fn deposed(&self, link: &Link, kind: Kind) {
+        let local = self.router.local.as_ref();
+        if kind == Kind::Write
+            || !link.leads()
+            || local.is_none_or(|it| it.address() == link.address())
+        {
+            return pending().await;
+        }
+        loop {
+            tokio::time::sleep(LEADER_CHECK).await;
+            if self.router.is_deposed(link) {
+                return;
+            }
+        }
     }
 
     /// Returns when the member that runs a long read no longer serves others.

@@ -45,6 +45,8 @@ pub(super) struct State {
     /// The task of [`keep_standby`].
     standby: Option<AbortOnDropHandle<()>>,
     pub(super) leader: Option<Leader>,
+    /// The leader that the member in this process knew when `link` was found. It may lag behind.
+    pub(super) local_leader: Option<Leader>,
     pub(super) members: Vec<Member>,
     /// The first member's address and cluster. Members of other clusters are rejected, until
     /// [`Router::follow_restore`] chooses one.
@@ -282,6 +284,20 @@ impl Router {
             .link
             .as_ref()
             .is_some_and(|link| !link.is_closed() && link.restored_at == restored_at)
+    }
+
+    /// Returns the leader that the member in this process knows.
+    pub(super) fn local_leader(&self) -> Option<Leader> {
+        self.local.as_ref()?.welcome().leader
+    }
+
+    /// Whether the member in this process has learned of another leader since a connection was found.
+    pub(super) fn is_deposed(&self, link: &Link) -> bool {
+        let known = self.local_leader();
+        known
+            .as_ref()
+            .is_some_and(|it| it.address != link.address())
+            && known != self.state().local_leader
     }
 
     /// Drops a connection whose token was rejected, if there is a new token. Returns whether there is.

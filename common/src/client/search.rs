@@ -272,6 +272,7 @@ impl Router {
 
     /// Stores what a member reported in its greeting. Returns whether it leads.
     fn install(&self, link: &Link, welcome: &Welcome) -> bool {
+        let local_leader = self.local_leader();
         let mut state = self.state();
         state.reached = true;
         if !welcome.members.is_empty() {
@@ -282,6 +283,7 @@ impl Router {
         }
         if link.leads() {
             state.link = Some(link.clone());
+            state.local_leader = local_leader;
             state.any = None;
             state.silent = None;
             if !self.needs_standby() {

@@ -14,7 +14,11 @@ use tokio::{
     net::TcpStream,
 };
 
-use crate::harness::cluster::{Access, Cluster, DEFAULT_TIMEOUT, FAST_ELECTIONS, wait_for, within};
+use super::world::{JOBS, World};
+use crate::harness::{
+    cluster::{Access, Cluster, DEFAULT_TIMEOUT, FAST_ELECTIONS, wait_for, within},
+    seed,
+};
 
 #[tokio::test]
 async fn a_closed_connection_ends_a_write_that_waits_for_a_leader() {
@@ -93,3 +97,32 @@ async fn a_write_is_audited_after_its_client_has_left() {
 }
 
 simulated!(a_write_is_audited_after_its_client_has_left);
+
+async fn no_command_waits_for_a_leader_that_was_replaced() {
+    let mut world = World::start(seed()).await;
+    world.reset().await;
+    let old = world.cluster.leader().await;
+    world.member = (old + 1) % 3;
+    let mut workers = Vec::new();
+    for _ in 0..4 {
+        workers.push(world.redis().await);
+    }
+    assert_eq!(workers[0].run("INCR a:n0").await, "10");
+    let before = world.cluster.status(world.member).await.expect("status");
+    world.cluster.member(old).pause();
+    wait_for("the member knows the next leader", async || {
+        let leader = world.cluster.status(world.member).await?.leader;
+        leader.filter(|_| leader != before.leader)
+    })
+    .await;
+    // Each worker leaves after its timeout. The time is simulated.
+    let mut taken = 0;
+    for mut worker in workers {
+        let pop = tokio::time::timeout(Duration::from_millis(500), worker.run("BLPOP a:ready 1"));
+        taken += usize::from(pop.await.is_ok());
+    }
+    let left = world.redis().await.run("LLEN a:ready").await;
+    assert_eq!(left, (JOBS - taken).to_string());
+}
+
+simulated!(no_command_waits_for_a_leader_that_was_replaced);
