@@ -31,7 +31,7 @@ struct State {
     rejected_at: Option<Instant>,
 }
 
-/// What follows the rejection of a token.
+/// The result of loading the credentials again after a token was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reload {
     /// New connections have another token.
