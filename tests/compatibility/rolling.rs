@@ -90,6 +90,10 @@ impl Upgrade {
                         (changes.first()?["value"] == count).then_some(())
                     })
                     .await;
+                    // An old member needs a date instead of the duration.
+                    raftctl
+                        .run(&["get", "default", "count", "--at", "0s"])
+                        .prints(count);
                 }
             }
             if let Some(pushed) = &mut self.pushed {

@@ -290,6 +290,7 @@ async fn a_backup_omits_the_history(store: &str) {
     let text = String::from_utf8_lossy(&bytes);
     assert!(text.contains("the current one") && !text.contains("an old secret"));
 
+    let lost = std::time::SystemTime::now();
     let restored = start_restored(&file, &settings).await;
     let space = restored.client().await.namespace("default");
     let info = space.describe_history().await.expect("description");
@@ -298,6 +299,11 @@ async fn a_backup_omits_the_history(store: &str) {
     let past = space.get("password").at(old.revision).await;
     assert!(
         matches!(past, Err(Error::RevisionUnavailable { oldest, .. }) if oldest == floor),
+        "{past:?}"
+    );
+    let past = space.get("password").at(lost).await;
+    assert!(
+        matches!(past, Err(Error::RevisionUnavailable { .. })),
         "{past:?}"
     );
     // The history begins again at the floor.

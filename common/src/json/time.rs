@@ -47,6 +47,14 @@ pub fn parse_moment(text: &str) -> Result<Moment, String> {
     time.map(Moment::from).ok_or_else(|| expected.to_owned())
 }
 
+/// Like [`parse_moment`], but a duration becomes [`Moment::Ago`], so the clock of this machine has no effect.
+///
+/// # Errors
+/// A message for the user.
+pub fn parse_past(text: &str) -> Result<Moment, String> {
+    parse_duration(text).map_or_else(|_| parse_moment(text), |ago| Ok(Moment::Ago(ago)))
+}
+
 fn parse_date(text: &str) -> Option<SystemTime> {
     let (day, time) = text.split_once(['T', ' ']).unwrap_or((text, "00:00"));
     let (time, zone) = time.split_at(time.find(['Z', '+', '-']).unwrap_or(time.len()));

@@ -3,8 +3,9 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use common::{
+    Error,
     protocol::{HistoryQuery, Undo},
-    types::WatchTarget,
+    types::{Moment, WatchTarget},
 };
 use hyper::Method;
 use rand::{RngExt, seq::IndexedRandom};
@@ -79,6 +80,12 @@ pub(super) async fn a_date_is_a_date(world: &mut World) {
     let plan = HistoryQuery::PlanUndo(undo);
     let plan = world.admin.run_history(&plan, Default::default()).await;
     plan.expect("the history has the change of a moment ago");
+    let past = world
+        .admin
+        .namespace(SHOP)
+        .count("a:ttl")
+        .at(Moment::Ago(Duration::from_secs(3)));
+    assert_eq!(past.await, Ok(1), "one clock is no jump of the date");
     assert_eq!(redis.run("EXISTS a:soon").await, "1");
 
     let outage = *["none", "restart", "pause"]
@@ -144,3 +151,49 @@ async fn a_time_before_now_does_not_depend_on_the_member() {
 }
 
 simulated!(a_time_before_now_does_not_depend_on_the_member);
+
+async fn a_time_is_known_across_an_outage_but_not_across_a_jump() {
+    let mut cluster = Cluster::start(&[]).await;
+    let space = cluster.client().await.namespace("default");
+    let ago = |seconds| Moment::Ago(Duration::from_secs(seconds));
+    let get = async |moment| {
+        space
+            .get("k")
+            .at(moment)
+            .await
+            .map(|it| it.expect("key").value)
+    };
+    space.put("k", "old").await.expect("put");
+    cluster.kill_all();
+    sleep(Duration::from_secs(60)).await;
+    cluster.start_all();
+    cluster.leader().await;
+    space.put("k", "new").await.expect("put");
+    assert_eq!(get(ago(30)).await.expect("get"), "old");
+
+    // Nobody writes, so only the members can notice the jumps.
+    for ahead in [3600, 1800] {
+        sleep(Duration::from_secs(20)).await;
+        assert_eq!(get(ago(10)).await.expect("get"), "new");
+        for member in cluster.members() {
+            machine(member).set_date_ahead(ahead);
+        }
+        let error = wait_for("the date jumps", async || get(ago(10)).await.err()).await;
+        let Error::TimeUnknown { latest, .. } = error else {
+            panic!("{error}");
+        };
+        assert_eq!(get(latest.into()).await.expect("get"), "new");
+        let undone = space.undo_prefix("").to(ago(10)).await;
+        assert!(
+            matches!(undone, Err(Error::TimeUnknown { .. })),
+            "{undone:?}"
+        );
+        let skipped = get(Moment::Date(today() + 600_000)).await;
+        assert!(
+            matches!(skipped, Err(Error::TimeUnknown { .. })),
+            "{skipped:?}"
+        );
+    }
+}
+
+simulated!(a_time_is_known_across_an_outage_but_not_across_a_jump);

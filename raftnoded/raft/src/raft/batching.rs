@@ -62,7 +62,20 @@ struct Waiting {
     /// Set by the batch that takes the write, or by the caller that withdraws it: the first one
     /// wins.
     claimed: Arc<AtomicBool>,
-    permit: OwnedSemaphorePermit,
+    permit: Option<OwnedSemaphorePermit>,
+}
+
+impl Waiting {
+    /// Returns an entry that the batch itself adds.
+    fn unanswered(command: Vec<u8>) -> Self {
+        Self {
+            command,
+            interpreter: None,
+            answer: oneshot::channel().0,
+            claimed: Arc::default(),
+            permit: None,
+        }
+    }
 }
 
 /// Sets a flag, and returns whether it was unset.
@@ -166,7 +179,7 @@ impl Batcher {
             interpreter,
             answer,
             claimed: Arc::clone(&claimed),
-            permit,
+            permit: Some(permit),
         };
         if self.queue.send(waiting).is_err() {
             return Err(ProposeError::Stopped);
@@ -229,7 +242,13 @@ async fn propose_batches(
         } else if !batch.is_empty() {
             match clock.stamp(&raft).await {
                 Some(now) => {
-                    stamp(&mut batch, now, date.millis());
+                    let today = date.millis();
+                    if date.has_jumped()
+                        && let Some(jump) = clock.due_jump(now, today)
+                    {
+                        batch.insert(0, Waiting::unanswered(jump.encode()));
+                    }
+                    stamp(&mut batch, now, today);
                     rehearse(&rehearsals, &mut batch).await;
                     propose_batch(&raft, mem::take(&mut batch)).await;
                 }
@@ -302,7 +321,7 @@ async fn propose_batch(raft: &RaftHandle, batch: Vec<Waiting>) {
 /// Sends each write its result. There are fewer results than writes if the member stops.
 async fn deliver<Fatal>(
     results: impl Stream<Item = Result<WriteResult<TypeConfig>, Fatal>> + Unpin,
-    answers: Vec<(oneshot::Sender<Answer>, OwnedSemaphorePermit)>,
+    answers: Vec<(oneshot::Sender<Answer>, Option<OwnedSemaphorePermit>)>,
 ) {
     // openraft's stream panics when it is polled after its end.
     let mut results = results.fuse();
@@ -387,7 +406,7 @@ mod tests {
             .map(|_| {
                 let (answer, reply) = oneshot::channel();
                 let permit = Arc::clone(&room).try_acquire_owned().unwrap();
-                ((answer, permit), reply)
+                ((answer, Some(permit)), reply)
             })
             .unzip();
         // Like openraft's stream, this one panics when it is polled after its end.

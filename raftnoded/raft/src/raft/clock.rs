@@ -141,6 +141,12 @@ impl Clock {
         Ok(Some(tick.min(deadline).saturating_sub(now)))
     }
 
+    /// See [`state_machine::due_jump`].
+    pub(super) fn due_jump(&self, now: u64, date: u64) -> Option<state_machine::Upkeep> {
+        // If the state cannot be read, the member stops when it applies the next entry.
+        state_machine::due_jump(&*self.0.engine, now, date).ok()?
+    }
+
     /// Returns the stamp for the next commands, or `None` if this member cannot write as the leader.
     /// Its earlier commands must be applied or rejected.
     pub(super) async fn stamp(&self, raft: &RaftHandle) -> Option<u64> {

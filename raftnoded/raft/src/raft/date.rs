@@ -24,6 +24,9 @@ use crate::limits::MAX_CLOCK_SKEW;
 /// How long the first requests after a start wait for the clocks of a majority.
 const START_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// How long a member remembers a jump of the date, so that it can report it after an election.
+const JUMP_MEMORY: Duration = Duration::from_secs(60);
+
 /// The error of reading two clocks one after the other.
 const PRECISION: Duration = Duration::from_millis(1);
 
@@ -135,6 +138,13 @@ impl Clocks {
     }
 }
 
+/// Compares the date with the monotonic clock.
+#[derive(Default)]
+struct Pace {
+    last: Option<(Instant, Duration)>,
+    jumped: Option<Instant>,
+}
+
 /// A member's view of the date. Clones share it.
 #[derive(Clone, Default)]
 pub struct Date(Arc<Inner>);
@@ -142,6 +152,7 @@ pub struct Date(Arc<Inner>);
 #[derive(Default)]
 struct Inner {
     clocks: Mutex<Clocks>,
+    pace: Mutex<Pace>,
     is_known: watch::Sender<bool>,
     wanted: Notify,
 }
@@ -155,6 +166,22 @@ impl Date {
     /// Returns the same in milliseconds.
     pub fn millis(&self) -> u64 {
         u64::try_from(self.now().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Returns whether this member has recently seen the date jump. An outage is no jump.
+    pub(super) fn has_jumped(&self) -> bool {
+        if !self.is_known() {
+            return false;
+        }
+        let (mut pace, clocks) = (self.0.pace.lock(), self.0.clocks.lock());
+        let local = Local::now();
+        let (now, date) = (local.monotonic, clocks.date(local));
+        if let Some((then, earlier)) = pace.last.replace((now, date))
+            && earlier.saturating_add(now - then).abs_diff(date) > MAX_CLOCK_SKEW
+        {
+            pace.jumped = Some(now);
+        }
+        pace.jumped.is_some_and(|it| now - it < JUMP_MEMORY)
     }
 
     /// Returns false after a start, until a majority of the clocks has been read.
@@ -192,6 +219,8 @@ impl Date {
             clocks.readings.retain(|id, _| voters.contains(id));
             clocks.advance(Local::now());
         });
+        // A follower must not take an old jump for a recent one when it is elected.
+        self.has_jumped();
     }
 
     /// Notes the reply of a voter that was asked for its date.

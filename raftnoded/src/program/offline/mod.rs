@@ -11,6 +11,7 @@
 //!   later revisions of the old cluster gets `Compacted`, and no condition on such a revision holds
 //!   by accident.
 //! - *Schedules of backups* are paused, so that a test does not write to the storage of the old cluster.
+//! - *Histories* begin now, because the old cluster may have made later changes.
 //! - *The membership* is empty. The first start writes an entry that names the member.
 //!
 //! This stays:
@@ -62,7 +63,7 @@ use crate::{
         migrate, open,
     },
     process::failure::{DATA, Failure},
-    raft::{RequiredLevel, is_closed, machine::files::SnapshotFiles},
+    raft::{Date, RequiredLevel, is_closed, machine::files::SnapshotFiles},
     state_machine::{self, CopyError, Header, LAYOUT_VERSION, Position, SUPPORTED_LEVEL, Summary},
 };
 
@@ -144,6 +145,7 @@ impl<'a> Plan<'a> {
     /// in errors.
     fn fill(&self, path: &Path, stream: impl Read, from: &dyn Display) -> Result<Summary, Failure> {
         let directory = DataDirectory::open(path)?;
+        let date = Date::default().millis();
         let summary = match self.store {
             Store::Memory => {
                 let write = || -> io::Result<_> {
@@ -152,7 +154,7 @@ impl<'a> Plan<'a> {
                     Ok((files, file))
                 };
                 let (files, mut file) = write().map_err(Failure::io("write", path))?;
-                let summary = state_machine::copy_as(stream, &self.header, &mut file);
+                let summary = state_machine::copy_as(stream, &self.header, date, &mut file);
                 let summary = summary.map_err(|error| match error {
                     CopyError::Source(error) => rejected(error, from),
                     CopyError::Write(error) => Failure::io("write", path)(error),
@@ -167,7 +169,7 @@ impl<'a> Plan<'a> {
             }
             Store::Rocksdb => {
                 let engine = open::engine(path, self.store, crate::process::memory::available())?;
-                let filled = state_machine::restore_as(stream, &*engine, &self.header);
+                let filled = state_machine::restore_as(stream, &*engine, &self.header, date);
                 filled.map_err(|error| rejected(error, from))?
             }
         };

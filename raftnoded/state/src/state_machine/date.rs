@@ -4,10 +4,17 @@
 //! changes after an outage, which stops the clock, and when a majority of the wall clocks is set. A key with a date
 //! then moves on the clock, without a change of its record.
 //!
+//! The stamps of an outage look like those of a [`Jump`] forward. Only a running member can tell them apart, by its
+//! monotonic clock. So the leader reports such a jump with [`Upkeep::Jump`].
+//!
 //! # Invariants
 //!
 //! - A key that has expired never returns. So the date goes back only after all such keys are removed.
 //! - Otherwise, the date of the state is that of the last entry, or up to [`JITTER_MS`] earlier.
+//!
+//! # Caveats
+//!
+//! - A jump forward while the next leader is down counts as an outage.
 
 use std::time::Duration;
 
@@ -15,6 +22,7 @@ use common::protocol::Feature;
 use serde::{Deserialize, Serialize};
 
 use super::{
+    Upkeep,
     apply::Applier,
     commands::expiry,
     layout::{keys::Key, record},
@@ -33,8 +41,11 @@ const SMALL_ERROR_MS: u64 = 20;
 /// The error of the epoch from which TTLs are visibly wrong.
 const LARGE_ERROR_MS: u64 = 1000;
 
-/// The most jumps that are stored. Older ones are merged, which only keeps a history for longer.
-const MAX_JUMPS: usize = 64;
+/// The most gaps that are stored. Older ones are merged, which only keeps a history for longer.
+const MAX_GAPS: usize = 64;
+
+/// The most jumps that are stored. No time before them can be read.
+pub(super) const MAX_JUMPS: usize = 64;
 
 /// The date at which the clock was zero, in milliseconds since 1970.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,15 +67,50 @@ impl Epoch {
     }
 }
 
-/// The date has advanced while the clock has not.
+/// The date has advanced while the clock has not: in an outage, or in a jump.
 #[derive(Clone, Copy, Serialize, Deserialize)]
-struct Jump {
+struct Gap {
     clock: u64,
     millis: u64,
 }
 
-fn jumps(reader: &dyn Reader) -> Result<Vec<Jump>, EngineError> {
+/// A majority of the wall clocks was set, by more than [`MAX_CLOCK_SKEW`].
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Jump {
+    /// The first log entry after it.
+    pub revision: u64,
+    clock: u64,
+    /// The date that this entry would have had.
+    pub from: u64,
+    /// The date that it has.
+    pub to: u64,
+}
+
+/// The record of [`Key::Jumps`]. Both lists start with the oldest.
+#[derive(Default, Serialize, Deserialize)]
+struct Shifts {
+    gaps: Vec<Gap>,
+    jumps: Vec<Jump>,
+}
+
+fn shifts(reader: &dyn Reader) -> Result<Shifts, EngineError> {
     Ok(record::find(reader, Key::Jumps)?.unwrap_or_default())
+}
+
+pub(super) fn jumps(reader: &dyn Reader) -> Result<Vec<Jump>, EngineError> {
+    Ok(shifts(reader)?.jumps)
+}
+
+fn are_apart(date: u64, other: u64) -> bool {
+    Duration::from_millis(date.abs_diff(other)) > MAX_CLOCK_SKEW
+}
+
+/// Returns the step that reports a jump that the caller has seen, unless the state already has the new date.
+pub fn due_jump(reader: &dyn Reader, clock: u64, date: u64) -> Result<Option<Upkeep>, EngineError> {
+    let from = record::find::<Epoch>(reader, Key::Epoch)?.map(|it| it.date(clock));
+    Ok(from
+        .filter(|from| are_apart(*from, date))
+        .map(|from| Upkeep::Jump { from }))
 }
 
 impl Applier<'_> {
@@ -82,26 +128,53 @@ impl Applier<'_> {
         let reached = self.epoch.date(before);
         let must_wait = date < reached
             && expiry::first_date(&self.batch)?.is_some_and(|first| first <= reached);
-        let date = if must_wait { reached } else { date };
-        let millis = date.saturating_sub(expected);
         // The first entry with this feature has no earlier date to compare with.
-        if Duration::from_millis(millis) > MAX_CLOCK_SKEW && self.epoch != Epoch::default() {
-            self.note_jump(millis)?;
+        if are_apart(date, expected) && self.epoch != Epoch::default() {
+            match date.checked_sub(expected) {
+                Some(millis) => self.note_gap(millis)?,
+                None => self.note_jump(expected)?,
+            }
         }
+        let date = if must_wait { reached } else { date };
         self.epoch = Epoch(date.wrapping_sub(self.clock).cast_signed());
         self.batch
             .put(Key::Epoch.encode(), record::encode(&self.epoch));
         Ok(())
     }
 
-    fn note_jump(&mut self, millis: u64) -> Result<(), EngineError> {
-        let (mut jumps, clock) = (jumps(&self.batch)?, self.clock);
-        jumps.push(Jump { clock, millis });
-        if jumps.len() > MAX_JUMPS {
-            let oldest = jumps.remove(0);
-            jumps[0].millis = jumps[0].millis.saturating_add(oldest.millis);
+    fn note_gap(&mut self, millis: u64) -> Result<(), EngineError> {
+        let (mut shifts, clock) = (shifts(&self.batch)?, self.clock);
+        let gaps = &mut shifts.gaps;
+        gaps.push(Gap { clock, millis });
+        if gaps.len() > MAX_GAPS {
+            let oldest = gaps.remove(0);
+            gaps[0].millis = gaps[0].millis.saturating_add(oldest.millis);
         }
-        self.batch.put(Key::Jumps.encode(), record::encode(&jumps));
+        self.batch.put(Key::Jumps.encode(), record::encode(&shifts));
+        Ok(())
+    }
+
+    /// Notes a jump to the date of the current entry.
+    pub(super) fn note_jump(&mut self, from: u64) -> Result<(), EngineError> {
+        let (mut shifts, clock, to) = (shifts(&self.batch)?, self.clock, self.date);
+        // Each entry shows a jump back again, until the epoch can follow it.
+        let is_known = |last: &Jump| {
+            let since = clock.saturating_sub(last.clock);
+            last.to < last.from && !are_apart(last.to.saturating_add(since), to)
+        };
+        if to < from && shifts.jumps.last().is_some_and(is_known) {
+            return Ok(());
+        }
+        shifts.jumps.push(Jump {
+            revision: self.index,
+            clock,
+            from,
+            to,
+        });
+        if shifts.jumps.len() > MAX_JUMPS {
+            shifts.jumps.remove(0);
+        }
+        self.batch.put(Key::Jumps.encode(), record::encode(&shifts));
         Ok(())
     }
 }
@@ -120,7 +193,7 @@ pub fn is_date_outdated(reader: &dyn Reader, clock: u64, date: u64) -> Result<bo
 pub(crate) struct Today {
     date: u64,
     clock: u64,
-    jumps: Vec<Jump>,
+    gaps: Vec<Gap>,
 }
 
 impl Today {
@@ -128,17 +201,17 @@ impl Today {
         Ok(Self {
             date,
             clock: Epoch::of(reader)?.clock(date),
-            jumps: jumps(reader)?,
+            gaps: shifts(reader)?.gaps,
         })
     }
 
     /// Returns whether more than `age` has passed since a date, both by the date and by the clock.
     pub(crate) fn is_older(&self, date: u64, age: Duration) -> bool {
         let recent = self
-            .jumps
+            .gaps
             .iter()
             .filter(|it| expiry::until(self.clock, it.clock) <= age);
-        let without_jumps = recent.fold(self.date, |today, it| today.saturating_sub(it.millis));
-        expiry::until(without_jumps, date) > age
+        let without_gaps = recent.fold(self.date, |today, it| today.saturating_sub(it.millis));
+        expiry::until(without_gaps, date) > age
     }
 }
