@@ -281,7 +281,7 @@ bench-large: setup-rocksdb ## Measure import, memory and restart with up to 10,0
 	@cargo build --locked --release $(PROGRAMS)
 	$(BENCHMARK) benchmarks::large::
 
-bench-history: setup-rocksdb ## Measure what a history costs, and the undo of a million deletes (BENCH_ONLY=memory or undo)
+bench-history: setup-rocksdb ## Measure what a history costs, and the undo of a million deletes (BENCH_ONLY=memory or undo, BENCH_KEYS, BENCH_SUBJECTS)
 	@$(prebuilt-rocksdb)
 	cargo build --locked --release $(PROGRAMS)
 	$(BENCHMARK) benchmarks::history::$(BENCH_ONLY)

@@ -14,6 +14,7 @@
 //! overload     15 a flood of requests and connections
 //! history      16 past lists and events through kills, partitions and snapshots
 //! queues       17 numbers move between lists, while members are killed and paused
+//! large_changes   18 kills, restarts and snapshots during a large delete and a large undo
 //! ```
 //!
 //! `bad_days` crosses all operations with conditions such as full memory, in a simulation.
@@ -34,6 +35,7 @@ mod disks;
 pub(crate) mod failpoints;
 mod history;
 mod laggard;
+mod large_changes;
 mod latency;
 mod members;
 mod overload;

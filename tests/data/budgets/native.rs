@@ -6,10 +6,11 @@ use bytes::Bytes;
 use common::{
     BloomFilter, Client, Error, ErrorCode, HyperLogLog,
     protocol::{
-        Command, ControlRequest, ControlResponse, DataRequest, DataResponse, Effects, End,
-        HasLargeHashes, HistoryQuery, ListChanges, ListTopics, Lookup, Message, Mutation,
-        OnCollection, PurgeHistory, Query, ReadSteps, Run, Script, SetHistory, SetLargeHashes,
-        Span, Step, TopicKind, Undo, Witness,
+        Command, ControlRequest, ControlResponse, DataRequest, DataResponse, Diff, Effects, End,
+        FindJob, HasLargeHashes, HistoryQuery, JobOutcome, ListChanges, ListTopics, Lookup,
+        Message, Mutation, OnCollection, PreviewDelete, PurgeHistory, Query, ReadSteps, Revert,
+        Reverted, Run, Script, Scrub, SetHistory, SetLargeHashes, Span, Step, TopicKind, Undo,
+        Witness,
     },
     transport::{Connection, Hello, LATEST_PROTOCOL, MAX_REPLY_BYTES, Service, Wire, reframe},
     types::*,
@@ -150,6 +151,13 @@ fn undo(prefix: &'static str) -> Undo {
     }
 }
 
+fn undo_to(prefix: &'static str, past: Revision) -> Revert {
+    Revert {
+        changes: Reverted::After(past.into()),
+        ..undo(prefix).into()
+    }
+}
+
 fn purge(key: Option<&'static str>) -> Command {
     Command::PurgeHistory(PurgeHistory {
         namespace: DATA.to_owned(),
@@ -252,6 +260,11 @@ fn history_queries(past: Revision) -> Vec<Row<HistoryQuery>> {
     };
     let key = |key: &'static str| changes(WatchTarget::Key(key.into()));
     let prefix = |prefix: &'static str| changes(WatchTarget::Prefix(prefix.into()));
+    let diff = |prefix: &'static str| HistoryQuery::Diff(Diff {
+        namespace: name(), target: WatchTarget::Prefix(prefix.into()), from: past.into(), to: None, with_values: true,
+        limit: 0, page: None,
+    });
+    let preview_keys = |keys| HistoryQuery::PreviewDelete(PreviewDelete::Keys(Delete::new(DATA, keys)));
     vec![
         (at(Get::new(DATA, "large").into()), FLOOD, OK),
         (at(Get::new(DATA, "missing").into()), 100, OK),
@@ -268,12 +281,22 @@ fn history_queries(past: Revision) -> Vec<Row<HistoryQuery>> {
         (HistoryQuery::Changes(ListChanges { only_deleted: true, ..prefix("") }), 100, OK),
         (HistoryQuery::PlanUndo(undo("gone/")), 100, OK),
         (HistoryQuery::Describe(None), FLOOD, OK),
+        (HistoryQuery::Scrub(Scrub { namespace: name() }), FLOOD, OK),
+        (HistoryQuery::At(Moment::Ago(Duration::MAX), list("")), FLOOD, Some(ErrorCode::Compacted)),
+        (HistoryQuery::PreviewUndo(undo_to("", past)), 100, OK),
+        (diff("large"), FLOOD, OK),
+        (diff(""), 100, OK),
+        (preview_keys(same("large", 100_000)), 2, OK),
+        (preview_keys(same("k", 1_000_000)), 2, INVALID),
+        (HistoryQuery::PreviewDelete(PreviewDelete::Prefix(delete_prefix(""))), 100, OK),
+        (HistoryQuery::FindJob(FindJob { namespace: name(), prefix: "".into() }), FLOOD, OK),
+        (HistoryQuery::JobOutcome(JobOutcome(1)), FLOOD, Some(ErrorCode::OutcomeUnknown)),
     ]
 }
 
 /// The last commands delete the data.
 #[rustfmt::skip]
-fn commands(lease: LeaseId) -> Vec<Row<Command>> {
+fn commands(lease: LeaseId, past: Revision) -> Vec<Row<Command>> {
     let name = || DATA.to_owned();
     let ttl = Duration::from_secs(3600);
     let overwrite = |key: Bytes| edit(key, ValueChange::Overwrite { offset: MIB as u64 - 1, bytes: " ".into() });
@@ -297,8 +320,12 @@ fn commands(lease: LeaseId) -> Vec<Row<Command>> {
         (Command::Undo(undo("gone/")), SOME, OK),
         (Command::Undo(undo("large")), 100, OK),
         (Command::Undo(undo("missing")), FLOOD, Some(ErrorCode::ChangeNotFound)),
+        (Command::Revert(undo_to("missing", past)), 100, OK),
+        (Command::Revert(Revert { unchanged_since: Some(past), ..undo_to("large", past) }), 100, Some(ErrorCode::UndoConflict)),
+        (Command::Revert(undo_to("gone/", past)), SOME, OK),
         (purge(Some("missing")), 100, OK),
         (purge(Some("large")), SOME, OK),
+        (Command::Scrub(Scrub { namespace: name() }), FLOOD, OK),
         (limit_history(64 << 10), SOME, OK),
         (limit_history(MAX_HISTORY_BYTES), SOME, OK),
         (Put { previous: true, ..Put::new(DATA, "large", vec![b' '; MIB]) }.into(), 40, OK),
@@ -395,6 +422,11 @@ fn routes() -> Vec<(&'static str, &'static str, String, u16)> {
         ("get /v1/history/{namespace}", "deleted=true&values=true", none(), 200),
         ("post /v1/undo/{namespace}", "prefix=gone/&dry_run=true", none(), 200),
         ("post /v1/undo/{namespace}", "prefix=gone/", none(), 200),
+        ("get /v1/diff/{namespace}", "from={past}&values=true", none(), 200),
+        ("post /v1/undo/{namespace}", "to={past}&dry_run=true", none(), 200),
+        ("post /v1/undo/{namespace}", "prefix=gone/&to={past}", none(), 200),
+        ("get /v1/progress/{namespace}", "", none(), 200),
+        ("delete /v1/kv/{namespace}", "prefix=&dry_run=true", none(), 200),
         ("delete /v1/history/{namespace}", "key=large", none(), 200),
         ("post /v1/txn", "", gets(2), 200),
         ("post /v1/txn", "", gets(5000), 413),
@@ -595,7 +627,8 @@ async fn no_request_harms_a_cluster(store: &str) {
 
     limited.assert_unharmed("storing the data").await;
 
-    let (queries, commands) = (queries(lease), commands(lease));
+    let past = client.revision().await.expect("revision");
+    let (queries, commands) = (queries(lease), commands(lease, past));
     assert_complete(queries.iter().map(|row| &row.0));
     assert_complete(commands.iter().map(|row| &row.0));
     let services = ["Greet", "History", "Read", "ReadIndex", "Watch", "Write"].map(str::to_owned);

@@ -5,6 +5,7 @@
 
 mod conditions;
 mod dates;
+mod erasure;
 mod green;
 mod operations;
 mod promises;
@@ -12,6 +13,7 @@ mod remedies;
 mod reserve;
 mod restore;
 mod subcommands;
+mod undos;
 mod withdrawal;
 mod world;
 
@@ -38,6 +40,24 @@ async fn week(seed: u64, operations: usize) {
         promises::only_clients_that_wait_are_served(&mut world).await;
         green::green_means_working(&mut world, day).await;
         dates::a_date_is_a_date(&mut world).await;
+        condition.end(&mut world).await;
+    }
+}
+
+/// Has each condition once, and undoes and erases under it.
+async fn week_of_mistakes(seed: u64) {
+    let mut world = World::start(seed).await;
+    let mut conditions = Condition::ALL;
+    conditions.shuffle(&mut world.rng);
+    for condition in conditions {
+        eprintln!("{SEED}={seed}: {condition:?} with undos");
+        world.clear().await;
+        undos::prepare(&world).await;
+        erasure::prepare(&world).await;
+        condition.begin(&mut world).await;
+        undos::nothing_vanishes(&mut world, condition).await;
+        erasure::erased_means_gone(&mut world, condition).await;
+        dates::correct_clocks(&world).await;
         condition.end(&mut world).await;
     }
 }
@@ -77,6 +97,11 @@ fn the_promises_hold_under_each_condition() {
     simulation::run(async || week(seed(), 40).await);
 }
 
+#[test]
+fn nothing_vanishes_and_erased_means_gone() {
+    simulation::run(async || week_of_mistakes(seed()).await);
+}
+
 mod soak {
     use std::time::Instant;
 
@@ -91,6 +116,7 @@ mod soak {
         while began.elapsed().as_secs_f64() < 60.0 * minutes {
             simulation::run(async || week(seed, 200).await);
             simulation::run(async || unfinished_upgrade(seed, 100).await);
+            simulation::run(async || week_of_mistakes(seed).await);
             seed += 1;
         }
     }

@@ -6,7 +6,9 @@ use ::redis::Cmd;
 use bytes::Bytes;
 use common::{
     BloomFilter,
-    protocol::{Command, PurgeHistory, Run, SetHistory, SetLargeHashes, Step, Undo},
+    protocol::{
+        Command, PurgeHistory, Revert, Reverted, Run, Scrub, SetHistory, SetLargeHashes, Step, Undo,
+    },
     types::*,
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
@@ -194,6 +196,7 @@ pub(super) fn commands(rng: &mut StdRng) -> Vec<(Command, bool)> {
     let steps = vec![Step::Delete(delete.clone()), Step::Edit(edit.clone()), Step::Put(put.clone())];
     let role = SetGrants { to: Grantee::Role("reader".to_owned()), grants: vec![Grant::Operate], mode: GrantMode::Create };
     let max_keys = Change::Set(rng.random_range(1..1000));
+    let changes = Reverted::After(Moment::Ago(Duration::from_millis(rng.random_range(0..200))));
     vec![
         (put.into(), true),
         (delete.into(), false),
@@ -217,8 +220,10 @@ pub(super) fn commands(rng: &mut StdRng) -> Vec<(Command, bool)> {
         (Command::ChangeAccess(role.into()), false),
         (Command::RaiseLevel(1), false),
         (Command::Undo(Undo { namespace: shop(), target: WatchTarget::Key(text.clone()), revision: None }), true),
+        (Command::Revert(Revert { namespace: shop(), target: WatchTarget::Prefix("a:s".into()), changes, unchanged_since: None }), true),
         (Command::SetHistory(SetHistory { namespace: name(), max_age: Change::Clear, max_bytes: Change::Keep }), false),
         (Command::PurgeHistory(PurgeHistory { namespace: shop(), key: Some(text) }), false),
+        (Command::Scrub(Scrub { namespace: shop() }), false),
         (Command::SetLargeHashes(SetLargeHashes { namespace: shop(), is_on: true }), false),
     ]
 }

@@ -13,7 +13,7 @@ use crate::harness::cluster::{Access, Cluster, Raftctl, Run};
 const READS: &str = "get, ls, count, hll count, bloom check, bloom info, watch, export, exec, lease ls, lease show, \
     ns ls, ns describe, status, health, members ls, user ls, role ls, token ls, ca show, login, context ls, \
     context use, context rm, whoami, leader show, upgrade status, snapshot save, snapshot verify, \
-    backup schedule ls, backup ls, backup verify, slow, clients, debug bundle, completion, version";
+    backup schedule ls, backup ls, backup verify, slow, clients, debug bundle, completion, version, diff";
 
 /// The subcommands with one change, after which no request can be refused. So is each action of `tui`.
 const ONE_CHANGE: &str = "put, touch, incr, hll add, hll merge, bloom create, edit, history purge, txn, lease grant, \

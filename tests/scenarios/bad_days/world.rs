@@ -157,13 +157,18 @@ impl World {
         }
     }
 
-    /// Chooses a member, and stores the data of a new day.
-    pub(super) async fn reset(&mut self) {
+    /// Chooses a member, and empties the namespaces.
+    pub(super) async fn clear(&mut self) {
         self.member = self.rng.random_range(0..3);
         for name in [SHOP, OTHER] {
             self.delete_namespace(name).await;
             self.admin.create_namespace(name).await.expect("namespace");
         }
+    }
+
+    /// Chooses a member, and stores the data of a new day.
+    pub(super) async fn reset(&mut self) {
+        self.clear().await;
         let (mut redis, nearly) = (self.redis().await, "v".repeat(MAX_VALUE - 10));
         let mut commands = Vec::new();
         for owner in ["a", "b"] {

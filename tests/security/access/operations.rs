@@ -5,9 +5,10 @@ use std::{io, time::Duration};
 use common::{
     Error,
     protocol::{
-        self, AddFloat, Aggregate, Combination, ControlClient, End, HasLargeHashes, HistoryQuery,
-        ListChanges, ListTopics, Lookup, Message, Mutation, OnCollection, PurgeHistory, Query,
-        ReadSteps, Script, SetHistory, SetLargeHashes, SetOperator, TopicKind, Undo,
+        self, AddFloat, Aggregate, Combination, ControlClient, Diff, End, FindJob, HasLargeHashes,
+        HistoryQuery, JobOutcome, ListChanges, ListTopics, Lookup, Message, Mutation, OnCollection,
+        PreviewDelete, PurgeHistory, Query, ReadSteps, Revert, Reverted, Script, Scrub, SetHistory,
+        SetLargeHashes, SetOperator, TopicKind, Undo,
     },
     token::Token,
     transport::{
@@ -215,6 +216,29 @@ fn undo(namespace: String, target: WatchTarget) -> Undo {
     }
 }
 
+fn undo_to(namespace: String, prefix: &'static str) -> Revert {
+    Revert {
+        changes: Reverted::After(Moment::Revision(1)),
+        ..undo(namespace, WatchTarget::Prefix(prefix.into())).into()
+    }
+}
+
+fn diff(namespace: String, target: WatchTarget) -> Request {
+    Request::History(HistoryQuery::Diff(Diff {
+        namespace,
+        target,
+        from: Moment::Revision(1),
+        to: None,
+        with_values: true,
+        limit: 1,
+        page: None,
+    }))
+}
+
+fn preview(delete: PreviewDelete) -> Request {
+    Request::History(HistoryQuery::PreviewDelete(delete))
+}
+
 fn exists(namespace: String, key: &'static str) -> Comparison {
     Comparison {
         namespace,
@@ -357,12 +381,31 @@ pub(super) fn data() -> impl Iterator<Item = Row> {
             Some(("POST", "/v1/undo/N?prefix=K", "")), None),
         row("undo a revision", WriteAll, |n, _| write(Command::Undo(Undo { revision: Some(1), ..undo(n, Prefix("".into())) })),
             Some(("POST", "/v1/undo/N?revision=1", "")), None),
+        row("preview an undo", Write, |n, k| Request::History(HistoryQuery::PreviewUndo(undo_to(n, k))),
+            Some(("POST", "/v1/undo/N?prefix=K&to=1&dry_run", "")), None),
+        row("undo a prefix to a moment", Write, |n, k| write(Command::Revert(undo_to(n, k))),
+            Some(("POST", "/v1/undo/N?prefix=K&to=1", "")), None),
+        row("undo all keys to a moment", WriteAll, |n, _| write(Command::Revert(undo_to(n, ""))),
+            Some(("POST", "/v1/undo/N?to=1", "")), None),
+        row("compare a key", Read, |n, k| diff(n, Key(k.into())),
+            Some(("GET", "/v1/diff/N?prefix=K&from=1", "")), None),
+        row("compare all keys", ReadAll, |n, _| diff(n, Prefix("".into())),
+            Some(("GET", "/v1/diff/N?from=1", "")), None),
+        row("preview a delete", Write, |n, k| preview(PreviewDelete::Keys(Delete::new(n, vec![k.into()]))), None, None),
+        row("preview the delete of a prefix", Write,
+            |namespace, k| preview(PreviewDelete::Prefix(DeletePrefix { namespace, prefix: k.into() })), None, None),
+        row("find a large change", Read,
+            |namespace, k| Request::History(HistoryQuery::FindJob(FindJob { namespace, prefix: k.into() })),
+            Some(("GET", "/v1/progress/N?prefix=K", "")), None),
+        row("await an own large change", Need::Nothing, |_, _| Request::History(HistoryQuery::JobOutcome(JobOutcome(1))), None, None),
         row("describe a history", Describe, |n, _| Request::History(HistoryQuery::Describe(Some(n))), None, None),
         row("change a history", Manage,
             |namespace, _| write(Command::SetHistory(SetHistory { namespace, max_age: Change::Set(TTL), max_bytes: Change::Keep })),
             Some(("PATCH", "/v1/ns/N?history=1h", "")), None),
         row("purge a key", Manage, |namespace, k| write(Command::PurgeHistory(PurgeHistory { namespace, key: Some(k.into()) })),
             Some(("DELETE", "/v1/history/N?all", "")), None),
+        row("scrub the files", Manage, |namespace, _| write(Command::Scrub(Scrub { namespace })), None, None),
+        row("await a scrub", Manage, |namespace, _| Request::History(HistoryQuery::Scrub(Scrub { namespace })), None, None),
         row("describe the hashes", Describe, |namespace, _| read(Query::LargeHashes(HasLargeHashes { namespace })), None, None),
         row("change the hashes", Manage, |namespace, _| write(Command::SetLargeHashes(SetLargeHashes { namespace, is_on: false })), None, None),
         row("describe a namespace", Describe, |name, _| read(DescribeNamespace { name }),
