@@ -3,6 +3,7 @@
 mod activity;
 mod backup;
 mod config;
+mod erase;
 mod metrics;
 pub(crate) mod packaging;
 mod recovery;

@@ -162,6 +162,12 @@ pub struct MemberDetails {
     pub waiting_for_memory: u64,
     /// The voters to which it cannot connect: the id of each, and the address that fails. They may also be down.
     pub unreachable_voters: Vec<(u64, String)>,
+    /// Its files have no value that was erased up to this revision.
+    pub scrubbed: u64,
+    /// What it is doing to remove erased values from its files.
+    pub scrub_stage: Option<String>,
+    /// Why it cannot remove them.
+    pub scrub_problem: Option<String>,
 }
 
 /// A file system.

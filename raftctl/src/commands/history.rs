@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use common::{
     Error, Rejection,
+    client::Namespace,
     json::{
         self,
         time::{date, date_in_seconds},
@@ -41,14 +42,19 @@ Examples:
 
 const PURGE: &str = "\
 Current values stay. To remove a secret, delete or overwrite its key first, then purge. Erased \
-bytes remain in the Raft log, in snapshots and in the files of RocksDB until those are replaced, \
-so rotate a secret that has leaked.
+bytes remain in the Raft log, in snapshots and in the files of RocksDB until those are replaced. \
+--wait replaces them now, and fails if a member is down. Earlier backups keep the value, so rotate \
+a secret that has leaked.
+
+Without KEY or --all, --wait erases nothing more. Use that to wait again, or after `ns delete` or \
+`--history off`.
 
 Plain output: REVISION.
 
 Examples:
   raftctl history purge config db/password
-  raftctl history purge config --all";
+  raftctl history purge config --all --wait
+  raftctl history purge config --wait";
 
 /// The arguments of `raftctl history`.
 #[derive(clap::Args, Debug)]
@@ -98,18 +104,41 @@ enum Command {
         #[arg(value_name = "NS")]
         namespace: String,
         /// Erase the past values of this key
-        #[arg(value_parser = bytes(), required_unless_present = "all")]
+        #[arg(value_parser = bytes(), required_unless_present_any = ["all", "wait"])]
         key: Option<Bytes>,
         /// Erase the whole history
         #[arg(long, conflicts_with = "key")]
         all: bool,
+        /// Wait until all erased values have left the files of every member
+        #[arg(long)]
+        wait: bool,
     },
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     match (&args.command, &args.namespace) {
-        (Some(Command::Purge { namespace, key, .. }), _) => {
-            purge(namespace, key.as_ref(), invocation).await
+        (
+            Some(Command::Purge {
+                namespace,
+                key,
+                all,
+                wait,
+            }),
+            _,
+        ) => {
+            let space = invocation.connect().await?.namespace(namespace);
+            let revision = if key.is_some() || *all {
+                let revision = purge(&space, namespace, key.as_ref(), invocation)
+                    .await
+                    .map_err(|it| if_deleted(it, namespace, *wait))?;
+                if *wait {
+                    scrub(&space, namespace, Some(revision), invocation).await?;
+                }
+                revision
+            } else {
+                scrub(&space, namespace, None, invocation).await?
+            };
+            report(namespace, key.as_ref(), revision, *wait, invocation)
         }
         (None, namespace) => list(args, namespace.as_deref().unwrap_or_default(), invocation).await,
     }
@@ -188,12 +217,11 @@ fn failure(error: Error, revision: Option<Revision>) -> Failure {
 }
 
 async fn purge(
+    space: &Namespace,
     namespace: &str,
     key: Option<&Bytes>,
     invocation: &Invocation,
-) -> Result<(), Failure> {
-    let output = &invocation.output;
-    let space = invocation.connect().await?.namespace(namespace);
+) -> Result<Revision, Failure> {
     // A misspelled namespace fails before the question.
     if !invocation.prompt.assumes_yes()
         && let Err(error @ Error::Rejected(Rejection::NamespaceNotFound { .. })) =
@@ -211,27 +239,101 @@ async fn purge(
             "the history has no change of key {key}; check its spelling"
         ));
     }
-    let (what, kept) = match key {
-        Some(key) => (
-            format!("the past values of key {} in", quote(key)),
-            "the current value stays",
-        ),
-        None => ("the history of".to_owned(), "current values stay"),
+    let what = match key {
+        Some(key) => format!("the past values of key {} in", quote(key)),
+        None => "the history of".to_owned(),
     };
-    let effect = format!("this permanently erases {what} namespace {namespace:?} ({kept})");
+    let effect = format!(
+        "this permanently erases {what} namespace {namespace:?} ({})",
+        kept(key)
+    );
     invocation.prompt.confirm(effect).await?;
-    let revision = match key {
+    Ok(match key {
         Some(key) => space.purge_key_history(key.clone()).await?,
         None => space.purge_history().await?,
-    };
+    })
+}
+
+fn kept(key: Option<&Bytes>) -> &'static str {
+    key.map_or("current values stay", |_| "the current value stays")
+}
+
+/// Returns the command that waits for the files, and erases nothing more.
+fn wait_command(namespace: &str) -> String {
+    format!(
+        "`raftctl history purge {} --wait`",
+        output::shell::word(namespace)
+    )
+}
+
+/// A purge of a missing namespace fails even with `--wait`, because its name may be misspelled.
+fn if_deleted(failure: Failure, namespace: &str, wait: bool) -> Failure {
+    match failure {
+        Failure::Api(Error::Rejected(Rejection::NamespaceNotFound { .. })) if wait => {
+            let command = wait_command(namespace);
+            Failure::new(failure.exit(), failure.code(), failure.to_string()).with_hint(format!(
+                "if you have deleted it, {command} removes it from the members' files"
+            ))
+        }
+        other => other,
+    }
+}
+
+/// Waits until the erased values have left all files. `purged` is the revision of the purge before, if there was one.
+async fn scrub(
+    space: &Namespace,
+    namespace: &str,
+    purged: Option<Revision>,
+    invocation: &Invocation,
+) -> Result<Revision, Failure> {
+    let bar = invocation
+        .output
+        .progress(None, "{spinner} {elapsed}  {wide_msg}");
+    let scrubbing = space.scrub(|left| {
+        let members: Vec<_> = left.iter().map(|it| escape(it.to_string())).collect();
+        bar.set_message(members.join("; "));
+        bar.tick();
+    });
+    let result = scrubbing.await;
+    bar.finish_and_clear();
+    result.map_err(|error| {
+        let done = match (purged, &error) {
+            (Some(revision), _) => format!("the purge is done as revision {revision}; "),
+            (None, Error::NotErased { .. }) => String::new(),
+            (None, _) => return error.into(),
+        };
+        let (failure, command) = (Failure::from(error), wait_command(namespace));
+        Failure::new(failure.exit(), failure.code(), failure.to_string())
+            .with_hint(format!("{done}to wait for the files again, run {command}"))
+    })
+}
+
+fn report(
+    namespace: &str,
+    key: Option<&Bytes>,
+    revision: Revision,
+    is_scrubbed: bool,
+    invocation: &Invocation,
+) -> Result<(), Failure> {
+    let output = &invocation.output;
     let record = Record::new()
         .json("namespace", namespace)
         .json("key", key)
         .field("revision", Value::Id(revision));
     output.done_as(&record, format!("purged  revision {revision}"))?;
     output.flush()?;
+    let files = match is_scrubbed {
+        true => {
+            "erased values have left the files of every member, but not earlier backups".to_owned()
+        }
+        false => format!(
+            "old bytes remain in the members' files until you run {}",
+            wait_command(namespace)
+        ),
+    };
     output.note(&format!(
-        "{kept}; old bytes remain in the members' files for a while, so rotate a leaked secret"
+        "{}; {files}, so rotate a leaked secret",
+        kept(key)
     ));
     Ok(())
 }

@@ -205,6 +205,7 @@ impl From<&Error> for Reply {
         let code = match error.code() {
             _ if error.is_retryable() => "LOADING",
             ErrorCode::OutcomeUnknown => "UNKNOWN",
+            _ if matches!(error, Error::ReplyErased { .. }) => "UNKNOWN",
             ErrorCode::ReadOnly => "OOM",
             ErrorCode::Unauthenticated => "NOAUTH",
             ErrorCode::Forbidden => "NOPERM",

@@ -32,7 +32,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::process::failure::{DATA, Failure};
-pub use batch::{Batch, Writes};
+pub use batch::{Batch, Lock, Writes};
 pub use memory::Memory;
 #[cfg(feature = "rocksdb")]
 pub use rocksdb::RocksDb;
@@ -87,6 +87,11 @@ pub trait Engine: Reader {
     /// [`replace`](Self::replace). Until then, reading them may fail with [`EngineError::Released`].
     fn release(&self, _first_bytes: Range<u8>) {}
 
+    /// Starts to remove the values that were deleted or replaced so far from the files, if the engine has files.
+    fn rewrite(&self) -> Option<Box<dyn Rewrite>> {
+        None
+    }
+
     /// Returns the memory that the engine takes, approximately. Views may take more.
     fn memory_bytes(&self) -> u64 {
         0
@@ -102,6 +107,23 @@ pub trait Engine: Reader {
 
     /// Returns the bytes of the engine's files, approximately.
     fn disk_bytes(&self) -> u64;
+}
+
+/// See [`Engine::rewrite`]. Reads and writes continue meanwhile.
+pub trait Rewrite: Send {
+    /// Does the next part of the work. Blocks.
+    fn step(&mut self) -> Result<Rewritten, EngineError>;
+}
+
+/// The progress of a [`Rewrite`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rewritten {
+    /// A view or scan keeps old values.
+    Blocked,
+    Percent(usize),
+    /// The content was replaced, and needs a new rewrite.
+    Replaced,
+    All,
 }
 
 /// The source of an [`Engine::replace`] gave up.
@@ -148,10 +170,16 @@ pub enum EngineError {
     /// No fault: a batch has reached the limit that its owner set with [`Batch::interrupt_at`].
     #[error("the batch has reached its limit of work")]
     Interrupted,
+    /// No fault: a read of a batch has met a [`Lock`].
+    #[error("the records are locked by revision {revision}")]
+    Locked { revision: u64 },
 }
 
 impl From<EngineError> for common::Error {
     fn from(error: EngineError) -> Self {
+        if let EngineError::Locked { revision } = error {
+            return Self::Locked { revision };
+        }
         if let EngineError::Released = error {
             return Self::Overloaded {
                 reason: error.to_string(),

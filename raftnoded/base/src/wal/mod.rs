@@ -263,6 +263,24 @@ impl Wal {
         }
     }
 
+    /// Continues in a new file, and returns its number. The older files are deleted when they are released, because a
+    /// recycled file keeps its bytes. Blocks.
+    pub fn retire_files(&self) -> io::Result<u32> {
+        let sequence = self.shared.space.retire()?;
+        self.shared.lock().retired_before = sequence;
+        Ok(sequence)
+    }
+
+    /// Returns whether the retired files before a segment are deleted durably. Blocks.
+    pub fn has_deleted(&self, before_segment: u32) -> io::Result<bool> {
+        let dir = &self.shared.space.dir;
+        // The oldest is deleted first.
+        match segment::segment_path(dir, before_segment.saturating_sub(1)).try_exists()? {
+            true => Ok(false),
+            false => segment::sync_dir(dir).map(|()| true),
+        }
+    }
+
     /// Returns the durations of all syncs.
     pub fn sync_durations(&self) -> Latencies {
         self.shared.stats.counts()

@@ -59,6 +59,8 @@ pub(super) struct Queue {
     pub callbacks: Vec<Done>,
     /// Segments before this one are removed once the batch is durable.
     pub release_before: u32,
+    /// Segments before this one take no more records.
+    pub retired_before: u32,
     /// Whether there is a reason to sync now.
     pub urgent: bool,
     pub closing: bool,
@@ -71,6 +73,7 @@ impl Queue {
             end,
             callbacks: Vec::new(),
             release_before: 0,
+            retired_before: 0,
             urgent: false,
             closing: false,
         }
@@ -84,9 +87,12 @@ impl Queue {
         segment_bytes: u32,
     ) -> RecordPosition {
         let size = record::encoded_size(record.payload.len()) as u32;
-        if self.end.offset() == PAGE {
+        let is_empty = self.end.offset() == PAGE;
+        if is_empty {
             self.link(0);
-        } else if self.end.offset() + size > segment_bytes {
+        }
+        let is_full = !is_empty && self.end.offset() + size > segment_bytes;
+        if is_full || self.end.segment() < self.retired_before {
             let ended = u64::from(self.end.offset());
             self.end = RecordPosition::new(self.end.segment() + 1, PAGE);
             self.link(ended);

@@ -36,6 +36,8 @@ pub(super) struct Space {
 struct Reserve {
     next: Option<Arc<Segment>>,
     spares: Vec<PathBuf>,
+    /// Segments before this one are not recycled.
+    retired_before: u32,
 }
 
 impl Space {
@@ -53,7 +55,11 @@ impl Space {
             hook,
             fsync,
             segments: RwLock::new(segments),
-            reserve: Mutex::new(Reserve { next: None, spares }),
+            reserve: Mutex::new(Reserve {
+                next: None,
+                spares,
+                retired_before: 0,
+            }),
             release_before: AtomicU32::new(0),
             low: AtomicBool::new(false),
         }
@@ -105,6 +111,24 @@ impl Space {
         };
         self.segments.write().insert(sequence, Arc::clone(&segment));
         Ok(segment)
+    }
+
+    /// Deletes the files that hold no records, and recycles none of the others. Returns the number of the next segment,
+    /// which gets a new file.
+    pub fn retire(&self) -> io::Result<u32> {
+        let reserve = &mut *self.reserve.lock();
+        let sequence = self.list().last().map_or(0, |active| active.sequence) + 1;
+        reserve.retired_before = sequence;
+        while let Some(spare) = reserve.spares.last() {
+            std::fs::remove_file(spare)?;
+            reserve.spares.pop();
+        }
+        if let Some(next) = &reserve.next {
+            std::fs::remove_file(&next.path)?;
+            reserve.next = None;
+        }
+        reserve.next = Some(self.make(reserve, sequence)?);
+        Ok(sequence)
     }
 
     /// Marks the segments before `before` for removal by the preallocator.
@@ -200,7 +224,7 @@ impl Space {
             };
             failpoint!(WalReleaseBefore);
             let mut reserve = self.reserve.lock();
-            if reserve.spares.len() < SPARES {
+            if reserve.spares.len() < SPARES && oldest.sequence >= reserve.retired_before {
                 let spare = spare_path(&self.dir, oldest.sequence);
                 std::fs::rename(&oldest.path, &spare)?;
                 sync_dir(&self.dir)?;

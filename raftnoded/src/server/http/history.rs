@@ -6,7 +6,7 @@ use axum::{
 };
 use bytes::Bytes;
 use common::{
-    json,
+    Error, json,
     types::{self, Revision},
 };
 use serde::{Deserialize, Serialize};
@@ -16,7 +16,8 @@ use super::{
     error::Problem,
     openapi::IdempotencyKey,
     request::{
-        CommonOptions, Namespace, NoBody, PageToken, Read, ReadOptions, Write, target, with_age,
+        CommonOptions, Namespace, NoBody, PageToken, Read, ReadOptions, Timeout, Write, target,
+        with_age,
     },
 };
 use crate::service::budget::size::JSON_GROWTH;
@@ -120,6 +121,9 @@ pub(super) struct PurgeOptions {
     /// Erase the whole history.
     #[serde(default)]
     all: bool,
+    /// Wait at most this long until all erased values have left the files of every member.
+    #[param(value_type = Option<Timeout>)]
+    wait: Option<Timeout>,
 }
 
 /// A purged history.
@@ -132,6 +136,9 @@ pub(super) struct Purged {
 /// Erase past values
 ///
 /// It takes either `key` or `all`, and cannot be undone. Current values stay.
+///
+/// With only `wait`, it erases nothing more, and the namespace need not exist. Send that after the error `not_erased`,
+/// after turning a history off, or after deleting a namespace.
 #[utoipa::path(
     delete,
     path = "/v1/history/{namespace}",
@@ -145,15 +152,25 @@ pub(super) async fn purge(
     _: NoBody,
 ) -> Result<Json<Purged>, Problem> {
     let space = steps.main().namespace(namespace);
-    let revision = match (options.key, options.all) {
-        (Some(key), false) => space.purge_key_history(key).await?,
-        (None, true) => space.purge_history().await?,
-        (Some(_), true) | (None, false) => {
+    let scrub = async |Timeout(wait)| {
+        let mut left = Vec::new();
+        let scrubbing = space.scrub(|members| left = members.to_vec());
+        let result = tokio::time::timeout(wait, scrubbing).await;
+        result.unwrap_or_else(|_| Err(Error::not_erased(&left)))
+    };
+    let (revision, wait) = match (options.key, options.all, options.wait) {
+        (Some(key), false, wait) => (space.purge_key_history(key).await?, wait),
+        (None, true, wait) => (space.purge_history().await?, wait),
+        (None, false, Some(wait)) => (scrub(wait).await?, None),
+        (Some(_), true, _) | (None, false, None) => {
             return Err(Problem::invalid(
                 "give either key, to erase the past values of a key, or all, to erase the whole history",
             ));
         }
     };
+    if let Some(wait) = wait {
+        scrub(wait).await?;
+    }
     Ok(Json(Purged {
         revision: revision.into(),
     }))

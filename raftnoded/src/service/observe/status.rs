@@ -43,6 +43,10 @@ impl Service {
             .map(|it| it.delayed as u64)
             .sum();
         details.unreachable_voters = self.unreachable_voters();
+        if let Some(scrub) = self.replica.get().map(|it| it.consensus.scrub_status()) {
+            details.scrubbed = scrub.scrubbed;
+            (details.scrub_stage, details.scrub_problem) = (scrub.stage, scrub.problem);
+        }
         details
     }
 
@@ -230,6 +234,17 @@ fn fill(status: &mut MemberStatus, replica: &Replica) {
     status.alarms.extend(replica.consensus.alarms());
     status.alarms.extend(replica.consensus.upgrade_alarm());
     status.alarms.extend(replica.consensus.stranger_alarm());
+    let scrub = replica.consensus.scrub_status();
+    match (scrub.problem, scrub.stage) {
+        (Some(problem), _) => status.alarms.push(format!(
+            "cannot remove erased values from its files: {problem}"
+        )),
+        (None, Some(stage)) => status.notices.push(format!(
+            "{} removes erased values from its files: {stage}",
+            status.name
+        )),
+        (None, None) => {}
+    }
     status.transfers = replica.consensus.transfers();
     status.lags = replica.consensus.lags();
     status.members = replica.consensus.members();

@@ -10,6 +10,7 @@ const POINTER: &str = "CURRENT";
 const TEMPORARY: &str = "CURRENT.new";
 const DATABASE: &str = "db-";
 
+#[derive(Clone)]
 pub struct Directory {
     path: PathBuf,
 }
@@ -114,6 +115,19 @@ impl Directory {
         };
         let databases = self.databases().unwrap_or_default();
         databases.into_iter().map(|n| sizes(self.database(n))).sum()
+    }
+
+    /// Returns the tables of a database, and all other databases.
+    pub fn data_files(&self, database: &Path) -> Result<Vec<PathBuf>, EngineError> {
+        let all = self.databases()?.into_iter().map(|it| self.database(it));
+        let mut found: Vec<_> = all.filter(|it| it != database).collect();
+        for entry in fs::read_dir(database).map_err(failed("list", database))? {
+            let path = entry.map_err(failed("list", database))?.path();
+            if path.extension().is_some_and(|it| it == "sst") {
+                found.push(path);
+            }
+        }
+        Ok(found)
     }
 
     fn databases(&self) -> Result<Vec<u64>, EngineError> {

@@ -6,7 +6,7 @@
 use std::fs;
 use std::mem;
 use std::ops::Bound;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -16,7 +16,7 @@ use super::{EngineError, Reader, Record, Scan, Slice, is_empty_range, recent::Re
 
 pub struct Handle {
     // Declared before `files`, so that the database is closed before its files are deleted.
-    db: rdb::DB,
+    pub(super) db: rdb::DB,
     files: Files,
     pub(super) recent: Recent,
 }
@@ -54,6 +54,14 @@ impl Handle {
     /// Deletes the files after the last read.
     pub fn make_obsolete(&self) {
         self.files.obsolete.store(true, Ordering::Release);
+    }
+
+    pub fn is_obsolete(&self) -> bool {
+        self.files.obsolete.load(Ordering::Acquire)
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.files.path
     }
 
     pub fn get(

@@ -35,6 +35,7 @@
 mod directory;
 mod handle;
 mod recent;
+mod rewrite;
 
 use std::ops::Bound;
 use std::path::Path;
@@ -45,12 +46,13 @@ use ::rocksdb as rdb;
 use parking_lot::{Mutex, RwLock};
 
 use super::{
-    Aborted, Engine, EngineError, Reader, Record, ReplaceError, Scan, Slice, View, Writes,
+    Aborted, Engine, EngineError, Reader, Record, ReplaceError, Rewrite, Scan, Slice, View, Writes,
     is_empty_range,
 };
 use crate::process::open_files::Files;
 use directory::Directory;
 use handle::{Handle, Pinned, Rows};
+use rewrite::Compactor;
 
 /// The most memtables: one is written to, the others are being flushed.
 const MEMTABLES: i32 = 3;
@@ -270,6 +272,13 @@ impl Engine for RocksDb {
         // The last view deletes the files.
         old.make_obsolete();
         Ok(())
+    }
+
+    fn rewrite(&self) -> Option<Box<dyn Rewrite>> {
+        Some(Box::new(Compactor::new(
+            self.handle(),
+            self.directory.clone(),
+        )))
     }
 
     fn memory_bytes(&self) -> u64 {

@@ -272,3 +272,34 @@ fn a_narrow_scan_caches_the_block_of_a_large_value() {
     assert!(cached_after(Bound::Unbounded) < 1 << 20);
     assert!(cached_after(Bound::Excluded(b"ab")) > 2 << 20);
 }
+
+#[test]
+fn a_rewrite_waits_for_older_views_and_covers_all_tables() {
+    use crate::engine::Rewritten;
+
+    const SECRET: &str = "q7Zk2Lx9Vb4Nw8Rt";
+    let directory = tempfile::tempdir().unwrap();
+    let engine = RocksDb::open(directory.path()).unwrap();
+    let handle = engine.handle();
+    let copies = || {
+        let files = names(handle.path())
+            .into_iter()
+            .map(|it| fs::read(handle.path().join(it)).unwrap());
+        files
+            .filter(|it| it.windows(SECRET.len()).any(|it| it == SECRET.as_bytes()))
+            .count()
+    };
+    for key in ["a", "m", "z"] {
+        put(&engine, key, SECRET).unwrap();
+        handle.db.compact_range(Some(key), Some(key));
+    }
+    let older = engine.snapshot();
+    for key in ["a", "m", "z"] {
+        put(&engine, key, "new").unwrap();
+    }
+    let (mut rewrite, _newer) = (engine.rewrite().unwrap(), engine.snapshot());
+    assert_eq!((rewrite.step().unwrap(), copies()), (Rewritten::Blocked, 3));
+    drop(older);
+    while rewrite.step().unwrap() != Rewritten::All {}
+    assert_eq!((copies(), get(&engine, "m").as_deref()), (0, Some("new")));
+}

@@ -423,3 +423,27 @@ fn segments_are_allocated_ahead_and_recycled() {
     model.retain(|(p, _)| p.segment() >= wanted);
     assert_eq!(open(dir.path(), SMALL).1, model);
 }
+
+#[test]
+fn retired_files_leave_no_bytes_in_spare_or_recycled_files() {
+    let dir = tempfile::tempdir().expect("made");
+    let (wal, _) = open(dir.path(), SMALL);
+    let secret = Owned {
+        payload: b"SECRET".repeat(500),
+        ..Owned::sample(1, 0)
+    };
+    for _ in 0..3 {
+        append(&wal, &vec![secret.clone(); 13]).expect("durable");
+        wal.release(wal.active_segment());
+    }
+    let first = wal.retire_files().expect("retired");
+    assert!(!wal.has_deleted(first).expect("checked"));
+    let kept = append_placed(&wal, &[Owned::sample(2, 10)]);
+    wal.release(first);
+    wal.close().expect("closed");
+    assert!(wal.has_deleted(first).expect("checked"));
+    for (name, bytes) in image(dir.path()) {
+        assert!(!bytes.windows(6).any(|it| it == b"SECRET"), "{name}");
+    }
+    assert_eq!(open(dir.path(), SMALL).1, kept);
+}

@@ -130,6 +130,13 @@ impl Index {
         }
     }
 
+    /// Forgets the segments before `segment` that only have purged and void entries. An idle cluster would never purge
+    /// the index of a void entry.
+    pub(super) fn forget_void(&mut self, segment: u32) {
+        let first = self.position(self.first).map_or(segment, |it| it.segment());
+        self.last_in_segment = self.last_in_segment.split_off(&first.min(segment));
+    }
+
     /// Returns the first segment that is needed after a purge, which has written its marks to
     /// segment `marks`.
     pub(super) fn oldest_needed(&mut self, marks: u32) -> u32 {

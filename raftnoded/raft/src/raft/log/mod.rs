@@ -302,6 +302,52 @@ impl LogStore {
         self.append_synced(&[])?.await
     }
 
+    pub(super) fn segment_bytes(&self) -> u64 {
+        self.shared.segment_bytes
+    }
+
+    /// See [`Wal::retire_files`].
+    pub(super) fn retire_files(&self) -> io::Result<u32> {
+        self.shared.journal.wal().map_or(Ok(0), Wal::retire_files)
+    }
+
+    /// Releases the segments before `segment`, if `last`, their last entry, is purged. Returns whether it is.
+    pub(super) fn release_retired(&self, last: u64, segment: u32) -> io::Result<bool> {
+        let mut state = self.state();
+        let Some(purged) = state.index.purged.filter(|id| id.index() >= last) else {
+            return Ok(false);
+        };
+        state.index.forget_void(segment);
+        self.release(&mut state, purged).map(|()| true)
+    }
+
+    /// See [`Wal::has_deleted`].
+    pub(super) fn has_deleted(&self, before_segment: u32) -> io::Result<bool> {
+        let wal = self.shared.journal.wal();
+        wal.map_or(Ok(true), |wal| wal.has_deleted(before_segment))
+    }
+
+    /// Writes the marks of a purge up to `id`, and releases the segments that are no longer needed.
+    fn release(&self, state: &mut State, id: LogId) -> io::Result<()> {
+        let owner = state.index.owner.map(|owner| codec::encode(&owner));
+        let vote = state.index.vote;
+        let vote = vote.map(|vote| (vote.leader_id.term, codec::encode_vote(vote)));
+        let mut records = vec![mark(record::PURGE, id)];
+        records.extend(owner.as_ref().map(|owner| data(record::OWNER, 0, owner)));
+        records.extend(
+            vote.as_ref()
+                .map(|(term, vote)| data(record::VOTE, *term, vote)),
+        );
+        let committed = state.index.committed;
+        records.extend(committed.map(|committed| mark(record::COMMITTED, committed)));
+        // They may be in two segments. Both must stay.
+        if let Some(first) = self.append_unsynced(&records)?.first() {
+            let needed = state.index.oldest_needed(first.segment());
+            self.shared.journal.release(needed);
+        }
+        Ok(())
+    }
+
     /// Queues records that nobody waits for. Returns their positions.
     fn append_unsynced(&self, records: &[RecordRef<'_>]) -> io::Result<Vec<RecordPosition>> {
         let appended = self.shared.journal.append(records, None);
@@ -436,23 +482,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             state.cached_bytes -= size_of(&gone);
         }
         tracing::debug!(from = before, to = state.index.first(), "log purged");
-
-        let owner = state.index.owner.map(|owner| codec::encode(&owner));
-        let vote = state.index.vote;
-        let vote = vote.map(|vote| (vote.leader_id.term, codec::encode_vote(vote)));
-        let mut records = vec![mark(record::PURGE, id)];
-        records.extend(owner.as_ref().map(|owner| data(record::OWNER, 0, owner)));
-        records.extend(
-            vote.as_ref()
-                .map(|(term, vote)| data(record::VOTE, *term, vote)),
-        );
-        let committed = state.index.committed;
-        records.extend(committed.map(|committed| mark(record::COMMITTED, committed)));
-        // They may be in two segments. Both must stay.
-        if let Some(first) = self.append_unsynced(&records)?.first() {
-            let needed = state.index.oldest_needed(first.segment());
-            self.shared.journal.release(needed);
-        }
+        self.release(&mut state, id)?;
         failpoint!(LogPurgeAfter);
         Ok(())
     }

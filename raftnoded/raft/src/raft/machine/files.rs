@@ -21,6 +21,8 @@ use crate::{
 };
 
 const CURRENT: &str = "current.snap";
+/// The cluster and the revision of the last [scrub](crate::raft::scrub).
+const SCRUBBED: &str = "scrubbed";
 const TEMPORARY: &str = "incoming-";
 pub(super) const READ_BUFFER: usize = 1 << 20;
 
@@ -110,6 +112,21 @@ impl SnapshotFiles {
         })?;
         *self.current.lock() = header.applied.map_or(0, |position| position.index + 1);
         Ok(())
+    }
+
+    /// Returns the revision of the last scrub. Without a valid file it is 0, which only repeats the work.
+    pub(crate) fn scrubbed(&self, cluster_id: u128) -> u64 {
+        let text = fs::read_to_string(self.directory.join(SCRUBBED)).unwrap_or_default();
+        let revision = text.strip_prefix(&format!("{cluster_id:032x} "));
+        revision.and_then(|it| it.trim().parse().ok()).unwrap_or(0)
+    }
+
+    /// Stores the revision of a complete scrub.
+    pub(crate) fn set_scrubbed(&self, cluster_id: u128, revision: u64) -> io::Result<()> {
+        let mut file = self.incoming()?;
+        writeln!(file, "{cluster_id:032x} {revision}")?;
+        file.finish()?.persist(self.directory.join(SCRUBBED))?;
+        File::open(&self.directory)?.sync_all()
     }
 
     /// Creates a temporary file.

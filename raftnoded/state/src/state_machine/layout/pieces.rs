@@ -4,18 +4,23 @@
 //! took hundreds of MiB there.
 
 use super::keys::{self, Key};
-use crate::engine::{Batch, EngineError, Reader, Slice};
+use crate::engine::{Batch, EngineError, Reader, Record, Slice};
 
 /// The size of each piece except the last one, which is shorter and may be empty.
 const PIECE: usize = 256 << 10;
 
 /// Stores bytes under the keys of the numbers from 0 on.
 pub fn put(batch: &mut Batch<'_>, key: impl Fn(u32) -> Key<'static>, bytes: &[u8]) {
+    records(key, bytes).for_each(|(place, piece)| batch.put(place, piece));
+}
+
+/// Returns the records that [`put`] stores.
+pub fn records(key: impl Fn(u32) -> Key<'static>, bytes: &[u8]) -> impl Iterator<Item = Record> {
     let (whole, last) = bytes.as_chunks::<PIECE>();
     let pieces = whole.iter().map(|piece| &piece[..]).chain([last]);
-    for (number, piece) in (0..).zip(pieces) {
-        batch.put(key(number).encode(), piece);
-    }
+    (0..)
+        .zip(pieces)
+        .map(move |(number, piece)| (key(number).encode(), piece.into()))
 }
 
 /// Returns the bytes, unless a piece is missing.

@@ -13,12 +13,15 @@
 //! Without it, each reply to a single command has a record, which later single commands remove. If these replies take
 //! [`MAX_ONCE_BYTES`], new ids are rejected.
 
+pub(super) mod blank;
 pub(super) mod recent;
 pub(super) mod session;
+pub(super) mod values;
 
 use std::borrow::Cow;
 
 use common::{
+    Error,
     protocol::{Command, Feature},
     types::{ONCE_RETENTION, Rejection, Tag},
 };
@@ -28,6 +31,7 @@ use super::{
     Reply, StoredReply,
     apply::Applier,
     commands::{expiry, run},
+    erase::retries::has_erased,
     layout::{
         keys::{self, Key},
         record,
@@ -45,9 +49,22 @@ const OVERHEAD: u64 = 256;
 /// How many expired replies a single command removes.
 const MAX_REMOVED: usize = 4;
 
-/// Returns the stored reply to an earlier attempt.
-fn decode_reply(key: Key<'_>, stored: &[u8], fingerprint: u64) -> Result<Reply, EngineError> {
-    let (first, reply): (u64, StoredReply) = record::decode(key, stored)?;
+/// Returns the stored reply to an earlier attempt, unless its values were [erased](super::erase).
+fn decode_reply(
+    applier: &Applier<'_>,
+    key: Key<'_>,
+    stored: &[u8],
+    fingerprint: u64,
+    command: &Command,
+) -> Result<Reply, EngineError> {
+    let (first, mut reply): (u64, StoredReply) = record::decode(key, stored)?;
+    if let Ok(outcome) = &mut reply
+        && (first == fingerprint ^ blank::BLANK
+            || (first == fingerprint && has_erased(&applier.batch, command, outcome)?))
+    {
+        let revision = values::Values::of(outcome).revision;
+        return Ok(Err(Error::ReplyErased { revision }.into()));
+    }
     Ok(match first == fingerprint {
         true => refusal::from_stored(reply),
         false => Err(Rejection::TagReused.into()),
@@ -114,7 +131,7 @@ pub(super) fn once(
     }
     let key = Key::Outcome(id);
     if let Some(stored) = applier.batch.get(&key.encode())? {
-        return decode_reply(key, &stored, fingerprint);
+        return decode_reply(applier, key, &stored, fingerprint, command);
     }
     remove_expired(applier, &mut all)?;
     let reply = if applier.has(Feature::CompactReplies) {
@@ -143,7 +160,7 @@ fn once_recent(
     command: &Command,
 ) -> Result<Reply, EngineError> {
     if let Some((key, stored)) = recent::find(applier, id)? {
-        return decode_reply(key, &stored, fingerprint);
+        return decode_reply(applier, key, &stored, fingerprint, command);
     }
     if !recent::has_room(applier)? {
         return Ok(Err(Rejection::SessionRequired.into()));

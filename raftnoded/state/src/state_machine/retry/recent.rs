@@ -118,18 +118,25 @@ pub(crate) fn find(
     Ok(None)
 }
 
-/// Searches a bucket. For each reply, it has the id, the length in two bytes, and the reply.
-fn find_in<'a>(key: Key<'_>, bucket: &'a [u8], id: u128) -> Result<Option<&'a [u8]>, EngineError> {
+/// Returns the first id and reply of a bucket, and the rest. For each reply, it has the id, the length in two bytes, and the reply.
+pub(super) fn split_first<'a>(
+    key: Key<'_>,
+    bucket: &'a [u8],
+) -> Result<(u128, &'a [u8], &'a [u8]), EngineError> {
     let split = |bytes: &'a [u8]| {
         let (id, rest) = bytes.split_first_chunk()?;
         let (length, rest) = rest.split_first_chunk()?;
         let (reply, rest) = rest.split_at_checked(u16::from_be_bytes(*length).into())?;
         Some((u128::from_be_bytes(*id), reply, rest))
     };
+    split(bucket).ok_or_else(|| record::corrupt(key, "it ends inside a reply"))
+}
+
+/// Searches a bucket.
+fn find_in<'a>(key: Key<'_>, bucket: &'a [u8], id: u128) -> Result<Option<&'a [u8]>, EngineError> {
     let mut left = bucket;
     while !left.is_empty() {
-        let (found, reply, rest) =
-            split(left).ok_or_else(|| record::corrupt(key, "it ends inside a reply"))?;
+        let (found, reply, rest) = split_first(key, left)?;
         if found == id {
             return Ok(Some(reply));
         }

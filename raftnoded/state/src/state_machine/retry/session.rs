@@ -71,6 +71,15 @@ impl<'a> SmallReplies<'a> {
         })
     }
 
+    /// Returns the replies, each after the offset of its end in a record of this length.
+    pub(super) fn with_ends(self, length: usize) -> impl Iterator<Item = (usize, &'a [u8])> {
+        self.iter()
+            .scan(length - self.bytes.len(), |end, (_, reply)| {
+                *end += 2 + reply.len();
+                Some((*end, reply))
+            })
+    }
+
     fn push(bytes: &mut Vec<u8>, seq: u64, reply: &[u8]) {
         debug_assert!(reply.len() <= usize::from(u8::MAX));
         bytes.extend([seq as u8, reply.len() as u8]);
@@ -221,14 +230,14 @@ pub fn apply(
     let key = Key::Reply(id, seq);
     if is_saved(&session, seq) {
         if let Some((_, saved)) = small.iter().find(|(other, _)| *other == seq) {
-            return decode_reply(key, saved, fingerprint);
+            return decode_reply(applier, key, saved, fingerprint, command);
         }
         let saved = match applier.batch.get(&key.encode())? {
             None => pieces::get(&applier.batch, |piece| Key::ReplyPiece(id, seq, piece))?,
             whole => whole,
         };
         let saved = saved.ok_or_else(|| record::corrupt(key, "it is missing"))?;
-        return decode_reply(key, &saved, fingerprint);
+        return decode_reply(applier, key, &saved, fingerprint, command);
     }
     let acknowledged = low - session.low;
     let bytes = remove_replies(applier, id, &session, small, acknowledged)?;

@@ -5,7 +5,7 @@ use std::ops::Bound;
 use common::snapshot::{Header, SnapshotEncoder};
 
 use super::{
-    super::{history, layout::keys, scan},
+    super::{erase::backup::Filter, history, layout::keys, scan},
     SnapshotError, header_of,
 };
 use crate::engine::{Slice, View};
@@ -16,7 +16,8 @@ pub struct SnapshotWriter {
     view: View,
     header: Header,
     next: Next,
-    is_backup: bool,
+    /// Only a backup has one.
+    filter: Option<Filter>,
 }
 
 /// The next chunk.
@@ -39,14 +40,15 @@ impl SnapshotWriter {
             view,
             header,
             next: Next::Header,
-            is_backup: false,
+            filter: None,
         })
     }
 
-    /// Omits the changes in histories, so that a backup has no value that was deleted before it.
+    /// Omits the changes in histories, dropped records and the values in kept replies. So a backup has no value
+    /// that was deleted before it.
     pub fn for_backup(self) -> Self {
         Self {
-            is_backup: true,
+            filter: Some(Filter::default()),
             ..self
         }
     }
@@ -80,7 +82,7 @@ impl SnapshotWriter {
         let revision = self.header.applied.map_or(0, |position| position.index);
         let mut records = scan(&*self.view, (start, end), false);
         while let Some((key, mut value)) = records.next().transpose()? {
-            if self.is_backup {
+            if let Some(filter) = &mut self.filter {
                 if let Some(after) = keys::after_chunks(&key) {
                     records = scan(
                         &*self.view,
@@ -89,7 +91,10 @@ impl SnapshotWriter {
                     );
                     continue;
                 }
-                value = history::for_backup(&key, value, revision)?;
+                let Some(kept) = filter.pass(&*self.view, &key, value)? else {
+                    continue;
+                };
+                value = history::for_backup(&key, kept, revision)?;
             }
             if let Some(block) = encoder.push(&key, &value)? {
                 self.next = Next::Block(encoder, Some(key));

@@ -1,0 +1,105 @@
+//! Rewrites all tables, so that no file has a value that was deleted or replaced before.
+//!
+//! A compaction keeps the values that a view can see, so the rewrite first waits for the older views. It then compacts
+//! one range of keys after the other. That needs little free space, and the member can stop between two ranges.
+
+use std::{path::PathBuf, sync::Arc};
+
+use ::rocksdb as rdb;
+
+use super::{
+    directory::Directory,
+    handle::{Handle, fault},
+};
+use crate::engine::{EngineError, Rewrite, Rewritten};
+
+pub struct Compactor {
+    handle: Arc<Handle>,
+    directory: Directory,
+    /// Views before this sequence number may show an old value.
+    sequence: u64,
+    plan: Option<Plan>,
+}
+
+struct Plan {
+    /// The last key of each range. One more range follows them.
+    ends: Vec<Vec<u8>>,
+    done: usize,
+    /// The tables and replaced databases that must disappear.
+    files: Vec<PathBuf>,
+}
+
+impl Compactor {
+    pub fn new(handle: Arc<Handle>, directory: Directory) -> Self {
+        Self {
+            sequence: handle.db.latest_sequence_number(),
+            handle,
+            directory,
+            plan: None,
+        }
+    }
+
+    fn has_older_views(&self) -> Result<bool, EngineError> {
+        let oldest = self
+            .handle
+            .db
+            .property_int_value("rocksdb.oldest-snapshot-sequence");
+        let oldest = oldest.map_err(|error| fault("list its views", error))?;
+        // It is 0 without views.
+        Ok(oldest.is_some_and(|it| (1..self.sequence).contains(&it)))
+    }
+
+    fn plan(&self) -> Result<Plan, EngineError> {
+        self.handle.flush()?;
+        let files = self.directory.data_files(self.handle.path())?;
+        let tables = self.handle.db.live_files();
+        let mut tables = tables.map_err(|error| fault("list its files", error))?;
+        let last_level = tables.iter().map(|table| table.level).max();
+        // The tables of level 0 overlap.
+        tables.retain(|table| table.level > 0 && Some(table.level) == last_level);
+        let mut ends: Vec<_> = tables.into_iter().filter_map(|it| it.end_key).collect();
+        ends.sort_unstable();
+        ends.pop();
+        Ok(Plan {
+            ends,
+            done: 0,
+            files,
+        })
+    }
+}
+
+impl Rewrite for Compactor {
+    fn step(&mut self) -> Result<Rewritten, EngineError> {
+        if self.handle.is_obsolete() {
+            return Ok(Rewritten::Replaced);
+        }
+        let Some(plan) = &mut self.plan else {
+            if self.has_older_views()? {
+                return Ok(Rewritten::Blocked);
+            }
+            self.plan = Some(self.plan()?);
+            return Ok(Rewritten::Percent(0));
+        };
+        let ranges = plan.ends.len() + 1;
+        if plan.done == ranges {
+            // A compaction reports no result, and a scan keeps its files. So only their absence proves success.
+            if plan.files.iter().any(|it| it.try_exists().unwrap_or(true)) {
+                return Ok(Rewritten::Blocked);
+            }
+            Directory::open(self.handle.path())?.sync()?;
+            return self.directory.sync().map(|()| Rewritten::All);
+        }
+        let mut options = rdb::CompactOptions::default();
+        options.set_exclusive_manual_compaction(false);
+        options.set_bottommost_level_compaction(rdb::BottommostLevelCompaction::Force);
+        let start = plan.ends[..plan.done]
+            .last()
+            .map(|end| [end, &[0][..]].concat());
+        self.handle
+            .db
+            .compact_range_opt(start, plan.ends.get(plan.done), &options);
+        self.handle.check_background()?;
+        plan.done += 1;
+        Ok(Rewritten::Percent(plan.done * 100 / ranges))
+    }
+}

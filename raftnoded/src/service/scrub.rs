@@ -1,0 +1,78 @@
+//! Asks all members how far they have removed erased values from their files.
+//!
+//! A member asks for its client, who may lack the right to monitor the others, or a route to them.
+
+use std::time::{Duration, Instant};
+
+use common::{
+    Client, ClientConfig,
+    client::Report,
+    types::{Member, ScrubStatus},
+};
+use futures::future::join_all;
+use tokio::sync::Mutex;
+
+use super::{Replica, Service};
+
+/// How long a member may take to reply.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// All clients share the answers for this time.
+const SHARED_FOR: Duration = Duration::from_millis(150);
+
+/// A member that lacks an older entry, and gets no snapshot, is stuck.
+const MAX_BEHIND: Duration = Duration::from_secs(30);
+
+/// The last answers, and when they arrived.
+#[derive(Default)]
+pub(super) struct Survey(Mutex<Option<(Instant, Vec<ScrubStatus>)>>);
+
+impl Service {
+    /// Returns the progress of each member, also of learners.
+    pub(super) async fn survey_scrub(&self, replica: &Replica) -> Vec<ScrubStatus> {
+        let mut last = self.survey.0.lock().await;
+        if let Some((_, answers)) = last.as_ref().filter(|(at, _)| at.elapsed() < SHARED_FOR) {
+            return answers.clone();
+        }
+        let asked = replica
+            .consensus
+            .members()
+            .into_iter()
+            .map(|member| async move {
+                let mut status = match member.id == replica.consensus.node_id() {
+                    true => replica.consensus.scrub_status(),
+                    false => self.scrub_status_of(replica, &member).await,
+                };
+                status.member = member.name;
+                status
+            });
+        let answers = join_all(asked).await;
+        *last = Some((Instant::now(), answers.clone()));
+        answers
+    }
+
+    async fn scrub_status_of(&self, replica: &Replica, member: &Member) -> ScrubStatus {
+        let address = member.client_address.as_str();
+        let mut config = ClientConfig::new([address]);
+        config.credentials = self.keys().map(|keys| keys.credentials().clone());
+        let report = Client::new(config).report_of(address, TIMEOUT).await;
+        let is_member = |it: &Report| {
+            it.status.id == member.id
+                && it.status.cluster_id == format!("{:032x}", replica.cluster_id)
+        };
+        let mut status = ScrubStatus::default();
+        let Some(report) = report.ok().filter(is_member) else {
+            status.problem =
+                Some("it does not respond; start it, or remove it and wipe its disk".to_owned());
+            return status;
+        };
+        let mut lags = replica.consensus.lags().into_iter();
+        let is_stuck = report.status.transfers.is_empty()
+            && lags.any(|it| it.id == member.id && it.behind > MAX_BEHIND);
+        let stuck = is_stuck.then(|| "it is far behind; see `raftctl status`".to_owned());
+        status.scrubbed = report.details.scrubbed;
+        status.stage = report.details.scrub_stage;
+        status.problem = report.details.scrub_problem.or(stuck);
+        status
+    }
+}

@@ -1,0 +1,78 @@
+//! Keeps deleted values out of a backup, at every feature level.
+//!
+//! The backup has the state that upkeep would leave: without the entries of dropped namespaces, and without dropped
+//! parts. Its kept replies are [`blank`], so it needs no marks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{
+    engine::{EngineError, Reader, Slice},
+    state_machine::{
+        layout::{
+            entry::Found,
+            keys::{self, Due, Key, NamespaceId},
+            record::{self, LeaseRecord},
+        },
+        retry::blank,
+        scan,
+    },
+};
+
+/// Filters the records of one state. It must see them in key order, where an owner precedes what it owns.
+#[derive(Default)]
+pub(crate) struct Filter {
+    namespaces: BTreeSet<NamespaceId>,
+    parts: BTreeSet<u64>,
+    /// The next pieces of a blank reply.
+    pieces: BTreeMap<Slice, Slice>,
+}
+
+impl Filter {
+    /// Returns the value of a record in the backup, unless the backup omits it.
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "a backup has all other records"
+    )]
+    pub fn pass(
+        &mut self,
+        state: &dyn Reader,
+        place: &[u8],
+        stored: Slice,
+    ) -> Result<Option<Slice>, EngineError> {
+        let key = Key::decode(place)?;
+        match key {
+            Key::Erasure | Key::Erased(_) => {}
+            Key::Dropped(id) => self.namespaces.extend([id]),
+            Key::DroppedParts(id) => self.parts.extend([id]),
+            Key::Entry(id, _) if self.namespaces.contains(&id) => {
+                self.parts
+                    .extend(Found::read(state, key, stored)?.parts_id());
+            }
+            Key::Block(id, ..) | Key::Element(id, ..) if self.parts.contains(&id) => {}
+            Key::Deadline(_, Due::Entry(id, _)) | Key::Date(_, id, _) | Key::Leased(_, id, _)
+                if self.namespaces.contains(&id) => {}
+            Key::Lease(id) if !self.namespaces.is_empty() => {
+                let mut lease: LeaseRecord = record::decode(key, &stored)?;
+                lease.keys = self.count_leased(state, id)?;
+                return Ok(Some(record::encode(&lease)));
+            }
+            _ => {
+                self.pieces
+                    .extend(blank::records(state, key, &stored, &|_, _| Ok(true))?);
+                return Ok(Some(self.pieces.remove(place).unwrap_or(stored)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Counts the entries of a lease in the backup.
+    fn count_leased(&self, state: &dyn Reader, lease: u64) -> Result<u64, EngineError> {
+        let mut count = 0;
+        for found in scan(state, keys::leased(lease, 0), false) {
+            if let Key::Leased(_, id, _) = Key::decode(&found?.0)? {
+                count += u64::from(!self.namespaces.contains(&id));
+            }
+        }
+        Ok(count)
+    }
+}
