@@ -290,7 +290,7 @@ fn history_queries(past: Revision) -> Vec<Row<HistoryQuery>> {
         (preview_keys(same("k", 1_000_000)), 2, INVALID),
         (HistoryQuery::PreviewDelete(PreviewDelete::Prefix(delete_prefix(""))), 100, OK),
         (HistoryQuery::FindJob(FindJob { namespace: name(), prefix: "".into() }), FLOOD, OK),
-        (HistoryQuery::JobOutcome(JobOutcome(1)), FLOOD, Some(ErrorCode::OutcomeUnknown)),
+        (HistoryQuery::JobOutcome(JobOutcome(1)), FLOOD, OK),
     ]
 }
 

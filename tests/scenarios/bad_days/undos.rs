@@ -1,6 +1,9 @@
 //! Nothing vanishes in an undo. An undo that was offered works, and a dry run agrees with the real run.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use common::{
@@ -16,8 +19,9 @@ use rand::{
 
 use super::{
     conditions::Condition,
-    world::{Redis, SHOP, World},
+    world::{MAX_VALUE, OTHER, Redis, SHOP, World},
 };
+use crate::harness::seed;
 
 /// The prefix of so many keys that their delete and its undo run in pieces.
 const BULK: &str = "a:bulk/";
@@ -285,3 +289,34 @@ impl Day<'_> {
 
 /// What an earlier and a later [`State`] have for a key.
 type Sides = [Option<Option<Bytes>>; 2];
+
+async fn an_offered_undo_works_after_the_memory_has_nearly_filled() {
+    let world = World::start(seed()).await;
+    let [space, other] = [SHOP, OTHER].map(|name| world.admin.namespace(name));
+    // Small histories are never trimmed for memory.
+    for number in 0..16 {
+        space
+            .put(number.to_string(), vec![1; MAX_VALUE])
+            .await
+            .expect("put");
+    }
+    let deleted = space.delete_prefix("").await.expect("delete");
+    let undo = space.undo_prefix("").revision(deleted.revision);
+    assert!(!undo.preview().await.expect("preview").is_at_risk);
+    for number in 0.. {
+        other
+            .put(number.to_string(), vec![0; MAX_VALUE])
+            .await
+            .expect("put");
+        let preview = other.preview_delete_prefix("").await.expect("preview");
+        if preview.irreversible.is_some() {
+            assert!(number > 100, "the memory is not nearly full: {preview:?}");
+            break;
+        }
+    }
+    // The leader has time to trim.
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert_eq!(undo.await.expect("undo").restored, 16);
+}
+
+simulated!(an_offered_undo_works_after_the_memory_has_nearly_filled);
