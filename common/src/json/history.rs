@@ -1,14 +1,14 @@
-//! Histories: their extent, their changes, undos, and the details of their errors.
+//! Histories: their extent, their changes, undos, previews, and the details of their errors.
 
 use std::ops::Not;
 
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::{Change, Id, Key, Value, millis, time::date};
+use super::{Change, Id, Key, Prefix, Value, millis, time::date};
 use crate::{
     Error,
-    types::{self, EventKind, HistoryInfo, UndoReply},
+    types::{self, EventKind, HistoryInfo, Irreversible, UndoPreview, UndoReply},
 };
 
 /// The limits and the extent of a history.
@@ -91,7 +91,7 @@ impl<'a> PastChange<'a> {
 pub struct Undone<'a> {
     /// The namespace.
     pub namespace: &'a str,
-    /// The revision that was reverted.
+    /// The revision that was reverted. For an undo to a moment, the one that was restored.
     pub undone: Id,
     /// Its date, as in RFC 3339.
     pub time: String,
@@ -110,6 +110,15 @@ pub struct Undone<'a> {
     pub skipped: u64,
     /// The first 100 changed keys and the first 100 skipped keys, in order.
     pub keys: Vec<UndoneKey<'a>>,
+    /// The number of changes that the undo covers, without expiries. Only a dry run has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub changes: Option<u64>,
+    /// The 20 users with the most of these changes. Only a dry run has them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub authors: Option<Vec<Author<'a>>>,
+    /// Present in a dry run if the history is about to drop these changes, because memory or disk space is low.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub at_risk: bool,
 }
 
 impl<'a> Undone<'a> {
@@ -130,8 +139,36 @@ impl<'a> Undone<'a> {
             deleted: reply.deleted,
             skipped: reply.skipped,
             keys: keys.collect(),
+            changes: None,
+            authors: None,
+            at_risk: false,
         }
     }
+
+    /// Creates the JSON form of a dry run, with its authors.
+    pub fn of_preview(namespace: &'a str, preview: &'a UndoPreview) -> Self {
+        let authors = preview.authors.iter().map(|(user, changes)| Author {
+            user: user.as_deref(),
+            changes: *changes,
+        });
+        Self {
+            changes: Some(preview.changes),
+            authors: Some(authors.collect()),
+            at_risk: preview.is_at_risk,
+            ..Self::new(namespace, &preview.effects, true)
+        }
+    }
+}
+
+/// A user whose changes an undo would revert.
+#[derive(Debug, Serialize, ToSchema)]
+#[non_exhaustive]
+pub struct Author<'a> {
+    /// The user. Absent for an open cluster, and for clients with the key of a member.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user: Option<&'a str>,
+    /// The number of changes.
+    pub changes: u64,
 }
 
 /// A key of an undo.
@@ -141,8 +178,72 @@ pub struct UndoneKey<'a> {
     /// The key.
     #[serde(flatten)]
     pub key: Key<'a>,
-    /// `recreate`, `revert`, `delete`, `skip_expired` or `skip_not_kept`.
+    /// `recreate`, `revert`, `delete`, `skip_expired`, `skip_not_kept` or `skip_lock`.
     pub effect: &'static str,
+}
+
+/// Whether an undo could restore the keys of a delete, to be flattened into the result of its dry run.
+#[derive(Debug, Serialize, ToSchema)]
+#[non_exhaustive]
+pub struct DeletePreview<'a> {
+    /// Whether an undo could restore all keys.
+    pub undoable: bool,
+    /// Why it could restore none: `no_history`, or `no_room` if memory or disk space is low.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub irreversible: Option<&'static str>,
+    /// The number of collections and Bloom filters among the keys. No history keeps their contents.
+    pub not_kept: u64,
+    /// The first 100 of those.
+    pub not_kept_keys: Vec<Key<'a>>,
+}
+
+impl<'a> From<&'a types::DeletePreview> for DeletePreview<'a> {
+    fn from(preview: &'a types::DeletePreview) -> Self {
+        Self {
+            undoable: preview.irreversible.is_none() && preview.not_kept == 0,
+            irreversible: preview.irreversible.map(|reason| match reason {
+                Irreversible::NoHistory => "no_history",
+                Irreversible::NoRoom => "no_room",
+            }),
+            not_kept: preview.not_kept,
+            not_kept_keys: preview
+                .not_kept_keys
+                .iter()
+                .map(|key| Key::new(key))
+                .collect(),
+        }
+    }
+}
+
+/// A delete by prefix or an undo that runs in pieces.
+#[derive(Debug, Serialize, ToSchema)]
+#[non_exhaustive]
+pub struct LargeChange<'a> {
+    /// `delete` or `undo`.
+    #[serde(rename = "type")]
+    pub kind: &'static str,
+    /// The revision of all its changes.
+    pub revision: Id,
+    /// Its key, or the prefix of its keys.
+    #[serde(flatten)]
+    pub prefix: Prefix<'a>,
+    /// The number of keys that it has changed.
+    pub done: u64,
+    /// The number of all its keys, if that is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub total: Option<u64>,
+}
+
+impl<'a> From<&'a types::LargeChange> for LargeChange<'a> {
+    fn from(change: &'a types::LargeChange) -> Self {
+        Self {
+            kind: if change.is_undo { "undo" } else { "delete" },
+            revision: Id(change.revision),
+            prefix: Prefix::new(&change.prefix),
+            done: change.done,
+            total: change.total,
+        }
+    }
 }
 
 /// The details of a failed request for a history. Fields that do not apply to the error are absent.
@@ -155,7 +256,7 @@ pub struct HistoryFailure<'a> {
     /// The key whose value is not kept, or that was changed again.
     #[serde(flatten)]
     pub key: Option<Key<'a>>,
-    /// The revision to undo, or the one that wrote the value that is not kept.
+    /// The revision to undo, the one that wrote the value that is not kept, or that of a large change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<Id>,
     /// The revision that changed the key again.
@@ -190,6 +291,13 @@ impl<'a> HistoryFailure<'a> {
                 failure.key = Some(Key::new(key));
                 failure.revision = Some(Id(*undone));
                 failure.later = Some(Id(*later));
+            }
+            Error::PreviewOutdated { key, later, .. } => {
+                failure.key = Some(Key::new(key));
+                failure.later = Some(Id(*later));
+            }
+            Error::Locked { revision } | Error::InProgress { revision } => {
+                failure.revision = Some(Id(*revision))
             }
             Error::ChangeNotFound { revision, .. } => failure.revision = Some(Id((*revision)?)),
             _ => return None,

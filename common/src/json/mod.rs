@@ -9,6 +9,7 @@
 
 mod bloom;
 mod collection;
+mod diff;
 mod entry;
 pub mod export;
 mod history;
@@ -32,8 +33,12 @@ use crate::types::{self, Rejection};
 
 pub use bloom::Bloom;
 pub use collection::{Collection, DescribedEntry, Element};
+pub use diff::{DiffEntry, Difference};
 pub use entry::{Entry, EntryState, Staleness};
-pub use history::{Available, History, HistoryFailure, PastChange, Undone, UndoneKey};
+pub use history::{
+    Author, Available, DeletePreview, History, HistoryFailure, LargeChange, PastChange, Undone,
+    UndoneKey,
+};
 pub use lease::{AttachedKey, Lease, LeaseWithKeys};
 pub use member::{Member, MemberState, Transfer};
 pub use namespace::Namespace;

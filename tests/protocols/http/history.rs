@@ -1,4 +1,4 @@
-//! Past reads, the history, undo and purge.
+//! Past reads, the history, diffs, undo and purge.
 
 use serde_json::{Value, json};
 
@@ -230,6 +230,157 @@ async fn an_undo_reverts_only_what_it_names() {
     assert_eq!(missing["revision"], deleted);
     undo(&format!("revision={deleted}")).expect(200);
     assert_eq!(keys(), all);
+}
+
+#[tokio::test]
+async fn a_diff_shows_what_an_undo_to_a_moment_discards() {
+    let cluster = Cluster::start(&[]).await;
+    let http = Http::new(&cluster);
+    let diff = |query: &str| http.get(&format!("/v1/diff/default?{query}"));
+    let undo = |query: &str| http.send("POST", &format!("/v1/undo/default?{query}"), &[]);
+    let [.., good] = ["a", "b"].map(|key| put(&http, key, "old"));
+    let changed = put(&http, "a", "new");
+    write(&http, "DELETE", "/v1/kv/default/b", "");
+    put(&http, "c", "new");
+    let plan = undo(&format!("to={good}&dry_run")).expect(200).json();
+    assert_eq!(
+        columns(
+            &json!([plan]),
+            &["undone", "restored", "deleted", "changes", "authors"]
+        ),
+        json!([[good, 2, 1, 3, [{"changes": 3}]]])
+    );
+
+    let rows = |page: &Value| {
+        columns(
+            &page["differences"],
+            &["type", "key", "before/value", "after/value"],
+        )
+    };
+    let first = diff(&format!("from={good}&values&limit=2"))
+        .expect(200)
+        .json();
+    assert_eq!(
+        rows(&first),
+        json!([
+            ["changed", "a", "old", "new"],
+            ["removed", "b", "old", null]
+        ])
+    );
+    let later = put(&http, "c", "later");
+    // The page keeps both states, although a duration moves.
+    let rest = diff(&format!("from=1ms&values&page={}", text(&first["next"])))
+        .expect(200)
+        .json();
+    assert_eq!(rows(&rest), json!([["added", "c", null, "new"]]));
+    assert_eq!((&rest["to"], rest.get("next")), (&first["to"], None));
+    for options in [&format!("to={changed}"), "key=a", "prefix=a"] {
+        let page = diff(&format!("from={good}&{options}")).expect(200).json();
+        assert_eq!(rows(&page), json!([["changed", "a", null, null]]));
+    }
+
+    for query in [
+        "",
+        "from=",
+        "from=soon",
+        &format!("from={later}&to={good}"),
+        &format!("from={good}&page=AA"),
+    ] {
+        diff(query).fails(400, "invalid");
+    }
+    for query in [
+        "to=",
+        "to=1s&prefix=",
+        "to=1s&key=",
+        "to=1s&revision=1",
+        "to=1s&unless_changed_since=",
+    ] {
+        undo(query).fails(400, "invalid");
+    }
+    undo("to=2001-01-01T01:00+01:00").fails(410, "compacted");
+    undo("to=1000000").fails(409, "future_revision");
+    let guarded = |revision: &str| undo(&format!("to={good}&unless_changed_since={revision}"));
+    let outdated = guarded(&text(&plan["revision"])).fails(409, "undo_conflict");
+    assert_eq!(
+        columns(&json!([outdated]), &["key", "later"]),
+        json!([["c", later]])
+    );
+    assert_eq!(guarded(&later).expect(200).json()["keys"], plan["keys"]);
+    assert_eq!(rows(&diff(&format!("from={good}")).json()), json!([]));
+
+    // A retry names a later time, and is the same request nevertheless.
+    let once = || {
+        http.send(
+            "POST",
+            "/v1/undo/default?to=1ms",
+            &["-H", "Idempotency-Key: back"],
+        )
+    };
+    let first = once().expect(200).json();
+    put(&http, "a", "newest");
+    assert_eq!(once().expect(200).json(), first);
+}
+
+#[tokio::test]
+async fn the_undo_of_a_key_reverts_one_change_of_a_revision() {
+    let cluster = Cluster::single(&[]).await;
+    let http = Http::new(&cluster);
+    let puts =
+        ["red", "green", "blue"].map(|value| json!({"put": {"key": "color", "value": value}}));
+    let txn = json!({"namespace": "default", "then": puts}).to_string();
+    for is_guarded in [false, true] {
+        write(&http, "POST", "/v1/txn", &txn);
+        let mut undo = "/v1/undo/default?key=color".to_owned();
+        if is_guarded {
+            let seen = write(&http, "POST", &format!("{undo}&dry_run"), "");
+            undo += &format!("&unless_changed_since={seen}");
+        }
+        write(&http, "POST", &undo, "");
+        assert_eq!(http.get("/v1/kv/default/color").body, b"green");
+    }
+}
+
+#[tokio::test]
+async fn a_large_delete_is_previewed_and_undone_once() {
+    let cluster = Cluster::start(&[]).await;
+    let http = Http::new(&cluster);
+    for batch in 0..25 {
+        let put = |number| json!({"put": {"key": format!("k/{batch}/{number}"), "value": "v"}});
+        let txn = json!({"namespace": "default", "then": Vec::from_iter((0..100).map(put))});
+        write(&http, "POST", "/v1/txn", &txn.to_string());
+    }
+    write(&http, "POST", "/v1/kv/default/seen?op=bloom-create", "");
+    let preview = |prefix: &str| {
+        let path = format!("/v1/kv/default?prefix={prefix}&dry_run");
+        let reply = http.send("DELETE", &path, &[]).expect(200).json();
+        let names = [
+            "deleted",
+            "preview/undoable",
+            "preview/irreversible",
+            "preview/not_kept_keys/0/key",
+        ];
+        columns(&json!([reply]), &names)[0].clone()
+    };
+    assert_eq!(preview("k/"), json!([2500, true, null, null]));
+    assert_eq!(preview(""), json!([2501, false, null, "seen"]));
+
+    for (method, route, count) in [("DELETE", "kv", "deleted"), ("POST", "undo", "restored")] {
+        let (path, key) = (
+            format!("/v1/{route}/default?prefix=k/"),
+            format!("Idempotency-Key: {route}"),
+        );
+        let send = || http.send(method, &path, &["-H", &key]).expect(200).json();
+        let first = send();
+        assert_eq!(first[count], 2500);
+        assert_eq!(send(), first);
+        assert_eq!(
+            http.get("/v1/progress/default").json(),
+            json!({"running": false})
+        );
+    }
+    http.send("PATCH", "/v1/ns/default?history=off", &[])
+        .expect(200);
+    assert_eq!(preview("k/"), json!([2500, false, "no_history", null]));
 }
 
 #[tokio::test]

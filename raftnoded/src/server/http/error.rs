@@ -138,7 +138,23 @@ impl From<Error> for Problem {
                 code.as_str(),
                 format!("{error}; PATCH /v1/ns/NAMESPACE?history=24h records later changes"),
             ),
-            code => (code.as_str(), error.to_string()),
+            code => match &error {
+                Error::Locked { .. } | Error::InProgress { .. } => (
+                    code.as_str(),
+                    format!("{error}; GET /v1/progress/NAMESPACE follows it"),
+                ),
+                Error::PreviewOutdated { .. } => (
+                    code.as_str(),
+                    format!("{error}; dry_run gives a new preview"),
+                ),
+                Error::RevisionUnavailable {
+                    is_future: false, ..
+                } => (
+                    code.as_str(),
+                    format!("{error}; only a backup has older states"),
+                ),
+                _ => (code.as_str(), error.to_string()),
+            },
         };
         Self {
             status: status_of(error.code()),
@@ -186,6 +202,7 @@ fn status_of(code: ErrorCode) -> StatusCode {
         | ErrorCode::ShuttingDown
         | ErrorCode::SessionRequired
         | ErrorCode::TooStale
+        | ErrorCode::NotErased
         | ErrorCode::Unreachable => StatusCode::SERVICE_UNAVAILABLE,
         ErrorCode::OutcomeUnknown | ErrorCode::SessionExpired => StatusCode::GATEWAY_TIMEOUT,
         ErrorCode::QuotaExceeded | ErrorCode::ReadOnly | ErrorCode::FilterFull => {
@@ -234,5 +251,26 @@ impl IntoResponse for Problem {
             headers.insert(header::WWW_AUTHENTICATE, basic);
         }
         response
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_request_that_waits_for_a_large_change_is_retried() {
+        for (error, status, is_retryable) in [
+            (Error::Locked { revision: 7 }, 503, true),
+            (Error::InProgress { revision: 7 }, 504, false),
+        ] {
+            let (head, body) = Problem::from(error).into_response().into_parts();
+            assert_eq!(head.status, status);
+            assert_eq!(head.headers.contains_key(header::RETRY_AFTER), is_retryable);
+            let body = axum::body::to_bytes(body, usize::MAX).await.unwrap();
+            let body: serde_json::Value = serde_json::from_slice(&body).unwrap();
+            assert_eq!(body["retryable"], is_retryable);
+            assert_eq!(body["revision"], "7");
+        }
     }
 }

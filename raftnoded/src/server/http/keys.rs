@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::{
-    Json,
+    Extension, Json,
     http::{StatusCode, header},
     response::{IntoResponse, Response},
     routing::{self, MethodRouter},
@@ -27,11 +27,11 @@ use super::{
     operations,
     request::{
         CommonOptions, ConditionalWrite, KeyPath, Namespace, NoBody, NoOptions, PageToken, Read,
-        ReadOptions, Time, Ttl, Value, Write, with_age,
+        ReadOptions, Time, Ttl, Value, Write, fetch, with_age,
     },
     response::attach,
 };
-use crate::service::budget::size::JSON_GROWTH;
+use crate::service::budget::{Account, size::JSON_GROWTH};
 
 /// The methods of a key.
 pub(super) fn methods() -> MethodRouter<Arc<Gateway>> {
@@ -191,18 +191,22 @@ pub(super) async fn put(
 
 /// Deleted keys.
 #[derive(Serialize, ToSchema)]
-pub(super) struct Deleted {
+pub(super) struct Deleted<'a> {
     /// The number of deleted keys.
     deleted: u64,
-    /// The revision of the deletion.
+    /// The revision of the deletion. For a dry run, that of the state that was read.
     revision: json::Id,
+    /// Only in the dry run of a delete by prefix: whether the delete could be undone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    preview: Option<json::DeletePreview<'a>>,
 }
 
-impl From<DeleteReply> for Deleted {
+impl From<DeleteReply> for Deleted<'_> {
     fn from(reply: DeleteReply) -> Self {
         Self {
             deleted: reply.deleted,
             revision: reply.revision.into(),
+            preview: None,
         }
     }
 }
@@ -219,7 +223,7 @@ pub(super) async fn delete(
     place: KeyPath,
     write: ConditionalWrite<NoOptions>,
     _: NoBody,
-) -> Result<Json<Deleted>, Problem> {
+) -> Result<Json<Deleted<'static>>, Problem> {
     let delete = |condition| types::Delete {
         condition,
         ..types::Delete::new(&place.namespace, vec![place.key.clone()])
@@ -419,22 +423,38 @@ pub(super) struct PrefixOptions {
     /// The prefix of the keys to delete. An empty prefix deletes all keys.
     #[param(value_type = String)]
     prefix: Bytes,
+    /// Change nothing, count the keys, and return whether an undo could restore them.
+    #[serde(default)]
+    dry_run: bool,
 }
 
 /// Delete all keys with a prefix
+///
+/// A large delete may outlast `timeout`.
 #[utoipa::path(
     delete,
     path = "/v1/kv/{namespace}",
     tag = "keys",
     params(Namespace, PrefixOptions, CommonOptions, IdempotencyKey),
-    responses((status = 200, description = "No key has the prefix any more", body = Deleted))
+    responses((status = 200, description = "No key has the prefix any more, unless this was a dry run", body = Deleted))
 )]
 pub(super) async fn delete_prefix(
     Namespace(namespace): Namespace,
     Write { options, steps }: Write<PrefixOptions>,
+    Extension(account): Extension<Account>,
     _: NoBody,
-) -> Result<Json<Deleted>, Problem> {
+) -> Result<Response, Problem> {
     let space = steps.main().namespace(namespace);
-    let reply = space.delete_prefix(options.prefix).await?;
-    Ok(Json(reply.into()))
+    if !options.dry_run {
+        let reply = space.delete_prefix(options.prefix).await?;
+        return Ok(Json(Deleted::from(reply)).into_response());
+    }
+    let read = || space.preview_delete_prefix(options.prefix.clone());
+    let (preview, reserved) = fetch(&account, JSON_GROWTH, read).await?;
+    let deleted = Deleted {
+        deleted: preview.keys,
+        revision: preview.revision.into(),
+        preview: Some((&preview).into()),
+    };
+    Ok(attach(reserved, Json(deleted).into_response()))
 }

@@ -133,6 +133,6 @@ pub(super) async fn revoke(
     LeasePath(id): LeasePath,
     Write { steps, .. }: Write<NoOptions>,
     _: NoBody,
-) -> Result<Json<Deleted>, Problem> {
+) -> Result<Json<Deleted<'static>>, Problem> {
     Ok(Json(steps.main().revoke_lease(id).await?.into()))
 }

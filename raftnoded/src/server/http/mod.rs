@@ -12,6 +12,7 @@
 
 mod conditions;
 mod connection;
+mod diff;
 mod elements;
 mod error;
 mod guard;
@@ -23,6 +24,7 @@ mod locks;
 mod namespaces;
 mod openapi;
 mod operations;
+mod progress;
 mod request;
 mod response;
 mod transactions;
@@ -63,6 +65,8 @@ fn router(gateway: Arc<Gateway>, origins: &[HeaderValue]) -> Router {
             get(history::list).delete(history::purge),
         )
         .route("/v1/undo/{namespace}", post(undo::undo))
+        .route("/v1/diff/{namespace}", get(diff::diff))
+        .route("/v1/progress/{namespace}", get(progress::progress))
         .route("/v1/ns", get(namespaces::list))
         .route(
             "/v1/ns/{namespace}",

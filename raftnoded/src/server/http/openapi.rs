@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 use utoipa::{IntoParams, OpenApi, ToSchema};
 
 use super::{
-    elements, error::ProblemBody, health, history, keys, leases, locks, namespaces, operations,
-    request, transactions, undo, watch,
+    diff, elements, error::ProblemBody, health, history, keys, leases, locks, namespaces,
+    operations, progress, request, transactions, undo, watch,
 };
 
 #[derive(OpenApi)]
@@ -36,6 +36,8 @@ use super::{
         history::list,
         history::purge,
         undo::undo,
+        diff::diff,
+        progress::progress,
         namespaces::list,
         namespaces::describe,
         namespaces::create,

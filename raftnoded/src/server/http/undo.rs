@@ -1,4 +1,4 @@
-//! `/v1/undo`: reverts a change.
+//! `/v1/undo`: reverts a change, or all changes since a moment.
 
 use axum::{
     Extension, Json,
@@ -6,16 +6,16 @@ use axum::{
 };
 use bytes::Bytes;
 use common::{
-    json,
-    types::{MAX_KEY_BYTES, MAX_UNDO_KEYS, Revision, WatchTarget},
+    Error, json,
+    types::{MAX_KEY_BYTES, MAX_UNDO_KEYS, Revision, UndoPreview, UndoReply},
 };
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use utoipa::IntoParams;
 
 use super::{
     error::Problem,
     openapi::IdempotencyKey,
-    request::{CommonOptions, Namespace, NoBody, Write, reserve, target},
+    request::{CommonOptions, Namespace, NoBody, Past, Write, reserve, target},
     response::{self, attach},
 };
 use crate::service::budget::{Account, Purpose, size};
@@ -36,15 +36,51 @@ pub(super) struct Options {
     /// Revert this revision, instead of the latest one that changed the key or a key with the prefix.
     #[param(value_type = Option<json::Id>)]
     revision: Option<Revision>,
+    /// Revert all changes after this revision, date or duration before now: `1200`, `2026-11-24T17:32:08Z` or `10m`.
+    #[param(value_type = Option<String>, example = "10m")]
+    to: Option<Past>,
+    /// Fail if one of the keys was changed after this revision: `revision` of the dry run.
+    #[param(value_type = Option<json::Id>)]
+    unless_changed_since: Option<Revision>,
     /// Change nothing, and return what the undo would do.
     #[serde(default)]
     dry_run: bool,
 }
 
-/// Undo a change
+impl Options {
+    fn check(&self) -> Result<(), Problem> {
+        if self.revision.is_some() && self.to.is_some() {
+            return Err(Problem::invalid("give revision or to, not both"));
+        }
+        // A script with an empty variable must not revert the writes of other clients.
+        let names_keys = match &self.prefix {
+            Some(prefix) => !prefix.is_empty(),
+            None => self.key.is_some() || self.to.is_some(),
+        };
+        let names_state = self.revision.or(self.unless_changed_since).is_some();
+        match self.to {
+            _ if names_keys || names_state || self.dry_run => Ok(()),
+            Some(_) => Err(Problem::invalid(
+                "the prefix is empty; omit it to revert all keys of the namespace",
+            )),
+            None => Err(Problem::invalid(
+                "give a key, a revision, or a prefix that is not empty; dry_run shows the latest revision",
+            )),
+        }
+    }
+}
+
+#[derive(Serialize)]
+enum Reply {
+    Effects(UndoReply),
+    Preview(UndoPreview),
+}
+
+/// Undo a change, or go back to a moment
 ///
 /// Writes the previous entries back atomically, as a new revision. It fails if one of the keys has a
-/// later change. Unless it is a dry run, it needs a key, a revision, or a prefix that is not empty.
+/// later change, except with `to`, which discards later changes. Unless it is a dry run, it needs `key`,
+/// `revision`, `to`, `unless_changed_since`, or a `prefix` that is not empty. A large undo may outlast `timeout`.
 #[utoipa::path(
     post,
     path = "/v1/undo/{namespace}",
@@ -59,25 +95,34 @@ pub(super) async fn undo(
     _: NoBody,
 ) -> Result<Response, Problem> {
     let (space, dry_run) = (steps.main().namespace(&namespace), options.dry_run);
-    let mut request = match target(&options.prefix, &options.key)? {
-        // A script with an empty variable must not revert the write of another client.
-        WatchTarget::Prefix(all) if all.is_empty() && options.revision.is_none() && !dry_run => {
-            return Err(Problem::invalid(
-                "give a key, a revision, or a prefix that is not empty; dry_run shows the latest revision",
-            ));
-        }
-        target => space.undo_of(target),
-    };
+    let mut request = space.undo_of(target(&options.prefix, &options.key)?);
+    options.check()?;
     if let Some(revision) = options.revision {
         request = request.revision(revision);
     }
-    if dry_run {
-        request = request.dry_run();
+    if let Some(Past(moment)) = options.to {
+        request = request.to(moment);
+    }
+    if let Some(revision) = options.unless_changed_since {
+        request = request.unless_changed_since(revision);
     }
     let _result = reserve(&account, Purpose::Results, MAX_REPLY).await?;
-    let reply = request.await?;
+    let reply = match dry_run {
+        false => Reply::Effects(request.await?),
+        true => match request.preview().await {
+            // An older cluster reports only the effects.
+            Err(Error::UpgradeRequired { .. }) => Reply::Effects(request.dry_run().await?),
+            preview => Reply::Preview(preview?),
+        },
+    };
     let size = size::encoded(&reply);
-    let encode = move || Json(json::Undone::new(&namespace, &reply, dry_run)).into_response();
+    let encode = move || {
+        let undone = match &reply {
+            Reply::Effects(effects) => json::Undone::new(&namespace, effects, dry_run),
+            Reply::Preview(preview) => json::Undone::of_preview(&namespace, preview),
+        };
+        Json(undone).into_response()
+    };
     let (response, reserved) = response::encode(&account, size, encode).await?;
     Ok(attach(reserved, response))
 }

@@ -274,7 +274,7 @@ pub(super) async fn delete(
     Namespace(name): Namespace,
     Write { options, steps }: Write<DeleteOptions>,
     _: NoBody,
-) -> Result<Json<Deleted>, Problem> {
+) -> Result<Json<Deleted<'static>>, Problem> {
     let only_if_empty = options.if_empty;
     let delete = DeleteNamespace {
         name,

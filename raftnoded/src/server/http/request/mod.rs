@@ -48,7 +48,7 @@ use crate::{
 
 pub(super) use body::{Document, NoBody, Value};
 pub(super) use idempotency::{IDEMPOTENCY_KEY, Steps};
-pub(super) use position::{PageToken, Time};
+pub(super) use position::{PageToken, Past, Time};
 
 /// The age of a stale read, in milliseconds.
 pub(super) const AGE: HeaderName = HeaderName::from_static("raftnode-age-ms");
@@ -324,7 +324,6 @@ pub(super) struct Read<T> {
     pub(super) consistency: Consistency,
     pub(super) client: Client,
     account: Account,
-    gateway: Arc<Gateway>,
 }
 
 impl<T> Read<T> {
@@ -426,7 +425,6 @@ impl<T: DeserializeOwned + Send> FromRequestParts<Arc<Gateway>> for Read<T> {
             },
             client: gateway.client(identity(parts)?).with_timeout(how.timeout.0),
             account: account(parts)?,
-            gateway: Arc::clone(gateway),
         })
     }
 }

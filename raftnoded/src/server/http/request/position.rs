@@ -1,37 +1,51 @@
 //! Options that say which state a read shows, and where a list continues.
 
-use std::time::{Duration, UNIX_EPOCH};
-
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use bytes::Bytes;
 use common::{
-    json::time::{parse_duration, parse_moment},
+    json::time::parse_past,
     types::{Moment, Revision},
 };
-use serde::{Deserialize, Deserializer, de::Error as _};
+use serde::{
+    Deserialize, Deserializer,
+    de::{Error as _, value::StringDeserializer},
+};
 
 use super::Read;
 use crate::server::http::error::Problem;
 
 /// A date, or a duration before now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::server::http) enum Time {
-    At(Moment),
-    Ago(Duration),
-}
+pub(in crate::server::http) struct Time(Moment);
 
 impl<'de> Deserialize<'de> for Time {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        if let Ok(duration) = parse_duration(&text) {
-            return Ok(Self::Ago(duration));
-        }
-        let moment = parse_moment(&text).or_else(|error| match text.rsplit_once(' ') {
+        let moment = parse_past(&text).or_else(|error| match text.rsplit_once(' ') {
             // The plus sign of an offset becomes a space, unless the client has encoded it.
-            Some((local, offset)) => parse_moment(&format!("{local}+{offset}")),
+            Some((local, offset)) => parse_past(&format!("{local}+{offset}")),
             None => Err(error),
         });
-        moment.map(Self::At).map_err(D::Error::custom)
+        moment.map(Self).map_err(D::Error::custom)
+    }
+}
+
+/// A revision or a [`Time`]. The cluster resolves a duration, so a retry sends the same command.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::server::http) struct Past(pub(in crate::server::http) Moment);
+
+impl<'de> Deserialize<'de> for Past {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        if let Ok(revision) = text.parse() {
+            return Ok(Self(Moment::Revision(revision)));
+        }
+        match Time::deserialize(StringDeserializer::<D::Error>::new(text)) {
+            Ok(Time(moment)) => Ok(Self(moment)),
+            Err(_) => Err(D::Error::custom(
+                "not a revision, a duration or a date, such as 1200, 10m or 2026-11-24T17:32:08Z",
+            )),
+        }
     }
 }
 
@@ -45,12 +59,7 @@ impl<T> Read<T> {
         Ok(match (revision, at) {
             (Some(_), Some(_)) => return Err(Problem::invalid("give revision or at, not both")),
             (_, None) => revision.map(Moment::Revision),
-            (_, Some(Time::At(moment))) => Some(moment),
-            // The wall clock of this member may be wrong.
-            (_, Some(Time::Ago(duration))) => {
-                let today = self.gateway.service.calendar().date.now();
-                Some((UNIX_EPOCH + today.saturating_sub(duration)).into())
-            }
+            (_, Some(Time(moment))) => Some(moment),
         })
     }
 }
@@ -116,7 +125,7 @@ mod tests {
             ("last night", None),
         ] {
             let time = serde_json::from_value::<Time>(text.into()).ok();
-            assert_eq!(time, expected.map(Moment::Date).map(Time::At), "{text}");
+            assert_eq!(time, expected.map(Moment::Date).map(Time), "{text}");
         }
     }
 }
