@@ -2,7 +2,7 @@
 
 use std::{ffi::OsStr, fs, os::unix::fs::PermissionsExt};
 
-use common::types::{Change, Consistency, Put};
+use common::types::{Change, Consistency, Operation, Put, Txn};
 
 use crate::harness::cluster::{Cluster, Kind, Screen, wait_for};
 
@@ -299,8 +299,82 @@ async fn a_put_and_a_delete_are_found_in_the_history_and_undone() {
     assert_eq!(off.expect("a change"), None);
     screen.press("H");
     screen.expect("The namespace keeps no history.");
+    screen.press("5");
+    screen.expect("port = 80");
+    screen.press("\x04");
+    screen.expect("This cannot be undone: the namespace");
+    close(&mut screen);
     screen.press("4");
     screen.expect(" off ");
+    screen.press("acache\r10m");
+    screen.expect("it gets no history");
+    answer(&mut screen, "\r\r\r\r");
+    screen.expect("created namespace cache without a history");
+    quit(screen);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_namespace_goes_back_to_a_moment_and_its_past_is_erased() {
+    let cluster = Cluster::single(&[]).await;
+    let client = cluster.client().await;
+    let config = client.namespace("config");
+    let color = async || {
+        config
+            .get("color")
+            .await
+            .expect("a get")
+            .expect("the key")
+            .value
+    };
+    let good = config.put("color", "white").await.expect("a put").revision;
+    let puts =
+        ["red", "green", "blue"].map(|value| Operation::Put(Put::new("config", "color", value)));
+    let txn = Txn {
+        then: puts.into(),
+        ..Txn::default()
+    };
+    client.write(txn).await.expect("a transaction");
+    let mut screen = open(&cluster, &[]);
+    screen.expect("leader");
+    screen.press(":ns config\r");
+    screen.expect("blue");
+    screen.press("h");
+    screen.expect("+ blue");
+    screen.press("ju");
+    screen.expect("Reverts all 3 changes");
+    close(&mut screen);
+    screen.press("ku");
+    screen.expect("Restores 1 key.");
+    answer(&mut screen, "\t\r");
+    assert_eq!(color().await, "green");
+
+    screen.press(&format!("d{good}\r\r"));
+    screen.expect("- white");
+    screen.expect("+ green");
+    screen.press("b\r\r");
+    screen.expect("Discards 4 changes");
+    screen.expect("+ white");
+    config.put("later", "v").await.expect("a put");
+    screen.press("\t\r");
+    screen.expect("changed later after the preview");
+    assert_eq!(color().await, "green");
+    screen.press("\rU");
+    screen.expect("Restores 1 key and deletes 1 key.");
+    screen.press("\t\r");
+    screen.expect("No key differs from that state.");
+    assert_eq!(color().await, "white");
+
+    screen.press("5");
+    screen.expect("white");
+    screen.press("h");
+    screen.expect("- green");
+    screen.press("p");
+    answer(&mut screen, "\t\r");
+    screen.expect("from the files of all members");
+    screen.expect("The previous value is not kept");
+    screen.press("P");
+    answer(&mut screen, "config\r\r");
+    screen.expect("The history has no change of this key.");
     quit(screen);
 }
 

@@ -16,6 +16,10 @@ pub(crate) enum Run {
     View(fn(&mut Dashboard)),
     /// Changes the cluster. `--read-only` removes the key.
     Change(fn(&mut Dashboard)),
+    /// A change that needs the grant `write` in the namespace of the browser.
+    Write(fn(&mut Dashboard)),
+    /// A change that needs the grant `manage` for the namespace of the browser.
+    Manage(fn(&mut Dashboard)),
 }
 
 /// A key, or several that do the same.
@@ -33,7 +37,19 @@ pub(crate) struct Binding {
 impl Binding {
     pub(crate) fn run(&self, it: &mut Dashboard) {
         match self.run {
-            View(run) | Change(run) => run(it),
+            View(run) | Change(run) | Run::Write(run) | Run::Manage(run) => run(it),
+        }
+    }
+
+    /// Returns whether the settings and the token allow the action.
+    fn is_offered(&self, it: &Dashboard) -> bool {
+        let rights = &it.shared.rights;
+        match self.run {
+            View(_) => true,
+            _ if it.shared.settings.read_only => false,
+            Change(_) => true,
+            Run::Write(_) => !it.browsed().is_some_and(|it| rights.only_reads(&it.0)),
+            Run::Manage(_) => !it.browsed().is_some_and(|it| rights.cannot_manage(&it.0)),
         }
     }
 
@@ -115,7 +131,6 @@ pub(crate) const VIEWS: &[Binding] = keys! {
 /// Returns the keys of the current screen, in the order of the footer.
 pub(crate) fn all(it: &Dashboard) -> impl Iterator<Item = &'static Binding> + use<> {
     let (_, own) = it.screen.keys(it.tables.kind);
-    let read_only = it.shared.settings.read_only;
     let general = || [FIND, MOVE, GENERAL].into_iter().flatten();
     // A key of the screen takes the place of the general one.
     let chosen = |key: &'static Binding| own.iter().find(|it| it.keys == key.keys).unwrap_or(key);
@@ -125,13 +140,13 @@ pub(crate) fn all(it: &Dashboard) -> impl Iterator<Item = &'static Binding> + us
     let mut keys: Vec<&Binding> = own[..1].iter().chain(FIND.iter().map(chosen)).collect();
     keys.extend(others.chain(MOVE.iter().chain(GENERAL).map(chosen)));
     keys.extend(VIEWS);
-    keys.retain(|key| !(read_only && matches!(key.run, Change(_))));
+    keys.retain(|key| key.is_offered(it));
     keys.into_iter()
 }
 
 /// Returns all keys for the help, by title: first those of this screen.
 pub(crate) fn help(it: &Dashboard) -> Vec<(&'static str, Vec<&'static Binding>)> {
-    let (screen, read_only) = (it.screen, it.shared.settings.read_only);
+    let screen = it.screen;
     let general = [("Move", MOVE), ("Find", FIND), ("Everywhere", GENERAL)];
     let others = Screen::VARIANTS
         .iter()
@@ -141,8 +156,7 @@ pub(crate) fn help(it: &Dashboard) -> Vec<(&'static str, Vec<&'static Binding>)>
     let tables = std::iter::once(titled(screen))
         .chain(general)
         .chain(others.map(titled));
-    let shown =
-        |key: &&Binding| !(key.keys.is_empty() || read_only && matches!(key.run, Change(_)));
+    let shown = |key: &&Binding| !key.keys.is_empty() && key.is_offered(it);
     let mut sections: Vec<_> = tables
         .map(|(title, keys)| (title, keys.iter().filter(shown).collect()))
         .collect();

@@ -22,6 +22,7 @@ mod header;
 mod help;
 mod monitor;
 mod palette;
+mod progress;
 mod requests;
 mod rights;
 mod screens;

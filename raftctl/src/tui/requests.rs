@@ -11,10 +11,10 @@ use std::{
 use bytes::Bytes;
 use common::{
     Client, Error,
-    client::{Observer, Route, Start, UndoRequest, Watch, WatchItem, WatchOptions},
+    client::{Observer, Route, Start, Watch, WatchItem, WatchOptions},
     types::{
         ActivityRequest, Consistency, Cursor, ElementPage, Entry, Event, HistoryInfo, List,
-        ListReply, ReadElements, ReadQuery, Revision, WatchTarget, WhoAmI,
+        ListReply, Moment, ReadElements, ReadQuery, Revision, WatchTarget, WhoAmI,
     },
 };
 use futures::{StreamExt, TryStreamExt};
@@ -23,14 +23,8 @@ use tokio::{
     task::JoinHandle,
 };
 
-use super::{
-    Dashboard,
-    dialogs::undo::{self, Subject},
-};
-use crate::{
-    cluster::MEMBER_TIMEOUT, connection::patience::for_many_keys, output::Failure,
-    system::editor::not_text,
-};
+use super::{Dashboard, screens::history::since};
+use crate::{cluster::MEMBER_TIMEOUT, output::Failure, system::editor::not_text};
 
 /// How long the leader may take to reply to a read before any member is asked.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -154,7 +148,7 @@ impl Requests {
     }
 
     /// Runs a request, and applies its result. The page or dialog that it is for may have closed since.
-    fn run<T: Send + 'static>(
+    pub(crate) fn run<T: Send + 'static>(
         &self,
         request: impl Future<Output = T> + Send + 'static,
         apply: impl FnOnce(&mut Dashboard, T) + Send + 'static,
@@ -374,18 +368,46 @@ impl Requests {
         })
     }
 
-    /// Asks what an undo of a revision, or of the latest one, would do. Returns the id of the request.
-    pub(crate) fn plan_undo(&mut self, subject: Subject, revision: Option<Revision>) -> u64 {
-        let (client, planned) = (self.client.clone(), subject.clone());
-        let plan = async move {
-            let request = undo_request(&client, &planned).await?.dry_run();
-            match revision {
-                Some(revision) => request.revision(revision).await,
-                None => request.await,
+    /// Reads a page of the differences since a moment, without values. Returns the id of the request.
+    pub(crate) fn differences(
+        &mut self,
+        namespace: &str,
+        target: WatchTarget,
+        from: Moment,
+        start: Option<Bytes>,
+    ) -> u64 {
+        let namespace = namespace.to_owned();
+        let page = move |client: Client, consistency| {
+            let mut request = client.namespace(&namespace).diff_of(target.clone(), from);
+            if let Some(start) = &start {
+                request = request.page(start.clone());
             }
+            request
+                .limit(HISTORY_PAGE)
+                .consistency(consistency)
+                .into_future()
         };
-        self.run_with_id(plan, move |it, id, plan| {
-            undo::on_plan(it, id, subject, plan);
+        self.run_with_id(read_anywhere(self.client.clone(), page), |it, id, page| {
+            it.history
+                .on_page(id, page.map(since::page), it.shared.monitor.now);
+        })
+    }
+
+    /// Reads the values of a key at a moment and after a change. Returns the id of the request.
+    pub(crate) fn compared_values(&mut self, namespace: &str, event: &Event, from: Moment) -> u64 {
+        let (namespace, key, to) = (namespace.to_owned(), event.key.clone(), event.revision);
+        let find = move |client: Client, consistency| {
+            let request = client
+                .namespace(&namespace)
+                .diff_of(WatchTarget::Key(key.clone()), from);
+            let request = request.to(to).with_values().consistency(consistency);
+            async move { request.differences().boxed().try_next().await }
+        };
+        self.run_with_id(read_anywhere(self.client.clone(), find), |it, id, found| {
+            let found = found
+                .map(|it| it.map(since::change))
+                .map_err(|error| reason(&error));
+            it.history.on_values(id, found, it.shared.monitor.now);
         })
     }
 
@@ -495,12 +517,6 @@ async fn list(client: &Client, query: Option<List>) -> Result<Option<ListReply>,
     }
 }
 
-/// Returns the request that undoes the latest change of some keys.
-pub(crate) async fn undo_request(client: &Client, subject: &Subject) -> Result<UndoRequest, Error> {
-    let namespace = for_many_keys(client).await?.namespace(&subject.namespace);
-    Ok(namespace.undo_of(subject.target.clone()))
-}
-
 /// Reports the changes of a watch.
 async fn follow(mut watch: Watch, id: u64, replies: Sender<Reply>) {
     // None: the watch is live.
@@ -556,6 +572,7 @@ pub(crate) fn reason(error: &Error) -> String {
         Error::Unreachable { reason } => reason.clone(),
         Error::NoLeader { reason } => format!("no leader: {reason}"),
         Error::DeadlineExceeded { timeout } => format!("no reply within {timeout:?}"),
+        Error::Locked { .. } => "waiting for a large change".to_owned(),
         error => error.to_string(),
     }
 }

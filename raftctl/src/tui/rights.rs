@@ -131,10 +131,24 @@ impl Rights {
         self.lacks_any(|grant| keys(grant).is_some_and(|scope| scope.covers(namespace, prefix)))
     }
 
+    /// Returns whether the user may not write all keys with a prefix.
+    pub(crate) fn cannot_write(&self, namespace: &str, prefix: &[u8]) -> bool {
+        self.lacks_any(|it| matches!(it, Grant::Write(it) if it.covers(namespace, prefix)))
+    }
+
+    /// Returns whether the user may write no key of a namespace.
+    pub(crate) fn only_reads(&self, namespace: &str) -> bool {
+        self.lacks_any(|it| matches!(it, Grant::Write(it) if prefix_in(it, namespace).is_some()))
+    }
+
+    /// Returns whether the user may not change the settings or the history of a namespace.
+    pub(crate) fn cannot_manage(&self, namespace: &str) -> bool {
+        self.lacks_any(|it| matches!(it, Grant::Manage(it) if it.covers(namespace, b"")))
+    }
+
     /// Returns whether the user may not see the size and the settings of a namespace.
     pub(crate) fn cannot_describe(&self, namespace: &str) -> bool {
-        let manages = |it: &Grant| matches!(it, Grant::Manage(it) if it.covers(namespace, b""));
-        self.cannot_read(namespace, b"") && self.lacks_any(manages)
+        self.cannot_read(namespace, b"") && self.cannot_manage(namespace)
     }
 
     /// Returns the scopes in which the user may read keys.
@@ -145,17 +159,22 @@ impl Rights {
 
     /// Returns the shortest prefix that the user may read in a namespace. It is empty if there is none.
     pub(crate) fn prefix(&self, namespace: &str) -> String {
-        let prefixes = self.scopes().filter_map(|scope| {
-            let text = scope.to_string();
-            let prefix = text.split_once('/').map_or("", |(_, prefix)| prefix);
-            let is_inside = scope.covers(namespace, prefix.as_bytes());
-            is_inside.then(|| prefix.to_owned())
-        });
+        let prefixes = self
+            .scopes()
+            .filter_map(|scope| prefix_in(scope, namespace));
         let shortest = prefixes.min_by_key(String::len);
         shortest
             .filter(|_| self.cannot_read(namespace, b""))
             .unwrap_or_default()
     }
+}
+
+/// Returns the prefix of a scope, if it has keys in a namespace.
+fn prefix_in(scope: &Scope, namespace: &str) -> Option<String> {
+    let text = scope.to_string();
+    let prefix = text.split_once('/').map_or("", |(_, prefix)| prefix);
+    let is_inside = scope.covers(namespace, prefix.as_bytes());
+    is_inside.then(|| prefix.to_owned())
 }
 
 fn keys(grant: &Grant) -> Option<&Scope> {

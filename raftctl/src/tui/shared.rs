@@ -8,6 +8,7 @@ use ratatui::style::Style;
 use super::{
     Settings,
     monitor::Monitor,
+    progress::Progress,
     requests::{Edit, Requests},
     rights::Rights,
     theme,
@@ -29,6 +30,7 @@ pub(crate) struct Shared {
     /// The cluster when the screen was frozen.
     pub(crate) frozen: Option<Monitor>,
     pub(crate) requests: Requests,
+    pub(crate) progress: Progress,
     pub(crate) rights: Rights,
     pub(crate) actions: Vec<TerminalAction>,
     /// The last result or error, and when it was shown.

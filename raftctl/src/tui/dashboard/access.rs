@@ -68,6 +68,17 @@ impl Dashboard {
         ))
     }
 
+    /// Returns whether the user may write all keys with a prefix. If not, it names the grant.
+    pub(crate) fn check_write(&mut self, namespace: &str, prefix: &[u8]) -> bool {
+        let is_denied = self.shared.rights.cannot_write(namespace, prefix);
+        if is_denied {
+            let scope = scope(namespace, prefix);
+            self.shared
+                .show_error(format!("this needs the grant write:{scope}"));
+        }
+        !is_denied
+    }
+
     fn is_local(&self) -> bool {
         self.screen == Screen::Table && self.tables.kind.need == Need::Nothing
     }
@@ -76,8 +87,7 @@ impl Dashboard {
         let rights = &self.shared.rights;
         let grant = |grant: &Grant| rights.lacks(grant).then(|| grant.to_string());
         let keys = |namespace: &str, prefix: &[u8]| {
-            let slash = if prefix.is_empty() { "" } else { "/" };
-            let missing = || format!("read:{namespace}{slash}{}", escape(prefix));
+            let missing = || format!("read:{}", scope(namespace, prefix));
             rights.cannot_read(namespace, prefix).then(missing)
         };
         match self.screen {
@@ -94,4 +104,10 @@ impl Dashboard {
             },
         }
     }
+}
+
+/// Returns the scope of a grant as it is typed.
+fn scope(namespace: &str, prefix: &[u8]) -> String {
+    let slash = if prefix.is_empty() { "" } else { "/" };
+    format!("{namespace}{slash}{}", escape(prefix))
 }

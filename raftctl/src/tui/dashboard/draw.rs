@@ -32,6 +32,7 @@ impl Dashboard {
             ..area
         };
         let body = alarms::draw(buffer, body, &self.shared.monitor);
+        let body = self.shared.progress.draw(buffer, body);
         if let Some((text, details)) = self.obstacle() {
             message(buffer, body, &text, &details);
         } else if body.height > 3 {

@@ -16,6 +16,11 @@ impl Dashboard {
         }
     }
 
+    /// Returns which changes are listed, if the history is open.
+    pub(crate) fn scope(&self) -> Option<&Scope> {
+        (self.screen == Screen::History).then_some(&self.history.scope)
+    }
+
     /// Returns the selected key. In a history, it comes with the revision of the selected change.
     pub(crate) fn selected_change(&mut self) -> Option<(Bytes, Option<Revision>)> {
         if self.screen != Screen::History {

@@ -25,6 +25,7 @@ use super::{
     Screen, Settings, Shared, dialogs,
     monitor::Monitor,
     palette,
+    progress::Progress,
     requests::{PollSettings, Requests, WatchReport},
     rights::Rights,
     screens::{
@@ -92,6 +93,7 @@ impl Dashboard {
                 ),
                 settings,
                 frozen: None,
+                progress: Progress::default(),
                 rights: Rights::new(requests.client.credentials()),
                 requests,
                 actions: Vec::new(),
@@ -152,6 +154,9 @@ impl Dashboard {
         let completes = matches!(self.overlay, Some(Overlay::Palette(_)));
         if is_ready && (self.namespaces.listed.is_none() || completes) {
             self.namespaces.read_list(shared);
+        }
+        if is_ready && thawed {
+            self.read_progress();
         }
         if !self.may_request() {
             self.view().0.leave();

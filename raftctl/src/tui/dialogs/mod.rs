@@ -1,5 +1,8 @@
 //! The dialogs: every change shows its cluster and its effect before it is confirmed.
 
+pub(crate) mod delete;
+pub(crate) mod moment;
+pub(crate) mod purge;
 pub(crate) mod row;
 pub(crate) mod undo;
 
@@ -49,6 +52,8 @@ pub(crate) struct Question {
     send: SendChange,
     /// The request whose reply is awaited.
     request: Option<u64>,
+    /// Whether it only asks for the input of the next dialog or screen.
+    is_prompt: bool,
 }
 
 /// Opens a dialog that changes `subject`.
@@ -73,7 +78,15 @@ fn open<T: 'static>(
         }),
         send: Box::new(move |it, dialog| send(it, dialog, &same)),
         request: None,
+        is_prompt: false,
     }));
+}
+
+/// Opens a dialog that can only be closed.
+fn inform(it: &mut Dashboard, title: &str, preview: Preview) {
+    let effect = |_: &Dashboard, _: &Dialog, preview: &Preview| preview.clone();
+    let dialog = Dialog::informing(title.to_owned());
+    open(it, dialog, preview, effect, |_, _, _| Ok(None));
 }
 
 fn field(label: &str, hint: &'static str) -> Field {
@@ -222,38 +235,6 @@ fn edit_again(it: &mut Dashboard, edit: Edit) {
     });
 }
 
-pub(crate) fn delete_key(it: &mut Dashboard) {
-    let key = it.browser.selected_key();
-    let Some(subject) = it.browser.namespace.clone().zip(key) else {
-        return it.shared.show_error("no key is selected");
-    };
-    let title = format!("Delete {}", text::key(&subject.1, 40));
-    let effect = |it: &Dashboard, _: &Dialog, (namespace, key): &(String, Bytes)| {
-        let entry = match it.browser.find(key).0 {
-            Some(it) => format!(
-                "{}, version {}, revision {}",
-                size(it.size),
-                it.version,
-                it.revision
-            ),
-            None => "The key no longer exists.".to_owned(),
-        };
-        (format!("In namespace {namespace}.\n{entry}"), String::new())
-    };
-    let dialog = Dialog::new(title, "Delete", Vec::new());
-    open(it, dialog, subject, effect, |it, _, (namespace, key)| {
-        let (namespace, key) = (namespace.clone(), key.clone());
-        Ok(Some(it.shared.requests.change(|client| async move {
-            let name = text::key(&key, 40);
-            let reply = client.namespace(namespace).delete(key).await?;
-            Ok(match reply.deleted {
-                0 => format!("{name} did not exist"),
-                _ => format!("deleted {name}  revision {}", reply.revision),
-            })
-        })))
-    });
-}
-
 pub(crate) fn create_namespace(it: &mut Dashboard) {
     let fields = vec![
         field("name", "letters, digits . _ -"),
@@ -264,6 +245,10 @@ pub(crate) fn create_namespace(it: &mut Dashboard) {
     let effect = |it: &Dashboard, dialog: &Dialog, _: &()| {
         let warning = match it.namespaces.find(dialog.text(0).trim()) {
             Some(_) => "This namespace exists already.",
+            None if !dialog.text(1).trim().is_empty() => {
+                "! With a default TTL it gets no history, so nothing can be undone.\n\
+                 `raftctl ns set NAME --history 24h` turns it on."
+            }
             None => "",
         };
         let effect = "`raftctl ns set` changes the settings later.";
@@ -284,7 +269,11 @@ pub(crate) fn create_namespace(it: &mut Dashboard) {
         };
         Ok(Some(it.shared.requests.change(|client| async move {
             let namespace = client.create_namespace(name).settings(settings).await?;
-            Ok(format!("created namespace {}", namespace.name))
+            let note = match client.namespace(&namespace.name).describe_history().await {
+                Ok(None) | Err(Error::UpgradeRequired { .. }) => " without a history",
+                _ => "",
+            };
+            Ok(format!("created namespace {}{note}", namespace.name))
         })))
     });
 }
@@ -456,6 +445,11 @@ pub(crate) fn transfer(it: &mut Dashboard) {
 }
 
 impl Dashboard {
+    /// Returns whether a dialog waits for the reply to a request.
+    pub(super) fn awaits(&self, id: u64) -> bool {
+        matches!(&self.overlay, Some(Overlay::Question(question)) if question.request == Some(id))
+    }
+
     /// Confirms or cancels a dialog.
     pub(super) fn decide(&mut self, mut overlay: Overlay, decision: Decision) {
         let Overlay::Question(question) = &mut overlay else {
@@ -473,6 +467,7 @@ impl Dashboard {
         }
         question.dialog.error = None;
         match (question.send)(self, &question.dialog) {
+            Ok(_) if question.is_prompt => return,
             Ok(request) => (question.dialog.working, question.request) = (true, request),
             Err(reason) => question.dialog.error = Some(reason),
         }
@@ -481,10 +476,8 @@ impl Dashboard {
 
     /// Shows the result of a change.
     pub(crate) fn on_changed(&mut self, id: u64, result: Result<String, Error>) {
-        let question = self.overlay.take_if(|overlay| match overlay {
-            Overlay::Question(question) => question.request == Some(id),
-            _ => false,
-        });
+        let is_awaited = self.awaits(id);
+        let question = self.overlay.take_if(|_| is_awaited);
         let is_written = |draft: &mut (Edit, Option<u64>)| draft.1 == Some(id);
         let error = match result {
             Ok(text) => {
@@ -492,6 +485,10 @@ impl Dashboard {
                 self.history.reload();
                 self.tables.reload();
                 return self.shared.show_message(text);
+            }
+            // The same undo would fail again.
+            Err(error @ Error::PreviewOutdated { .. }) if is_awaited => {
+                return undo::refuse(self, error);
             }
             Err(error) => error,
         };

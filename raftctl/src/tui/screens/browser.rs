@@ -19,6 +19,7 @@ use crate::tui::{
     Shared,
     bindings::{Binding, Run, keys},
     dialogs,
+    progress::WAITING,
     requests::{Edit, Page, PageStart, Task, WatchReport},
     text::{self, counted, escape, grouped, parse_prefix, percent, rounded, rows, size},
     theme,
@@ -32,14 +33,16 @@ use crate::tui::{
 pub(super) const KEYS: &[Binding] = keys! {
     "Enter"  "value"    ""            "scroll the value"                        Run::View(|it| it.next_pane(1));
     "/"      "prefix"   "prefix"      "list the keys with a prefix"             Run::View(|it| it.filter());
-    "e"      "edit"     "edit"        "edit in $EDITOR with compare-and-swap"   Run::Change(|it| it.edit());
-    "a"      "put"      "put"         "put a key"                               Run::Change(dialogs::put);
-    "Ctrl-d" "delete"   "delete key"  "delete the key"                          Run::Change(dialogs::delete_key);
+    "e"      "edit"     "edit"        "edit in $EDITOR with compare-and-swap"   Run::Write(|it| it.edit());
+    "a"      "put"      "put"         "put a key"                               Run::Write(dialogs::put);
+    "Ctrl-d" "delete"   "delete key"  "delete the key"                          Run::Write(dialogs::delete::key);
     "h"      "history"  "history"     "show the history of the key"             Run::View(|it| it.open_key_history());
     "D"      "deleted"  "deleted keys" "list the deleted keys"                  Run::View(|it| it.open_history(Scope::Deleted));
     "H"      ""         "changes"     "list the changes of all keys"            Run::View(|it| it.open_history(Scope::Changes));
-    "u"      ""         "undo"        "undo the last change of the key"         Run::Change(dialogs::undo::key);
-    "U"      ""         "undo revision" "undo the last revision of the prefix"  Run::Change(dialogs::undo::revision);
+    "u"      ""         "undo"        "undo the last change of the key"         Run::Write(dialogs::undo::key);
+    "U"      ""         "undo revision" "undo the last revision of the prefix"  Run::Write(dialogs::undo::revision);
+    "d"      ""         "diff"        "list the differences since a moment"     Run::View(dialogs::moment::diff);
+    "b"      ""         "go back"     "undo all changes since a moment"         Run::Write(dialogs::moment::go_back);
     "w"      "watch"    "watch keys"  "watch the keys with the prefix"          Run::View(|it| it.watch_selected());
     "v"      "form"     "form"        "show the value as text, JSON or hex"     Run::View(|it| it.browser.next_form());
     "Y"      ""         "copy value"  "copy the value"                          Run::View(|it| it.copy_value());
@@ -461,8 +464,10 @@ impl Browser {
         if !self.table.filter.is_empty() {
             panel = panel.about(format!("prefix \"{}\"", self.table.filter));
         }
+        let is_locked = shared.progress.locks(namespace, &self.prefix);
         let (state, style) = match (&self.error, &self.live) {
             _ if shared.frozen.is_some() => ("frozen", theme::WARNING),
+            _ if is_locked => ("waiting", theme::DIM),
             (Some(reason), _) | (_, Some(Err(reason))) => (&**reason, theme::WARNING),
             (_, Some(Ok(()))) => ("live", theme::GOOD),
             _ => ("…", theme::DIM),
@@ -484,6 +489,7 @@ impl Browser {
         let inner = panel.draw(buffer, area);
         if rows.is_empty() {
             let (text, details) = match &self.error {
+                _ if is_locked => (WAITING, ""),
                 Some(reason) => ("The keys could not be read.", &**reason),
                 None if self.reads.is_empty() => ("Reading the keys…", ""),
                 None if self.filter.is_empty() => ("The namespace is empty.", ""),
@@ -573,7 +579,12 @@ impl Browser {
             ]);
             return self.pane.draw(buffer, area, panel, &lines);
         }
+        let namespace = self.namespace.as_deref().unwrap_or_default();
+        let is_locked = shared.progress.locks(namespace, &entry.key);
         match self.value.as_ref().filter(|value| value.key == entry.key) {
+            None | Some(LoadedValue { result: Err(_), .. }) if is_locked => {
+                lines.push(Line::styled(WAITING, theme::DIM))
+            }
             None => lines.push(Line::styled("…", theme::DIM)),
             Some(value) => match &value.result {
                 Ok(None) => lines.push(Line::styled("The key no longer exists.", theme::DIM)),

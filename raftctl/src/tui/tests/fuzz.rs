@@ -78,6 +78,7 @@ fn keys() {
         ":put user:1 x\r\x1b?jjk\x1b123456\tjkG",
         "5\tvvv\x1d\x1dy\x1bs\x1fs",
         "hjv\rjj\x1bYu\t\r\x1b\x1bU",
+        "d10m\r\rUb2026-11-24 17:32\r\r\x1bHp\x1bP",
         "DGh/user:\rHjU\x1b ",
     ];
     let samples = samples.map(|text| text.as_bytes().to_vec());

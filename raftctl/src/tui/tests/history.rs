@@ -1,11 +1,15 @@
 //! The history in the browser, and the dialog for an undo.
 
 use common::types::{
-    HistoryInfo, HistoryPage, PastChange, PreviousValue, UndoEffect, UndoReply, WatchTarget,
+    DiffEntry, DiffPage, Difference, HistoryInfo, HistoryPage, LargeChange, PastChange,
+    PreviousValue, UndoEffect, UndoPreview, UndoReply, WatchTarget,
 };
 
 use super::*;
-use crate::tui::dialogs::undo;
+use crate::tui::{
+    dialogs::undo::{self, Changes, Plan},
+    screens::history::{Scope, since},
+};
 
 /// Returns a put of `user:1039`. Revisions are a minute apart.
 pub(crate) fn change(revision: u64) -> PastChange {
@@ -52,6 +56,31 @@ pub(super) fn plan() -> UndoReply {
     plan
 }
 
+fn with_subject(effects: UndoReply) -> Plan {
+    let mut preview = UndoPreview::default();
+    preview.effects = effects;
+    Plan {
+        subject: undo::Subject {
+            namespace: "sessions".to_owned(),
+            target: WatchTarget::Prefix("user:".into()),
+        },
+        changes: Changes::Revision(None),
+        preview,
+        sample: Vec::new(),
+    }
+}
+
+fn difference(old: &'static str, new: &'static str) -> Difference {
+    let mut difference = Difference::default();
+    [difference.before, difference.after] = [old, new].map(|value| {
+        let mut entry = DiffEntry::default();
+        entry.value = value.into();
+        Some(entry)
+    });
+    (difference.key, difference.at_ms) = ("user:1040".into(), CLOCK);
+    difference
+}
+
 /// Returns the history of the namespace `locks`.
 pub(super) fn histories() -> Vec<HistoryInfo> {
     let mut history = HistoryInfo::default();
@@ -75,11 +104,7 @@ impl Tester {
     }
 
     pub(super) fn planned(&mut self, result: Result<UndoReply, Error>) {
-        let subject = undo::Subject {
-            namespace: "sessions".to_owned(),
-            target: WatchTarget::Prefix("user:".into()),
-        };
-        self.reply(|it, id| undo::on_plan(it, id, subject.clone(), result.clone()));
+        self.reply(|it, id| undo::on_plan(it, id, result.clone().map(with_subject)));
     }
 
     /// Opens the history of the first key of the browser.
@@ -155,7 +180,7 @@ fn read_only_shows_the_history_without_an_undo() {
         it.dashboard.shared.settings.read_only = true;
         it.open_history();
         it.shows("History of user:1039");
-        for keys in ["u", "U", ":undo<Enter>", "5u", "U"] {
+        for keys in ["u", "U", "b", "p", "P", ":undo<Enter>", "5u", "U"] {
             it.press(keys);
             assert!(it.dashboard.overlay.is_none(), "{keys}");
         }
@@ -237,5 +262,62 @@ fn a_late_reply_does_not_replace_the_selected_change() {
         it.press("j");
         it.changes(Ok(page(vec![change(1000), change(999)])));
         it.shows("revision 998");
+    });
+}
+
+#[test]
+fn going_back_shows_what_it_discards() {
+    let mut plan = with_subject(plan());
+    plan.changes = Changes::After(999.into());
+    plan.sample = vec![difference("tls\npool = 10", "tls\npool = \x1b0\nx")];
+    (plan.preview.changes, plan.preview.is_at_risk) = (1300, true);
+    plan.preview.authors = vec![(Some("deploy".to_owned()), 1290), (None, 10)];
+    test(|it| {
+        it.browse(entries(1039..1060), b"v");
+        it.press("b<Enter><Enter>");
+        it.shows("not a duration or a date");
+        it.press("<Tab>10m<Enter><Enter>");
+        it.reply(|it, id| undo::on_plan(it, id, Ok(plan.clone())));
+        it.snapshot("go_back");
+    });
+}
+
+#[test]
+fn differences_stay_at_the_revision_of_their_first_page() {
+    test(|it| {
+        it.open_history();
+        it.press("jd<Enter><Enter>");
+        assert_eq!(it.dashboard.history.scope, Scope::Since(997.into()));
+        it.press("d10m<Enter><Enter>");
+        let mut diff = DiffPage::default();
+        (diff.from, diff.differences) = (990, vec![difference("", "")]);
+        it.changes(Ok(since::page(diff)));
+        it.shows("▌user:1040");
+        assert_eq!(it.dashboard.history.scope, Scope::Since(990.into()));
+    });
+}
+
+#[test]
+fn a_large_undo_shows_its_progress_on_every_screen() {
+    let mut change = LargeChange::default();
+    (change.is_undo, change.prefix) = (true, "user:".into());
+    (change.done, change.total) = (480, Some(1200));
+    let line = "Undoing ████░░░░░░ 480 of 1 200 keys in sessions";
+    test(|it| {
+        it.browse(entries(1039..1060), b"v");
+        it.press("U");
+        it.planned(Ok(plan()));
+        it.press("<Tab><Enter>");
+        it.reply(|it, id| it.on_progress(id, Ok(Some(change.clone()))));
+        it.press("j");
+        for text in [line, "▌user:1040", "Waiting for a large change"] {
+            it.shows(text);
+        }
+        it.press("1");
+        for (result, is_shown) in [(Err(Error::ShuttingDown), true), (Ok(None), false)] {
+            it.wait(250);
+            it.reply(|it, id| it.on_progress(id, result.clone()));
+            assert_eq!(it.text(SIZES[0]).contains(line), is_shown);
+        }
     });
 }

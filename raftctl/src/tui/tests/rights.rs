@@ -87,3 +87,24 @@ fn a_rejected_token_leaves_only_the_contexts() {
         it.shows("Reading…");
     });
 }
+
+#[test]
+fn only_the_changes_that_the_grants_allow_open_a_dialog() {
+    for (grant, allowed) in [
+        ("write:other", "d"),
+        ("write:sessions/user:", "dub"),
+        ("write:sessions", "dubU"),
+        ("manage:sessions", "dpP"),
+    ] {
+        test(|it| {
+            it.open_history();
+            log_in(it, &["read:sessions", grant]);
+            assert_eq!(it.text((200, 35)).contains("u undo"), allowed.contains('u'));
+            let opened = "dubUpP".chars().filter(|key| {
+                it.press(&key.to_string());
+                it.dashboard.overlay.take().is_some()
+            });
+            assert_eq!(opened.collect::<String>(), allowed, "{grant}");
+        });
+    }
+}

@@ -5,13 +5,14 @@ use std::time::Duration;
 use common::{
     Error,
     json::time::date_in_seconds,
-    types::{EventKind, PastChange},
+    types::{EventKind, Moment, PastChange},
 };
 use ratatui::{buffer::Buffer, layout::Rect, text::Line};
 
 use super::{History, Scope};
 use crate::tui::{
     Shared,
+    progress::WAITING,
     requests::reason,
     screens::watch,
     text::{self, escape, grouped, rounded, size},
@@ -48,6 +49,10 @@ impl History {
             Scope::Key(key) => format!("History of {}", text::key(key, 40)),
             Scope::Changes => "Changes".to_owned(),
             Scope::Deleted => "Deleted keys".to_owned(),
+            Scope::Since(Moment::Revision(revision)) => {
+                format!("Differences since revision {revision}")
+            }
+            Scope::Since(_) => "Differences".to_owned(),
         };
         let is_key = matches!(self.scope, Scope::Key(_));
         let mut panel = Panel::new(title).about(&*self.namespace);
@@ -58,6 +63,7 @@ impl History {
         let (state, style) = match &self.error {
             _ if shared.frozen.is_some() => ("frozen".to_owned(), theme::WARNING),
             _ if rows.is_empty() => (String::new(), theme::PLAIN),
+            Some(Error::Locked { .. }) => ("waiting".to_owned(), theme::DIM),
             Some(error) => (reason(error), theme::WARNING),
             None if follows => ("following".to_owned(), theme::GOOD),
             None => ("paused".to_owned(), theme::DIM),
@@ -75,6 +81,7 @@ impl History {
         };
         panel = match listed.next {
             Some(_) => panel.bottom(place + "+", "↓ more"),
+            None if matches!(self.scope, Scope::Since(_)) => panel.bottom(place, ""),
             None => panel.bottom(place, since(listed.since_ms, now)),
         };
         let inner = panel.draw(buffer, area);
@@ -109,18 +116,20 @@ impl History {
                 "`raftctl ns set NAME --history 24h` turns it on.".to_owned(),
             ),
             (Some(error @ Error::UpgradeRequired { .. }), _) => {
-                ("The cluster has no histories yet.", reason(error))
+                ("The cluster needs an upgrade for this.", reason(error))
             }
             (Some(error @ Error::Forbidden { .. }), _) => (
                 "You may not read this history.",
                 format!("{error}. Press / to type a prefix that you may read."),
             ),
+            (Some(Error::Locked { .. }), _) => (WAITING, String::new()),
             (Some(error), _) => ("The history could not be read.", reason(error)),
             (None, Some(listed)) if listed.next.is_none() => {
                 let text = match self.scope {
                     Scope::Key(_) => "The history has no change of this key.",
                     Scope::Changes => "The history has no changes.",
                     Scope::Deleted => "The history has no deleted keys.",
+                    Scope::Since(_) => return ("No key differs from that state.", String::new()),
                 };
                 let since = since(listed.since_ms, now);
                 (text, format!("It has everything {since}."))

@@ -6,13 +6,14 @@
 
 mod diff;
 mod draw;
+pub(crate) mod since;
 
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use common::{
     Error,
-    types::{HistoryPage, PastChange, WatchTarget},
+    types::{HistoryPage, Moment, PastChange, WatchTarget},
 };
 use ratatui::{buffer::Buffer, layout::Rect};
 
@@ -20,7 +21,7 @@ use super::View;
 use crate::tui::{
     Shared,
     bindings::{Binding, Run, keys},
-    dialogs::undo,
+    dialogs::{moment, purge, undo},
     text::{escape, parse_prefix},
     widgets::{
         Pane,
@@ -33,12 +34,16 @@ use diff::Diff;
 pub(super) const KEYS: &[Binding] = keys! {
     "Enter" "diff"          ""              "scroll the diff"                     Run::View(|it| it.next_pane(1));
     "/"     "prefix"        "prefix"        "list the changes with a prefix"      Run::View(|it| it.filter_history());
-    "u"     "undo"          "undo"          "undo the change"                     Run::Change(undo::key);
-    "U"     "undo revision" "undo revision" "undo its revision for the prefix"    Run::Change(undo::revision);
+    "u"     "undo"          "undo"          "undo the change"                     Run::Write(undo::key);
+    "U"     "undo revision" "undo revision" "undo its revision for the prefix"    Run::Write(undo::revision);
+    "b"     "undo to"       "go back"       "undo all changes since a moment"     Run::Write(moment::go_back);
+    "d"     ""              "diff"          "list the differences since a moment" Run::View(moment::diff);
+    "p"     ""              "purge key"     "erase the past values of the key"    Run::Manage(purge::key);
+    "P"     ""              "purge history" "erase the history of the namespace"  Run::Manage(purge::all);
     "h"     "history"       "history"       "show the history of the key"         Run::View(|it| it.open_key_history());
     "H"     ""              "changes"       "list the changes of all keys"        Run::View(|it| it.open_history(Scope::Changes));
     "D"     ""              "deleted keys"  "list the deleted keys"               Run::View(|it| it.open_history(Scope::Deleted));
-    "v"     "form"          "form"          "compare as text, JSON or hex"        Run::View(|it| it.history.next_form());
+    "v"     ""              "form"          "compare as text, JSON or hex"        Run::View(|it| it.history.next_form());
     "Y"     ""              "copy value"    "copy the written or deleted value"   Run::View(|it| it.copy_past_value());
     "Esc"   "back"          ""              "leave the pane, go back"             Run::View(|it| it.leave_history());
 };
@@ -62,6 +67,8 @@ pub(crate) enum Scope {
     Deleted,
     /// Those of one key.
     Key(Bytes),
+    /// For each key with the prefix, its difference from a past state.
+    Since(Moment),
 }
 
 /// A read that was sent.
@@ -136,6 +143,15 @@ impl History {
         self.changes().get(item)
     }
 
+    /// Returns whether the list has no later change of the selected key.
+    pub(crate) fn is_latest(&mut self) -> bool {
+        let rows = self.list();
+        let item = self.table.selected(&rows).map_or(0, |row| row.item);
+        let mut keys = self.changes().iter().take(item + 1).map(|it| &it.event.key);
+        let selected = keys.next_back();
+        keys.all(|key| Some(key) != selected)
+    }
+
     /// Returns the value that the selected change wrote or deleted.
     pub(crate) fn value(&mut self) -> Result<Bytes, &'static str> {
         let change = self.change().cloned().ok_or("no change is selected")?;
@@ -155,8 +171,10 @@ impl History {
     /// Reads the list again, because the dashboard has made a change.
     pub(crate) fn reload(&mut self) {
         (self.stale, self.reading, self.read_at) = (true, None, None);
+        // A purge may have erased the values.
+        (self.diff, self.requested) = (None, None);
         // The change is at the top, unless it has only removed rows.
-        if self.scope != Scope::Deleted {
+        if matches!(self.scope, Scope::Changes | Scope::Key(_)) {
             self.table.select(&[], 0);
         }
         if let Some(parent) = &mut self.parent {
@@ -171,6 +189,10 @@ impl History {
         self.read_at = Some(now);
         match result {
             Ok(mut page) => {
+                // A duration would name a later state in each read.
+                if let Scope::Since(moment) = &mut self.scope {
+                    *moment = page.oldest.into();
+                }
                 if let Some(mut listed) = self.listed.take().filter(|_| read.appends) {
                     listed.changes.append(&mut page.changes);
                     page.changes = listed.changes;
@@ -260,7 +282,10 @@ impl History {
         };
         let (appends, only_deleted) = (start.is_some(), self.scope == Scope::Deleted);
         let requests = &mut shared.requests;
-        let id = requests.history(&self.namespace, target, only_deleted, start);
+        let id = match self.scope {
+            Scope::Since(from) => requests.differences(&self.namespace, target, from, start),
+            _ => requests.history(&self.namespace, target, only_deleted, start),
+        };
         self.reading = Some(PageRead { id, appends });
     }
 
@@ -287,7 +312,12 @@ impl History {
         if self.diff.as_ref().is_none_or(is_due) {
             let later = self.later_repeats();
             let requests = &mut shared.requests;
-            let id = requests.past_values(&self.namespace, &change.event, later);
+            let id = match self.scope {
+                Scope::Since(from) => {
+                    requests.compared_values(&self.namespace, &change.event, from)
+                }
+                _ => requests.past_values(&self.namespace, &change.event, later),
+            };
             self.requested = Some((id, change));
         }
     }
