@@ -16,7 +16,8 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 async fn namespaces_are_created_described_and_deleted() {
     let (_cluster, raftctl, direct) = single().await;
     let run = raftctl.run(&["ns", "create", "orders", "--history", "off", "-o", "json"]);
-    assert_eq!((run.code, run.stderr.as_str()), (0, ""));
+    let note = r#"{"note":"this namespace keeps no history, so its changes cannot be undone"}"#;
+    assert_eq!((run.code, run.stderr.trim_end()), (0, note));
     let object = &run.objects()[0];
     let id = object["id"].as_str().expect("id").to_owned();
     let at = object["create_revision"]
@@ -82,7 +83,8 @@ async fn namespaces_are_created_described_and_deleted() {
          hint: add --yes to confirm\n",
     );
     let run = raftctl.run(&["ns", "delete", "orders", "--yes"]);
-    assert_eq!((run.code, run.stderr.as_str()), (0, ""));
+    let warning = "warning: deleting namespace \"orders\" and the 1 key in it cannot be undone\n";
+    assert_eq!((run.code, run.stderr.as_str()), (0, warning));
     assert!(
         run.text()
             .starts_with("OK  deleted orders with 1 key  revision "),

@@ -66,7 +66,10 @@ async fn a_misspelled_namespace_gets_a_hint() {
     assert_eq!((lock.code, lock.stderr.as_str()), (0, note));
     let line = br#"{"key": "k", "value": "v"}"#;
     let import = raftctl.run_with_input(line, &["import", "crats"]);
-    assert_eq!(import.stderr, "note: created namespace \"crats\"\n");
+    assert_eq!(
+        import.stderr.lines().next(),
+        Some("note: created namespace \"crats\"")
+    );
 }
 
 #[tokio::test]

@@ -12,13 +12,13 @@ use crate::{
 };
 
 /// Runs a command whose arguments are separated by spaces.
-fn run(raftctl: &Raftctl, line: &str) -> Run {
+pub(super) fn run(raftctl: &Raftctl, line: &str) -> Run {
     raftctl.run(&line.split(' ').collect::<Vec<_>>())
 }
 
 /// Runs a command that must succeed, and returns its first JSON object.
 #[track_caller]
-fn object(raftctl: &Raftctl, line: &str) -> Value {
+pub(super) fn object(raftctl: &Raftctl, line: &str) -> Value {
     let done = run(raftctl, &format!("-o json {line}"));
     assert_eq!(done.code, 0, "{line}: {}", done.stderr);
     done.objects().remove(0)
@@ -26,7 +26,7 @@ fn object(raftctl: &Raftctl, line: &str) -> Value {
 
 /// Runs a write, and returns its revision.
 #[track_caller]
-fn write(raftctl: &Raftctl, line: &str) -> u64 {
+pub(super) fn write(raftctl: &Raftctl, line: &str) -> u64 {
     let reply = object(raftctl, line);
     let revision = reply["revision"].as_str().expect("revision");
     revision.parse().expect("number")
@@ -34,7 +34,7 @@ fn write(raftctl: &Raftctl, line: &str) -> u64 {
 
 /// Asserts that a command fails in this way, and returns the error.
 #[track_caller]
-fn fails(raftctl: &Raftctl, line: &str, exit: i32, code: &str) -> Value {
+pub(super) fn fails(raftctl: &Raftctl, line: &str, exit: i32, code: &str) -> Value {
     let failed = run(raftctl, &format!("-o json {line}"));
     assert_eq!(failed.code, exit, "{line}: {}", failed.stderr);
     let error: Value = serde_json::from_str(&failed.stderr).expect("JSON object");
@@ -361,7 +361,9 @@ async fn a_history_is_turned_off_and_on() {
     let question = run(&raftctl, "del quiet --prefix k").stderr;
     assert!(question.contains("keeps no history"), "{question}");
     let deleted = run(&raftctl, "del quiet --prefix k --yes");
-    assert_eq!((deleted.code, deleted.stderr.as_str()), (0, ""));
+    let warning =
+        "warning: deleting 1 key in namespace \"quiet\" cannot be undone: it keeps no history\n";
+    assert_eq!((deleted.code, deleted.stderr.as_str()), (0, warning));
 
     let limits = |line: &str| {
         let namespace = object(&raftctl, line);
@@ -396,11 +398,12 @@ async fn a_history_is_turned_off_and_on() {
 async fn a_delete_warns_if_the_history_has_no_room_for_it() {
     let cluster = Cluster::start_many(1, &["--max-memory", "16MiB"]).await;
     let (raftctl, direct) = (cluster.raftctl(0), cluster.direct(0).await);
-    for number in 0..9 {
+    for number in 0..14 {
         let (key, value) = (format!("k{number}"), vec![b'v'; 1_000_000]);
         direct.put("default", key, value).await.expect("put");
     }
     let deleted = run(&raftctl, "del default --prefix k --yes");
-    let warning = "warning: this cannot be undone: the history could not keep it\n";
+    let warning = "warning: deleting 14 keys in namespace \"default\" cannot be undone: memory or \
+                   disk space is too low to keep the values\n";
     assert_eq!((deleted.code, deleted.stderr.as_str()), (0, warning));
 }

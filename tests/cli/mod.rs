@@ -18,6 +18,7 @@ mod pictures;
 mod refusals;
 mod terminal;
 mod tui;
+mod undo;
 mod views;
 
 use common::types::{Consistency, PutReply};

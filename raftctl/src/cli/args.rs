@@ -9,7 +9,7 @@ use clap::{
 };
 pub(crate) use common::json::time::parse_duration;
 use common::{
-    json::time::{parse_moment, parse_ttl},
+    json::time::{parse_past, parse_ttl},
     types::{Condition, Consistency, Grant, LeaseId, Lifetime, MIN_LEASE_TTL, Moment, Revision},
 };
 
@@ -113,7 +113,7 @@ pub(crate) struct PastArgs {
     #[arg(long, value_name = "N")]
     revision: Option<Revision>,
     /// Read the state this long ago or at this date in UTC, such as 10m or '2026-11-24 17:32'
-    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    #[arg(long, value_name = "TIME", value_parser = parse_past)]
     at: Option<Moment>,
 }
 
@@ -122,6 +122,17 @@ impl PastArgs {
     pub(crate) fn moment(self) -> Option<Moment> {
         self.revision.map(Moment::Revision).or(self.at)
     }
+}
+
+/// Parses a past state: a revision, or a time as for `--at`.
+pub(crate) fn parse_state(text: &str) -> Result<Moment, &'static str> {
+    let moment = text
+        .parse()
+        .map(Moment::Revision)
+        .or_else(|_| parse_past(text));
+    moment.map_err(
+        |_| "not a duration, a date or a revision, such as 10m, 2026-11-24T17:32:08Z or 1207",
+    )
 }
 
 /// When a key expires. Commands can add options to the group, or require one of them.

@@ -118,6 +118,22 @@ impl Invocation {
         }
     }
 
+    /// Runs a read that may take minutes, with a spinner. Only a timeout that the user has set limits it.
+    pub(crate) async fn scan<T>(
+        &self,
+        client: &Client,
+        activity: &'static str,
+        read: impl AsyncFnOnce(Client) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let read = async {
+            match self.chosen {
+                true => read(client.clone()).await,
+                false => patience::while_available(client, read).await,
+            }
+        };
+        self.output.spin(activity, Box::pin(read)).await
+    }
+
     /// Creates the failure of a command in a missing namespace, and searches for a similar name. This
     /// takes a second at most.
     pub(crate) async fn namespace_not_found(&self, namespace: String) -> Failure {

@@ -15,10 +15,10 @@ use common::{Error, Rejection, transport::MAX_TIMEOUT};
 
 use crate::{
     commands::{
-        backup, bench, bloom, ca, clients, completion, context, count, debug, del, edit, elect,
-        exec, export, get, health, history, hll, import, incr, leader, lease, lock, log_level,
-        login, ls, man, members, ns, put, role, slow, snapshot, status, token, touch, tui, txn,
-        undo, upgrade, user, version, watch, whoami,
+        backup, bench, bloom, ca, clients, completion, context, count, debug, del, diff, edit,
+        elect, exec, export, get, health, history, hll, import, incr, leader, lease, lock,
+        log_level, login, ls, man, members, ns, put, role, slow, snapshot, status, token, touch,
+        tui, txn, undo, upgrade, user, version, watch, whoami,
     },
     connection::credentials::{Access, AccessArgs},
     output::{Failure, Format, Output, text::milliseconds},
@@ -162,7 +162,9 @@ enum Command {
     Edit(edit::Args),
     /// List past changes, or erase them
     History(history::Args),
-    /// Revert a change
+    /// Show what has changed since a moment
+    Diff(diff::Args),
+    /// Revert a change, or go back to a moment
     Undo(undo::Args),
     /// Print changes as they happen
     Watch(watch::Args),
@@ -372,6 +374,7 @@ impl Command {
             Self::Bloom(command) => bloom::run(command, invocation).await,
             Self::Edit(args) => edit::run(args, invocation).await,
             Self::History(args) => history::run(args, invocation).await,
+            Self::Diff(args) => diff::run(args, invocation).await,
             Self::Undo(args) => undo::run(args, invocation).await,
             Self::Watch(args) => watch::run(args, invocation).await,
             Self::Txn(args) => txn::run(args, invocation).await,

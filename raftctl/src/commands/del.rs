@@ -2,15 +2,23 @@
 
 use bytes::Bytes;
 use common::{
-    Client, Error,
-    types::{Delete, DeleteReply},
+    Client,
+    types::{Delete, DeletePreview, DeleteReply},
 };
 
-use super::{Invocation, get::previous, undo::offer};
+use super::{
+    Invocation,
+    get::previous,
+    undo::{
+        loss::{self, Deleted},
+        offer,
+    },
+};
 use crate::{
     cli::args::{ConditionArgs, bytes},
+    connection::large,
     output::{
-        Failure, Record, Value,
+        Failure, Format, Record, Value,
         text::{counted, quote},
     },
 };
@@ -21,6 +29,8 @@ exist and meet it.
 
 If the namespace keeps a history, the values stay there for a while. A delete of several keys or \
 by prefix then prints the command that reverts it on stderr. `raftctl history purge` erases them.
+
+A delete that cannot be undone says so before it runs, unless --quiet hides the warning.
 
 Plain output: DELETED, REVISION. With --prev, the deleted entries follow as in `raftctl ls`.
 
@@ -51,20 +61,22 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
-    let mut client = invocation.connect().await?;
+    let client = invocation.connect().await?;
     let namespace = &args.namespace;
-    let reply = match &args.prefix {
-        Some(prefix) => {
-            client = invocation.for_many_keys(&client).await?;
-            delete_prefix(args, prefix, &client, invocation).await?
-        }
+    let (reply, preview) = match &args.prefix {
+        Some(prefix) => delete_prefix(args, prefix, &client, invocation).await?,
         None => {
             let delete = Delete {
                 condition: args.condition.condition(),
                 previous: args.prev,
                 ..Delete::new(namespace, args.keys.clone())
             };
-            client.write(delete).await?
+            // A program expects a condition to fail, and then reads stderr as one error.
+            let preview = match (delete.condition, invocation.output.format()) {
+                (Some(_), Format::Json) => None,
+                _ => loss::warn(namespace, Deleted::Keys(&args.keys), &client, invocation).await?,
+            };
+            (client.write(delete).await?, preview)
         }
     };
     let record = Record::new()
@@ -74,6 +86,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         .extend(previous(namespace, &reply.previous, args.prev));
     invocation.output.done(&record)?;
     let keys = match &args.prefix {
+        _ if preview.as_ref().is_some_and(loss::is_total) => return Ok(()),
         Some(prefix) if reply.deleted > 0 => std::slice::from_ref(prefix),
         None if reply.deleted > 1 => &args.keys[..],
         _ => return Ok(()),
@@ -88,36 +101,49 @@ async fn delete_prefix(
     prefix: &Bytes,
     client: &Client,
     invocation: &Invocation,
-) -> Result<DeleteReply, Failure> {
-    let space = client.namespace(&args.namespace);
-    if !invocation.prompt.assumes_yes() {
-        let found = space.count(prefix.clone()).reply().await?;
-        if found.count == 0 {
+) -> Result<(DeleteReply, Option<DeletePreview>), Failure> {
+    let (namespace, deleted) = (&args.namespace, Deleted::Prefix(prefix));
+    let client = invocation.for_many_keys(client).await?;
+    let preview = if invocation.prompt.assumes_yes() {
+        loss::warn(namespace, deleted, &client, invocation).await?
+    } else {
+        let preview = loss::preview(namespace, deleted, &client, invocation).await?;
+        if preview.keys == 0 {
             // Keys that appear from now on were not part of a question.
-            return Ok(DeleteReply {
+            let reply = DeleteReply {
                 deleted: 0,
-                revision: found.revision,
+                revision: preview.revision,
                 previous: Vec::new(),
-            });
+            };
+            return Ok((reply, None));
         }
-        let which = match prefix.is_empty() {
-            true => "all keys".to_owned(),
-            false => format!("every key that begins with {}", quote(prefix)),
-        };
-        let (keys, namespace) = (counted(found.count, "key"), &args.namespace);
-        // Describing the history would need rights beyond the prefix.
-        let latest = space
-            .history(prefix.clone())
-            .revision(found.revision)
-            .limit(1);
-        let remark = match latest.await {
-            Err(Error::NoHistory { .. } | Error::UpgradeRequired { .. }) => {
-                " (it keeps no history, so there is no undo)"
-            }
-            _ => "",
-        };
-        let effect = format!("this deletes {keys} ({which}) in namespace {namespace:?}{remark}");
-        invocation.prompt.confirm(effect).await?;
-    }
-    Ok(space.delete_prefix(prefix.clone()).await?)
+        invocation
+            .prompt
+            .confirm(effect(namespace, prefix, &preview))
+            .await?;
+        Some(preview)
+    };
+    let change = large::Change {
+        space: client.namespace(namespace),
+        prefix,
+        is_undo: false,
+        keys: preview.as_ref().map(|it| it.keys),
+    };
+    let delete = change.space.delete_prefix(prefix.clone());
+    Ok((change.run(delete, &invocation.output).await?, preview))
+}
+
+/// Returns the clause for the question.
+fn effect(namespace: &str, prefix: &Bytes, preview: &DeletePreview) -> String {
+    let which = match prefix.is_empty() {
+        true => "all keys".to_owned(),
+        false => format!("every key that begins with {}", quote(prefix)),
+    };
+    let remark = match loss::reason(preview) {
+        Some(reason) if loss::is_total(preview) => format!(" ({reason}, so there is no undo)"),
+        Some(reason) => format!(" ({reason}, so there is no undo for those)"),
+        None => String::new(),
+    };
+    let keys = counted(preview.keys, "key");
+    format!("this deletes {keys} ({which}) in namespace {namespace:?}{remark}")
 }

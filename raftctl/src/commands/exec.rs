@@ -122,7 +122,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         namespace: args.namespace.clone(),
         prefix: prefix.cloned().unwrap_or_default(),
     };
-    let state = source.read(None).await?;
+    let state = source.read(None, output).await?;
     if state.entries.is_empty() {
         output::warning("there are no keys for CMD; check the namespace and the prefix");
     }

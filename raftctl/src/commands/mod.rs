@@ -10,6 +10,7 @@ pub(crate) mod context;
 pub(crate) mod count;
 pub(crate) mod debug;
 pub(crate) mod del;
+pub(crate) mod diff;
 pub(crate) mod edit;
 pub(crate) mod elect;
 pub(crate) mod elements;

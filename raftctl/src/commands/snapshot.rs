@@ -19,6 +19,7 @@ use tokio_util::io::SyncIoBridge;
 use super::Invocation;
 use crate::{
     cli::args::ReadArgs,
+    connection::large,
     output::{
         Exit, Failure, PROGRESS, Record, Value,
         text::{counted, escape, size},
@@ -179,8 +180,16 @@ async fn copy(
 ) -> Result<(OpenBackupReply, Summary), Failure> {
     let output = &invocation.output;
     let consistency = args.read.consistency()?;
-    let mut backup =
-        Backup::open(&invocation.client(), route, consistency, invocation.timeout).await?;
+    let client = invocation.client();
+    let open = async || {
+        let opened = Backup::open(&client, route.clone(), consistency, invocation.timeout).await;
+        if let Err(Error::Locked { .. }) = opened {
+            // Without a leader, the large change would never end.
+            client.revision().await?;
+        }
+        opened
+    };
+    let mut backup = large::outlast(output, open).await?;
     let about = backup.about().clone();
     let template = "saving {wide_bar} {binary_bytes}/{binary_total_bytes} {binary_bytes_per_sec}";
     let bar = output.progress(Some(about.estimated_bytes), template);

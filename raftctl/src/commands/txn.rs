@@ -1,18 +1,25 @@
 //! `raftctl txn`: runs a transaction, written as a JSON document.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io::{self, IsTerminal, Read},
     path::PathBuf,
 };
 
 use bytes::Bytes;
 use common::{
+    Client,
     json::{self, Transaction},
     types::{Operation, Txn, TxnReply, TxnResult},
 };
 
-use super::{Invocation, undo::offer};
+use super::{
+    Invocation,
+    undo::{
+        loss::{self, Deleted},
+        offer,
+    },
+};
 use crate::{
     connection::typo,
     output::{Exit, Failure, Record, Tone, Value, text::counted},
@@ -91,6 +98,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     })?;
     let client = invocation.connect().await?;
     let txn = &transaction.txn;
+    warn_of_losses(txn, &client, invocation).await?;
     let reply = client.write(txn.clone()).await?;
     for (operation, result) in txn.ran(&reply) {
         if let (Operation::Put(put), TxnResult::Put(reply)) = (operation, result)
@@ -123,6 +131,40 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         format!("{no}  the conditions do not hold; nothing was changed\n")
     })?;
     Exit::PRECONDITION.result()
+}
+
+/// Warns of the deletes in either branch that cannot be undone.
+async fn warn_of_losses(
+    txn: &Txn,
+    client: &Client,
+    invocation: &Invocation,
+) -> Result<(), Failure> {
+    let (mut named, mut prefixes) = (BTreeMap::<&str, BTreeSet<Bytes>>::new(), BTreeSet::new());
+    for operation in txn.then.iter().chain(&txn.otherwise) {
+        match operation {
+            Operation::Delete(delete) => named
+                .entry(&delete.namespace)
+                .or_default()
+                .extend(delete.keys.clone()),
+            Operation::DeletePrefix(delete) => {
+                prefixes.insert((&delete.namespace, &delete.prefix));
+            }
+            Operation::Get(_) | Operation::Put(_) => {}
+        }
+    }
+    for (namespace, keys) in named {
+        loss::warn(
+            namespace,
+            Deleted::Keys(&Vec::from_iter(keys)),
+            client,
+            invocation,
+        )
+        .await?;
+    }
+    for (namespace, prefix) in prefixes {
+        loss::warn(namespace, Deleted::Prefix(prefix), client, invocation).await?;
+    }
+    Ok(())
 }
 
 /// Returns the namespaces that lost several keys, with all keys and prefixes that were written in them.

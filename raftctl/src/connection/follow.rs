@@ -11,7 +11,7 @@ use crate::output::{Failure, Output};
 pub(crate) struct Outage<'a> {
     /// The interrupted activity.
     what: &'static str,
-    output: &'a Output,
+    pub(super) output: &'a Output,
     noted: bool,
 }
 
@@ -69,6 +69,7 @@ impl<'a> Follow<'a> {
             match next {
                 Ok(Some(item)) => return Ok(item),
                 Ok(None) => self.outage.over(),
+                Err(error @ Error::Locked { .. }) => self.outage.note(&error),
                 Err(error) if self.watch.has_begun() && error.is_retryable() => {
                     self.outage.note(&error);
                 }

@@ -6,6 +6,7 @@ pub(crate) mod endpoint;
 pub(crate) mod follow;
 pub(crate) mod handshake;
 pub(crate) mod hold;
+pub(crate) mod large;
 pub(crate) mod local;
 pub(crate) mod patience;
 pub(crate) mod prefix;

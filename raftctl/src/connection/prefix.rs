@@ -16,7 +16,7 @@ use common::{
 use futures::{Stream, stream};
 use tokio::time::{sleep, timeout};
 
-use super::follow::Outage;
+use super::{follow::Outage, large};
 use crate::output::{Exit, Failure, Output, text::size};
 
 /// The maximum memory for the keys.
@@ -48,16 +48,20 @@ pub(crate) struct Prefix {
 }
 
 impl Prefix {
-    /// Reads the current state, or a past one.
+    /// Reads the current state, or a past one. It waits for a large change of the keys.
     ///
     /// # Errors
     /// If a request fails, or the keys are too large.
-    pub(crate) async fn read(&self, moment: Option<Moment>) -> Result<State, Failure> {
+    pub(crate) async fn read(
+        &self,
+        moment: Option<Moment>,
+        output: &Output,
+    ) -> Result<State, Failure> {
         let mut attempt = 1;
         loop {
             let read = match moment {
-                Some(_) => self.read_pages(None, moment).await,
-                None => self.read_in_view().await,
+                Some(_) => self.read_pages(None, moment, output).await,
+                None => self.read_in_view(output).await,
             };
             match read {
                 Err(Failure::Api(Error::ViewNotFound)) if attempt < ATTEMPTS => attempt += 1,
@@ -66,10 +70,16 @@ impl Prefix {
         }
     }
 
-    async fn read_in_view(&self) -> Result<State, Failure> {
+    async fn read_in_view(&self, output: &Output) -> Result<State, Failure> {
+        large::unlocked(
+            &self.client.namespace(&self.namespace),
+            &self.prefix,
+            output,
+        )
+        .await?;
         let opened = self.client.read(OpenView, Default::default()).await?;
         let (view, revision) = (opened.view, opened.revision);
-        let read = self.read_pages(Some(view), None).await;
+        let read = self.read_pages(Some(view), None, output).await;
         // The leader also closes a view that nobody uses.
         let close = self.client.read(CloseView { view }, Default::default());
         let _ = close.await;
@@ -80,6 +90,7 @@ impl Prefix {
         &self,
         view: Option<ViewId>,
         mut moment: Option<Moment>,
+        output: &Output,
     ) -> Result<State, Failure> {
         let mut list = List {
             namespace: self.namespace.clone(),
@@ -89,11 +100,15 @@ impl Prefix {
         };
         let (mut entries, mut bytes) = (Vec::new(), 0);
         loop {
-            let (query, consistency) = (list.clone(), Default::default());
-            let page = match moment {
-                Some(moment) => self.client.read_at(query, moment, consistency).await?,
-                None => self.client.read(query, consistency).await?,
+            let read = async || match moment {
+                Some(moment) => {
+                    self.client
+                        .read_at(list.clone(), moment, Default::default())
+                        .await
+                }
+                None => self.client.read(list.clone(), Default::default()).await,
             };
+            let page = large::outlast(output, read).await?;
             let revision = page.revision;
             moment = moment.and(Some(Moment::Revision(revision)));
             for entry in page.entries {
@@ -146,7 +161,7 @@ impl Prefix {
         };
         loop {
             let read = match changed {
-                Ok(()) => self.read(None).await,
+                Ok(()) => self.read(None, outage.output).await,
                 Err(failure) => Err(failure),
             };
             match read {

@@ -2,6 +2,7 @@
 
 use std::{str, time::Duration};
 
+use common::types::DiffEntry;
 use similar::{ChangeTag, TextDiff};
 
 use super::{
@@ -79,6 +80,21 @@ pub(crate) fn lines(old: Option<&[u8]>, new: Option<&[u8]>) -> Vec<Line> {
         _ => {}
     }
     lines
+}
+
+/// Compares the values of two entries, as far as they are kept.
+pub(crate) fn entries(old: Option<&DiffEntry>, new: Option<&DiffEntry>) -> Vec<Line> {
+    if !old.iter().chain(&new).any(|it| it.lacks_value) {
+        return lines(old.map(|it| &it.value[..]), new.map(|it| &it.value[..]));
+    }
+    let side = |kind, entry: Option<&DiffEntry>| match entry {
+        Some(entry) if entry.lacks_value => vec![Line::new(
+            kind,
+            "(a collection, a sketch or a purged value)",
+        )],
+        entry => whole(kind, entry.map(|it| &it.value[..])),
+    };
+    [side(Kind::Removed, old), side(Kind::Added, new)].concat()
 }
 
 /// Returns the lines with their signs, as in a unified diff.

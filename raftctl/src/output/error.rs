@@ -196,9 +196,11 @@ impl Failure {
     pub(crate) fn exit(&self) -> Exit {
         match self {
             // Not `NOT_FOUND`, which would say that the key did not exist.
-            Self::Api(Error::RevisionUnavailable { .. } | Error::ValueNotKept { .. }) => {
-                Exit::PRECONDITION
-            }
+            Self::Api(
+                Error::RevisionUnavailable { .. }
+                | Error::ValueNotKept { .. }
+                | Error::TimeUnknown { .. },
+            ) => Exit::PRECONDITION,
             Self::Api(error) => exit(error.code()),
             Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => Exit::OK,
             Self::Output(_) => Exit::ERROR,
@@ -353,7 +355,7 @@ fn message(error: &Error) -> String {
         } => {
             let key = quote(key);
             format!(
-                "the value that revision {revision} gave to key {key} in namespace {namespace:?} is not kept: it was purged, or is a sketch"
+                "the value that revision {revision} gave to key {key} in namespace {namespace:?} is not kept: it was purged, or is a collection or a sketch"
             )
         }
         Error::UndoConflict {
@@ -365,6 +367,16 @@ fn message(error: &Error) -> String {
             let key = quote(key);
             format!(
                 "revision {undone} cannot be undone, because revision {later} changed key {key} in namespace {namespace:?} again; nothing was changed"
+            )
+        }
+        Error::PreviewOutdated {
+            namespace,
+            key,
+            later,
+        } => {
+            let key = quote(key);
+            format!(
+                "revision {later} changed key {key} in namespace {namespace:?} after the preview; nothing was changed"
             )
         }
         error => error.to_string(),
@@ -483,6 +495,10 @@ fn hint(error: &Error) -> Option<String> {
         Error::RevisionUnavailable { oldest, .. } => {
             &format!("--revision {oldest} reads the oldest state; only a backup has older values")
         }
+        Error::TimeUnknown { namespace, .. } => &format!(
+            "give a revision instead of the time; `{}` lists the changes",
+            history_command(namespace, "")
+        ),
         Error::ValueNotKept { .. } => {
             "read a later revision, or only other keys; `raftctl ls --keys-only` needs no values"
         }
@@ -495,9 +511,20 @@ fn hint(error: &Error) -> Option<String> {
             let (history, key) = (history_command(namespace, " --diff"), argument(key, "KEY"));
             let (name, before) = (name(namespace), undone.saturating_sub(1));
             &format!(
-                "`{history} {key}` shows the changes, `raftctl get {name} {key} --revision {before}` the old value"
+                "`{history} {key}` shows the changes, `raftctl get {name} {key} --revision {before}` the old value; --to {before} instead of --revision also discards later changes"
             )
         }
+        Error::PreviewOutdated {
+            namespace, later, ..
+        } => &format!(
+            "`raftctl diff {} --from {}` shows what is new; stop that writer or narrow --prefix, then preview again",
+            name(namespace),
+            later.saturating_sub(1)
+        ),
+        Error::Locked { .. } => "try again when it is complete; --timeout waits longer",
+        Error::InProgress { revision } => &format!(
+            "do not repeat it; `raftctl history NS --revision {revision}` lists its changes when it is complete"
+        ),
         Error::ChangeNotFound { namespace, .. } => {
             &format!("`{}` lists the changes", history_command(namespace, ""))
         }

@@ -229,6 +229,24 @@ impl Output {
         }
     }
 
+    /// Prints a note about a change on stderr. In JSON, it is an object.
+    pub(crate) fn remark(&self, text: &str) {
+        self.labeled("note", text);
+    }
+
+    /// Prints a warning about a change on stderr. In JSON, it is an object. `--quiet` hides it.
+    pub(crate) fn caution(&self, text: &str) {
+        self.labeled("warning", text);
+    }
+
+    fn labeled(&self, label: &str, text: &str) {
+        to_stderr(&match self.format {
+            _ if self.quiet => return,
+            Format::Json => format!("{}\n", serde_json::json!({ label: text })),
+            Format::Table | Format::Plain => format!("{label}: {}\n", escape_for_terminal(text)),
+        });
+    }
+
     /// Prints the token for `--page` on stderr, even with `--quiet`: the list is incomplete.
     pub(crate) fn next_page(&self, token: &str) {
         to_stderr(&match self.format {
@@ -284,6 +302,21 @@ impl Output {
             text.push_str(&line(Tone::Accent, "hint:", &hint));
         }
         to_stderr(&text);
+    }
+
+    /// Awaits work, with a spinner if it takes long.
+    pub(crate) async fn spin<T>(&self, activity: &'static str, work: impl Future<Output = T>) -> T {
+        tokio::pin!(work);
+        if let Ok(result) = tokio::time::timeout(PROGRESS * 3, &mut work).await {
+            return result;
+        }
+        let bar = self
+            .progress(None, "{spinner} {msg}  {elapsed}")
+            .with_message(activity);
+        bar.enable_steady_tick(PROGRESS);
+        let result = work.await;
+        bar.finish_and_clear();
+        result
     }
 
     /// Creates a progress bar on stderr. It is hidden if stderr is no terminal.

@@ -108,7 +108,7 @@ pub(super) async fn run(
         selection: Selection::new(&config.select, &source.prefix),
         written: None,
     };
-    let state = source.read(args.past.moment()).await?;
+    let state = source.read(args.past.moment(), output).await?;
     if state.entries.is_empty() {
         output::warning("there are no keys to export");
         // The prefix may be misspelled.

@@ -11,12 +11,15 @@ use std::{
 use bytes::Bytes;
 use common::{
     Client, Error,
-    types::{CloseView, Entry, List, Moment, OpenView, ReadBlocks, ReadElements, Revision},
+    types::{
+        CloseView, Entry, List, Moment, OpenView, ReadBlocks, ReadElements, ReadQuery, Revision,
+    },
 };
 
-use super::{Invocation, get::read};
+use super::{Invocation, get};
 use crate::{
     cli::args::{PastArgs, bytes},
+    connection::large,
     formats::jsonl::Writer,
     output::{self, Exit, Failure, Output, Record, Value, text::counted},
     system::file::Destination,
@@ -105,7 +108,12 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let is_file = file.is_file();
     let mut attempt = 1;
     let (keys, revision) = loop {
-        match export(args, &client, &mut file, output).await {
+        let mut has_begun = false;
+        match export(args, &client, &mut file, &mut has_begun, output).await {
+            // A large change may have started just before the view was opened.
+            Err(Failure::Api(Error::ViewNotFound)) if !has_begun && attempt < ATTEMPTS => {
+                attempt += 1
+            }
             Err(Failure::Api(Error::ViewNotFound)) if is_file && attempt < ATTEMPTS => {
                 output.note("the leader has changed: the export restarts");
                 attempt += 1;
@@ -151,16 +159,18 @@ async fn export(
     args: &Args,
     client: &Client,
     file: &mut Destination,
+    has_begun: &mut bool,
     output: &Output,
 ) -> Result<(u64, Revision), Failure> {
     let moment = args.past.moment();
+    let prefix = args.prefix.clone().unwrap_or_default();
+    large::unlocked(&client.namespace(&args.namespace), &prefix, output).await?;
     // A past state does not change, so it needs no view.
     let opened = match moment {
         Some(_) => None,
         None => Some(client.read(OpenView, Default::default()).await?),
     };
     let view = opened.as_ref().map(|opened| opened.view);
-    let prefix = args.prefix.clone().unwrap_or_default();
     let mut list = List {
         namespace: args.namespace.clone(),
         prefix: prefix.clone(),
@@ -168,7 +178,8 @@ async fn export(
         ..List::default()
     };
     let bar = output.progress(None, "{spinner} exporting {human_pos} keys  {elapsed}");
-    let mut page = read(client, list.clone(), moment, Default::default()).await?;
+    let mut page = read(client, list.clone(), moment, output).await?;
+    *has_begun = true;
     let revision = opened.map_or(page.revision, |opened| opened.revision);
     let moment = moment.and(Some(Moment::Revision(revision)));
     let mut writer = Writer::new(&args.namespace, &prefix, revision)?;
@@ -183,7 +194,8 @@ async fn export(
             if entry.collection().is_some() {
                 let mut elements = ReadElements::new(&args.namespace, entry.key.clone());
                 elements.view = view;
-                let written = write_collection(client, entry, elements, moment, file, &mut writer);
+                let written =
+                    write_collection(client, entry, elements, moment, file, &mut writer, output);
                 expired += u64::from(!written.await?);
                 continue;
             }
@@ -195,13 +207,13 @@ async fn export(
                     after: None,
                     view,
                 };
-                write_blocks(client, blocks, moment, file, &mut writer).await?;
+                write_blocks(client, blocks, moment, file, &mut writer, output).await?;
             }
         }
         let Some(next) = page.next else { break };
         list.page = Some(next);
         // The next page is read while this one is written.
-        let next = read(client, list.clone(), moment, Default::default());
+        let next = read(client, list.clone(), moment, output);
         let (written, next) = tokio::join!(file.write(writer.take()), next);
         written?;
         page = next?;
@@ -221,6 +233,19 @@ async fn export(
     Ok((keys, revision))
 }
 
+/// Reads a page. A past state has no view, so a large change may lock it at any time.
+async fn read<Q: ReadQuery + Clone>(
+    client: &Client,
+    query: Q,
+    moment: Option<Moment>,
+    output: &Output,
+) -> Result<Q::Reply, Error> {
+    large::outlast(output, async || {
+        get::read(client, query.clone(), moment, Default::default()).await
+    })
+    .await
+}
+
 /// Writes a collection with its elements, and the lines before it. Returns false if it has expired.
 async fn write_collection(
     client: &Client,
@@ -229,11 +254,15 @@ async fn write_collection(
     moment: Option<Moment>,
     file: &mut Destination,
     writer: &mut Writer,
+    output: &Output,
 ) -> Result<bool, Failure> {
     loop {
-        let page = client
-            .elements(read.clone(), moment, Default::default())
-            .await?;
+        let request = async || {
+            client
+                .elements(read.clone(), moment, Default::default())
+                .await
+        };
+        let page = large::outlast(output, request).await?;
         if page.entry.is_none() {
             return Ok(false);
         }
@@ -258,9 +287,10 @@ async fn write_blocks(
     moment: Option<Moment>,
     file: &mut Destination,
     writer: &mut Writer,
+    output: &Output,
 ) -> Result<(), Failure> {
     loop {
-        let page = read(client, blocks.clone(), moment, Default::default()).await?;
+        let page = read(client, blocks.clone(), moment, output).await?;
         let Some(last) = page.last() else {
             return Ok(());
         };

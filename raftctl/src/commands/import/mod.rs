@@ -36,6 +36,8 @@ last line that is stored. Nothing after an invalid line is imported.
 If the cluster stops answering, raftctl retries for 5 minutes, or for --timeout. No batch is \
 applied twice.
 
+The command that reverts the import is printed on stderr, also after an error.
+
 Plain output: IMPORTED, SKIPPED, REVISION. With --dry-run: ACTION, KEY, VALUE, TTL_MS.
 
 Examples:
@@ -130,10 +132,22 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         OnConflict::Overwrite => "run the same command again to import the rest",
         OnConflict::Skip | OnConflict::Fail => "import the rest with --on-conflict skip",
     };
+    // The cluster may be down, and the user must not wait for it again.
+    let impatient = client.with_timeout(invocation.timeout);
+    let offer = async {
+        let written = import.written()?;
+        tokio::select! {
+            offer = written.offer(&impatient, invocation) => offer,
+            _ = signals.next() => None,
+        }
+    };
     match ended {
         Ok(None) => {}
         Ok(Some(caught)) => {
             output.note(&format!("interrupted: {}; {resume}", import.stored()));
+            if let Some(offer) = offer.await {
+                offer.print(output);
+            }
             return Err(caught.into());
         }
         Err(failure) => {
@@ -146,15 +160,17 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
                 false => failure.to_string(),
             };
             let message = format!("{name}, {cause}; {}", import.stored());
-            return Err(
-                Failure::new(exit, code, message).with_hint(match failure.hint() {
-                    Some(hint) if code == "invalid_input" && import.imported > 0 => {
-                        format!("{hint}, then {resume}")
-                    }
-                    Some(hint) if import.in_doubt.is_none() => hint,
-                    _ => resume.to_owned(),
-                }),
-            );
+            let mut hint = match failure.hint() {
+                Some(hint) if code == "invalid_input" && import.imported > 0 => {
+                    format!("{hint}, then {resume}")
+                }
+                Some(hint) if import.in_doubt.is_none() => hint,
+                _ => resume.to_owned(),
+            };
+            if let Some(offer) = offer.await {
+                hint = format!("{hint}\n{}", offer.text());
+            }
+            return Err(Failure::new(exit, code, message).with_hint(hint.trim_start()));
         }
     }
     let record = Record::new()
@@ -162,5 +178,10 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         .field("imported", Value::Count(import.imported))
         .field("skipped", Value::Count(import.skipped))
         .field("revision", import.revision.map(Value::Id));
-    output.done(&record)
+    output.done(&record)?;
+    output.flush()?;
+    if let Some(offer) = offer.await {
+        offer.print(output);
+    }
+    Ok(())
 }

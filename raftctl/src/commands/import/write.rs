@@ -17,6 +17,7 @@ use tokio::time::timeout;
 
 use super::{Args, OnConflict, source::Reader};
 use crate::{
+    commands::undo::offer::{Extent, Written},
     formats::{CollectionPart, FilterPart, Item},
     output::{
         Exit, Failure, Output,
@@ -49,6 +50,11 @@ pub(super) struct Import<'a> {
     /// The collection whose further parts follow.
     unfinished: Option<Unfinished>,
     remains: Option<(Bytes, Remains)>,
+    first_revision: Option<Revision>,
+    /// The lowest and the highest key that may have been written.
+    bounds: Option<[Bytes; 2]>,
+    /// Whether a key may have taken several changes.
+    has_parts: bool,
 }
 
 /// What a key that takes several writes leaves behind if the import ends now.
@@ -83,6 +89,9 @@ impl<'a> Import<'a> {
             skipped_filter: None,
             unfinished: None,
             remains: None,
+            first_revision: None,
+            bounds: None,
+            has_parts: false,
         }
     }
 
@@ -115,9 +124,17 @@ impl<'a> Import<'a> {
             };
             let lines = (first.line, last.line);
             self.in_doubt = Some(lines);
+            let (bounds, revision) = (self.bounds.clone(), self.revision);
+            self.cover(&part);
             let written = self.write_part(&mut part).await;
+            self.first_revision = self.first_revision.or(self.revision);
             if !matches!(written, Err(Error::OutcomeUnknown { .. })) {
                 self.in_doubt = None;
+                // Keys that were skipped or refused must not widen the undo.
+                self.bounds = bounds;
+                if self.revision != revision {
+                    self.cover(&part);
+                }
             }
             match written {
                 // A collection is stored with its last part.
@@ -358,6 +375,33 @@ impl<'a> Import<'a> {
             Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => Ok(false),
             page => Ok(page?.entry.is_some()),
         }
+    }
+
+    /// Notes that these items may have been written.
+    fn cover(&mut self, items: &[Item]) {
+        self.has_parts |= items
+            .iter()
+            .any(|it| it.filter.is_some() || it.collection.is_some());
+        let keys = items
+            .iter()
+            .map(|it| &it.key)
+            .chain(self.bounds.iter().flatten());
+        let bounds = keys.clone().min().cloned().zip(keys.max().cloned());
+        self.bounds = bounds.map(Into::into);
+    }
+
+    /// Returns what an undo has to cover, if a write was confirmed.
+    pub(super) fn written(&self) -> Option<Written<'_>> {
+        let is_counted = !self.has_parts && self.in_doubt.is_none();
+        Some(Written {
+            namespace: self.namespace,
+            keys: self.bounds.as_ref()?,
+            first: self.first_revision?,
+            extent: match is_counted && self.first_revision == self.revision {
+                true => Extent::One,
+                false => Extent::Several(is_counted.then_some(self.imported)),
+            },
+        })
     }
 
     /// Returns whether the import may have changed something.

@@ -133,6 +133,13 @@ impl Histories {
         Self(Some(all.collect()))
     }
 
+    /// Whether the namespace is known to have no history.
+    pub(super) fn is_off(&self, namespace: &str) -> bool {
+        self.0
+            .as_ref()
+            .is_some_and(|all| !all.contains_key(namespace))
+    }
+
     /// Returns the settings as they are typed, after two spaces.
     pub(super) fn limits(&self, namespace: &str) -> String {
         match self.0.as_ref().map(|all| all.get(namespace)) {

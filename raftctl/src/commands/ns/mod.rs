@@ -20,6 +20,7 @@ use crate::{
     cluster::quota,
     output::{
         Failure, Record, Tone, Value,
+        shell::word,
         text::{counted, escape, exact, grouped, size},
     },
 };
@@ -211,7 +212,12 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             output.done_as(
                 &namespace(&info, &histories).extend(large_hashes(is_large)),
                 format!("created {name}  id {id}  revision {revision}"),
-            )
+            )?;
+            output.flush()?;
+            if histories.is_off(&info.name) {
+                output.remark(&without_history(&info, args.history, &invocation.program));
+            }
+            Ok(())
         }
         Command::Ls { read } => {
             let namespaces = client.read(ListNamespaces, read.consistency()?).await?;
@@ -302,6 +308,18 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
                     );
                     invocation.prompt.confirm_by_name(effect, name).await?;
                 }
+            } else if !output.is_quiet() {
+                let describe = DescribeNamespace { name: name.clone() };
+                match client.read(describe, Default::default()).await {
+                    Ok(info) if info.keys > 0 => output.caution(&format!(
+                        "deleting namespace {name:?} and the {} in it cannot be undone",
+                        counted(info.keys, "key")
+                    )),
+                    Err(error @ (Error::NoLeader { .. } | Error::Unreachable { .. })) => {
+                        return Err(error.into());
+                    }
+                    _ => {}
+                }
             }
             let delete = DeleteNamespace {
                 name: name.clone(),
@@ -316,6 +334,18 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             let text = format!("deleted {} with {keys}  revision {revision}", escape(name));
             output.done_as(&record, text)
         }
+    }
+}
+
+/// Returns the note for a new namespace that has no history.
+fn without_history(info: &NamespaceInfo, args: HistoryArgs, program: &str) -> String {
+    let off = "keeps no history, so its changes cannot be undone";
+    let name = word(&info.name);
+    match info.settings.default_ttl.is_some() && !args.is_given() {
+        true => format!(
+            "a namespace with a default TTL {off}; to keep one: {program} ns set {name} --history 24h"
+        ),
+        false => format!("this namespace {off}"),
     }
 }
 

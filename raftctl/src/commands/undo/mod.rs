@@ -1,29 +1,33 @@
-//! `raftctl undo`: reverts what one revision did to a namespace.
+//! `raftctl undo`: reverts one revision, or all changes after a moment.
 //!
-//! A dry run finds the revision, and the undo names it. So the user confirms exactly what is reverted.
+//! A preview finds the revisions, and the undo names them. So the user confirms exactly what is reverted.
 
+pub(super) mod backup;
+pub(super) mod loss;
 pub(super) mod offer;
+mod report;
 
 use bytes::Bytes;
 use common::{
     Client, Error,
     client::UndoRequest,
-    json::{Undone, time::date_in_seconds},
-    types::{EventKind, Revision, UndoEffect, UndoReply, WatchTarget},
+    json::Undone,
+    types::{Moment, Revision, UndoPreview, UndoReply, WatchTarget},
 };
 
 use super::Invocation;
 use crate::{
-    cli::args::bytes,
+    cli::args::{bytes, parse_state},
+    connection::large,
     output::{
-        self, Exit, Failure, Format, Record, Style, Table, Tone, Value,
-        diff::{self, Kind, Line},
-        text::{counted, escape, grouped, quote},
+        self, Exit, Failure, Format, Output, Record,
+        shell::{option, word},
+        text::counted,
     },
 };
 
-/// The maximum number of keys, and that of lines of a diff, that people see before the question.
-const PREVIEW_LINES: usize = 20;
+const AT_RISK: &str =
+    "memory or disk space is low, so the history may drop the old values at any moment";
 
 const DETAILS: &str = "\
 Reverts the latest change of a key, of the keys with a prefix, or of the namespace. --revision \
@@ -31,15 +35,24 @@ names another change, as `raftctl history` prints it. All keys of that revision 
 once, after confirmation. The undo is a new revision, so a second undo reverts the first. With --yes, \
 name a key, a revision, or a prefix that is not empty.
 
-If one of the keys has changed again, nothing is written and the exit code is 4. A key is skipped \
-if its previous value would have expired, was purged, or is not kept, like that of a Bloom filter.
+If one of the keys has changed again, nothing is written and the exit code is 4.
+
+--to discards all changes after a moment: a duration before now, a date in UTC, or a revision. It \
+shows their number, their authors and a sample, and asks. If a key changes after that preview, \
+nothing is written and the exit code is 4. --yes shows no preview, and has no such check. A script \
+gets it by passing UNDONE of a dry run to --to, and its REVISION to --unless-changed-since.
+
+A key is skipped if its previous value would have expired or was purged. So are collections and \
+Bloom filters, and with --to the keys of locks.
 
 Plain output: UNDONE, REVISION, RESTORED, DELETED, SKIPPED. Then a line for each of the first 100 \
 changed and the first 100 skipped keys: EFFECT, KEY. EFFECT is recreate, revert, delete, \
-skip_expired or skip_not_kept.
+skip_expired, skip_not_kept or skip_lock.
 
 Examples:
   raftctl undo config app.toml
+  raftctl undo config --to 10m
+  raftctl undo config --prefix flags/ --to '2026-11-24 17:32'
   raftctl undo config --revision 1207 --dry-run
   raftctl undo config --prefix user/ --revision 1207 --yes";
 
@@ -59,97 +72,315 @@ pub(crate) struct Args {
     /// Revert this revision instead of the latest one
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     revision: Option<Revision>,
+    /// Revert all changes after this moment, such as 10m, '2026-11-24 17:32' or 1207
+    #[arg(long, value_name = "WHEN", conflicts_with = "revision", value_parser = parse_state)]
+    to: Option<Moment>,
+    /// Fail if a key has changed after this revision, such as that of a dry run
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    unless_changed_since: Option<Revision>,
     /// Show what would change, and change nothing
     #[arg(long)]
     dry_run: bool,
 }
 
-/// The keys that an undo may change.
-struct Scope<'a> {
-    namespace: &'a str,
-    target: WatchTarget,
+impl Args {
+    /// Rejects what an empty variable makes of a command. A script must not revert the writes of other clients.
+    fn check(&self, is_confirmed: bool) -> Result<(), Failure> {
+        let named = self.key.as_ref().or(self.prefix.as_ref());
+        let (message, hint) = match (self.to, self.revision) {
+            _ if !is_confirmed => return Ok(()),
+            (Some(Moment::Revision(0)), _) => (
+                "--yes needs a revision above 0",
+                "`raftctl history` lists the revisions",
+            ),
+            (Some(_), _) if named.is_some_and(Bytes::is_empty) => (
+                "--yes needs a key or prefix that is not empty",
+                "without a key and --prefix, --to covers the whole namespace",
+            ),
+            (None, None) if named.is_none_or(Bytes::is_empty) => (
+                "--yes needs a key, a revision, or a prefix that is not empty",
+                "--dry-run shows the latest revision",
+            ),
+            _ => return Ok(()),
+        };
+        Err(Failure::usage(message, hint))
+    }
 }
 
-impl Scope<'_> {
-    fn request(&self, client: &Client, revision: Option<Revision>) -> UndoRequest {
-        let space = client.namespace(self.namespace);
-        let request = space.undo_of(self.target.clone());
-        match revision {
-            Some(revision) => request.revision(revision),
-            None => request,
+/// A key or a prefix in a namespace.
+#[derive(Clone)]
+pub(super) struct Scope<'a> {
+    pub(super) namespace: &'a str,
+    pub(super) target: WatchTarget,
+}
+
+impl<'a> Scope<'a> {
+    pub(super) fn new(namespace: &'a str, key: Option<&Bytes>, prefix: Option<&Bytes>) -> Self {
+        let target = match key {
+            Some(key) => WatchTarget::Key(key.clone()),
+            None => WatchTarget::Prefix(prefix.cloned().unwrap_or_default()),
+        };
+        Self { namespace, target }
+    }
+
+    /// Returns a subcommand for these keys, to be pasted into a shell.
+    fn command(&self, program: &str, name: &str, options: &str) -> String {
+        let start = format!("{program} {name} {}", word(self.namespace));
+        match &self.target {
+            WatchTarget::Key(key) if key.starts_with(b"-") => {
+                format!("{start} {options} -- {}", word(key))
+            }
+            WatchTarget::Key(key) => format!("{start} {} {options}", word(key)),
+            WatchTarget::Prefix(prefix) if prefix.is_empty() => format!("{start} {options}"),
+            WatchTarget::Prefix(prefix) => format!("{start}{} {options}", option("prefix", prefix)),
         }
+    }
+}
+
+/// An undo. Without a revision or a moment, it reverts the latest change.
+struct Undo<'a> {
+    scope: Scope<'a>,
+    revision: Option<Revision>,
+    to: Option<Moment>,
+    unchanged_since: Option<Revision>,
+}
+
+/// What an undo would do.
+struct Plan {
+    preview: UndoPreview,
+    /// Whether the cluster is not upgraded. It then reports only the effects, and reverts only whole revisions.
+    is_basic: bool,
+}
+
+impl Undo<'_> {
+    fn request(&self, client: &Client) -> UndoRequest {
+        let mut request = client
+            .namespace(self.scope.namespace)
+            .undo_of(self.scope.target.clone());
+        if let Some(revision) = self.revision {
+            request = request.revision(revision);
+        }
+        if let Some(moment) = self.to {
+            request = request.to(moment);
+        }
+        if let Some(revision) = self.unchanged_since {
+            request = request.unless_changed_since(revision);
+        }
+        request
+    }
+
+    async fn plan(&self, client: &Client, invocation: &Invocation) -> Result<Plan, Error> {
+        let plan = async |client: Client| {
+            let request = self.request(&client);
+            let (preview, is_basic) = match request.preview().await {
+                Err(Error::UpgradeRequired { .. }) => {
+                    let mut preview = UndoPreview::default();
+                    preview.effects = request.dry_run().await?;
+                    (preview, true)
+                }
+                preview => (preview?, false),
+            };
+            Ok(Plan { preview, is_basic })
+        };
+        invocation.scan(client, "checking the undo", plan).await
+    }
+
+    /// Makes the undo do what a plan says, or fail.
+    fn pin(&mut self, plan: &Plan) {
+        let effects = &plan.preview.effects;
+        let is_key = matches!(self.scope.target, WatchTarget::Key(_));
+        // The revision of a pipeline may have further changes of a key.
+        if self.to.is_some() || (is_key && self.revision.is_none() && !plan.is_basic) {
+            self.to = self.to.and(Some(effects.undone.into()));
+            self.unchanged_since = Some(effects.revision);
+        } else {
+            self.revision = Some(effects.undone);
+        }
+    }
+
+    /// Adds the advice for this undo to an error.
+    async fn explain<T>(
+        &self,
+        result: Result<T, Error>,
+        invocation: &Invocation,
+    ) -> Result<T, Failure> {
+        match (result, self.to) {
+            (Ok(reply), _) => Ok(reply),
+            (Err(error), Some(to)) => Err(backup::advise(error, &self.scope, to, invocation).await),
+            (Err(error), None) => Err(failure(error, self.revision)),
+        }
+    }
+
+    /// Prints the plan of a pinned undo: on stdout for a dry run, and else on stderr.
+    async fn show(
+        &self,
+        plan: &Plan,
+        is_dry_run: bool,
+        client: &Client,
+        invocation: &Invocation,
+    ) -> Result<(), Failure> {
+        let (output, scope, preview) = (&invocation.output, &self.scope, &plan.preview);
+        let (namespace, effects) = (scope.namespace, &preview.effects);
+        // JSON has the skipped keys in its record, and stderr may have to hold an error.
+        let is_json = output.format() == Format::Json;
+        let sample = match self.to {
+            _ if is_json || changed(effects) == 0 => report::Sample::new(),
+            Some(_) => {
+                output
+                    .spin(
+                        "comparing",
+                        report::sample_of_moment(client, scope, effects),
+                    )
+                    .await
+            }
+            None => {
+                report::sample_of_revision(client, namespace, effects, self.revision.is_none())
+                    .await
+            }
+        };
+        let diff = scope.command(
+            &invocation.program,
+            "diff",
+            &format!("--from {}", effects.undone),
+        );
+        let text = |style| match self.to {
+            Some(_) if changed(effects) == 0 => unchanged(effects),
+            Some(_) => report::plan_of_moment(preview, &sample, &diff, style),
+            None => report::plan_of_revision(effects, &sample, style),
+        };
+        if is_dry_run {
+            let mut record = report::record(namespace, effects, true);
+            if !plan.is_basic {
+                record = record.with_json(&Undone::of_preview(namespace, preview));
+            }
+            output.print_as(&record, || text(output.style()))?;
+            output.flush()?;
+        } else if !is_json {
+            output.preview(text);
+        }
+        if !is_json {
+            report::warn_of_skips(effects);
+            if preview.is_at_risk {
+                output::warning(AT_RISK);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the clause for the question.
+    fn effect(&self, preview: &UndoPreview) -> String {
+        let (keys, undone) = (
+            counted(changed(&preview.effects), "key"),
+            preview.effects.undone,
+        );
+        let what = match (self.to, self.revision) {
+            (Some(_), _) => format!("discards all changes after revision {undone} to {keys}"),
+            (None, Some(_)) => format!("reverts what revision {undone} did to {keys}"),
+            (None, None) => format!("reverts the latest change of {keys}"),
+        };
+        format!("this {what} in namespace {:?}", self.scope.namespace)
+    }
+
+    /// Fails if the undo can change no key. Keys that already have the state of `--to` are no failure.
+    fn require_effect(&self, effects: &UndoReply, output: &Output) -> Result<(), Failure> {
+        if changed(effects) > 0 || (self.to.is_some() && effects.skipped == 0) {
+            return Ok(());
+        }
+        if output.format() != Format::Json {
+            report::warn_of_skips(effects);
+        }
+        Err(nothing_restorable(effects))
+    }
+
+    fn print(&self, reply: &UndoReply, output: &Output) -> Result<(), Failure> {
+        let text = || match changed(reply) {
+            _ if output.is_quiet() => String::new(),
+            0 => unchanged(reply),
+            _ => report::summary(reply, self.to.is_some()),
+        };
+        output.print_as(&report::record(self.scope.namespace, reply, false), text)?;
+        output.flush()
     }
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
-    let scope = Scope {
-        namespace: &args.namespace,
-        target: match &args.key {
-            Some(key) => WatchTarget::Key(key.clone()),
-            None => WatchTarget::Prefix(args.prefix.clone().unwrap_or_default()),
-        },
+    let is_confirmed = invocation.prompt.assumes_yes() && !args.dry_run;
+    args.check(is_confirmed)?;
+    let mut undo = Undo {
+        scope: Scope::new(&args.namespace, args.key.as_ref(), args.prefix.as_ref()),
+        revision: args.revision,
+        to: args.to,
+        unchanged_since: args.unless_changed_since,
     };
-    // A script with an empty variable must not revert the write of another client.
-    let is_named = args.revision.is_some() || scope.target != WatchTarget::Prefix(Bytes::new());
-    if !is_named && !args.dry_run && invocation.prompt.assumes_yes() {
-        return Err(Failure::usage(
-            "--yes needs a key, a revision, or a prefix that is not empty",
-            "--dry-run shows the latest revision",
-        ));
-    }
     let client = invocation.connect().await?;
     let client = invocation.for_many_keys(&client).await?;
-    let plan = scope.request(&client, args.revision).dry_run().await;
-    let plan = plan.map_err(|error| failure(error, args.revision))?;
-    // JSON has the skipped keys in its record, and stderr may have to hold an error.
-    let is_json = output.format() == Format::Json;
-    if changed(&plan) == 0 {
-        if !is_json {
-            warn_of_skips(&plan);
+    let (mut keys, mut shown_skips) = (None, 0);
+    // Nobody would see this preview, and a busy namespace would always outdate it.
+    if !(is_confirmed && undo.to.is_some()) {
+        let plan = undo.plan(&client, invocation).await;
+        let plan = undo.explain(plan, invocation).await?;
+        let effects = &plan.preview.effects;
+        undo.require_effect(effects, output)?;
+        undo.pin(&plan);
+        if changed(effects) == 0 && !args.dry_run {
+            return undo.print(effects, output);
         }
-        return Err(nothing_restorable(&plan));
+        if !is_confirmed {
+            undo.show(&plan, args.dry_run, &client, invocation).await?;
+            shown_skips = effects.skipped;
+        }
+        if args.dry_run {
+            output.remark("this was a dry run; nothing was changed");
+            if undo.to.is_some() && changed(effects) > 0 {
+                let options = format!(
+                    "--to {} --unless-changed-since {}",
+                    effects.undone, effects.revision
+                );
+                let command = undo.scope.command(&invocation.program, "undo", &options);
+                output.remark(&format!("to do exactly this: {command}"));
+            }
+            return Ok(());
+        }
+        invocation
+            .prompt
+            .confirm(undo.effect(&plan.preview))
+            .await?;
+        keys = Some(changed(effects));
     }
-    let is_previewed = !is_json && (args.dry_run || !invocation.prompt.assumes_yes());
-    let lines = match is_previewed {
-        true => difference(&client, scope.namespace, &plan).await,
-        false => Vec::new(),
-    };
-    if args.dry_run {
-        let text = || preview(&plan, &lines, output.style());
-        output.print_as(&record(scope.namespace, &plan, true), text)?;
-        output.flush()?;
-    } else if is_previewed {
-        output.preview(|style| preview(&plan, &lines, style));
-    }
-    if is_previewed {
-        warn_of_skips(&plan);
-    }
-    if args.dry_run {
-        output.note("this was a dry run; nothing was changed");
-        return Ok(());
-    }
-    let (keys, namespace) = (counted(changed(&plan), "key"), scope.namespace);
-    let effect = format!(
-        "this reverts what revision {} did to {keys} in namespace {namespace:?}",
-        plan.undone
-    );
-    invocation.prompt.confirm(effect).await?;
 
-    let reply = scope.request(&client, Some(plan.undone)).await;
-    let reply = reply.map_err(|error| failure(error, Some(plan.undone)))?;
-    output.print_as(&record(namespace, &reply, false), || {
-        summary(&reply, invocation)
-    })?;
-    output.flush()?;
-    if !is_json && (!is_previewed || reply.skipped != plan.skipped) {
-        warn_of_skips(&reply);
+    let prefix = undo.scope.target.prefix();
+    let change = large::Change {
+        space: client.namespace(&args.namespace),
+        prefix,
+        is_undo: true,
+        keys,
+    };
+    let reply = change.run(undo.request(&client), output).await;
+    let reply = undo.explain(reply, invocation).await?;
+    undo.require_effect(&reply, output)?;
+    undo.print(&reply, output)?;
+    if output.format() != Format::Json && reply.skipped != shown_skips {
+        report::warn_of_skips(&reply);
     }
     if changed(&reply) > 0 {
-        let permitted = scope.target.prefix().clone();
-        offer::revert(&scope, permitted, reply.revision, &client, invocation).await;
+        offer::revert(
+            undo.scope.clone(),
+            prefix.clone(),
+            reply.revision,
+            &client,
+            invocation,
+        )
+        .await;
     }
     Ok(())
+}
+
+fn unchanged(reply: &UndoReply) -> String {
+    format!(
+        "OK  nothing to undo: no key differs from revision {}\n",
+        reply.undone
+    )
 }
 
 fn failure(error: Error, revision: Option<Revision>) -> Failure {
@@ -171,112 +402,5 @@ fn nothing_restorable(plan: &UndoReply) -> Failure {
         plan.undone
     );
     Failure::new(Exit::PRECONDITION, "not_restorable", message)
-        .with_details(Record::new().json("keys", keys(plan)))
-}
-
-fn warn_of_skips(reply: &UndoReply) {
-    let mut left = reply.skipped;
-    for (key, effect) in reply.keys.iter().filter(|(_, effect)| effect.is_skip()) {
-        let reason = match effect {
-            UndoEffect::SkipExpired => "would have expired",
-            _ => "was purged, or is a sketch",
-        };
-        let key = quote(key);
-        output::warning(&format!(
-            "key {key} is skipped: its previous value {reason}"
-        ));
-        left = left.saturating_sub(1);
-    }
-    if left > 0 {
-        output::warning(&format!("{} skipped", counted(left, "more key")));
-    }
-}
-
-/// Returns how the value changes, if the undo changes only one key. The preview also works without it.
-async fn difference(client: &Client, namespace: &str, plan: &UndoReply) -> Vec<Line> {
-    let key = plan.keys.iter().find(|(_, effect)| !effect.is_skip());
-    let Some((key, _)) = key.filter(|_| changed(plan) == 1) else {
-        return Vec::new();
-    };
-    let request = client.namespace(namespace).key_history(key.clone());
-    let page = request.revision(plan.undone).with_values().await;
-    let page = page.unwrap_or_default();
-    // A transaction may have changed the key more than once.
-    let (Some(last), Some(first), None) = (page.changes.first(), page.changes.last(), &page.next)
-    else {
-        return Vec::new();
-    };
-    if last.lacks_value || first.lacks_previous {
-        return Vec::new();
-    }
-    let now = (last.event.kind == EventKind::Put).then_some(&last.event.value[..]);
-    let before = first.event.previous.as_ref().map(|it| &it.value[..]);
-    let mut lines = diff::lines(now, before);
-    if lines.len() > PREVIEW_LINES + 1 {
-        let more = counted(lines.split_off(PREVIEW_LINES).len() as u64, "more line");
-        lines.push(Line::new(Kind::Note, more));
-    }
-    lines
-}
-
-/// Returns a plan for people.
-fn preview(plan: &UndoReply, lines: &[Line], style: Style) -> String {
-    let user = plan.user.as_ref().map(escape);
-    let user = user.map_or_else(String::new, |user| format!(" by {user}"));
-    let (undone, time) = (plan.undone, date_in_seconds(plan.at_ms));
-    let mut text = format!("To undo revision {undone}, made{user} at {time}:\n");
-    let keys = plan.keys.iter().filter(|(_, effect)| !effect.is_skip());
-    let keys: Vec<Record> = keys.take(PREVIEW_LINES).map(key).collect();
-    text += &Table::default().part(&keys, style);
-    let more = changed(plan).saturating_sub(keys.len() as u64);
-    if more > 0 {
-        let (restored, deleted) = (grouped(plan.restored), grouped(plan.deleted));
-        let more = counted(more, "more key");
-        text += &format!("and {more}: {restored} to restore and {deleted} to delete in all\n");
-    }
-    text + &diff::unified(lines, style.color)
-}
-
-fn summary(reply: &UndoReply, invocation: &Invocation) -> String {
-    if invocation.output.is_quiet() {
-        return String::new();
-    }
-    let counts = [
-        ("restored", reply.restored),
-        ("deleted", reply.deleted),
-        ("skipped", reply.skipped),
-    ];
-    let counts = counts.into_iter().filter(|(_, count)| *count > 0);
-    let counts: String = counts
-        .map(|(name, count)| format!("  {name} {}", grouped(count)))
-        .collect();
-    let (undone, revision) = (reply.undone, reply.revision);
-    format!("OK  undid revision {undone}{counts}  revision {revision}\n")
-}
-
-fn record(namespace: &str, reply: &UndoReply, is_dry_run: bool) -> Record {
-    Record::new()
-        .field("undone", Value::Id(reply.undone))
-        .field("revision", Value::Id(reply.revision))
-        .field("restored", Value::Count(reply.restored))
-        .field("deleted", Value::Count(reply.deleted))
-        .field("skipped", Value::Count(reply.skipped))
-        .field("keys", keys(reply))
-        .with_json(&Undone::new(namespace, reply, is_dry_run))
-}
-
-fn keys(reply: &UndoReply) -> Vec<Record> {
-    reply.keys.iter().map(key).collect()
-}
-
-fn key((key, effect): &(Bytes, UndoEffect)) -> Record {
-    let tone = match effect {
-        UndoEffect::Delete => Tone::Bad,
-        _ => Tone::Good,
-    };
-    Record::new()
-        .field("effect", effect.as_str())
-        .tone(tone)
-        .field("key", key)
-        .tone(Tone::Accent)
+        .with_details(Record::new().json("keys", report::keys(plan)))
 }

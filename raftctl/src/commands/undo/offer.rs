@@ -2,20 +2,195 @@
 //!
 //! A dry run checks each command before it is offered. The change is complete, so nothing here fails.
 
-use std::str;
+use std::{str, time::Duration};
 
 use bytes::Bytes;
 use common::{
     Client, Error,
-    types::{Revision, WatchTarget},
+    types::{DEFAULT_HISTORY_BYTES, Revision, UndoPreview, WatchTarget},
 };
+use tokio::time::{sleep, timeout};
 
-use super::{Invocation, Scope, changed};
+use super::{AT_RISK, Invocation, Scope, Undo, changed};
 use crate::output::{
-    self,
-    shell::{option, word},
+    Exit, Failure, Output, PROGRESS,
     text::{counted, quote},
 };
+
+/// The leader trims a history that exceeds its size within this time.
+const TRIM_TIME: Duration = Duration::from_secs(3);
+
+/// The command that reverts a change, or why there is none.
+pub(crate) enum Offer {
+    Command(String),
+    Warning(String),
+    NoHistory,
+}
+
+impl Offer {
+    pub(crate) fn text(&self) -> &str {
+        match self {
+            Self::Command(text) | Self::Warning(text) => text,
+            Self::NoHistory => "this cannot be undone: the namespace keeps no history",
+        }
+    }
+
+    pub(crate) fn print(&self, output: &Output) {
+        match self {
+            Self::Warning(text) => output.caution(text),
+            _ => output.remark(self.text()),
+        }
+    }
+}
+
+/// What a command has written in one namespace.
+pub(crate) struct Written<'a> {
+    pub(crate) namespace: &'a str,
+    /// Keys or prefixes whose common prefix covers all of it.
+    pub(crate) keys: &'a [Bytes],
+    /// Its first revision.
+    pub(crate) first: Revision,
+    pub(crate) extent: Extent,
+}
+
+/// The revisions of a command.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Extent {
+    One,
+    /// Several, with this number of changes if it is known. Other clients may have written between them.
+    Several(Option<u64>),
+}
+
+impl Written<'_> {
+    /// Returns how to revert it. With `--quiet`, scripts do not wait for that.
+    pub(crate) async fn offer(&self, client: &Client, invocation: &Invocation) -> Option<Offer> {
+        // The prefix lets the command work with a token that is restricted to it.
+        let scope = Scope::new(self.namespace, None, Some(&common_prefix(self.keys)));
+        self.check(scope, client, invocation).await
+    }
+
+    async fn check(
+        &self,
+        scope: Scope<'_>,
+        client: &Client,
+        invocation: &Invocation,
+    ) -> Option<Offer> {
+        if invocation.output.is_quiet() {
+            return None;
+        }
+        let (first, before) = (self.first, self.first.saturating_sub(1));
+        let (revision, to, options) = match self.extent {
+            Extent::One => (Some(first), None, format!("--revision {first}")),
+            Extent::Several(_) => {
+                let _ = timeout(TRIM_TIME, self.trimmed(client)).await;
+                (None, Some(before.into()), format!("--to {before}"))
+            }
+        };
+        let command = scope.command(&invocation.program, "undo", &options);
+        let undo = Undo {
+            scope,
+            revision,
+            to,
+            unchanged_since: None,
+        };
+        let not_kept = "this cannot be undone: the history could not keep it".to_owned();
+        let warning = match undo.plan(client, invocation).await {
+            Ok(plan) => return judge(&plan.preview, self.extent, &command),
+            Err(Error::RevisionUnavailable { .. }) => not_kept,
+            Err(Error::NoHistory { .. }) => return Some(Offer::NoHistory),
+            Err(Error::UpgradeRequired { .. }) => return None,
+            // The token covers each key, but not their common prefix.
+            Err(Error::Forbidden { .. }) => {
+                let history = client
+                    .namespace(self.namespace)
+                    .history(self.keys.first()?.clone());
+                match history.revision(first).limit(1).await {
+                    Ok(page) if page.oldest < first => {
+                        let (what, target) = match self.extent {
+                            Extent::One => ("key", WatchTarget::Key("KEY".into())),
+                            Extent::Several(_) => (
+                                "prefix of your grants",
+                                WatchTarget::Prefix("PREFIX".into()),
+                            ),
+                        };
+                        let each = Scope {
+                            target,
+                            ..undo.scope
+                        };
+                        let command = each.command(&invocation.program, "undo", &options);
+                        return Some(Offer::Command(format!(
+                            "to revert this, run for each {what}: {command}"
+                        )));
+                    }
+                    Ok(_) | Err(Error::RevisionUnavailable { .. }) => not_kept,
+                    Err(_) => return None,
+                }
+            }
+            Err(Error::UndoConflict { later, .. }) => {
+                format!("this cannot be undone as a whole: revision {later} changed a key again")
+            }
+            Err(Error::ValueNotKept { key, .. }) => {
+                format!(
+                    "this cannot be undone as a whole: the old value of {} is not kept",
+                    quote(key)
+                )
+            }
+            Err(error) => {
+                let failure = Failure::from(error);
+                let problem = match failure.exit() {
+                    Exit::LIMIT => "an undo would fail now",
+                    _ => "cannot check the history",
+                };
+                format!(
+                    "{problem} ({}); to revert this later, try: {command}",
+                    failure.cause()
+                )
+            }
+        };
+        Some(Offer::Warning(warning))
+    }
+
+    /// Waits while the history exceeds its size. A preview would still find the changes that it is about to drop.
+    async fn trimmed(&self, client: &Client) {
+        let space = client.namespace(self.namespace);
+        while let Ok(Some(history)) = space.describe_history().await
+            && history.oldest < self.first
+            && history.bytes > history.max_bytes.unwrap_or(DEFAULT_HISTORY_BYTES)
+        {
+            sleep(PROGRESS).await;
+        }
+    }
+}
+
+/// Returns what can be promised of a command with this preview.
+fn judge(preview: &UndoPreview, extent: Extent, command: &str) -> Option<Offer> {
+    let except = match (changed(&preview.effects), preview.effects.skipped) {
+        (0, 0) => return None,
+        (0, _) => {
+            return Some(Offer::Warning(
+                "this cannot be undone: none of the keys can be restored".to_owned(),
+            ));
+        }
+        (_, 0) => String::new(),
+        (_, skipped) => format!(", except for {}", counted(skipped, "key")),
+    };
+    let others = match extent {
+        Extent::Several(Some(own)) if preview.changes > own => {
+            format!(
+                " and {} of other clients",
+                counted(preview.changes - own, "change")
+            )
+        }
+        Extent::Several(None) => " and any changes of other clients since it began".to_owned(),
+        _ => String::new(),
+    };
+    Some(match preview.is_at_risk {
+        true => Offer::Warning(format!(
+            "{AT_RISK}; to revert this{others}{except}, try at once: {command}"
+        )),
+        false => Offer::Command(format!("to revert this{others}{except}: {command}")),
+    })
+}
 
 /// Offers to revert a revision that changed these keys, or keys with these prefixes.
 pub(crate) async fn revert_keys(
@@ -25,93 +200,29 @@ pub(crate) async fn revert_keys(
     client: &Client,
     invocation: &Invocation,
 ) {
-    // The prefix lets the command work with a token that is restricted to it.
-    let target = WatchTarget::Prefix(common_prefix(keys));
+    let scope = Scope::new(namespace, None, Some(&common_prefix(keys)));
     let key = keys.first().cloned().unwrap_or_default();
-    revert(
-        &Scope { namespace, target },
-        key,
-        revision,
-        client,
-        invocation,
-    )
-    .await;
+    revert(scope, key, revision, client, invocation).await;
 }
 
 /// Prints the command that reverts a revision, or why a history that is on does not allow it. `permitted` is
 /// a key or prefix that the user has written.
 pub(super) async fn revert(
-    scope: &Scope<'_>,
+    scope: Scope<'_>,
     permitted: Bytes,
     revision: Revision,
     client: &Client,
     invocation: &Invocation,
 ) {
-    let output = &invocation.output;
-    // Scripts must not wait for the dry run.
-    if output.is_quiet() {
-        return;
-    }
-    let program = &invocation.program;
-    let command = command(program, scope, revision);
-    let not_kept = || output::warning("this cannot be undone: the history could not keep it");
-    let plan = async {
-        let client = invocation.for_many_keys(client).await?;
-        scope.request(&client, Some(revision)).dry_run().await
+    let written = Written {
+        namespace: scope.namespace,
+        keys: &[permitted],
+        first: revision,
+        extent: Extent::One,
     };
-    let note = match plan.await {
-        Ok(plan) if changed(&plan) == 0 => {
-            return output::warning("this cannot be undone: none of the keys can be restored");
-        }
-        Ok(plan) if plan.skipped > 0 => {
-            let skipped = counted(plan.skipped, "key");
-            format!("to revert this, except for {skipped}: {command}")
-        }
-        Ok(_) => format!("to revert this: {command}"),
-        Err(Error::RevisionUnavailable { .. }) => return not_kept(),
-        Err(Error::NoHistory { .. } | Error::UpgradeRequired { .. }) => return,
-        // The token covers each key, but not their common prefix.
-        Err(Error::Forbidden { .. }) => {
-            let history = client.namespace(scope.namespace).history(permitted);
-            match history.revision(revision).limit(1).await {
-                Ok(page) if page.oldest < revision => {
-                    let each = Scope {
-                        target: WatchTarget::Key("KEY".into()),
-                        ..*scope
-                    };
-                    format!(
-                        "to revert this, run for each key: {}",
-                        self::command(program, &each, revision)
-                    )
-                }
-                Ok(_) | Err(Error::RevisionUnavailable { .. }) => return not_kept(),
-                Err(_) => return,
-            }
-        }
-        Err(Error::UndoConflict { later, .. }) => {
-            format!("this cannot be undone as a whole: revision {later} changed a key again")
-        }
-        Err(Error::ValueNotKept { key, .. }) => {
-            format!(
-                "this cannot be undone as a whole: the old value of {} is not kept",
-                quote(key)
-            )
-        }
-        Err(error) => format!("cannot check the history ({error}); to revert this, try: {command}"),
-    };
-    output.note(&note);
-}
-
-fn command(program: &str, scope: &Scope, revision: Revision) -> String {
-    let start = format!("{program} undo {}", word(scope.namespace));
-    let revision = option("revision", revision.to_string());
-    match &scope.target {
-        WatchTarget::Key(key) if key.starts_with(b"-") => {
-            format!("{start}{revision} -- {}", word(key))
-        }
-        WatchTarget::Key(key) => format!("{start} {}{revision}", word(key)),
-        WatchTarget::Prefix(prefix) if prefix.is_empty() => format!("{start}{revision}"),
-        WatchTarget::Prefix(prefix) => format!("{start}{}{revision}", option("prefix", prefix)),
+    match written.check(scope, client, invocation).await {
+        None | Some(Offer::NoHistory) => {}
+        Some(offer) => offer.print(&invocation.output),
     }
 }
 
@@ -159,6 +270,21 @@ mod tests {
             target: WatchTarget::Key("-y".into()),
         };
         let expected = "raftctl undo 'my app' --revision 7 -- -y";
-        assert_eq!(command("raftctl", &scope, 7), expected);
+        assert_eq!(scope.command("raftctl", "undo", "--revision 7"), expected);
+    }
+
+    #[test]
+    fn an_undo_at_risk_is_not_promised() {
+        let mut preview = UndoPreview::default();
+        preview.effects.restored = 1;
+        assert!(matches!(
+            judge(&preview, Extent::One, "undo"),
+            Some(Offer::Command(_))
+        ));
+        preview.is_at_risk = true;
+        assert!(matches!(
+            judge(&preview, Extent::One, "undo"),
+            Some(Offer::Warning(_))
+        ));
     }
 }

@@ -1,0 +1,165 @@
+//! `raftctl diff`: compares two states of a namespace.
+
+use bytes::Bytes;
+use common::{
+    Client,
+    json::{
+        self,
+        time::{date, date_in_seconds},
+    },
+    types::{DiffEntry, Difference, Moment},
+};
+
+use super::{
+    Invocation,
+    undo::{Scope, backup},
+};
+use crate::{
+    cli::args::{bytes, parse_state},
+    output::{
+        Failure, Format, Record, Table, Tone, Value, diff,
+        text::{counted, escape},
+    },
+};
+
+const DETAILS: &str = "\
+Lists the keys that were added, changed or removed, or have expired, in order. Each has its last \
+change, and a diff of its value. A key that has its old value again is omitted.
+
+WHEN is a duration before now, a date in UTC, or a revision. The history must reach back to it.
+
+Plain output: KIND, KEY, REVISION, TIME, USER, BEFORE, AFTER. With --keys-only: KIND, KEY.
+
+Examples:
+  raftctl diff config --from 10m
+  raftctl diff config app.toml --from '2026-11-24 17:32'
+  raftctl diff config --prefix flags/ --from 1207 --to 1300 --keys-only";
+
+/// The arguments of `raftctl diff`.
+#[derive(clap::Args, Debug)]
+#[command(after_help = DETAILS)]
+pub(crate) struct Args {
+    /// Namespace
+    #[arg(value_name = "NS")]
+    namespace: String,
+    /// Compare only this key
+    #[arg(value_parser = bytes())]
+    key: Option<Bytes>,
+    /// Compare only keys with this prefix
+    #[arg(long, conflicts_with = "key", allow_hyphen_values = true, value_parser = bytes())]
+    prefix: Option<Bytes>,
+    /// The earlier state, such as 10m, '2026-11-24 17:32' or 1207
+    #[arg(long, value_name = "WHEN", value_parser = parse_state)]
+    from: Moment,
+    /// The later state [default: now]
+    #[arg(long, value_name = "WHEN", value_parser = parse_state)]
+    to: Option<Moment>,
+    /// List the keys without their values
+    #[arg(long)]
+    keys_only: bool,
+}
+
+pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
+    let scope = Scope::new(&args.namespace, args.key.as_ref(), args.prefix.as_ref());
+    let client = invocation.connect().await?;
+    let is_table = output.format() == Format::Table;
+    let (mut table, mut printed, mut next) = (Table::default(), 0, None::<Bytes>);
+    loop {
+        let read = async |client: Client| {
+            let mut request = client
+                .namespace(scope.namespace)
+                .diff_of(scope.target.clone(), args.from);
+            if let Some(to) = args.to {
+                request = request.to(to);
+            }
+            if !args.keys_only {
+                request = request.with_values();
+            }
+            if let Some(next) = next {
+                request = request.page(next);
+            }
+            request.await
+        };
+        let page = match invocation.scan(&client, "comparing", read).await {
+            Ok(page) => page,
+            Err(error) => return Err(backup::advise(error, &scope, args.from, invocation).await),
+        };
+        if is_table && !args.keys_only {
+            let color = output.style().color;
+            for (index, difference) in (printed..).zip(&page.differences) {
+                let gap = if index == 0 { "" } else { "\n" };
+                output.raw(format!("{gap}{}", patch(difference, color)))?;
+            }
+        } else {
+            let records = page.differences.iter().map(|it| record(args, it));
+            output.list(&mut table, &records.collect::<Vec<_>>())?;
+        }
+        output.flush()?;
+        printed += page.differences.len() as u64;
+        next = page.next;
+        if next.is_none() {
+            if is_table {
+                let (all, from, to) = (counted(printed, "difference"), page.from, page.to);
+                output.note(&format!("{all} between revisions {from} and {to}"));
+            }
+            return Ok(());
+        }
+    }
+}
+
+fn tone(difference: &Difference) -> Tone {
+    match (&difference.before, &difference.after) {
+        (None, _) => Tone::Good,
+        (_, None) => Tone::Bad,
+        _ => Tone::Warning,
+    }
+}
+
+fn record(args: &Args, difference: &Difference) -> Record {
+    let record = Record::new()
+        .field("kind", difference.kind())
+        .tone(tone(difference))
+        .field("key", &difference.key)
+        .tone(Tone::Accent)
+        .with_json(&json::Difference::new(
+            &args.namespace,
+            difference,
+            !args.keys_only,
+        ));
+    if args.keys_only {
+        return record;
+    }
+    let value = |entry: Option<&DiffEntry>| {
+        Value::from(entry.filter(|it| !it.lacks_value).map(|it| &it.value))
+    };
+    record
+        .field("revision", Value::Id(difference.revision))
+        .field("time", date(difference.at_ms))
+        .field("user", difference.user.as_ref())
+        .field("before", value(difference.before.as_ref()))
+        .field("after", value(difference.after.as_ref()))
+}
+
+/// Returns a difference as a heading and a diff.
+fn patch(difference: &Difference, color: bool) -> String {
+    let kind = tone(difference).paint(difference.kind(), color);
+    let key = Tone::Accent.paint(&escape(&difference.key), color);
+    let mut last = format!(
+        "revision {}  {}",
+        difference.revision,
+        date_in_seconds(difference.at_ms)
+    );
+    last.extend(
+        difference
+            .user
+            .iter()
+            .map(|user| format!("  {}", escape(user))),
+    );
+    let lines = diff::entries(difference.before.as_ref(), difference.after.as_ref());
+    format!(
+        "{kind}  {key}  {}\n{}",
+        Tone::Dim.paint(&last, color),
+        diff::unified(&lines, color)
+    )
+}

@@ -1,0 +1,259 @@
+//! Shows what an undo would do, or has done.
+
+use std::{collections::HashMap, future::ready, time::Duration};
+
+use bytes::Bytes;
+use common::{
+    Client,
+    json::{Undone, time::date_in_seconds},
+    types::{EventKind, UndoEffect, UndoPreview, UndoReply},
+};
+use futures::StreamExt;
+
+use super::{Scope, changed};
+use crate::output::{
+    self, Record, Style, Table, Tone, Value,
+    diff::{self, Kind, Line},
+    text::{counted, escape, grouped, quote},
+};
+
+/// The maximum number of keys, and that of lines of a diff, that people see before the question.
+const PREVIEW_LINES: usize = 20;
+
+/// The maximum number of keys in the preview of `--to`, and that of lines for each of several keys.
+const SAMPLE: usize = 8;
+
+/// After this time, a preview appears without the values that are still missing.
+const SAMPLE_TIME: Duration = Duration::from_secs(10);
+
+/// How an undo changes the values of some keys.
+pub(super) type Sample = HashMap<Bytes, Vec<Line>>;
+
+pub(super) fn warn_of_skips(reply: &UndoReply) {
+    let mut left = reply.skipped;
+    for (key, effect) in reply.keys.iter().filter(|(_, effect)| effect.is_skip()) {
+        let reason = match effect {
+            UndoEffect::SkipExpired => "its previous value would have expired",
+            UndoEffect::SkipLock => "it belongs to a lock or an election",
+            _ => "its previous value was purged, or it is or was a collection or a sketch",
+        };
+        let key = quote(key);
+        output::warning(&format!("key {key} is skipped: {reason}"));
+        left = left.saturating_sub(1);
+    }
+    if left > 0 {
+        output::warning(&format!("{} skipped", counted(left, "more key")));
+    }
+}
+
+/// Returns how the value changes, if the undo changes only one key. The preview also works without it.
+///
+/// `is_one_change` tells whether it reverts only the last change that the revision made to the key.
+pub(super) async fn sample_of_revision(
+    client: &Client,
+    namespace: &str,
+    plan: &UndoReply,
+    is_one_change: bool,
+) -> Sample {
+    let key = plan.keys.iter().find(|(_, effect)| !effect.is_skip());
+    let Some((key, _)) = key.filter(|_| changed(plan) == 1) else {
+        return Sample::new();
+    };
+    let request = client.namespace(namespace).key_history(key.clone());
+    let page = request.revision(plan.undone).with_values().await;
+    let mut page = page.unwrap_or_default();
+    if is_one_change {
+        page.changes.truncate(1);
+        page.next = None;
+    }
+    // A transaction may have changed the key more than once.
+    let (Some(last), Some(first), None) = (page.changes.first(), page.changes.last(), &page.next)
+    else {
+        return Sample::new();
+    };
+    if last.lacks_value || first.lacks_previous {
+        return Sample::new();
+    }
+    let now = (last.event.kind == EventKind::Put).then_some(&last.event.value[..]);
+    let before = first.event.previous.as_ref().map(|it| &it.value[..]);
+    Sample::from([(
+        key.clone(),
+        shortened(diff::lines(now, before), PREVIEW_LINES),
+    )])
+}
+
+/// Returns how an undo to a moment changes its first keys. The preview also works without it.
+pub(super) async fn sample_of_moment(
+    client: &Client,
+    scope: &Scope<'_>,
+    plan: &UndoReply,
+) -> Sample {
+    let shown: Vec<&Bytes> = first_keys(plan).map(|(key, _)| key).collect();
+    let limit = if shown.len() == 1 {
+        PREVIEW_LINES
+    } else {
+        SAMPLE
+    };
+    let request = client
+        .namespace(scope.namespace)
+        .diff_of(scope.target.clone(), plan.undone);
+    // Skipped keys may lie between those that are shown.
+    let request = request
+        .to(plan.revision)
+        .with_values()
+        .limit(4 * SAMPLE as u32);
+    request
+        .differences()
+        .take_until(tokio::time::sleep(SAMPLE_TIME))
+        .filter_map(|it| ready(it.ok()))
+        .take_while(|it| ready(shown.last().is_some_and(|last| it.key <= **last)))
+        .filter(|it| ready(shown.contains(&&it.key)))
+        .map(|it| {
+            (
+                it.key,
+                shortened(diff::entries(it.after.as_ref(), it.before.as_ref()), limit),
+            )
+        })
+        .collect()
+        .await
+}
+
+fn first_keys(plan: &UndoReply) -> impl Iterator<Item = &(Bytes, UndoEffect)> {
+    plan.keys
+        .iter()
+        .filter(|(_, effect)| !effect.is_skip())
+        .take(SAMPLE)
+}
+
+/// Limits the number and the length of lines, so that the counts stay in sight.
+fn shortened(mut lines: Vec<Line>, limit: usize) -> Vec<Line> {
+    const CHARACTERS: usize = 400;
+    if lines.len() > limit + 1 {
+        let more = counted(lines.split_off(limit).len() as u64, "more line");
+        lines.push(Line::new(Kind::Note, more));
+    }
+    for line in &mut lines {
+        if let Some((end, _)) = line.text.char_indices().nth(CHARACTERS) {
+            line.text.replace_range(end.., "...");
+        }
+    }
+    lines
+}
+
+/// Returns the plan of an undo to a moment for people. `diff` is the command that shows all changes.
+pub(super) fn plan_of_moment(
+    preview: &UndoPreview,
+    sample: &Sample,
+    diff: &str,
+    style: Style,
+) -> String {
+    let (plan, color) = (&preview.effects, style.color);
+    let mut text = format!("To go back to revision {}:\n", plan.undone);
+    for (key, effect) in first_keys(plan) {
+        let effect = tone(*effect).paint(effect.as_str(), color);
+        text += &format!("{effect}  {}\n", Tone::Accent.paint(&escape(key), color));
+        text.extend(sample.get(key).map(|lines| diff::unified(lines, color)));
+    }
+    let more = changed(plan).saturating_sub(SAMPLE as u64);
+    if more > 0 {
+        text += &format!(
+            "and {}; to see all changes: {diff}\n",
+            counted(more, "more key")
+        );
+    }
+    let [restored, deleted, skipped] = [plan.restored, plan.deleted, plan.skipped].map(grouped);
+    let authors = preview.authors.iter().map(|(user, changes)| {
+        format!(
+            "{} ({})",
+            user.as_deref().unwrap_or("no user"),
+            grouped(*changes)
+        )
+    });
+    let has_users = preview.authors.iter().any(|(user, _)| user.is_some());
+    let totals = Record::new()
+        .field(
+            "keys",
+            format!("{restored} to restore, {deleted} to delete, {skipped} to skip"),
+        )
+        .field(
+            "changes",
+            format!(
+                "{} since {}",
+                grouped(preview.changes),
+                date_in_seconds(plan.at_ms)
+            ),
+        )
+        .field(
+            "authors",
+            has_users.then(|| authors.collect::<Vec<_>>().join(", ")),
+        );
+    format!("{text}\n{}", totals.lines(style))
+}
+
+/// Returns the plan of the undo of one revision for people.
+pub(super) fn plan_of_revision(plan: &UndoReply, sample: &Sample, style: Style) -> String {
+    let user = plan.user.as_ref().map(escape);
+    let user = user.map_or_else(String::new, |user| format!(" by {user}"));
+    let (undone, time) = (plan.undone, date_in_seconds(plan.at_ms));
+    let mut text = format!("To undo revision {undone}, made{user} at {time}:\n");
+    let keys = plan.keys.iter().filter(|(_, effect)| !effect.is_skip());
+    let keys: Vec<Record> = keys.take(PREVIEW_LINES).map(key).collect();
+    text += &Table::default().part(&keys, style);
+    let more = changed(plan).saturating_sub(keys.len() as u64);
+    if more > 0 {
+        let (restored, deleted) = (grouped(plan.restored), grouped(plan.deleted));
+        let more = counted(more, "more key");
+        text += &format!("and {more}: {restored} to restore and {deleted} to delete in all\n");
+    }
+    text.extend(
+        sample
+            .values()
+            .map(|lines| diff::unified(lines, style.color)),
+    );
+    text
+}
+
+pub(super) fn summary(reply: &UndoReply, is_to: bool) -> String {
+    let counts = [
+        ("restored", reply.restored),
+        ("deleted", reply.deleted),
+        ("skipped", reply.skipped),
+    ];
+    let counts = counts.into_iter().filter(|(_, count)| *count > 0);
+    let counts: String = counts
+        .map(|(name, count)| format!("  {name} {}", grouped(count)))
+        .collect();
+    let (undone, revision) = (reply.undone, reply.revision);
+    let verb = if is_to { "back at" } else { "undid" };
+    format!("OK  {verb} revision {undone}{counts}  revision {revision}\n")
+}
+
+pub(super) fn record(namespace: &str, reply: &UndoReply, is_dry_run: bool) -> Record {
+    Record::new()
+        .field("undone", Value::Id(reply.undone))
+        .field("revision", Value::Id(reply.revision))
+        .field("restored", Value::Count(reply.restored))
+        .field("deleted", Value::Count(reply.deleted))
+        .field("skipped", Value::Count(reply.skipped))
+        .field("keys", keys(reply))
+        .with_json(&Undone::new(namespace, reply, is_dry_run))
+}
+
+pub(super) fn keys(reply: &UndoReply) -> Vec<Record> {
+    reply.keys.iter().map(key).collect()
+}
+
+fn tone(effect: UndoEffect) -> Tone {
+    match effect {
+        UndoEffect::Delete => Tone::Bad,
+        _ => Tone::Good,
+    }
+}
+
+fn key((key, effect): &(Bytes, UndoEffect)) -> Record {
+    Record::new()
+        .field("effect", effect.as_str())
+        .tone(tone(*effect))
+        .field("key", key)
+        .tone(Tone::Accent)
+}

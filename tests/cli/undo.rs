@@ -1,0 +1,403 @@
+//! `undo --to`, `diff`, the undo of an import, deletes that cannot be undone, and large changes.
+
+use std::{
+    io::Write,
+    process::{Command, Stdio},
+};
+
+use ::redis::cmd;
+use serde_json::{Value, json};
+
+use super::{
+    exec::{Running, done},
+    history::{fails, object, run, write},
+    put, single,
+};
+use crate::harness::{
+    cluster::{Access, Cluster, Raftctl, Run, Terminal, finish, program, wait_for},
+    faults::failpoints,
+    resp,
+};
+
+/// Runs printed commands in a shell. They must succeed.
+#[track_caller]
+fn shell(cluster: &Cluster, script: &str) -> Run {
+    let mut shell = Command::new("bash");
+    shell
+        .env_clear()
+        .env("RAFTCTL_ENDPOINTS", cluster.address(0));
+    shell.env("PROGRAMS", program("raftctl").with_file_name(""));
+    shell.args([
+        "--norc",
+        "-eo",
+        "pipefail",
+        "-c",
+        &format!("PATH=$PROGRAMS\n{script}"),
+    ]);
+    let ran = finish(
+        shell.current_dir(cluster.directory()).stdin(Stdio::null()),
+        None,
+    );
+    assert_eq!(ran.code, 0, "{script}\n{}", ran.stderr);
+    ran
+}
+
+/// Confirms the undo at the end of a text.
+#[track_caller]
+fn follow(cluster: &Cluster, text: &str) -> Run {
+    let start = text
+        .rfind("raftctl undo")
+        .unwrap_or_else(|| panic!("no undo: {text}"));
+    shell(cluster, &format!("{} --yes", text[start..].trim()))
+}
+
+#[track_caller]
+fn has(text: &str, part: &str) {
+    assert!(text.contains(part), "{part:?} is not in:\n{text}");
+}
+
+fn contents(raftctl: &Raftctl, namespace: &str) -> Value {
+    serde_json::from_str(&run(raftctl, &format!("export {namespace} --format json")).text())
+        .expect("JSON")
+}
+
+/// Returns the lines of an import.
+fn lines(prefix: &str, count: usize, value: &str) -> String {
+    let line = |number| {
+        format!(
+            "{}\n",
+            json!({"key": format!("{prefix}{number}"), "value": value})
+        )
+    };
+    (0..count).map(line).collect()
+}
+
+fn import(raftctl: &Raftctl, arguments: &str, input: &str) -> Run {
+    let line = format!("import --format jsonl {arguments}");
+    raftctl.run_with_input(input.as_bytes(), &Vec::from_iter(line.split(' ')))
+}
+
+#[tokio::test]
+async fn going_back_does_what_the_preview_has_shown_or_nothing() {
+    let (cluster, raftctl, direct) = single().await;
+    let good = put(&direct, "a", "good").await.revision;
+    put(&direct, "a", "bad").await;
+    let undo = format!("undo default --to {good}");
+    fails(&raftctl, &undo, 10, "confirmation_required");
+    for empty in [
+        "--to=",
+        "--to 0",
+        "--to 1s --prefix=",
+        " --to 1s",
+        "--to 1s --unless-changed-since=",
+    ] {
+        fails(&raftctl, &format!("undo default {empty} --yes"), 2, "usage");
+    }
+
+    let seen = write(&raftctl, &format!("{undo} --dry-run"));
+    let mut terminal = Terminal::raftctl(cluster.address(0), &Vec::from_iter(undo.split(' ')));
+    terminal.expect("revert  a\n-bad\n+good\n");
+    terminal.expect("Continue?");
+    put(&direct, "b", "new").await;
+    terminal.press("y");
+    let (shown, code) = terminal.finish();
+    assert_eq!(code, 4, "{shown}");
+    let outdated = fails(
+        &raftctl,
+        &format!("{undo} --unless-changed-since {seen} -y"),
+        4,
+        "undo_conflict",
+    );
+    assert_eq!(outdated["key"], "b");
+
+    let undone = follow(
+        &cluster,
+        &run(&raftctl, &format!("{undo} --dry-run")).stderr,
+    );
+    assert_eq!(contents(&raftctl, "default"), json!({"a": "good"}));
+    for again in ["", " --yes", " --dry-run"] {
+        has(
+            &done(&raftctl, &format!("{undo}{again}")),
+            "nothing to undo",
+        );
+    }
+    follow(&cluster, &undone.stderr);
+    assert_eq!(
+        contents(&raftctl, "default"),
+        json!({"a": "bad", "b": "new"})
+    );
+    write(&raftctl, &format!("{undo} a --yes"));
+    assert_eq!(
+        contents(&raftctl, "default"),
+        json!({"a": "good", "b": "new"})
+    );
+    assert_eq!(
+        object(&raftctl, "undo default --to 0s --yes")["restored"],
+        0
+    );
+}
+
+#[tokio::test]
+async fn a_preview_names_the_authors_and_counts_further_keys() {
+    let cluster = Access::Closed.start(1, &[]).await;
+    let admin = cluster.raftctl(0);
+    let good = write(&admin, "put config other v");
+    let token = done(&admin, "user add ada write:config/a/")
+        .trim()
+        .parse()
+        .expect("token");
+    let ada = admin.with_token(Some(&token));
+    has(
+        &import(&ada, "config --batch 4", &lines("a/", 10, "v")).stderr,
+        "to revert this: raftctl undo config --prefix a/ --to",
+    );
+    let undo = format!("undo config --prefix a/ --to {good} --dry-run");
+    let shown = done(&ada, &undo);
+    has(&shown, "authors  ada (10)");
+    has(
+        &shown,
+        &format!(
+            "and 2 more keys; to see all changes: raftctl diff config --prefix a/ --from {good}\n"
+        ),
+    );
+    assert_eq!(
+        object(&ada, &undo)["authors"],
+        json!([{"user": "ada", "changes": 10}])
+    );
+}
+
+#[tokio::test]
+async fn a_diff_has_all_formats_and_all_pages() {
+    let (_cluster, raftctl, direct) = single().await;
+    put(&direct, "a", "one").await;
+    let from = put(&direct, "b", "v").await.revision;
+    let to = put(&direct, "a", "\x1b[2J").await.revision;
+    write(&raftctl, "del default b");
+    put(&direct, "c", "new").await;
+    let diff = |more: &str| run(&raftctl, &format!("diff default --from {from} {more}"));
+    diff("-o plain --keys-only").prints("changed\ta\nremoved\tb\nadded\tc\n");
+    diff(&format!("-o plain --keys-only --to {to}")).prints("changed\ta\n");
+    has(&diff("a").text(), &format!("changed  a  revision {to}  "));
+    has(&diff("a").text(), "Z\n-one\n+\\x1b[2J\n");
+    has(&diff("c -o plain").text(), "Z\t-\t-\tnew\n");
+    assert_eq!(diff("b -o json").objects()[0]["before"]["value"], "v");
+
+    import(
+        &raftctl,
+        "-q default",
+        &lines("large/", 6, &"v".repeat(400_000)),
+    )
+    .prints("");
+    assert_eq!(diff("--prefix large/ -o json").objects().len(), 6);
+    fails(&raftctl, "diff default --from 2001-01-01", 4, "compacted");
+}
+
+#[tokio::test]
+async fn the_advice_gets_a_state_from_a_backup() {
+    let folder = tempfile::tempdir().expect("directory");
+    let folder = folder.path().to_str().expect("path");
+    let cluster = Cluster::single(&["--backup-dir", folder]).await;
+    let raftctl = cluster.raftctl(0);
+    let advice = |line: &str, code| {
+        let error = fails(&raftctl, line, 4, code);
+        let hint = error["hint"].as_str().expect("hint").lines();
+        Vec::from_iter(hint.filter(|line| line.starts_with("  "))).join("\n")
+    };
+    done(&raftctl, "ns create off --history off");
+    shell(
+        &cluster,
+        "raftctl put off k old; raftctl snapshot save FILE; raftctl put off k new",
+    );
+    let script = advice("undo off k --to 1h", "no_history");
+    assert!(shell(&cluster, &script).text().ends_with("old"));
+
+    write(&raftctl, "put shop a/1 good");
+    done(
+        &raftctl,
+        &format!("backup schedule set daily file://{folder} --every 1d"),
+    );
+    done(&raftctl, "backup run daily");
+    let good = write(&raftctl, "put shop b kept");
+    write(&raftctl, "put shop a/1 bad");
+    done(&raftctl, "backup run daily");
+    done(&raftctl, "history purge shop --all --yes");
+    let script = advice(
+        &format!("undo shop --prefix a/ --to {good} --yes"),
+        "compacted",
+    );
+    shell(
+        &cluster,
+        script.strip_suffix(" --dry-run").expect("dry run"),
+    );
+    assert_eq!(
+        contents(&raftctl, "shop"),
+        json!({"a/1": "good", "b": "kept"})
+    );
+
+    let early = run(&raftctl, "undo shop --to 1h").stderr;
+    has(
+        &shell(&cluster, early.split('`').nth(1).expect("command")).text(),
+        ".snap",
+    );
+}
+
+#[tokio::test]
+async fn an_import_prints_the_command_that_reverts_it() {
+    let (cluster, raftctl, _) = single().await;
+    let keys = lines("app/", 5, "new");
+    for (arguments, option) in [("one", "--revision"), ("several --batch 2", "--to")] {
+        let imported = import(&raftctl, arguments, &keys).stderr;
+        has(&imported, &format!(" --prefix app/ {option} "));
+        has(&follow(&cluster, &imported).text(), "deleted 5");
+    }
+
+    write(&raftctl, "put one z0 old");
+    let conflict = keys + &lines("z", 1, "new");
+    for (arguments, code, field) in [("fail", 4, "hint"), ("skip", 0, "note")] {
+        let imported = import(
+            &raftctl,
+            &format!("one -o json --batch 2 --on-conflict {arguments}"),
+            &conflict,
+        );
+        assert_eq!(imported.code, code);
+        let said: Value = serde_json::from_str(&imported.stderr).expect("JSON");
+        let said = said[field].as_str().expect("text");
+        has(said, "to revert this: raftctl undo one --prefix app/ --to ");
+        follow(&cluster, said);
+        assert_eq!(contents(&raftctl, "one"), json!({"z0": "old"}));
+    }
+
+    done(&raftctl, "ns create small --history-bytes 64KiB");
+    let large = lines("k", 100, &"v".repeat(8000));
+    import(&raftctl, "-q small", &large).prints("");
+    let outgrown = import(
+        &raftctl,
+        "small --batch 2 --on-conflict overwrite",
+        &lines("k", 100, "w"),
+    );
+    has(&outgrown.stderr, "warning: this cannot be undone");
+}
+
+#[tokio::test]
+async fn an_import_counts_the_changes_of_other_clients() {
+    let (_cluster, raftctl, direct) = single().await;
+    let mut command = raftctl.command();
+    command.args(["import", "default", "--format", "jsonl", "--batch", "10"]);
+    let mut child = command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("raftctl");
+    let mut input = child.stdin.take().expect("stdin");
+    input
+        .write_all(lines("k", 100, &"v".repeat(4000)).as_bytes())
+        .expect("write");
+    wait_for("the import has begun", async || {
+        (run(&raftctl, "get default k0").code == 0).then_some(())
+    })
+    .await;
+    put(&direct, "kept", "v").await;
+    drop(input);
+    let said = child.wait_with_output().expect("exit").stderr;
+    has(
+        &String::from_utf8_lossy(&said),
+        "to revert this and 1 change of other clients: ",
+    );
+}
+
+#[tokio::test]
+async fn an_undo_spares_the_rest_of_a_pipeline_and_a_renamed_list() {
+    let (cluster, raftctl, _) = single().await;
+    let mut redis = resp::Client::connect(cluster.address(0));
+    redis.pipeline(
+        &["red", "green", "blue"].map(|color| cmd("SET").arg("color").arg(color).clone()),
+    );
+    has(
+        &done(&raftctl, "undo default color --dry-run"),
+        "-blue\n+green\n",
+    );
+    let before = write(&raftctl, "undo default color --yes");
+    assert_eq!(redis.run("GET color; RPUSH old a b c"), "green; 3");
+    assert_eq!(redis.run("RENAME old new; SET color black"), "OK; OK");
+    assert_eq!(run(&raftctl, "undo default new --yes").code, 4);
+    has(
+        &run(&raftctl, &format!("undo default --to {before} --yes")).stderr,
+        "key \"new\" is skipped",
+    );
+    assert_eq!(redis.run("GET color; LLEN new"), "green; 3");
+}
+
+#[tokio::test]
+async fn a_delete_that_cannot_be_undone_says_so_first() {
+    let (cluster, raftctl, _) = single().await;
+    let mut redis = resp::Client::connect(cluster.address(0));
+    let mut fill = || redis.run("RPUSH a/jobs 1; SET a/plain 1");
+    fill();
+    let question = run(&raftctl, "del default --prefix a/");
+    has(
+        &question.stderr,
+        "\"a/jobs\", so there is no undo for those",
+    );
+    let txn =
+        r#"txn <<< '{"namespace": "default", "then": [{"delete_prefix": {"prefix": "a/"}}]}'"#;
+    for line in ["del default a/jobs", "del default --prefix a/ -y", txn] {
+        fill();
+        let said = shell(&cluster, &format!("raftctl -o json {line} 2>&1")).objects();
+        has(said[0]["warning"].as_str().expect("warning"), "\"a/jobs\"");
+    }
+    fill();
+    run(&raftctl, "del -q default a/jobs").prints("");
+    assert_eq!(run(&raftctl, "del default a/plain").stderr, "");
+}
+
+#[tokio::test]
+#[ignore = "test-all: needs failpoints"]
+async fn a_large_change_shows_progress_survives_ctrl_c_and_delays_readers() {
+    let mut cluster = Cluster::prepare(1, &[]);
+    // Each piece takes longer than a frame of the progress bar.
+    failpoints::set(cluster.member(0), &["apply.before=delay(300ms)"]);
+    let cluster = cluster.started().await;
+    let raftctl = cluster.raftctl(0);
+    import(&raftctl, "-q big --batch 10000", &lines("k", 20_000, "v")).prints("");
+    write(&raftctl, "put big stays here");
+
+    let mut delete = Terminal::raftctl(cluster.address(0), &["del", "big", "--prefix", "k", "-y"]);
+    delete.expect("/20,000 keys");
+    delete.press("\x03");
+    let (shown, code) = delete.finish();
+    assert_eq!(code, 130, "{shown}");
+    let (_, revision) = shown
+        .split_once("the cluster finishes the delete as revision ")
+        .expect(&shown);
+
+    let save = format!("snapshot save {}/backup", cluster.directory().display());
+    let readers = [
+        ("export big", "\"keys\":\"1\""),
+        ("exec big -- /usr/bin/env", "STAYS=here"),
+        ("watch big --initial", "stays"),
+        (&save, "saved 1 key"),
+    ];
+    let readers = readers.map(|(line, expected)| {
+        let line = format!("--timeout 2s {line}");
+        (
+            Running::start(&raftctl, &Vec::from_iter(line.split(' '))),
+            expected,
+        )
+    });
+    for (reader, expected) in readers {
+        wait_for(expected, async || {
+            reader.stdout().contains(expected).then_some(())
+        })
+        .await;
+    }
+
+    let undo = Terminal::raftctl(
+        cluster.address(0),
+        &["undo", "big", "--revision", revision.trim(), "-y"],
+    );
+    undo.expect("/20,000 keys");
+    let (shown, code) = undo.finish();
+    assert_eq!(code, 0, "{shown}");
+    run(&raftctl, "count big").prints("20001\n");
+}
