@@ -7,8 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     protocol::Feature,
-    types::{Grant, Leader, Moment, NodeId, Rejection, Revision},
+    types::{Grant, Leader, Moment, NodeId, Rejection, Revision, ScrubStatus},
 };
+
+/// When a client of an earlier release retries after [`Error::Locked`].
+const LOCKED_RETRY: Duration = Duration::from_millis(20);
 
 /// Why a request failed.
 ///
@@ -268,6 +271,56 @@ pub enum Error {
         /// The revision, if the request named one.
         revision: Option<Revision>,
     },
+    /// A key has changed after the preview of an undo. Nothing was changed.
+    #[error("revision {later} changed {} in namespace {namespace:?} after the preview; nothing was changed", .key.escape_ascii())]
+    PreviewOutdated {
+        /// The namespace.
+        namespace: String,
+        /// The first key that was changed.
+        key: Bytes,
+        /// The revision of that change.
+        later: Revision,
+    },
+    /// The request must wait for a [`LargeChange`](crate::types::LargeChange). Nothing was changed.
+    #[error(
+        "the large delete or undo of revision {revision} is still running; nothing was changed"
+    )]
+    Locked {
+        /// The revision of the large change.
+        revision: Revision,
+    },
+    /// The write has started as a [`LargeChange`](crate::types::LargeChange), and the client has lost contact with the
+    /// cluster. The cluster completes it on its own.
+    #[error("the change has started as revision {revision}, and continues in the background")]
+    InProgress {
+        /// Its revision.
+        revision: Revision,
+    },
+    /// The date of the cluster has jumped. It skipped or repeated the requested date, or the requested duration spans
+    /// the jump.
+    #[error("the date of the cluster has jumped, so the state of namespace {namespace:?} at the requested time is unknown; {}", closest(*.earliest, *.latest))]
+    TimeUnknown {
+        /// The namespace.
+        namespace: String,
+        /// The earliest revision in the history that the time may mean.
+        earliest: Revision,
+        /// The latest one.
+        latest: Revision,
+    },
+    /// An earlier attempt of the write was applied. Its reply had values, which are no longer kept.
+    #[error(
+        "the write was applied as revision {revision}, but the values in its reply were erased since; do not send it again"
+    )]
+    ReplyErased {
+        /// The revision of the write.
+        revision: Revision,
+    },
+    /// Erased values may remain in the files of a member. The members continue to remove them.
+    #[error("erased values may remain in files: {reason}")]
+    NotErased {
+        /// Which members, and why.
+        reason: String,
+    },
 }
 
 macro_rules! codes {
@@ -341,6 +394,7 @@ codes! {
     FutureRevision "future_revision",
     UndoConflict "undo_conflict",
     ChangeNotFound "change_not_found",
+    NotErased "not_erased",
 }
 
 impl fmt::Display for ErrorCode {
@@ -360,13 +414,23 @@ impl Error {
         }
     }
 
+    /// Creates [`Error::NotErased`] for the members that have not finished.
+    pub fn not_erased(members: &[ScrubStatus]) -> Self {
+        let members: Vec<_> = members.iter().map(ToString::to_string).collect();
+        let reason = match members.is_empty() {
+            true => "no member has reported yet".to_owned(),
+            false => members.join(". "),
+        };
+        Self::NotErased { reason }
+    }
+
     /// Returns the kind of the error.
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::NotLeader { .. } => ErrorCode::NotLeader,
             Self::NoLeader { .. } => ErrorCode::NoLeader,
-            Self::OutcomeUnknown { .. } => ErrorCode::OutcomeUnknown,
-            Self::Overloaded { .. } => ErrorCode::Overloaded,
+            Self::OutcomeUnknown { .. } | Self::InProgress { .. } => ErrorCode::OutcomeUnknown,
+            Self::Overloaded { .. } | Self::Locked { .. } => ErrorCode::Overloaded,
             Self::DeadlineExceeded { .. } => ErrorCode::DeadlineExceeded,
             Self::ShuttingDown => ErrorCode::ShuttingDown,
             Self::Rejected(rejection) => rejection.code(),
@@ -395,17 +459,29 @@ impl Error {
             Self::RevisionUnavailable {
                 is_future: true, ..
             } => ErrorCode::FutureRevision,
-            Self::RevisionUnavailable { .. } | Self::ValueNotKept { .. } => ErrorCode::Compacted,
-            Self::UndoConflict { .. } => ErrorCode::UndoConflict,
+            Self::RevisionUnavailable { .. }
+            | Self::ValueNotKept { .. }
+            | Self::TimeUnknown { .. } => ErrorCode::Compacted,
+            Self::UndoConflict { .. } | Self::PreviewOutdated { .. } => ErrorCode::UndoConflict,
             Self::ChangeNotFound { .. } => ErrorCode::ChangeNotFound,
+            // Not `OutcomeUnknown`, which invites retries until the tag is forgotten.
+            Self::ReplyErased { .. } => ErrorCode::Compacted,
+            Self::NotErased { .. } => ErrorCode::NotErased,
         }
     }
 
     /// Returns an error that a client with this protocol version can decode, with the same retry meaning.
     pub(crate) fn downgrade(self, protocol: u32) -> Self {
-        match self.feature().in_protocol(protocol) {
-            true => self,
-            false => Self::Invalid {
+        match self {
+            _ if self.feature().in_protocol(protocol) => self,
+            Self::Locked { revision } => Self::Overloaded {
+                reason: format!("the large delete or undo of revision {revision} is still running"),
+                retry_after: LOCKED_RETRY,
+            },
+            Self::InProgress { .. } | Self::ReplyErased { .. } => Self::OutcomeUnknown {
+                reason: self.to_string(),
+            },
+            _ => Self::Invalid {
                 message: self.to_string(),
             },
         }
@@ -420,6 +496,9 @@ impl Error {
             | Self::ValueNotKept { .. }
             | Self::UndoConflict { .. }
             | Self::ChangeNotFound { .. } => Feature::Histories,
+            Self::PreviewOutdated { .. } | Self::TimeUnknown { .. } => Feature::SafeUndo,
+            Self::Locked { .. } | Self::InProgress { .. } => Feature::Jobs,
+            Self::ReplyErased { .. } | Self::NotErased { .. } => Feature::Erasure,
             Self::NotLeader { .. }
             | Self::NoLeader { .. }
             | Self::OutcomeUnknown { .. }
@@ -459,7 +538,11 @@ impl Error {
             | Self::RevisionUnavailable { .. }
             | Self::ValueNotKept { .. }
             | Self::UndoConflict { .. }
-            | Self::ChangeNotFound { .. } => false,
+            | Self::ChangeNotFound { .. }
+            | Self::PreviewOutdated { .. }
+            | Self::TimeUnknown { .. }
+            | Self::ReplyErased { .. }
+            | Self::InProgress { .. } => false,
             error => !error.is_retryable(),
         }
     }
@@ -473,6 +556,7 @@ impl Error {
                 | Self::Overloaded { .. }
                 | Self::DeadlineExceeded { .. }
                 | Self::ChangeInProgress { .. }
+                | Self::Locked { .. }
                 | Self::TooStale { .. }
                 | Self::ShuttingDown
                 | Self::Unreachable { .. }
@@ -504,7 +588,14 @@ fn quoted(grant: &Grant) -> String {
 fn moment(moment: Moment) -> String {
     match moment {
         Moment::Revision(revision) => format!("revision {revision}"),
-        Moment::Date(_) => "the requested time".to_owned(),
+        Moment::Date(_) | Moment::Ago(_) => "the requested time".to_owned(),
+    }
+}
+
+fn closest(earliest: Revision, latest: Revision) -> String {
+    match earliest == latest {
+        true => format!("revision {latest} is the last one before the jump"),
+        false => format!("choose a revision from {earliest} to {latest}"),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{
     future::{Future, pending},
     sync::{Arc, atomic::Ordering::Relaxed},
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
 use tarpc::{client::RpcError, context};
@@ -22,8 +22,8 @@ use crate::{
     },
     transport::{OversizedMessage, context_until},
     types::{
-        self, Consistency, FeatureLevel, GetRevision, OpenSession, ReadQuery, Rejection, Tag,
-        WriteCommand,
+        self, Consistency, FeatureLevel, GetRevision, Moment, OpenSession, ReadQuery, Rejection,
+        Tag, WriteCommand,
     },
 };
 
@@ -147,6 +147,23 @@ impl Client {
     /// Runs any query of a history. Only `raftnoded` may use it.
     #[doc(hidden)]
     pub async fn run_history(
+        &self,
+        query: &HistoryQuery,
+        consistency: Consistency,
+    ) -> Result<HistoryReply, Error> {
+        match (self.send_history(query, consistency).await, query) {
+            // Release 0.2 knows only dates.
+            (Err(Error::UpgradeRequired { .. }), HistoryQuery::At(Moment::Ago(ago), query)) => {
+                let date = SystemTime::now().checked_sub(*ago).unwrap_or(UNIX_EPOCH);
+                let dated = HistoryQuery::At(date.into(), query.clone());
+                // Boxed to keep the request's future small.
+                Box::pin(async move { self.send_history(&dated, consistency).await }).await
+            }
+            (reply, _) => reply,
+        }
+    }
+
+    async fn send_history(
         &self,
         query: &HistoryQuery,
         consistency: Consistency,
@@ -350,7 +367,7 @@ impl Client {
         tag: Option<Tag>,
         command: &Command,
     ) -> Result<Outcome, Error> {
-        self.call(deadline, kind, |link, context| {
+        let sent = self.call(deadline, kind, |link, context| {
             let command = command.clone();
             async move {
                 if let Err(error) = require(&link, command.since()) {
@@ -359,8 +376,13 @@ impl Client {
                 let write = link.data.write(context, self.on_behalf_of, tag, command);
                 write.await
             }
-        })
-        .await
+        });
+        let revision = match sent.await {
+            Err(Error::InProgress { revision }) if !self.router.config.relay => revision,
+            result => return result,
+        };
+        // Boxed to keep the request's future small.
+        Box::pin(self.await_job(revision)).await
     }
 
     /// Repeats `attempt` until it has a reply, an error that a retry does not fix, or no time left.
@@ -457,6 +479,14 @@ impl Client {
             };
             match &error {
                 Error::OutcomeUnknown { .. } if kind != Kind::Write => doubt = Some(error.clone()),
+                Error::Locked { .. } if self.reports_locks => return Err(doubt.unwrap_or(error)),
+                // The last attempt had too little time to find the lock again.
+                Error::NoLeader { .. } | Error::DeadlineExceeded { .. }
+                    if matches!(last, Some(Error::Locked { .. }))
+                        && Instant::now() + MAX_BACKOFF >= deadline =>
+                {
+                    return Err(doubt.unwrap_or_else(|| self.not_sent(last)));
+                }
                 error if doubt.is_some() && error.is_attempt_error() => {
                     let reason = format!("an attempt was interrupted, then: {error}");
                     return Err(Error::OutcomeUnknown { reason });

@@ -1,4 +1,4 @@
-//! The methods for histories: past changes, undo, limits and purges.
+//! The methods for histories: past changes, limits and purges.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use futures::{Stream, StreamExt, TryStreamExt, future::BoxFuture, stream};
 use super::{Client, Namespace};
 use crate::{
     error::Error,
-    protocol::{ListChanges, PurgeHistory, Query, SetHistory, Undo, mismatch},
+    protocol::{ListChanges, PurgeHistory, Query, SetHistory, mismatch},
     types::{
         Change, Consistency, HistoryInfo, HistoryPage, Moment, PastChange, ReadQuery, Revision,
-        UndoReply, WatchTarget,
+        WatchTarget,
     },
 };
 
@@ -30,21 +30,6 @@ impl Namespace {
     /// Lists the changes of one key. See [`history`](Self::history).
     pub fn key_history(&self, key: impl Into<Bytes>) -> HistoryRequest {
         HistoryRequest::new(self, WatchTarget::Key(key.into()))
-    }
-
-    /// Reverts the latest change of a key.
-    pub fn undo(&self, key: impl Into<Bytes>) -> UndoRequest {
-        UndoRequest::new(self, WatchTarget::Key(key.into()))
-    }
-
-    /// Reverts what the latest revision did to the keys with a prefix, atomically.
-    pub fn undo_prefix(&self, prefix: impl Into<Bytes>) -> UndoRequest {
-        UndoRequest::new(self, WatchTarget::Prefix(prefix.into()))
-    }
-
-    /// Reverts the latest change of a key or a prefix. See [`undo`](Self::undo).
-    pub fn undo_of(&self, target: WatchTarget) -> UndoRequest {
-        UndoRequest::new(self, target)
     }
 
     /// Describes the history. Returns `None` if it is off.
@@ -215,59 +200,5 @@ impl IntoFuture for HistoryRequest {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move { self.client.ask_history(self.query, self.consistency).await })
-    }
-}
-
-/// An undo that is sent when it is awaited. It is a new revision, so it can be undone.
-///
-/// It fails with [`Error::UndoConflict`], and changes nothing, if one of its keys has a later change.
-#[must_use = "an undo is sent when it is awaited"]
-#[derive(Clone)]
-pub struct UndoRequest {
-    client: Client,
-    undo: Undo,
-    is_dry_run: bool,
-}
-
-impl UndoRequest {
-    fn new(space: &Namespace, target: WatchTarget) -> Self {
-        Self {
-            client: space.client.clone(),
-            undo: Undo {
-                namespace: space.name.clone(),
-                target,
-                revision: None,
-            },
-            is_dry_run: false,
-        }
-    }
-
-    /// Reverts this revision instead of the latest one.
-    pub fn revision(mut self, revision: Revision) -> Self {
-        self.undo.revision = Some(revision);
-        self
-    }
-
-    /// Changes nothing, and returns what the undo would do. It does not check quotas.
-    pub fn dry_run(mut self) -> Self {
-        self.is_dry_run = true;
-        self
-    }
-}
-
-impl IntoFuture for UndoRequest {
-    type Output = Result<UndoReply, Error>;
-    type IntoFuture = BoxFuture<'static, Self::Output>;
-
-    fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move {
-            let client = self.client;
-            if self.is_dry_run {
-                return client
-                    .ask_history(self.undo, Consistency::Linearizable)
-                    .await;
-            }
-            Ok(*client.request(self.undo).await?)
-        })
     }
 }

@@ -18,6 +18,7 @@ mod backup;
 mod call;
 mod collection;
 mod coordination;
+mod diff;
 mod history;
 mod link;
 mod local;
@@ -26,10 +27,12 @@ mod namespace;
 mod observer;
 mod request;
 mod route;
+mod scrub;
 mod search;
 mod session;
 #[cfg(test)]
 mod tests;
+mod undo;
 mod watch;
 
 use std::{
@@ -50,12 +53,14 @@ use session::Sessions;
 pub use backup::{Backup, BackupError};
 pub use collection::Loader;
 pub use coordination::{Contender, LockRequest};
-pub use history::{HistoryRequest, UndoRequest};
+pub use diff::DiffRequest;
+pub use history::HistoryRequest;
 pub use link::Route;
 pub use local::LocalMember;
 pub use namespace::Namespace;
 pub use observer::{Observer, Report};
 pub use request::{ReadRequest, WriteRequest};
+pub use undo::UndoRequest;
 pub use watch::{Changes, Start, Watch, WatchItem, WatchOptions};
 
 /// How a [`Client`] finds the cluster and how long it waits.
@@ -113,6 +118,8 @@ pub struct Client {
     on_behalf_of: Option<TokenId>,
     /// Present if writes have no deadline. See [`Client::patient`].
     is_withdrawn: Option<Arc<AtomicBool>>,
+    /// See [`Client::reporting_locks`].
+    reports_locks: bool,
 }
 
 /// Where the tags of writes come from.
@@ -180,6 +187,7 @@ impl Client {
             },
             on_behalf_of: None,
             is_withdrawn: None,
+            reports_locks: false,
             router: Arc::new(Router::new(config, local)),
         }
     }
@@ -200,6 +208,16 @@ impl Client {
     pub fn patient(&self, is_withdrawn: Arc<AtomicBool>) -> Self {
         Self {
             is_withdrawn: Some(is_withdrawn),
+            ..self.clone()
+        }
+    }
+
+    /// Returns a client on the same connection that does not retry after [`Error::Locked`]. Only `raftnoded` may use it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reporting_locks(&self) -> Self {
+        Self {
+            reports_locks: true,
             ..self.clone()
         }
     }

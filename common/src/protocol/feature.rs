@@ -77,6 +77,12 @@ features! {
         NetEffects,
         /// A key can expire at a date. A history ages only while the clock of the cluster runs.
         Dates,
+        /// Large deletes by prefix and large undos run in pieces.
+        Jobs,
+        /// Differences, previews, and an undo to a moment. An undo removes nothing that a history cannot keep.
+        SafeUndo,
+        /// A retry gets no erased value, and the members remove such values from their files on request.
+        Erasure,
     }
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Feature, Payload, Query, QueryReply, Request, Since,
+    Feature, Outcome, Payload, Query, QueryReply, Request, Since,
     generate::{payload, second},
     mismatch,
 };
@@ -22,6 +22,13 @@ pub enum HistoryQuery {
     PlanUndo(Undo),
     /// Describes the history of one namespace, or all that the sender may see.
     Describe(Option<String>),
+    PreviewUndo(Revert),
+    PreviewDelete(PreviewDelete),
+    Diff(Diff),
+    FindJob(FindJob),
+    JobOutcome(JobOutcome),
+    /// Returns the progress of each member.
+    Scrub(Scrub),
 }
 
 /// The reply to a [`HistoryQuery`].
@@ -32,14 +39,31 @@ pub enum HistoryReply {
     Plan(UndoReply),
     /// Namespaces without a history are omitted.
     Histories(Vec<HistoryInfo>),
+    UndoPreview(UndoPreview),
+    DeletePreview(DeletePreview),
+    Diff(DiffPage),
+    Job(Option<LargeChange>),
+    /// `None` while the job runs.
+    JobOutcome(Option<Box<Result<Outcome, Error>>>),
+    Scrub(Vec<ScrubStatus>),
 }
 
 impl HistoryQuery {
     /// Returns the first protocol version and the first feature level that have this query.
     pub fn since(&self) -> Since {
         match self {
+            // It reads no new records, so it works during an upgrade.
+            Self::At(Moment::Ago(_), query) => query.since().and(Since {
+                protocol: Feature::SafeUndo.protocol(),
+                level: Feature::Histories.level(),
+            }),
             Self::At(_, query) => query.since().and(Feature::Histories),
             Self::Changes(_) | Self::PlanUndo(_) | Self::Describe(_) => Feature::Histories.into(),
+            Self::PreviewUndo(_) | Self::PreviewDelete(_) | Self::Diff(_) => {
+                Feature::SafeUndo.into()
+            }
+            Self::FindJob(_) | Self::JobOutcome(_) => Feature::Jobs.into(),
+            Self::Scrub(_) => Feature::Erasure.into(),
         }
     }
 }
@@ -51,6 +75,12 @@ impl Request for HistoryQuery {
 payload!(HistoryQuery::Changes(ListChanges) -> Changes(HistoryPage));
 payload!(HistoryQuery::PlanUndo(Undo) -> Plan(UndoReply));
 payload!(HistoryQuery::Describe(Option<String>) -> Histories(Vec<HistoryInfo>));
+payload!(HistoryQuery::PreviewUndo(Revert) -> UndoPreview(UndoPreview));
+payload!(HistoryQuery::PreviewDelete(PreviewDelete) -> DeletePreview(DeletePreview));
+payload!(HistoryQuery::Diff(Diff) -> Diff(DiffPage));
+payload!(HistoryQuery::FindJob(FindJob) -> Job(Option<LargeChange>));
+payload!(HistoryQuery::JobOutcome(JobOutcome) -> JobOutcome(Option<Box<Result<Outcome, Error>>>));
+payload!(HistoryQuery::Scrub(Scrub) -> Scrub(Vec<ScrubStatus>));
 
 impl Payload<HistoryQuery> for (Moment, Query) {
     type Reply = QueryReply;
@@ -91,6 +121,84 @@ pub struct Undo {
     pub revision: Option<Revision>,
 }
 
+/// An [`Undo`] with the options that were added later.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Revert {
+    pub namespace: String,
+    pub target: WatchTarget,
+    pub changes: Reverted,
+    /// Fail if one of the keys was written or deleted after this revision.
+    pub unchanged_since: Option<Revision>,
+}
+
+/// The changes that an undo reverts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reverted {
+    /// The latest change of a key, or the latest revision that changed a key with the prefix.
+    Latest,
+    Revision(Revision),
+    After(Moment),
+}
+
+impl From<Undo> for Revert {
+    fn from(undo: Undo) -> Self {
+        Self {
+            namespace: undo.namespace,
+            target: undo.target,
+            changes: undo.revision.map_or(Reverted::Latest, Reverted::Revision),
+            unchanged_since: None,
+        }
+    }
+}
+
+impl Revert {
+    /// Returns the same request in the form that earlier releases know, if it has one.
+    pub fn to_undo(&self) -> Option<Undo> {
+        let revision = match self.changes {
+            Reverted::Latest => None,
+            Reverted::Revision(revision) => Some(revision),
+            Reverted::After(_) => return None,
+        };
+        self.unchanged_since.is_none().then(|| Undo {
+            namespace: self.namespace.clone(),
+            target: self.target.clone(),
+            revision,
+        })
+    }
+}
+
+/// Returns what a delete would do.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PreviewDelete {
+    Keys(Delete),
+    Prefix(DeletePrefix),
+}
+
+/// Lists the differences between two states, ordered by key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Diff {
+    pub namespace: String,
+    pub target: WatchTarget,
+    pub from: Moment,
+    /// `None` for the current state.
+    pub to: Option<Moment>,
+    pub with_values: bool,
+    /// The maximum number of differences in the page; 0 for as many as fit.
+    pub limit: u32,
+    pub page: Option<Bytes>,
+}
+
+/// Returns the large change that has locked keys with a prefix.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FindJob {
+    pub namespace: String,
+    pub prefix: Bytes,
+}
+
+/// Returns the outcome of the large change that the sender has started at a revision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobOutcome(pub Revision);
+
 /// Changes the limits of a history. Each change except [`Change::Clear`] of the age turns it on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetHistory {
@@ -106,4 +214,11 @@ pub struct SetHistory {
 pub struct PurgeHistory {
     pub namespace: String,
     pub key: Option<Bytes>,
+}
+
+/// Makes all members remove the values that were erased so far from their files.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Scrub {
+    /// A namespace that the sender may manage. It need not exist.
+    pub namespace: String,
 }

@@ -23,7 +23,7 @@ use super::{
     Feature::*,
     HasLargeHashes, Lookup, Message, Mutation, OnCollection, PurgeHistory, ReadSteps, Requeue,
     Retry::{Idempotent, NeedsTag, OnlyReads},
-    Run, RunReply, Script, SetHistory, SetLargeHashes, Since, StepsReply, Undo,
+    Revert, Run, RunReply, Script, Scrub, SetHistory, SetLargeHashes, Since, StepsReply, Undo,
     generate::{
         FromPayload, Payload, Request, Retry, mismatch, payload, replies, requests, second,
     },
@@ -66,6 +66,8 @@ requests! {
         SetHistory(SetHistory)           -> History(Option<HistoryInfo>), Histories, NeedsTag;
         PurgeHistory(PurgeHistory)       -> Purged(Revision),             Histories, NeedsTag;
         SetLargeHashes(SetLargeHashes)   -> Done,                         Collections, NeedsTag;
+        Revert(Revert)                   -> Undone(Box<UndoReply>),       SafeUndo, NeedsTag;
+        Scrub(Scrub)                     -> Purged(Revision),             Erasure, Idempotent;
     }
 }
 
@@ -100,6 +102,9 @@ replies! {
         /// The effects of scripts reached the log at another index than the leader expected, and changed nothing. The
         /// leader runs the scripts again, so clients never see this.
         Misplaced,
+        /// The command runs in pieces, under this revision. The leader waits for its real outcome, so clients never
+        /// see this.
+        Started(Revision),
     }
 }
 

@@ -36,6 +36,9 @@ pub enum Moment {
     Revision(Revision),
     /// The state at this date by the leader's clock, in milliseconds since 1970.
     Date(u64),
+    /// The state this long before the cluster gets the request. The clock of the client has no effect, unless the
+    /// cluster runs release 0.2.
+    Ago(Duration),
 }
 
 impl From<Revision> for Moment {
@@ -118,11 +121,11 @@ impl From<Event> for PastChange {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct UndoReply {
-    /// The revision that was reverted.
+    /// The revision that was reverted. For an undo to a moment, the revision whose state was restored.
     pub undone: Revision,
-    /// Its date, in milliseconds since 1970.
+    /// The date of the first reverted change, in milliseconds since 1970.
     pub at_ms: u64,
-    /// Its user. See [`PastChange::user`].
+    /// The user of that change. See [`PastChange::user`].
     pub user: Option<String>,
     /// The revision of the undo. For a dry run, that of the state that was read.
     pub revision: Revision,
@@ -148,8 +151,10 @@ pub enum UndoEffect {
     Delete,
     /// The key is skipped, because its previous entry would have expired.
     SkipExpired,
-    /// The key is skipped, because its previous value was purged or belongs to a sketch.
+    /// The key is skipped, because its previous value was purged, or because it is or was a sketch or a collection.
     SkipNotKept,
+    /// An undo to a moment skips the key, because it belongs to a lock or an election.
+    SkipLock,
 }
 
 impl UndoEffect {
@@ -161,11 +166,12 @@ impl UndoEffect {
             Self::Delete => "delete",
             Self::SkipExpired => "skip_expired",
             Self::SkipNotKept => "skip_not_kept",
+            Self::SkipLock => "skip_lock",
         }
     }
 
     /// Whether the key is left as it is.
     pub fn is_skip(self) -> bool {
-        matches!(self, Self::SkipExpired | Self::SkipNotKept)
+        matches!(self, Self::SkipExpired | Self::SkipNotKept | Self::SkipLock)
     }
 }

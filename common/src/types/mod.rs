@@ -10,8 +10,10 @@ mod collection;
 mod command;
 mod history;
 mod member;
+mod preview;
 mod query;
 mod rejection;
+mod scrub;
 mod support;
 mod watch;
 
@@ -41,7 +43,9 @@ pub use member::{
     RemoveMemberRequest, Role, SetMemberRequest, SnapshotTransfer, TransferDirection,
     TransferLeaderRequest,
 };
+pub use preview::*;
 pub use query::*;
+pub use scrub::ScrubStatus;
 pub use support::{Diagnostics, SetLogLevelRequest, SlowRequest};
 pub use watch::{
     Cursor, Event, EventKind, MAX_WATCH_WAIT, PreviousValue, WatchReply, WatchRequest, WatchTarget,

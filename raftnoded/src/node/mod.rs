@@ -352,6 +352,11 @@ impl Node {
             upkeep::trim(member.clone(), Arc::clone(&state))
         });
         self.tasks.extend([reclaim, expire, trim]);
+        let member = consensus.clone();
+        let sweep = tasks::restarting("sweeping replies", move || member.clone().sweep_regularly());
+        let member = consensus.clone();
+        let scrub = tasks::restarting("scrubbing files", move || member.clone().scrub_regularly());
+        self.tasks.extend([sweep, scrub]);
         self.service.join(Replica {
             cluster_id: membership.cluster_id,
             consensus: consensus.clone(),
@@ -360,7 +365,9 @@ impl Node {
         });
         let service = Arc::clone(&self.service);
         let resize = tasks::restarting("memory pools", move || Arc::clone(&service).resize_pools());
-        self.tasks.push(resize);
+        let service = Arc::clone(&self.service);
+        let jobs = tasks::restarting("large changes", move || Arc::clone(&service).run_jobs());
+        self.tasks.extend([resize, jobs]);
         systemd::status(&systemd::describe(&consensus));
         self.service.set_ready();
         Ok(consensus)

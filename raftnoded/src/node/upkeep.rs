@@ -78,7 +78,9 @@ pub(crate) async fn trim(consensus: Consensus, engine: Arc<dyn Engine>) {
             let Ok(Ok(due)) = tokio::task::spawn_blocking(search).await else {
                 break;
             };
-            pause = IDLE.max(began.elapsed() * SEARCH_PAUSE);
+            // A spared revision must go before writes fill the memory.
+            let least = if shortage.bytes > 0 { BUSY } else { IDLE };
+            pause = least.max(began.elapsed() * SEARCH_PAUSE);
             let mut is_trimming = !due.is_empty();
             for upkeep in due {
                 is_trimming = is_trimming && step(&consensus, upkeep).await;

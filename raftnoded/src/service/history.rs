@@ -4,8 +4,8 @@
 
 use common::{
     Client, Error,
-    protocol::{HistoryQuery, HistoryReply, Query, QueryReply},
-    types::{Consistency, CountReply, GetReply},
+    protocol::{Feature, HistoryQuery, HistoryReply, JobOutcome, Query, QueryReply, Revert},
+    types::{Consistency, CountReply, GetReply, UndoPreview},
 };
 
 use super::{
@@ -15,8 +15,9 @@ use super::{
     read::{Members, Read, ReadView, Reading},
 };
 use crate::{
+    engine::Reader,
     limits::PAGE_BYTES,
-    state_machine::{self, Past},
+    state_machine::{self, KeyRange, Past},
 };
 
 impl Read for HistoryQuery {
@@ -39,11 +40,27 @@ impl Read for HistoryQuery {
     }
 
     async fn run(&self, reading: &Reading<'_>) -> Result<HistoryReply, Error> {
+        if let Self::Scrub(_) = self {
+            // Boxed to keep the request's future small.
+            let survey = Box::pin(reading.service.survey_scrub(reading.replica));
+            return Ok(HistoryReply::Scrub(survey.await));
+        }
+        if let Self::At(..) | Self::PreviewUndo(_) | Self::Diff(_) = self {
+            reading.check_date()?;
+        }
+        // They predict what only that level does.
+        if let Self::PreviewUndo(_) | Self::PreviewDelete(_) = self {
+            reading.service.check_level(Feature::SafeUndo.level())?;
+        }
         reading.on_thread(self, || reading.view()).await
     }
 
-    fn reply(&self, view: &ReadView, permit: &Permit) -> Result<HistoryReply, Error> {
-        let state = &*view.state;
+    fn reply(
+        &self,
+        state: &dyn Reader,
+        view: &ReadView,
+        permit: &Permit,
+    ) -> Result<HistoryReply, Error> {
         Ok(match self {
             Self::At(moment, query) => {
                 let past = Past::new(state, past_namespace(query)?, *moment, view.date.millis())?;
@@ -54,7 +71,41 @@ impl Read for HistoryQuery {
                 page.staleness = view.staleness;
                 HistoryReply::Changes(page)
             }
-            Self::PlanUndo(undo) => HistoryReply::Plan(state_machine::plan_undo(state, undo)?),
+            Self::PlanUndo(undo) if !Feature::SafeUndo.at_level(state_machine::level(state)?) => {
+                state_machine::check_level1_undo(state, undo)?;
+                HistoryReply::Plan(state_machine::plan_undo(state, undo)?)
+            }
+            Self::PlanUndo(undo) => {
+                HistoryReply::Plan(preview_undo(state, view, &undo.clone().into())?.effects)
+            }
+            Self::PreviewUndo(revert) => {
+                HistoryReply::UndoPreview(preview_undo(state, view, revert)?)
+            }
+            Self::PreviewDelete(delete) => {
+                let (room, shortage) = (view.space.room(), view.space.shortage());
+                HistoryReply::DeletePreview(state_machine::preview_delete(
+                    state, delete, room, shortage,
+                )?)
+            }
+            Self::Diff(diff) => HistoryReply::Diff(state_machine::diff(
+                state,
+                diff,
+                view.date.millis(),
+                PAGE_BYTES,
+            )?),
+            Self::FindJob(find) => {
+                let (jobs, keys) = (
+                    state_machine::jobs(state)?,
+                    KeyRange::with_prefix(&find.prefix),
+                );
+                let job = jobs.iter().find(|job| job.locks(&find.namespace, keys));
+                HistoryReply::Job(job.map(state_machine::Job::describe))
+            }
+            Self::JobOutcome(JobOutcome(job)) => {
+                let reply = state_machine::job_outcome(state, *job, permit.author().user)?;
+                HistoryReply::JobOutcome(reply.map(|it| Box::new(it.map_err(Error::from))))
+            }
+            Self::Scrub(_) => return Err(internal("no view has the progress of the members")),
             Self::Describe(name) => {
                 let mut all = state_machine::describe_histories(state, name.as_deref())?;
                 all.retain(|history| permit.shows(&history.namespace));
@@ -62,6 +113,17 @@ impl Read for HistoryQuery {
             }
         })
     }
+}
+
+fn preview_undo(
+    state: &dyn Reader,
+    view: &ReadView,
+    revert: &Revert,
+) -> Result<UndoPreview, Error> {
+    let plan =
+        state_machine::preview_undo(state, revert, view.date.millis(), view.space.shortage())?;
+    view.space.admit_undo(&plan.needs)?;
+    Ok(plan.preview)
 }
 
 /// Runs a query on a past state that was found in `view`.

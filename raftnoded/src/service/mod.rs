@@ -20,12 +20,14 @@ mod commands;
 mod data;
 mod follower;
 mod history;
+mod job;
 mod limits;
 mod observe;
 mod query;
 mod read;
 mod route;
 mod script;
+mod scrub;
 mod topics;
 mod watch;
 mod write;
@@ -73,6 +75,7 @@ use observe::{
 use query::views;
 use read::ReadView;
 use route::Forwarder;
+use scrub::Survey;
 use topics::Census;
 
 pub(crate) use access::{Caller, Identity, Protocol, audit::open as open_audit_log};
@@ -179,6 +182,7 @@ pub struct Service {
     /// For scripts, which run on another thread and check their calls here.
     own: Weak<Self>,
     census: Census,
+    survey: Survey,
     audit: AuditLog,
     budget: Arc<Budget>,
     /// The account of the clients inside this member.
@@ -193,6 +197,7 @@ pub struct Service {
     /// The ports for clients.
     ports: Mutex<Vec<Places>>,
     watches: TaskTracker,
+    job_started: tokio::sync::Notify,
     /// Running requests. It is closed when the member starts to drain.
     requests: TaskTracker,
     ready: AtomicBool,
@@ -216,6 +221,7 @@ impl Service {
             scripts: Scripts::new(&node.config.redis_databases.0),
             own: own.clone(),
             census: Census::default(),
+            survey: Survey::default(),
             audit: AuditLog::new(node.name.clone(), node.config.audit_log.clone()),
             embedded: Account::embedded(&budget),
             budget,
@@ -228,6 +234,7 @@ impl Service {
             clients: Clients::default(),
             ports: Mutex::default(),
             watches: TaskTracker::new(),
+            job_started: tokio::sync::Notify::new(),
             requests: TaskTracker::new(),
             stopping: CancellationToken::new(),
             ready: AtomicBool::new(false),

@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     backup,
+    engine::Reader,
     limits::{MAX_VIEWS, PAGE_BYTES},
     state_machine,
 };
@@ -75,14 +76,18 @@ impl Read for Query {
         Box::pin(run_without_expired(reading, self)).await
     }
 
-    fn reply(&self, view: &ReadView, permit: &Permit) -> Result<QueryReply, Error> {
+    fn reply(
+        &self,
+        state: &dyn Reader,
+        view: &ReadView,
+        permit: &Permit,
+    ) -> Result<QueryReply, Error> {
         let ReadView {
             revision,
             now,
             staleness,
             ..
         } = *view;
-        let state = &*view.state;
         Ok(match self {
             Query::Get(get) => QueryReply::Entry(GetReply {
                 entry: state_machine::get(state, get, now)?,
@@ -189,7 +194,16 @@ async fn run_without_expired(reading: &Reading<'_>, query: &Query) -> Result<Que
         }
         Plan::InView(id) => {
             let view = views.get(id).ok_or(Error::ViewNotFound)?;
-            reading.on_thread(query, || Ok(view)).await
+            let (namespace, _) = query.rules().activity().place.first();
+            if namespace.is_some_and(|it| reading.replica.hub.erasures().outdate(it, view.revision))
+            {
+                return Err(Error::ViewNotFound);
+            }
+            match reading.on_thread(query, || Ok(view)).await {
+                // A job never ends in a view.
+                Err(Error::Locked { .. }) => Err(Error::ViewNotFound),
+                result => result,
+            }
         }
         Plan::CloseView(id) => {
             views.remove(id);
@@ -220,7 +234,7 @@ async fn read_keys(reading: &Reading<'_>, query: &Query) -> Result<QueryReply, E
         budget.take_turn().await;
         // A lookup takes as long as copying about this many bytes.
         budget.spend(parts * 1024);
-        return query.reply(&reading.view()?, &reading.permit);
+        return reading.view()?.answer(query, &reading.permit);
     }
     // Boxed to keep the request's future small.
     Box::pin(reading.on_thread(query, || reading.view())).await

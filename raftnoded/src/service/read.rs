@@ -15,7 +15,10 @@
 //! - The member that gives the final result counts the read, even if that result is a refusal.
 
 use std::{
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -34,7 +37,7 @@ use super::{
 use crate::process::failpoint::{self, Switch};
 use crate::{
     engine::{Reader, View},
-    raft::{Date, ReadError},
+    raft::{Date, FreeSpace, ReadError},
     state_machine::{self, Upkeep},
 };
 
@@ -60,8 +63,13 @@ pub(super) trait Read: Clone + Send + Sync + 'static {
     fn run(&self, reading: &Reading<'_>)
     -> impl Future<Output = Result<Self::Reply, Error>> + Send;
 
-    /// Computes the reply from a view. This may block.
-    fn reply(&self, view: &ReadView, permit: &Permit) -> Result<Self::Reply, Error>;
+    /// Computes the reply from the `state` of a view. This may block.
+    fn reply(
+        &self,
+        state: &dyn Reader,
+        view: &ReadView,
+        permit: &Permit,
+    ) -> Result<Self::Reply, Error>;
 }
 
 /// The members that can answer a read.
@@ -104,14 +112,22 @@ type Age = Option<Duration>;
 /// A state that does not change.
 #[derive(Clone)]
 pub(super) struct ReadView {
-    pub(super) state: View,
+    state: View,
     /// The index of the last entry that the state has applied.
     pub(super) revision: u64,
     /// The time of the cluster, from which TTLs count.
     pub(super) now: u64,
     pub(super) date: Date,
+    pub(super) space: Arc<FreeSpace>,
     /// The age of the state, if the read is stale.
     pub(super) staleness: Option<Staleness>,
+}
+
+impl ReadView {
+    /// Returns the reply to a read, unless it meets the keys of a job.
+    pub(super) fn answer<R: Read>(&self, request: &R, permit: &Permit) -> Result<R::Reply, Error> {
+        state_machine::respecting_locks(&*self.state, |state| request.reply(state, self, permit))
+    }
 }
 
 /// One attempt of a read on this member. It has a permit, and the state is recent enough.
@@ -265,6 +281,7 @@ impl Reading<'_> {
             revision,
             now: self.now(),
             date: self.replica.consensus.date().clone(),
+            space: Arc::clone(self.replica.consensus.free_space()),
             staleness: self.staleness(revision),
         })
     }
@@ -283,7 +300,7 @@ impl Reading<'_> {
                 let is_same = access.is_ok_and(|it| it == permit.author().access);
                 self.is_permitted_scan.store(is_same, Relaxed);
             }
-            move || request.reply(&view?, &permit)
+            move || view?.answer(&request, &permit)
         });
         replying.await?
     }
@@ -292,6 +309,17 @@ impl Reading<'_> {
     pub(super) fn is_date_outdated(&self) -> Result<bool, Error> {
         let (state, date) = (&*self.replica.engine, self.replica.consensus.date());
         Ok(!date.is_known() || state_machine::is_date_outdated(state, self.now(), date.millis())?)
+    }
+
+    /// Asks for a retry until the log has the last jump of the date. A time would name the wrong revision.
+    pub(super) fn check_date(&self) -> Result<(), Error> {
+        match self.replica.consensus.has_new_jump() {
+            true => Err(Error::Overloaded {
+                reason: "the date of the cluster has just jumped".to_owned(),
+                retry_after: Duration::from_millis(100),
+            }),
+            false => Ok(()),
+        }
     }
 
     /// Returns whether any key may have expired since the last write.

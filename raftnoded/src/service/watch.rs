@@ -26,6 +26,9 @@ const BOUNDS: Bounds = Bounds {
 /// How often a waiting member checks that it is in contact with a leader.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How often a watch that reads a history checks whether a job is complete.
+const LOCKED_PAUSE: Duration = Duration::from_millis(20);
+
 impl Service {
     /// Returns the hub once it has every change that was acknowledged before the call.
     pub(crate) async fn current_hub(&self) -> Result<&Hub, Error> {
@@ -76,6 +79,7 @@ impl Service {
                 found = replica.hub.poll(&selection, from, BOUNDS, slice) => found,
                 () = self.stopping.cancelled() => return Err(Error::ShuttingDown),
             };
+            let found = found.map(|it| replica.hub.erasures().hide(namespace, it));
             let lacks = |event: &Event| lacks_values(&request, event);
             let found = match found {
                 Ok(found) if !found.events.iter().any(lacks) => found,
@@ -137,6 +141,10 @@ impl Service {
         let (mut events, mut next) = match reading.await?.map_err(Error::from) {
             Ok(found) => found,
             Err(Error::RevisionUnavailable { oldest, .. }) => return Err(compacted(oldest + 1)),
+            Err(Error::Locked { .. }) => {
+                tokio::time::sleep(LOCKED_PAUSE).await;
+                (Vec::new(), from)
+            }
             Err(Error::NoHistory { .. } | Error::Rejected(_)) => return Err(compacted(oldest)),
             Err(error) => return Err(error),
         };

@@ -2,7 +2,7 @@
 
 use common::{
     Error,
-    protocol::{Command, Feature, Outcome},
+    protocol::{Command, Feature, Outcome, Undo},
     types::{FeatureLevel, Tag},
 };
 use sha2::{Digest, Sha256};
@@ -38,7 +38,7 @@ impl Service {
                 let replica = self.replica()?;
                 let space = replica.consensus.free_space();
                 let (cost, uses) = commands::cost_of(command);
-                let _turn = match cost.is_exclusive {
+                let turn = match cost.is_exclusive {
                     // Boxed, because the future of each request has room for it.
                     true => Some(Box::pin(self.budget.exclude(call.reply_deadline())).await?),
                     false => None,
@@ -62,6 +62,12 @@ impl Service {
                         // Boxed, because the future of each request has room for it.
                         Box::pin(self.check_memory(replica, command, policy)).await?;
                     }
+                    if let Command::Undo(undo) = command
+                        && !replica.consensus.has(Feature::SafeUndo)
+                    {
+                        // Boxed to keep the request's future small.
+                        Box::pin(self.check_level1_undo(replica, undo)).await?;
+                    }
                     if line.is_none()
                         && let Some(audit) = commands::of_command(command).audit()
                     {
@@ -83,6 +89,11 @@ impl Service {
                     };
                     let result = match proposed {
                         Ok(Err(refusal)) if refusal.is_outdated() => continue,
+                        Ok(Ok(Outcome::Started(job))) => {
+                            drop((turn, reserved));
+                            // Boxed to keep the request's future small.
+                            Box::pin(self.await_job(job, author.user, call.reply_deadline())).await
+                        }
                         Ok(reply) => reply.map_err(Error::from),
                         Err(error) => Err(error),
                     };
@@ -124,6 +135,9 @@ impl Service {
         command: &Command,
         policy: Policy,
     ) -> Result<(), Error> {
+        if matches!(command, Command::DeletePrefix(_)) && replica.consensus.has(Feature::Jobs) {
+            return Ok(());
+        }
         let checking = self.budget.scans.run(|| {
             let (view, command) = (replica.engine.snapshot(), command.clone());
             move || {
@@ -132,6 +146,14 @@ impl Service {
             }
         });
         checking.await??.map_or(Ok(()), Err)
+    }
+
+    async fn check_level1_undo(&self, replica: &Replica, undo: &Undo) -> Result<(), Error> {
+        let checking = self.budget.scans.run(|| {
+            let (view, undo) = (replica.engine.snapshot(), undo.clone());
+            move || state_machine::check_level1_undo(&*view, &undo)
+        });
+        checking.await?
     }
 
     /// Rejects a log entry that a member may be unable to store.

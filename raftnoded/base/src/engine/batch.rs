@@ -12,7 +12,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use super::{EngineError, Reader, Record, Scan, Slice, is_empty_range, key::Key};
 
-/// The work of finding or writing a record, without its bytes.
+/// The work of finding or writing a record, without its bytes. It decides whether an undo runs in pieces, so a change
+/// needs a new feature level.
 const RECORD_WORK: u64 = 256;
 
 /// Puts and deletes, at most one per key.
@@ -57,6 +58,20 @@ pub struct Changed<'a> {
     pub after: Option<&'a Slice>,
 }
 
+/// A range of records that must not be read, because a revision is changing them.
+pub struct Lock {
+    pub revision: u64,
+    pub range: (Bound<Slice>, Bound<Slice>),
+}
+
+impl Lock {
+    fn overlaps(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool {
+        let (first, last) = &self.range;
+        !is_empty_range(start, last.as_ref().map(AsRef::as_ref))
+            && !is_empty_range(first.as_ref().map(AsRef::as_ref), end)
+    }
+}
+
 /// Collects writes over a reader, and reads as if they were written already.
 pub struct Batch<'a> {
     base: &'a dyn Reader,
@@ -65,6 +80,7 @@ pub struct Batch<'a> {
     savepoints: Vec<BTreeMap<Key, Option<Option<Slice>>>>,
     work: AtomicU64,
     max_work: u64,
+    locks: Vec<Lock>,
 }
 
 impl<'a> Batch<'a> {
@@ -75,6 +91,19 @@ impl<'a> Batch<'a> {
             savepoints: Vec::new(),
             work: AtomicU64::new(0),
             max_work: u64::MAX,
+            locks: Vec::new(),
+        }
+    }
+
+    /// Makes reads of these ranges, and of no others, fail with [`EngineError::Locked`].
+    pub fn set_locks(&mut self, locks: Vec<Lock>) {
+        self.locks = locks;
+    }
+
+    fn check_locks(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Result<(), EngineError> {
+        match self.locks.iter().find(|lock| lock.overlaps(start, end)) {
+            Some(&Lock { revision, .. }) => Err(EngineError::Locked { revision }),
+            None => Ok(()),
         }
     }
 
@@ -178,6 +207,7 @@ impl<'a> Batch<'a> {
 
 impl Reader for Batch<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
+        self.check_locks(Bound::Included(key), Bound::Included(key))?;
         let found = match self.writes.0.get(&Key::new(key)) {
             Some(written) => written.clone(),
             None => self.base.get(key)?,
@@ -189,6 +219,9 @@ impl Reader for Batch<'_> {
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, reverse: bool) -> Scan<'_> {
         if is_empty_range(start, end) {
             return Box::new(std::iter::empty());
+        }
+        if let Err(locked) = self.check_locks(start, end) {
+            return Box::new(std::iter::once(Err(locked)));
         }
         // Also counts the records that the batch hides.
         let base = Box::new(self.base.scan(start, end, reverse).map(|found| {

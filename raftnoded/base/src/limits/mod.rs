@@ -75,7 +75,7 @@ const _: () = assert!(MAX_REPLY as usize + LARGEST_VALUE < MAX_REPLY_BYTES);
 
 // Commands
 
-/// The maximum memory of the deletes by prefix in a command: enough for a million keys of 32 bytes.
+/// The maximum memory of the deletes by prefix that run in one piece: enough for a million keys of 32 bytes.
 pub const MAX_DELETION_BYTES: u64 = 128 << 20;
 
 /// The least that the data of a member may exceed `--max-memory`. The last write below the limit must fit, with the
@@ -128,7 +128,16 @@ pub const MAX_SCAN: u64 = 10_000;
 /// The work after which a run ends early.
 pub const RUN_WORK: u64 = 8 << 20;
 
-/// The maximum memory of the changes that a history records for one revision. Other writes wait for them.
+/// The maximum number of keys that a delete by prefix or an undo changes in one log entry.
+pub const PIECE_KEYS: u32 = 1000;
+
+/// The size of the records at which such a piece is complete.
+pub const PIECE_BYTES: u64 = 512 << 10;
+
+/// The maximum number of changes that run in pieces at the same time.
+pub const MAX_JOBS: usize = 16;
+
+/// The maximum memory of the changes that a history records for one log entry. Other writes wait for them.
 pub const MAX_REVISION_BYTES: u64 = 512 << 20;
 
 /// The maximum size of the texts of all stored scripts.
@@ -169,6 +178,9 @@ pub const MAX_PEER_FRAME: usize = 80 * MIB;
 
 /// The largest log entry. A frame may have it after almost a batch of others, and needs some bytes for its fields.
 pub const MAX_ENTRY: usize = MAX_PEER_FRAME - 2 * BATCH_BYTES;
+
+/// The maximum size of the plan of an undo. Only changes that are not adjacent in the history add to it.
+pub const MAX_PLAN_BYTES: usize = MAX_ENTRY / 2;
 
 /// The longest payload of a record in the log. It does not depend on settings, so each member can store what a
 /// leader sends.

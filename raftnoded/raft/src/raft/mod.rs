@@ -50,6 +50,7 @@ mod released;
 mod runtime;
 pub mod salvage;
 mod scripted;
+mod scrub;
 #[cfg(test)]
 mod simulation;
 mod space;
@@ -228,6 +229,7 @@ pub struct Consensus {
     samples: Arc<LogSamples>,
     changes: Arc<Changes>,
     levels: Arc<Levels>,
+    scrub: Arc<Mutex<scrub::Progress>>,
     vote_requests: Arc<VoteRequests>,
     /// The keys of members that this one does not have in its membership yet. Other members named them.
     new_keys: Arc<Mutex<BTreeMap<u64, KeyHash>>>,
@@ -298,6 +300,7 @@ impl Consensus {
             samples: Arc::default(),
             changes: Arc::default(),
             levels: Arc::new(Levels::new(Arc::clone(&server.required))),
+            scrub: Arc::default(),
             vote_requests: Arc::default(),
             new_keys: Arc::new(Mutex::new(new_keys)),
             stranger: Arc::default(),
@@ -458,7 +461,7 @@ impl Consensus {
         &self.log
     }
 
-    pub fn free_space(&self) -> &FreeSpace {
+    pub fn free_space(&self) -> &Arc<FreeSpace> {
         &self.space
     }
 

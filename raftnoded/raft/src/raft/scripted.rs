@@ -92,7 +92,10 @@ fn rehearse(state: &dyn Reader, drafts: Vec<Draft>) -> Result<Vec<Rehearsed>, En
                 true => started.elapsed() < TRANSACTION_TIME,
                 false => began.elapsed() < BATCH_TIME,
             };
-            let rehearsed = rehearsal.rehearse(draft, &mut *interpreter, has_time)?;
+            let rehearsed = match rehearsal.rehearse(draft, &mut *interpreter, has_time) {
+                Err(locked @ EngineError::Locked { .. }) => Err(locked.into()),
+                rehearsed => rehearsed?,
+            };
             entry = rehearsed.as_ref().ok().cloned();
             bytes += entry.as_ref().map_or(0, Vec::len);
             entries.push(rehearsed.map_err(Refusal::from));

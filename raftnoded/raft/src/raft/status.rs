@@ -264,8 +264,18 @@ impl Consensus {
         &self.date
     }
 
-    /// Returns the time until the leader must write a tick of the clock, if something has a deadline.
+    /// Returns whether the date has jumped after the last log entry.
+    pub fn has_new_jump(&self) -> bool {
+        let (clock, date) = (&self.clock, &self.date);
+        date.has_jumped() && clock.due_jump(clock.now(), date.millis()).is_some()
+    }
+
+    /// Returns the time until the leader must write a tick of the clock, if something has a deadline or the date has
+    /// jumped.
     pub fn until_tick(&self) -> Option<Duration> {
+        if self.has_new_jump() {
+            return Some(Duration::ZERO);
+        }
         // If the state cannot be read, the member stops when it applies the next entry.
         let left = self.clock.until_tick().ok()??;
         let is_due =

@@ -35,6 +35,13 @@ pub(crate) fn extract(
         let message = format!("{source} has no namespace {namespace:?}; it has {names}");
         return Err(Failure::new(DATA, message));
     }
+    // Unlike a backup, the snapshot of a member may have half of a change.
+    if state_machine::require_unlocked(&state, namespace, state_machine::KeyRange::ALL).is_err() {
+        let message = format!(
+            "{source} was taken during a large delete or undo; use a backup, or restore it and export the namespace"
+        );
+        return Err(Failure::new(DATA, message));
+    }
     let unwritable = |error: io::Error| Failure::new(1, format!("cannot write the keys: {error}"));
     let revision = header.applied.map_or(0, |applied| applied.index);
     write_sorted(output, &Line::header(namespace, None, revision)).map_err(unwritable)?;

@@ -220,10 +220,10 @@ impl Connection<'_> {
 
     /// Runs MSETs in order, and writes their replies. They share log entries.
     async fn store_all(&mut self, stores: Vec<(Version, Call, Steps)>) -> io::Result<()> {
-        let backend = self.backend.clone();
+        let (backend, id) = (self.backend.clone(), self.session.origin.id);
         let queued = stores.into_iter().map(|(version, call, steps)| {
             let bytes = steps.size(0..steps.len());
-            let stored = backend.pipeline.store(steps.into_vec(), bytes);
+            let stored = backend.pipeline.store(id, steps.into_vec(), bytes);
             async move { (version, call, stored.await) }
         });
         for (version, call, stored) in self.attend(join_all(queued.collect::<Vec<_>>())).await? {

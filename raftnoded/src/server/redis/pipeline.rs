@@ -7,10 +7,12 @@
 //! The commands of one connection stay together and in order. A request may end after any step. Connections
 //! that got no result are the first in the next request, so an expensive pipeline cannot keep others waiting.
 //!
+//! Steps that meet the keys of a large delete or undo are parked until it is complete, so that others can pass.
+//!
 //! The steps of a connection that has stopped waiting are dropped, unless the leader may have received them.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -23,7 +25,10 @@ use common::{
     protocol::{Command, Payload, Query, ReadSteps, Run, Step, StepResult},
     types::{Comparison, Consistency, GetMany, Operation, Txn, TxnResult},
 };
-use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::{
+    sync::{Mutex, mpsc, oneshot},
+    task::JoinSet,
+};
 
 use super::{TIMEOUT, attend::CHECK_EVERY};
 use crate::{process::tasks, service::budget::Budget};
@@ -59,6 +64,8 @@ struct Submission {
     limited_by: Option<Arc<Budget>>,
     /// Whether the steps need a request of their own.
     is_alone: bool,
+    /// The connection, if it may have several submissions. They keep their order.
+    connection: Option<i64>,
     reply: oneshot::Sender<Ran>,
 }
 
@@ -99,7 +106,8 @@ impl Pipeline {
     pub(super) fn new(client: &Client) -> Self {
         let queue = |is_atomic| {
             let (queue, submissions) = mpsc::unbounded_channel();
-            let (client, submissions) = (client.clone(), Arc::new(Mutex::new(submissions)));
+            let (client, submissions) =
+                (client.reporting_locks(), Arc::new(Mutex::new(submissions)));
             let run = move || run_all(client.clone(), Arc::clone(&submissions), is_atomic);
             // It ends when the queue is dropped.
             tasks::restarting("Redis commands", run).detach();
@@ -124,16 +132,17 @@ impl Pipeline {
             true => &self.reads,
             false => &self.others,
         };
-        submit(queue, steps, bytes, limited_by).await
+        submit(queue, steps, bytes, limited_by, None).await
     }
 
     /// Runs steps that only store values: all of them, or none.
     pub(super) fn store(
         &self,
+        connection: i64,
         steps: Vec<Step>,
         bytes: usize,
     ) -> impl Future<Output = Ran> + use<> {
-        submit(&self.stores, steps, bytes, None)
+        submit(&self.stores, steps, bytes, None, Some(connection))
     }
 }
 
@@ -143,6 +152,7 @@ fn submit(
     steps: Vec<Step>,
     bytes: usize,
     limited_by: Option<Arc<Budget>>,
+    connection: Option<i64>,
 ) -> impl Future<Output = Ran> + use<> {
     let (reply, result) = oneshot::channel();
     let _ = queue.send(Submission {
@@ -151,6 +161,7 @@ fn submit(
         deadline: Instant::now() + TIMEOUT,
         limited_by,
         is_alone: false,
+        connection,
         reply,
     });
     async { result.await.unwrap_or(Err(Error::ShuttingDown)) }
@@ -259,11 +270,19 @@ async fn run_all(
     let mut waiting = Waiting::new();
     // While requests succeed, the commands behind them do not time out.
     let mut earliest_deadline = Instant::now();
+    let mut jobs = JoinSet::new();
     loop {
+        while let Some(Ok(job)) = jobs.try_join_next() {
+            waiting.resume(job);
+        }
         if waiting.submissions.is_empty() {
-            match submissions.recv().await {
-                Some(first) => waiting.submissions.push_back(first),
-                None => return,
+            tokio::select! {
+                biased;
+                next = submissions.recv() => match next {
+                    Some(first) => waiting.submissions.push_back(first),
+                    None => return,
+                },
+                Some(Ok(job)) = jobs.join_next() => waiting.resume(job),
             }
         }
         gather(&submissions).await;
@@ -295,7 +314,13 @@ async fn run_all(
             }
             _ => {}
         }
-        waiting.settle(together, ran, rest);
+        if let Some(job) = waiting.settle(together, ran, rest) {
+            jobs.spawn(async move {
+                // The steps try again after the timeout, so that reads notice an outage.
+                let _ = tokio::time::timeout(TIMEOUT, client.await_job(job)).await;
+                job
+            });
+        }
     }
 }
 
@@ -314,6 +339,8 @@ async fn all_left(together: &Together, is_withdrawn: &AtomicBool) {
 /// The submissions that wait for a request, in order.
 struct Waiting {
     submissions: VecDeque<Submission>,
+    /// Those that wait for a job, by its revision.
+    parked: BTreeMap<u64, Vec<Submission>>,
     window: Window,
 }
 
@@ -324,7 +351,16 @@ impl Waiting {
     fn new() -> Self {
         Self {
             submissions: VecDeque::new(),
+            parked: BTreeMap::new(),
             window: Window::new(),
+        }
+    }
+
+    /// Lets the submissions that have waited for a job go first.
+    fn resume(&mut self, job: u64) {
+        for mut submission in self.parked.remove(&job).into_iter().flatten().rev() {
+            submission.deadline = Instant::now() + TIMEOUT;
+            self.submissions.push_front(submission);
         }
     }
 
@@ -333,6 +369,16 @@ impl Waiting {
         let (mut together, mut steps, mut bytes) = (Together::new(), Vec::new(), 0);
         while let Some(mut next) = self.submissions.pop_front() {
             if next.reply.is_closed() {
+                continue;
+            }
+            let is_earlier = |it: &Submission| it.connection == next.connection;
+            if next.connection.is_some()
+                && let Some(parked) = self
+                    .parked
+                    .values_mut()
+                    .find(|it| it.iter().any(is_earlier))
+            {
+                parked.push(next);
                 continue;
             }
             if next
@@ -358,8 +404,9 @@ impl Waiting {
         (together, steps)
     }
 
-    /// Hands out the results of a request. `rest` has the steps that did not run.
-    fn settle(&mut self, together: Together, ran: Ran, rest: Vec<Step>) {
+    /// Hands out the results of a request. `rest` has the steps that did not run. Returns the job for which they wait,
+    /// unless others already do.
+    fn settle(&mut self, mut together: Together, ran: Ran, rest: Vec<Step>) -> Option<u64> {
         let (results, is_alone) = match ran {
             Ok(results) => {
                 self.window.adapt(results.len() + rest.len(), results.len());
@@ -367,9 +414,18 @@ impl Waiting {
             }
             // For example on a full disk, which accepts deletes.
             Err(error) if together.len() > 1 && is_content_error(&error) => (Vec::new(), true),
+            Err(Error::Locked { revision }) => {
+                let (_, mut submission) = together.pop()?;
+                (submission.steps, submission.is_alone) = (rest, false);
+                let parked = self.parked.entry(revision).or_default();
+                parked.push(submission);
+                return (parked.len() == 1).then_some(revision);
+            }
             Err(error) => {
-                let together = together.into_iter();
-                return together.for_each(|(_, one)| one.finish(Err(error.clone())));
+                for (_, one) in together {
+                    one.finish(Err(error.clone()));
+                }
+                return None;
             }
         };
         let (mut results, mut rest) = (results.into_iter(), rest.into_iter());
@@ -388,6 +444,7 @@ impl Waiting {
         for submission in again.into_iter().rev() {
             self.submissions.push_front(submission);
         }
+        None
     }
 }
 
@@ -397,6 +454,7 @@ fn is_content_error(error: &Error) -> bool {
     matches!(
         error,
         Error::ReadOnly { .. }
+            | Error::Locked { .. }
             | Error::TooLarge { .. }
             | Error::Invalid { .. }
             | Error::UpgradeRequired { .. }
@@ -425,9 +483,30 @@ mod tests {
             deadline: Instant::now(),
             limited_by: None,
             is_alone: false,
+            connection: None,
             reply,
         });
         result
+    }
+
+    #[test]
+    fn only_its_own_connection_waits_behind_a_locked_step() {
+        let mut waiting = Waiting::new();
+        let _results = ["locked", "other", "later"].map(|key| add(&mut waiting, key));
+        for (submission, connection) in waiting.submissions.iter_mut().zip([1, 2, 1]) {
+            submission.connection = Some(connection);
+        }
+        let locked = || Err(Error::Locked { revision: 7 });
+        let (together, all) = waiting.take();
+        assert_eq!(waiting.settle(together, locked(), all.clone()), None);
+        let (alone, steps) = waiting.take();
+        assert_eq!(waiting.settle(alone, locked(), steps), Some(7));
+
+        assert_eq!(waiting.take().1, all[1..2]);
+        assert_eq!(waiting.take().1, []);
+        waiting.resume(7);
+        assert_eq!(waiting.take().1, all[..1]);
+        assert_eq!(waiting.take().1, all[2..]);
     }
 
     #[test]

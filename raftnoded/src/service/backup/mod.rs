@@ -5,13 +5,13 @@
 
 pub(super) mod schedules;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Instant};
 
 use bytes::Bytes;
 use common::{Error, types::BACKUP_IDLE};
 use parking_lot::Mutex;
 
-use super::{Replica, budget::pool::Pool, internal, read::applied};
+use super::{Replica, budget::pool::Pool, internal, job::POLL_EVERY, read::applied};
 use crate::state_machine::{self, SnapshotWriter};
 
 /// The maximum number of open backups. Each keeps old data that was overwritten or deleted.
@@ -84,9 +84,19 @@ pub(super) struct Pinned {
     pub(super) estimated_bytes: u64,
 }
 
-/// Pins the state of this member.
-pub(super) async fn pin(replica: &Replica) -> Result<Pinned, Error> {
-    let view = replica.engine.snapshot();
+/// Pins the state of this member. It waits for running jobs, because a backup lacks the history that completes them.
+pub(super) async fn pin(replica: &Replica, until: Option<Instant>) -> Result<Pinned, Error> {
+    let view = loop {
+        let view = replica.engine.snapshot();
+        let Some(revision) = state_machine::jobs(&*view)?.first().map(|job| job.revision) else {
+            break view;
+        };
+        if until.is_some_and(|until| Instant::now() >= until) {
+            return Err(Error::Locked { revision });
+        }
+        drop(view);
+        tokio::time::sleep(POLL_EVERY).await;
+    };
     let cluster_id = replica.cluster_id;
     let prepared = tokio::task::spawn_blocking(move || {
         let all = state_machine::namespaces(&*view)?;

@@ -203,7 +203,9 @@ impl Service {
             revision,
             estimated_bytes,
             ..
-        } = pin(replica).await.map_err(|error| error.to_string())?;
+        } = pin(replica, None)
+            .await
+            .map_err(|error| error.to_string())?;
         // They may take the space that this backup needs.
         let cleaned = storage.remove_unfinished(revision).await;
         let name = backup::file_name(running.began, revision, &self.node.name);

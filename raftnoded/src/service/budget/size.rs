@@ -72,7 +72,12 @@ pub(crate) fn of_history(reply: &HistoryReply) -> usize {
         HistoryReply::At(reply) => return of_reply(reply),
         HistoryReply::Changes(page) => 2 * page.changes.len(),
         HistoryReply::Plan(plan) => plan.keys.len(),
+        HistoryReply::Scrub(members) => members.len(),
         HistoryReply::Histories(all) => all.len(),
+        HistoryReply::UndoPreview(preview) => preview.effects.keys.len(),
+        HistoryReply::DeletePreview(preview) => preview.not_kept_keys.len(),
+        HistoryReply::Diff(page) => 2 * page.differences.len(),
+        HistoryReply::Job(_) | HistoryReply::JobOutcome(_) => 0,
     };
     encoded(reply) + parts * PART_BYTES
 }

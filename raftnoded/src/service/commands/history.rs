@@ -2,17 +2,23 @@
 
 use common::{
     Error,
-    protocol::{HistoryQuery, PurgeHistory, Query, SetHistory, Undo},
+    protocol::{HistoryQuery, PreviewDelete, PurgeHistory, Query, Revert, SetHistory, Undo},
     types::{
         Change, MAX_HISTORY_BYTES, MAX_TTL, MIN_HISTORY_AGE, MIN_HISTORY_BYTES, OperationKind,
     },
 };
 
 use super::{
-    Audit, Bounds, Checked, CommandRules, Cost, Label, Place, Plan, QueryRules, Rights, Uses,
-    of_query,
+    Audit, Bounds, Checked, Claim, CommandRules, Cost, Label, Place, Plan, QueryRules, Rights,
+    Uses, of_query,
 };
-use crate::service::limits::{check_key, check_name, check_range, invalid};
+use crate::service::limits::{check_key, check_name, check_prefix, check_range, invalid};
+use crate::state_machine::KeyRange;
+
+/// A small undo may use the reserve of a full cluster. The leader admits a large one by its plan.
+fn cost_of_undo() -> Cost {
+    Cost::adds(0).claiming(Claim::Work).exclusive()
+}
 
 impl CommandRules for Undo {
     fn limits(&self, _: &Bounds) -> Result<usize, Error> {
@@ -24,8 +30,7 @@ impl CommandRules for Undo {
     }
 
     fn cost(&self, _: Uses<'_, '_>) -> Cost {
-        // The log entry has the free memory, and `apply` compares the undo with that.
-        Cost::adds(0).exclusive()
+        cost_of_undo()
     }
 
     fn audit(&self) -> Option<Audit> {
@@ -34,6 +39,36 @@ impl CommandRules for Undo {
 
     fn activity(&self) -> Label<'_> {
         Label::write("undo", Place::key(&self.namespace, self.target.prefix()))
+    }
+}
+
+impl CommandRules for Revert {
+    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
+        check_range(&self.namespace, &self.target).map(|()| 0)
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        user.write(&self.namespace, &self.target)
+    }
+
+    fn cost(&self, _: Uses<'_, '_>) -> Cost {
+        cost_of_undo()
+    }
+
+    fn audit(&self) -> Option<Audit> {
+        None
+    }
+
+    fn activity(&self) -> Label<'_> {
+        Label::write("undo", Place::key(&self.namespace, self.target.prefix()))
+    }
+}
+
+/// Returns the rules of the delete in a preview.
+fn previewed(preview: &PreviewDelete) -> &dyn CommandRules {
+    match preview {
+        PreviewDelete::Keys(delete) => delete,
+        PreviewDelete::Prefix(delete) => delete,
     }
 }
 
@@ -110,6 +145,21 @@ impl QueryRules for HistoryQuery {
             }
             Self::Changes(list) => check_range(&list.namespace, &list.target),
             Self::PlanUndo(undo) => check_range(&undo.namespace, &undo.target),
+            Self::Scrub(scrub) => check_name(&scrub.namespace),
+            Self::PreviewUndo(undo) => check_range(&undo.namespace, &undo.target),
+            Self::PreviewDelete(PreviewDelete::Keys(delete)) => {
+                check_name(&delete.namespace)?;
+                delete
+                    .keys
+                    .iter()
+                    .try_for_each(|key| check_key(&delete.namespace, key))
+            }
+            Self::PreviewDelete(PreviewDelete::Prefix(delete)) => {
+                check_prefix(&delete.namespace, &delete.prefix)
+            }
+            Self::Diff(diff) => check_range(&diff.namespace, &diff.target),
+            Self::FindJob(find) => check_prefix(&find.namespace, &find.prefix),
+            Self::JobOutcome(_) => Ok(()),
             Self::Describe(name) => name.as_deref().map_or(Ok(()), check_name),
         }
     }
@@ -119,6 +169,17 @@ impl QueryRules for HistoryQuery {
             Self::At(_, query) => of_query(query).rights(user),
             Self::Changes(list) => user.read(&list.namespace, &list.target),
             Self::PlanUndo(undo) => undo.rights(user),
+            Self::Scrub(scrub) => scrub.rights(user),
+            Self::PreviewUndo(undo) => undo.rights(user),
+            // Without a key, no grant would be checked.
+            Self::PreviewDelete(PreviewDelete::Keys(delete)) if delete.keys.is_empty() => {
+                user.describe(&delete.namespace)
+            }
+            Self::PreviewDelete(preview) => previewed(preview).rights(user),
+            Self::Diff(diff) => user.read(&diff.namespace, &diff.target),
+            Self::FindJob(find) => user.read(&find.namespace, KeyRange::with_prefix(&find.prefix)),
+            // Only the user that started the job gets its outcome.
+            Self::JobOutcome(_) => Ok(()),
             Self::Describe(Some(name)) => user.describe(name),
             // The reply has only the namespaces that the user may describe.
             Self::Describe(None) => Ok(()),
@@ -128,25 +189,46 @@ impl QueryRules for HistoryQuery {
     fn parts(&self) -> usize {
         match self {
             Self::At(_, query) => of_query(query).parts(),
-            Self::Changes(_) | Self::PlanUndo(_) | Self::Describe(_) => 0,
+            Self::Scrub(_) => 0,
+            Self::PreviewDelete(preview) => previewed(preview).cost(&mut |_| {}).parts,
+            Self::Changes(_)
+            | Self::PlanUndo(_)
+            | Self::PreviewUndo(_)
+            | Self::Diff(_)
+            | Self::FindJob(_)
+            | Self::JobOutcome(_)
+            | Self::Describe(_) => 0,
         }
     }
 
     fn plan(&self) -> Plan<'_> {
         match self {
-            Self::Describe(Some(_)) => Plan::Lookup,
-            Self::At(..) | Self::Changes(_) | Self::PlanUndo(_) | Self::Describe(None) => {
-                Plan::Scan
-            }
+            Self::Scrub(_) => Plan::Lookup,
+            Self::Describe(Some(_))
+            | Self::FindJob(_)
+            | Self::JobOutcome(_)
+            | Self::PreviewDelete(PreviewDelete::Keys(_)) => Plan::Lookup,
+            Self::At(..)
+            | Self::Changes(_)
+            | Self::PlanUndo(_)
+            | Self::PreviewUndo(_)
+            | Self::PreviewDelete(PreviewDelete::Prefix(_))
+            | Self::Diff(_)
+            | Self::Describe(None) => Plan::Scan,
         }
     }
 
     fn activity(&self) -> Label<'_> {
         let place = match self {
             Self::At(_, query) => of_query(query).activity().place,
+            Self::Scrub(scrub) => scrub.activity().place,
             Self::Changes(list) => Place::key(&list.namespace, list.target.prefix()),
             Self::PlanUndo(undo) => undo.activity().place,
-            Self::Describe(_) => Place::Cluster,
+            Self::PreviewUndo(undo) => undo.activity().place,
+            Self::PreviewDelete(preview) => previewed(preview).activity().place,
+            Self::Diff(diff) => Place::key(&diff.namespace, diff.target.prefix()),
+            Self::FindJob(find) => Place::key(&find.namespace, &find.prefix),
+            Self::JobOutcome(_) | Self::Describe(_) => Place::Cluster,
         };
         Label::new("history", OperationKind::Read, place)
     }

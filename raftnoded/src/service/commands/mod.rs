@@ -30,6 +30,7 @@ mod put;
 mod run;
 mod schedule;
 mod script;
+mod scrub;
 mod session;
 #[cfg(test)]
 mod tests;

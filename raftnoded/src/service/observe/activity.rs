@@ -256,7 +256,12 @@ fn line(entry: EntryInfo) -> LogLine {
             Ok(Action::Write { command, .. }) => Ok(command),
             Ok(Action::Upkeep(Upkeep::Reclaim { .. })) => Err("reclaim"),
             Ok(Action::Upkeep(Upkeep::Expire { .. })) => Err("expire"),
-            Ok(Action::Upkeep(Upkeep::Trim { .. })) => Err("trim history"),
+            Ok(Action::Upkeep(Upkeep::Trim { .. } | Upkeep::Unspare { .. })) => Err("trim history"),
+            Ok(Action::Upkeep(Upkeep::Advance { .. } | Upkeep::Decide { .. })) => {
+                Err("large change")
+            }
+            Ok(Action::Upkeep(Upkeep::Sweep { .. })) => Err("sweep replies"),
+            Ok(Action::Upkeep(Upkeep::Jump { .. })) => Err("jump of the date"),
             Err(_) => Err("unknown"),
         },
     };

@@ -16,8 +16,10 @@ use super::{
     },
     cost::Spent,
     date::Epoch,
+    erase::{self, Erased},
     event::{Event, Names},
     history::{self, limits::Purge, recorder::Recorder},
+    job::{self, Job, JobEvents},
     layout::{keys::Key, record},
     level,
     net::{Popped, Tally},
@@ -58,10 +60,15 @@ pub struct Applier<'a> {
     skipped: Option<u64>,
     pub(super) touched: Vec<Event>,
     pub(super) purges: Vec<Purge>,
+    pub(super) erased: Vec<Erased>,
     pub(super) messages: Vec<Message>,
     pub(super) popped: Vec<Popped>,
     pub(super) names: Names,
     pub(super) recorder: Recorder,
+    pub(super) jobs: Vec<Job>,
+    pub(super) job_events: JobEvents,
+    /// The number of keys above which a change is a job. Only tests lower it.
+    pub(super) max_small_keys: u32,
 }
 
 /// The effect of a run of log entries.
@@ -70,12 +77,16 @@ pub struct Applied {
     pub writes: Writes,
     /// The events, to be published after the changes are written.
     pub events: Vec<Event>,
+    /// The events of jobs.
+    pub jobs: JobEvents,
     /// The last entry with too many events. `events` has only those after it.
     pub skipped: Option<u64>,
     /// The keys whose expiry may have changed. Watchers get no event for that.
     pub touched: Vec<Event>,
     /// The purges to apply to earlier events. `events` is already purged.
     pub purges: Vec<Purge>,
+    /// The commands that have erased values.
+    pub erased: Vec<Erased>,
     /// The messages for subscribers.
     pub messages: Vec<Message>,
     /// The jobs that clients have popped.
@@ -111,10 +122,14 @@ impl<'a> Applier<'a> {
             skipped: None,
             touched: Vec::new(),
             purges: Vec::new(),
+            erased: Vec::new(),
             messages: Vec::new(),
             popped: Vec::new(),
             names: Names::default(),
             recorder: Recorder::default(),
+            jobs: job::jobs(base)?,
+            job_events: JobEvents::default(),
+            max_small_keys: crate::limits::PIECE_KEYS,
         })
     }
 
@@ -178,11 +193,21 @@ impl<'a> Applier<'a> {
                 self.recorder.begin(author.user, policy.room);
                 (tag, fingerprint, command)
             }
-            Action::Upkeep(upkeep) => {
+            Action::Upkeep(ref upkeep) => {
                 self.recorder.begin(0, None);
-                match upkeep {
+                match *upkeep {
                     Upkeep::Reclaim { limit } => namespace::reclaim(self, limit)?,
                     Upkeep::Expire { limit } => expiry::expire(self, limit)?,
+                    Upkeep::Sweep { revision } => erase::sweep(self, revision)?,
+                    Upkeep::Jump { from } => self.note_jump(from)?,
+                    Upkeep::Advance { job, limit } => job::steps::advance(self, job, limit)?,
+                    Upkeep::Decide { job, ref decision } => {
+                        job::steps::decide(self, job, decision)?
+                    }
+                    Upkeep::Unspare {
+                        namespace,
+                        revision,
+                    } => history::large::unspare(self, namespace, revision)?,
                     Upkeep::Trim { namespace, bytes } => {
                         history::limits::trim(self, namespace, bytes)?
                     }
@@ -191,20 +216,27 @@ impl<'a> Applier<'a> {
             }
         };
         // They read histories from the batch. This precedes each savepoint, because it writes earlier changes.
-        if let Command::Undo(_) | Command::SetHistory(_) | Command::PurgeHistory(_) = command {
+        if let Command::Undo(_)
+        | Command::Revert(_)
+        | Command::DeletePrefix(_)
+        | Command::SetHistory(_)
+        | Command::PurgeHistory(_) = command
+        {
             self.recorder.flush(&mut self.batch);
         }
         #[cfg(feature = "failpoints")]
         let tag = tag.filter(|_| !failpoint::is_on(Switch::NoSessions));
-        match tag {
-            None => self.execute(command),
-            Some(Tag::Once(id)) => retry::once(self, id, fingerprint, command),
+        self.respecting_locks(|applier| match tag {
+            None => applier.execute(command),
+            Some(Tag::Once(id)) => retry::once(applier, id, fingerprint, command),
             Some(Tag::Session {
                 session,
                 seq,
                 first_unacked,
-            }) => retry::session::apply(self, session, (seq, first_unacked), fingerprint, command),
-        }
+            }) => {
+                retry::session::apply(applier, session, (seq, first_unacked), fingerprint, command)
+            }
+        })
     }
 
     /// Returns whether the feature level of the state has a feature.
@@ -220,6 +252,7 @@ impl<'a> Applier<'a> {
     ) -> Result<Applier<'_>, EngineError> {
         let mut scratch = Applier::new(&self.batch)?;
         scratch.limit_events(0);
+        scratch.set_locks();
         (scratch.index, scratch.clock) = (index, self.clock);
         scratch.set_time(proposal.now, proposal.date)?;
         if let Action::Write { policy, .. } = proposal.action {
@@ -240,7 +273,10 @@ impl<'a> Applier<'a> {
     pub(super) fn execute(&mut self, command: &Command) -> Result<Reply, EngineError> {
         match self.checked(|applier| commands::run(applier, command)) {
             Ok(outcome) => {
-                debug_assert!(command.expects(&outcome), "{outcome:?} is not in the table");
+                debug_assert!(
+                    command.expects(&outcome) || matches!(outcome, Outcome::Started(_)),
+                    "{outcome:?} is not in the table"
+                );
                 Ok(Ok(outcome))
             }
             Err(StoreError::Refused(refusal)) => Ok(Err(refusal)),
@@ -281,6 +317,7 @@ impl<'a> Applier<'a> {
     ) -> T {
         let (events, event_bytes, tally) = (self.events.len(), self.event_bytes, self.tally);
         let (recorded, messages) = (self.recorder.savepoint(), self.messages.len());
+        let touched = self.touched.len();
         self.batch.set_savepoint();
         let result = change(self);
         if keeps(&result) {
@@ -290,6 +327,7 @@ impl<'a> Applier<'a> {
             self.recorder.roll_back(recorded);
             self.events.truncate(events);
             self.messages.truncate(messages);
+            self.touched.truncate(touched);
             (self.event_bytes, self.tally) = (event_bytes, tally);
         }
         result
@@ -323,9 +361,11 @@ impl<'a> Applier<'a> {
         Applied {
             writes: self.batch.into_writes(),
             events: self.events,
+            jobs: self.job_events,
             skipped: self.skipped,
             touched: self.touched,
             purges: self.purges,
+            erased: self.erased,
             messages: self.messages,
             popped: self.popped,
             access: self.access,

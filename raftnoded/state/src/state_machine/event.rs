@@ -166,15 +166,20 @@ impl Applier<'_> {
         old: Option<Slice>,
     ) {
         let namespace = self.names.shared(namespace);
+        let job = self.job_at(&place).map(|job| (job.revision, job.date));
+        let (revision, date) = job.unwrap_or((self.index, self.date));
         let event = Event {
-            revision: self.index,
-            date: self.date,
+            revision,
+            date,
             kind,
             namespace,
             place,
             new,
             old,
         };
+        if job.is_some() {
+            return self.job_events.events.push(event);
+        }
         self.event_bytes = self.event_bytes.saturating_add(event.size());
         if self.event_bytes <= self.max_event_bytes {
             self.events.push(event);
@@ -183,7 +188,8 @@ impl Applier<'_> {
 
     /// Purges the events of this batch, and notes the purge for earlier ones.
     pub(super) fn purge_events(&mut self, purge: Purge) {
-        self.events.iter_mut().for_each(|event| event.purge(&purge));
+        let events = self.events.iter_mut().chain(&mut self.job_events.events);
+        events.for_each(|event| event.purge(&purge));
         self.purges.push(purge);
     }
 

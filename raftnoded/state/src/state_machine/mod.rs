@@ -16,9 +16,9 @@
 //!   lease, and nothing else is.
 //! - A refused command changes nothing except the reply that is stored for its retries, and has no
 //!   events.
-//! - The cost of a log entry is limited by its size, its `limit`, or [`cost`]. Exceptions are deletes by prefix,
-//!   which [`cost::estimate`] limits, commands for namespaces, which grow with the expired keys that are not
-//!   removed yet, and commands for a [`history`], which grow with its size.
+//! - The cost of a log entry is limited by its size, its `limit`, or [`cost`]. Larger changes are a [`job`].
+//!   Exceptions are deletes by prefix in a transaction, which [`cost::estimate`] limits, commands for namespaces, which
+//!   grow with the expired keys that are not removed yet, and purges of a [`history`], which grow with its size.
 //!
 //! # Caveats
 //!
@@ -41,11 +41,13 @@ mod collections;
 mod commands;
 pub mod cost;
 mod date;
+mod erase;
 mod event;
 mod executor;
 #[cfg(test)]
 mod fuzz;
 mod history;
+mod job;
 pub mod layout;
 mod level;
 mod net;
@@ -77,14 +79,22 @@ pub use common::{
     snapshot::{LAYOUT_VERSION, Position},
     types::{EventKind, Rejection},
 };
-pub use date::is_date_outdated;
+pub use date::{due_jump, is_date_outdated};
+pub use erase::{Erased, Erasure, due_sweep};
 pub use event::Event;
 pub use history::{
     changes::{events, list_changes},
     describe_histories,
-    limits::{Purge, due_trims},
+    diff::diff,
+    limits::{Purge, Shortage, due_trims},
     past::Past,
-    undo::plan_undo,
+    preview::preview_delete,
+    undo::{check_level1_undo, level1::plan_undo, plan::UndoNeeds, plan_revert, preview_undo},
+};
+pub use job::{
+    Decision, Job, JobEvents, jobs,
+    lock::{require_unlocked, respecting_locks},
+    outcome::job_outcome,
 };
 pub use layout::fields::Fields;
 pub use level::{SUPPORTED_LEVEL, level};

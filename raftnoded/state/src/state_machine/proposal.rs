@@ -18,7 +18,7 @@ use common::{
 use postcard::ser_flavors::Size;
 use serde::{Deserialize, Serialize};
 
-use super::{SUPPORTED_LEVEL, commands::access::Author};
+use super::{Decision, SUPPORTED_LEVEL, commands::access::Author};
 
 /// The highest version of this format.
 pub const COMMAND_VERSION: u8 = FIRST_COMMAND_VERSION + SUPPORTED_LEVEL;
@@ -66,7 +66,7 @@ pub struct Policy {
 }
 
 /// Work that the leader proposes in small steps.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Upkeep {
     /// Removes entries of deleted namespaces, at most this many.
     Reclaim {
@@ -85,16 +85,50 @@ pub enum Upkeep {
         /// The space to free.
         bytes: u64,
     },
+    /// Applies the next piece of a job.
+    Advance {
+        /// The revision of the job.
+        job: u64,
+        /// The maximum number of keys that a delete removes.
+        limit: u32,
+    },
+    /// Runs or refuses an undo that is a job.
+    Decide {
+        /// The revision of the job.
+        job: u64,
+        /// The result of its plan.
+        decision: Box<Decision>,
+    },
+    /// Lets the limits of a history apply to a job.
+    Unspare {
+        /// The id of the namespace.
+        namespace: u32,
+        /// The revision of the job.
+        revision: u64,
+    },
+    /// Reports that the date has jumped to that of this entry.
+    Jump {
+        /// The date without the jump.
+        from: u64,
+    },
+    /// Removes erased values from some kept replies.
+    Sweep {
+        /// The revision that the sweep covers.
+        revision: u64,
+    },
 }
 
 impl Upkeep {
     /// Returns the log entry, without time and date. See [`stamp`].
-    pub fn encode(self) -> Vec<u8> {
+    pub fn encode(&self) -> Vec<u8> {
         let feature = match self {
             Self::Reclaim { .. } | Self::Expire { .. } => Feature::Base,
             Self::Trim { .. } => Feature::Histories,
+            Self::Sweep { .. } => Feature::Erasure,
+            Self::Advance { .. } | Self::Decide { .. } | Self::Unspare { .. } => Feature::Jobs,
+            Self::Jump { .. } => Feature::Dates,
         };
-        encode_head(feature.level(), &Head::Upkeep(self), 0)
+        encode_head(feature.level(), &Head::Upkeep(self.clone()), 0)
     }
 }
 

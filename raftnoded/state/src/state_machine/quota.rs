@@ -61,8 +61,7 @@ impl Share {
         match put.lifetime {
             _ if put.condition != Some(Condition::Absent) => Self::Nothing,
             Lifetime::Lease(id)
-                if put.value.len() <= MAX_CONTENDER_BYTES
-                    && put.key.ends_with(format!("/{id:016x}").as_bytes()) =>
+                if put.value.len() <= MAX_CONTENDER_BYTES && is_contender(&put.key, id) =>
             {
                 Self::Whole
             }
@@ -75,6 +74,11 @@ impl Share {
             | Lifetime::Initial(_) => Self::Nothing,
         }
     }
+}
+
+/// Returns whether a key of a lease is named like the contender for a lock.
+pub(super) fn is_contender(key: &[u8], lease: u64) -> bool {
+    key.ends_with(format!("/{lease:016x}").as_bytes())
 }
 
 /// The usage of a namespace after a change, with its expired entries.
@@ -107,9 +111,7 @@ pub(super) fn check(
     found: Option<&Found>,
 ) -> Result<(), StoreError> {
     let (name, key) = (&put.namespace, &put.key);
-    if let Some(limit) = space.settings.max_value_bytes.filter(|it| largest > *it) {
-        return Err(exceeded(name, Quota::Value, largest, limit));
-    }
+    check_value(name, space, largest)?;
     if applier.defers_quotas
         || space
             .settings
@@ -131,6 +133,18 @@ pub(super) fn check(
         },
     };
     check_usage(applier, name, space, wanted)
+}
+
+/// Rejects a value that exceeds the quota on one value.
+pub(super) fn check_value(
+    name: &str,
+    space: &NamespaceRecord,
+    size: u64,
+) -> Result<(), StoreError> {
+    match space.settings.max_value_bytes {
+        Some(limit) if size > limit => Err(exceeded(name, Quota::Value, size, limit)),
+        _ => Ok(()),
+    }
 }
 
 /// Rejects a usage that exceeds the quota on keys or on bytes.

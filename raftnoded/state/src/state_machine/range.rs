@@ -76,6 +76,15 @@ impl<'a> KeyRange<'a> {
         key.starts_with(self.prefix) && is_between(key, self.bounds())
     }
 
+    /// Returns whether two ranges may have a key in common. It is exact for keys and prefixes.
+    pub fn overlaps(&self, other: KeyRange<'_>) -> bool {
+        match (self.as_key(), other.as_key()) {
+            (Some(key), _) => other.contains(key),
+            (_, Some(key)) => self.contains(key),
+            _ => self.prefix.starts_with(other.prefix) || other.prefix.starts_with(self.prefix),
+        }
+    }
+
     /// Returns the start and the end. Without an end, the range ends with the last key that has the prefix.
     pub(super) fn bounds(&self) -> (Bound<&'a [u8]>, Bound<&'a [u8]>) {
         (self.start, self.end)

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::{Bounds, Compacted, Cursor, Found, Selection};
+use super::{Bounds, Compacted, Cursor, Found, Selection, jobs::Jobs};
 use crate::state_machine::{Event, Purge};
 
 /// Events in the order of the log, oldest first.
@@ -14,6 +14,10 @@ pub(super) struct History {
     budget: usize,
     /// All events with a higher revision are here.
     floor: u64,
+    /// The exceptions to that.
+    pub(super) jobs: Jobs,
+    /// How often events were inserted before others, which changes the numbers of those.
+    insertions: u64,
 }
 
 /// The result of one step of a search.
@@ -22,6 +26,8 @@ pub(super) enum Progress {
     /// The limits are reached.
     Full,
     End,
+    /// The next events belong to a running job.
+    Blocked,
 }
 
 impl History {
@@ -32,6 +38,8 @@ impl History {
             bytes: 0,
             budget,
             floor,
+            jobs: Jobs::default(),
+            insertions: 0,
         }
     }
 
@@ -67,6 +75,23 @@ impl History {
                 self.drop_oldest();
             }
         }
+        self.jobs.forget(self.floor);
+    }
+
+    /// Puts the events of a job before those of later revisions.
+    pub(super) fn complete_job(&mut self, revision: u64) {
+        let Some(mut events) = self.jobs.complete(revision) else {
+            return;
+        };
+        let start = self
+            .events
+            .partition_point(|event| event.revision < revision);
+        for later in self.events.drain(start..) {
+            self.bytes -= later.size();
+            events.push(later);
+        }
+        self.insertions += 1;
+        self.push(events);
     }
 
     /// Drops a whole revision. The rest of it would look complete.
@@ -84,6 +109,7 @@ impl History {
     }
 
     pub(super) fn purge(&mut self, purge: &Purge) {
+        self.jobs.events_mut().for_each(|event| event.purge(purge));
         for event in &mut self.events {
             self.bytes -= event.size();
             event.purge(purge);
@@ -97,6 +123,7 @@ impl History {
         self.events.clear();
         self.bytes = 0;
         self.floor = floor;
+        self.jobs.forget(floor);
     }
 
     /// Continues a search over at most `piece` events.
@@ -105,6 +132,14 @@ impl History {
         search: &mut Search<'_>,
         piece: usize,
     ) -> Result<Progress, Compacted> {
+        if std::mem::replace(&mut search.insertions, self.insertions) != self.insertions
+            && search.at.take().is_some()
+        {
+            if search.has_events() {
+                return Ok(Progress::Full);
+            }
+            search.current = Cursor::at(search.current.revision);
+        }
         let lost = match search.at {
             Some(at) => at < self.first,
             None => search.current.revision <= self.floor,
@@ -127,6 +162,8 @@ impl History {
             }
         };
         let rest = self.events.range(start.min(self.events.len())..);
+        let barrier = self.jobs.barrier(search.selection, search.current.revision);
+        let rest = rest.take_while(|event| barrier.is_none_or(|it| event.revision < it.revision));
         for (looked, event) in rest.enumerate() {
             if looked == piece {
                 search.at = Some(self.first + (start + looked) as u64);
@@ -138,7 +175,16 @@ impl History {
             }
         }
         search.at = None;
-        Ok(Progress::End)
+        let Some(barrier) = barrier else {
+            return Ok(Progress::End);
+        };
+        search.skip_to(barrier.revision);
+        match barrier.is_running || search.has_events() {
+            true => Ok(Progress::Blocked),
+            false => Err(Compacted {
+                oldest: barrier.revision + 1,
+            }),
+        }
     }
 }
 
@@ -151,6 +197,8 @@ pub(super) struct Search<'a> {
     current: Cursor,
     /// The number of the next event. If `None`, it is found by revision.
     at: Option<u64>,
+    /// The insertions into the history when that number was taken.
+    insertions: u64,
     events: Vec<Event>,
     bytes: usize,
 }
@@ -163,6 +211,7 @@ impl<'a> Search<'a> {
             bounds,
             current: Cursor::at(from.revision),
             at: None,
+            insertions: 0,
             events: Vec::new(),
             bytes: 0,
         }

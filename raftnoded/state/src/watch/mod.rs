@@ -12,6 +12,7 @@
 //!
 //! - Every event with a revision above `floor` is here, in the order of the log. A poll from a
 //!   lower revision gets [`Compacted`], never a gap.
+//! - A poll does not pass one of the [`jobs`] that may have events for it.
 //! - An event is here only after the state shows it.
 //! - An event wakes only the watchers of its key and of its prefixes, by map lookups.
 //!
@@ -22,8 +23,10 @@
 //! - The service then reads the history of the namespace, if it has one.
 
 mod channels;
+mod erased;
 mod guard;
 mod history;
+mod jobs;
 mod loans;
 #[cfg(test)]
 mod tests;
@@ -35,8 +38,9 @@ use common::types::Cursor;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::timeout_at;
 
-use crate::state_machine::{Event, EventKind, KeyRange, Purge};
+use crate::state_machine::{Event, EventKind, JobEvents, KeyRange, Purge};
 pub use channels::{Channels, Lost, Subscriber, Topic, kind_of};
+pub use erased::Erasures;
 pub use guard::Guard;
 use history::{History, Progress, Search};
 pub use loans::Loans;
@@ -84,7 +88,7 @@ pub struct Found {
 
 /// The history and the watchers.
 #[derive(Clone)]
-pub struct Hub(Arc<Mutex<State>>, Channels, Loans);
+pub struct Hub(Arc<Mutex<State>>, Channels, Loans, Erasures);
 
 struct State {
     history: History,
@@ -106,13 +110,14 @@ impl Hub {
             })),
             Channels::new(budget),
             Loans::default(),
+            Erasures::default(),
         )
     }
 
     /// Gives the messages of a new hub `max_bytes`, instead of as much as the events.
     #[must_use]
     pub fn with_messages(self, max_bytes: usize) -> Self {
-        Self(self.0, Channels::new(max_bytes), self.2)
+        Self(self.0, Channels::new(max_bytes), self.2, self.3)
     }
 
     /// Returns the subscribers. Their messages are apart from the events, and displace none.
@@ -123,6 +128,11 @@ impl Hub {
     /// Returns the credit of recently popped jobs.
     pub fn loans(&self) -> &Loans {
         &self.2
+    }
+
+    /// Returns when namespaces have erased values. The events of a poll still have them.
+    pub fn erasures(&self) -> &Erasures {
+        &self.3
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -136,11 +146,31 @@ impl Hub {
 
     /// Publishes the events up to the index `applied`.
     pub fn publish(&self, applied: u64, events: Vec<Event>) {
+        self.publish_with_jobs(applied, events, JobEvents::default());
+    }
+
+    /// The same, for log entries that may have started or continued jobs.
+    pub fn publish_with_jobs(&self, applied: u64, events: Vec<Event>, jobs: JobEvents) {
         let mut state = self.state();
+        // This comes first, because a watcher that an event wakes skips all earlier revisions.
+        if !jobs.started.is_empty() || !jobs.completed.is_empty() {
+            state.waiters.wake_all();
+        }
+        for (revision, namespace, target) in jobs.started {
+            state.history.jobs.start(revision, namespace, target);
+        }
+        state.guards.wake_each(&jobs.events);
+        let budget = state.history.budget();
+        for event in jobs.events {
+            state.history.jobs.add(event, budget);
+        }
         state.published = applied;
         state.waiters.wake_each(&events);
         state.guards.wake_each(&events);
         state.history.push(events);
+        for revision in jobs.completed {
+            state.history.complete_job(revision);
+        }
     }
 
     /// Drops purged values. The events stay, and tell that they lack them.
@@ -179,8 +209,11 @@ impl Hub {
                 match state.history.look(&mut search, PIECE)? {
                     Progress::More => None,
                     Progress::Full => return Ok(search.found()),
-                    Progress::End => {
-                        search.pass(state.published);
+                    progress @ (Progress::End | Progress::Blocked) => {
+                        let is_blocked = matches!(progress, Progress::Blocked);
+                        if !is_blocked {
+                            search.pass(state.published);
+                        }
                         if search.has_events() || Instant::now() >= until {
                             return Ok(search.found());
                         }
@@ -189,6 +222,7 @@ impl Hub {
                             hub: self,
                             selection,
                             ticket,
+                            is_blocked,
                         })
                     }
                 }
@@ -210,12 +244,15 @@ struct Waiting<'a> {
     hub: &'a Hub,
     selection: &'a Selection<'a>,
     ticket: Ticket,
+    /// Whether it waits for a job, whose events come before those that may wake it.
+    is_blocked: bool,
 }
 
 impl Waiting<'_> {
     /// Returns the revision of the first matching event, or 0 to search again.
     async fn woken(&mut self) -> u64 {
-        (&mut self.ticket.woken).await.unwrap_or(0)
+        let revision = (&mut self.ticket.woken).await.unwrap_or(0);
+        if self.is_blocked { 0 } else { revision }
     }
 }
 

@@ -48,7 +48,7 @@ use super::{
 use crate::{
     engine::{Engine, EngineError, Reader, View},
     process::{disk::is_disk_full, metrics::Durations},
-    state_machine::{self, Applied, Applier, Event, Popped, Proposal, Purge},
+    state_machine::{self, Applied, Applier, Erased, Event, JobEvents, Popped, Proposal, Purge},
     watch::Hub,
 };
 use files::{READ_BUFFER, SnapshotFiles};
@@ -194,6 +194,7 @@ impl Machine {
             let done = self.apply_first(&mut steps, is_large).await?;
             self.progress.apply_durations.record(began.elapsed());
             done.purges.iter().for_each(|purge| self.hub.purge(purge));
+            self.hub.erasures().add(done.erased);
             self.hub.loans().add(done.popped);
             self.clock.observe(done.clock);
             self.set_applied(done.last, done.members);
@@ -210,10 +211,11 @@ impl Machine {
             }
             if let Some(last) = done.last {
                 if done.events.len() > MANY_EVENTS {
-                    let (hub, events) = (self.hub.clone(), done.events);
-                    run_blocking(move || hub.publish(last.index(), events)).await?;
+                    let (hub, events, jobs) = (self.hub.clone(), done.events, done.jobs);
+                    run_blocking(move || hub.publish_with_jobs(last.index(), events, jobs)).await?;
                 } else {
-                    self.hub.publish(last.index(), done.events);
+                    self.hub
+                        .publish_with_jobs(last.index(), done.events, done.jobs);
                 }
             }
             if done.work > YIELD_WORK {
@@ -309,8 +311,10 @@ struct Done {
     /// The cluster's clock after the entries.
     clock: u64,
     events: Vec<Event>,
+    jobs: JobEvents,
     touched: Vec<Event>,
     purges: Vec<Purge>,
+    erased: Vec<Erased>,
     messages: Vec<Message>,
     popped: Vec<Popped>,
     /// See [`Applied::skipped`].
@@ -380,9 +384,11 @@ fn apply_batch(
     let Applied {
         writes,
         events,
+        jobs,
         skipped,
         touched,
         purges,
+        erased,
         messages,
         popped,
         access,
@@ -397,9 +403,11 @@ fn apply_batch(
         last,
         clock,
         events,
+        jobs,
         skipped,
         touched,
         purges,
+        erased,
         messages,
         popped,
         members,
@@ -515,6 +523,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         self.clock.observe(clock);
         let members = applied_state(&*self.engine)?.members;
         self.hub.channels().lose_all();
+        self.hub.erasures().skip_to(covered.saturating_sub(1));
         self.set_applied(meta.last_log_id, Some(members));
         self.hub
             .skip_to(meta.last_log_id.map_or(0, |id| id.index()));

@@ -119,12 +119,31 @@ impl FreeSpace {
     }
 
     /// Returns the bytes that histories should give up, so that they make no write fail.
-    pub fn shortage(&self) -> u64 {
+    pub fn shortage(&self) -> state_machine::Shortage {
         if self.is_full() {
-            u64::MAX
+            state_machine::Shortage {
+                bytes: u64::MAX,
+                is_urgent: true,
+            }
         } else {
             self.memory.shortage()
         }
+    }
+
+    /// Checks that an undo fits. Returns whether the history also has room to record it.
+    pub fn admit_undo(&self, needs: &state_machine::UndoNeeds) -> Result<bool, Error> {
+        if needs.is_small() {
+            return Ok(true);
+        }
+        // An undo that only deletes keys helps to empty a full cluster.
+        if needs.deleted < needs.keys {
+            self.accepts(Claim::Data)?;
+        }
+        if needs.value_bytes > 0 && !self.has(needs.value_bytes) {
+            let reason = "its disk has no room for the values of this undo".to_owned();
+            return Err(Error::ReadOnly { reason });
+        }
+        self.memory.admit_undo(needs)
     }
 
     fn is_full(&self) -> bool {

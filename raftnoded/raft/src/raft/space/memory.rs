@@ -4,8 +4,9 @@
 //! while.
 //!
 //! ```text
-//! data >  70 % of --max-memory           the leader trims histories
+//! data >  70 % of --max-memory           the leader trims histories, except for recent large changes
 //! data >= 80 % of --max-memory    low    an alarm
+//! data >  90 % of --max-memory           the leader trims those, too
 //! data >= --max-memory            full   as a leader, it accepts no new data
 //! data >  the ceiling             full   as a follower, it stores only deletes, too
 //! ```
@@ -37,6 +38,7 @@ use crate::{
     engine::Engine,
     limits::{MIN_MEMORY_RESERVE, MIN_OVERSHOOT, RESERVE_DIVISOR},
     process::{disk::Level, memory},
+    state_machine::{Shortage, UndoNeeds},
 };
 
 /// When a client should retry if earlier writes may fill the memory.
@@ -44,6 +46,9 @@ const RETRY_AFTER: Duration = Duration::from_millis(20);
 
 /// How long the other members have to commit an entry without this one.
 const NEEDED_AFTER: Duration = Duration::from_secs(1);
+
+/// The size of an entry or of a change in a history, without its key and value, approximately.
+const HEAD_BYTES: u64 = 32;
 
 /// The memory for a member's data.
 pub struct MemorySpace {
@@ -150,8 +155,45 @@ impl MemorySpace {
     }
 
     /// Returns the memory that histories should give up.
-    pub(super) fn shortage(&self) -> u64 {
-        self.used().saturating_sub(self.limit / 10 * 7)
+    pub(super) fn shortage(&self) -> Shortage {
+        Shortage {
+            bytes: self.used().saturating_sub(self.limit / 10 * 7),
+            is_urgent: self.used() > self.urgent_at(),
+        }
+    }
+
+    fn urgent_at(&self) -> u64 {
+        self.limit / 10 * 9
+    }
+
+    /// Checks that a large undo fits. Returns whether its changes fit in the history, too.
+    ///
+    /// Values only move between the history and their keys. So the undo adds entries, and a change for each key.
+    pub(super) fn admit_undo(&self, needs: &UndoNeeds) -> Result<bool, Error> {
+        let memory = |records, bytes| {
+            self.engine
+                .memory_for(records, bytes)
+                .saturating_sub(self.engine.memory_for(0, 0))
+        };
+        let each = needs.key_bytes / needs.keys.max(1) + HEAD_BYTES;
+        let needed = memory(needs.recreated, (needs.recreated + needs.keys) * each)
+            .saturating_sub(memory(needs.deleted, needs.deleted * each));
+        let fits = |bytes: u64, limit: u64| bytes <= limit.saturating_sub(self.used());
+        let advice = if fits(needed, self.urgent_at()) {
+            return Ok(true);
+        } else if needs.is_partial {
+            "the history would lose the rest of the change, so undo all of it at once, or raise --max-memory"
+        } else if needs.recreated == needs.keys && fits(memory(needs.keys, 0), self.limit) {
+            // It replaces no value, so nothing is lost if it takes the memory of the history.
+            return Ok(false);
+        } else if fits(needed, self.limit) {
+            return Ok(true);
+        } else {
+            "delete keys in another namespace, or raise --max-memory"
+        };
+        let (needed, figures) = (ByteSize(needed), self.figures());
+        let reason = format!("this undo needs {needed} of memory, and {figures}; {advice}");
+        Err(Error::ReadOnly { reason })
     }
 
     /// Returns whether a follower must reject entries that add data.

@@ -6,18 +6,20 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use common::{
-    protocol::Feature,
-    types::{Delete, DeletePrefix, DeleteReply, EventKind, FeatureLevel},
+    protocol::{Feature, Outcome},
+    types::{Delete, DeletePrefix, DeleteReply, EventKind, FeatureLevel, WatchTarget},
 };
 
 use super::{expiry, namespace, parts};
 use crate::{
     engine::{EngineError, Record, Slice},
-    limits::MAX_REPLY,
+    limits::{MAX_REPLY, PIECE_BYTES},
     state_machine::{
         KeyRange, StoreError,
         apply::Applier,
         cost::{INDEX_WORK, check_reply},
+        history::{self, recorder},
+        job::{self, Task},
         layout::{
             entry::{self, Found, size},
             keys::{self, Key},
@@ -26,9 +28,6 @@ use crate::{
         scan,
     },
 };
-
-/// The size of the entries that a delete by prefix has in memory at a time.
-const PIECE_BYTES: usize = 256 << 10;
 
 /// The number of keys above which deleting all of them takes constant time. Their events would not fit in
 /// the default history of watches.
@@ -81,40 +80,98 @@ pub(crate) fn delete(
     })
 }
 
+/// Returns whether a change needs no job. Even a full cluster records such a change.
+pub(crate) fn is_small(keys: u64, recorded: u64, max_keys: u32) -> bool {
+    keys <= u64::from(max_keys) && recorder::fits(recorded, 0)
+}
+
+/// Deletes the keys with a prefix, or starts a job if that would take long.
+pub(crate) fn start_prefix(
+    applier: &mut Applier<'_>,
+    delete: &DeletePrefix,
+) -> Result<Outcome, StoreError> {
+    let space = namespace::require(&applier.batch, &delete.namespace)?;
+    if applier.has(Feature::Jobs) && needs_job(applier, &space, delete.into())? {
+        let target = WatchTarget::Prefix(delete.prefix.clone());
+        return Ok(job::start(
+            applier,
+            (&delete.namespace, &space),
+            target,
+            Task::Delete(None),
+        )?);
+    }
+    delete_prefix(applier, delete).map(Outcome::Deleted)
+}
+
+fn needs_job(
+    applier: &Applier<'_>,
+    space: &NamespaceRecord,
+    range: KeyRange<'_>,
+) -> Result<bool, EngineError> {
+    if replaces_namespace(applier.level, range, space) {
+        return Ok(
+            !applier.recorder.is_short() && history::find(&applier.batch, space.id)?.is_some()
+        );
+    }
+    let mut bytes = 0;
+    for (count, found) in (1..).zip(scan(&applier.batch, keys::entries(space.id, range), false)) {
+        let (place, stored) = found?;
+        bytes += recorder::memory_of(&place, Some(&stored));
+        if !is_small(count, bytes, applier.max_small_keys) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Deletes the keys with a prefix in the current log entry.
 pub(crate) fn delete_prefix(
     applier: &mut Applier<'_>,
     delete: &DeletePrefix,
 ) -> Result<DeleteReply, StoreError> {
     let (name, range) = (&delete.namespace, KeyRange::from(delete));
-    let mut space = namespace::require(&applier.batch, name)?;
-    let mut deleted = 0;
-    if replaces_namespace(applier.level, range, &space) && !applier.can_record_all(&space)? {
-        deleted = namespace::replace(applier, name, &space)?;
-    } else {
-        let (mut start, end) = keys::entries(space.id, range);
-        let before = space.keys;
-        loop {
-            let (doomed, is_last) = first_records(applier, (start.clone(), end.clone()))?;
-            for (place, stored) in doomed {
-                let (_, key) = namespace::entry_key(&place)?;
-                let found = Found::read(&applier.batch, Key::Entry(space.id, key), stored)?;
-                deleted += u64::from(found.is_live(applier.clock));
-                remove(applier, name, &mut space, key, &found)?;
-                start = Bound::Excluded(place);
-            }
-            if is_last {
-                break;
-            }
-        }
-        if space.keys != before {
-            namespace::store(&mut applier.batch, name, &space);
-        }
+    let space = namespace::require(&applier.batch, name)?;
+    let (mut deleted, mut last) = match replaces_namespace(applier.level, range, &space)
+        && !applier.can_record_all(&space)?
+    {
+        true => (namespace::replace(applier, name, &space)?, None),
+        false => first_keys(applier, name, range, usize::MAX)?,
+    };
+    while let Some(after) = last {
+        let rest = range.within(Bound::Excluded(&after), Bound::Unbounded);
+        let more;
+        (more, last) = first_keys(applier, name, rest, usize::MAX)?;
+        deleted += more;
     }
     Ok(DeleteReply {
         deleted,
         revision: applier.index,
         previous: Vec::new(),
     })
+}
+
+/// Deletes the first keys of a range: at most `limit`, and about [`PIECE_BYTES`]. Returns the number of live ones, and
+/// the last key if others may follow.
+pub(crate) fn first_keys(
+    applier: &mut Applier<'_>,
+    name: &str,
+    range: KeyRange<'_>,
+    limit: usize,
+) -> Result<(u64, Option<Bytes>), StoreError> {
+    let mut space = namespace::require(&applier.batch, name)?;
+    let (doomed, is_last) = first_records(applier, keys::entries(space.id, range), limit)?;
+    let Some((last, _)) = doomed.last() else {
+        return Ok((0, None));
+    };
+    let (mut deleted, last) = (0, Bytes::copy_from_slice(namespace::entry_key(last)?.1));
+    for (place, stored) in doomed {
+        let (_, key) = namespace::entry_key(&place)?;
+        let found = Found::read(&applier.batch, Key::Entry(space.id, key), stored)?;
+        deleted += u64::from(found.is_live(applier.clock));
+        remove(applier, name, &mut space, key, &found)?;
+    }
+    namespace::store(&mut applier.batch, name, &space);
+    Ok((deleted, (!is_last).then_some(last)))
 }
 
 /// Whether a delete may leave the entries to [`namespace::reclaim`], because it deletes all of very many. It does
@@ -127,10 +184,11 @@ pub(crate) fn replaces_namespace(
     Feature::FastClear.at_level(level) && range == KeyRange::ALL && space.keys > MANY_KEYS
 }
 
-/// Returns the first records of a range, about [`PIECE_BYTES`], and whether there are no others.
+/// Returns the first records of a range, and whether there are no others.
 fn first_records(
     applier: &Applier<'_>,
     range: keys::Range,
+    limit: usize,
 ) -> Result<(Vec<Record>, bool), EngineError> {
     let mut records = Vec::new();
     let mut bytes = 0;
@@ -138,14 +196,14 @@ fn first_records(
         let (place, stored) = found?;
         bytes += size_of::<Record>() + place.len() + stored.len();
         records.push((place, stored));
-        if bytes > PIECE_BYTES {
+        if bytes as u64 > PIECE_BYTES || records.len() >= limit {
             return Ok((records, false));
         }
     }
     Ok((records, true))
 }
 
-/// Deletes a key that exists.
+/// Deletes a key, unless it is missing or has expired.
 pub(crate) fn one(applier: &mut Applier<'_>, name: &str, key: &Bytes) -> Result<(), StoreError> {
     delete(applier, &Delete::new(name, vec![key.clone()])).map(drop)
 }

@@ -16,7 +16,7 @@ use crate::{
             entry::Found,
             keys::{self, Key, NamespaceId},
         },
-        scan,
+        require_unlocked, respecting_locks, scan,
     },
 };
 
@@ -46,11 +46,15 @@ pub fn get(reader: &dyn Reader, get: &Get, now: u64) -> Result<Option<Entry>, St
 /// # Errors
 /// [`Rejection::NamespaceNotFound`]
 pub fn get_live(engine: &dyn Engine, get: &Get, now: u64) -> Result<Option<Entry>, StoreError> {
+    // A job that starts after this check is later than the revision of the read, like any concurrent write.
+    require_unlocked(engine, &get.namespace, KeyRange::of_key(&get.key))?;
     let Some(found) = find(engine, get)? else {
         return Ok(None);
     };
     match found.expires() {
-        Some(end) if end <= clock(engine)? => self::get(&*engine.snapshot(), get, now),
+        Some(end) if end <= clock(engine)? => {
+            respecting_locks(&*engine.snapshot(), |state| self::get(state, get, now))
+        }
         _ => {
             found.value(&get.namespace, &get.key)?;
             Ok(Some(found.entry(get.key.clone(), false, now)))
@@ -188,6 +192,7 @@ pub fn page(
 pub fn count(reader: &dyn Reader, count: &Count) -> Result<u64, StoreError> {
     let range = KeyRange::from(count);
     if range == KeyRange::ALL {
+        require_unlocked(reader, &count.namespace, range)?;
         return Ok(namespace::describe(reader, &count.namespace)?.keys);
     }
     let id = namespace::require(reader, &count.namespace)?.id;

@@ -19,14 +19,14 @@ use super::{access::Author, expiry, namespace};
 use crate::{
     engine::{EngineError, Reader, Scan},
     state_machine::{
-        StoreError,
+        KeyRange, StoreError,
         apply::Applier,
         clock,
         layout::{
             keys::{self, Due, Key, NamespaceId},
             record::{self, LeaseRecord},
         },
-        scan,
+        require_unlocked, scan,
     },
 };
 
@@ -91,6 +91,8 @@ pub fn describe_lease(
                     }
                 },
             };
+            // A job may have changed only some of the keys.
+            require_unlocked(reader, &name, KeyRange::of_key(key))?;
             keys.push((name.clone(), Bytes::copy_from_slice(key)));
             named = Some((space, name));
         }

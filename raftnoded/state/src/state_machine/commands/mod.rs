@@ -18,14 +18,14 @@ pub(super) mod txn;
 
 use common::protocol::{Command, Outcome};
 
-use super::{Applier, StoreError, collections, history, level, retry};
+use super::{Applier, StoreError, collections, erase, history, level, retry};
 
 /// Applies a command.
 pub(super) fn run(applier: &mut Applier<'_>, command: &Command) -> Result<Outcome, StoreError> {
     Ok(match command {
         Command::Put(put) => Outcome::Put(put::put(applier, put)?),
         Command::Delete(delete) => Outcome::Deleted(delete::delete(applier, delete)?),
-        Command::DeletePrefix(delete) => Outcome::Deleted(delete::delete_prefix(applier, delete)?),
+        Command::DeletePrefix(delete) => delete::start_prefix(applier, delete)?,
         Command::Touch(touch) => Outcome::Touched(put::touch(applier, touch)?),
         Command::Increment(add) => Outcome::Incremented(put::increment(applier, add)?),
         Command::Edit(edit) => Outcome::Edited(edit::edit(applier, edit)?),
@@ -44,9 +44,11 @@ pub(super) fn run(applier: &mut Applier<'_>, command: &Command) -> Result<Outcom
         Command::ChangeSchedule(change) => Outcome::Schedule(schedule::change(applier, change)?),
         Command::ChangeAccess(change) => Outcome::Access(access::change(applier, change)?),
         Command::RaiseLevel(to) => Outcome::Level(level::raise(applier, *to)?),
-        Command::Undo(undo) => Outcome::Undone(Box::new(history::undo::undo(applier, undo)?)),
+        Command::Undo(undo) => history::undo::undo(applier, undo)?,
+        Command::Revert(revert) => history::undo::revert(applier, revert)?,
         Command::SetHistory(set) => Outcome::History(history::limits::set(applier, set)?),
         Command::PurgeHistory(purge) => Outcome::Purged(history::limits::purge(applier, purge)?),
+        Command::Scrub(_) => Outcome::Purged(erase::scrub(applier)?),
         Command::SetLargeHashes(set) => {
             collections::hash::set_large(applier, set).map(|()| Outcome::Done)?
         }

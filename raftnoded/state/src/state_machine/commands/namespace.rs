@@ -20,7 +20,8 @@ use crate::{
         apply::Applier,
         clock,
         collections::hash,
-        history,
+        erase, history,
+        job::{Job, jobs},
         layout::{
             entry::Found,
             keys::{self, Key, NamespaceId},
@@ -34,13 +35,17 @@ use crate::{
 
 const DEFAULT_ID: NamespaceId = 1;
 
-fn info(name: &str, record: &NamespaceRecord, hidden: Hidden) -> NamespaceInfo {
+/// Describes a namespace. A job counts only when it is complete.
+fn info(name: &str, record: &NamespaceRecord, hidden: Hidden, jobs: &[Job]) -> NamespaceInfo {
+    let job = jobs.iter().find(|job| job.id == record.id);
+    let (keys, bytes) = job.map_or((0, 0), |job| job.growth);
+    let before = |count: u64, growth: i64| count.saturating_add_signed(growth.saturating_neg());
     NamespaceInfo {
         name: name.to_owned(),
         id: record.id,
         create_revision: record.create_revision,
-        keys: record.keys.saturating_sub(hidden.keys),
-        bytes: record.bytes.saturating_sub(hidden.bytes),
+        keys: before(record.keys, keys).saturating_sub(hidden.keys),
+        bytes: before(record.bytes, bytes).saturating_sub(hidden.bytes),
         settings: record.settings,
     }
 }
@@ -52,7 +57,7 @@ fn info(name: &str, record: &NamespaceRecord, hidden: Hidden) -> NamespaceInfo {
 pub fn describe(reader: &dyn Reader, name: &str) -> Result<NamespaceInfo, StoreError> {
     let record = require(reader, name)?;
     let hidden = quota::hidden(reader, record.id, clock(reader)?, usize::MAX)?;
-    Ok(info(name, &record, hidden))
+    Ok(info(name, &record, hidden, &jobs(reader)?))
 }
 
 /// Whether a namespace exists.
@@ -63,7 +68,7 @@ pub fn exists(reader: &dyn Reader, name: &str) -> Result<bool, EngineError> {
 /// Returns all namespaces, ordered by name.
 pub fn namespaces(reader: &dyn Reader) -> Result<Vec<NamespaceInfo>, EngineError> {
     let hidden = quota::all_hidden(reader, clock(reader)?)?;
-    let mut all = Vec::new();
+    let (mut all, jobs) = (Vec::new(), jobs(reader)?);
     for found in scan(reader, keys::namespaces(), false) {
         let (key, value) = found?;
         let key = Key::decode(&key)?;
@@ -72,7 +77,7 @@ pub fn namespaces(reader: &dyn Reader) -> Result<Vec<NamespaceInfo>, EngineError
         };
         let record: NamespaceRecord = record::decode(key, &value)?;
         let hidden = hidden.get(&record.id).copied().unwrap_or_default();
-        all.push(info(name, &record, hidden));
+        all.push(info(name, &record, hidden, &jobs));
     }
     Ok(all)
 }
@@ -210,7 +215,7 @@ pub(crate) fn create(
     let space = draft(applier, create.settings)?;
     start(applier, name, &space);
     store(&mut applier.batch, name, &space);
-    Ok(info(name, &space, Hidden::default()))
+    Ok(info(name, &space, Hidden::default(), &[]))
 }
 
 pub(crate) fn set(
@@ -225,7 +230,7 @@ pub(crate) fn set(
     set.default_ttl.apply(&mut settings.default_ttl);
     store(&mut applier.batch, &set.name, &space);
     let hidden = quota::hidden(&applier.batch, space.id, applier.clock, usize::MAX)?;
-    Ok(info(&set.name, &space, hidden))
+    Ok(info(&set.name, &space, hidden, &applier.jobs))
 }
 
 pub(crate) fn delete(
@@ -234,6 +239,7 @@ pub(crate) fn delete(
 ) -> Result<DeleteReply, StoreError> {
     let name = &delete.name;
     let space = require(&applier.batch, name)?;
+    applier.require_no_job(space.id)?;
     let hidden = quota::hidden(&applier.batch, space.id, applier.clock, usize::MAX)?;
     let keys = space.keys.saturating_sub(hidden.keys);
     if delete.only_if_empty && keys > 0 {
@@ -243,6 +249,7 @@ pub(crate) fn delete(
     applier.batch.delete(Key::Namespace(name).encode());
     applier.batch.delete(Key::Name(space.id).encode());
     hash::forget_setting(applier, name)?;
+    erase::note(applier, name, None)?;
     let nothing = Slice::from([]);
     applier.emit(EventKind::NamespaceDeleted, name, nothing, None, None);
     applier.recorder.skip(space.id);
@@ -263,6 +270,7 @@ pub(crate) fn replace(
     name: &str,
     old: &NamespaceRecord,
 ) -> Result<u64, StoreError> {
+    applier.require_no_job(old.id)?;
     let hidden = quota::hidden(&applier.batch, old.id, applier.clock, usize::MAX)?;
     let new = NamespaceRecord {
         create_revision: old.create_revision,

@@ -27,6 +27,8 @@ use crate::{
 #[derive(Clone, Copy)]
 pub enum Content {
     Value,
+    /// A value from the history. Its undo has passed the quotas as a whole.
+    Restored,
     /// A value that changes too often for a copy of it in each event, or in the history.
     HyperLogLog,
     /// The record of a Bloom filter or collection, which stands for its [`parts`].
@@ -105,10 +107,12 @@ pub(crate) fn store(
     let length = put.value.len() as u64;
     let (sketch, parts_id, largest) = match content {
         Content::Parts { id, size, largest } => (Some(size), Some(id), largest),
-        Content::Value | Content::HyperLogLog => (None, None, length),
+        Content::Value | Content::Restored | Content::HyperLogLog => (None, None, length),
     };
     let size = sketch.unwrap_or(length);
-    quota::check(applier, put, (size, largest), &space, found.as_ref())?;
+    if !matches!(content, Content::Restored) {
+        quota::check(applier, put, (size, largest), &space, found.as_ref())?;
+    }
     let mut previous = None;
     if let Some(found) = live.filter(|_| put.previous) {
         found.value(name, key)?;
@@ -149,7 +153,7 @@ pub(crate) fn store(
         None => None,
     };
     match content {
-        Content::Value => {
+        Content::Value | Content::Restored => {
             applier.record(space.id, EventKind::Put, &encoded, replaced.as_ref())?;
             applier.emit(EventKind::Put, name, encoded, Some(stored), replaced);
         }

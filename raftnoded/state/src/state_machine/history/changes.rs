@@ -11,24 +11,28 @@ use common::{
     types::{Cursor, EventKind, HistoryPage, PastChange, Rejection},
 };
 
-use super::log::{self, CONTINUE, Change, Head, Log, Old, Place, Replaced, STOP};
+use super::{
+    log::{self, CONTINUE, Change, Head, Log, Old, Place, STOP},
+    values::Values,
+};
 use crate::{
-    engine::{EngineError, Reader, Slice},
+    engine::{EngineError, Reader},
     state_machine::{
         Event, KeyRange, StoreError,
         commands::access,
         layout::{keys::Key, record},
+        require_unlocked,
     },
 };
 
 /// The maximum number of changes in a page. Each page scans the log.
-const MAX_CHANGES: usize = 5000;
+pub(super) const MAX_CHANGES: usize = 5000;
 
 /// The maximum size of the keys in a page.
 const MAX_KEY_BYTES: usize = 1 << 20;
 
 /// A page without values may read this many times its size.
-const UNSENT_FACTOR: usize = 16;
+pub(super) const UNSENT_FACTOR: usize = 16;
 
 /// A change in a page.
 struct Picked {
@@ -101,7 +105,14 @@ fn events_of(
     max_bytes: usize,
 ) -> Result<Vec<Event>, EngineError> {
     let (reader, id, namespace) = (log.reader, log.space.id, Arc::<str>::from(log.name));
-    let (mut olds, mut news) = (Replaced::new(id), Replaced::new(id));
+    let mut olds = Values::new(
+        log,
+        picked.iter().filter_map(|it| Some((&it.key[..], it.old?))),
+    )?;
+    let mut news = Values::new(
+        log,
+        picked.iter().filter_map(|it| Some((&it.key[..], it.new?))),
+    )?;
     let (mut events, mut bytes) = (Vec::new(), 0);
     for Picked {
         head,
@@ -112,11 +123,9 @@ fn events_of(
     } in picked
     {
         let place = Key::Entry(id, key);
-        let mut old = old
-            .map(|old| olds.read(reader, old).map(Slice::from))
-            .transpose()?;
+        let mut old = old.map(|old| olds.read(key, old)).transpose()?;
         let mut new = match new {
-            Some(new) => Some(news.read(reader, *new)?.into()),
+            Some(new) => Some(news.read(key, *new)?),
             None if head.leaves_key() => Some(log::require(reader, place)?),
             None => None,
         };
@@ -153,6 +162,7 @@ pub fn events(
     from: Cursor,
     max_bytes: usize,
 ) -> Result<(Vec<(Event, Cursor)>, Cursor), StoreError> {
+    require_unlocked(view, namespace, range)?;
     let log = Log::of_view(view, namespace)?;
     if from.revision <= log.history.floor {
         return Err(log.unavailable(from.revision.into(), false));
@@ -202,6 +212,7 @@ pub fn list_changes(
         limit => limit.min(MAX_CHANGES),
     };
     let range = KeyRange::from(&list.target);
+    require_unlocked(view, &list.namespace, range)?;
     let (mut selection, mut is_complete) = (Selection::default(), true);
     log.visit(before.0, true, |change| {
         let revision = change.head.revision;

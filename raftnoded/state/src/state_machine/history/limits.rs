@@ -3,8 +3,6 @@
 //! Each write keeps its history within its size. The leader proposes [`Upkeep::Trim`] for the other limits: the
 //! age, the size that histories share, and its free space.
 
-use std::ops::Range;
-
 use bytes::Bytes;
 use common::{
     protocol::{Feature, PurgeHistory, SetHistory},
@@ -13,16 +11,17 @@ use common::{
 
 use super::{
     HistoryRecord,
-    log::{self, Head, Replaced},
+    large::SPARED_FOR,
+    log::{self, Chunk, Head, Replaced},
 };
 use crate::{
-    engine::{Batch, EngineError, Reader},
+    engine::{Batch, EngineError, Reader, Slice},
     state_machine::{
         StoreError, Upkeep,
         apply::Applier,
         commands::namespace,
-        cost::INDEX_WORK,
         date::Today,
+        erase,
         layout::{
             keys::{Key, NamespaceId},
             record::{self, NamespaceRecord},
@@ -32,6 +31,9 @@ use crate::{
 
 /// The maximum number of chunks that one [`Upkeep::Trim`] removes.
 const TRIM_CHUNKS: usize = 500;
+
+/// The size after which it stops, from [`Feature::Jobs`] on. The chunks of jobs are larger than others.
+const TRIM_BYTES: u64 = 4 << 20;
 
 /// The total size that histories keep if space is short, and the minimum for a revision. Small mistakes are
 /// most likely when an operator frees space in a hurry.
@@ -49,8 +51,8 @@ pub struct Purge {
     pub key: Option<Bytes>,
 }
 
-fn store(batch: &mut Batch<'_>, id: NamespaceId, history: &HistoryRecord) {
-    batch.put(Key::History(id).encode(), record::encode(history));
+pub(super) fn store(batch: &mut Batch<'_>, id: NamespaceId, history: &HistoryRecord) {
+    batch.put(Key::History(id).encode(), history.encode());
 }
 
 /// Returns an empty history with the default limits.
@@ -91,7 +93,7 @@ pub(crate) fn restart(
 }
 
 /// Returns a history with all changes of the batch.
-fn current(
+pub(super) fn current(
     applier: &mut Applier<'_>,
     id: NamespaceId,
 ) -> Result<Option<HistoryRecord>, EngineError> {
@@ -99,11 +101,9 @@ fn current(
     super::find(&applier.batch, id)
 }
 
-fn delete_chunks(batch: &mut Batch<'_>, id: NamespaceId, chunks: Range<u64>) {
-    for chunk in chunks {
-        batch.delete(Key::Changes(id, chunk).encode());
-        batch.delete(Key::Replaced(id, chunk).encode());
-    }
+fn delete_chunk(batch: &mut Batch<'_>, id: NamespaceId, chunk: u64) {
+    batch.delete(Key::Changes(id, chunk).encode());
+    batch.delete(Key::Replaced(id, chunk).encode());
 }
 
 /// Removes all changes of a history. Removes its record, too, if the namespace no longer has this id.
@@ -111,10 +111,11 @@ pub(super) fn clear(applier: &mut Applier<'_>, id: NamespaceId) -> Result<(), En
     let Some(history) = current(applier, id)? else {
         return Ok(());
     };
-    applier
-        .batch
-        .spend((history.end - history.first) * 4 * INDEX_WORK)?;
-    delete_chunks(&mut applier.batch, id, history.first..history.end);
+    let chunks = log::chunks(&applier.batch, id, history.first..history.end, false);
+    let numbers = chunks.map(|found| found.map(|(number, _)| number));
+    for number in numbers.collect::<Result<Vec<_>, _>>()? {
+        delete_chunk(&mut applier.batch, id, number);
+    }
     match namespace::by_id(&applier.batch, id)? {
         Some(_) => store(
             &mut applier.batch,
@@ -126,24 +127,19 @@ pub(super) fn clear(applier: &mut Applier<'_>, id: NamespaceId) -> Result<(), En
     Ok(())
 }
 
-/// Removes the first chunk, given its [summary](log::summary). Returns its size.
+/// Removes the first chunk. Returns its size.
 pub(super) fn remove_first(
     batch: &mut Batch<'_>,
     id: NamespaceId,
     history: &mut HistoryRecord,
-    (last, bytes): (Head, u64),
+    first: &Chunk,
 ) -> u64 {
-    delete_chunks(batch, id, history.first..history.first + 1);
-    history.first += 1;
-    history.bytes = history.bytes.saturating_sub(bytes);
+    delete_chunk(batch, id, first.number);
+    history.first = first.number + 1;
+    history.bytes = history.bytes.saturating_sub(first.bytes);
     history.open_ms = history.open_ms.filter(|_| history.first < history.end);
-    if last.revision > history.floor {
-        (history.floor, history.floor_ms) = (last.revision, last.date);
-        history
-            .large
-            .retain(|(revision, _)| *revision > last.revision);
-    }
-    bytes
+    history.raise_floor(first.last.revision, first.last.date);
+    first.bytes
 }
 
 pub(crate) fn set(
@@ -151,7 +147,9 @@ pub(crate) fn set(
     set: &SetHistory,
 ) -> Result<Option<HistoryInfo>, StoreError> {
     let id = namespace::require(&applier.batch, &set.namespace)?.id;
+    applier.require_no_job(id)?;
     if set.max_age == Change::Clear {
+        erase::note(applier, &set.namespace, None)?;
         clear(applier, id)?;
         applier.batch.delete(Key::History(id).encode());
         return Ok(None);
@@ -167,10 +165,12 @@ pub(crate) fn set(
 
 pub(crate) fn purge(applier: &mut Applier<'_>, purge: &PurgeHistory) -> Result<u64, StoreError> {
     let id = namespace::require(&applier.batch, &purge.namespace)?.id;
+    applier.require_no_job(id)?;
     match &purge.key {
         None => clear(applier, id)?,
         Some(key) => purge_key(applier, id, key)?,
     }
+    erase::note(applier, &purge.namespace, purge.key.as_deref())?;
     applier.purge_events(Purge {
         namespace: purge.namespace.clone(),
         key: purge.key.clone(),
@@ -183,50 +183,52 @@ fn purge_key(applier: &mut Applier<'_>, id: NamespaceId, key: &[u8]) -> Result<(
     let Some(mut history) = current(applier, id)? else {
         return Ok(());
     };
-    let batch = &mut applier.batch;
-    for chunk in history.first..history.end {
-        let stored = log::require(batch, Key::Changes(id, chunk))?;
-        let all = log::decode(id, chunk, &stored)?;
-        if !all.iter().any(|it| it.key == key && it.old.is_some()) {
-            continue;
+    let (batch, mut chunks) = (&mut applier.batch, Vec::new());
+    log::visit(batch, id, history.first..history.end, false, |change| {
+        if change.key == key && change.old.is_some() && chunks.last() != Some(&change.place.0) {
+            chunks.push(change.place.0);
         }
-        let (_, before) = log::summary(batch, id, chunk)?;
-        let (mut changes, mut replaced, mut entries) = (Vec::new(), Vec::new(), Replaced::new(id));
-        for mut change in all {
-            if let Some(old) = change.old {
-                let start = replaced.len();
-                let old = entries.read(batch, old)?;
-                match change.key == key {
-                    true => replaced.extend_from_slice(&record::brief(Key::Entry(id, key), old)?),
-                    false => replaced.extend_from_slice(old),
-                }
-                change.head.old_length = replaced.len() - start;
-                // Purged bytes no longer count in the size of their revision.
-                let freed = old.len().saturating_sub(change.head.old_length) as u64;
-                for (_, bytes) in history
-                    .large
-                    .iter_mut()
-                    .filter(|it| it.0 == change.head.revision)
-                {
-                    *bytes = bytes.saturating_sub(freed);
-                }
-            }
-            change.head.append(change.key, &mut changes);
-        }
-        batch.put(Key::Changes(id, chunk).encode(), changes);
-        batch.put(Key::Replaced(id, chunk).encode(), replaced);
-        let (_, after) = log::summary(batch, id, chunk)?;
-        history.bytes = (history.bytes + after).saturating_sub(before);
+        log::CONTINUE
+    })?;
+    for chunk in chunks {
+        rewrite(batch, (id, chunk), &mut history, |change, stored| {
+            (change.key == key)
+                .then(|| record::brief(Key::Entry(id, key), stored))
+                .transpose()
+        })?;
     }
-    let mut later = 0;
-    history.large.reverse();
-    history.large.retain(|(_, bytes)| {
-        let is_larger = *bytes > later;
-        later = later.max(*bytes);
-        is_larger
-    });
-    history.large.reverse();
+    history.order_large();
     store(batch, id, &history);
+    Ok(())
+}
+
+/// Rewrites the replaced entries in a chunk for which `shorten` returns another record.
+pub(super) fn rewrite(
+    batch: &mut Batch<'_>,
+    (id, chunk): (NamespaceId, u64),
+    history: &mut HistoryRecord,
+    shorten: impl Fn(&log::Change<'_>, &[u8]) -> Result<Option<Slice>, EngineError>,
+) -> Result<(), EngineError> {
+    let stored = log::require(batch, Key::Changes(id, chunk))?;
+    let (mut changes, mut replaced, mut entries) = (Vec::new(), Vec::new(), Replaced::new(id));
+    let mut before = stored.len();
+    for mut change in log::decode(id, chunk, &stored)? {
+        if let Some(old) = change.old {
+            let old = entries.read(batch, old)?;
+            let shorter = shorten(&change, old)?;
+            let new = shorter.as_deref().unwrap_or(old);
+            replaced.extend_from_slice(new);
+            (before, change.head.old_length) = (before + old.len(), new.len());
+            // Freed bytes no longer count in the size of their revision.
+            for bytes in history.sizes_of(change.head.revision) {
+                *bytes = bytes.saturating_sub(old.len().saturating_sub(new.len()) as u64);
+            }
+        }
+        change.head.append(change.key, &mut changes);
+    }
+    log::write(batch, id, chunk, &changes, &replaced);
+    let after = (changes.len() + replaced.len()) as u64;
+    history.bytes = (history.bytes + after).saturating_sub(before as u64);
     Ok(())
 }
 
@@ -248,24 +250,52 @@ pub(crate) fn trim(
     };
     let today = Today::new(&applier.batch, applier.date)?;
     let mut removed = 0;
-    for chunk in (history.first..history.end).take(TRIM_CHUNKS) {
-        let first = log::summary(&applier.batch, id, chunk)?;
-        if removed >= bytes && !is_due(&history, &first.0, &today) {
+    for _ in 0..TRIM_CHUNKS {
+        let Some(first) = log::first_chunk(&applier.batch, id, history.unpinned())? else {
+            break;
+        };
+        let is_wanted = removed < bytes && !history.spares(first.last.revision);
+        if !is_wanted && !is_due(&history, &first.last, &today) {
             break;
         }
-        removed += remove_first(&mut applier.batch, id, &mut history, first);
+        removed += remove_first(&mut applier.batch, id, &mut history, &first);
+        if removed >= TRIM_BYTES && applier.has(Feature::Jobs) {
+            break;
+        }
     }
     store(&mut applier.batch, id, &history);
     Ok(())
 }
 
-/// Returns the next steps that trim histories, at the date `now_ms`. They also free up to `needed` bytes,
+/// The space that histories should give up.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Shortage {
+    pub bytes: u64,
+    /// Whether writes are about to fail. Nothing is spared then.
+    pub is_urgent: bool,
+}
+
+/// Returns whether a shortage may make a history drop a revision at any moment.
+pub(super) fn is_at_risk(
+    log: &log::Log<'_>,
+    revision: u64,
+    shortage: Shortage,
+) -> Result<bool, EngineError> {
+    if shortage.bytes == 0 || (log.history.spares(revision) && !shortage.is_urgent) {
+        return Ok(false);
+    }
+    let sizes = super::all(log.reader).map(|found| found.map(|(_, history)| history.bytes));
+    Ok(sizes.sum::<Result<u64, _>>()? > 2 * RESERVED_HISTORY_BYTES)
+}
+
+/// Returns the next steps that trim histories, at the date `now_ms`. They also relieve a shortage,
 /// starting with the largest history. It reads the records of all histories.
 pub fn due_trims(
     reader: &dyn Reader,
     now_ms: u64,
-    needed: u64,
+    shortage: Shortage,
 ) -> Result<Vec<Upkeep>, EngineError> {
+    let needed = shortage.bytes;
     let trim = |namespace, bytes| Upkeep::Trim { namespace, bytes };
     let today = Today::new(reader, now_ms)?;
     let mut due = Vec::new();
@@ -273,15 +303,22 @@ pub fn due_trims(
     let (mut total, mut largest) = (0, None);
     for found in super::all(reader) {
         let (id, history) = found?;
-        if history.first == history.end {
+        let Some(first) = log::first_chunk(reader, id, history.unpinned())? else {
             continue;
-        }
-        if is_due(
-            &history,
-            &log::summary(reader, id, history.first)?.0,
-            &today,
-        ) {
+        };
+        if is_due(&history, &first.last, &today) {
             due.push(trim(id, 0));
+        }
+        for spared in &history.jobs.spared {
+            if shortage.is_urgent || today.is_older(spared.date, SPARED_FOR) {
+                due.push(Upkeep::Unspare {
+                    namespace: id,
+                    revision: spared.revision,
+                });
+            }
+        }
+        if history.spares(first.last.revision) {
+            continue;
         }
         if history.max_bytes.is_none() {
             shared += history.counted();

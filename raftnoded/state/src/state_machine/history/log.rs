@@ -7,9 +7,10 @@
 //! Key::Replaced    for each change: the record of the entry that it replaced, if there was one
 //! ```
 //!
-//! So a scan reads no values. If a value is not kept, its entry is [brief](record::brief).
+//! So a scan reads no values. If a value is not kept, its entry is [brief](record::brief). The numbers have a gap
+//! after each [job](super::large).
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use common::{
     Error,
@@ -19,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::HistoryRecord;
 use crate::{
-    engine::{EngineError, Reader, Slice},
+    engine::{Batch, EngineError, Reader, Slice},
     state_machine::{
         StoreError,
         commands::namespace,
@@ -56,6 +57,10 @@ impl Head {
         matches!(self.kind, EventKind::Put | EventKind::Change)
     }
 
+    pub(super) fn is_expiry(&self) -> bool {
+        self.kind == EventKind::Expire
+    }
+
     /// Appends a change to the first record of a chunk.
     pub(super) fn append(&self, key: &[u8], changes: &mut Vec<u8>) {
         *changes = postcard::to_extend(self, std::mem::take(changes))
@@ -65,14 +70,14 @@ impl Head {
 }
 
 /// The place of a change: its chunk, and its number in that.
-pub(super) type Place = (u64, u32);
+pub(crate) type Place = (u64, u32);
 
 /// The place of a replaced entry.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Old {
     chunk: u64,
     offset: usize,
-    length: usize,
+    pub length: usize,
 }
 
 /// A change in the log.
@@ -118,20 +123,92 @@ pub(super) fn require(reader: &dyn Reader, key: Key<'_>) -> Result<Slice, Engine
     stored.ok_or_else(|| record::corrupt(key, "it is missing"))
 }
 
-/// Returns the last change of a chunk, and the size of the chunk.
-pub(super) fn summary(
-    reader: &dyn Reader,
+/// Stores the two records of a chunk.
+pub(super) fn write(
+    batch: &mut Batch<'_>,
     id: NamespaceId,
     chunk: u64,
-) -> Result<(Head, u64), EngineError> {
-    let stored = require(reader, Key::Changes(id, chunk))?;
-    let changes = decode(id, chunk, &stored)?;
-    let replaced: usize = changes.iter().map(|change| change.head.old_length).sum();
-    let bytes = (stored.len() as u64 + CHUNK_OVERHEAD).saturating_add(replaced as u64);
-    Ok((changes[changes.len() - 1].head, bytes))
+    changes: &[u8],
+    replaced: &[u8],
+) {
+    batch.put(Key::Changes(id, chunk).encode(), changes);
+    batch.put(Key::Replaced(id, chunk).encode(), replaced);
 }
 
-/// Reads replaced entries. It keeps the last chunk, because neighbours are often read together.
+/// Returns the chunks that are stored in a range: their numbers, and their first records.
+pub(super) fn chunks(
+    reader: &dyn Reader,
+    id: NamespaceId,
+    numbers: Range<u64>,
+    reverse: bool,
+) -> impl Iterator<Item = Result<(u64, Slice), EngineError>> {
+    scan(reader, keys::changes(id, numbers), reverse).map(|found| {
+        let (place, stored) = found?;
+        let key = Key::decode(&place)?;
+        let Key::Changes(_, chunk) = key else {
+            return Err(record::corrupt(key, "it is among the changes"));
+        };
+        Ok((chunk, stored))
+    })
+}
+
+/// Visits all changes in a range of chunks, also those below the floor.
+pub(super) fn visit(
+    reader: &dyn Reader,
+    id: NamespaceId,
+    numbers: Range<u64>,
+    reverse: bool,
+    mut visit: impl FnMut(&Change<'_>) -> Visited,
+) -> Result<(), EngineError> {
+    for found in chunks(reader, id, numbers, reverse) {
+        let (chunk, stored) = found?;
+        let mut changes = decode(id, chunk, &stored)?;
+        if reverse {
+            changes.reverse();
+        }
+        for change in &changes {
+            if visit(change)?.is_break() {
+                return Ok(());
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The summary of a chunk.
+pub(super) struct Chunk {
+    pub number: u64,
+    pub last: Head,
+    pub bytes: u64,
+}
+
+/// Returns the first chunk that is stored in a range.
+pub(super) fn first_chunk(
+    reader: &dyn Reader,
+    id: NamespaceId,
+    numbers: Range<u64>,
+) -> Result<Option<Chunk>, EngineError> {
+    if numbers.is_empty() {
+        return Ok(None);
+    }
+    // Gaps are rare, and a lookup costs less than a scan.
+    let found = match reader.get(&Key::Changes(id, numbers.start).encode())? {
+        Some(stored) => Some((numbers.start, stored)),
+        None => chunks(reader, id, numbers, false).next().transpose()?,
+    };
+    let Some((number, stored)) = found else {
+        return Ok(None);
+    };
+    let changes = decode(id, number, &stored)?;
+    let replaced: usize = changes.iter().map(|change| change.head.old_length).sum();
+    Ok(Some(Chunk {
+        number,
+        last: changes[changes.len() - 1].head,
+        bytes: (stored.len() as u64 + CHUNK_OVERHEAD).saturating_add(replaced as u64),
+    }))
+}
+
+/// Reads replaced entries as they are stored. It keeps the last chunk, because neighbours are often read together.
 pub(super) struct Replaced {
     id: NamespaceId,
     last: Option<(u64, Slice)>,
@@ -219,14 +296,14 @@ impl<'a> Log<'a> {
         }
     }
 
-    /// Returns the first chunk that ends with a late change, or the number after the last chunk.
+    /// Returns the number after the last chunk that does not end with a late change.
     pub(super) fn search(&self, is_late: impl Fn(&Head) -> bool) -> Result<u64, EngineError> {
         let (mut low, mut high) = (self.history.first, self.history.end);
         while low < high {
             let middle = low.midpoint(high);
-            match is_late(&summary(self.reader, self.space.id, middle)?.0) {
-                true => high = middle,
-                false => low = middle + 1,
+            match first_chunk(self.reader, self.space.id, middle..high)? {
+                Some(chunk) if !is_late(&chunk.last) => low = chunk.number + 1,
+                _ => high = middle,
             }
         }
         Ok(low)
@@ -259,23 +336,12 @@ impl<'a> Log<'a> {
             true => history.first..history.end.min(from.saturating_add(1)),
             false => history.first.max(from)..history.end,
         };
-        for found in scan(self.reader, keys::changes(id, chunks), reverse) {
-            let (place, stored) = found?;
-            let key = Key::decode(&place)?;
-            let Key::Changes(_, chunk) = key else {
-                return Err(record::corrupt(key, "it is among the changes"));
-            };
-            let mut changes = decode(id, chunk, &stored)?;
-            if reverse {
-                changes.reverse();
+        self::visit(self.reader, id, chunks, reverse, |change| {
+            match change.head.revision > history.floor {
+                true => visit(change),
+                false => CONTINUE,
             }
-            for change in changes.iter().filter(|it| it.head.revision > history.floor) {
-                if visit(change)?.is_break() {
-                    return Ok(());
-                }
-            }
-        }
-        Ok(())
+        })
     }
 }
 

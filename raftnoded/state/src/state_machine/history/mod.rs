@@ -8,10 +8,15 @@
 //! | --- | --- |
 //! | [`log`] | The format, and scans. |
 //! | [`recorder`] | Appends the changes of each log entry. |
+//! | [`large`] | Appends the changes of jobs. |
+//! | [`values`] | Reads replaced entries, also those whose value an undo has taken back. |
 //! | [`limits`] | Settings, trimming and purging. |
+//! | [`moment`] | Finds the revision of a time. |
 //! | [`past`] | Reads a past state. |
 //! | [`changes`] | Lists changes, for users and for watches. |
-//! | [`undo`] | Reverts a revision. |
+//! | [`diff`] | Compares two states. |
+//! | [`undo`] | Reverts changes. |
+//! | [`preview`] | Tells whether a delete could be undone. |
 //!
 //! # Invariants
 //!
@@ -29,11 +34,16 @@
 //! - Past contents of sketches and collections are not kept.
 
 pub(super) mod changes;
+pub(super) mod diff;
+pub(super) mod large;
 pub(super) mod limits;
 mod log;
+mod moment;
 pub(super) mod past;
+pub(super) mod preview;
 pub(super) mod recorder;
 pub(super) mod undo;
+mod values;
 
 use std::time::Duration;
 
@@ -71,17 +81,90 @@ pub(super) struct HistoryRecord {
     pub bytes: u64,
     /// Each large revision that is larger than all later ones, with its size. So the first one is the largest.
     pub large: Vec<(u64, u64)>,
+    /// It follows the other fields unless it is empty, so that the records of earlier levels keep their bytes.
+    #[serde(skip)]
+    pub jobs: large::JobState,
 }
 
 impl HistoryRecord {
+    fn encode(&self) -> Slice {
+        match self.jobs == large::JobState::default() {
+            true => record::encode(self),
+            false => record::encode_with_tail(self, &record::encode(&self.jobs)),
+        }
+    }
+
+    pub(super) fn decode(key: Key<'_>, stored: &[u8]) -> Result<Self, EngineError> {
+        let (mut history, tail): (Self, _) = record::split(key, stored)?;
+        if !tail.is_empty() {
+            history.jobs = record::decode(key, tail)?;
+        }
+        Ok(history)
+    }
+
     fn limit(&self) -> u64 {
         self.max_bytes.unwrap_or(DEFAULT_HISTORY_BYTES)
     }
 
-    /// Returns the size without the largest revision. Otherwise the worst mistake would erase its own undo.
+    /// Returns the size without the largest revision and recent jobs. Otherwise the worst mistake would erase its own
+    /// undo.
     fn counted(&self) -> u64 {
-        let largest = self.large.first().map_or(0, |(_, bytes)| *bytes);
-        self.bytes.saturating_sub(largest)
+        let (largest, bytes) = self.large.first().copied().unwrap_or_default();
+        let spared = self.jobs.spared.iter().filter(|it| it.revision != largest);
+        let running = self.jobs.running.map_or(0, |it| it.bytes);
+        let exempt = spared.map(|it| it.bytes).chain([bytes, running]);
+        exempt.fold(self.bytes, u64::saturating_sub)
+    }
+
+    /// Whether dropping a revision would drop one that is spared.
+    fn spares(&self, revision: u64) -> bool {
+        self.jobs
+            .spared
+            .first()
+            .is_some_and(|it| it.revision <= revision)
+    }
+
+    /// Returns the numbers of the chunks that no job needs.
+    fn unpinned(&self) -> std::ops::Range<u64> {
+        self.first..self.jobs.running.map_or(self.end, |it| it.pinned)
+    }
+
+    /// Returns each field that has the size of a revision.
+    fn sizes_of(&mut self, revision: u64) -> impl Iterator<Item = &mut u64> {
+        let large = self
+            .large
+            .iter_mut()
+            .map(|(revision, bytes)| (*revision, bytes));
+        let spared = self
+            .jobs
+            .spared
+            .iter_mut()
+            .map(|it| (it.revision, &mut it.bytes));
+        large
+            .chain(spared)
+            .filter(move |it| it.0 == revision)
+            .map(|it| it.1)
+    }
+
+    /// Restores the order of [`large`](Self::large) after a change.
+    fn order_large(&mut self) {
+        let mut later = 0;
+        self.large.sort_unstable_by(|a, b| b.cmp(a));
+        self.large.retain(|(_, bytes)| {
+            let is_larger = *bytes > later;
+            later = later.max(*bytes);
+            is_larger
+        });
+        self.large.reverse();
+    }
+
+    /// Ignores the changes up to a revision from now on.
+    fn raise_floor(&mut self, floor: u64, date: u64) {
+        if floor > self.floor {
+            (self.floor, self.floor_ms) = (floor, date);
+            self.large.retain(|(revision, _)| *revision > floor);
+            self.jobs.spared.retain(|it| it.revision > floor);
+        }
     }
 
     /// Returns the same limits, with no chunks and a new floor.
@@ -111,7 +194,9 @@ pub(super) fn find(
     reader: &dyn Reader,
     id: NamespaceId,
 ) -> Result<Option<HistoryRecord>, EngineError> {
-    record::find(reader, Key::History(id))
+    let key = Key::History(id);
+    let stored = reader.get(&key.encode())?;
+    stored.map(|it| HistoryRecord::decode(key, &it)).transpose()
 }
 
 /// Returns all histories, by the id of their namespace.
@@ -124,7 +209,7 @@ fn all(
         let Key::History(id) = key else {
             return Err(record::corrupt(key, "it is among the histories"));
         };
-        Ok((id, record::decode(key, &stored)?))
+        Ok((id, HistoryRecord::decode(key, &stored)?))
     })
 }
 
@@ -154,22 +239,23 @@ pub(super) fn for_backup(place: &[u8], stored: Slice, revision: u64) -> Result<S
     let Ok(key @ Key::History(_)) = Key::decode(place) else {
         return Ok(stored);
     };
-    let history: HistoryRecord = record::decode(key, &stored)?;
+    let history = HistoryRecord::decode(key, &stored)?;
     Ok(record::encode(
         &history.emptied(revision, history.newest_ms),
     ))
 }
 
-/// Returns a record for a new cluster that starts at this revision. The old cluster may have made changes that
-/// the history lacks, so its watches must not resume.
-pub(super) fn for_new_cluster((place, stored): Record, revision: u64) -> Record {
+/// Returns a record for a new cluster that starts at this revision and date. The old cluster may have made changes that
+/// the history lacks, so its watches must not resume, and no earlier time can be read.
+pub(super) fn for_new_cluster((place, stored): Record, revision: u64, date: u64) -> Record {
     // A damaged record stays as it is. It is reported when it is used.
     if let Ok(key @ Key::History(_)) = Key::decode(&place)
-        && let Ok(mut history) = record::decode::<HistoryRecord>(key, &stored)
+        && let Ok(mut history) = HistoryRecord::decode(key, &stored)
     {
-        (history.floor, history.floor_ms) = (revision, history.newest_ms);
+        (history.floor, history.floor_ms, history.newest_ms) = (revision, date, date);
         history.large.clear();
-        return (place, record::encode(&history));
+        history.jobs.spared.clear();
+        return (place, history.encode());
     }
     (place, stored)
 }

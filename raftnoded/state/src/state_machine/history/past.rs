@@ -11,19 +11,19 @@ use common::{
     },
 };
 
-use super::log::{CONTINUE, Change, Log, Old, Replaced, STOP};
+use super::log::{CONTINUE, Change, Log, Old, STOP};
+use super::values::Values;
 use crate::{
     engine::{EngineError, Reader, Slice},
-    limits::MAX_CLOCK_SKEW,
     state_machine::{
         KeyRange, StoreError,
-        commands::{bloom, expiry, kv, namespace},
+        commands::{bloom, kv, namespace},
         layout::{
             entry::{Found, not_a_filter},
             keys::{self, Key},
             record,
         },
-        read_elements, scan,
+        read_elements, require_unlocked, scan,
     },
 };
 
@@ -45,26 +45,7 @@ impl<'a> Past<'a> {
         now_ms: u64,
     ) -> Result<Self, StoreError> {
         let log = Log::of_view(view, namespace)?;
-        let revision = match moment {
-            Moment::Revision(revision) => revision,
-            // The clock of the client may be ahead.
-            Moment::Date(date) if expiry::until(date, now_ms) > MAX_CLOCK_SKEW => {
-                return Err(log.unavailable(moment, true));
-            }
-            Moment::Date(date) if date >= log.history.floor_ms => {
-                let mut revision = log.newest;
-                log.visit(log.search(|head| head.date > date)?, false, |change| {
-                    if change.head.date <= date {
-                        return CONTINUE;
-                    }
-                    revision = change.head.revision - 1;
-                    STOP
-                })?;
-                revision
-            }
-            Moment::Date(_) | _ => return Err(log.unavailable(moment, false)),
-        };
-        log.check_state(revision)?;
+        let revision = super::moment::revision_at(&log, moment, now_ms)?;
         Ok(Self { log, revision })
     }
 
@@ -105,8 +86,7 @@ impl<'a> Past<'a> {
             old = change.old;
             STOP
         })?;
-        let mut replaced = Replaced::new(self.log.space.id);
-        old.map(|old| Ok((replaced.read(reader, old)?.into(), false)))
+        old.map(|old| Ok((Values::new(&self.log, [(key, old)])?.read(key, old)?, false)))
             .transpose()
     }
 
@@ -173,6 +153,7 @@ impl<'a> Past<'a> {
     pub fn count(&self, count: &Count) -> Result<u64, EngineError> {
         let Log { reader, space, .. } = &self.log;
         let range = KeyRange::from(count);
+        require_unlocked(*reader, self.log.name, range)?;
         let mut keys = match range == KeyRange::ALL {
             true => space.keys,
             false => {
@@ -198,9 +179,10 @@ impl<'a> Past<'a> {
     pub fn list(&self, list: &List, max_bytes: usize, now: u64) -> Result<ListReply, StoreError> {
         let (reader, id) = (self.log.reader, self.log.space.id);
         let range = kv::remaining(list)?;
-        let mut earlier = self.first_replaced(range, list)?.into_iter().peekable();
+        let earlier = self.first_replaced(range, list)?;
+        let mut values = Values::new(&self.log, earlier.iter().map(|(key, old)| (&key[..], *old)))?;
+        let mut earlier = earlier.into_iter().peekable();
         let mut current = scan(reader, keys::entries(id, range), list.reverse).peekable();
-        let mut replaced = Replaced::new(id);
         let mut next = || -> Result<Option<Entry>, StoreError> {
             loop {
                 let is_first = |(key, _): &(Vec<u8>, Old)| match current.peek() {
@@ -209,7 +191,8 @@ impl<'a> Past<'a> {
                     None => true,
                 };
                 let (key, stored) = if let Some((key, old)) = earlier.next_if(is_first) {
-                    (Bytes::from(key), replaced.read(reader, old)?.into())
+                    let stored = values.read(&key, old)?;
+                    (Bytes::from(key), stored)
                 } else if let Some((place, stored)) = current.next().transpose()? {
                     let (_, key) = namespace::entry_key(&place)?;
                     if !self.has(key, &stored)? {

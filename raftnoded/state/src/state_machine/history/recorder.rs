@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, btree_map};
 use common::{protocol::Feature, types::EventKind};
 
 use super::{
-    HistoryRecord,
+    HistoryRecord, large,
     limits::{self, RESERVED_HISTORY_BYTES},
     log::{self, CHUNK_OVERHEAD, Head},
 };
@@ -43,11 +43,46 @@ const ENTRY_HEAD_BYTES: u64 = 64;
 const DEFAULT_ROOM: u64 = 32 << 20;
 
 /// A change of the current log entry.
-struct Waiting {
-    id: NamespaceId,
+pub(super) struct Waiting {
+    pub id: NamespaceId,
     kind: EventKind,
     place: Slice,
-    old: Option<Slice>,
+    pub old: Option<Slice>,
+}
+
+impl Waiting {
+    pub(super) fn key(&self) -> &[u8] {
+        &self.place[Key::ENTRY_PREFIX..]
+    }
+
+    pub(super) fn head(&self, revision: u64, date: u64, user: u64) -> Result<Head, EngineError> {
+        let old = self.old.as_deref();
+        let old_head = old.map(|old| record::decode_entry(Key::Entry(self.id, self.key()), old));
+        Ok(Head {
+            revision,
+            date,
+            user,
+            kind: self.kind,
+            old_revision: old_head.transpose()?.map_or(0, |(head, _)| head.revision),
+            old_length: old.map_or(0, <[u8]>::len),
+            key_length: self.key().len(),
+        })
+    }
+}
+
+/// Returns the memory that recording a change takes, given the record that it replaces.
+pub(crate) fn memory_of(place: &[u8], old: Option<&Slice>) -> u64 {
+    CHANGE_BYTES + (place.len() + old.map_or(0, |it| it.len())) as u64
+}
+
+/// Returns whether changes with this much memory are recorded, if the leader has `room` for their log entry.
+pub(crate) fn fits(bytes: u64, room: u64) -> bool {
+    bytes <= room.clamp(RESERVED_HISTORY_BYTES, MAX_REVISION_BYTES)
+}
+
+/// Returns whether histories must not grow, if the leader has this much room.
+pub(super) fn is_short(room: u64) -> bool {
+    room < RESERVED_HISTORY_BYTES
 }
 
 /// A history that the batch uses.
@@ -67,6 +102,8 @@ pub(crate) struct Recorder {
     /// `None` for a namespace without a history.
     open: BTreeMap<NamespaceId, Option<Open>>,
     waiting: Vec<Waiting>,
+    /// The changes of locked keys. Only upkeep makes them, and it never rolls back.
+    pub(super) of_jobs: Vec<Waiting>,
     /// The namespaces that miss changes of the current log entry.
     gaps: Vec<NamespaceId>,
     /// The memory of the changes of the current log entry, including those that were not kept.
@@ -92,8 +129,12 @@ impl Recorder {
     }
 
     fn has_room(&self, more: u64) -> bool {
-        self.bytes.saturating_add(more)
-            <= self.room.clamp(RESERVED_HISTORY_BYTES, MAX_REVISION_BYTES)
+        fits(self.bytes.saturating_add(more), self.room)
+    }
+
+    /// See [`is_short`].
+    pub(crate) fn is_short(&self) -> bool {
+        is_short(self.room)
     }
 
     /// Whether work that can be split should leave the rest to another log entry.
@@ -149,7 +190,7 @@ impl Recorder {
                 // A rollback would lose the changes of earlier entries.
                 debug_assert!(!batch.has_savepoint());
                 open.write_chunk(batch, id);
-                batch.put(Key::History(id).encode(), record::encode(&open.history));
+                batch.put(Key::History(id).encode(), open.history.encode());
             }
         }
     }
@@ -158,9 +199,13 @@ impl Recorder {
 impl Open {
     fn write_chunk(&mut self, batch: &mut Batch<'_>, id: NamespaceId) {
         if !self.changes.is_empty() {
-            let chunk = self.history.end - 1;
-            batch.put(Key::Changes(id, chunk).encode(), &self.changes[..]);
-            batch.put(Key::Replaced(id, chunk).encode(), &self.replaced[..]);
+            log::write(
+                batch,
+                id,
+                self.history.end - 1,
+                &self.changes,
+                &self.replaced,
+            );
             self.changes.clear();
             self.replaced.clear();
         }
@@ -190,7 +235,7 @@ impl Open {
         }
         let size = |open: &Self| open.changes.len() + open.replaced.len();
         let filled = size(self);
-        head.append(&change.place[Key::ENTRY_PREFIX..], &mut self.changes);
+        head.append(change.key(), &mut self.changes);
         self.replaced
             .extend_from_slice(change.old.as_deref().unwrap_or_default());
         self.history.bytes += (size(self) - filled) as u64;
@@ -215,9 +260,11 @@ impl Open {
     ) -> Result<(), EngineError> {
         let (history, mut removed) = (&mut self.history, 0);
         // The last chunk may not be in the batch yet.
-        while is_due(history, removed) && history.first + 1 < history.end {
-            let first = log::summary(batch, id, history.first)?;
-            removed += limits::remove_first(batch, id, history, first);
+        let end = history.unpinned().end.min(history.end - 1);
+        while is_due(history, removed)
+            && let Some(first) = log::first_chunk(batch, id, history.first..end)?
+        {
+            removed += limits::remove_first(batch, id, history, &first);
         }
         Ok(())
     }
@@ -250,18 +297,24 @@ impl Applier<'_> {
         if !self.has(Feature::Histories) || self.recorder.open(&self.batch, id)?.is_none() {
             return Ok(());
         }
-        let recorder = &mut self.recorder;
-        let old = old.cloned();
-        recorder.bytes +=
-            CHANGE_BYTES + (place.len() + old.as_ref().map_or(0, |it| it.len())) as u64;
-        match recorder.has_room(0) {
-            true => recorder.waiting.push(Waiting {
-                id,
-                kind,
-                place: Slice::clone(place),
-                old,
-            }),
-            false => recorder.skip(id),
+        self.recorder.bytes += memory_of(place, old);
+        let change = Waiting {
+            id,
+            kind,
+            place: Slice::clone(place),
+            old: old.cloned(),
+        };
+        if self.job_at(place).is_some() {
+            self.recorder.of_jobs.push(change);
+        } else if self.recorder.has_room(0) {
+            self.recorder.waiting.push(change);
+        } else {
+            // A gap would clear the history that a job needs. A command can wait for the job, but expiry cannot.
+            match self.require_no_job(id) {
+                Ok(()) => self.recorder.skip(id),
+                Err(_) if kind == EventKind::Expire => self.recorder.waiting.push(change),
+                Err(locked) => return Err(locked),
+            }
         }
         Ok(())
     }
@@ -275,32 +328,22 @@ impl Applier<'_> {
 
     /// Appends the changes of the current log entry.
     pub(crate) fn append_changes(&mut self) -> Result<(), EngineError> {
+        large::append_changes(self)?;
         for id in std::mem::take(&mut self.recorder.gaps) {
             limits::clear(self, id)?;
         }
         let mut waiting = std::mem::take(&mut self.recorder.waiting);
         let user = self.recorder.user;
-        let is_short = self.recorder.room < RESERVED_HISTORY_BYTES;
+        let is_short = self.recorder.is_short();
         for change in waiting.drain(..) {
             let open = self.recorder.open(&self.batch, change.id)?;
             let Some(open) = open.filter(|open| open.history.floor < self.index) else {
                 continue;
             };
-            let key = &change.place[Key::ENTRY_PREFIX..];
-            let old = change.old.as_deref();
-            let old_head = old.map(|old| record::decode_entry(Key::Entry(change.id, key), old));
-            let head = Head {
-                revision: self.index,
-                date: self.date,
-                user,
-                kind: change.kind,
-                old_revision: old_head.transpose()?.map_or(0, |(head, _)| head.revision),
-                old_length: old.map_or(0, <[u8]>::len),
-                key_length: key.len(),
-            };
+            let head = change.head(self.index, self.date, user)?;
             open.append(&mut self.batch, &change, head)?;
             // Writes could fill the memory before the leader trims.
-            if is_short {
+            if is_short && open.history.jobs.spared.is_empty() {
                 open.trim(&mut self.batch, change.id, |history, _| {
                     history.bytes > RESERVED_HISTORY_BYTES
                 })?;

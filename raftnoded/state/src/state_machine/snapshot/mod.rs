@@ -124,7 +124,7 @@ pub fn restore(
 }
 
 /// Replaces the content of `engine` with a snapshot, as the first state of another cluster: with another
-/// header, paused schedules and no past. See [`restore`].
+/// header, paused schedules and no past before `date`. See [`restore`].
 ///
 /// # Errors
 /// The engine keeps its old content on all errors.
@@ -132,17 +132,18 @@ pub fn restore_as(
     stream: impl Read,
     engine: &dyn Engine,
     header: &Header,
+    date: u64,
 ) -> Result<Summary, SnapshotError> {
     fill(read(stream)?, engine, header, |record| {
-        for_new_cluster(record, header)
+        for_new_cluster(record, header, date)
     })
     .map(|(_, summary)| summary)
 }
 
 /// Pauses a schedule, and raises the floor of a history.
-fn for_new_cluster(record: Record, header: &Header) -> Record {
+fn for_new_cluster(record: Record, header: &Header, date: u64) -> Record {
     let revision = header.applied.map_or(0, |position| position.index);
-    history::for_new_cluster(schedule::paused(record), revision)
+    history::for_new_cluster(schedule::paused(record), revision, date)
 }
 
 fn fill(
@@ -193,6 +194,7 @@ pub enum CopyError {
 pub fn copy_as(
     stream: impl Read,
     header: &Header,
+    date: u64,
     output: &mut impl Write,
 ) -> Result<Summary, CopyError> {
     let format = |error: FormatError| CopyError::Source(error.into());
@@ -200,7 +202,7 @@ pub fn copy_as(
     let (mut encoder, first) = SnapshotEncoder::new(header).map_err(format)?;
     output.write_all(&first)?;
     for record in &mut reader {
-        let (key, value) = for_new_cluster(record.map_err(format)?, header);
+        let (key, value) = for_new_cluster(record.map_err(format)?, header, date);
         if let Some(block) = encoder.push(&key, &value).map_err(format)? {
             output.write_all(&block)?;
         }

@@ -71,7 +71,11 @@ impl Store {
     /// Applies the steps that a leader would propose.
     fn trim(&mut self, needed: u64) {
         for _ in 0..1000 {
-            let due = due_trims(&**self.engine(), self.now + self.epoch, needed).unwrap();
+            let shortage = Shortage {
+                bytes: needed,
+                is_urgent: false,
+            };
+            let due = due_trims(&**self.engine(), self.now + self.epoch, shortage).unwrap();
             if due.is_empty() {
                 return;
             }
@@ -283,7 +287,7 @@ fn purged_values_and_backups_have_no_past_bytes() {
         index: 900,
     });
     for stream in [store.save(), backup] {
-        restore_as(&stream[..], &**store.engine(), &header).unwrap();
+        restore_as(&stream[..], &**store.engine(), &header, 0).unwrap();
         assert_eq!(store.history(DEFAULT).unwrap().oldest, 900);
         invariants::check(&**store.engine());
     }

@@ -140,7 +140,7 @@ fn read(reader: &dyn Reader) -> Walk {
             Key::Swept => walk.swept = record::decode(key, &value).unwrap(),
             Key::Epoch => walk.epoch = record::decode(key, &value).unwrap(),
             Key::SweptDates => walk.swept_dates = record::find(reader, key).unwrap(),
-            Key::Jumps => {}
+            Key::Jumps | Key::Jobs | Key::JobOutcome(_) | Key::JobPiece(..) => {}
             Key::Date(date, id, user_key) => {
                 assert!(walk.swept_dates.unwrap() <= date, "swept beyond {key}");
                 let length = record::decode(key, &value).unwrap();
@@ -215,7 +215,7 @@ fn read(reader: &dyn Reader) -> Walk {
             }
             Key::History(id) => {
                 walk.histories
-                    .insert(id, record::decode(key, &value).unwrap());
+                    .insert(id, HistoryRecord::decode(key, &value).unwrap());
             }
             Key::Changes(id, chunk) | Key::Replaced(id, chunk) => {
                 walk.chunks
@@ -226,6 +226,8 @@ fn read(reader: &dyn Reader) -> Walk {
             Key::Schedule(_)
             | Key::Recent(..)
             | Key::RecentReclaimed
+            | Key::Erasure
+            | Key::Erased(_)
             | Key::SessionBytes(_)
             | Key::LargeReply(..)
             | Key::ReplyPiece(..) => {}
@@ -280,14 +282,13 @@ fn check_histories(walk: &Walk) {
     for (id, history) in &walk.histories {
         assert!(walk.names.contains_key(id), "history {id} has no namespace");
         let chunks = walk.chunks.get(id).cloned().unwrap_or_default();
-        let numbers = history.first..history.end;
-        assert!(
-            chunks
-                .iter()
-                .map(|it| it.0)
-                .eq(numbers.clone().chain(numbers)),
-            "{history:?}"
-        );
+        let numbers = Vec::from_iter(chunks.iter().map(|it| it.0));
+        let (changes, replaced) = numbers.split_at(numbers.len() / 2);
+        assert_eq!(changes, replaced);
+        let known = history.first..history.end;
+        assert!(changes.iter().all(|it| known.contains(it)), "{history:?}");
+        // Only a job leaves a gap, and a wide one.
+        assert!(changes.is_sorted_by(|a, b| b - a == 1 || b - a > 1 << 31));
         assert_eq!(
             chunks.iter().map(|it| it.1 + 128).sum::<u64>(),
             history.bytes

@@ -7,11 +7,14 @@ mod collections;
 mod cost;
 mod damage;
 mod dates;
+mod erase;
 mod history;
 mod invariants;
+mod jobs;
 mod level;
 mod live;
 mod model;
+mod moments;
 mod proposal;
 mod random;
 mod recent;
@@ -102,6 +105,8 @@ struct Store {
     epoch: u64,
     /// The room that the leader gives each command.
     room: Option<u64>,
+    /// The number of keys above which a change is a job.
+    max_small_keys: u32,
     /// The events since the last time they were taken.
     events: Vec<Event>,
 }
@@ -114,6 +119,7 @@ impl Store {
             now: 0,
             epoch: 0,
             room: None,
+            max_small_keys: crate::limits::PIECE_KEYS,
             events: Vec::new(),
         };
         let mut batch = Batch::new(&**store.engine());
@@ -141,6 +147,7 @@ impl Store {
     /// Applies log entries in one batch.
     fn run(&mut self, requests: &[Request]) -> Vec<Reply> {
         let mut applier = Applier::new(&**self.engine.get()).unwrap();
+        applier.max_small_keys = self.max_small_keys;
         let mut replies = Vec::new();
         for request in requests {
             self.index += 1;

@@ -129,7 +129,7 @@ impl Model {
                 match upkeep {
                     Upkeep::Reclaim { limit } => self.reclaim(*limit),
                     Upkeep::Expire { limit } => self.expire(*limit),
-                    Upkeep::Trim { .. } => {}
+                    _ => {}
                 }
                 return Ok(Outcome::Done);
             }

@@ -1,5 +1,6 @@
 //! The history and its watchers.
 
+mod jobs;
 mod random;
 mod waiting;
 

@@ -162,7 +162,7 @@ impl World {
         let at_end = loop {
             match self.history.look(&mut search, piece) {
                 Ok(Progress::More) => {}
-                Ok(Progress::Full) => break false,
+                Ok(Progress::Full | Progress::Blocked) => break false,
                 Ok(Progress::End) => {
                     search.pass(self.published);
                     break true;

@@ -16,12 +16,16 @@
 //! 00 10                      the date at clock zero     milliseconds, i64
 //! 00 11                      no key has an earlier date milliseconds, u64
 //! 00 12                      jumps of the date          a list of Jump
+//! 00 18                      running jobs, if any       a list of Job
+//! 00 21                      progress of erasing        Erasure
 //! 10 <name>                  namespace by name          NamespaceRecord
 //! 11 <id: u32>               dropped namespace          DroppedRecord
 //! 12 <id: u32>               name of a live namespace   its bytes
 //! 13 <parts: u64>            dropped parts              DroppedRecord
 //! 14 <id: u32>               history of a namespace     HistoryRecord
 //! 15 <name>                  namespace with large hashes   nothing
+//! 1a <job: u64>              outcome of a job           log index, user, reply
+//! 1b <job: u64> <n: u32>     planned piece of an undo   Piece
 //! 20 <id: u32> <key>         entry of a namespace       EntryHead, value
 //! 21 <filter: u64> <layer: u8> <block: u32>             bits of a Bloom filter, 1 KiB
 //! 22 <id: u32> <chunk: u64>  changes in a history       their heads and keys
@@ -44,6 +48,7 @@
 //! 55 <user: u64>             large replies in sessions  their size, u64
 //! 56 <session> <seq: u64>    large reply in a session   its size, u64
 //! 57 <session> <seq: u64> <n: u32>                      piece of that reply
+//! 58 <hash: u64>             mark of erased values      the revision that erased them, u64
 //! 60 <name>                  schedule of backups        Schedule
 //! 61 <SHA-1>                 Lua script                 its text
 //! 70 <name>                  user                       GranteeRecord
@@ -71,6 +76,8 @@ const NAME: u8 = 0x12;
 const DROPPED_PARTS: u8 = 0x13;
 const HISTORY: u8 = 0x14;
 const LARGE_HASHES: u8 = 0x15;
+const JOB_OUTCOME: u8 = 0x1a;
+const JOB_PIECE: u8 = 0x1b;
 const ENTRY: u8 = 0x20;
 const BLOCK: u8 = 0x21;
 const CHANGES: u8 = 0x22;
@@ -88,6 +95,7 @@ const RECENT: u8 = 0x54;
 const SESSION_BYTES: u8 = 0x55;
 const LARGE_REPLY: u8 = 0x56;
 const REPLY_PIECE: u8 = 0x57;
+const ERASED: u8 = 0x58;
 const SCHEDULE: u8 = 0x60;
 const SCRIPT: u8 = 0x61;
 const USER: u8 = 0x70;
@@ -121,6 +129,8 @@ const SCRIPT_BYTES: u8 = 0x0b;
 const EPOCH: u8 = 0x10;
 const SWEPT_DATES: u8 = 0x11;
 const JUMPS: u8 = 0x12;
+const JOBS: u8 = 0x18;
+const ERASURE: u8 = 0x21;
 
 /// The id of a namespace. It is never reused.
 pub type NamespaceId = u32;
@@ -158,6 +168,10 @@ pub enum Key<'a> {
     SweptDates,
     /// The latest jumps of the date.
     Jumps,
+    /// The running jobs.
+    Jobs,
+    /// The progress of erasing.
+    Erasure,
     /// A namespace, by name.
     Namespace(&'a str),
     /// A deleted namespace with entries.
@@ -170,6 +184,10 @@ pub enum Key<'a> {
     History(NamespaceId),
     /// A namespace with large hashes, by name.
     LargeHashes(&'a str),
+    /// The outcome of a job, by its revision.
+    JobOutcome(u64),
+    /// A piece that a job has yet to apply.
+    JobPiece(u64, u32),
     /// An entry: the namespace and the user's key.
     Entry(NamespaceId, &'a [u8]),
     /// A block of a Bloom filter: filter, layer and block.
@@ -204,6 +222,8 @@ pub enum Key<'a> {
     LargeReply(u64, u64),
     /// A piece of such a reply.
     ReplyPiece(u64, u64, u32),
+    /// A mark of erased values, by its hash.
+    Erased(u64),
     /// A schedule of backups.
     Schedule(&'a str),
     /// A script, by its SHA-1.
@@ -265,6 +285,13 @@ impl<'a> Key<'a> {
             Key::Epoch => Slice::from([META, EPOCH]),
             Key::SweptDates => Slice::from([META, SWEPT_DATES]),
             Key::Jumps => Slice::from([META, JUMPS]),
+            Key::Erasure => Slice::from([META, ERASURE]),
+            Key::Erased(hash) => join(&[&[ERASED], &hash.to_be_bytes()]),
+            Key::Jobs => Slice::from([META, JOBS]),
+            Key::JobOutcome(job) => join(&[&[JOB_OUTCOME], &job.to_be_bytes()]),
+            Key::JobPiece(job, piece) => {
+                join(&[&[JOB_PIECE], &job.to_be_bytes(), &piece.to_be_bytes()])
+            }
             Key::LargeHashes(name) => join(&[&[LARGE_HASHES], name.as_bytes()]),
             Key::Element(id, section, rest) => {
                 join(&[&[ELEMENT], &id.to_be_bytes(), &[section], rest])
@@ -351,6 +378,16 @@ impl<'a> Key<'a> {
             [META, EPOCH] => Some(Key::Epoch),
             [META, SWEPT_DATES] => Some(Key::SweptDates),
             [META, JUMPS] => Some(Key::Jumps),
+            [META, ERASURE] => Some(Key::Erasure),
+            [ERASED, hash @ ..] => exact(hash).map(|it| Key::Erased(u64::from_be_bytes(it))),
+            [META, JOBS] => Some(Key::Jobs),
+            [JOB_OUTCOME, job @ ..] => {
+                exact(job).map(|job| Key::JobOutcome(u64::from_be_bytes(job)))
+            }
+            [JOB_PIECE, rest @ ..] => leading(rest).and_then(|(job, piece)| {
+                let piece = u32::from_be_bytes(exact(piece)?);
+                Some(Key::JobPiece(u64::from_be_bytes(job), piece))
+            }),
             [LARGE_HASHES, name @ ..] => std::str::from_utf8(name).ok().map(Key::LargeHashes),
             [ELEMENT, rest @ ..] => leading(rest).and_then(|(id, rest)| {
                 let (section, rest) = rest.split_first()?;
@@ -472,6 +509,11 @@ impl std::fmt::Display for Key<'_> {
             Key::Epoch => f.write_str("epoch"),
             Key::SweptDates => f.write_str("end of expiry by date"),
             Key::Jumps => f.write_str("jumps of the date"),
+            Key::Erasure => f.write_str("progress of erasing"),
+            Key::Erased(hash) => write!(f, "mark {hash:016x} of erased values"),
+            Key::Jobs => f.write_str("running jobs"),
+            Key::JobOutcome(job) => write!(f, "outcome of job {job}"),
+            Key::JobPiece(job, piece) => write!(f, "piece {piece} of job {job}"),
             Key::LargeHashes(name) => write!(f, "large hashes of namespace {name}"),
             Key::Element(id, section, rest) => {
                 write!(f, "element {section}/{} of collection {id}", hex(rest))
@@ -544,6 +586,11 @@ pub fn dropped_parts() -> Range {
 /// Returns the range of the records of all histories.
 pub fn histories() -> Range {
     tagged(HISTORY)
+}
+
+/// Returns the range of the outcomes of all jobs.
+pub fn job_outcomes() -> Range {
+    tagged(JOB_OUTCOME)
 }
 
 /// Returns the range of the changes in some chunks of a history.
@@ -638,6 +685,11 @@ pub fn leases(above: Option<u64>) -> Range {
         Some(id) => (Bound::Excluded(Key::Lease(id).encode()), end),
         None => (first, end),
     }
+}
+
+/// Returns the range of all kept replies, and of the marks of erased values after them.
+pub fn replies_and_marks() -> Range {
+    (tagged(SESSION).0, tagged(ERASED).1)
 }
 
 /// Returns the range of all sessions.

@@ -21,6 +21,9 @@ const FORM_EXPIRING: u8 = 1;
 /// A sketch or collection: its [`Life`] and its size follow the numbers.
 const FORM_SKETCH: u8 = 2;
 
+/// A [`reference()`]: the fields of a sketch, then a revision.
+const FORM_REFERENCE: u8 = 3;
+
 /// A namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamespaceRecord {
@@ -184,6 +187,11 @@ pub fn decode_entry<'a>(
             sketch = Some(size);
             ((numbers, life), value)
         }
+        Some((&FORM_REFERENCE, body)) => {
+            let ((numbers, life, size), _) = take(key, body)?;
+            sketch = Some(size);
+            ((numbers, life), &[][..])
+        }
         _ => {
             let (numbers, value) = split(key, bytes)?;
             ((numbers, Life::Forever), value)
@@ -211,6 +219,22 @@ pub fn brief(key: Key<'_>, stored: &[u8]) -> Result<Slice, EngineError> {
 pub fn is_brief(stored: &[u8]) -> bool {
     let has_no_value = || matches!(decode_entry(Key::Entry(0, &[]), stored), Ok((_, [])));
     stored.first() == Some(&FORM_SKETCH) && has_no_value()
+}
+
+/// Returns an entry that has the same value as the one that `revision` wrote to its key. Only histories have such
+/// entries, and they decode like [`brief`] ones.
+pub(crate) fn reference(head: &EntryHead, size: u64, revision: u64) -> Slice {
+    let numbers = (head.create_revision, head.revision, head.version);
+    with_tail(FORM_REFERENCE, &(numbers, head.life, size, revision), &[])
+}
+
+/// Returns the revision that has the value of an entry, if the entry is a [`reference()`].
+pub(crate) fn referred(key: Key<'_>, stored: &[u8]) -> Result<Option<u64>, EngineError> {
+    let Some((&FORM_REFERENCE, body)) = stored.split_first() else {
+        return Ok(None);
+    };
+    let ((.., revision), _) = take::<([u64; 3], Life, u64, u64)>(key, body)?;
+    Ok(Some(revision))
 }
 
 /// Encodes a number.

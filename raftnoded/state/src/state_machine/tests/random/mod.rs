@@ -3,6 +3,7 @@
 
 pub(super) mod drafts;
 mod past;
+mod undo;
 
 use std::collections::BTreeMap;
 

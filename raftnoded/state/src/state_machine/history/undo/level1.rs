@@ -1,6 +1,4 @@
-//! Reverts what one revision did to some keys, as a new revision.
-//!
-//! Expiry is nobody's decision. So it is never the latest change, and never a conflict.
+//! The undo of feature level 1. It decides the results of released log entries, so it never changes.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +9,6 @@ use common::{
     types::{EventKind, MAX_UNDO_KEYS, Put, UndoEffect, UndoReply},
 };
 
-use super::log::{CONTINUE, Log, Old, Replaced, STOP};
 use crate::{
     engine::Reader,
     state_machine::{
@@ -23,6 +20,7 @@ use crate::{
             access, delete, expiry,
             put::{self, Content},
         },
+        history::log::{CONTINUE, Log, Old, Replaced, STOP},
         layout::{keys::Key, record},
     },
 };

@@ -1,0 +1,182 @@
+//! Undos, and the previews and the progress of large changes.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+
+use super::{Client, Namespace};
+use crate::{
+    error::Error,
+    protocol::{FindJob, JobOutcome, Outcome, PreviewDelete, Revert, Reverted},
+    types::{
+        Consistency::Linearizable, Delete, DeletePrefix, DeletePreview, LargeChange, Moment,
+        Revision, UndoPreview, UndoReply, WatchTarget,
+    },
+};
+
+/// How often a client asks whether its large change is complete.
+const POLL_EVERY: Duration = Duration::from_millis(50);
+
+impl Namespace {
+    /// Reverts the latest change of a key.
+    pub fn undo(&self, key: impl Into<Bytes>) -> UndoRequest {
+        UndoRequest::new(self, WatchTarget::Key(key.into()))
+    }
+
+    /// Reverts what the latest revision did to the keys with a prefix, atomically.
+    pub fn undo_prefix(&self, prefix: impl Into<Bytes>) -> UndoRequest {
+        UndoRequest::new(self, WatchTarget::Prefix(prefix.into()))
+    }
+
+    /// Reverts the latest change of a key or a prefix. See [`undo`](Self::undo).
+    pub fn undo_of(&self, target: WatchTarget) -> UndoRequest {
+        UndoRequest::new(self, target)
+    }
+
+    /// Returns which of these keys exist, and whether an undo could restore them after a delete.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn preview_delete(&self, keys: Vec<Bytes>) -> Result<DeletePreview, Error> {
+        let preview = PreviewDelete::Keys(Delete::new(&self.name, keys));
+        self.client.ask_history(preview, Linearizable).await
+    }
+
+    /// Counts the keys with a prefix, and returns whether an undo could restore them after a delete.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn preview_delete_prefix(
+        &self,
+        prefix: impl Into<Bytes>,
+    ) -> Result<DeletePreview, Error> {
+        let preview = PreviewDelete::Prefix(DeletePrefix {
+            namespace: self.name.clone(),
+            prefix: prefix.into(),
+        });
+        self.client.ask_history(preview, Linearizable).await
+    }
+
+    /// Returns the progress of the large delete or undo that is changing keys with a prefix, if there is one.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn large_change(
+        &self,
+        prefix: impl Into<Bytes>,
+    ) -> Result<Option<LargeChange>, Error> {
+        let find = FindJob {
+            namespace: self.name.clone(),
+            prefix: prefix.into(),
+        };
+        self.client.ask_history(find, Linearizable).await
+    }
+}
+
+impl Client {
+    /// Waits for the outcome of a large change. The timeout applies to each poll, so only an outage ends the wait.
+    /// Only `raftnoded` may use it.
+    #[doc(hidden)]
+    pub async fn await_job(&self, revision: Revision) -> Result<Outcome, Error> {
+        loop {
+            match self.ask_history(JobOutcome(revision), Linearizable).await {
+                Ok(Some(outcome)) => return *outcome,
+                Ok(None) => {}
+                Err(error) if error.is_retryable() && self.is_withdrawn.is_some() => {}
+                Err(_) => return Err(Error::InProgress { revision }),
+            }
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+    }
+}
+
+/// An undo that is sent when it is awaited. It is a new revision, so it can be undone.
+///
+/// It fails with [`Error::UndoConflict`], and changes nothing, if one of its keys has a later change. Only
+/// [`to`](Self::to) discards later changes.
+///
+/// A large undo may take longer than the timeout of the client, as long as the cluster answers.
+///
+/// ```no_run
+/// # async fn example(config: raftnode::client::Namespace) -> Result<(), raftnode::Error> {
+/// let undo = config.undo_prefix("flags/").to(1207);
+/// let preview = undo.preview().await?;
+/// println!("this discards {} changes", preview.changes);
+/// undo.unless_changed_since(preview.effects.revision).await?;
+/// # Ok(())
+/// # }
+/// ```
+#[must_use = "an undo is sent when it is awaited"]
+#[derive(Clone)]
+pub struct UndoRequest {
+    client: Client,
+    revert: Revert,
+    is_dry_run: bool,
+}
+
+impl UndoRequest {
+    fn new(space: &Namespace, target: WatchTarget) -> Self {
+        Self {
+            client: space.client.clone(),
+            revert: Revert {
+                namespace: space.name.clone(),
+                target,
+                changes: Reverted::Latest,
+                unchanged_since: None,
+            },
+            is_dry_run: false,
+        }
+    }
+
+    /// Reverts this revision instead of the latest change.
+    pub fn revision(mut self, revision: Revision) -> Self {
+        self.revert.changes = Reverted::Revision(revision);
+        self
+    }
+
+    /// Reverts all changes after a moment instead of the latest one. It succeeds also if there are none.
+    pub fn to(mut self, moment: impl Into<Moment>) -> Self {
+        self.revert.changes = Reverted::After(moment.into());
+        self
+    }
+
+    /// Fails with [`Error::PreviewOutdated`] if the key, or any key with the prefix, was written or deleted after a
+    /// revision. Pass the revision of a [`preview`](Self::preview).
+    pub fn unless_changed_since(mut self, revision: Revision) -> Self {
+        self.revert.unchanged_since = Some(revision);
+        self
+    }
+
+    /// Changes nothing, and returns what the undo would do.
+    pub fn dry_run(mut self) -> Self {
+        self.is_dry_run = true;
+        self
+    }
+
+    /// Changes nothing, and returns what the undo would do, and whose changes it would revert.
+    ///
+    /// # Errors
+    /// Those that the undo would have.
+    pub async fn preview(&self) -> Result<UndoPreview, Error> {
+        self.client
+            .ask_history(self.revert.clone(), Linearizable)
+            .await
+    }
+}
+
+impl IntoFuture for UndoRequest {
+    type Output = Result<UndoReply, Error>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move {
+            match (self.revert.to_undo(), self.is_dry_run) {
+                (Some(undo), true) => self.client.ask_history(undo, Linearizable).await,
+                (Some(undo), false) => Ok(*self.client.request(undo).await?),
+                (None, true) => Ok(self.preview().await?.effects),
+                (None, false) => Ok(*self.client.request(self.revert).await?),
+            }
+        })
+    }
+}

@@ -1,0 +1,182 @@
+//! The pieces of a plan, and their effect.
+//!
+//! A piece has no keys and no values, only places in the history. So the plan for a million keys takes a few kilobytes.
+
+use bytes::Bytes;
+use common::types::Put;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    engine::{EngineError, Slice},
+    limits::PIECE_BYTES,
+    state_machine::{
+        Applier, StoreError,
+        commands::{
+            delete, expiry,
+            put::{self, Content},
+        },
+        history::{
+            log::{self, CONTINUE, Change, Log, Place, STOP},
+            values::Values,
+        },
+        layout::{
+            keys::Key,
+            record::{self, Life},
+        },
+    },
+};
+
+/// The size of a change in the log without its key and entry, approximately.
+const HEAD_BYTES: u64 = 24;
+
+/// The changes that one log entry reverts, in the order of the history.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Piece(Vec<Span>);
+
+/// Adjacent changes. Each key gets the entry that its change replaced, or is deleted if there was no live one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct Span {
+    first: Place,
+    count: u32,
+    /// Replaces the life of the entries, even if they had expired.
+    life: Option<Life>,
+}
+
+/// Collects the pieces of a plan.
+#[derive(Default)]
+pub(super) struct Pieces {
+    complete: Vec<Piece>,
+    open: Piece,
+    max_keys: u32,
+    keys: u32,
+    /// The size of what the open piece reads and writes.
+    bytes: u64,
+    /// The number of changes since the last one that was added.
+    distance: u64,
+}
+
+impl Pieces {
+    pub(super) fn new(max_keys: u32) -> Self {
+        Self {
+            max_keys,
+            ..Self::default()
+        }
+    }
+
+    /// Moves on to the next change in the history. A piece also reads those between its spans.
+    pub(super) fn pass(&mut self, change: &Change<'_>) {
+        self.distance += 1;
+        self.bytes += HEAD_BYTES + (change.key.len() + change.head.old_length) as u64;
+    }
+
+    /// Adds the current change. Reverting it writes this many bytes.
+    pub(super) fn add(&mut self, place: Place, life: Option<Life>, bytes: u64) {
+        if self.keys >= self.max_keys || self.bytes >= PIECE_BYTES {
+            self.close();
+        }
+        match self.open.0.last_mut() {
+            Some(last) if self.distance == 1 && last.life == life => last.count += 1,
+            _ => self.open.0.push(Span {
+                first: place,
+                count: 1,
+                life,
+            }),
+        }
+        (self.keys, self.bytes, self.distance) = (self.keys + 1, self.bytes + bytes, 0);
+    }
+
+    fn close(&mut self) {
+        if self.keys > 0 {
+            self.complete.push(std::mem::take(&mut self.open));
+        }
+        (self.keys, self.bytes) = (0, 0);
+    }
+
+    pub(super) fn finish(mut self) -> Vec<Piece> {
+        self.close();
+        self.complete
+    }
+}
+
+/// The change of one key.
+struct Step {
+    place: Place,
+    key: Bytes,
+    /// The entry to restore, or `None` to delete the key.
+    entry: Option<Slice>,
+    life: Option<Life>,
+}
+
+fn steps(log: &Log<'_>, piece: &Piece) -> Result<Vec<Step>, EngineError> {
+    let (mut spans, mut found) = (piece.0.iter().copied().peekable(), Vec::new());
+    let chunks = spans
+        .peek()
+        .map_or(0..0, |span| span.first.0..log.history.end);
+    // Trimming may have raised the floor since the plan.
+    log::visit(log.reader, log.space.id, chunks, false, |change| {
+        if let Some(span) = spans.peek_mut().filter(|it| it.first <= change.place) {
+            let old = change
+                .old
+                .filter(|_| !change.head.is_expiry() || span.life.is_some());
+            found.push((
+                change.place,
+                Bytes::copy_from_slice(change.key),
+                old,
+                span.life,
+            ));
+            span.count = span.count.saturating_sub(1);
+            spans.next_if(|it| it.count == 0);
+        }
+        if spans.peek().is_some() {
+            CONTINUE
+        } else {
+            STOP
+        }
+    })?;
+    let wanted = found
+        .iter()
+        .filter_map(|(_, key, old, _)| Some((&key[..], (*old)?)));
+    let mut values = Values::new(log, wanted)?;
+    let steps = found.into_iter().map(|(place, key, old, life)| {
+        let entry = old.map(|old| values.read(&key, old)).transpose()?;
+        Ok(Step {
+            place,
+            key,
+            entry,
+            life,
+        })
+    });
+    steps.collect()
+}
+
+/// Applies a piece, and returns the places of its changes. The plan has checked the quotas.
+pub(crate) fn apply(
+    applier: &mut Applier<'_>,
+    name: &str,
+    piece: &Piece,
+) -> Result<Vec<Place>, StoreError> {
+    let log = Log::open(&applier.batch, name, applier.index)?;
+    let (id, steps) = (log.space.id, steps(&log, piece)?);
+    for Step {
+        key, entry, life, ..
+    } in &steps
+    {
+        let Some(stored) = entry else {
+            delete::one(applier, name, key)?;
+            continue;
+        };
+        let (head, value) = record::decode_entry(Key::Entry(id, key), stored)?;
+        // The entry that held the value has expired during a job that is not recorded.
+        if head.sketch.is_some() {
+            continue;
+        }
+        let mut life = life.unwrap_or(head.life);
+        // It was live at the revision of the job, and expires next. Its lease may be gone.
+        if expiry::end_of(&applier.batch, life)?.is_some_and(|end| end <= applier.clock) {
+            life = Life::Until(applier.clock);
+        }
+        let put = Put::new(name, key.clone(), Bytes::copy_from_slice(value));
+        put::store(applier, &put, Content::Restored, Some(life))?;
+    }
+    Ok(steps.into_iter().map(|step| step.place).collect())
+}

@@ -1,0 +1,190 @@
+//! The log entries that continue a job. Two leaders may propose the same step, so one that is not due changes nothing.
+
+use std::ops::Bound;
+
+use bytes::Bytes;
+use common::{
+    Error,
+    protocol::Outcome,
+    types::{DeleteReply, UndoReply},
+};
+use serde::{Deserialize, Serialize};
+
+use super::{Job, Task, outcome};
+use crate::{
+    engine::EngineError,
+    state_machine::{
+        Applier, Reply, StoreError,
+        commands::{delete, namespace},
+        history::{
+            large,
+            undo::restore::{self, Piece},
+        },
+        layout::{keys::Key, record},
+    },
+};
+
+/// The leader's decision on an undo that runs as a job.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Decision {
+    /// The job ends, and has changed nothing.
+    Refuse(Error),
+    /// The job runs.
+    Run {
+        /// The reply to its command.
+        reply: UndoReply,
+        /// Its changes.
+        pieces: Vec<Piece>,
+        /// The first revision that it reverts.
+        first: u64,
+        /// Whether the history has room for it.
+        is_recorded: bool,
+    },
+}
+
+fn find(applier: &Applier<'_>, revision: u64) -> Option<Job> {
+    applier
+        .jobs
+        .iter()
+        .find(|job| job.revision == revision)
+        .cloned()
+}
+
+/// Stores the progress of a job, or ends it with its reply.
+fn update(applier: &mut Applier<'_>, job: &Job, reply: Option<Reply>) -> Result<(), EngineError> {
+    if let Some(reply) = reply {
+        large::end(applier, job)?;
+        outcome::store(applier, job, &reply)?;
+        applier.jobs.retain(|it| it.revision != job.revision);
+        applier.job_events.completed.push(job.revision);
+    } else if let Some(stored) = applier
+        .jobs
+        .iter_mut()
+        .find(|it| it.revision == job.revision)
+    {
+        stored.clone_from(job);
+    }
+    super::store(applier);
+    Ok(())
+}
+
+pub(crate) fn decide(
+    applier: &mut Applier<'_>,
+    revision: u64,
+    decision: &Decision,
+) -> Result<(), EngineError> {
+    let Some(mut job) = find(applier, revision).filter(|job| job.unplanned().is_some()) else {
+        return Ok(());
+    };
+    match decision {
+        Decision::Refuse(error) => update(applier, &job, Some(Err(error.clone().into()))),
+        Decision::Run {
+            reply,
+            pieces,
+            first,
+            is_recorded,
+        } => {
+            for (number, piece) in (0..).zip(pieces) {
+                applier.batch.put(
+                    Key::JobPiece(revision, number).encode(),
+                    record::encode(piece),
+                );
+            }
+            job.task = Task::Restore(0..pieces.len() as u32);
+            job.total = Some(reply.restored.saturating_add(reply.deleted));
+            match is_recorded {
+                true => large::renew(applier, &job, *first)?,
+                false => large::abandon(applier, &job)?,
+            }
+            let mut reply = Box::new(reply.clone());
+            reply.revision = revision;
+            outcome::store(applier, &job, &Ok(Outcome::Undone(reply)))?;
+            update(applier, &job, None)
+        }
+    }
+}
+
+/// Applies the next piece of a job. That of a delete has at most `limit` keys.
+pub(crate) fn advance(
+    applier: &mut Applier<'_>,
+    revision: u64,
+    limit: u32,
+) -> Result<(), EngineError> {
+    let Some(mut job) = find(applier, revision) else {
+        return Ok(());
+    };
+    let index = std::mem::replace(&mut applier.index, revision);
+    let reply = apply_piece(applier, &mut job, limit);
+    applier.index = index;
+    match reply {
+        Ok(reply) => update(applier, &job, reply),
+        Err(StoreError::Engine(error)) => Err(error),
+        // The namespace exists, and no quota applies.
+        Err(StoreError::Refused(refusal)) => Err(record::corrupt(Key::Jobs, refusal.to_string())),
+    }
+}
+
+/// Returns the reply after the last piece.
+fn apply_piece(
+    applier: &mut Applier<'_>,
+    job: &mut Job,
+    limit: u32,
+) -> Result<Option<Reply>, StoreError> {
+    let before = namespace::require(&applier.batch, &job.namespace)?;
+    let reply = match job.task.clone() {
+        Task::Plan(_) => None,
+        Task::Delete(after) => delete_piece(applier, job, after, limit)?,
+        Task::Restore(numbers) => restore_piece(applier, job, numbers)?,
+    };
+    let after = namespace::require(&applier.batch, &job.namespace)?;
+    let (keys, bytes) = job.growth;
+    job.growth = (
+        keys.wrapping_add_unsigned(after.keys.wrapping_sub(before.keys)),
+        bytes.wrapping_add_unsigned(after.bytes.wrapping_sub(before.bytes)),
+    );
+    Ok(reply)
+}
+
+fn delete_piece(
+    applier: &mut Applier<'_>,
+    job: &mut Job,
+    after: Option<Bytes>,
+    limit: u32,
+) -> Result<Option<Reply>, StoreError> {
+    let start = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+    let rest = job.keys().within(start, Bound::Unbounded);
+    let (deleted, last) = delete::first_keys(applier, &job.namespace, rest, limit as usize)?;
+    job.done += deleted;
+    let reply = last.is_none().then_some(DeleteReply {
+        deleted: job.done,
+        revision: job.revision,
+        previous: Vec::new(),
+    });
+    job.task = Task::Delete(last);
+    Ok(reply.map(|reply| Ok(Outcome::Deleted(reply))))
+}
+
+fn restore_piece(
+    applier: &mut Applier<'_>,
+    job: &mut Job,
+    mut numbers: std::ops::Range<u32>,
+) -> Result<Option<Reply>, StoreError> {
+    let missing = |key| record::corrupt(key, "it is missing");
+    if let Some(number) = numbers.next() {
+        let key = Key::JobPiece(job.revision, number);
+        let piece: Piece = record::find(&applier.batch, key)?.ok_or_else(|| missing(key))?;
+        applier.batch.delete(key.encode());
+        applier.recorder.flush(&mut applier.batch);
+        let reverted = restore::apply(applier, &job.namespace, &piece)?;
+        job.done += reverted.len() as u64;
+        large::release(applier, job, &reverted)?;
+    }
+    if !numbers.is_empty() {
+        job.task = Task::Restore(numbers);
+        return Ok(None);
+    }
+    let reply = outcome::find(&applier.batch, job.revision, job.user)?;
+    Ok(Some(
+        reply.ok_or_else(|| missing(Key::JobOutcome(job.revision)))?,
+    ))
+}

@@ -1,0 +1,423 @@
+//! Deletes and undos in pieces, and the rules of an undo that the model of [`random`] lacks.
+
+use common::{
+    Error,
+    protocol::{End, PreviewDelete, PurgeHistory, Revert, Reverted, SetHistory, Undo},
+};
+
+use super::*;
+
+pub(super) const SPACE: &str = "default";
+
+/// A delete of this many keys is a job.
+const KEYS: u64 = 1200;
+
+pub(super) fn delete_prefix(prefix: &'static str) -> Command {
+    Command::DeletePrefix(DeletePrefix {
+        namespace: SPACE.to_owned(),
+        prefix: prefix.into(),
+    })
+}
+
+pub(super) fn revert(prefix: &'static str, changes: Reverted) -> Revert {
+    Revert {
+        namespace: SPACE.to_owned(),
+        target: WatchTarget::Prefix(prefix.into()),
+        changes,
+        unchanged_since: None,
+    }
+}
+
+fn undo(prefix: &'static str, revision: u64) -> Command {
+    Command::Revert(revert(prefix, Reverted::Revision(revision)))
+}
+
+fn undo_key(key: &'static str) -> Undo {
+    Undo {
+        namespace: SPACE.to_owned(),
+        target: WatchTarget::Key(key.into()),
+        revision: None,
+    }
+}
+
+fn pipeline(steps: impl IntoIterator<Item = Step>) -> Command {
+    Command::Run(Run {
+        steps: steps.into_iter().collect(),
+        ..Run::default()
+    })
+}
+
+impl Store {
+    pub(super) fn submit(&mut self, command: impl Into<Command>) -> Result<Outcome, Error> {
+        Ok(self.apply(&[work(command)]).remove(0)?)
+    }
+
+    /// Applies the step that a leader would propose. Returns the outcome after the last one.
+    pub(super) fn step_job(&mut self, job: u64, limit: u32) -> Option<Result<Outcome, Error>> {
+        let view = self.engine().snapshot();
+        let step = match super::jobs(&*view).unwrap()[0].unplanned() {
+            None => Upkeep::Advance { job, limit },
+            Some(revert) => {
+                let decision = Box::new(match plan_revert(&*view, revert, 0, limit) {
+                    Ok(plan) => plan.accept(self.room != Some(0)),
+                    Err(error) => Decision::Refuse(error.into()),
+                });
+                Upkeep::Decide { job, decision }
+            }
+        };
+        self.apply(&[Work::Upkeep(step)]);
+        Some(
+            job_outcome(&**self.engine(), job, 0)
+                .unwrap()?
+                .map_err(Error::from),
+        )
+    }
+
+    fn start_job(&mut self, command: Command) -> u64 {
+        assert_eq!(self.submit(command), Ok(Outcome::Started(self.index)));
+        self.index
+    }
+
+    fn finish_job(&mut self, job: u64) -> Result<Outcome, Error> {
+        loop {
+            if let Some(outcome) = self.step_job(job, 400) {
+                invariants::check(&**self.engine());
+                return outcome;
+            }
+        }
+    }
+
+    /// Returns the revision of the job.
+    fn run_job(&mut self, command: Command) -> u64 {
+        let job = self.start_job(command);
+        self.finish_job(job).unwrap();
+        job
+    }
+
+    /// Stores keys below `a/0/` and `a/1/`.
+    fn put_many(&mut self, lifetime: Lifetime) {
+        let put = |n| Put {
+            lifetime,
+            ..Put::new(SPACE, format!("a/{}/{n}", n % 2), vec![n as u8; 2000])
+        };
+        self.submit(pipeline((0..KEYS).map(put).map(Step::Put)))
+            .unwrap();
+    }
+
+    fn keys_with(&self, prefix: &'static str) -> Result<u64, Error> {
+        let query = Count {
+            namespace: SPACE.to_owned(),
+            prefix: prefix.into(),
+        };
+        Ok(respecting_locks(&**self.engine(), |state| {
+            count(state, &query)
+        })?)
+    }
+
+    fn kept(&self) -> HistoryInfo {
+        describe_histories(&**self.engine(), Some(SPACE))
+            .unwrap()
+            .remove(0)
+    }
+
+    fn relieve(&mut self, is_urgent: bool) {
+        let shortage = Shortage {
+            bytes: u64::MAX,
+            is_urgent,
+        };
+        for _ in 0..100 {
+            let due = due_trims(&**self.engine(), self.now, shortage).unwrap();
+            if due.is_empty() {
+                return;
+            }
+            self.apply(&Vec::from_iter(due.into_iter().map(Work::Upkeep)));
+        }
+        panic!("the leader never stops trimming");
+    }
+}
+
+fn at_level(level: FeatureLevel) -> Store {
+    let mut store = Store::new(TestEngine::memory());
+    store.apply(&[raise(level)]);
+    store
+}
+
+fn filled() -> Store {
+    let mut store = at_level(2);
+    store.put_many(Lifetime::Forever);
+    store
+}
+
+#[test]
+fn nothing_shows_half_of_a_job() {
+    let mut store = filled();
+    let revision = store.start_job(delete_prefix("a/"));
+    store.step_job(revision, 100);
+    let (locked, view) = (Some(Error::Locked { revision }), store.engine().snapshot());
+    for prefix in ["", "a", "a/1/"] {
+        assert_eq!(store.keys_with(prefix).err(), locked);
+    }
+    let deleted = get_live(&**store.engine(), &Get::new(SPACE, "a/0/0"), 0);
+    assert_eq!(deleted.err().map(Error::from), locked);
+    let watched = events(&*view, SPACE, KeyRange::ALL, Cursor::at(revision), 1);
+    assert_eq!(watched.err().map(Error::from), locked);
+    assert_eq!(describe(&*view, SPACE).unwrap().keys, KEYS);
+
+    let namespace = || SPACE.to_owned();
+    for command in [
+        pipeline(["b", "a/new"].map(|key| Step::Put(Put::new(SPACE, key, "v")))),
+        DeleteNamespace {
+            name: namespace(),
+            only_if_empty: false,
+        }
+        .into(),
+        Command::PurgeHistory(PurgeHistory {
+            namespace: namespace(),
+            key: None,
+        }),
+        undo("a/", revision),
+    ] {
+        assert_eq!(store.submit(command).err(), locked);
+    }
+    assert_eq!(store.keys_with("b"), Ok(0));
+}
+
+#[test]
+fn a_retry_finds_its_job_and_a_locked_write_runs_later() {
+    let mut store = filled();
+    let tagged = |id, work| Request {
+        tag: Some(Tag::Once(id)),
+        ..Request::new(0, work)
+    };
+    let both = [
+        tagged(1, work(delete_prefix("a/"))),
+        tagged(2, put(SPACE, b"a/new", b"v")),
+    ];
+    let revision = store.index + 1;
+    let started = Ok(Outcome::Started(revision));
+    for _ in 0..2 {
+        assert_eq!(
+            store.run(&both),
+            [started.clone(), Err(Error::Locked { revision }.into())]
+        );
+    }
+    store.finish_job(revision).unwrap();
+    assert_eq!(store.run(&both)[0], started);
+    // An earlier leader may have proposed one more step.
+    store.apply(&[Work::Upkeep(Upkeep::Advance {
+        job: revision,
+        limit: 9,
+    })]);
+    assert_eq!(store.keys_with(""), Ok(1));
+    let of_other_user = job_outcome(&**store.engine(), revision, 7).unwrap();
+    assert!(of_other_user.unwrap().is_err());
+}
+
+#[test]
+fn keys_expire_during_an_undo() {
+    for with_lease in [false, true] {
+        let mut store = at_level(2);
+        store.submit(GrantLease { ttl: ms(50) }).unwrap();
+        store.put_many(if with_lease {
+            Lifetime::Lease(store.index)
+        } else {
+            Lifetime::Ttl(ms(50))
+        });
+        let deleted = store.run_job(delete_prefix("a/"));
+        let job = store.start_job(undo("a/", deleted));
+        store.step_job(job, 100);
+        store.step_job(job, 100);
+        store.now = 60;
+        store.apply(&[put(SPACE, b"b", b"v"), expire(5000)]);
+        store.finish_job(job).unwrap();
+        assert_eq!(store.keys_with("a/"), Ok(0));
+
+        store.apply(&[expire(5000)]);
+        let engine = &**store.engine();
+        let (told, _) = events(engine, SPACE, KeyRange::ALL, Cursor::at(job), usize::MAX).unwrap();
+        assert!(told.is_sorted_by_key(|(event, _)| event.revision));
+        assert_eq!(told.len() as u64, 2 * KEYS + 1);
+        assert!(
+            told.iter()
+                .all(|(it, _)| !it.lacks_value() && !it.lacks_previous())
+        );
+    }
+}
+
+#[test]
+fn a_large_delete_outlives_the_limits_until_all_its_parts_are_back() {
+    let mut store = filled();
+    let limit = SetHistory {
+        namespace: SPACE.to_owned(),
+        max_age: Change::Keep,
+        max_bytes: Change::Set(10_000),
+    };
+    store.submit(Command::SetHistory(limit)).unwrap();
+    let deleted = store.run_job(delete_prefix("a/"));
+    let with_values = store.kept().bytes;
+    for part in ["a/0/", "a/1/"] {
+        store.relieve(false);
+        store.run_job(undo(part, deleted));
+    }
+    assert_eq!(store.keys_with(""), Ok(KEYS));
+    assert!(
+        store.kept().bytes < with_values / 10,
+        "no value is stored twice"
+    );
+}
+
+#[test]
+fn a_job_is_spared_until_it_is_old_or_writes_are_about_to_fail() {
+    for (now, is_urgent, is_kept) in [
+        (0, false, true),
+        (0, true, false),
+        (3_700_000, false, false),
+    ] {
+        let mut store = filled();
+        let deleted = store.run_job(delete_prefix("a/"));
+        store.now = now;
+        store.relieve(is_urgent);
+        assert_eq!(store.kept().oldest < deleted, is_kept, "{now} {is_urgent}");
+    }
+}
+
+#[test]
+fn an_undo_keeps_the_chunks_that_it_needs() {
+    for room in [None, Some(0)] {
+        let mut store = filled();
+        let deleted = store.run_job(delete_prefix("a/"));
+        store.room = room;
+        let job = store.start_job(undo("a/", deleted));
+        store.relieve(true);
+        while store.step_job(job, 100).is_none() {
+            store.apply(&[put(SPACE, b"b", b"v")]);
+            store.relieve(true);
+        }
+        assert_eq!(store.keys_with("a/"), Ok(KEYS));
+        invariants::check(&**store.engine());
+    }
+}
+
+#[test]
+fn a_preview_tells_whether_a_delete_is_recorded() {
+    for (prefix, room) in [("a/", 1 << 20), ("a/", 0), ("a/0/10", 0)] {
+        let mut store = filled();
+        store.room = Some(room);
+        let request = PreviewDelete::Prefix(DeletePrefix {
+            namespace: SPACE.to_owned(),
+            prefix: prefix.into(),
+        });
+        let preview =
+            preview_delete(&**store.engine(), &request, room, Shortage::default()).unwrap();
+        if let Ok(Outcome::Started(job)) = store.submit(delete_prefix(prefix)) {
+            store.finish_job(job).unwrap();
+        }
+        assert_eq!(store.keys_with(""), Ok(KEYS - preview.keys));
+        let is_lost = store.kept().oldest > preview.revision;
+        assert_eq!(is_lost, (prefix, room) == ("a/", 0));
+        assert_eq!(
+            preview.irreversible,
+            is_lost.then_some(Irreversible::NoRoom)
+        );
+    }
+}
+
+#[test]
+fn a_refused_job_changes_nothing() {
+    let mut store = filled();
+    let deleted = store.run_job(delete_prefix("a/"));
+    let quota = SetNamespace {
+        name: SPACE.to_owned(),
+        max_keys: Change::Set(KEYS - 1),
+        ..SetNamespace::default()
+    };
+    store.submit(quota).unwrap();
+    let job = store.start_job(undo("a/", deleted));
+    assert!(matches!(
+        store.finish_job(job),
+        Err(Error::Rejected(Rejection::QuotaExceeded { .. }))
+    ));
+
+    store.apply(&[put(SPACE, b"a/1/1", b"new")]);
+    let job = store.start_job(undo("a/", deleted));
+    assert!(
+        matches!(store.finish_job(job), Err(Error::UndoConflict { key, .. }) if key == "a/1/1")
+    );
+    assert_eq!(store.keys_with(""), Ok(1));
+}
+
+#[test]
+fn only_a_change_of_its_keys_outdates_a_preview() {
+    let mut store = at_level(2);
+    store.apply(&[
+        put(SPACE, b"a/1", b"v"),
+        put_for(SPACE, b"a/2", Lifetime::Ttl(ms(1))),
+    ]);
+    let request = Command::Revert(Revert {
+        unchanged_since: Some(store.index),
+        ..revert("a/", Reverted::After(1.into()))
+    });
+    store.now = 5;
+    store.apply(&[put(SPACE, b"b", b"v"), expire(9)]);
+    store.submit(request.clone()).unwrap();
+    assert!(
+        matches!(store.submit(request), Err(Error::PreviewOutdated { key, .. }) if key == "a/1")
+    );
+}
+
+#[test]
+fn an_undo_to_a_moment_neither_takes_nor_returns_a_lock() {
+    let mut store = at_level(2);
+    store.submit(GrantLease { ttl: ms(50) }).unwrap();
+    let lease = store.index;
+    let take = |name| {
+        put_for(
+            SPACE,
+            format!("{name}/{lease:016x}").as_bytes(),
+            Lifetime::Lease(lease),
+        )
+    };
+    store.apply(&[
+        take("released"),
+        work(delete_prefix("released")),
+        take("held"),
+    ]);
+    let request = revert("", Reverted::After((lease + 1).into()));
+    let Ok(Outcome::Undone(reply)) = store.submit(Command::Revert(request)) else {
+        panic!("refused");
+    };
+    assert_eq!(
+        Vec::from_iter(reply.keys.iter().map(|it| it.1)),
+        [UndoEffect::SkipLock; 2]
+    );
+}
+
+#[test]
+fn the_undo_of_a_key_reverts_one_change_and_keeps_a_renamed_list() {
+    let mut store = at_level(1);
+    let colors = ["red", "green", "blue"].map(|it| Step::Put(Put::new(SPACE, "color", it)));
+    store.submit(pipeline(colors)).unwrap();
+    store
+        .submit(pipeline([collections::push(End::Back, vec!["job".into()])]))
+        .unwrap();
+    let rename = Rename {
+        namespace: SPACE.to_owned(),
+        from: "list".into(),
+        to: "new".into(),
+        condition: None,
+    };
+    store.apply(&[work(rename), put(SPACE, b"plain", b"v")]);
+    let is_refused = |key| check_level1_undo(&**store.engine(), &undo_key(key)).is_err();
+    assert_eq!(
+        ["color", "new", "plain"].map(is_refused),
+        [true, true, false]
+    );
+
+    store.apply(&[raise(2)]);
+    for key in ["color", "new"] {
+        store.submit(Command::Undo(undo_key(key))).unwrap();
+    }
+    let color = get(&**store.engine(), &Get::new(SPACE, "color"), 0).unwrap();
+    assert_eq!(color.unwrap().value, "green");
+    assert_eq!(collections::elements(&store, "new").len(), 1);
+}

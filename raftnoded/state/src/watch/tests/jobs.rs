@@ -1,0 +1,68 @@
+//! Watchers of the keys of a job.
+
+use common::types::WatchTarget;
+
+use super::*;
+
+fn prefix(prefix: &str) -> Selection<'_> {
+    Selection {
+        namespace: "n",
+        keys: KeyRange::with_prefix(prefix.as_bytes()),
+    }
+}
+
+/// Publishes a running job with keys below `a/` at revision 1, and a put of `b` at revision 2.
+fn start(hub: &Hub, keys: &[&str]) {
+    let mut source = Source::new();
+    let jobs = JobEvents {
+        started: vec![(1, "n".to_owned(), WatchTarget::Prefix("a/".into()))],
+        events: source.put_all("n", keys),
+        completed: Vec::new(),
+    };
+    hub.publish_with_jobs(2, source.put("n", "b"), jobs);
+}
+
+fn complete(hub: &Hub) {
+    hub.publish_with_jobs(
+        3,
+        Vec::new(),
+        JobEvents {
+            completed: vec![1],
+            ..JobEvents::default()
+        },
+    );
+}
+
+async fn revisions(hub: &Hub, keys: &str, until: Instant) -> Result<(Vec<u64>, u64), Compacted> {
+    let found = hub.poll(&prefix(keys), Cursor::at(1), ALL, until).await?;
+    Ok((
+        found.events.iter().map(|it| it.revision).collect(),
+        found.next.revision,
+    ))
+}
+
+#[tokio::test]
+async fn only_the_watchers_of_a_job_wait_for_it() {
+    let hub = Hub::new(1 << 20, 0);
+    let job = async {
+        start(&hub, &["a/1", "a/2"]);
+        tokio::task::yield_now().await;
+        assert_eq!(revisions(&hub, "", now()).await, Ok((vec![], 1)));
+        assert_eq!(revisions(&hub, "b", now()).await, Ok((vec![2], 3)));
+        complete(&hub);
+    };
+    let (waited, ()) = tokio::join!(revisions(&hub, "", later()), job);
+    assert_eq!(waited, Ok((vec![1, 1, 2], 4)));
+}
+
+#[tokio::test]
+async fn only_the_watchers_of_a_job_miss_its_many_events() {
+    let hub = Hub::new(1000, 0);
+    start(&hub, &["a/1"; 50]);
+    complete(&hub);
+    assert_eq!(
+        revisions(&hub, "a/1", now()).await,
+        Err(Compacted { oldest: 2 })
+    );
+    assert_eq!(revisions(&hub, "b", now()).await, Ok((vec![2], 4)));
+}
