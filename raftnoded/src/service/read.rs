@@ -139,6 +139,8 @@ pub(super) struct Reading<'a> {
     call: &'a Call,
     /// Only a stale read has an age. It is measured before the view is taken, so the view is never older.
     age: Option<Age>,
+    /// Whether its cost grows with the stored data.
+    is_scan: bool,
     /// Whether a scan has run on a view with the same rights as the permit.
     is_permitted_scan: AtomicBool,
 }
@@ -223,6 +225,7 @@ impl Service {
                     Source::Stale { max_age } => Some(age(replica, max_age)?),
                     Source::Leader | Source::Follower { .. } => None,
                 },
+                is_scan: matches!(request.rules().plan(), Plan::Scan),
                 is_permitted_scan: AtomicBool::new(false),
             };
             let result = request.run(&reading).await;
@@ -274,7 +277,10 @@ impl Reading<'_> {
 
     /// Returns a view of the current state.
     pub(super) fn view(&self) -> Result<ReadView, Error> {
-        let state = self.replica.engine.snapshot();
+        let state = match self.is_scan {
+            true => self.replica.engine.bulk_snapshot(),
+            false => self.replica.engine.snapshot(),
+        };
         let revision = applied(&*state)?;
         Ok(ReadView {
             state,

@@ -73,6 +73,11 @@ pub trait Engine: Reader {
     /// Returns the current content, in constant time.
     fn snapshot(&self) -> View;
 
+    /// The same, for a reader that passes many records once. It leaves the caches to other readers.
+    fn bulk_snapshot(&self) -> View {
+        self.snapshot()
+    }
+
     /// Makes all earlier writes survive a crash, if the engine has files.
     fn persist(&self) -> Result<(), EngineError>;
 

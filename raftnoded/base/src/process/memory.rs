@@ -145,7 +145,7 @@ pub fn default_limit(available: u64) -> u64 {
     ((available - reserve(available)) >> 20 << 20).max(MIN_LIMIT)
 }
 
-/// Lets the allocators take and return memory in small steps if the process has a limit. Call it before
+/// Lets the allocators take and return memory in small steps, above all if the process has a limit. Call it before
 /// anything else.
 ///
 /// Such limits count memory that was never used. mimalloc would take 128 MiB to 1 GiB at once, and leave
@@ -165,6 +165,14 @@ pub fn fit_allocator() {
     const PAGE_COMMIT_ON_DEMAND: c_int = 40;
     const ARENA_MAX_OBJECT_KIB: c_int = 45;
 
+    // Only RocksDB allocates much from glibc, which would keep old memtables and cache blocks for each thread.
+    #[cfg(target_env = "gnu")]
+    {
+        const M_MMAP_THRESHOLD: c_int = -3;
+        const M_ARENA_MAX: c_int = -8;
+        mallopt(M_MMAP_THRESHOLD, 256 << 10);
+        mallopt(M_ARENA_MAX, 1);
+    }
     let is_limited = |resource| getrlimit(resource).current.is_some();
     if is_limited(Resource::As) {
         mi_option_set(ARENA_RESERVE_KIB, 32 << 10);
@@ -175,13 +183,6 @@ pub fn fit_allocator() {
     // Each thread has a page of up to 4 MiB for each size of buffer, and the limit would count all of it.
     mi_option_set(PAGE_COMMIT_ON_DEMAND, 1);
     mi_option_set(ARENA_MAX_OBJECT_KIB, 6 << 10);
-    #[cfg(target_env = "gnu")]
-    {
-        const M_MMAP_THRESHOLD: c_int = -3;
-        const M_ARENA_MAX: c_int = -8;
-        mallopt(M_MMAP_THRESHOLD, 256 << 10);
-        mallopt(M_ARENA_MAX, 2);
-    }
 }
 
 /// Returns the resident memory of this process, without files that the kernel can evict.

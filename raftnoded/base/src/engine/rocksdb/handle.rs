@@ -117,10 +117,12 @@ pub struct Pinned {
     // Declared before `handle`, so that it is released while the database is open.
     snapshot: rdb::SnapshotWithThreadMode<'static, rdb::DB>,
     handle: Arc<Handle>,
+    /// Whether even its narrow scans bypass the block cache.
+    is_bulk: bool,
 }
 
 impl Pinned {
-    pub fn new(handle: Arc<Handle>) -> Self {
+    pub fn new(handle: Arc<Handle>, is_bulk: bool) -> Self {
         let snapshot = handle.db.snapshot();
         // SAFETY: the snapshot borrows from the database in `handle`. The `Arc` in this struct
         // keeps it alive and in place, and is dropped later. No method returns the snapshot.
@@ -130,7 +132,11 @@ impl Pinned {
                 rdb::SnapshotWithThreadMode<'static, rdb::DB>,
             >(snapshot)
         };
-        Self { snapshot, handle }
+        Self {
+            snapshot,
+            handle,
+            is_bulk,
+        }
     }
 
     fn options(&self) -> rdb::ReadOptions {
@@ -151,7 +157,7 @@ impl Reader for Pinned {
         }
         let mut options = self.options();
         // A snapshot stream reads everything once. It must not evict the blocks of requests, whose scans are narrow.
-        options.fill_cache(is_narrow(start, end));
+        options.fill_cache(!self.is_bulk && is_narrow(start, end));
         Box::new(Rows::new(&self.handle.db, options, start, end, reverse))
     }
 }

@@ -73,6 +73,8 @@ const MEMTABLE_BLOOM: f64 = 0.05;
 const LEVEL_0_TABLES: i32 = 8;
 /// The size of level 1. A merge from level 0 rewrites all of it.
 const LEVEL_1_BYTES: u64 = 64 << 20;
+/// The size of a table. A sync of the Raft log may wait while one is synced or deleted.
+const TABLE_BYTES: u64 = 16 << 20;
 /// The size of a batch when a snapshot is loaded.
 const LOAD_BATCH_BYTES: usize = 4 << 20;
 
@@ -242,7 +244,11 @@ impl Engine for RocksDb {
     }
 
     fn snapshot(&self) -> View {
-        Arc::new(Pinned::new(self.handle()))
+        Arc::new(Pinned::new(self.handle(), false))
+    }
+
+    fn bulk_snapshot(&self) -> View {
+        Arc::new(Pinned::new(self.handle(), true))
     }
 
     fn persist(&self) -> Result<(), EngineError> {
@@ -302,9 +308,10 @@ fn block_cache(bytes: usize) -> rdb::Cache {
 }
 
 fn options(cache: &rdb::Cache, sizes: Sizes) -> Result<rdb::Options, EngineError> {
-    // The crate has no setter for this option.
+    // The crate has no setter for these options. Each kind of record gets its own tables, so a compaction of one kind
+    // does not rewrite its neighbours.
     let mut options = rdb::Options::default()
-        .get_options_from_string("max_bgerror_resume_count=0")
+        .get_options_from_string("max_bgerror_resume_count=0;sst_partitioner_factory={id=SstPartitionerFixedPrefixFactory;length=1}")
         .map_err(|error| handle::fault("set its options", error))?;
     options.create_if_missing(true);
     options.set_write_buffer_size(sizes.memtable);
@@ -315,6 +322,9 @@ fn options(cache: &rdb::Cache, sizes: Sizes) -> Result<rdb::Options, EngineError
     options.set_memtable_whole_key_filtering(true);
     options.set_level_zero_file_num_compaction_trigger(LEVEL_0_TABLES);
     options.set_max_bytes_for_level_base(LEVEL_1_BYTES);
+    options.set_target_file_size_base(TABLE_BYTES);
+    // Otherwise the scan that last used a table deletes it, which may be in `apply`.
+    options.set_avoid_unnecessary_blocking_io(true);
     options.set_max_background_jobs(2);
     options.set_bytes_per_sync(1 << 20);
     options.set_level_compaction_dynamic_level_bytes(true);

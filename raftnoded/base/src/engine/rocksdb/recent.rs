@@ -1,7 +1,7 @@
 //! The records that were read last, and the keys that were not found.
 //!
 //! A lookup in RocksDB takes microseconds even if its block is in memory, and each request needs several. A write
-//! updates the records that are here, and adds none: most of what it writes is never read.
+//! updates or removes the records that are here, and adds none: most of what it writes is never read.
 //!
 //! # Invariants
 //!
@@ -122,7 +122,10 @@ impl Recent {
         let end = self.version.fetch_add(1, SeqCst) + 2;
         for (key, value) in changes {
             let mut shard = self.shard(key).lock();
-            if shard.records.contains(key) {
+            if value.is_none() {
+                let deleted = shard.records.pop_entry(key);
+                shard.forget(deleted);
+            } else if shard.records.contains(key) {
                 shard.set(Key::new(key), value.cloned(), end);
             }
         }

@@ -48,7 +48,9 @@ use super::{
 use crate::{
     engine::{Engine, EngineError, Reader, View},
     process::{disk::is_disk_full, metrics::Durations},
-    state_machine::{self, Applied, Applier, Erased, Event, JobEvents, Popped, Proposal, Purge},
+    state_machine::{
+        self, Action, Applied, Applier, Erased, Event, JobEvents, Popped, Proposal, Purge, Upkeep,
+    },
     watch::Hub,
 };
 use files::{READ_BUFFER, SnapshotFiles};
@@ -284,6 +286,11 @@ enum Change {
 }
 
 impl DecodedEntry {
+    /// Returns whether it is a piece of a large delete or undo.
+    fn is_piece(&self) -> bool {
+        matches!(&self.change, Change::Command(it) if matches!(it.action, Action::Upkeep(Upkeep::Advance { .. })))
+    }
+
     pub(super) fn new(entry: Entry) -> io::Result<Self> {
         let id = entry.log_id;
         let change = match entry.payload {
@@ -346,7 +353,10 @@ fn apply_batch(
     max_event_bytes: usize,
     max_work: u64,
 ) -> io::Result<Done> {
-    let mut applier = Applier::new(engine).map_err(io::Error::other)?;
+    // A view of the memory engine would make the write copy nodes.
+    let bulk = (engine.may_block() && steps.iter().any(DecodedEntry::is_piece))
+        .then(|| engine.bulk_snapshot());
+    let mut applier = Applier::new(bulk.as_deref().unwrap_or(engine)).map_err(io::Error::other)?;
     applier.limit_events(max_event_bytes);
     applier.interrupt_at(max_work);
     let mut replies = Vec::new();
