@@ -227,3 +227,19 @@ async fn watches_and_older_views_show_no_erased_value() {
         }
     }
 }
+
+async fn a_purge_covers_a_key_whose_lease_has_just_ended() {
+    let cluster = Cluster::single(&[]).await;
+    wait_for_level(&cluster).await;
+    let client = cluster.client().await;
+    let space = client.namespace("vault");
+    let lease = client.grant_lease(Duration::from_secs(60)).await;
+    let lease = lease.expect("lease").id;
+    space.put("k", "secret").lease(lease).await.expect("put");
+    client.revoke_lease(lease).await.expect("revoke");
+    space.purge_key_history("k").await.expect("purge");
+    let changes = space.key_history("k").await.expect("history").changes;
+    assert!(changes[0].lacks_previous, "{changes:?}");
+}
+
+simulated!(a_purge_covers_a_key_whose_lease_has_just_ended);

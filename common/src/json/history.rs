@@ -93,9 +93,9 @@ pub struct Undone<'a> {
     pub namespace: &'a str,
     /// The revision that was reverted. For an undo to a moment, the one that was restored.
     pub undone: Id,
-    /// Its date, as in RFC 3339.
+    /// The date of the first reverted change, as in RFC 3339.
     pub time: String,
-    /// Its user, if it has one.
+    /// The user of that change, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<&'a str>,
     /// Whether this is only a plan.

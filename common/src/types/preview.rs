@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Revision, UndoReply};
+use super::{Revision, Staleness, UndoReply};
 
 /// The maximum number of authors in an [`UndoPreview`].
 pub const MAX_UNDO_AUTHORS: usize = 20;
@@ -61,6 +61,8 @@ pub struct DiffPage {
     pub differences: Vec<Difference>,
     /// Where the next page starts; `None` at the end.
     pub next: Option<Bytes>,
+    /// The staleness of a stale read.
+    pub staleness: Option<Staleness>,
 }
 
 /// A key that was added or removed, or has another value. A key whose values are not kept counts as changed if it

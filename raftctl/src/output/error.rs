@@ -514,13 +514,9 @@ fn hint(error: &Error) -> Option<String> {
                 "`{history} {key}` shows the changes, `raftctl get {name} {key} --revision {before}` the old value; --to {before} instead of --revision also discards later changes"
             )
         }
-        Error::PreviewOutdated {
-            namespace, later, ..
-        } => &format!(
-            "`raftctl diff {} --from {}` shows what is new; stop that writer or narrow --prefix, then preview again",
-            name(namespace),
-            later.saturating_sub(1)
-        ),
+        Error::PreviewOutdated { .. } => {
+            "stop that writer or narrow the prefix, then preview again"
+        }
         Error::Locked { .. } => "try again when it is complete; --timeout waits longer",
         Error::InProgress { revision } => &format!(
             "do not repeat it; `raftctl history NS --revision {revision}` lists its changes when it is complete"

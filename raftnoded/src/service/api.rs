@@ -202,7 +202,7 @@ impl Control for Allowed {
         }
         let audit = Audit::after("read backup", "");
         let line = self.0.service.audit(self.0.sender, audit).await?;
-        let pinned = pin(replica, Some(self.0.call(None, &context).reply_deadline())).await;
+        let pinned = pin(replica, self.0.call(None, &context).reply_deadline()).await;
         self.0.service.audit_result(line, pinned.as_ref().err());
         let Pinned {
             writer,

@@ -84,15 +84,18 @@ impl Read for HistoryQuery {
             Self::PreviewDelete(delete) => {
                 let (room, shortage) = (view.space.room(), view.space.shortage());
                 HistoryReply::DeletePreview(state_machine::preview_delete(
-                    state, delete, room, shortage,
+                    state,
+                    delete,
+                    room,
+                    shortage,
+                    |bytes| view.space.has(bytes),
                 )?)
             }
-            Self::Diff(diff) => HistoryReply::Diff(state_machine::diff(
-                state,
-                diff,
-                view.date.millis(),
-                PAGE_BYTES,
-            )?),
+            Self::Diff(diff) => {
+                let mut page = state_machine::diff(state, diff, view.date.millis(), PAGE_BYTES)?;
+                page.staleness = view.staleness;
+                HistoryReply::Diff(page)
+            }
             Self::FindJob(find) => {
                 let (jobs, keys) = (
                     state_machine::jobs(state)?,

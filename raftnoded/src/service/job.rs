@@ -10,15 +10,22 @@ use std::{
 
 use common::{
     Error,
-    protocol::{Outcome, Revert},
+    protocol::{Outcome, Revert, Step},
 };
 use futures::{StreamExt, stream::FuturesUnordered};
-use tokio::{sync::Mutex, time::sleep};
+use tokio::{
+    sync::{Mutex, MutexGuard},
+    time::sleep,
+};
 
-use super::{Replica, Service};
+use super::{
+    Replica, Service,
+    budget::threads::Threads,
+    commands::{Place, of_step},
+};
 use crate::{
     limits::PIECE_KEYS,
-    state_machine::{self, Decision, Job, Upkeep},
+    state_machine::{self, Decision, Job, KeyRange, Upkeep},
 };
 
 /// How often a member looks for the jobs of an earlier leader, and retries a step.
@@ -38,17 +45,92 @@ fn due(replica: &Replica) -> Vec<Job> {
     }
 }
 
+/// What the jobs of a leader share.
+struct Shared {
+    proposing: Mutex<()>,
+    /// Large undos run one after the other, so that no two count on the same free memory.
+    restoring: Mutex<()>,
+    /// A plan does not wait for the scans of clients, because its keys are locked.
+    planners: Threads,
+}
+
+/// Runs a job until it is complete, or another member leads. Returns its revision.
+async fn run_job(replica: &Replica, job: u64, shared: &Shared) -> u64 {
+    let mut restoring = None;
+    while let Some(current) = due(replica).into_iter().find(|it| it.revision == job) {
+        let step = match current.unplanned() {
+            None => Upkeep::Advance {
+                job,
+                limit: PIECE_KEYS,
+            },
+            Some(revert) => {
+                let decided = decide(replica, revert, shared, &mut restoring).await;
+                // Clients would retry such a refusal, and get the same one each time.
+                if decided.as_ref().is_err_and(Error::is_retryable) {
+                    sleep(CHECK_EVERY).await;
+                    continue;
+                }
+                Upkeep::Decide {
+                    job,
+                    decision: Box::new(decided.unwrap_or_else(Decision::Refuse)),
+                }
+            }
+        };
+        let _turn = shared.proposing.lock().await;
+        let until = Instant::now() + TIMEOUT;
+        if replica
+            .consensus
+            .propose(step.encode(), until)
+            .await
+            .is_err()
+        {
+            sleep(CHECK_EVERY).await;
+        }
+    }
+    job
+}
+
+/// Plans an undo, and admits it when it is its turn.
+async fn decide<'a>(
+    replica: &Replica,
+    revert: &Revert,
+    shared: &'a Shared,
+    restoring: &mut Option<MutexGuard<'a, ()>>,
+) -> Result<Decision, Error> {
+    let planning = shared.planners.run(|| {
+        let (view, revert) = (replica.engine.bulk_snapshot(), revert.clone());
+        let date = replica.consensus.date().millis();
+        move || state_machine::plan_revert(&*view, &revert, date, PIECE_KEYS)
+    });
+    let plan = planning.await??;
+    if restoring.is_none() && !plan.needs.is_small() {
+        *restoring = Some(shared.restoring.lock().await);
+    }
+    let is_recorded = replica.consensus.free_space().admit_undo(&plan.needs)?;
+    Ok(plan.accept(is_recorded))
+}
+
+/// Returns whether a step names a key of a job. It may miss further keys, such as those of a script.
+pub(crate) fn is_locked_by(job: &Job, step: &Step) -> bool {
+    matches!(of_step(step).activity().place, Place::Keys(namespace, keys)
+        if keys.iter().any(|key| job.locks(namespace, KeyRange::of_key(key))))
+}
+
 impl Service {
     /// Runs all jobs while this member leads.
     pub async fn run_jobs(self: Arc<Self>) {
-        let turn = Mutex::new(());
+        let shared = Shared {
+            proposing: Mutex::new(()),
+            restoring: Mutex::new(()),
+            planners: Threads::new(2),
+        };
         let (mut running, mut revisions) = (FuturesUnordered::new(), BTreeSet::new());
         while let Some(replica) = self.replica.get() {
             for job in due(replica)
                 .iter()
                 .filter(|it| revisions.insert(it.revision))
             {
-                running.push(self.run_job(replica, job.revision, &turn));
+                running.push(run_job(replica, job.revision, &shared));
             }
             tokio::select! {
                 Some(revision) = running.next() => drop(revisions.remove(&revision)),
@@ -58,47 +140,15 @@ impl Service {
         }
     }
 
-    /// Runs a job until it is complete, or another member leads. Returns its revision.
-    async fn run_job(&self, replica: &Replica, job: u64, turn: &Mutex<()>) -> u64 {
-        while let Some(current) = due(replica).into_iter().find(|it| it.revision == job) {
-            let step = match current.unplanned() {
-                None => Upkeep::Advance {
-                    job,
-                    limit: PIECE_KEYS,
-                },
-                Some(revert) => match self.plan(replica, revert).await {
-                    Err(error) if error.is_retryable() => {
-                        sleep(CHECK_EVERY).await;
-                        continue;
-                    }
-                    planned => Upkeep::Decide {
-                        job,
-                        decision: Box::new(planned.unwrap_or_else(Decision::Refuse)),
-                    },
-                },
-            };
-            let _turn = turn.lock().await;
-            if replica
-                .consensus
-                .propose(step.encode(), Instant::now() + TIMEOUT)
-                .await
-                .is_err()
-            {
-                sleep(CHECK_EVERY).await;
-            }
-        }
-        job
-    }
-
-    async fn plan(&self, replica: &Replica, revert: &Revert) -> Result<Decision, Error> {
-        let planning = self.budget.scans.run(|| {
-            let (view, revert) = (replica.engine.snapshot(), revert.clone());
-            let date = replica.consensus.date().millis();
-            move || state_machine::plan_revert(&*view, &revert, date, PIECE_KEYS)
-        });
-        let plan = planning.await??;
-        let is_recorded = replica.consensus.free_space().admit_undo(&plan.needs)?;
-        Ok(plan.accept(is_recorded))
+    /// Returns a job while it runs on this member. It waits a moment for the start, because a follower lags.
+    pub(crate) async fn running_job(&self, revision: u64) -> Option<Job> {
+        let replica = self.replica.get()?;
+        replica
+            .consensus
+            .wait_for_applied(revision, Instant::now() + CHECK_EVERY)
+            .await;
+        let jobs = state_machine::jobs(&*replica.engine).ok()?;
+        jobs.into_iter().find(|job| job.revision == revision)
     }
 
     /// Returns the outcome of a job that a user has started, or [`Error::InProgress`] at `until`.

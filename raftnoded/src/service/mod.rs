@@ -81,6 +81,7 @@ use topics::Census;
 pub(crate) use access::{Caller, Identity, Protocol, audit::open as open_audit_log};
 pub(crate) use api::RpcConnection;
 pub(crate) use commands::{adds_data, returned_values};
+pub(crate) use job::is_locked_by;
 pub use limits::{Bounds, check_name};
 pub(crate) use observe::clients::Visit;
 

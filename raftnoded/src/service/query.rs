@@ -200,8 +200,12 @@ async fn run_without_expired(reading: &Reading<'_>, query: &Query) -> Result<Que
                 return Err(Error::ViewNotFound);
             }
             match reading.on_thread(query, || Ok(view)).await {
-                // A job never ends in a view.
-                Err(Error::Locked { .. }) => Err(Error::ViewNotFound),
+                // A job never ends in a view. The client waits until a new one would work.
+                Err(Error::Locked { revision })
+                    if reading.service.running_job(revision).await.is_none() =>
+                {
+                    Err(Error::ViewNotFound)
+                }
                 result => result,
             }
         }

@@ -1,5 +1,7 @@
 //! Writes: check, propose, reply.
 
+use std::time::Instant;
+
 use common::{
     Error,
     protocol::{Command, Feature, Outcome, Undo},
@@ -67,6 +69,10 @@ impl Service {
                     {
                         // Boxed to keep the request's future small.
                         Box::pin(self.check_level1_undo(replica, undo)).await?;
+                    }
+                    if let Command::PurgeHistory(_) | Command::SetHistory(_) = command {
+                        // Boxed to keep the request's future small.
+                        Box::pin(await_expiry(replica, call)).await?;
                     }
                     if line.is_none()
                         && let Some(audit) = commands::of_command(command).audit()
@@ -149,6 +155,8 @@ impl Service {
     }
 
     async fn check_level1_undo(&self, replica: &Replica, undo: &Undo) -> Result<(), Error> {
+        // It may be large, so it gets nothing from the reserve.
+        replica.consensus.free_space().accepts(Claim::Data)?;
         let checking = self.budget.scans.run(|| {
             let (view, undo) = (replica.engine.snapshot(), undo.clone());
             move || state_machine::check_level1_undo(&*view, &undo)
@@ -207,6 +215,22 @@ impl Service {
             },
         )
     }
+}
+
+/// Waits until the keys that have expired are removed. A purge would miss their values, and a history would get them later.
+async fn await_expiry(replica: &Replica, call: &Call) -> Result<(), Error> {
+    let now = state_machine::clock(&*replica.engine)?;
+    while state_machine::next_deadline(&*replica.engine)?.is_some_and(|first| first <= now) {
+        let next = replica.consensus.applied() + 1;
+        let until = call.reply_deadline().min(Instant::now() + RETRY_AFTER);
+        if !replica.consensus.wait_for_applied(next, until).await || !call.has_time() {
+            return Err(Error::Overloaded {
+                reason: "it is removing expired keys".to_owned(),
+                retry_after: RETRY_AFTER,
+            });
+        }
+    }
+    Ok(())
 }
 
 /// Reserves room for a command. In a full cluster, one that may free space gets none. Its cost is returned instead,

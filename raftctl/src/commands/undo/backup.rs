@@ -84,9 +84,15 @@ pub(crate) async fn advise(
             )
         }
     };
+    let nearest = match error {
+        Error::RevisionUnavailable { oldest, .. } => {
+            format!("\nwithout a backup, the earliest moment is revision {oldest}")
+        }
+        _ => String::new(),
+    };
     Failure::Api(error).with_other_hint(&format!(
         "{found}\nthis copies its keys into a new namespace:\n  \
-         raftnoded extract {file} --namespace {name} | {program} import {copy}\n{next}"
+         raftnoded extract {file} --namespace {name} | {program} import {copy}\n{next}{nearest}"
     ))
 }
 

@@ -105,7 +105,7 @@ pub(crate) fn reason(preview: &DeletePreview) -> Option<String> {
     match preview.irreversible {
         _ if preview.keys == 0 => None,
         Some(Irreversible::NoHistory) => Some("it keeps no history".to_owned()),
-        Some(_) => Some("memory or disk space is too low to keep the values".to_owned()),
+        Some(_) => Some("memory or disk space is too low to keep the values, so the history also loses its earlier changes".to_owned()),
         None if preview.not_kept == 0 => None,
         None => {
             let named: Vec<_> = preview

@@ -206,6 +206,25 @@ impl Undo<'_> {
     ) -> Result<T, Failure> {
         match (result, self.to) {
             (Ok(reply), _) => Ok(reply),
+            (Err(error @ Error::PreviewOutdated { later, .. }), _) => {
+                let from = format!("--from {}", later.saturating_sub(1));
+                let diff = self.scope.command(&invocation.program, "diff", &from);
+                Err(Failure::Api(error).with_other_hint(&format!(
+                    "`{diff}` shows what is new; stop that writer or narrow --prefix, then preview again"
+                )))
+            }
+            (Err(error @ Error::UndoConflict { undone, .. }), _)
+                if matches!(self.scope.target, WatchTarget::Prefix(_)) =>
+            {
+                let (program, name) = (&invocation.program, word(self.scope.namespace));
+                let before = format!("--revision {}", undone.saturating_sub(1));
+                let export = self.scope.command(program, "export", &before);
+                let failure = Failure::Api(error);
+                let hint = failure.hint().unwrap_or_default();
+                Err(failure.with_other_hint(&format!(
+                    "{hint}\nthis brings back only the keys that are missing now:\n  {export} | {program} import {name} --on-conflict skip"
+                )))
+            }
             (Err(error), Some(to)) => Err(backup::advise(error, &self.scope, to, invocation).await),
             (Err(error), None) => Err(failure(error, self.revision)),
         }

@@ -11,7 +11,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::{
     error::Problem,
-    request::{Namespace, PageToken, Past, Read, ReadOptions, target},
+    request::{Namespace, PageToken, Past, Read, ReadOptions, target, with_age},
 };
 use crate::service::budget::size::JSON_GROWTH;
 
@@ -93,7 +93,7 @@ pub(super) async fn diff(
             from: reply.from.into(),
             to: reply.to.into(),
         };
-        Ok(Json(page).into_response())
+        Ok(with_age(Json(page).into_response(), reply.staleness))
     };
     read.encode(found.await?, encode).await
 }

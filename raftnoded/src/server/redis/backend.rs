@@ -12,7 +12,7 @@ use common::{Client, token::TokenId};
 use parking_lot::Mutex;
 
 use super::{TIMEOUT, pipeline::Pipeline};
-use crate::service::Identity;
+use crate::service::{Identity, Service};
 
 /// Runs the commands of connections with the same rights.
 pub(super) struct Backend {
@@ -22,10 +22,10 @@ pub(super) struct Backend {
 }
 
 impl Backend {
-    fn new(client: &Client) -> Arc<Self> {
+    fn new(client: &Client, service: &Weak<Service>) -> Arc<Self> {
         let client = client.with_timeout(TIMEOUT).patient(Arc::default());
         Arc::new(Self {
-            pipeline: Pipeline::new(&client),
+            pipeline: Pipeline::new(&client, service),
             client,
         })
     }
@@ -36,12 +36,14 @@ pub(super) struct Backends {
     /// Has all rights.
     pub(super) cluster: Arc<Backend>,
     tokens: Mutex<HashMap<TokenId, Weak<Backend>>>,
+    service: Weak<Service>,
 }
 
 impl Backends {
-    pub(super) fn new(cluster: &Client) -> Self {
+    pub(super) fn new(cluster: &Client, service: Weak<Service>) -> Self {
         Self {
-            cluster: Backend::new(cluster),
+            cluster: Backend::new(cluster, &service),
+            service,
             tokens: Mutex::default(),
         }
     }
@@ -56,7 +58,7 @@ impl Backends {
             return backend;
         }
         tokens.retain(|_, backend| backend.strong_count() > 0);
-        let backend = Backend::new(client);
+        let backend = Backend::new(client, &self.service);
         tokens.insert(token, Arc::downgrade(&backend));
         backend
     }
@@ -72,7 +74,7 @@ mod tests {
     #[tokio::test]
     async fn the_backend_of_a_token_ends_with_its_last_connection() {
         let client = Client::new(ClientConfig::new([""; 0]));
-        let backends = Backends::new(&client);
+        let backends = Backends::new(&client, Weak::new());
         let log_in = |token| backends.get(Identity::Token(TokenId(token)), &client);
         let tasks = || Handle::current().metrics().num_alive_tasks();
 

@@ -71,7 +71,10 @@ impl Server {
         let scripts = gateway.service.scripts();
         let (cursors, databases) = (Arc::clone(&scripts.cursors), Arc::clone(&scripts.databases));
         Self {
-            backends: Backends::new(&gateway.client(Identity::Cluster)),
+            backends: Backends::new(
+                &gateway.client(Identity::Cluster),
+                Arc::downgrade(&gateway.service),
+            ),
             gateway,
             cursors,
             lines: Lines::default(),

@@ -14,7 +14,7 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::{Duration, Instant},
@@ -31,7 +31,10 @@ use tokio::{
 };
 
 use super::{TIMEOUT, attend::CHECK_EVERY};
-use crate::{process::tasks, service::budget::Budget};
+use crate::{
+    process::tasks,
+    service::{Service, budget::Budget, is_locked_by},
+};
 
 /// The maximum number of steps in a request, unless one command has more.
 pub(super) const MAX_STEPS: usize = 1000;
@@ -64,6 +67,8 @@ struct Submission {
     limited_by: Option<Arc<Budget>>,
     /// Whether the steps need a request of their own.
     is_alone: bool,
+    /// The job that has locked one of their keys.
+    locked_by: Option<u64>,
     /// The connection, if it may have several submissions. They keep their order.
     connection: Option<i64>,
     reply: oneshot::Sender<Ran>,
@@ -103,12 +108,20 @@ impl Window {
 }
 
 impl Pipeline {
-    pub(super) fn new(client: &Client) -> Self {
+    pub(super) fn new(client: &Client, service: &Weak<Service>) -> Self {
         let queue = |is_atomic| {
             let (queue, submissions) = mpsc::unbounded_channel();
             let (client, submissions) =
                 (client.reporting_locks(), Arc::new(Mutex::new(submissions)));
-            let run = move || run_all(client.clone(), Arc::clone(&submissions), is_atomic);
+            let service = service.clone();
+            let run = move || {
+                run_all(
+                    client.clone(),
+                    service.clone(),
+                    Arc::clone(&submissions),
+                    is_atomic,
+                )
+            };
             // It ends when the queue is dropped.
             tasks::restarting("Redis commands", run).detach();
             queue
@@ -161,6 +174,7 @@ fn submit(
         deadline: Instant::now() + TIMEOUT,
         limited_by,
         is_alone: false,
+        locked_by: None,
         connection,
         reply,
     });
@@ -263,6 +277,7 @@ async fn gather(submissions: &mpsc::UnboundedReceiver<Submission>) {
 
 async fn run_all(
     client: Client,
+    service: Weak<Service>,
     submissions: Arc<Mutex<mpsc::UnboundedReceiver<Submission>>>,
     is_atomic: bool,
 ) {
@@ -314,7 +329,13 @@ async fn run_all(
             }
             _ => {}
         }
-        if let Some(job) = waiting.settle(together, ran, rest) {
+        let Err(Error::Locked { revision: job }) = ran else {
+            waiting.settle(together, ran, rest);
+            continue;
+        };
+        let running = async { service.upgrade()?.running_job(job).await }.await;
+        let is_locked = |step: &Step| running.as_ref().is_some_and(|it| is_locked_by(it, step));
+        if waiting.park(together, rest, job, is_locked) {
             jobs.spawn(async move {
                 // The steps try again after the timeout, so that reads notice an outage.
                 let _ = tokio::time::timeout(TIMEOUT, client.await_job(job)).await;
@@ -372,12 +393,17 @@ impl Waiting {
                 continue;
             }
             let is_earlier = |it: &Submission| it.connection == next.connection;
-            if next.connection.is_some()
-                && let Some(parked) = self
-                    .parked
-                    .values_mut()
-                    .find(|it| it.iter().any(is_earlier))
-            {
+            let behind = |_| {
+                self.parked
+                    .iter()
+                    .find(|(_, all)| all.iter().any(is_earlier))
+            };
+            let job = next
+                .connection
+                .and_then(behind)
+                .map(|(job, _)| *job)
+                .or(next.locked_by.take());
+            if let Some(parked) = job.and_then(|job| self.parked.get_mut(&job)) {
                 parked.push(next);
                 continue;
             }
@@ -404,9 +430,32 @@ impl Waiting {
         (together, steps)
     }
 
-    /// Hands out the results of a request. `rest` has the steps that did not run. Returns the job for which they wait,
-    /// unless others already do.
-    fn settle(&mut self, mut together: Together, ran: Ran, rest: Vec<Step>) -> Option<u64> {
+    /// Queues the submissions of a locked request again, and marks those that must wait for the job. Returns whether
+    /// they are the first.
+    fn park(
+        &mut self,
+        together: Together,
+        mut steps: Vec<Step>,
+        job: u64,
+        is_locked: impl Fn(&Step) -> bool,
+    ) -> bool {
+        let was_alone = together.len() == 1;
+        // Single requests then show which one has met the lock.
+        let is_unclear = !was_alone && !steps.iter().any(&is_locked);
+        for (count, mut submission) in together.into_iter().rev() {
+            submission.steps = steps.split_off(steps.len() - count);
+            submission.locked_by =
+                (was_alone || submission.steps.iter().any(&is_locked)).then_some(job);
+            submission.is_alone = is_unclear;
+            self.submissions.push_front(submission);
+        }
+        let is_first = !self.parked.contains_key(&job);
+        self.parked.entry(job).or_default();
+        is_first
+    }
+
+    /// Hands out the results of a request. `rest` has the steps that did not run.
+    fn settle(&mut self, together: Together, ran: Ran, rest: Vec<Step>) {
         let (results, is_alone) = match ran {
             Ok(results) => {
                 self.window.adapt(results.len() + rest.len(), results.len());
@@ -414,18 +463,9 @@ impl Waiting {
             }
             // For example on a full disk, which accepts deletes.
             Err(error) if together.len() > 1 && is_content_error(&error) => (Vec::new(), true),
-            Err(Error::Locked { revision }) => {
-                let (_, mut submission) = together.pop()?;
-                (submission.steps, submission.is_alone) = (rest, false);
-                let parked = self.parked.entry(revision).or_default();
-                parked.push(submission);
-                return (parked.len() == 1).then_some(revision);
-            }
             Err(error) => {
-                for (_, one) in together {
-                    one.finish(Err(error.clone()));
-                }
-                return None;
+                let together = together.into_iter();
+                return together.for_each(|(_, one)| one.finish(Err(error.clone())));
             }
         };
         let (mut results, mut rest) = (results.into_iter(), rest.into_iter());
@@ -444,7 +484,6 @@ impl Waiting {
         for submission in again.into_iter().rev() {
             self.submissions.push_front(submission);
         }
-        None
     }
 }
 
@@ -454,7 +493,6 @@ fn is_content_error(error: &Error) -> bool {
     matches!(
         error,
         Error::ReadOnly { .. }
-            | Error::Locked { .. }
             | Error::TooLarge { .. }
             | Error::Invalid { .. }
             | Error::UpgradeRequired { .. }
@@ -483,6 +521,7 @@ mod tests {
             deadline: Instant::now(),
             limited_by: None,
             is_alone: false,
+            locked_by: None,
             connection: None,
             reply,
         });
@@ -496,17 +535,16 @@ mod tests {
         for (submission, connection) in waiting.submissions.iter_mut().zip([1, 2, 1]) {
             submission.connection = Some(connection);
         }
-        let locked = || Err(Error::Locked { revision: 7 });
         let (together, all) = waiting.take();
-        assert_eq!(waiting.settle(together, locked(), all.clone()), None);
-        let (alone, steps) = waiting.take();
-        assert_eq!(waiting.settle(alone, locked(), steps), Some(7));
-
+        assert!(waiting.park(together, all.clone(), 7, |step| *step == all[0]));
         assert_eq!(waiting.take().1, all[1..2]);
         assert_eq!(waiting.take().1, []);
+
         waiting.resume(7);
-        assert_eq!(waiting.take().1, all[..1]);
-        assert_eq!(waiting.take().1, all[2..]);
+        let (together, steps) = waiting.take();
+        assert_eq!(steps, [all[0].clone(), all[2].clone()]);
+        waiting.park(together, steps, 8, |_| false);
+        assert_eq!(waiting.take().1, all[..1], "an unknown step is found alone");
     }
 
     #[test]

@@ -85,13 +85,13 @@ pub(super) struct Pinned {
 }
 
 /// Pins the state of this member. It waits for running jobs, because a backup lacks the history that completes them.
-pub(super) async fn pin(replica: &Replica, until: Option<Instant>) -> Result<Pinned, Error> {
+pub(super) async fn pin(replica: &Replica, until: Instant) -> Result<Pinned, Error> {
     let view = loop {
         let view = replica.engine.snapshot();
         let Some(revision) = state_machine::jobs(&*view)?.first().map(|job| job.revision) else {
             break view;
         };
-        if until.is_some_and(|until| Instant::now() >= until) {
+        if Instant::now() >= until {
             return Err(Error::Locked { revision });
         }
         drop(view);

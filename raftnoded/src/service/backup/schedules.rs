@@ -77,6 +77,9 @@ const DELETE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A date that is further ahead comes from a wrong clock.
 const MAX_SKEW: Duration = Duration::from_secs(60);
 
+/// How long a backup waits for large deletes and undos.
+const JOB_TIMEOUT: Duration = Duration::from_secs(900);
+
 impl Service {
     /// Makes the backups that are due. Never returns.
     pub(crate) async fn make_backups(self: Arc<Self>) {
@@ -203,7 +206,7 @@ impl Service {
             revision,
             estimated_bytes,
             ..
-        } = pin(replica, None)
+        } = pin(replica, Instant::now() + JOB_TIMEOUT)
             .await
             .map_err(|error| error.to_string())?;
         // They may take the space that this backup needs.

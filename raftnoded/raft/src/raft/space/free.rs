@@ -135,11 +135,8 @@ impl FreeSpace {
         if needs.is_small() {
             return Ok(true);
         }
-        // An undo that only deletes keys helps to empty a full cluster.
-        if needs.deleted < needs.keys {
-            self.accepts(Claim::Data)?;
-        }
-        if needs.value_bytes > 0 && !self.has(needs.value_bytes) {
+        self.accepts(Claim::Data)?;
+        if !self.has(needs.value_bytes.saturating_add(needs.recorded)) {
             let reason = "its disk has no room for the values of this undo".to_owned();
             return Err(Error::ReadOnly { reason });
         }

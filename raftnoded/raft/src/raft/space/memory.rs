@@ -178,7 +178,7 @@ impl MemorySpace {
         let each = needs.key_bytes / needs.keys.max(1) + HEAD_BYTES;
         let needed = memory(needs.recreated, (needs.recreated + needs.keys) * each)
             .saturating_sub(memory(needs.deleted, needs.deleted * each));
-        let fits = |bytes: u64, limit: u64| bytes <= limit.saturating_sub(self.used());
+        let fits = |bytes: u64, limit: u64| self.used().saturating_add(bytes) <= limit;
         let advice = if fits(needed, self.urgent_at()) {
             return Ok(true);
         } else if needs.is_partial {
@@ -186,13 +186,15 @@ impl MemorySpace {
         } else if needs.recreated == needs.keys && fits(memory(needs.keys, 0), self.limit) {
             // It replaces no value, so nothing is lost if it takes the memory of the history.
             return Ok(false);
-        } else if fits(needed, self.limit) {
-            return Ok(true);
+        } else if needs.recreated < needs.keys {
+            "the history would lose the values that it replaces, so raise --max-memory"
         } else {
-            "delete keys in another namespace, or raise --max-memory"
+            "raise --max-memory"
         };
-        let (needed, figures) = (ByteSize(needed), self.figures());
-        let reason = format!("this undo needs {needed} of memory, and {figures}; {advice}");
+        let reason = format!(
+            "memory is too low for this undo: {}; {advice}",
+            self.figures()
+        );
         Err(Error::ReadOnly { reason })
     }
 
@@ -361,6 +363,36 @@ mod tests {
             store(&space, mebibytes * MIB);
             space.set_cluster_full(false);
             assert_eq!(admitted(), expected, "{mebibytes} MiB");
+        }
+    }
+
+    #[test]
+    fn an_undo_takes_the_memory_of_the_history_only_if_no_value_is_lost() {
+        let space = space();
+        let of_delete = UndoNeeds {
+            keys: 2000,
+            recreated: 2000,
+            ..UndoNeeds::default()
+        };
+        let of_part = UndoNeeds {
+            is_partial: true,
+            ..of_delete
+        };
+        let of_import = UndoNeeds {
+            recreated: 0,
+            deleted: 2000,
+            ..of_delete
+        };
+        for (kibibytes, expected) in [
+            (7000, [Some(true); 3]),
+            (8400, [Some(false), None, None]),
+            (9000, [None; 3]),
+        ] {
+            store(&space, kibibytes << 10);
+            assert_eq!(
+                [of_delete, of_part, of_import].map(|it| space.admit_undo(&it).ok()),
+                expected
+            );
         }
     }
 

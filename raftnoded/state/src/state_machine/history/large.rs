@@ -246,14 +246,23 @@ pub(crate) fn end(applier: &mut Applier<'_>, job: &Job) -> Result<(), EngineErro
     })
 }
 
-/// Stops sparing a revision.
+/// Stops sparing a revision. If that is a running delete, it stops recording, and its chunks can go.
 pub(crate) fn unspare(
     applier: &mut Applier<'_>,
     id: NamespaceId,
     revision: u64,
 ) -> Result<(), EngineError> {
-    change(applier, id, |_, history| {
+    change(applier, id, |applier, history| {
         history.jobs.spared.retain(|it| it.revision != revision);
+        if let Some(job) = applier
+            .jobs
+            .iter()
+            .find(|it| it.revision == revision && it.is_delete())
+            && let Some(running) = &mut history.jobs.running
+        {
+            running.pinned = running.next;
+            history.raise_floor(revision, job.date);
+        }
         Ok(())
     })
 }

@@ -17,11 +17,11 @@ use super::{
 use crate::{
     engine::{Batch, EngineError, Reader, Slice},
     state_machine::{
-        StoreError, Upkeep,
+        Job, StoreError, Upkeep,
         apply::Applier,
         commands::namespace,
         date::Today,
-        erase,
+        erase, jobs,
         layout::{
             keys::{Key, NamespaceId},
             record::{self, NamespaceRecord},
@@ -303,6 +303,16 @@ pub fn due_trims(
     let (mut total, mut largest) = (0, None);
     for found in super::all(reader) {
         let (id, history) = found?;
+        // The chunks of a delete could fill the disk before compactions free its entries.
+        if shortage.is_urgent && history.jobs.running.is_some() {
+            let is_recorded =
+                |job: &Job| job.id == id && job.is_delete() && history.floor < job.revision;
+            let recorded = jobs(reader)?.into_iter().find(is_recorded);
+            due.extend(recorded.map(|job| Upkeep::Unspare {
+                namespace: id,
+                revision: job.revision,
+            }));
+        }
         let Some(first) = log::first_chunk(reader, id, history.unpinned())? else {
             continue;
         };

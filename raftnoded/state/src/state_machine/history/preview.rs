@@ -23,7 +23,8 @@ use crate::{
     },
 };
 
-/// Returns what a delete would do, if the leader has this much `room` for histories.
+/// Returns what a delete would do, if the leader has this much `room` for histories. `disk_has` tells whether a number of
+/// bytes is free.
 ///
 /// # Errors
 /// If the namespace does not exist.
@@ -32,6 +33,7 @@ pub fn preview_delete(
     request: &PreviewDelete,
     room: u64,
     shortage: Shortage,
+    disk_has: impl FnOnce(u64) -> bool,
 ) -> Result<DeletePreview, StoreError> {
     let (id, records): (_, Scan<'_>) = match request {
         PreviewDelete::Prefix(delete) => {
@@ -69,7 +71,8 @@ pub fn preview_delete(
     }
     let is_kept = match request {
         PreviewDelete::Prefix(_) => {
-            delete::is_small(stored_keys, bytes, PIECE_KEYS) || !recorder::is_short(room)
+            delete::is_small(stored_keys, bytes, PIECE_KEYS)
+                || (!recorder::is_short(room) && disk_has(bytes))
         }
         // Only a job is spared in a shortage.
         PreviewDelete::Keys(_) => recorder::fits(bytes, if shortage.bytes > 0 { 0 } else { room }),

@@ -87,6 +87,10 @@ impl Job {
         KeyRange::from(&self.target)
     }
 
+    pub(super) fn is_delete(&self) -> bool {
+        matches!(self.task, Task::Delete(_))
+    }
+
     /// Returns whether it has locked keys of a range.
     pub fn locks(&self, namespace: &str, keys: KeyRange<'_>) -> bool {
         self.namespace == namespace && self.keys().overlaps(keys)
@@ -104,7 +108,7 @@ impl Job {
     pub fn describe(&self) -> LargeChange {
         let mut change = LargeChange::default();
         (change.revision, change.prefix) = (self.revision, self.target.prefix().clone());
-        change.is_undo = !matches!(self.task, Task::Delete(_));
+        change.is_undo = !self.is_delete();
         (change.done, change.total) = (self.done, self.total);
         change
     }

@@ -282,6 +282,16 @@ fn a_job_is_spared_until_it_is_old_or_writes_are_about_to_fail() {
 }
 
 #[test]
+fn a_delete_stops_recording_when_space_runs_out() {
+    let mut store = filled();
+    let job = store.start_job(delete_prefix("a/"));
+    store.step_job(job, 200);
+    store.relieve(true);
+    store.finish_job(job).unwrap();
+    assert_eq!((store.kept().oldest, store.kept().bytes), (job, 0));
+}
+
+#[test]
 fn an_undo_keeps_the_chunks_that_it_needs() {
     for room in [None, Some(0)] {
         let mut store = filled();
@@ -307,8 +317,14 @@ fn a_preview_tells_whether_a_delete_is_recorded() {
             namespace: SPACE.to_owned(),
             prefix: prefix.into(),
         });
-        let preview =
-            preview_delete(&**store.engine(), &request, room, Shortage::default()).unwrap();
+        let preview = preview_delete(
+            &**store.engine(),
+            &request,
+            room,
+            Shortage::default(),
+            |_| true,
+        )
+        .unwrap();
         if let Ok(Outcome::Started(job)) = store.submit(delete_prefix(prefix)) {
             store.finish_job(job).unwrap();
         }

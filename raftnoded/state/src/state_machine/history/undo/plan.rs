@@ -266,8 +266,8 @@ impl Planner<'_> {
             |life| is_to_moment && matches!(life, Life::Lease(id) if quota::is_contender(key, id));
         let effect = match (before, current) {
             (Before::Missing, None) => return Ok(None),
-            (Before::Expired, None) => UndoEffect::SkipExpired,
-            (Before::Missing | Before::Expired, Some(_)) => UndoEffect::Delete,
+            (Before::Expired, _) if is_to_moment || current.is_none() => UndoEffect::SkipExpired,
+            (Before::Missing | Before::Expired, _) => UndoEffect::Delete,
             (Before::Entry(head, value), _) => {
                 let is_same = |it: &Found| {
                     head.sketch.or(it.head.sketch).is_none()

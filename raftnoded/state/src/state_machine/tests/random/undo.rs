@@ -84,7 +84,6 @@ struct Version {
     content: Content,
     /// A history does not record a new TTL, so this changes in place.
     end: Option<u64>,
-    has_expired: bool,
 }
 
 impl Version {
@@ -115,11 +114,7 @@ impl Copies {
 
     fn set(&mut self, key: Name, content: Content, end: Option<u64>) {
         self.current.insert(key, self.versions.len());
-        self.versions.push(Version {
-            content,
-            end,
-            has_expired: false,
-        });
+        self.versions.push(Version { content, end });
     }
 
     /// Returns the length of a list, unless the key has a value.
@@ -222,8 +217,8 @@ impl Copies {
     fn undo(&mut self, prefix: Name, to: usize) -> Vec<(Bytes, UndoEffect)> {
         let mut effects = Vec::new();
         for (key, [then, now]) in self.changed(prefix, to, self.past.len() - 1) {
-            let effect = match (then.filter(|it| !it.has_expired), now) {
-                (None, None) => UndoEffect::SkipExpired,
+            let effect = match (then, now) {
+                (None, None) => continue,
                 (Some(then), Some(now))
                     if then.value().is_some()
                         && (&then.content, then.end) == (&now.content, now.end) =>
@@ -326,11 +321,7 @@ impl Game {
                     ..
                 } = &mut self.model;
                 *now += time;
-                current.retain(|_, version| {
-                    let version = &mut versions[*version];
-                    version.has_expired = version.end.is_some_and(|end| end <= *now);
-                    !version.has_expired
-                });
+                current.retain(|_, version| versions[*version].end.is_none_or(|end| end > *now));
                 self.store.now = *now;
                 self.store.apply(&[expire(100)]);
             }
