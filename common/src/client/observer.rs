@@ -79,9 +79,16 @@ impl Client {
         route: impl Into<Route>,
         timeout: Duration,
     ) -> Result<Report, Error> {
-        let deadline = Instant::now() + timeout;
-        let control = link::control(&route.into(), self.credentials(), timeout).await?;
-        control.report(deadline).await
+        let (route, deadline) = (route.into(), Instant::now() + timeout);
+        let connect = |timeout| link::control(&route, self.credentials(), timeout);
+        match connect(timeout).await?.report(deadline).await {
+            // The token was revoked after the handshake. A second handshake looks for its replacement.
+            Err(Error::Unauthenticated { .. }) => {
+                let left = deadline.saturating_duration_since(Instant::now());
+                connect(left).await?.report(deadline).await
+            }
+            report => report,
+        }
     }
 
     /// Returns the open connections of a member, oldest first. It needs the grant `monitor`.
@@ -203,12 +210,12 @@ impl Observer {
             let kept = self.control.is_some();
             match attempt(self.connected(timeout).await?, deadline).await {
                 // The member may have restarted, or the token was replaced.
-                Err(Error::Unreachable { .. } | Error::Unauthenticated { .. }) if kept => {
-                    self.control = None;
-                    attempt(self.connected(timeout).await?, deadline).await
-                }
-                result => result,
+                Err(Error::Unreachable { .. }) if kept => {}
+                Err(Error::Unauthenticated { .. }) => {}
+                result => return result,
             }
+            self.control = None;
+            attempt(self.connected(timeout).await?, deadline).await
         })
         .await;
         let result = looked.unwrap_or_else(|_| {
