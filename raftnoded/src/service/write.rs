@@ -54,7 +54,7 @@ impl Service {
                         .then(|| space.room()),
                 };
                 let mut line = None;
-                loop {
+                let (job, user) = loop {
                     let permit = self.permit(call.sender, Need::Write(command)).await?;
                     let author = permit.author();
                     let tag = tag_of(author.user, call.tag, command);
@@ -95,17 +95,16 @@ impl Service {
                     };
                     let result = match proposed {
                         Ok(Err(refusal)) if refusal.is_outdated() => continue,
-                        Ok(Ok(Outcome::Started(job))) => {
-                            drop((turn, reserved));
-                            // Boxed to keep the request's future small.
-                            Box::pin(self.await_job(job, author.user, call.reply_deadline())).await
-                        }
+                        Ok(Ok(Outcome::Started(job))) => break (job, author.user),
                         Ok(reply) => reply.map_err(Error::from),
                         Err(error) => Err(error),
                     };
                     self.audit_write(call.sender, line, &result);
                     return result;
-                }
+                };
+                drop(turn);
+                // Boxed to keep the request's future small.
+                Box::pin(self.await_job(job, user, call.reply_deadline())).await
             },
             |leader| async move { leader.submit(command).await },
         )
