@@ -1,9 +1,12 @@
-//! Keeps deleted values out of a backup, at every feature level.
+//! Keeps deleted values out of a backup, from [`Feature::Erasure`] on. Before that, members of all releases make the same
+//! backup.
 //!
 //! The backup has the state that upkeep would leave: without the entries of dropped namespaces, and without dropped
 //! parts. Its kept replies are [`blank`], so it needs no marks.
 
 use std::collections::{BTreeMap, BTreeSet};
+
+use common::protocol::Feature;
 
 use crate::{
     engine::{EngineError, Reader, Slice},
@@ -21,6 +24,8 @@ use crate::{
 /// Filters the records of one state. It must see them in key order, where an owner precedes what it owns.
 #[derive(Default)]
 pub(crate) struct Filter {
+    /// Whether the level of the state has the feature. Its record precedes all that are filtered.
+    is_on: bool,
     namespaces: BTreeSet<NamespaceId>,
     parts: BTreeSet<u64>,
     /// The next pieces of a blank reply.
@@ -41,6 +46,11 @@ impl Filter {
     ) -> Result<Option<Slice>, EngineError> {
         let key = Key::decode(place)?;
         match key {
+            Key::Level => {
+                self.is_on = Feature::Erasure.at_level(record::decode(key, &stored)?);
+                return Ok(Some(stored));
+            }
+            _ if !self.is_on => return Ok(Some(stored)),
             Key::Erasure | Key::Erased(_) => {}
             Key::Dropped(id) => self.namespaces.extend([id]),
             Key::DroppedParts(id) => self.parts.extend([id]),

@@ -239,6 +239,7 @@ fn a_backup_has_no_values_of_replies_and_still_applies_no_retry() {
         let mut store = store_at(level);
         let secrets = take_in_all_layouts(&mut store);
         let plain = Sent::new(&mut store, None, put(VAULT, b"k", b"new"));
+        store.apply(&[raise(2)]);
         let saved = backup(&store);
         assert!(!has_secret(&saved));
         store.restore(&saved).unwrap();
@@ -248,7 +249,7 @@ fn a_backup_has_no_values_of_replies_and_still_applies_no_retry() {
 
 #[test]
 fn a_backup_has_no_rest_of_an_expired_reply() {
-    let mut store = store_at(1);
+    let mut store = store_at(2);
     take(&mut store, None, VAULT, "k", &SECRET.repeat(50_000));
     store.now += 600_000;
     for _ in 0..5 {
@@ -259,7 +260,7 @@ fn a_backup_has_no_rest_of_an_expired_reply() {
 
 #[test]
 fn a_backup_has_the_state_after_all_dropped_records_are_reclaimed() {
-    let mut store = store_at(1);
+    let mut store = store_at(2);
     store.apply(&[work(GrantLease { ttl: ms(60_000) })]);
     let leased = Lifetime::Lease(store.index);
     let list = step(push(End::Back, vec![SECRET.into(); 100]));
