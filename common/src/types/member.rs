@@ -164,7 +164,7 @@ pub struct MemberDetails {
     pub unreachable_voters: Vec<(u64, String)>,
     /// Its files have no value that was erased up to this revision.
     pub scrubbed: u64,
-    /// What it is doing to remove erased values from its files.
+    /// Its progress in removing erased values from its files.
     pub scrub_stage: Option<String>,
     /// Why it cannot remove them.
     pub scrub_problem: Option<String>,

@@ -14,7 +14,7 @@ pub struct ScrubStatus {
     pub member: String,
     /// Its files have no value that was erased up to this revision. 0 if it does not respond.
     pub scrubbed: Revision,
-    /// What it is doing, for people.
+    /// A description of its current step.
     pub stage: Option<String>,
     /// Why it makes no progress.
     pub problem: Option<String>,

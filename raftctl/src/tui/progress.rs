@@ -22,7 +22,7 @@ const IDLE: Duration = Duration::from_secs(1);
 /// The width of the bar.
 const BAR: u64 = 10;
 
-/// What a screen shows in place of locked keys.
+/// The placeholder for locked keys.
 pub(crate) const WAITING: &str = "Waiting for a large change…";
 
 #[derive(Default)]

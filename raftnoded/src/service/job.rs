@@ -45,7 +45,7 @@ fn due(replica: &Replica) -> Vec<Job> {
     }
 }
 
-/// What the jobs of a leader share.
+/// The locks and threads that all jobs share.
 struct Shared {
     proposing: Mutex<()>,
     /// Large undos run one after the other, so that no two count on the same free memory.

@@ -314,7 +314,7 @@ async fn an_offered_undo_works_after_the_memory_has_nearly_filled() {
             break;
         }
     }
-    // The leader has time to trim.
+    // The time is simulated. The leader must not trim, so there is no condition to wait for.
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(undo.await.expect("undo").restored, 16);
 }

@@ -43,7 +43,7 @@ impl Offer {
     }
 }
 
-/// What a command has written in one namespace.
+/// The writes of a command in one namespace.
 pub(crate) struct Written<'a> {
     pub(crate) namespace: &'a str,
     /// Keys or prefixes whose common prefix covers all of it.

@@ -114,7 +114,7 @@ pub trait Engine: Reader {
     fn disk_bytes(&self) -> u64;
 }
 
-/// See [`Engine::rewrite`]. Reads and writes continue meanwhile.
+/// See [`Engine::rewrite`]. It does not block reads or writes.
 pub trait Rewrite: Send {
     /// Does the next part of the work. Blocks.
     fn step(&mut self) -> Result<Rewritten, EngineError>;

@@ -75,7 +75,7 @@ impl Plan {
         let space = for_many_keys(client).await?.namespace(&subject.namespace);
         let undo = space.undo_of(subject.target.clone());
         let undo = match self.changes {
-            // It overwrites no later change, so other keys with the prefix may change meanwhile.
+            // It overwrites no later change, so other keys with the prefix may change after the preview.
             Changes::Revision(_) => undo.revision(shown.undone),
             Changes::Latest(_) => undo.unless_changed_since(shown.revision),
             Changes::After(_) => undo.to(shown.undone).unless_changed_since(shown.revision),

@@ -15,7 +15,7 @@
 //!
 //! - All changes in the range have the revision of the first entry, until the job is complete. That includes the
 //!   expiry of its keys, which cannot wait.
-//! - No command and no read sees the range meanwhile. So the whole job appears to happen at its revision.
+//! - No command and no read sees the range while the job runs. So the whole job appears to happen at its revision.
 //! - A job cannot fail after its first piece.
 //! - A namespace has at most one job. It keeps its id and its history until then.
 
@@ -71,7 +71,7 @@ pub(super) enum Task {
     Restore(std::ops::Range<u32>),
 }
 
-/// What the watchers of a member must know about jobs.
+/// The starts, events and completions of jobs, for watchers.
 #[derive(Debug, Default)]
 pub struct JobEvents {
     /// The revision, the namespace and the keys of each job that has started.

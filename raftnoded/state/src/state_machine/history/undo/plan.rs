@@ -121,7 +121,7 @@ struct Planner<'a> {
     plan: Plan,
 }
 
-/// What the planner has seen.
+/// The running totals of the planner.
 #[derive(Default)]
 struct Tally {
     first: Option<Head>,
@@ -240,7 +240,7 @@ impl Planner<'_> {
         }
         self.tally.removed += current.map_or(0, |it| entry::size(key, it));
         let mut recorded = recorder::memory_of(&encoded, found.as_ref().map(|it| &it.stored));
-        // An expired entry leaves with a change of its own.
+        // The removal of an expired entry is recorded as a separate change.
         if found.is_some() && current.is_none() {
             recorded += recorder::memory_of(&encoded, None);
         }
