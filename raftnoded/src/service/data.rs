@@ -21,7 +21,7 @@ use super::{
     commands::{self, QueryRules},
     limits::invalid,
 };
-use crate::state_machine::cost::estimate;
+use crate::state_machine::{self, cost::estimate};
 
 /// The maximum number of values whose size is looked up on the runtime.
 const FEW_VALUES: usize = 16;
@@ -73,6 +73,9 @@ impl RpcConnection {
                 } => {
                     let call = self.call(*on_behalf_of, &context);
                     let read = || service.read(&call, *consistency, query);
+                    if let Err(error) = self.check_view(query) {
+                        return (DataResponse::Read(Err(error)), reserved);
+                    }
                     let result = self.read(&call, read, size::of_reply, &mut reserved).await;
                     let result = result.and_then(|reply| self.check_export(query, reply));
                     service.count_error(&result);
@@ -117,6 +120,18 @@ impl RpcConnection {
             drop(admitted);
             (response, reserved)
         })
+    }
+
+    /// Makes a client that predates jobs retry until they are complete. Its view could not read their keys.
+    fn check_view(&self, query: &Query) -> Result<(), Error> {
+        if !Feature::Jobs.in_protocol(self.protocol)
+            && matches!(query, Query::OpenView(_))
+            && let Some(job) = state_machine::jobs(&*self.service.replica()?.engine)?.first()
+        {
+            let revision = job.revision;
+            return Err(Error::Locked { revision });
+        }
+        Ok(())
     }
 
     /// Stops the export of a client that predates collections. It would save their descriptions as values.
