@@ -1,9 +1,9 @@
 //! The differences between two states of a namespace.
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt, TryStreamExt, future::BoxFuture, stream};
+use futures::{Stream, future::BoxFuture};
 
-use super::{Client, Namespace};
+use super::{Client, Namespace, request::all_pages};
 use crate::{
     error::Error,
     protocol::Diff,
@@ -77,17 +77,10 @@ impl DiffRequest {
 
     /// Returns the differences of all pages.
     pub fn differences(self) -> impl Stream<Item = Result<Difference, Error>> + Send {
-        let pages = stream::try_unfold(Some(self), |request| async {
-            let Some(request) = request else {
-                return Ok(None);
-            };
+        all_pages(self, |request| async {
             let page = request.clone().await?;
-            let next = page.next.map(|next| request.page(next));
-            Ok::<_, Error>(Some((page.differences, next)))
-        });
-        pages
-            .map_ok(|page| stream::iter(page).map(Ok))
-            .try_flatten()
+            Ok((page.differences, page.next.map(|next| request.page(next))))
+        })
     }
 }
 

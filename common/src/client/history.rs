@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt, TryStreamExt, future::BoxFuture, stream};
+use futures::{Stream, future::BoxFuture};
 
-use super::{Client, Namespace};
+use super::{Client, Namespace, request::all_pages};
 use crate::{
     error::Error,
     protocol::{ListChanges, PurgeHistory, Query, SetHistory, mismatch},
@@ -180,17 +180,10 @@ impl HistoryRequest {
 
     /// Returns the changes of all pages.
     pub fn changes(self) -> impl Stream<Item = Result<PastChange, Error>> + Send {
-        let pages = stream::try_unfold(Some(self), |request| async {
-            let Some(request) = request else {
-                return Ok(None);
-            };
+        all_pages(self, |request| async {
             let page = request.clone().await?;
-            let next = page.next.map(|next| request.page(next));
-            Ok::<_, Error>(Some((page.changes, next)))
-        });
-        pages
-            .map_ok(|changes| stream::iter(changes).map(Ok))
-            .try_flatten()
+            Ok((page.changes, page.next.map(|next| request.page(next))))
+        })
     }
 }
 

@@ -15,6 +15,22 @@ use crate::{
     },
 };
 
+/// Returns the items of all pages. `read` returns one page, and the request for the next one.
+pub(super) fn all_pages<R, T, F>(first: R, read: fn(R) -> F) -> impl Stream<Item = Result<T, Error>>
+where
+    F: Future<Output = Result<(Vec<T>, Option<R>), Error>>,
+{
+    let pages = stream::try_unfold(Some(first), move |request| async move {
+        match request {
+            Some(request) => read(request).await.map(Some),
+            None => Ok(None),
+        }
+    });
+    pages
+        .map_ok(|items| stream::iter(items).map(Ok))
+        .try_flatten()
+}
+
 /// A write that is sent when it is awaited.
 #[must_use = "a write is sent when it is awaited"]
 #[derive(Clone)]
@@ -300,18 +316,11 @@ impl<T> ReadRequest<List, T> {
             moment: self.moment,
             select: |reply| reply,
         };
-        let pages = stream::try_unfold(Some(first), |request| async {
-            let Some(mut request) = request else {
-                return Ok(None);
-            };
+        all_pages(first, |mut request| async {
             let reply = request.clone().reply().await?;
             // More changes may still get a recent date.
             request.moment = request.moment.and(Some(reply.revision.into()));
-            let next = reply.next.map(|next| request.page(next));
-            Ok::<_, Error>(Some((reply.entries, next)))
-        });
-        pages
-            .map_ok(|entries| stream::iter(entries).map(Ok))
-            .try_flatten()
+            Ok((reply.entries, reply.next.map(|next| request.page(next))))
+        })
     }
 }
