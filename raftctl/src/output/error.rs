@@ -99,7 +99,7 @@ impl Failure {
     /// Adds what to do next.
     pub(crate) fn with_hint(mut self, text: impl Into<String>) -> Self {
         if let Self::Other { hint, .. } = &mut self {
-            *hint = Some(text.into());
+            *hint = Some(text.into()).filter(|text| !text.is_empty());
         }
         self
     }
@@ -603,6 +603,7 @@ mod tests {
         );
         assert!(failure(None).to_string().contains("does not exist"));
         assert_eq!(failure(None).hint(), None);
+        assert_eq!(Failure::usage("wrong", "").hint(), None);
     }
 
     #[test]

@@ -164,7 +164,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
                 Some(hint) if code == "invalid_input" && import.imported > 0 => {
                     format!("{hint}, then {resume}")
                 }
-                Some(hint) if import.in_doubt.is_none() && !hint.is_empty() => hint,
+                Some(hint) if import.in_doubt.is_none() => hint,
                 _ => resume.to_owned(),
             };
             if let Some(offer) = offer.await {
