@@ -171,8 +171,18 @@ impl Namespace {
     /// # Errors
     /// See [`Error`].
     pub async fn holder(&self, name: &[u8]) -> Result<Option<Entry>, Error> {
-        let queue = self.queue([name, b"/"].concat().into(), true).await?;
-        Ok(queue.into_iter().min_by_key(|entry| entry.create_revision))
+        let prefix: Bytes = [name, b"/"].concat().into();
+        // A member runs this for HTTP clients, so it must not keep the values of a whole queue.
+        let earlier = |first: Option<Entry>, entry: Entry| {
+            let contender = is_contender(&entry, &prefix).then_some(entry);
+            let both = first.into_iter().chain(contender);
+            std::future::ready(Ok(both.min_by_key(|entry| entry.create_revision)))
+        };
+        let entries = self.list(prefix.clone()).entries();
+        match entries.try_fold(None, earlier).await {
+            Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => Ok(None),
+            holder => holder,
+        }
     }
 
     async fn queue(&self, prefix: Bytes, values: bool) -> Result<Vec<Entry>, Error> {

@@ -7,7 +7,7 @@ use common::{
     BloomFilter, Client, Error, ErrorCode, HyperLogLog,
     protocol::{
         Command, ControlRequest, ControlResponse, DataRequest, DataResponse, Diff, Effects, End,
-        FindJob, HasLargeHashes, HistoryQuery, JobOutcome, ListChanges, ListTopics, Lookup,
+        Browse, Window, FindJob, HasLargeHashes, HistoryQuery, JobOutcome, ListChanges, ListTopics, Lookup,
         Message, Mutation, OnCollection, PreviewDelete, PurgeHistory, Query, ReadSteps, Revert,
         Reverted, Run, Script, Scrub, SetHistory, SetLargeHashes, Span, Step, TopicKind, Undo,
         Witness,
@@ -216,6 +216,7 @@ fn queries(lease: LeaseId) -> Vec<Row<Query>> {
     let many = |get, count| Query::GetMany(GetMany { keys: vec![get; count] });
     let look_up = Get { items: same("", MAX_ITEMS), ..Get::new(DATA, "bloom") };
     let list = |prefix: &'static str| Query::List(List { namespace: name(), prefix: prefix.into(), ..List::default() });
+    let browse = |window| Query::Browse(Browse { namespace: name(), prefix: "".into(), window, folds: false });
     let steps = |step, count| Query::Steps(ReadSteps(vec![step; count]));
     let select = Step::Lookup(on_list(Lookup::Select(Span::ALL.into())));
     let search = Lookup::Search { value: "missing".into(), from: End::Front, skip: 0, limit: 1, within: u64::MAX };
@@ -245,6 +246,9 @@ fn queries(lease: LeaseId) -> Vec<Row<Query>> {
         (steps(Step::Lookup(on_list(search)), 10_000), 2, OK),
         (steps(push(same("v", 1)), 1), SOME, INVALID),
         (Query::Elements(ReadElements::new(DATA, "list")), 100, OK),
+        (browse(Window::Around("many/5".into())), SOME, OK),
+        (browse(Window::Keys(vec!["large".into(); Browse::ITEMS])), 2, OK),
+        (browse(Window::Keys(vec!["large".into(); 50_000])), 1, INVALID),
         (Query::LargeHashes(HasLargeHashes { namespace: name() }), FLOOD, OK),
     ]
 }
@@ -404,6 +408,7 @@ fn routes() -> Vec<(&'static str, &'static str, String, u16)> {
         ("get /metrics", "", none(), 200),
         ("get /metrics/namespaces", "", none(), 200),
         ("get /v1/status", "", none(), 200),
+        ("get /v1/members", "", none(), 200),
         ("get /v1/openapi.json", "", none(), 200),
         ("get /v1/kv/{namespace}/{key}", "meta=true", none(), 200),
         ("put /v1/kv/{namespace}/{key}", "", " ".repeat(MIB), 200),
@@ -443,6 +448,7 @@ fn routes() -> Vec<(&'static str, &'static str, String, u16)> {
         ("post /v1/leases/{id}", "", none(), 200),
         ("delete /v1/kv/{namespace}/{key}", "", none(), 200),
         ("post /v1/locks/{namespace}/{key}", "ttl=1h&wait=100ms", none(), 200),
+        ("get /v1/locks/{namespace}/{key}", "", none(), 200),
         ("delete /v1/kv/{namespace}", "prefix=many/1", none(), 200),
         ("delete /v1/leases/{id}", "", none(), 200),
         ("delete /v1/ns/{namespace}", "", none(), 200),

@@ -2,12 +2,19 @@
 
 use std::time::{Duration, Instant};
 
-use axum::Json;
+use axum::{
+    Json,
+    response::{IntoResponse, Response},
+};
 use common::{
-    Client, Error, ErrorCode, Rejection,
+    Client,
+    Error,
+    ErrorCode,
+    Rejection,
     client::Contender,
-    json,
-    types::{Condition, Delete, LeaseId, Revision},
+    // utoipa takes a type with the name `Value` for any JSON.
+    json::{self, Value as EntryValue},
+    types::{Condition, Consistency, Delete, LeaseId, Revision},
 };
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout_at;
@@ -16,8 +23,11 @@ use utoipa::{IntoParams, ToSchema};
 use super::{
     error::Problem,
     openapi::IdempotencyKey,
-    request::{CommonOptions, KeyPath, LeaseTtl, Steps, Timeout, Ttl, Value, Write},
+    request::{
+        CommonOptions, KeyPath, LeaseTtl, NoOptions, Read, Steps, Timeout, Ttl, Value, Write,
+    },
 };
+use crate::service::budget::size::JSON_GROWTH;
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
@@ -39,6 +49,56 @@ pub(super) struct Lock {
     lease: json::Id,
     /// The fencing token: each holder has a greater one than all holders before.
     token: json::Id,
+}
+
+/// The state of a lock or an election.
+#[derive(Serialize, ToSchema)]
+struct LockState<'a> {
+    /// Whether it has a holder.
+    held: bool,
+    /// That holder.
+    #[serde(flatten)]
+    holder: Option<Holder<'a>>,
+}
+
+/// The holder of a lock, or the leader of an election.
+#[derive(Serialize, ToSchema)]
+struct Holder<'a> {
+    /// Its fencing token.
+    token: json::Id,
+    /// The value that it has published.
+    #[serde(flatten)]
+    value: EntryValue<'a>,
+}
+
+/// Show the holder of a lock, or the leader of an election
+#[utoipa::path(
+    get,
+    path = "/v1/locks/{namespace}/{key}",
+    tag = "locks",
+    params(KeyPath, CommonOptions),
+    responses((status = 200, description = "The holder, if there is one", body = LockState))
+)]
+pub(super) async fn holder(
+    KeyPath { namespace, key }: KeyPath,
+    read: Read<NoOptions>,
+) -> Result<Response, Problem> {
+    if read.consistency != Consistency::Linearizable {
+        return Err(Problem::invalid(
+            "a stale read could name a former holder; omit consistency and max_age",
+        ));
+    }
+    let space = read.client.namespace(namespace);
+    let found = read.fetch(JSON_GROWTH, || space.holder(&key)).await?;
+    read.encode(found, |entry| {
+        let holder = entry.as_ref().map(|entry| Holder {
+            token: entry.create_revision.into(),
+            value: EntryValue::new(&entry.value),
+        });
+        let held = holder.is_some();
+        Ok(Json(LockState { held, holder }).into_response())
+    })
+    .await
 }
 
 /// Acquire a lock

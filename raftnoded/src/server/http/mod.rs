@@ -21,6 +21,7 @@ mod history;
 mod keys;
 mod leases;
 mod locks;
+mod members;
 mod namespaces;
 mod openapi;
 mod operations;
@@ -82,7 +83,11 @@ fn router(gateway: Arc<Gateway>, origins: &[HeaderValue]) -> Router {
                 .post(leases::keep_alive)
                 .delete(leases::revoke),
         )
-        .route("/v1/locks/{namespace}/{*name}", post(locks::acquire))
+        .route(
+            "/v1/locks/{namespace}/{*name}",
+            get(locks::holder).post(locks::acquire),
+        )
+        .route("/v1/members", get(members::list))
         // Not on the health port, which needs no token: it shows the names of namespaces.
         .route("/metrics/namespaces", get(health::namespace_metrics))
         .route("/v1/status", get(health::status))

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use utoipa::{IntoParams, OpenApi, ToSchema};
 
 use super::{
-    diff, elements, error::ProblemBody, health, history, keys, leases, locks, namespaces,
+    diff, elements, error::ProblemBody, health, history, keys, leases, locks, members, namespaces,
     operations, progress, request, transactions, undo, watch,
 };
 
@@ -49,6 +49,8 @@ use super::{
         leases::keep_alive,
         leases::revoke,
         locks::acquire,
+        locks::holder,
+        members::list,
         health::status,
         health::live,
         health::ready,
