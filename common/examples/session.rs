@@ -3,18 +3,24 @@
 //! ```sh
 //! cargo run --example session -- 127.0.0.1:7420
 //! ```
+//!
+//! A closed cluster needs a token in `RAFTNODE_TOKEN`. The token also identifies the CA.
 
-use std::time::Duration;
+use std::{error::Error, time::Duration};
 
 use futures::StreamExt;
-use raftnode::{Error, client::WatchItem, types::Cursor};
+use raftnode::{Client, ClientConfig, client::WatchItem, transport::Credentials, types::Cursor};
 
 #[tokio::main]
-async fn main() -> Result<(), Error> {
+async fn main() -> Result<(), Box<dyn Error>> {
     let member = std::env::args().nth(1);
     let member = member.unwrap_or_else(|| "127.0.0.1:7420".to_owned());
     // One address is enough: the client finds the other members.
-    let client = raftnode::connect(member).await?;
+    let mut config = ClientConfig::new([member]);
+    if let Ok(token) = std::env::var("RAFTNODE_TOKEN") {
+        config.credentials = Some(Credentials::new(token.parse()?));
+    }
+    let client = Client::connect(config).await?;
     let sessions = client.namespace("sessions");
 
     let put = sessions.put("user-42", r#"{"name": "Ada"}"#);
@@ -33,5 +39,5 @@ async fn main() -> Result<(), Error> {
     // The client keeps the lock until `release`, or for 10 seconds after this program has died.
     let lock = client.namespace("jobs").lock("cleanup").await?;
     println!("locked: token {}", lock.token());
-    lock.release().await
+    Ok(lock.release().await?)
 }

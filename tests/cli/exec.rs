@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File},
-    process::{Child, Stdio},
+    process::{Child, Command, Stdio},
 };
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -11,8 +11,8 @@ use tempfile::NamedTempFile;
 use super::{put, single};
 use crate::harness::cluster::{Access, Cluster, Raftctl, wait_for};
 
-/// A raftctl that runs beside the test, with its output in files.
-pub(super) struct Running {
+/// A program that runs beside the test, with its output in files.
+pub(crate) struct Running {
     child: Child,
     stdout: NamedTempFile,
     stderr: NamedTempFile,
@@ -20,13 +20,16 @@ pub(super) struct Running {
 
 impl Running {
     pub(super) fn start(raftctl: &Raftctl, arguments: &[&str]) -> Self {
+        Self::spawn(raftctl.command().args(arguments))
+    }
+
+    pub(crate) fn spawn(command: &mut Command) -> Self {
         let [stdout, stderr] = [(); 2].map(|()| NamedTempFile::new().expect("file"));
         let append = |file: &NamedTempFile| File::options().append(true).open(file).expect("file");
-        let mut command = raftctl.command();
-        command.args(arguments).stdin(Stdio::null());
+        command.stdin(Stdio::null());
         command.stdout(append(&stdout)).stderr(append(&stderr));
         Self {
-            child: command.spawn().expect("raftctl starts"),
+            child: command.spawn().expect("program starts"),
             stdout,
             stderr,
         }
@@ -45,12 +48,16 @@ impl Running {
         .await;
     }
 
-    pub(super) fn stdout(&self) -> String {
+    pub(crate) fn stdout(&self) -> String {
         fs::read_to_string(&self.stdout).expect("stdout")
     }
 
+    pub(crate) fn stderr(&self) -> String {
+        fs::read_to_string(&self.stderr).expect("stderr")
+    }
+
     /// Waits until stdout contains a text, while the command runs.
-    pub(super) async fn shows(&mut self, text: &str) {
+    pub(crate) async fn shows(&mut self, text: &str) {
         wait_for(&format!("stdout has {text:?}"), async || {
             let exit = self.child.try_wait().expect("status");
             assert_eq!(exit, None, "{:?}", fs::read_to_string(&self.stderr));
@@ -68,13 +75,13 @@ impl Running {
         .await;
     }
 
-    pub(super) fn send(&self, signal: Signal) {
+    pub(crate) fn send(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).expect("signal");
     }
 
-    pub(super) async fn exit_code(&mut self) -> Option<i32> {
+    pub(crate) async fn exit_code(&mut self) -> Option<i32> {
         let exited = async || self.child.try_wait().expect("status");
-        wait_for("raftctl exits", exited).await.code()
+        wait_for("the program exits", exited).await.code()
     }
 }
 

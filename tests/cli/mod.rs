@@ -1,23 +1,30 @@
 //! raftctl with pipes: exact stdout, stderr and exit codes.
 
+mod animation;
 mod cluster;
 mod collections;
 mod contexts;
 mod data;
 mod docs;
-mod exec;
+pub(crate) mod exec;
 mod exits;
 mod export;
 mod health;
+mod help;
 mod history;
 mod import;
 mod keys;
 mod long_running;
+mod marks;
 mod members;
+mod outages;
 mod pictures;
 mod refusals;
+mod register;
+mod scripting;
 mod terminal;
 mod tui;
+mod browser;
 mod undo;
 mod views;
 

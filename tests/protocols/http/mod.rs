@@ -1,5 +1,6 @@
 //! The HTTP API, with curl as the client.
 
+mod discovery;
 mod headers;
 mod history;
 mod memory;

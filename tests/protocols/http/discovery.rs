@@ -1,0 +1,73 @@
+//! What an application can ask about others: the members, and the holder of a lock.
+
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{
+        cluster::{Access, Cluster, FAST_ELECTIONS, wait_for},
+        curl::{Http, curl},
+    },
+    protocols::examples::application,
+};
+
+#[tokio::test]
+async fn any_token_lists_the_members_even_without_a_majority() {
+    let mut cluster = Access::Closed.start(3, &FAST_ELECTIONS).await;
+    let (token, ca) = application(&cluster, &["read:shop"]).await;
+    let url = format!("https://{}/v1/members", cluster.address(0));
+    let anonymous = curl(&["--cacert", &ca, &url]).expect("response");
+    anonymous.fails(401, "unauthenticated");
+
+    let status = cluster.status(0).await.expect("status");
+    let members = cluster.client().await.members();
+    assert_eq!(members.len(), 3);
+    let lists = |leader: Option<&str>| {
+        let listed = members.iter().map(|it| {
+            json!({
+                "id": it.id.to_string(),
+                "name": it.name,
+                "client_address": it.client_address,
+                "voter": true,
+                "leader": leader == Some(&it.client_address),
+            })
+        });
+        let expected =
+            json!({"cluster_id": status.cluster_id, "members": Value::from_iter(listed)});
+        let reply = curl(&["--cacert", &ca, "--oauth2-bearer", &token, &url]).expect("response");
+        (reply.expect(200).json() == expected).then_some(())
+    };
+    wait_for("the list has the leader", async || {
+        lists(Some(cluster.address(cluster.leader().await)))
+    })
+    .await;
+    cluster.member(1).kill();
+    cluster.member(2).kill();
+    wait_for("the list has no leader", async || lists(None)).await;
+}
+
+#[tokio::test]
+async fn the_holder_of_a_lock_is_the_first_in_its_queue() {
+    let cluster = Cluster::start(&[]).await;
+    let (http, path) = (Http::new(&cluster), "/v1/locks/jobs/a/b");
+    let holder = || http.get(path).expect(200).json();
+    assert_eq!(holder(), json!({"held": false}));
+
+    // Neither a plain key nor a lock with a longer name is in the queue.
+    let jobs = cluster.client().await.namespace("jobs");
+    jobs.put("a/b/0000000000000001", "").await.expect("put");
+    let _other = jobs.lock("a/b/c").await.expect("lock");
+    let first = jobs.lock("a/b").value("ada").await.expect("lock");
+    let second = jobs.lock("a/b").value(vec![0xff]).enqueue().await;
+    let second = second.expect("place");
+    for (contender, field, value) in [(first, "value", "ada"), (second, "value_b64", "/w==")] {
+        let token = contender.token().to_string();
+        assert_eq!(
+            holder(),
+            json!({"held": true, "token": token, field: value})
+        );
+        contender.release().await.expect("release");
+    }
+    assert_eq!(holder(), json!({"held": false}));
+    http.get(&format!("{path}?consistency=stale"))
+        .fails(400, "invalid");
+}
