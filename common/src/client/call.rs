@@ -124,8 +124,9 @@ impl Client {
         .await
     }
 
-    /// Like [`Client::read`], for the payload of any query.
-    pub(super) async fn ask<P: Payload<Query>>(
+    /// Like [`Client::read`], for the payload of any query. Only `raftctl` may use it.
+    #[doc(hidden)]
+    pub async fn ask<P: Payload<Query>>(
         &self,
         payload: P,
         consistency: Consistency,

@@ -83,6 +83,8 @@ features! {
         SafeUndo,
         /// A retry gets no erased value, and the members remove such values from their files on request.
         Erasure,
+        /// A member folds keys into folders, and sends the start of their values.
+        Folders,
     }
 }
 

@@ -1,5 +1,5 @@
-//! The client protocol as this release speaks it. Only `raftnoded` may use this module: it changes
-//! with each release.
+//! The client protocol as this release speaks it. Only `raftnoded` and `raftctl` may use this module: it
+//! changes with each release.
 //!
 //! The public enums and services are exhaustive, so a new variant or method would break programs. This
 //! module repeats them in the same order, and appends to them. postcard knows variants by their position,
@@ -24,6 +24,7 @@
     )
 )]
 
+mod browse;
 mod collection;
 mod feature;
 mod generate;
@@ -40,6 +41,7 @@ use futures::future::BoxFuture;
 use tarpc::{client::RpcError, context::Context};
 
 use crate::transport::Welcome;
+pub use browse::*;
 pub use collection::*;
 pub use feature::*;
 pub(crate) use generate::mismatch;

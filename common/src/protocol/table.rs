@@ -19,7 +19,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AddFloat, Answer, Dated, Effects, Fault,
+    AddFloat, Answer, Browse, BrowsePage, Dated, Effects, Fault,
     Feature::*,
     HasLargeHashes, Lookup, Message, Mutation, OnCollection, PurgeHistory, ReadSteps, Requeue,
     Retry::{Idempotent, NeedsTag, OnlyReads},
@@ -196,6 +196,7 @@ requests! {
         Steps(ReadSteps)                     -> Steps(StepsReply),              since_steps(Collections, &it.0), OnlyReads;
         Elements(ReadElements)               -> Elements(Box<ElementPage>),     Collections, OnlyReads;
         LargeHashes(HasLargeHashes)          -> LargeHashes(bool),              Collections, OnlyReads;
+        Browse(Browse)                       -> Browsed(BrowsePage),            Folders, OnlyReads;
     }
 }
 
@@ -223,6 +224,7 @@ replies! {
         Steps(StepsReply),
         Elements(Box<ElementPage>),
         LargeHashes(bool),
+        Browsed(BrowsePage),
     }
 }
 

@@ -155,6 +155,7 @@ impl Read for Query {
             Query::LargeHashes(it) => {
                 QueryReply::LargeHashes(state_machine::has_large_hashes(state, &it.namespace)?)
             }
+            Query::Browse(it) => QueryReply::Browsed(state_machine::browse(state, it, now)?),
             Query::ListAccess(_) => {
                 let list = state_machine::access_list(state, now)?;
                 check_access(&list)?;
@@ -272,6 +273,7 @@ fn may_show_expired(reading: &Reading<'_>, reply: &QueryReply) -> Result<bool, E
         QueryReply::Steps(reply) => Ok(reply.has_expired || reading.is_date_outdated()?),
         QueryReply::Elements(_) => reading.is_tick_due(),
         QueryReply::Entries(_)
+        | QueryReply::Browsed(_)
         | QueryReply::LargeHashes(_)
         | QueryReply::Count(_)
         | QueryReply::Namespace(_)

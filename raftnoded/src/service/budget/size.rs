@@ -52,6 +52,7 @@ pub(crate) fn of_reply(reply: &QueryReply) -> usize {
         QueryReply::Access(list) => list.grantees.len() + list.tokens.len(),
         QueryReply::Steps(reply) => reply.results.len(),
         QueryReply::Elements(page) => page.elements.len(),
+        QueryReply::Browsed(page) => page.items.len(),
         QueryReply::Entry(_)
         | QueryReply::LargeHashes(_)
         | QueryReply::Count(_)

@@ -2,6 +2,7 @@
 
 use common::{
     Error,
+    protocol::{Browse, Window},
     types::{CloseView, Count, Get, GetMany, GetRevision, List, OpenView, OperationKind},
 };
 
@@ -10,8 +11,8 @@ use super::{
     bloom::check_items,
 };
 use crate::{
-    service::limits::{check_key, check_prefix},
-    state_machine::cost::estimate::DataUse,
+    service::limits::{check_key, check_prefix, invalid},
+    state_machine::{KeyRange, cost::estimate::DataUse},
 };
 
 impl QueryRules for Get {
@@ -106,6 +107,42 @@ impl QueryRules for List {
 
     fn plan(&self) -> Plan<'_> {
         self.view.map_or(Plan::Lookup, Plan::InView)
+    }
+
+    fn activity(&self) -> Label<'_> {
+        let place = Place::key(&self.namespace, &self.prefix);
+        Label::query(OperationKind::List, place)
+    }
+}
+
+/// Returns the keys that a window names.
+fn keys_of(window: &Window) -> &[bytes::Bytes] {
+    match window {
+        Window::First | Window::Last => &[],
+        Window::Around(key) => std::slice::from_ref(key),
+        Window::Keys(keys) => keys,
+    }
+}
+
+impl QueryRules for Browse {
+    fn limits(&self) -> Result<(), Error> {
+        if self.parts() > Self::ITEMS {
+            return Err(invalid(format!("a page has at most {} keys; ask for fewer", Self::ITEMS)));
+        }
+        let mut keys = keys_of(&self.window).iter().chain([&self.prefix]);
+        keys.try_for_each(|key| check_prefix(&self.namespace, key))
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        user.read(&self.namespace, KeyRange::with_prefix(&self.prefix))
+    }
+
+    fn parts(&self) -> usize {
+        keys_of(&self.window).len()
+    }
+
+    fn plan(&self) -> Plan<'_> {
+        Plan::Lookup
     }
 
     fn activity(&self) -> Label<'_> {

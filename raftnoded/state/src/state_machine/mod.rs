@@ -66,6 +66,7 @@ pub use collections::{hash::has_large_hashes, length, page::read_elements, sampl
 pub use commands::{
     access::{Account, Author, access_list, access_revision, account, has_token},
     bloom::read_blocks,
+    browse::browse,
     expiry::{next_deadline, next_end},
     kv::{count, get, get_live, get_many, list},
     lease::{describe_lease, leases},

@@ -128,22 +128,28 @@ pub fn list(
     now: u64,
 ) -> Result<ListReply, StoreError> {
     let id = namespace::require(reader, &list.namespace)?.id;
+    let found = live(reader, id, remaining(list)?, list.reverse)?;
+    let entries = found.map(|it| it.map(|(key, found)| found.entry(key, list.keys_only, now)));
+    let revision = applied(reader)?.map_or(0, |position| position.index);
+    page(list, entries, max_bytes, revision)
+}
+
+/// Returns the keys of a range that have not expired, with their records.
+pub(super) fn live<'r>(
+    reader: &'r dyn Reader,
+    id: NamespaceId,
+    range: KeyRange<'_>,
+    reverse: bool,
+) -> Result<impl Iterator<Item = Result<(Bytes, Found), StoreError>> + use<'r>, StoreError> {
     let clock = clock(reader)?;
-    let read = |found: Result<Record, EngineError>| {
+    let read = move |found: Result<Record, EngineError>| {
         let (place, stored) = found?;
         let (_, key) = namespace::entry_key(&place)?;
         let found = Found::read(reader, Key::Entry(id, key), stored)?;
-        let entry = || found.entry(Bytes::copy_from_slice(key), list.keys_only, now);
-        Ok(found.is_live(clock).then(entry))
+        Ok(found.is_live(clock).then(|| (Bytes::copy_from_slice(key), found)))
     };
-    let stored = scan(reader, keys::entries(id, remaining(list)?), list.reverse);
-    let revision = applied(reader)?.map_or(0, |position| position.index);
-    page(
-        list,
-        stored.map(read).filter_map(Result::transpose),
-        max_bytes,
-        revision,
-    )
+    let stored = scan(reader, keys::entries(id, range), reverse);
+    Ok(stored.map(read).filter_map(Result::transpose))
 }
 
 /// Returns the maximum number of entries in a page.

@@ -2,6 +2,7 @@
 
 pub(super) mod access;
 pub(super) mod bloom;
+pub(super) mod browse;
 pub(super) mod delete;
 pub(super) mod edit;
 pub(super) mod expiry;

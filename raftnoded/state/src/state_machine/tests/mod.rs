@@ -8,6 +8,7 @@ mod cost;
 mod damage;
 mod dates;
 mod erase;
+mod folders;
 mod history;
 mod invariants;
 mod jobs;
