@@ -273,8 +273,10 @@ bench: setup-all ## Compare the throughput with etcd and Redis (BENCH_SUBJECTS, 
 bench-failover: optimized ## Measure how long writes pause when the leader changes, compared with etcd if it is installed
 	@$(BENCHMARK) benchmarks::leader::
 
-bench-dashboard: optimized ## Measure what a dashboard costs, and how it copes with a million keys
-	@$(BENCHMARK) benchmarks::dashboard::
+bench-dashboard: setup-rocksdb ## Measure what a dashboard costs, and how it copes with a million keys (BENCH_KEYS, BENCH_SUBJECTS)
+	@$(prebuilt-rocksdb)
+	cargo build --locked --release $(PROGRAMS)
+	$(BENCHMARK) benchmarks::dashboard::
 	cargo test --locked --release --no-default-features -p raftctl -- --ignored --nocapture --test-threads 1 tui::tests::figures
 
 bench-large: setup-rocksdb ## Measure import, memory and restart with up to 10,000,000 keys (BENCH_SUBJECTS=rocksdb, BENCH_KEYS="10000 1000000")

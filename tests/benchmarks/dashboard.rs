@@ -5,10 +5,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use common::types::{Lifetime, Operation, Put, Txn};
+use common::{Client, types::{Operation, Put, Txn}};
 
-use super::{processor_time, resident_mib};
-use crate::harness::cluster::{Cluster, FAST_ELECTIONS, Kind, Screen, wait_for};
+use super::{list, processor_time, resident_mib, setup::Raftnode};
+use crate::harness::{cluster::{Cluster, FAST_ELECTIONS, Kind, Screen, wait_for}, variable};
 
 /// Duration of each measurement.
 const DURATION: Duration = Duration::from_secs(10);
@@ -18,8 +18,6 @@ const ROUNDS: usize = 3;
 
 /// Writes per second. Far below the limit of the cluster, so that the cost appears as CPU time.
 const WRITES_PER_SECOND: u32 = 1000;
-
-const KEYS: usize = 1_000_000;
 
 /// Number of failovers.
 const FAILOVERS: usize = 10;
@@ -112,70 +110,90 @@ fn top_row(screen: &Screen) -> String {
     screen.text().lines().nth(4).unwrap_or_default().to_owned()
 }
 
+/// Half of the keys are in one folder. The others are in folders of 1,000 keys inside a second one.
+fn key(number: usize, keys: usize) -> String {
+    match number.checked_sub(keys / 2) {
+        None => format!("shop/{:05}/{:03}", number / 1000, number % 1000),
+        Some(number) => format!("user:{number:07}"),
+    }
+}
+
+/// Presses keys, and prints the time until a text appears.
+fn step(screen: &mut Screen, name: &str, keys: &str, text: &str) {
+    let began = Instant::now();
+    screen.press(keys);
+    screen.expect(text);
+    println!("{name:<28} {:>8.0} ms", began.elapsed().as_secs_f64() * 1e3);
+}
+
+/// Writes one key after the other until a condition holds, and prints the latencies.
+async fn write_until(client: &Client, name: &str, is_done: impl Fn(Duration) -> bool) {
+    let (began, mut times) = (Instant::now(), Vec::new());
+    while times.is_empty() || !is_done(began.elapsed()) {
+        for _ in 0..100 {
+            let sent = Instant::now();
+            client.write(Put::new("other", "k", "v")).await.expect("put");
+            times.push(sent.elapsed().as_secs_f64() * 1e3);
+        }
+    }
+    times.sort_by(f64::total_cmp);
+    let [median, p99] = [50, 99].map(|percent| times[times.len() * percent / 100]);
+    let seconds = began.elapsed().as_secs_f64();
+    println!("{name:<28} {seconds:>8.1} s   other puts: median {median:.2} ms, p99 {p99:.2} ms");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a benchmark: run `make bench-dashboard`"]
 async fn a_million_keys() {
-    let cluster = Cluster::start(&[]).await;
-    let client = cluster.client().await;
-    for first in (0..KEYS).step_by(1000) {
-        let then = (first..first + 1000)
-            .map(|number| {
-                Operation::Put(Put {
-                    namespace: "figures".to_owned(),
-                    key: format!("user:{number:07}").into(),
-                    value: vec![b'x'; 100].into(),
-                    lifetime: Lifetime::Default,
-                    previous: false,
-                    condition: None,
-                })
-            })
-            .collect();
-        let request = Txn {
-            then,
-            ..Txn::default()
-        };
-        client.write(request).await.expect("transaction");
+    let keys = variable("BENCH_KEYS", 1_000_000);
+    for setup in list("BENCH_SUBJECTS", "memory rocksdb") {
+        println!("\n{setup}, {keys} keys");
+        browse(&Raftnode::start(&setup).await.cluster, keys).await;
     }
+}
+
+async fn browse(cluster: &Cluster, keys: usize) {
+    let client = cluster.client().await;
+    for first in (0..keys).step_by(1000) {
+        let put = |number| Operation::Put(Put::new("figures", key(number, keys), format!("{number:x<100}")));
+        let then = (first..first + 1000).map(put).collect();
+        client.write(Txn { then, ..Txn::default() }).await.expect("transaction");
+    }
+    cluster.settled().await;
     let mut screen = Screen::open(&cluster.endpoints(), &[], &Kind::default());
     screen.expect("leader");
-    screen.press("4");
-    screen.expect("1 000 000");
-    screen.press(":ns figures\r");
-    let opened = screen.expect("user:0000000");
-    // Measure how long a write of another client takes to appear.
-    let mut seen = Vec::new();
-    for number in 0..20 {
-        let key = format!("user:0000000.{number:02}");
-        let request = Put::new("figures", key.clone(), "x");
-        let began = Instant::now();
-        client.write(request).await.expect("put");
-        screen.expect(&key);
-        seen.push(began.elapsed());
-    }
-    seen.sort();
-    screen.press("G");
-    let last = screen.expect("user:0999999");
-    screen.press("g");
-    screen.expect("user:0000000");
+    let last = key(keys - 1, keys);
+    step(&mut screen, "first page", ":ns figures\r", "▌shop/ ");
+    step(&mut screen, "a folder of folders", "\r", "▌shop/00000/ ");
+    step(&mut screen, "a small folder", "\r", "▌shop/00000/000");
+    step(&mut screen, "two folders up", "\x1b[D\x1b[D", "▌shop/ ");
+    step(&mut screen, "a large folder", "j\r", "▌user:0000000");
+    step(&mut screen, "its last page", "G", &last);
+    step(&mut screen, "its first page", "g", "▌user:0000000");
     // Press Page Down as fast as the screen follows.
-    let mut first = top_row(&screen);
     for _ in 0..300 {
+        let first = top_row(&screen);
         screen.press("\x1b[6~");
         screen.wait("another page", |screen| top_row(screen) != first);
-        first = top_row(&screen);
     }
-    println!(
-        "a million keys: opened in {:.0} ms, the end in {:.0} ms, {:.0} MiB after 300 pages",
-        opened.as_secs_f64() * 1e3,
-        last.as_secs_f64() * 1e3,
-        resident_mib(screen.process())
-    );
-    println!(
-        "a put of another client appears in the browser: median {:.0} ms, max {:.0} ms of {}",
-        seen[seen.len() / 2].as_secs_f64() * 1e3,
-        seen[seen.len() - 1].as_secs_f64() * 1e3,
-        seen.len()
-    );
+    step(&mut screen, "one folder up", "\x1b[D", "▌user: ");
+    screen.wait("the counts", |screen| !screen.text().contains("▸ …"));
+
+    write_until(&client, "no search", |time| time >= DURATION / 2).await;
+    // Each search ends with the last key.
+    for (name, typed) in [
+        ("search in keys", format!("f{last}\r")),
+        ("search in values", format!("f\x15\rF{}x\r", keys - 1)),
+        ("sort by last change", "F\x15\rsss".to_owned()),
+    ] {
+        screen.press(&typed);
+        screen.expect("Esc cancels");
+        step(&mut screen, "a key press", ":qqq", ":qqq");
+        screen.press("\x7f\x7f\x7f\x7f");
+        let found = format!("▌{}", &last[..last.len() - 3]);
+        write_until(&client, name, |_| screen.text().contains(&found)).await;
+    }
+    println!("the dashboard takes {:.0} MiB", resident_mib(screen.process()));
     screen.press("q");
     screen.finish();
 }

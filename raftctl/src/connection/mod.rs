@@ -1,5 +1,6 @@
 //! The connection to a cluster: addresses and credentials, and watches and leases that outlive a failover.
 
+pub(crate) mod browse;
 pub(crate) mod contexts;
 pub(crate) mod credentials;
 pub(crate) mod endpoint;
@@ -11,4 +12,5 @@ pub(crate) mod local;
 pub(crate) mod patience;
 pub(crate) mod prefix;
 pub(crate) mod saved;
+pub(crate) mod tenure;
 pub(crate) mod typo;

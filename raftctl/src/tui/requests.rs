@@ -12,9 +12,10 @@ use bytes::Bytes;
 use common::{
     Client, Error,
     client::{Observer, Route, Start, Watch, WatchItem, WatchOptions},
+    protocol::{Browse, BrowsePage},
     types::{
-        ActivityRequest, Consistency, Cursor, ElementPage, Entry, Event, HistoryInfo, List,
-        ListReply, Moment, ReadElements, ReadQuery, Revision, WatchTarget, WhoAmI,
+        ActivityRequest, Consistency, Count, Cursor, ElementPage, Event, HistoryInfo, Moment,
+        ReadElements, ReadQuery, Revision, WatchTarget, WhoAmI,
     },
 };
 use futures::{StreamExt, TryStreamExt};
@@ -24,13 +25,12 @@ use tokio::{
 };
 
 use super::{Dashboard, screens::history::since};
-use crate::{cluster::MEMBER_TIMEOUT, output::Failure, system::editor::not_text};
+use crate::{
+    cluster::MEMBER_TIMEOUT, connection::browse, output::Failure, system::editor::not_text,
+};
 
 /// How long the leader may take to reply to a read before any member is asked.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(1500);
-
-/// The number of keys that are read before and after the cursor.
-const PAGE: u32 = 200;
 
 /// The number of changes in a page of a history.
 const HISTORY_PAGE: u32 = 500;
@@ -54,30 +54,12 @@ pub(crate) type Reply = Box<dyn FnOnce(&mut Dashboard) + Send>;
 pub(crate) enum WatchReport {
     /// The watch follows the changes from this place on.
     Live(Option<Cursor>),
-    /// Changes, and the place after them.
+    /// Changes with the start of their values, and the place after them.
     Changes(Vec<Event>, Option<Cursor>),
     /// No member replies. The watch retries.
     Down(String),
     /// The history before the cursor was compacted. The watch has ended.
     Lost,
-}
-
-/// Where a page of keys begins.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum PageStart {
-    First,
-    Last,
-    /// Around this key.
-    Key(Bytes),
-}
-
-/// Keys in order, without values.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Page {
-    pub(crate) entries: Vec<Entry>,
-    /// Whether there are keys before the first entry and after the last one.
-    pub(crate) more: (bool, bool),
-    pub(crate) revision: Revision,
 }
 
 /// A value that is edited.
@@ -139,11 +121,15 @@ impl Requests {
         }
     }
 
-    fn task(&mut self, task: impl Future<Output = ()> + Send + 'static) -> Task {
+    /// Starts a task that sends several replies. It gets its id.
+    pub(crate) fn task<F>(&mut self, start: impl FnOnce(u64, Sender<Reply>) -> F) -> Task
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
         self.last_id += 1;
         Task {
             id: self.last_id,
-            handle: tokio::spawn(task),
+            handle: tokio::spawn(start(self.last_id, self.replies.clone())),
         }
     }
 
@@ -210,49 +196,42 @@ impl Requests {
         self.pollers.retain(|route, _| routes.contains(route));
         for route in routes {
             if !self.pollers.contains_key(route) {
-                let task = poll(
+                let (observer, polling) = (
                     Observer::new(&self.client, route.clone()),
-                    route.clone(),
                     self.polling.subscribe(),
-                    self.replies.clone(),
                 );
-                let task = self.task(task);
+                let task = self.task(|_, replies| poll(observer, route.clone(), polling, replies));
                 self.pollers.insert(route.clone(), task);
             }
         }
     }
 
-    /// Reads a page of keys.
-    pub(crate) fn page(&self, id: u64, namespace: &str, prefix: &Bytes, around: PageStart) {
-        let client = self.client.clone();
-        let request = |start: Option<Bytes>, end: Option<Bytes>, reverse| List {
-            namespace: namespace.to_owned(),
-            prefix: prefix.clone(),
-            start,
-            end,
-            reverse,
-            limit: PAGE,
-            keys_only: true,
-            ..List::default()
-        };
-        let (before, after) = match around {
-            PageStart::First => (None, Some(request(None, None, false))),
-            PageStart::Last => (Some(request(None, None, true)), None),
-            PageStart::Key(key) => (
-                Some(request(None, Some(key.clone()), true)),
-                Some(request(Some(key), None, false)),
-            ),
-        };
-        let halves = async move { futures::try_join!(list(&client, before), list(&client, after)) };
-        self.run(halves, move |it, halves| {
-            let now = it.shared.monitor.now;
-            let page = halves.map(|(before, after)| Page::new(before, after));
-            let page = page.map_err(|error| {
-                it.shared.rights.on_error(&error);
-                reason(&error)
-            });
-            it.browser.on_page(id, page, now);
+    /// Reads a page of keys and folders.
+    pub(crate) fn page(
+        &self,
+        query: Browse,
+        apply: impl FnOnce(&mut Dashboard, Result<BrowsePage, String>) + Send + 'static,
+    ) {
+        let read = move |client, consistency| browse::page(client, query.clone(), consistency);
+        self.run(read_anywhere(self.client.clone(), read), |it, page| {
+            let page = page.inspect_err(|error| it.shared.rights.on_error(error));
+            apply(it, page.map_err(|error| reason(&error)));
         });
+    }
+
+    /// Counts keys on any member. That may take longer than a leader is awaited.
+    pub(crate) fn count(
+        &self,
+        count: Count,
+        apply: impl FnOnce(&mut Dashboard, Result<u64, String>) + Send + 'static,
+    ) {
+        let client = self.client.clone();
+        self.run(
+            async move { client.read(count, Consistency::STALE).await },
+            |it, reply| {
+                apply(it, reply.map(|it| it.count).map_err(|error| reason(&error)));
+            },
+        );
     }
 
     /// Reads a page of a collection.
@@ -295,16 +274,22 @@ impl Requests {
     }
 
     /// Follows the changes of keys, from `start` or from now on.
-    pub(crate) fn watch(&mut self, namespace: &str, prefix: &Bytes, start: Option<Cursor>) -> Task {
+    pub(crate) fn watch(
+        &mut self,
+        namespace: &str,
+        prefix: &Bytes,
+        start: Option<Cursor>,
+        keys_only: bool,
+    ) -> Task {
         let watch = self.client.watch(WatchOptions {
             namespace: namespace.to_owned(),
             target: WatchTarget::Prefix(prefix.clone()),
             start: start.map_or(Start::Now, Start::At),
             previous: false,
-            keys_only: true,
+            keys_only,
             resync: false,
         });
-        self.task(follow(watch, self.last_id + 1, self.replies.clone()))
+        self.task(|id, replies| follow(watch, id, replies))
     }
 
     /// Describes the histories of all namespaces.
@@ -420,22 +405,6 @@ impl Requests {
     }
 }
 
-impl Page {
-    fn new(before: Option<ListReply>, after: Option<ListReply>) -> Self {
-        let more = |half: &Option<ListReply>| half.as_ref().is_some_and(|it| it.next.is_some());
-        let more = (more(&before), more(&after));
-        let revision = before.iter().chain(&after).map(|half| half.revision).min();
-        let mut entries = before.map_or_else(Vec::new, |half| half.entries);
-        entries.reverse();
-        entries.extend(after.into_iter().flat_map(|half| half.entries));
-        Self {
-            entries,
-            more,
-            revision: revision.unwrap_or(0),
-        }
-    }
-}
-
 /// Polls one member.
 async fn poll(
     mut observer: Observer,
@@ -510,13 +479,6 @@ pub(crate) async fn read_query<Q: ReadQuery + Clone>(
     read_anywhere(client.clone(), read).await
 }
 
-async fn list(client: &Client, query: Option<List>) -> Result<Option<ListReply>, Error> {
-    match query {
-        Some(query) => read_query(client, query).await.map(Some),
-        None => Ok(None),
-    }
-}
-
 /// Reports the changes of a watch.
 async fn follow(mut watch: Watch, id: u64, replies: Sender<Reply>) {
     // None: the watch is live.
@@ -534,7 +496,10 @@ async fn follow(mut watch: Watch, id: u64, replies: Sender<Reply>) {
             Ok(Some(first)) => {
                 let items = std::iter::once(first).chain(std::iter::from_fn(|| watch.next_ready()));
                 let events = items.take(CHANGES).filter_map(|item| match item {
-                    WatchItem::Event(event) => Some(event),
+                    WatchItem::Event(event) => Some(Event {
+                        value: Browse::head(&event.value),
+                        ..event
+                    }),
                     _ => None,
                 });
                 WatchReport::Changes(events.collect(), watch.cursor())

@@ -32,6 +32,46 @@ pub(crate) fn cut(text: &str, cells: usize) -> String {
     format!("{kept}…")
 }
 
+/// Shortens a name to this many cells. The place where it differs from the most similar other name stays visible.
+pub(crate) fn distinct(name: &str, others: &[&str], cells: usize) -> String {
+    if width(name) <= cells || cells < 4 {
+        return cut(name, cells);
+    }
+    let shared = |other: &&str| {
+        name.bytes()
+            .zip(other.bytes())
+            .take_while(|(a, b)| a == b)
+            .count()
+    };
+    let others = others.iter().filter(|other| **other != name);
+    let differs = others.map(shared).max().unwrap_or(name.len());
+    if differs < full(name, cells * 3 / 4) {
+        return cut(name, cells);
+    }
+    let head = &name[..full(name, cells / 4)];
+    let room = cells.saturating_sub(width(head) + 1);
+    // Returns the start of the longest text that ends at `end` and fits.
+    let start = |end: usize, room: usize| {
+        let mut taken = 0;
+        let before = name
+            .grapheme_indices(true)
+            .rev()
+            .skip_while(|(at, _)| *at >= end);
+        let fitting = before.take_while(|(_, it)| {
+            taken += width(it);
+            taken <= room
+        });
+        fitting.last().map_or(name.len(), |(at, _)| at)
+    };
+    let tail = start(name.len(), room);
+    let from = if tail <= differs {
+        tail
+    } else {
+        start(differs + 1, room / 2)
+    };
+    format!("{head}…{}", cut(&name[from..], room))
+}
+
 /// Fills a text up with spaces to this many cells.
 pub(crate) fn pad(text: &str, cells: usize) -> String {
     let text = cut(text, cells);
@@ -194,6 +234,29 @@ mod tests {
         assert_eq!(rows("日本", 1), ["日", "本"]);
         assert_eq!(rows("", 3), [""]);
         assert_eq!(rows("abcde", 2), ["ab", "cd", "e"]);
+    }
+
+    #[test]
+    fn a_long_name_keeps_the_part_that_differs() {
+        for (name, other, cells, expected) in [
+            (
+                "com.example.checkout.db",
+                "com.example.checkout.ui",
+                12,
+                "com…ckout.db",
+            ),
+            (
+                "raftnode-0.raftnode.svc",
+                "raftnode-1.raftnode.svc",
+                9,
+                "ra…e-0.r…",
+            ),
+            ("eu.example.checkout", "us.example.checkout", 9, "eu.examp…"),
+            ("日本語日本語一", "日本語日本語丁", 8, "日…語一"),
+            ("short", "shore", 5, "short"),
+        ] {
+            assert_eq!(distinct(name, &[name, other], cells), expected);
+        }
     }
 
     #[test]

@@ -22,7 +22,7 @@ impl Dashboard {
                 Some(Overlay::Filter(input, _)) => {
                     input.insert(&text);
                     let filter = input.text().to_owned();
-                    self.view().0.table().set_filter(&filter);
+                    self.view().0.set_filter(&filter);
                 }
                 // Elsewhere each character would be a command.
                 _ => {}
@@ -67,12 +67,12 @@ impl Dashboard {
             }
             Overlay::Filter(input, before) => match event.code {
                 KeyCode::Enter => return,
-                KeyCode::Esc => return self.view().0.table().set_filter(before),
+                KeyCode::Esc => return self.view().0.set_filter(before),
                 KeyCode::Up => self.step(-1),
                 KeyCode::Down => self.step(1),
                 _ => {
                     input.key(event);
-                    self.view().0.table().set_filter(input.text());
+                    self.view().0.set_filter(input.text());
                 }
             },
             Overlay::Question(question) => {

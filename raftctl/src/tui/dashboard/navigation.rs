@@ -1,7 +1,14 @@
 //! Moves between rows, panes and screens.
 
+use common::protocol::Window;
+
 use super::{Dashboard, Overlay};
-use crate::tui::{Screen, requests::PageStart, screens::View, text, widgets::input::Input};
+use crate::tui::{
+    Screen,
+    screens::{View, browser::Prompt},
+    text,
+    widgets::input::Input,
+};
 
 impl Dashboard {
     /// Moves the selection, or scrolls the pane that has the focus.
@@ -26,11 +33,10 @@ impl Dashboard {
     }
 
     /// Selects the first or the last key of the namespace.
-    pub(crate) fn jump(&mut self, to: PageStart) {
-        if self.browser.pane.focused {
-            self.end(to == PageStart::Last);
-        } else {
-            self.browser.jump(to);
+    pub(crate) fn jump(&mut self, to: Window) {
+        let last = to == Window::Last;
+        if !self.browser.jump(to) {
+            self.end(last);
         }
     }
 
@@ -47,16 +53,20 @@ impl Dashboard {
     }
 
     pub(crate) fn back(&mut self) {
-        let widest = match (self.screen, &self.browser.namespace) {
-            (Screen::Browser, Some(namespace)) => self.allowed_prefix(namespace, ""),
-            _ => String::new(),
-        };
-        let (view, _) = self.view();
-        if let Some(pane) = view.focused_pane() {
+        if let Some(pane) = self.view().0.focused_pane() {
             pane.focused = false;
-        } else if view.table().filter != widest {
-            view.table().set_filter(&widest);
-        } else if !(self.screen == Screen::Table && self.tables.ascend()) {
+            return;
+        }
+        let has_moved = match (self.screen, &self.browser.namespace) {
+            (Screen::Browser, Some(namespace)) => {
+                self.browser.back(self.allowed_prefix(namespace, ""))
+            }
+            (screen, _) => {
+                let filter = std::mem::take(&mut self.view().0.table().filter);
+                !filter.is_empty() || screen == Screen::Table && self.tables.ascend()
+            }
+        };
+        if !has_moved {
             self.shared.notice = None;
         }
     }
@@ -72,8 +82,21 @@ impl Dashboard {
         if let Some(pane) = view.pane() {
             pane.focused = false;
         }
-        let filter = view.table().filter.clone();
+        let filter = view.filter().1.to_owned();
         self.overlay = Some(Overlay::Filter(Input::new(filter.clone()), filter));
+    }
+
+    /// Asks for a prefix or a search in the browser.
+    pub(crate) fn prompt(&mut self, prompt: Prompt) {
+        self.browser.prompt = prompt;
+        self.filter();
+    }
+
+    /// Shows the pane on the whole screen, or beside its table again.
+    pub(crate) fn zoom(&mut self) {
+        if let Some(pane) = self.view().0.pane() {
+            pane.zoom();
+        }
     }
 
     /// Shows a screen. This ends a freeze.

@@ -16,6 +16,7 @@ use crate::tui::{
     widgets::{
         Panel, message,
         table::{Cell, Column, Row, Table},
+        value,
     },
 };
 
@@ -27,10 +28,11 @@ pub(super) const KEYS: &[Binding] = keys! {
 const COLUMNS: &[Column] = &[
     Column::text("time UTC", 8),
     Column::text("change", 9),
-    Column::number("revision", 12).spare(1),
-    Column::number("version", 7).spare(3),
-    Column::number("size", 8).spare(2),
-    Column::text("key", 16).grows(),
+    Column::number("revision", 10).spare(2),
+    Column::number("version", 7).spare(4),
+    Column::number("size", 8).spare(3),
+    Column::name("key", 16).grows(),
+    Column::text("value", 18).grows().spare(1),
 ];
 
 /// The number of changes that are kept.
@@ -105,7 +107,11 @@ impl View for Watch {
 
     fn update(&mut self, shared: &mut Shared) {
         if let (Some(namespace), None) = (&self.namespace, &self.watch) {
-            self.watch = Some(shared.requests.watch(namespace, &self.prefix, self.next));
+            self.watch = Some(
+                shared
+                    .requests
+                    .watch(namespace, &self.prefix, self.next, false),
+            );
         }
     }
 
@@ -151,8 +157,7 @@ impl View for Watch {
             };
             return message(buffer, inner, text, details);
         }
-        let width = usize::from(inner.width);
-        let cells = |row: &Row| cells(&self.changes[row.item], width);
+        let cells = |row: &Row| cells(&self.changes[row.item]);
         self.table.draw(buffer, inner, COLUMNS, &rows, true, cells);
     }
 }
@@ -171,14 +176,14 @@ pub(super) fn kind(event: &Event) -> Cell {
     (kind.to_owned(), style)
 }
 
-fn cells(event: &Event, width: usize) -> Vec<Cell> {
+fn cells(event: &Event) -> Vec<Cell> {
     let put = |text: String| match event.kind {
         EventKind::Put | EventKind::Change => (text, theme::PLAIN),
         _ => ("-".to_owned(), theme::DIM),
     };
     let key = match event.kind {
         EventKind::NamespaceDeleted => "(the whole namespace)".to_owned(),
-        _ => text::key(&event.key, width),
+        _ => escape(&event.key),
     };
     vec![
         (text::clock(event.at_ms, event.at_ms), theme::DIM),
@@ -187,5 +192,9 @@ fn cells(event: &Event, width: usize) -> Vec<Cell> {
         put(event.version.to_string()),
         put(size(event.size)),
         (key, theme::PLAIN),
+        match event.kind {
+            EventKind::Put => (value::summary(&event.value, event.size).1, theme::PLAIN),
+            _ => Cell::default(),
+        },
     ]
 }

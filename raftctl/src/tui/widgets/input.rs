@@ -97,7 +97,9 @@ impl Input {
         };
         Clear.render(row, buffer);
         put(buffer, row, 0, Span::styled(mark, theme::BOLD));
-        let width = row.width.saturating_sub(2);
+        let width = row
+            .width
+            .saturating_sub(u16::try_from(width(mark)).unwrap_or(u16::MAX));
         let place = Rect::new(row.right() - width, row.y, width, 1);
         self.draw(buffer, place, true, theme::PLAIN);
     }

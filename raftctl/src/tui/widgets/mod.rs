@@ -2,6 +2,7 @@
 
 pub(crate) mod chart;
 pub(crate) mod dialog;
+pub(crate) mod diff;
 pub(crate) mod input;
 pub(crate) mod table;
 pub(crate) mod value;
@@ -179,6 +180,8 @@ pub(crate) fn side_by_side(blocks: Vec<Vec<Line<'static>>>, cells: usize) -> Vec
 pub(crate) struct Pane {
     /// Whether the keys scroll it.
     pub(crate) focused: bool,
+    /// Whether it hides the table while it has the focus.
+    zoomed: bool,
     scroll: usize,
     lines: usize,
     area: Rect,
@@ -189,6 +192,16 @@ impl Pane {
     pub(crate) fn step(&mut self, by: isize) {
         let last = self.lines.saturating_sub(usize::from(self.area.height));
         self.scroll = self.scroll.saturating_add_signed(by).min(last);
+    }
+
+    /// Takes all of the area and the focus, or returns both.
+    pub(crate) fn zoom(&mut self) {
+        self.zoomed = !self.is_zoomed();
+        self.focused = self.zoomed;
+    }
+
+    pub(crate) fn is_zoomed(&self) -> bool {
+        self.zoomed && self.focused
     }
 
     /// Scrolls to the first line.
@@ -207,8 +220,11 @@ impl Pane {
     }
 
     /// Divides an area between a table and the pane. A small area shows only the one with the focus.
-    pub(crate) fn split(&self, area: Rect) -> (Option<Rect>, Option<Rect>) {
+    pub(crate) fn split(&mut self, area: Rect) -> (Option<Rect>, Option<Rect>) {
+        self.zoomed &= self.focused;
         let layout = match (area.width, area.height) {
+            _ if self.zoomed => return (None, Some(area)),
+            (150.., _) => Layout::horizontal([64, 36].map(Constraint::Fill)),
             (100.., _) => Layout::horizontal([57, 43].map(Constraint::Fill)),
             (_, 16..) if self.focused => {
                 Layout::vertical([Constraint::Length(8), Constraint::Fill(1)])

@@ -3,6 +3,8 @@
 //! The caller lists the rows for every frame. The table remembers which row is selected by its identity, so
 //! the selection stays on its row when others come, go or change places.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use ratatui::{
     buffer::Buffer,
@@ -12,7 +14,10 @@ use ratatui::{
 };
 
 use super::put;
-use crate::tui::{text::width, theme};
+use crate::tui::{
+    text::{distinct, widest, width},
+    theme,
+};
 
 /// The minimum space between two columns. It may double.
 const GAP: u16 = 2;
@@ -28,6 +33,11 @@ pub(crate) struct Column {
     right: bool,
     grows: bool,
     sorts: bool,
+    /// Whether a sort begins with the largest value.
+    descends: bool,
+    is_name: bool,
+    /// The width of the widest name on the screen.
+    wanted: u16,
     /// Columns with a higher number are left out first. 0 stays.
     spare: u8,
 }
@@ -41,8 +51,18 @@ impl Column {
             right: false,
             grows: false,
             sorts: false,
+            descends: false,
+            is_name: false,
+            wanted: 0,
             spare: 0,
         }
+    }
+
+    /// Returns a column of names. A long name keeps the part that differs from the others on the screen.
+    pub(crate) const fn name(title: &'static str, width: u16) -> Self {
+        let mut column = Self::text(title, width);
+        column.is_name = true;
+        column
     }
 
     /// Returns a column of numbers.
@@ -58,7 +78,7 @@ impl Column {
         self
     }
 
-    /// Gives the column the remaining width.
+    /// Gives the column the remaining width. Of two such columns, the first takes what its names need.
     pub(crate) const fn grows(mut self) -> Self {
         self.grows = true;
         self
@@ -68,6 +88,12 @@ impl Column {
     pub(crate) const fn sorts(mut self) -> Self {
         self.sorts = true;
         self
+    }
+
+    /// Lets the rows be sorted by this column, the largest value first.
+    pub(crate) const fn sorts_down(mut self) -> Self {
+        self.descends = true;
+        self.sorts()
     }
 }
 
@@ -107,7 +133,9 @@ pub(crate) struct Table {
     searched: String,
     /// The column that rows are sorted by. The first one keeps the caller's order.
     pub(crate) column: usize,
-    descending: bool,
+    pub(crate) descending: bool,
+    /// The identities of the marked rows.
+    pub(crate) marked: BTreeSet<Bytes>,
     /// Whether the selection stays at the top while it is there, as in a log that grows at the top.
     pub(crate) follows: bool,
     selected: Option<Bytes>,
@@ -156,7 +184,7 @@ impl Table {
     pub(crate) fn sort(&mut self) {
         let next = (self.column + 1..self.columns.len()).find(|at| self.columns[*at].sorts);
         self.column = next.unwrap_or(0);
-        self.descending = false;
+        self.descending = next.is_some_and(|at| self.columns[at].descends);
     }
 
     /// Reverses the order, unless the rows have only one.
@@ -202,6 +230,12 @@ impl Table {
     pub(crate) fn step(&mut self, rows: &[Row], by: isize) {
         let at = self.position(rows).saturating_add_signed(by);
         self.select(rows, at);
+    }
+
+    /// Returns the rows that were on the screen in the last frame.
+    pub(crate) fn visible<'a, T>(&self, rows: &'a [T]) -> &'a [T] {
+        let rest = rows.get(self.offset..).unwrap_or_default();
+        &rest[..rest.len().min(self.area.height.into())]
     }
 
     /// Returns the number of rows that a page scrolls.
@@ -255,8 +289,16 @@ impl Table {
             .offset
             .clamp((at + 1).saturating_sub(height).min(at), at);
         self.offset = self.offset.min(rows.len().saturating_sub(height));
-        let shown: Vec<_> = rows[self.offset..].iter().take(height).map(cells).collect();
-        let places = places(&widened(columns, &shown), area.width.saturating_sub(2));
+        let visible = self.visible(rows);
+        let mut shown: Vec<_> = visible.iter().map(cells).collect();
+        let mut fitted = widened(columns, &shown, area.width);
+        if let Some(sorted) = fitted.get_mut(self.column).filter(|it| it.sorts) {
+            sorted.spare = 0;
+        }
+        let places = places(&fitted, area.width.saturating_sub(2));
+        for (at, _, wide) in places.iter().filter(|place| columns[place.0].is_name) {
+            shorten(&mut shown, *at, usize::from(*wide));
+        }
         let mut write = |y: u16, cells: &[Cell]| {
             for (at, x, wide) in &places {
                 let (text, style) = &cells[*at];
@@ -279,6 +321,12 @@ impl Table {
             put(buffer, line, 0, Span::styled("▌", theme::LEADER));
             buffer.set_style(line, [theme::BOLD, theme::SELECTED][usize::from(focused)]);
         }
+        for (line, row) in self.area.rows().zip(visible) {
+            if self.marked.contains(&row.id) {
+                put(buffer, line, 0, "✓");
+                buffer.set_style(line, theme::WARNING);
+            }
+        }
     }
 
     /// Returns a column's title, marked if the rows are sorted by it.
@@ -297,9 +345,26 @@ impl Table {
     }
 }
 
-/// Widens the columns whose numbers do not fit. After a restore, revisions and leases have 16 digits.
-fn widened(columns: &[Column], rows: &[Vec<Cell>]) -> Vec<Column> {
+/// Shortens the names in a column.
+fn shorten(rows: &mut [Vec<Cell>], column: usize, cells: usize) {
+    let names: Vec<&str> = rows.iter().map(|row| &*row[column].0).collect();
+    let short = Vec::from_iter(names.iter().map(|name| distinct(name, &names, cells)));
+    for (row, name) in rows.iter_mut().zip(short) {
+        row[column].0 = name;
+    }
+}
+
+/// Widens the columns whose names or numbers do not fit. After a restore, revisions and leases have 16 digits.
+fn widened(columns: &[Column], rows: &[Vec<Cell>], room: u16) -> Vec<Column> {
     let mut columns = columns.to_vec();
+    for (at, column) in columns.iter_mut().enumerate().filter(|it| it.1.is_name) {
+        let widest = widest(rows.iter().map(|row| &*row[at].0));
+        column.wanted = u16::try_from(widest).unwrap_or(u16::MAX);
+        // A name matters more than the columns that can be left out.
+        if column.grows {
+            column.width = column.width.max(column.wanted.min(room / 3));
+        }
+    }
     for cells in rows {
         for (column, (text, _)) in columns.iter_mut().zip(cells) {
             if !column.grows
@@ -333,17 +398,27 @@ fn places(columns: &[Column], width: u16) -> Vec<(usize, u16, u16)> {
     } else {
         GAP + (left / count).min(GAP)
     };
-    let rest = if grows {
+    let mut rest = if grows {
         left
     } else {
         left - (gap - GAP) * (count - 1)
     };
+    // Without a column that grows, the first one does.
+    let last = kept
+        .iter()
+        .copied()
+        .rfind(|at| columns[*at].grows)
+        .unwrap_or(0);
     let mut x = 0;
     let place = |at: usize| {
         let column = columns[at];
-        // Without a column that grows, the first one does.
-        let grows = column.grows || at == 0 && !grows;
-        let wide = column.width + if grows { rest } else { 0 };
+        let extra = match column.grows {
+            _ if at == last => rest,
+            true => column.wanted.saturating_sub(column.width).min(rest),
+            false => 0,
+        };
+        rest -= extra;
+        let wide = column.width + extra;
         let place = (at, x, wide);
         x += wide + gap;
         place

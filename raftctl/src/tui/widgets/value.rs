@@ -3,11 +3,14 @@
 use std::fmt::Write as _;
 
 use common::HyperLogLog;
-use ratatui::text::Span;
+use ratatui::{
+    style::Style,
+    text::{Line, Span},
+};
 use serde::de::IgnoredAny;
 
 use crate::tui::{
-    text::{escape_for_terminal, grouped, width},
+    text::{escape_for_terminal, grouped, rows, width},
     theme,
 };
 
@@ -16,6 +19,9 @@ const MAX_DEPTH: usize = 64;
 
 /// Larger values are compared as they are, because formatting them would delay a frame.
 const MAX_FORMATTED: usize = 256 * 1024;
+
+/// The width of a line of hex with 16 bytes.
+const WIDE_HEX: usize = 75;
 
 /// The distance of tab stops.
 const TAB: usize = 4;
@@ -36,6 +42,19 @@ impl Form {
         (Self::Json, "JSON"),
         (Self::Hex, "hex"),
     ];
+
+    /// Returns the form that suits a value of this size, judged by its start.
+    pub(crate) fn of(head: &[u8], size: u64) -> Self {
+        let is_cut = (head.len() as u64) < size;
+        let is_utf8 =
+            str::from_utf8(head).map_or_else(|it| is_cut && it.error_len().is_none(), |_| true);
+        let is_control = |byte: &u8| byte.is_ascii_control() && !b"\t\n\r\x1b".contains(byte);
+        match is_utf8 && !head.iter().any(is_control) {
+            true if is_json(head, is_cut) => Self::Json,
+            false if HyperLogLog::parse(head).is_none() => Self::Hex,
+            _ => Self::Text,
+        }
+    }
 
     /// Returns the next form.
     pub(crate) fn next(self) -> Self {
@@ -60,29 +79,124 @@ impl Form {
         match self {
             _ if value.len() > MAX_FORMATTED => None,
             Self::Text => None,
-            Self::Json => json(value),
-            Self::Hex => Some(hex(value).join("\n").into_bytes()),
+            Self::Json => json(value, false),
+            Self::Hex => Some(hex(value, 8).join("\n").into_bytes()),
         }
     }
 
-    /// Returns a value as lines without control characters.
-    pub(crate) fn lines(self, value: &[u8]) -> Vec<String> {
-        if self != Self::Hex
-            && let Some(elements) = HyperLogLog::parse(value)
-        {
-            let count = grouped(elements.count());
-            return vec![
+    /// Returns a value or its start as lines of at most this many cells, without control characters.
+    pub(crate) fn lines(self, value: &[u8], cells: usize) -> Vec<Line<'static>> {
+        let lines = if self == Self::Hex {
+            hex(value, if cells < WIDE_HEX { 8 } else { 16 })
+        } else if let Some(elements) = HyperLogLog::parse(value) {
+            vec![
                 "HyperLogLog".to_owned(),
-                format!("about {count} distinct elements"),
+                format!("about {} distinct elements", grouped(elements.count())),
                 "standard error 0.81 %".to_owned(),
-            ];
-        }
-        match self {
-            Self::Hex => hex(value),
-            Self::Json => text(json(value).as_deref().unwrap_or(value)),
-            Self::Text => text(value),
-        }
+            ]
+        } else if self == Self::Json
+            && let Some(json) = json(value, true)
+        {
+            return text(&json)
+                .iter()
+                .flat_map(|line| highlight(line, cells))
+                .collect();
+        } else {
+            text(value)
+        };
+        let rows = lines.iter().flat_map(|line| rows(line, cells));
+        rows.map(|row| Line::raw(row.to_owned())).collect()
     }
+}
+
+/// Returns the type of a value of this size, and its start as one line.
+pub(crate) fn summary(head: &[u8], size: u64) -> (&'static str, String) {
+    let valid = head.utf8_chunks().next().map_or("", |it| it.valid());
+    let (kind, line) = match Form::of(head, size) {
+        _ if size == 0 => ("empty", String::new()),
+        _ if head.is_empty() => ("", String::new()),
+        _ if matches!(head.strip_prefix(b"HYLL"), Some([0 | 1, ..])) => {
+            return ("hll", "HyperLogLog".to_owned());
+        }
+        Form::Json => (
+            "json",
+            Vec::from_iter(valid.lines().map(str::trim)).join(" "),
+        ),
+        Form::Hex => (
+            "binary",
+            Vec::from_iter(head.iter().map(|it| format!("{it:02x}"))).join(" "),
+        ),
+        Form::Text if serde_json::from_slice::<f64>(head).is_ok() => ("number", valid.to_owned()),
+        Form::Text => ("text", valid.to_owned()),
+    };
+    let line = escape_for_terminal(line.as_bytes())
+        .replace('\n', r"\n")
+        .replace('\t', r"\t");
+    (
+        kind,
+        line + if (head.len() as u64) < size {
+            "…"
+        } else {
+            ""
+        },
+    )
+}
+
+/// Returns whether a value is an object or an array, or the start of one if it was cut.
+fn is_json(value: &[u8], is_cut: bool) -> bool {
+    // A cut number is a syntax error, not an early end.
+    let is_unfinished = |byte: &&u8| is_cut && b".eE+-".contains(byte);
+    let value = &value[..value.len() - value.iter().rev().take_while(is_unfinished).count()];
+    matches!(value.trim_ascii_start().first(), Some(b'{' | b'['))
+        && serde_json::from_slice::<IgnoredAny>(value)
+            .map_or_else(|it| is_cut && it.is_eof(), |_| true)
+}
+
+/// Colours a line of indented JSON, and breaks it into rows.
+fn highlight(line: &str, cells: usize) -> Vec<Line<'static>> {
+    let (mut rest, mut length, mut style) = (line, 0, theme::PLAIN);
+    let colour = |mut row: &str| {
+        let mut spans = Vec::new();
+        while !row.is_empty() {
+            if length == 0 {
+                (length, style) = token(rest);
+                rest = &rest[length..];
+            }
+            let (part, following) = row.split_at(length.min(row.len()));
+            spans.push(Span::styled(part.to_owned(), style));
+            (row, length) = (following, length - part.len());
+        }
+        Line::from(spans)
+    };
+    rows(line, cells).into_iter().map(colour).collect()
+}
+
+/// Returns the length and the style of the first token of JSON.
+fn token(text: &str) -> (usize, Style) {
+    let is_syntax = |it: char| " ,:[]{}".contains(it);
+    if let Some(string) = text.strip_prefix('"') {
+        let mut is_escaped = false;
+        let end = string.bytes().position(|byte| {
+            let ends = byte == b'"' && !is_escaped;
+            is_escaped = byte == b'\\' && !is_escaped;
+            ends
+        });
+        let length = end.map_or(text.len(), |at| at + 2);
+        let is_name = text[length..].starts_with(':');
+        return (length, if is_name { theme::CHART } else { theme::GOOD });
+    }
+    let is_plain = text.starts_with(is_syntax);
+    let length = text
+        .find(|it| is_syntax(it) != is_plain)
+        .unwrap_or(text.len());
+    (
+        length,
+        if is_plain {
+            theme::PLAIN
+        } else {
+            theme::WARNING
+        },
+    )
 }
 
 fn text(value: &[u8]) -> Vec<String> {
@@ -104,11 +218,10 @@ pub(crate) fn expand_tabs(line: &str) -> String {
 
 /// Indents JSON. Numbers and strings stay as they are written: a number that is parsed and printed
 /// may be another one.
-fn json(value: &[u8]) -> Option<Vec<u8>> {
-    if !matches!(value.trim_ascii_start().first(), Some(b'{' | b'[')) {
+fn json(value: &[u8], is_cut: bool) -> Option<Vec<u8>> {
+    if !is_json(value, is_cut) {
         return None;
     }
-    serde_json::from_slice::<IgnoredAny>(value).ok()?;
     let mut pretty = Vec::with_capacity(value.len() * 2);
     let mut depth = 0;
     let (mut in_string, mut escaped) = (false, false);
@@ -155,7 +268,7 @@ fn json(value: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// `00000000  68 65 6c 6c 6f 00 ff 0a  hello...`
-fn hex(value: &[u8]) -> Vec<String> {
+fn hex(value: &[u8], columns: usize) -> Vec<String> {
     let line = |(number, bytes): (usize, &[u8])| {
         let mut hex = String::new();
         for byte in bytes {
@@ -167,18 +280,63 @@ fn hex(value: &[u8]) -> Vec<String> {
             _ => '.',
         };
         let text: String = bytes.iter().map(printed).collect();
-        format!("{:08x}  {hex:<24} {text}", 8 * number)
+        format!(
+            "{:08x}  {hex:<cells$} {text}",
+            columns * number,
+            cells = 3 * columns
+        )
     };
-    value.chunks(8).enumerate().map(line).collect()
+    value.chunks(columns).enumerate().map(line).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn plain(form: Form, value: &[u8]) -> Vec<String> {
+        form.lines(value, 60).iter().map(Line::to_string).collect()
+    }
+
+    #[test]
+    fn the_start_of_a_value_tells_its_type() {
+        for (head, missing, kind, line) in [
+            (&b"{\n  \"a\": 1\n}"[..], 0, "json", r#"{ "a": 1 }"#),
+            (b"[1, 2.", 9, "json", "[1, 2.…"),
+            (b"[1, 2", 0, "text", "[1, 2"),
+            (b"[db]\nport=1", 9, "text", r"[db]\nport=1…"),
+            (b"-1.5", 0, "number", "-1.5"),
+            (b"a\xc3", 1, "text", "a…"),
+            (b"a\xc3", 0, "binary", "61 c3"),
+            (b"\0", 0, "binary", "00"),
+            (b"", 0, "empty", ""),
+            (b"", 9, "", "…"),
+        ] {
+            assert_eq!(
+                summary(head, head.len() as u64 + missing),
+                (kind, line.to_owned())
+            );
+        }
+    }
+
+    #[test]
+    fn json_keeps_its_colours_across_a_line_break() {
+        let lines = Form::Json.lines(br#"{"a\":":"b, 1","n":1}"#, 12);
+        let coloured = lines.iter().flatten().filter(|it| it.style != theme::PLAIN);
+        assert_eq!(
+            Vec::from_iter(coloured.map(|it| (&*it.content, it.style))),
+            [
+                (r#""a\":""#, theme::CHART),
+                ("\"b", theme::GOOD),
+                (", 1\"", theme::GOOD),
+                ("\"n\"", theme::CHART),
+                ("1", theme::WARNING)
+            ]
+        );
+    }
+
     #[test]
     fn text_has_no_control_characters() {
-        let lines = |value: &[u8]| Form::Text.lines(value);
+        let lines = |value: &[u8]| plain(Form::Text, value);
         assert_eq!(lines(b"one\ntwo\n"), ["one", "two"]);
         assert_eq!(lines(b""), [""]);
         assert_eq!(lines(b"a\tb\t\tc"), ["a   b       c"]);
@@ -201,12 +359,12 @@ mod tests {
             r#"  "b": 2"#,
             "}",
         ];
-        assert_eq!(Form::Json.lines(value), expected);
-        for text in ["[1,2", "{1:2}", "12 "] {
-            assert_eq!(Form::Json.lines(text.as_bytes()), [text]);
+        assert_eq!(plain(Form::Json, value), expected);
+        for text in ["[1,,2", "{1:2}", "12 "] {
+            assert_eq!(plain(Form::Json, text.as_bytes()), [text]);
         }
         let deep = "[".repeat(60_000) + &"]".repeat(60_000);
-        assert_eq!(Form::Json.lines(deep.as_bytes()).len(), 1);
+        assert_eq!(plain(Form::Json, deep.as_bytes()).concat(), deep);
     }
 
     #[test]
@@ -215,6 +373,6 @@ mod tests {
             "00000000  68 65 6c 6c 6f 00 ff 0a  hello...",
             "00000008  77 6f 72 6c 64           world",
         ];
-        assert_eq!(Form::Hex.lines(b"hello\x00\xff\nworld"), expected);
+        assert_eq!(plain(Form::Hex, b"hello\x00\xff\nworld"), expected);
     }
 }

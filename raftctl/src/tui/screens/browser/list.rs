@@ -1,0 +1,199 @@
+//! Draws the keys and folders.
+
+use std::time::{Duration, Instant};
+
+use common::{protocol::BrowseItem, types::Revision};
+use ratatui::{buffer::Buffer, layout::Rect};
+
+use super::{
+    Browser,
+    search::{Order, Search},
+};
+use crate::tui::{
+    Shared,
+    progress::WAITING,
+    text::{self, counted, escape, grouped, rounded, size},
+    theme,
+    widgets::{
+        Panel, message,
+        table::{Cell, Column, Row},
+        value,
+    },
+};
+
+const COLUMNS: &[Column] = &[
+    Column::name("key", 14).grows(),
+    Column::text("type", 6).spare(2),
+    Column::text("value", 18).grows(),
+    Column::number("size", 8).spare(3).sorts_down(),
+    Column::number("ttl", 7).spare(1).sorts(),
+    Column::number("revision", 10).spare(5).sorts_down(),
+];
+
+/// Returns the order of one of the [`COLUMNS`].
+pub(super) fn order(column: usize) -> Order {
+    match column {
+        3 => Order::Size,
+        4 => Order::Ttl,
+        5 => Order::Revision,
+        _ => Order::Key,
+    }
+}
+
+/// Returns the type of a row, and its content in one line.
+pub(super) fn summary(item: &BrowseItem) -> (&'static str, String) {
+    match item {
+        BrowseItem::Folder { keys, .. } => ("folder", folder_size(*keys)),
+        BrowseItem::Key { entry, head } => match (entry.collection(), &entry.bloom) {
+            (Some(it), _) => (it.kind.as_str(), counted(it.length, "element")),
+            (_, Some(filter)) => ("bloom", counted(filter.items(), "item")),
+            _ => value::summary(head, entry.size),
+        },
+    }
+}
+
+fn folder_size(keys: Option<u64>) -> String {
+    format!(
+        "▸ {}",
+        keys.map_or("…".to_owned(), |keys| counted(keys, "key"))
+    )
+}
+
+impl Browser {
+    pub(super) fn draw_list(&mut self, buffer: &mut Buffer, area: Rect, shared: &Shared) {
+        let Some(namespace) = self.namespace.clone() else {
+            let inner = Panel::new("Browser").draw(buffer, area);
+            let help = "Press 4 and open a namespace with Enter, or type : and its name.";
+            return message(buffer, inner, "No namespace is open.", help);
+        };
+        let rows = self.list();
+        let at = self.table.position(&rows);
+        let is_locked = shared.progress.locks(&namespace, &self.listing.prefix);
+        let error = self
+            .search
+            .as_ref()
+            .and_then(Search::error)
+            .or(self.pages.error.as_ref());
+        let (state, style) = match (error, &self.live) {
+            _ if shared.frozen.is_some() => ("frozen", theme::WARNING),
+            _ if is_locked => ("waiting", theme::DIM),
+            (Some(reason), _) | (_, Some(Err(reason))) => (&**reason, theme::WARNING),
+            (_, Some(Ok(()))) => ("live", theme::GOOD),
+            _ => ("…", theme::DIM),
+        };
+        let half = usize::from(area.width / 2);
+        let panel = self
+            .panel(&namespace, at, half)
+            .right(text::cut(state, half), style);
+        let inner = panel.draw(buffer, area);
+        if rows.is_empty() {
+            let (text, details) = match (error, &self.search) {
+                _ if is_locked => (WAITING, ""),
+                (Some(reason), Some(_)) => ("The search cannot run.", &**reason),
+                (Some(reason), None) => ("The keys could not be read.", &**reason),
+                (_, Some(search)) if search.is_first() => ("Searching…", ""),
+                (_, Some(search)) if search.is_partial() => {
+                    ("No key has matched so far.", "Esc ends the search.")
+                }
+                (_, Some(_)) => (
+                    "No key matches.",
+                    "f searches keys, F values. Esc ends the search.",
+                ),
+                _ if self.pages.read_at().is_none() => ("Reading the keys…", ""),
+                _ if self.listing.prefix.is_empty() => ("The namespace is empty.", ""),
+                _ => ("No key has this prefix.", "Esc removes the prefix."),
+            };
+            return message(buffer, inner, text, details);
+        }
+        let now = shared.shown().now;
+        let since = self.pages.highlighted_after(now);
+        // The cells borrow all of the browser.
+        let mut table = std::mem::take(&mut self.table);
+        let cells = |row: &Row| self.cells(row, since, now);
+        table.draw(
+            buffer,
+            inner,
+            COLUMNS,
+            &rows,
+            !self.detail.pane.focused,
+            cells,
+        );
+        self.table = table;
+    }
+
+    /// Returns the frame of the list. Each name in its title has at most this many cells.
+    fn panel(&self, namespace: &str, at: usize, cells: usize) -> Panel {
+        let (total, criteria) = (self.total(), &self.listing.criteria);
+        let mut panel = Panel::new(text::distinct(namespace, &[], cells));
+        panel = panel.about(total.map(|it| counted(it, "key")).unwrap_or_default());
+        for (label, text) in [
+            ("prefix", &escape(&self.listing.prefix)),
+            ("key has", &criteria.in_keys),
+            ("value has", &criteria.in_values),
+        ] {
+            if !text.is_empty() {
+                panel = panel.about(format!("{label} \"{}\"", text::distinct(text, &[], cells)));
+            }
+        }
+        let (items, (above, below)) = (self.pages.items(), self.pages.more());
+        let (row, listed) = (at as u64 + 1, items.len() as u64);
+        let only_keys = items.iter().all(|it| it.entry().is_some());
+        let rows = if below {
+            total.filter(|_| only_keys)
+        } else {
+            Some(listed)
+        };
+        let left = match (self.table.marked.len(), &self.search, rows) {
+            (marked @ 1.., ..) => format!("{} marked", grouped(marked as u64)),
+            (_, Some(search), _) => search.summary(listed),
+            (.., Some(rows)) if !above && listed > 0 => {
+                format!("{} of {}", grouped(row), grouped(rows.max(row)))
+            }
+            _ => String::new(),
+        };
+        let right = match &self.search {
+            Some(search) => search.progress(total).filter(|_| search.error().is_none()),
+            None if below => Some("↓ more".to_owned()),
+            None => (self.table.filter != self.folder())
+                .then(|| "f finds text anywhere in a key".to_owned()),
+        };
+        panel.bottom(left, right.unwrap_or_default())
+    }
+
+    /// Returns a row. A change after the revision `since` is highlighted.
+    fn cells(&self, row: &Row, since: Revision, now: Instant) -> Vec<Cell> {
+        let item = &self.pages.items()[row.item];
+        let (kind, value) = summary(item);
+        let kind = (kind.to_owned(), theme::DIM);
+        let Some(entry) = item.entry() else {
+            let name = (row.name.clone(), theme::CHART.patch(theme::BOLD));
+            let mut cells = vec![name, kind, (folder_size(self.keys_in(item)), theme::DIM)];
+            cells.resize(COLUMNS.len(), Cell::default());
+            return cells;
+        };
+        let (sign, style) = match entry.version {
+            _ if entry.revision <= since => ("", theme::PLAIN),
+            1 => ("+ ", theme::GOOD),
+            _ => ("~ ", theme::WARNING),
+        };
+        let ttl = match self.pages.ttl(entry, now).map(|ttl| ttl.as_secs()) {
+            // Seconds matter only near the end.
+            Some(left) => {
+                let unit = if left < 300 { 1 } else { 60 };
+                (
+                    rounded(Duration::from_secs(left / unit * unit)),
+                    theme::PLAIN,
+                )
+            }
+            None => ("-".to_owned(), theme::DIM),
+        };
+        vec![
+            (row.name.clone(), style),
+            kind,
+            (format!("{sign}{value}"), style),
+            (size(entry.size), theme::PLAIN),
+            ttl,
+            (entry.revision.to_string(), theme::PLAIN),
+        ]
+    }
+}
