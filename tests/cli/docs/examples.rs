@@ -5,7 +5,7 @@
 //! lines below it are its output, stdout and stderr together. `...` matches any text in a line, or any
 //! number of lines if it is alone. A command without such lines must succeed.
 //!
-//! Each page gets a new shell, and a new cluster like that of `make demo`.
+//! Each page gets a new shell, and a new cluster like that of `make demo`. The first guide starts its own.
 
 use std::{env, fs, net::TcpListener, os::unix::fs::symlink, path::PathBuf, process::Command};
 
@@ -22,6 +22,9 @@ const DEMO: &str = "127.0.0.1:7420";
 
 /// Where `make demo` leaves the programs, in the home directory.
 const DEMO_PROGRAMS: &str = ".cache/raftnode/demo/bin";
+
+/// The page that starts from nothing.
+const FIRST_GUIDE: &str = "docs/getting-started.md";
 
 /// A command, and what it prints.
 #[derive(Debug)]
@@ -141,11 +144,41 @@ fn can_run(step: &Step) -> bool {
     !lacks_curl
 }
 
+/// Returns the `PATH` of a reader who has installed the programs.
+fn installed() -> String {
+    let system = env::var("PATH").expect("PATH");
+    format!("{}:{system}", programs().display())
+}
+
+fn assert_free(ports: [u16; 6]) {
+    for port in ports {
+        let is_free = TcpListener::bind(("127.0.0.1", port)).is_ok();
+        assert!(is_free, "the example needs port {port}, which is in use");
+    }
+}
+
+#[test]
+fn the_first_guide_works_from_nothing_and_cleans_up() {
+    let steps = steps(&Page::read(FIRST_GUIDE));
+    assert!(!steps.is_empty());
+    if !steps.iter().all(can_run) {
+        return;
+    }
+    assert_free([7610, 7611, 7620, 7621, 7630, 7631]);
+    let mut shell = Shell::start(&installed(), None);
+    for step in steps {
+        step.check(&mut shell);
+    }
+    let left = shell.run("ls ~; jobs -r; raftctl -q -o plain context ls");
+    assert_eq!(left, (Vec::new(), 0));
+}
+
 #[tokio::test]
 async fn each_page_works_on_its_own() {
-    let system = env::var("PATH").expect("PATH");
-    let path = format!("{}:{system}", programs().display());
-    let mut pages: Vec<_> = Page::all().iter().map(steps).collect();
+    let path = installed();
+    let mut pages = Page::all();
+    pages.retain(|page| !page.path.ends_with(FIRST_GUIDE));
+    let mut pages: Vec<_> = pages.iter().map(steps).collect();
     pages.retain(|steps| !steps.is_empty());
     assert!(!pages.is_empty());
     pages.retain(|steps| steps.iter().all(can_run));
@@ -153,7 +186,7 @@ async fn each_page_works_on_its_own() {
     for group in pages.chunks_mut(4) {
         let clusters = join_all(group.iter().map(|_| demo())).await;
         for (steps, cluster) in group.iter_mut().zip(&clusters) {
-            let mut shell = Shell::start(&path, cluster.address(0));
+            let mut shell = Shell::start(&path, Some(cluster.address(0)));
             for step in steps {
                 step.command = step.command.replace(DEMO, cluster.address(0));
                 step.check(&mut shell);
@@ -180,15 +213,12 @@ async fn the_tour_works_when_pasted_twice_after_the_demo() {
         return;
     }
     let demo = demo().await;
-    for port in [7510, 7511, 7520, 7521, 7530, 7531] {
-        let is_free = TcpListener::bind(("127.0.0.1", port)).is_ok();
-        assert!(is_free, "the tour needs port {port}, which is in use");
-    }
+    assert_free([7510, 7511, 7520, 7521, 7530, 7531]);
     // The reader has installed nothing, and has not changed the PATH.
     let system = env::var("PATH").expect("PATH");
     let system = env::split_paths(&system).filter(|it| !it.join("raftctl").exists());
     let path = env::join_paths(system).expect("PATH");
-    let mut shell = Shell::start(&path.to_string_lossy(), demo.address(0));
+    let mut shell = Shell::start(&path.to_string_lossy(), Some(demo.address(0)));
     let link = shell.home().join(DEMO_PROGRAMS);
     fs::create_dir_all(link.with_file_name("")).expect("directory");
     symlink(programs(), link).expect("link");

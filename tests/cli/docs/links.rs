@@ -34,6 +34,11 @@ fn all_links_resolve() {
 fn the_index_and_the_readme_list_every_page() {
     let mut pages = Page::all();
     pages.retain(|page| page.path.starts_with("docs") && !page.path.ends_with("README.md"));
+    // A newcomer would take this page for a guide to migrating from another store.
+    let old = "migrating-from-f312b31.md";
+    pages.retain(|page| !page.path.ends_with(old));
+    let upgrading = Page::read("docs/upgrading.md");
+    assert!(upgrading.links.iter().any(|link| link == old));
     assert!(!pages.is_empty());
     for index in ["docs/README.md", "README.md"] {
         let links = Page::read(index).links;

@@ -26,7 +26,7 @@ pub(super) struct Shell {
 }
 
 impl Shell {
-    pub(super) fn start(path: &str, endpoint: &str) -> Self {
+    pub(super) fn start(path: &str, endpoint: Option<&str>) -> Self {
         let home = tempfile::tempdir().expect("temporary directory");
         let mut child = Command::new("bash")
             .args(["--noprofile", "--norc"])
@@ -34,7 +34,7 @@ impl Shell {
             .env("PATH", path)
             .env("HOME", home.path())
             .env("TMPDIR", home.path())
-            .env("RAFTCTL_ENDPOINTS", endpoint)
+            .envs(endpoint.map(|endpoint| ("RAFTCTL_ENDPOINTS", endpoint)))
             .current_dir(home.path())
             .process_group(0)
             .stdin(Stdio::piped())
