@@ -111,10 +111,10 @@ options! {
     #[arg(value_name = "HOST:PORT")]
     peer_advertise / "RAFTNODED_PEER_ADVERTISE": String,
     /// Data directory of this member [default: $STATE_DIRECTORY, or $XDG_STATE_HOME/raftnoded]
-    #[arg(value_name = "DIR", visible_alias = "volume")]
+    #[arg(value_name = "DIR", visible_alias = "volume", short_alias = 'v')]
     data_dir / "RAFTNODED_DATA_DIR": PathBuf,
-    /// Use this folder in --volume as the data directory, like the original raftnode
-    #[arg(value_name = "NAME")]
+    /// Without NAME: --store rocksdb. With NAME: use this folder in --volume (-v) as the data directory
+    #[arg(short = 'd', value_name = "NAME", num_args = 0..=1)]
     database / "RAFTNODED_DATABASE": PathBuf,
     /// Where to keep the state. Both stores survive restarts [default: memory]
     #[arg(value_enum)]

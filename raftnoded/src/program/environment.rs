@@ -25,7 +25,7 @@ pub(super) fn check(
         let help = nearest
             .filter(|known| likeness(known) >= SIMILAR)
             .map_or_else(
-                || "`raftnoded --help` lists all variables".to_owned(),
+                || "`raftnoded --help-all` lists all variables".to_owned(),
                 |known| format!("did you mean {known}?"),
             );
         return Err(format!("unknown environment variable {name}; {help}"));

@@ -7,6 +7,7 @@
 use std::{
     fmt::Write as _,
     io::{self, BufWriter, IsTerminal},
+    net::ToSocketAddrs,
     path::Path,
     time::UNIX_EPOCH,
 };
@@ -21,7 +22,7 @@ use super::{
     print,
 };
 use crate::{
-    config::{Config, Options, invalid},
+    config::{Config, Options, host_name, invalid},
     data_dir::identity::OwnAddresses,
     process::{
         failure::{Failure, SETTINGS},
@@ -33,12 +34,12 @@ use crate::{
 
 // Each paragraph is one line, so that clap can wrap it.
 pub(super) const INIT_DETAILS: &str = "\
-Run it on one machine, and start the other members with --join. The command that starts the member gets the \
-other settings.
+Run it on one machine. It prints the command that starts the member, with the settings that you give. Then \
+`raftctl members invite` prints the command for each other machine.";
 
-Example:
-  raftnoded init --data-dir /var/lib/raftnoded --name n1
-  raftnoded --data-dir /var/lib/raftnoded --name n1";
+pub(super) const CA_DETAILS: &str = "\
+Copy the file to each member of --peers and start it with --ca FILE. Keep the file secret: with it, anybody can \
+pretend to be a member of the new cluster. Delete it when the cluster runs.";
 
 const RESTORE_DETAILS: &str = "\
 Run it on one machine, and let the others join with new data directories. A restore on each machine would \
@@ -50,21 +51,12 @@ ones, and watchers must read again. Leases keep their remaining time, which star
 Backup schedules are paused; `raftctl backup schedule resume` continues them. Old tokens no longer work, \
 unless you give --ca with the old tls/ca.key.
 
-With a URL, give the credentials in the environment, as for `raftctl backup schedule`.
-
-Examples:
-  raftnoded restore monday.snap --data-dir /var/lib/raftnoded --name n1
-  raftnoded restore s3://backups/raftnode --list
-  raftnoded restore s3://backups/raftnode --latest --data-dir /var/lib/raftnoded --name n1
-  raftnoded --data-dir /var/lib/raftnoded --name n1";
+With a URL, give the credentials in the environment, as for `raftctl backup schedule`.";
 
 const EXTRACT_DETAILS: &str = "\
 Use it to bring back one namespace into a running cluster. The program reads the whole backup into memory. \
 Expired keys are omitted, and other keys have their remaining TTL. Keys of a lease get its TTL, because leases \
-belong to the old cluster.
-
-Example:
-  raftnoded extract s3://backups/raftnode --latest --namespace carts | raftctl import carts-restored";
+belong to the old cluster.";
 
 const RECOVER_DETAILS: &str = "\
 Only for a cluster that has lost most of its members for good. If a majority can return, start it instead. \
@@ -72,11 +64,7 @@ Without --confirm, the command shows what it would do and what may be lost, and 
 it then asks for confirmation. The old files are kept beside the directory, or in it if it is a mount point.
 
 If several members survive, look at each, and recover the one whose last log entry has the highest term, and \
-among those the highest index. Then let the others join with new data directories.
-
-Example:
-  raftnoded recover --data-dir /var/lib/raftnoded
-  raftnoded recover --data-dir /var/lib/raftnoded --confirm n1";
+among those the highest index. Then let the others join with new data directories.";
 
 #[derive(Args)]
 pub(super) struct SourceArguments {
@@ -226,15 +214,55 @@ fn of_survivor(given: &Options, config: &Config, last: Option<OwnAddresses>) -> 
     all
 }
 
+/// Adds addresses that other machines can reach, unless the user has chosen some. On the default address, the
+/// cluster would be open, and no other machine could join.
+fn reachable(given: &Options, host: impl FnOnce() -> String) -> Option<Options> {
+    (given.listen.is_none() && given.ip.is_none() && given.insecure != Some(true)).then(|| {
+        Options {
+            listen: Some("0.0.0.0:7420".to_owned()),
+            advertise: given
+                .advertise
+                .clone()
+                .or_else(|| Some(format!("{}:7420", host()))),
+            ..given.clone()
+        }
+    })
+}
+
+/// Returns the host name if it resolves. Otherwise, not even clients on this machine could use it.
+fn own_host() -> String {
+    let name = Some(host_name()).filter(|name| (name.as_str(), 0).to_socket_addrs().is_ok());
+    name.unwrap_or_else(|| "127.0.0.1".to_owned())
+}
+
 pub(super) fn run_init(given: &Options, config: &Config) -> Result<(), Failure> {
     let name = config.name.as_ref().unwrap_or(&config.default_name);
     let (identity, cluster_id) = init(&config.data_dir, name, config.store)?;
+    let advised = reachable(given, own_host);
     print(&format!(
         "created the cluster {cluster_id:032x} with one member, {}, in {}\nstart it: raftnoded {}\n",
         identity.name,
         config.data_dir.display(),
-        settings(given, &config.data_dir, &identity.name),
+        settings(
+            advised.as_ref().unwrap_or(given),
+            &config.data_dir,
+            &identity.name
+        ),
     ));
+    let address = advised.as_ref().and_then(|it| it.advertise.as_ref());
+    if let (Some(address), None) = (address, &given.advertise) {
+        print(&format!(
+            "if other machines cannot reach this one at {address}, give its IP address to --advertise\n"
+        ));
+    }
+    if advised.is_some() || config.closed {
+        let local = shell::local(&config.data_dir);
+        print(&format!(
+            "then add a member: raftctl {local} members invite\n"
+        ));
+    } else {
+        print("with these settings, the cluster is open: it has no TLS, users or tokens\n");
+    }
     Ok(())
 }
 
@@ -431,6 +459,23 @@ fn describe(recovery: &Recovery, beyond: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn init_advises_a_closed_cluster_and_keeps_a_chosen_address() {
+        let directory = tempfile::tempdir().unwrap();
+        init(directory.path(), "n1", None).unwrap();
+        let mut given = Options {
+            data_dir: Some(directory.path().to_owned()),
+            ..Options::default()
+        };
+        assert!(
+            Config::new(&reachable(&given, host_name).unwrap())
+                .unwrap()
+                .closed
+        );
+        given.listen = Some("127.0.0.1:1".to_owned());
+        assert_eq!(reachable(&given, host_name), None);
+    }
 
     #[test]
     fn settings_are_repeated_as_a_shell_reads_them() {

@@ -4,6 +4,7 @@
 //! with failpoints.
 
 mod environment;
+mod help;
 mod maintenance;
 pub(crate) mod offline;
 mod output;
@@ -20,7 +21,7 @@ use std::{
     time::Duration,
 };
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, error::ErrorKind};
 use rustix::{fs::Mode, process::Signal};
 use tokio::{
     runtime::Builder,
@@ -30,7 +31,7 @@ use tokio::{
 use tracing_appender::non_blocking::NonBlocking;
 
 use crate::{
-    config::{Config, LogFormat, Options, expand_home},
+    config::{Config, LogFormat, Options, Store, expand_home},
     node::Node,
     process::{
         failure::{Failure, SETTINGS},
@@ -43,13 +44,9 @@ use output::Output;
 /// broken disk.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// One member of a raftnode cluster: a replicated, namespaced key-value store.
-///
-/// Without arguments, it runs a cluster of one on this machine. For three machines, run `raftnoded
-/// init` and `raftnoded --listen HOST:PORT` on the first one, then `raftctl members invite`, which
-/// prints the command for the others.
+/// One member of a raftnode cluster: a replicated, namespaced key-value store
 #[derive(Parser)]
-#[command(version, max_term_width = 100)]
+#[command(version, max_term_width = 80)]
 struct Arguments {
     #[command(flatten)]
     options: Options,
@@ -59,26 +56,53 @@ struct Arguments {
     #[arg(long, global = true, value_name = "FILE", env = "RAFTNODED_CONFIG")]
     config: Option<PathBuf>,
 
+    /// Seconds between the pings of the original raftnode. It has no effect here: see --heartbeat
+    #[arg(short, long, global = true, value_name = "SECONDS")]
+    timeout: Option<f64>,
+
     #[command(subcommand)]
     command: Option<Command>,
 }
 
+impl Arguments {
+    /// Parses the command line of this process.
+    fn read() -> Result<Self, clap::Error> {
+        let words: Vec<_> = std::env::args_os().collect();
+        let is_complete = words.iter().any(|word| word == "--help-all");
+        let mut command = help::describe(Self::command(), is_complete);
+        let first = words.get(1).and_then(|it| it.to_str()).unwrap_or_default();
+        let matches = command.try_get_matches_from_mut(&words);
+        let matches = matches.map_err(|error| help::add_tip(error, first))?;
+        let mut arguments = Self::from_arg_matches(&matches)?;
+        let options = &mut arguments.options;
+        if matches.contains_id("database") && options.database.is_none() {
+            if options.store == Some(Store::Memory) {
+                let message =
+                    "--database without a name selects RocksDB; omit it, or --store memory";
+                return Err(command.error(ErrorKind::ArgumentConflict, message));
+            }
+            options.store = Some(Store::Rocksdb);
+        }
+        Ok(arguments)
+    }
+}
+
 #[derive(Subcommand)]
 enum Command {
-    /// Check or print the settings without starting
-    #[command(subcommand)]
-    Config(ConfigCommand),
     /// Create a new cluster of one in a new data directory
     #[command(after_help = maintenance::INIT_DETAILS)]
     Init,
     /// Create a certificate authority, for closed clusters with --peers
     #[command(subcommand)]
     Ca(CaCommand),
+    /// Check or print the settings without starting
+    #[command(subcommand)]
+    Config(ConfigCommand),
     /// Create a new cluster of one from a backup, in a new data directory
     Restore(maintenance::RestoreArguments),
     /// Print a namespace of a backup, for `raftctl import`
     Extract(maintenance::ExtractArguments),
-    /// Create a new cluster of one from the survivor of a cluster that lost its quorum for good
+    /// Create a new cluster of one from the survivor of a lost majority
     Recover(maintenance::RecoverArguments),
     /// Write the manual pages, for packages
     #[command(hide = true)]
@@ -100,9 +124,7 @@ enum ConfigCommand {
 #[derive(Subcommand)]
 enum CaCommand {
     /// Write a new certificate authority to a file
-    ///
-    /// Copy the file to each member of --peers and start it with --ca FILE. Keep the file secret: with it,
-    /// anybody can pretend to be a member of the new cluster. Delete it when the cluster runs.
+    #[command(after_help = maintenance::CA_DETAILS)]
     New {
         /// The file, which must not exist
         #[arg(value_name = "FILE")]
@@ -125,7 +147,8 @@ fn main_with(failpoints: Option<&str>) -> ExitCode {
     memory::fit_allocator();
     // Only the owner can read new files.
     rustix::process::umask(Mode::from_raw_mode(0o077));
-    match execute(Arguments::parse(), failpoints) {
+    let arguments = Arguments::read().unwrap_or_else(|error| error.exit());
+    match execute(arguments, failpoints) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             let _ = writeln!(std::io::stderr(), "error: {failure}");
@@ -153,7 +176,7 @@ fn execute(arguments: Arguments, failpoints: Option<&str>) -> Result<(), Failure
     }
     match &arguments.command {
         Some(Command::Man { directory }) => {
-            return clap_mangen::generate_to(Arguments::command(), directory)
+            return clap_mangen::generate_to(help::describe(Arguments::command(), true), directory)
                 .map_err(|error| Failure::new(1, format!("{}: {error}", directory.display())));
         }
         Some(Command::Extract(extract)) => return maintenance::run_extract(extract),
@@ -358,6 +381,8 @@ mod tests {
 
     #[test]
     fn the_flags_are_consistent() {
-        Arguments::command().debug_assert();
+        for is_complete in [false, true] {
+            help::describe(Arguments::command(), is_complete).debug_assert();
+        }
     }
 }

@@ -62,7 +62,20 @@ pub(super) fn remove_accepted(section: &mut Section, observed: &[Section], progr
 fn command_tree(programs: &Path, command: &str) -> Vec<Section> {
     let help = run(programs, command, &["-h"]);
     assert_eq!(help.code, 0, "{command}: {}", help.stderr);
-    let help = help.text();
+    let mut help = help.text();
+    if help.contains("--help-all") {
+        help = run(programs, command, &["--help-all"]).text();
+    }
+    // Since 0.3, raftctl has separate pages for its commands and for the options that all of them take.
+    for topic in ["commands", "options"] {
+        if command.starts_with("raftctl") && help.contains(&format!("help {topic}")) {
+            let page = run(programs, "raftctl help", &[topic]).text();
+            let lines = page
+                .lines()
+                .filter(|line| command == "raftctl" || !line.contains("--version"));
+            help.extend(lines.flat_map(|line| ["\n", line]));
+        }
+    }
     let mut section = Section::new(command);
     let mut below = Vec::new();
     for (name, text) in entries(&help, "commands:") {

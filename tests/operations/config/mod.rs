@@ -1,6 +1,7 @@
 //! Invalid settings, precedence of settings, and startup output.
 
 mod files;
+mod help;
 mod original;
 mod printed;
 

@@ -76,6 +76,11 @@ fn the_flags_stand_for_settings() {
          127.0.0.1-5001=127.0.0.1:15001,127.0.0.1-5002=127.0.0.1:15002,__1-5000=[::1]:15000",
     );
     assert_eq!(shown, named);
+    for flags in ["-d -t 1", "--database --timeout 0.5"] {
+        assert_eq!(show(flags), show("--store rocksdb"));
+    }
+    let short = run(&["-d", "-v", volume, "config", "show"]);
+    assert_eq!(short.text(), show("--store rocksdb"));
     assert_eq!(
         show("--ip 127.0.0.1:1 --peers 127.0.0.1:1,127.0.0.1:2"),
         show("--ip 127.0.0.1:1 --peers 127.0.0.1:2"),
