@@ -16,7 +16,7 @@ use common::{
     },
 };
 
-use super::Invocation;
+use super::{Invocation, idempotent::IfExists};
 use crate::{
     cluster::{
         Survey, label,
@@ -43,12 +43,7 @@ Each member first writes and reads a test file. If one cannot, nothing is change
 again changes nothing either, so a paused schedule stays paused.
 
 A follower makes the backup. It counts only after it was read back and verified. Without --keep options, no \
-backup is ever deleted. All times are in UTC.
-
-Examples:
-  raftctl backup schedule set nightly s3://backups/raftnode --cron '0 3 * * *' \\
-    --keep-daily 7 --keep-weekly 4
-  raftctl backup schedule set often gs://backups --every 15m --keep-last 20";
+backup is ever deleted. All times are in UTC.";
 
 const LS: &str = "\
 STATE is ok, running, failing, overdue or paused. A schedule is failing if its last attempt failed, or if it \
@@ -109,7 +104,12 @@ pub(crate) enum ScheduleCommand {
     Resume(NameArg),
     /// Delete a schedule, but not its backups
     #[command(visible_aliases = ["del", "rm"])]
-    Delete(NameArg),
+    Delete {
+        #[command(flatten)]
+        schedule: NameArg,
+        #[command(flatten)]
+        missing: IfExists,
+    },
 }
 
 /// The arguments of `raftctl backup schedule set`.
@@ -169,6 +169,9 @@ impl SetArgs {
 pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     match command {
+        Command::Schedule(command @ ScheduleCommand::Delete { missing, .. }) => {
+            missing.apply(schedule(command, invocation).await, output)
+        }
         Command::Schedule(command) => schedule(command, invocation).await,
         Command::Run(NameArg { name }) => make(name, invocation).await,
         Command::Ls(NameArg { name }) => {
@@ -250,7 +253,9 @@ async fn schedule(command: &ScheduleCommand, invocation: &Invocation) -> Result<
         }
         ScheduleCommand::Pause(it) => (&it.name, "paused", ScheduleChange::Pause),
         ScheduleCommand::Resume(it) => (&it.name, "resumed", ScheduleChange::Resume),
-        ScheduleCommand::Delete(it) => (&it.name, "deleted", ScheduleChange::Delete),
+        ScheduleCommand::Delete { schedule, .. } => {
+            (&schedule.name, "deleted", ScheduleChange::Delete)
+        }
     };
     change(&client, name, wanted).await?;
     let schedules = list_after(&client, &format!("the schedule {name} was {done}")).await?;
@@ -293,8 +298,20 @@ async fn test(url: &str, invocation: &Invocation) -> Result<(), Failure> {
         "members cannot use {url}, and nothing was changed. {}",
         failures.collect::<Vec<_>>().join("; ")
     );
-    let hint = "members read credentials from their environment, such as AWS_ACCESS_KEY_ID, when they start";
+    let hint = storage_hint(url);
     Err(Failure::new(Exit::ERROR, "storage_failed", message).with_hint(hint))
+}
+
+/// Says what members need to use a URL.
+fn storage_hint(url: &str) -> String {
+    let variable = match url.split_once("://").map(|(scheme, _)| scheme) {
+        Some("s3") => "AWS_ACCESS_KEY_ID",
+        Some("gs") => "GOOGLE_SERVICE_ACCOUNT",
+        Some("az") => "AZURE_STORAGE_ACCOUNT_NAME",
+        Some("file") => return "each member needs --backup-dir DIR among its settings: a folder that all members share and can write. The URL must be below it".to_owned(),
+        _ => return "use s3://BUCKET/PATH, gs://BUCKET/PATH, az://CONTAINER/PATH or file:///PATH".to_owned(),
+    };
+    format!("members read credentials from their environment, such as {variable}, when they start")
 }
 
 /// Requests a backup, and waits for it.

@@ -1,9 +1,9 @@
 //! `raftctl bloom`: tells whether items were added before, with Bloom filters.
 
 use bytes::Bytes;
-use common::BloomFilter;
+use common::{BloomFilter, Error, Rejection};
 
-use super::Invocation;
+use super::{Invocation, idempotent::IfNotExists};
 use crate::{
     cli::args::{KeyArgs, bytes},
     output::{
@@ -17,31 +17,19 @@ const CREATE: &str = "\
 The filter may confirm items that it does not have, at most at the given rate, but never denies one \
 that it has. It needs about 1.5 bytes per item for 1 %, and 2.5 for 0.01 %. When it is full, it grows.
 
-Plain output: ITEMS, CAPACITY, ERROR_RATE, EXPANSION, BYTES.
-
-Examples:
-  raftctl bloom create default seen --capacity 1000000 --error 0.1%
-  raftctl bloom create default seen --capacity 1000000 --fixed";
+Plain output: ITEMS, CAPACITY, ERROR_RATE, EXPANSION, BYTES.";
 
 const ADD: &str = "\
 If the filter does not exist, it is created for 100 items with an error rate of 1 %, and grows. \
 Without items on the command line, each line of a pipe is one. They are added in parts of 1,000.
 
-Plain output: ADDED (without those that the filter seemed to have), ITEMS (as given).
-
-Examples:
-  raftctl bloom add default seen 10.0.0.7 10.0.0.8
-  cut -d' ' -f1 access.log | raftctl bloom add default seen";
+Plain output: ADDED (without those that the filter seemed to have), ITEMS (as given).";
 
 const CHECK: &str = "\
 The exit code is 0 if the filter may have all items, and 3 if one is certainly absent. Without items \
 on the command line, each line of a pipe is one.
 
-Plain output: ITEM, FOUND (maybe or no).
-
-Examples:
-  raftctl bloom check default seen 10.0.0.7
-  raftctl bloom check -q default seen 10.0.0.7 || echo new";
+Plain output: ITEM, FOUND (maybe or no).";
 
 /// The subcommands of `raftctl bloom`.
 #[derive(clap::Subcommand, Debug)]
@@ -63,6 +51,8 @@ pub(crate) enum Command {
         /// Reject items when the filter is full
         #[arg(long, conflicts_with = "expansion")]
         fixed: bool,
+        #[command(flatten)]
+        existing: IfNotExists,
     },
     /// Add items
     #[command(after_help = ADD)]
@@ -84,6 +74,9 @@ pub(crate) struct ItemsArgs {
     /// Items; by default, read the lines of a pipe
     #[arg(value_name = "ITEM", allow_negative_numbers = true, value_parser = bytes())]
     items: Vec<Bytes>,
+    /// An item, which may be any text; can be repeated
+    #[arg(long = "value", value_name = "TEXT", conflicts_with = "items", allow_hyphen_values = true, value_parser = bytes())]
+    texts: Vec<Bytes>,
     /// Keep the exact bytes of each line, also blank lines and carriage returns
     #[arg(long)]
     raw: bool,
@@ -136,17 +129,32 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             error_rate,
             expansion,
             fixed,
+            existing,
         } => {
             let expansion = if *fixed { 0 } else { *expansion };
             let filter = BloomFilter::new(*capacity, *error_rate, expansion)?;
-            let create = space(at)
-                .await?
-                .bloom_create(at.key.clone(), filter.clone());
-            create.await?;
+            let space = space(at).await?;
+            let created = space.bloom_create(at.key.clone(), filter.clone()).await;
+            if existing.if_not_exists
+                && matches!(
+                    created,
+                    Err(Error::Rejected(Rejection::ConditionFailed { .. }))
+                )
+                && space.bloom_info(at.key.clone()).await?.is_some()
+            {
+                output.remark("the filter already exists; nothing was changed");
+                return Ok(());
+            }
+            created?;
             output.done(&describe(at, &filter))
         }
-        Command::Add(ItemsArgs { at, items, raw }) => {
-            let mut parts = input::items(items, *raw)?;
+        Command::Add(ItemsArgs {
+            at,
+            items,
+            texts,
+            raw,
+        }) => {
+            let mut parts = input::items(&[&items[..], texts].concat(), *raw)?;
             let space = space(at).await?;
             let (mut added, mut given) = (0, 0);
             while let Some(part) = parts.recv().await {
@@ -169,8 +177,13 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             let text = format!("added {} of {}", added, counted(given, "item"));
             output.done_as(&record, text)
         }
-        Command::Check(ItemsArgs { at, items, raw }) => {
-            let mut parts = input::items(items, *raw)?;
+        Command::Check(ItemsArgs {
+            at,
+            items,
+            texts,
+            raw,
+        }) => {
+            let mut parts = input::items(&[&items[..], texts].concat(), *raw)?;
             let space = space(at).await?;
             let (mut table, mut exit) = (Table::default(), Exit::OK);
             while let Some(part) = parts.recv().await {

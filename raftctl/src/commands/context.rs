@@ -1,6 +1,6 @@
 //! `raftctl context`: the clusters that `raftctl login` has saved.
 
-use super::Invocation;
+use super::{Invocation, idempotent::IfExists};
 use crate::{
     connection::{contexts::Contexts, credentials::warn_if_overridden},
     output::{self, Failure, Record, Tone, text::escape},
@@ -26,10 +26,20 @@ pub(crate) enum Command {
     Rm {
         /// Name, as `raftctl context ls` prints it
         name: String,
+        #[command(flatten)]
+        missing: IfExists,
     },
 }
 
 pub(crate) fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
+    let result = execute(command, invocation);
+    match command {
+        Command::Rm { missing, .. } => missing.apply(result, &invocation.output),
+        _ => result,
+    }
+}
+
+fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let contexts = Contexts::load()?;
     match command {
@@ -59,7 +69,7 @@ pub(crate) fn run(command: &Command, invocation: &Invocation) -> Result<(), Fail
                 format!("{} is now the default cluster", escape(name)),
             )
         }
-        Command::Rm { name } => {
+        Command::Rm { name, .. } => {
             Contexts::remove(name)?;
             if contexts.current() == Some(name.as_str()) {
                 output

@@ -11,8 +11,8 @@ use common::{
 
 use super::Invocation;
 use crate::{
-    cli::args::{bytes, parse_lease_ttl},
-    connection::{follow::Follow, hold::Claim},
+    cli::args::{bytes, parse_duration, parse_lease_ttl},
+    connection::{follow::Follow, hold::Claim, tenure::Kind},
     output::{Failure, Output, Table},
     system::signals::Signals,
 };
@@ -26,50 +26,103 @@ leader in order of arrival. Others can read VALUE, such as an address. If raftct
 the leadership within --ttl, it is lost and the exit code is 1. Each leader has a greater token \
 than the one before; see `raftctl lock --help`.
 
---observe prints the current leader and every change, until Ctrl-C. Plain output: TOKEN, KEY, \
-VALUE, each `-` without a leader.
+With CMD, raftctl leads while CMD runs, and treats CMD as `raftctl lock` does.
 
-Examples:
-  raftctl elect default scheduler 10.0.0.7:9000
-  raftctl elect default scheduler --observe -o json";
+--observe prints the current leader and every change, until Ctrl-C. Plain output: TOKEN, KEY, \
+VALUE, each `-` without a leader.";
 
 /// The arguments of `raftctl elect`.
 #[derive(clap::Args, Debug)]
 #[command(after_help = DETAILS)]
+#[command(
+    override_usage = "raftctl elect [OPTIONS] <NS> <NAME> <VALUE> [-- <CMD>...]\n       raftctl elect <NS> <NAME> --observe"
+)]
 pub(crate) struct Args {
     /// Namespace
-    #[arg(value_name = "NS")]
-    namespace: String,
+    #[arg(value_name = "NS", required_unless_present = "command", value_parser = bytes())]
+    namespace: Option<Bytes>,
     /// Name of the election
-    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    name: String,
+    #[arg(required_unless_present = "command", value_parser = bytes())]
+    name: Option<Bytes>,
     /// Value that others can read, such as an address
-    #[arg(required_unless_present = "observe", allow_negative_numbers = true, value_parser = bytes())]
-    pub(crate) value: Option<Bytes>,
+    #[arg(required_unless_present_any = ["observe", "text", "command"], allow_negative_numbers = true, value_parser = bytes())]
+    value: Option<Bytes>,
+    /// The value, which may be any text
+    #[arg(long = "value", conflicts_with = "value", allow_hyphen_values = true, value_parser = bytes())]
+    text: Option<Bytes>,
     /// Step down if the leadership is not renewed for this long
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_lease_ttl)]
     ttl: Duration,
+    /// Wait at most this long to become leader, then exit with 4
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    wait: Option<Duration>,
     /// Print the leader and every change
-    #[arg(long, conflicts_with_all = ["value", "ttl"])]
+    #[arg(long, conflicts_with_all = ["value", "text", "ttl", "wait"])]
     observe: bool,
+    /// Command to run while leading, after VALUE and --
+    #[arg(last = true, value_name = "CMD", value_parser = bytes())]
+    command: Vec<Bytes>,
+}
+
+/// The arguments without a flag.
+struct Words<'a> {
+    namespace: &'a str,
+    name: &'a str,
+    value: Option<&'a Bytes>,
+    command: &'a [Bytes],
+}
+
+impl Args {
+    /// `--` starts a command only after the value. Before it, it only ends the options, as in `elect NS NAME -- -x`.
+    fn words(&self) -> Option<Words<'_>> {
+        let has_command = self.value.is_some() || self.text.is_some() && self.name.is_some();
+        let (rest, command) =
+            self.command
+                .split_at(if has_command { 0 } else { self.command.len() });
+        let given = [&self.namespace, &self.name, &self.value]
+            .into_iter()
+            .flatten();
+        let mut all = given.chain(rest).chain(&self.text);
+        let words = Words {
+            namespace: str::from_utf8(all.next()?).ok()?,
+            name: str::from_utf8(all.next()?)
+                .ok()
+                .filter(|it| !it.is_empty())?,
+            value: all.next(),
+            command,
+        };
+        (all.next().is_none() && words.value.is_none() == self.observe).then_some(words)
+    }
+
+    pub(crate) fn value(&self) -> Option<&Bytes> {
+        self.words()?.value
+    }
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
+    let words = args.words().ok_or_else(|| {
+        Failure::usage(
+            "an election needs a namespace, a name, and either a value or --observe",
+            "to run a command, write `raftctl elect NS NAME VALUE -- CMD`",
+        )
+    })?;
     let client = invocation.connect().await?;
-    let mut signals = Signals::listen()?;
     let claim = Claim {
         output: &invocation.output,
-        what: "election",
-        namespace: &args.namespace,
-        name: &args.name,
+        kind: Kind::Election,
+        namespace: words.namespace,
+        name: words.name,
         ttl: args.ttl,
     };
-    let Some(value) = &args.value else {
-        return observe(&claim, &client, &mut signals).await;
+    let Some(value) = words.value else {
+        return observe(&claim, &client, &mut Signals::listen()?).await;
     };
-    let acquired = claim.acquire(&client, value.clone(), None, &mut signals);
-    let contender = acquired.await?;
-    claim.hold(contender, value, &mut signals).await
+    if args.name.is_some() && words.command.len() < args.command.len() && !value.starts_with(b"-") {
+        invocation
+            .output
+            .note("the word after -- is the value; to run it, give a value before --");
+    }
+    claim.hold(&client, value, args.wait, words.command).await
 }
 
 /// Prints the leader and every change.

@@ -2,8 +2,9 @@
 
 use std::io::{self, IsTerminal};
 
+use bytes::Bytes;
 use common::{
-    Client, Error,
+    Client, Error, Rejection,
     json::{Bloom, Collection},
     types::{Consistency, Entry, Get, Moment, ReadQuery, Staleness},
 };
@@ -15,9 +16,9 @@ use super::{
     hll,
 };
 use crate::{
-    cli::args::{KeyArgs, PastArgs, ReadArgs},
+    cli::args::{KeyArgs, PastArgs, ReadArgs, bytes},
     output::{
-        Exit, Failure, Format, Record, Tone, Value,
+        Exit, Failure, Format, Output, Record, Tone, Value,
         text::{base64, escape_for_terminal, hex},
     },
 };
@@ -33,15 +34,7 @@ heard from a leader.
 For a list, set, sorted set or stream, it prints 100 elements, and the token for --page on stderr. \
 --meta prints the key instead. A large hash is JSON up to 8 MiB, unless you add --limit or --all. \
 Plain output of an element: VALUE, with SCORE in a sorted set; FIELD, VALUE in a hash; ID and each \
-FIELD, VALUE in a stream.
-
-Examples:
-  raftctl get default greeting
-  raftctl get default greeting --at 10m
-  raftctl get default jobs --all -o json
-  raftctl get default logo > logo.png
-  raftctl get default greeting -o json | jq -r .value
-  raftctl get default greeting --consistency stale --max-age 2s";
+FIELD, VALUE in a stream.";
 
 /// The arguments of `raftctl get`.
 #[derive(clap::Args, Debug)]
@@ -49,6 +42,9 @@ Examples:
 pub(crate) struct Args {
     #[command(flatten)]
     at: KeyArgs,
+    /// Print this text and succeed if the key or its namespace does not exist
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true, value_parser = bytes(), conflicts_with_all = ["meta", "hex", "base64", "limit", "page", "all"])]
+    default: Option<Bytes>,
     /// Also print revision, version, TTL and lease
     #[arg(long, conflicts_with_all = ["limit", "page", "all"])]
     meta: bool,
@@ -77,7 +73,22 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     if args.page.is_given() {
         return print_elements().await;
     }
-    let reply = client.get_or_describe(&get, moment, consistency).await?;
+    let reply = client.get_or_describe(&get, moment, consistency).await;
+    if let Some(default) = &args.default
+        && let Ok(None) | Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) =
+            reply.as_ref().map(|it| &it.entry)
+    {
+        if let Err(error) = &reply {
+            // The name may be a typo.
+            output.remark(&format!("{error}; using the default"));
+        }
+        let record = args.at.record().json("value", default);
+        return match output.format() {
+            Format::Json => output.print(&record.json("default", json!(true))),
+            _ => print_value(default, output),
+        };
+    }
+    let reply = reply?;
     let Some(entry) = reply.entry else {
         let failure = Failure::key_not_found(namespace, key);
         if moment.is_none() {
@@ -107,8 +118,14 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     }
     match value {
         Value::Text(text) => output.raw(text + "\n"),
-        _ if io::stdout().is_terminal() => output.raw(escape_for_terminal(&entry.value) + "\n"),
-        _ => output.raw(&entry.value),
+        _ => print_value(&entry.value, output),
+    }
+}
+
+fn print_value(value: &Bytes, output: &Output) -> Result<(), Failure> {
+    match io::stdout().is_terminal() {
+        true => output.raw(escape_for_terminal(value) + "\n"),
+        false => output.raw(value),
     }
 }
 

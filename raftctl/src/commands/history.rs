@@ -2,18 +2,18 @@
 
 use bytes::Bytes;
 use common::{
-    Error, Rejection,
+    Client, Error, Rejection,
     client::Namespace,
     json::{
         self,
         time::{date, date_in_seconds},
     },
-    types::{EventKind, PastChange, Revision},
+    types::{EventKind, Get, Moment, PastChange, Revision},
 };
 
 use super::Invocation;
 use crate::{
-    cli::args::{ReadArgs, bytes, parse_page},
+    cli::args::{ReadArgs, bytes, parse_page, parse_state},
     output::{
         self, Exit, Failure, Format, Record, Table, Tone, Value,
         diff::{self, Kind, Line},
@@ -32,13 +32,7 @@ If --limit leaves more changes, the token for --page is printed on stderr. For a
 the name purge, write `raftctl history -- purge`.
 
 Plain output: REVISION, TIME, USER, KIND, KEY, VERSION, SIZE. With --diff, VALUE and PREVIOUS \
-follow.
-
-Examples:
-  raftctl history config
-  raftctl history config app.toml --diff
-  raftctl history config --prefix user/ --deleted
-  raftctl history config --revision 1207";
+follow.";
 
 const PURGE: &str = "\
 Current values stay. To remove a secret, delete or overwrite its key first, then purge. Erased \
@@ -49,12 +43,7 @@ a secret that has leaked.
 Without KEY or --all, --wait erases nothing more. Use that to wait again, or after `ns delete` or \
 `--history off`.
 
-Plain output: REVISION.
-
-Examples:
-  raftctl history purge config db/password
-  raftctl history purge config --all --wait
-  raftctl history purge config --wait";
+Plain output: REVISION.";
 
 /// The arguments of `raftctl history`.
 #[derive(clap::Args, Debug)]
@@ -79,6 +68,9 @@ pub(crate) struct Args {
     /// List only the changes of this revision
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     revision: Option<Revision>,
+    /// List only the changes after this moment, such as 10m, '2026-11-24 17:32' or 1207
+    #[arg(long, value_name = "WHEN", conflicts_with = "revision", value_parser = parse_state)]
+    since: Option<Moment>,
     /// List only deletes and expiries of keys that do not exist now
     #[arg(long)]
     deleted: bool,
@@ -147,7 +139,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
 async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let consistency = args.read.consistency()?;
-    let space = invocation.connect().await?.namespace(namespace);
+    let client = invocation.connect().await?;
+    let space = client.namespace(namespace);
+    let after = revision_since(args, namespace, &client).await?;
     let mut request = match &args.key {
         Some(key) => space.key_history(key.clone()),
         None => space.history(args.prefix.clone().unwrap_or_default()),
@@ -174,7 +168,15 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
         let left = limit.map_or(0, |limit| limit - printed);
         request = request.limit(u32::try_from(left).unwrap_or(u32::MAX));
         let page = request.clone().await;
-        let page = page.map_err(|error| failure(error, args.revision))?;
+        let mut page = page.map_err(|error| failure(error, args.revision))?;
+        if let Some(end) = page
+            .changes
+            .iter()
+            .position(|it| Some(it.event.revision) <= after)
+        {
+            page.changes.truncate(end);
+            page.next = None;
+        }
         if args.diff && is_table {
             for (index, change) in (printed..).zip(&page.changes) {
                 let gap = if index == 0 { "" } else { "\n" };
@@ -193,6 +195,17 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
                 output.next_page(&base64(&next));
                 return Ok(());
             }
+            None if after.is_some_and(|after| after < page.oldest) => {
+                let (since, oldest) = (since(page.since_ms), page.oldest);
+                output.remark(&format!(
+                    "the history has only the changes since {since} (revision {oldest})"
+                ));
+                return Ok(());
+            }
+            None if printed == 0 && is_table && after.is_some() => {
+                output.note("no such changes since then");
+                return Ok(());
+            }
             None if printed == 0 && is_table => {
                 let (since, oldest) = (since(page.since_ms), page.oldest);
                 output.note(&format!(
@@ -202,6 +215,29 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
             }
             None => return Ok(()),
         }
+    }
+}
+
+/// Returns the revision of `--since`. The cluster converts a time, so the clock of this machine has no effect.
+async fn revision_since(
+    args: &Args,
+    namespace: &str,
+    client: &Client,
+) -> Result<Option<Revision>, Failure> {
+    let moment = match args.since {
+        None => return Ok(None),
+        Some(Moment::Revision(revision)) => return Ok(Some(revision)),
+        Some(moment) => moment,
+    };
+    // Any key that the user may read will do, and a missing one is the cheapest.
+    let prefix = args.key.as_deref().or(args.prefix.as_deref());
+    let get = Get::new(namespace, [prefix.unwrap_or_default(), b"\0"].concat());
+    match client.read_at(get, moment, args.read.consistency()?).await {
+        Ok(reply) => Ok(Some(reply.revision)),
+        Err(Error::RevisionUnavailable {
+            is_future: false, ..
+        }) => Ok(Some(0)),
+        Err(error) => Err(failure(error, None)),
     }
 }
 

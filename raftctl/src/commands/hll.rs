@@ -18,26 +18,15 @@ const ADD: &str = "\
 The key is created if it does not exist. It needs at most 12 KiB, however many elements it has. \
 Without elements on the command line, each line of a pipe is one.
 
-Plain output: ELEMENTS (as given, duplicates included), REVISION.
-
-Examples:
-  raftctl hll add default visitors/monday 10.0.0.7 10.0.0.8
-  cut -d' ' -f1 access.log | raftctl hll add default visitors/monday";
+Plain output: ELEMENTS (as given, duplicates included), REVISION.";
 
 const COUNT: &str = "\
-The result is approximate, with a standard error of 0.81 %. An element in several keys counts once.
-
-Examples:
-  raftctl hll count default visitors/monday
-  raftctl hll count default visitors/monday visitors/tuesday";
+The result is approximate, with a standard error of 0.81 %. An element in several keys counts once.";
 
 const MERGE: &str = "\
 Adds all elements of the other keys to the first one, which is created if it does not exist.
 
-Plain output: REVISION.
-
-Examples:
-  raftctl hll merge default visitors/week visitors/monday visitors/tuesday";
+Plain output: REVISION.";
 
 /// The subcommands of `raftctl hll`.
 #[derive(clap::Subcommand, Debug)]
@@ -50,6 +39,9 @@ pub(crate) enum Command {
         /// Elements; by default, read the lines of a pipe
         #[arg(value_name = "ELEMENT", allow_negative_numbers = true, value_parser = bytes())]
         elements: Vec<Bytes>,
+        /// An element, which may be any text; can be repeated
+        #[arg(long = "value", value_name = "TEXT", conflicts_with = "elements", allow_hyphen_values = true, value_parser = bytes())]
+        texts: Vec<Bytes>,
         /// Keep the exact bytes of each line, also blank lines and carriage returns
         #[arg(long)]
         raw: bool,
@@ -82,8 +74,13 @@ pub(crate) enum Command {
 pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     match command {
-        Command::Add { at, elements, raw } => {
-            let mut parts = input::items(elements, *raw)?;
+        Command::Add {
+            at,
+            elements,
+            texts,
+            raw,
+        } => {
+            let mut parts = input::items(&[&elements[..], texts].concat(), *raw)?;
             let (mut all, mut given) = (HyperLogLog::new(), 0);
             while let Some(part) = parts.recv().await {
                 let part = part?;

@@ -9,7 +9,7 @@ use common::{
     },
 };
 
-use super::Invocation;
+use super::{Invocation, idempotent::IfExists};
 use crate::{
     cli::args::{ReadArgs, parse_lease, parse_lease_ttl},
     output::{
@@ -23,12 +23,7 @@ const MIN_PAUSE: Duration = Duration::from_millis(200);
 
 const GRANT: &str = "\
 Keys written with --lease ID expire together with the lease. A lease expires unless it is kept \
-alive within its TTL.
-
-Examples:
-  id=$(raftctl lease grant 30s -o plain | cut -f 1)
-  raftctl put default workers/n1 up --lease $id
-  raftctl lease keepalive $id --follow";
+alive within its TTL.";
 
 const KEEPALIVE: &str = "\
 If the lease has expired, the exit code is 3 and its keys are gone.
@@ -63,6 +58,8 @@ pub(crate) enum Command {
         /// Lease
         #[arg(value_parser = parse_lease)]
         id: LeaseId,
+        #[command(flatten)]
+        missing: IfExists,
     },
     /// List leases
     ///
@@ -88,6 +85,14 @@ pub(crate) enum Command {
 }
 
 pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
+    let result = execute(command, invocation).await;
+    match command {
+        Command::Revoke { missing, .. } => missing.apply(result, &invocation.output),
+        _ => result,
+    }
+}
+
+async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let client = invocation.connect().await?;
     match command {
@@ -105,7 +110,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
                 false => Ok(()),
             }
         }
-        Command::Revoke { id } => {
+        Command::Revoke { id, .. } => {
             let reply = client.write(RevokeLease { id: *id }).await?;
             let record = Record::new()
                 .json("id", Value::Id(*id))

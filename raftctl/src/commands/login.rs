@@ -9,7 +9,8 @@ use crate::{
         credentials::{parse_token, warn_if_overridden},
         endpoint::parse_endpoint,
     },
-    output::{Failure, text::escape},
+    output::{Exit, Failure, text::escape},
+    system::input,
 };
 
 /// The arguments of `raftctl login`.
@@ -29,15 +30,31 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     // A damaged file must fail before the user types a token.
     Contexts::load()?;
     let given = invocation.credentials.as_ref().and_then(Credentials::token);
-    let token = match given {
+    let mut token = match given {
         Some(token) => Some(token.clone()),
         None => ask(&args.endpoint, invocation).await?,
     };
-    let credentials = token.clone().map(Credentials::new);
-    let client = invocation
-        .connect_with(|config| config.credentials = credentials)
-        .await?;
-    let sender = whoami::sender(&client).await?;
+    let enter = async |token: Option<Token>| {
+        let credentials = token.map(Credentials::new);
+        let client = invocation
+            .connect_with(|config| config.credentials = credentials)
+            .await?;
+        Ok::<_, Failure>((whoami::sender(&client).await?, client))
+    };
+    let (sender, client) = match enter(token.clone()).await {
+        // Only now: with an open cluster, stdin may belong to the script, or never end.
+        Err(failure)
+            if token.is_none() && failure.exit() == Exit::NOT_PERMITTED && input::is_offered() =>
+        {
+            let line = input::first_line().await?.ok_or(failure)?;
+            token = Some(parse_token(
+                String::from_utf8_lossy(&line).trim(),
+                "standard input",
+            )?);
+            enter(token.clone()).await?
+        }
+        entered => entered?,
+    };
     let mut endpoints = client.addresses();
     // The given address may be the only one that works from here.
     endpoints.retain(|address| *address != args.endpoint);

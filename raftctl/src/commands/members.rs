@@ -13,7 +13,7 @@ use common::{
 };
 use serde_json::json;
 
-use super::{Invocation, token};
+use super::{Invocation, idempotent::IfExists, token};
 use crate::{
     cli::args::parse_duration,
     cluster::{
@@ -86,6 +86,8 @@ pub(crate) enum Command {
         /// Remove the member even if the cluster loses its quorum
         #[arg(long)]
         force: bool,
+        #[command(flatten)]
+        missing: IfExists,
     },
     /// Make a learner a voter once it has caught up
     Promote {
@@ -185,7 +187,14 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             let old = replace.as_ref().map(|name| cluster.find(name));
             changes.invite(old.transpose()?).await
         }
-        Command::Remove { member, force } => changes.remove(cluster.find(member)?, *force).await,
+        Command::Remove {
+            member,
+            force,
+            missing,
+        } => {
+            let remove = async { changes.remove(cluster.find(member)?, *force).await };
+            missing.apply(remove.await, &invocation.output)
+        }
         Command::Promote { member, wait } => {
             changes.promote(cluster.find(member)?, wait.time()).await
         }
@@ -296,18 +305,17 @@ impl Changes<'_> {
             option("join", &contact.peer_address)
         );
         if old.is_some() && self.invocation.credentials.is_none() {
-            let message = "this cluster is open, and needs no tokens";
-            return Err(
-                Failure::new(Exit::PRECONDITION, "open_cluster", message).with_hint(format!(
-                    "start the new node with its addresses and `{command}`"
-                )),
+            output.note(
+                "run this with an empty data directory, and add the node's --listen and --peer-listen; \
+                 beyond loopback, this open cluster also needs --insecure",
             );
+        } else {
+            let ca = token::authority(TokenKind::Join, self.invocation).await?;
+            let token = token::create(ca, None, "", Some(INVITATION), self.invocation).await?;
+            command += &option("token", token.reveal());
+            output.note("run this on the machine of the new member within 1 h");
         }
-        let ca = token::authority(TokenKind::Join, self.invocation).await?;
-        let token = token::create(ca, None, "", Some(INVITATION), self.invocation).await?;
-        command += &option("token", token.reveal());
         let record = Record::new().field("command", &command);
-        output.note("run this on the machine of the new member within 1 h");
         output.print_as(&record, || format!("{command}\n"))
     }
 

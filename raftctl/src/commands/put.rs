@@ -18,22 +18,12 @@ use crate::{
 
 const DETAILS: &str = "\
 A value is stored exactly as given; a pipe's last newline is part of it. It may begin with a \
-dash. Put a value that begins with two dashes, such as --yes, after --.
+dash. In a script, use --value=TEXT, which is safe for any text.
 
 If a condition does not hold, nothing is written and the exit code is 4. The error shows the \
 key's current version and revision.
 
-Plain output: REVISION, VERSION. With --prev, the previous entry follows as in `raftctl ls`.
-
-Examples:
-  raftctl put default greeting hello
-  raftctl put default offset -5
-  raftctl put default flags -- --yes
-  raftctl put default logo --file logo.png
-  date | raftctl put default now
-  raftctl put default code 4711 --ttl 5m
-  raftctl put default config v2 --if-version 3
-  raftctl put default owner n1 --if-absent --lease 1150";
+Plain output: REVISION, VERSION. With --prev, the previous entry follows as in `raftctl ls`.";
 
 /// The arguments of `raftctl put`.
 #[derive(clap::Args, Debug)]
@@ -44,6 +34,9 @@ pub(crate) struct Args {
     /// Value; - reads stdin. By default, read a pipe or prompt on a terminal
     #[arg(allow_negative_numbers = true, value_parser = bytes())]
     pub(crate) value: Option<Bytes>,
+    /// Store exactly this text, even -, and never read stdin
+    #[arg(long = "value", conflicts_with_all = ["value", "file"], allow_hyphen_values = true, value_parser = bytes())]
+    text: Option<Bytes>,
     /// Read the value from a file
     #[arg(long, value_name = "FILE", conflicts_with = "value")]
     file: Option<PathBuf>,
@@ -97,6 +90,9 @@ async fn read_stdin(invocation: &Invocation) -> Result<Bytes, Failure> {
 }
 
 async fn read_value(args: &Args, invocation: &Invocation) -> Result<Bytes, Failure> {
+    if let Some(text) = &args.text {
+        return Ok(text.clone());
+    }
     if args.file.is_some() {
         return input::open(args.file.as_deref())?.read("value").await;
     }
@@ -106,7 +102,9 @@ async fn read_value(args: &Args, invocation: &Invocation) -> Result<Bytes, Failu
         None => {}
     }
     if io::stdin().is_terminal() {
-        let prompt = format!("Value of {}", quote(&args.at.key));
+        // The user may have meant `put KEY VALUE`.
+        let (namespace, key) = (quote(&args.at.namespace), quote(&args.at.key));
+        let prompt = format!("Value of {key} in the namespace {namespace}");
         if let Some(typed) = invocation.prompt.value(prompt).await? {
             return Ok(typed.into());
         }
@@ -115,6 +113,6 @@ async fn read_value(args: &Args, invocation: &Invocation) -> Result<Bytes, Failu
     }
     Err(Failure::usage(
         "the value is missing",
-        "give it as an argument (\"\" is the empty value), with --file, or through a pipe",
+        "use `raftctl put NS KEY VALUE` (\"\" is the empty value), --file, or a pipe",
     ))
 }

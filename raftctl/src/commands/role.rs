@@ -4,6 +4,7 @@ use common::types::Grantee;
 
 use super::{
     Invocation,
+    idempotent::IfExists,
     user::{list, remove, set},
 };
 use crate::{
@@ -35,6 +36,8 @@ pub(crate) enum Command {
     Rm {
         /// Role
         name: String,
+        #[command(flatten)]
+        missing: IfExists,
     },
 }
 
@@ -42,9 +45,10 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
     match command {
         Command::Set { name, grants } => set(Grantee::Role(name.clone()), grants, invocation).await,
         Command::Ls => list(false, invocation).await,
-        Command::Rm { name } => {
+        Command::Rm { name, missing } => {
             let role = Grantee::Role(name.clone());
-            remove(role, ", and its users lose its grants", invocation).await
+            let removed = remove(role, ", and its users lose its grants", invocation).await;
+            missing.apply(removed, &invocation.output)
         }
     }
 }

@@ -8,7 +8,7 @@ use common::{
     types::{ChangeAccess, CreateToken, ListAccess, TokenInfo},
 };
 
-use super::Invocation;
+use super::{Invocation, idempotent::IfExists};
 use crate::output::{Exit, Failure, Output, Record, Tone, Value};
 
 /// The subcommands of `raftctl token`.
@@ -40,10 +40,20 @@ pub(crate) enum Command {
     Rm {
         /// Id, as `raftctl token ls` prints it
         id: TokenId,
+        #[command(flatten)]
+        missing: IfExists,
     },
 }
 
 pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
+    let result = execute(command, invocation).await;
+    match command {
+        Command::Rm { missing, .. } => missing.apply(result, &invocation.output),
+        _ => result,
+    }
+}
+
+async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let client = invocation.connect().await?;
     match command {
@@ -60,7 +70,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             let list = client.read(ListAccess, Default::default()).await?;
             output.table(list.tokens.iter().map(token))
         }
-        Command::Rm { id } => {
+        Command::Rm { id, .. } => {
             client.write(ChangeAccess::RemoveToken(*id)).await?;
             let record = Record::new().field("id", id.to_string());
             output.done_as(&record, format!("revoked token {id}"))

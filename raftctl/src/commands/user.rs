@@ -9,7 +9,11 @@ use common::{
 };
 use serde_json::json;
 
-use super::{Invocation, token};
+use super::{
+    Invocation,
+    idempotent::{IfExists, IfNotExists},
+    token,
+};
 use crate::{
     cli::args::{GRANTS, GrantsArgs},
     output::{Failure, Record, Tone},
@@ -32,6 +36,8 @@ pub(crate) enum Command {
         /// When the token expires [default: never]
         #[arg(long, value_name = "DURATION", value_parser = parse_ttl)]
         expires: Option<Duration>,
+        #[command(flatten)]
+        existing: IfNotExists,
     },
     /// Change the grants of a user
     ///
@@ -53,15 +59,27 @@ pub(crate) enum Command {
     Rm {
         /// User
         name: String,
+        #[command(flatten)]
+        missing: IfExists,
     },
 }
 
 pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
+    let result = execute(command, invocation).await;
+    match command {
+        Command::Add { existing, .. } => existing.apply(result, &invocation.output),
+        Command::Rm { missing, .. } => missing.apply(result, &invocation.output),
+        _ => result,
+    }
+}
+
+async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
     match command {
         Command::Add {
             name,
             grants,
             expires,
+            ..
         } => {
             let ca = token::authority(TokenKind::Client, invocation).await?;
             let set = SetGrants {
@@ -88,7 +106,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
         }
         Command::Set { name, grants } => set(Grantee::User(name.clone()), grants, invocation).await,
         Command::Ls => list(true, invocation).await,
-        Command::Rm { name } => {
+        Command::Rm { name, .. } => {
             let user = Grantee::User(name.clone());
             remove(user, " and revokes its tokens", invocation).await
         }

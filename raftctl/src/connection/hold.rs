@@ -5,17 +5,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::{Client, Error, Rejection, client::Contender};
 
-use super::{follow::Outage, typo};
+use super::{
+    follow::Outage,
+    tenure::{self, Kind, RELEASE_TIMEOUT, Tenure},
+    typo,
+};
 use crate::{
     output::{
-        self, Exit, Failure, Output, Record, Tone, Value,
+        Exit, Failure, Output, Record, Tone, Value,
         text::{exact, quote},
     },
     system::signals::Signals,
 };
-
-/// How long a release may delay the exit. The lease expires anyway.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The pause before a failed request is repeated.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -23,8 +24,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// A name that only one process holds at a time.
 pub(crate) struct Claim<'a> {
     pub(crate) output: &'a Output,
-    /// "lock" or "election".
-    pub(crate) what: &'static str,
+    pub(crate) kind: Kind,
     pub(crate) namespace: &'a str,
     pub(crate) name: &'a str,
     pub(crate) ttl: Duration,
@@ -32,7 +32,15 @@ pub(crate) struct Claim<'a> {
 
 impl Claim<'_> {
     pub(crate) fn title(&self) -> String {
-        format!("{} {}", self.what, quote(self.name))
+        self.tenure().title()
+    }
+
+    fn tenure(&self) -> Tenure<'_> {
+        Tenure {
+            kind: self.kind,
+            name: self.name.as_bytes(),
+            ttl: self.ttl,
+        }
     }
 
     /// Waits until the name is held, at most `wait` if another process holds it. A signal ends the
@@ -40,7 +48,7 @@ impl Claim<'_> {
     ///
     /// # Errors
     /// If the wait times out, the lease is lost, or the cluster rejects the request.
-    pub(crate) async fn acquire(
+    async fn acquire(
         &self,
         client: &Client,
         value: Bytes,
@@ -129,27 +137,15 @@ impl Claim<'_> {
         })
     }
 
-    /// Gives up the place, unless that takes too long or another signal arrives.
-    pub(crate) async fn release(&self, contender: Contender, signals: &mut Signals) {
-        let problem = tokio::select! {
-            released = tokio::time::timeout(RELEASE_TIMEOUT, contender.release()) => match released {
-                Ok(Ok(())) => return,
-                Ok(Err(error)) => error.to_string(),
-                Err(_) => "the cluster does not respond".to_owned(),
-            },
-            _ = signals.next() => "interrupted".to_owned(),
-        };
-        let (title, ttl) = (self.title(), exact(self.ttl));
-        output::warning(&format!(
-            "{title} was not released ({problem}); it expires within {ttl}"
-        ));
+    async fn release(&self, contender: Contender, signals: &mut Signals) {
+        self.tenure().release(contender.release(), signals).await;
     }
 
     /// Returns the failure if the lease has expired.
-    pub(crate) fn lost(&self) -> Failure {
+    fn lost(&self) -> Failure {
         let (title, ttl) = (self.title(), exact(self.ttl));
         let message = format!(
-            "{title} was lost: its lease was not renewed for {ttl}, or was removed by a revocation or a restore"
+            "{title} was lost: its lease was not renewed for {ttl}, or its key was removed by a delete, a revocation or a restore"
         );
         Failure::new(Exit::ERROR, "lease_lost", message).with_hint(
             "a longer --ttl outlasts a longer outage; `raftctl status` shows the cluster",
@@ -167,30 +163,45 @@ impl Claim<'_> {
             .tone(Tone::Accent)
     }
 
-    /// Prints the holder, and holds the name until a signal arrives.
+    /// Waits for the name, and holds it while a command runs. Without one, prints the holder, and holds the name
+    /// until a signal arrives.
     ///
     /// # Errors
-    /// Always: the signal, or that the lease is lost.
+    /// Those of [`Claim::acquire`] and [`Tenure::run`].
     pub(crate) async fn hold(
         &self,
-        contender: Contender,
+        client: &Client,
         value: &Bytes,
-        signals: &mut Signals,
+        wait: Option<Duration>,
+        command: &[Bytes],
     ) -> Result<(), Failure> {
-        let record = self.record(Some((contender.token(), contender.key(), value)));
-        let printed = self
-            .output
-            .print(&record)
-            .and_then(|()| self.output.flush());
-        if let Err(failure) = printed {
-            self.release(contender, signals).await;
-            return Err(failure);
+        let signals = &mut Signals::listen_to_all()?;
+        let contender = self.acquire(client, value.clone(), wait, signals).await?;
+        let (token, key) = (contender.token(), contender.key());
+        let mut command = tenure::command(command);
+        if let Some(command) = &mut command {
+            command
+                .env("RAFTNODE_FENCING_TOKEN", token.to_string())
+                .env("RAFTNODE_LOCK_KEY", &*String::from_utf8_lossy(key))
+                .env("RAFTNODE_LOCK_NAMESPACE", self.namespace)
+                .env("RAFTNODE_LOCK_NAME", self.name);
+        } else {
+            let printed = self.output.print(&self.record(Some((token, key, value))));
+            if let Err(failure) = printed.and_then(|()| self.output.flush()) {
+                self.release(contender, signals).await;
+                return Err(failure);
+            }
         }
-        let caught = tokio::select! {
-            caught = signals.next() => caught,
-            () = contender.lost() => return Err(self.lost()),
+        let lost = async |contender: &Contender| {
+            tokio::select! {
+                () = contender.lost() => {}
+                // The next contender gets the name as soon as the key is deleted.
+                () = tenure::missing(client, self.namespace, contender.key()) => {}
+            }
+            self.lost()
         };
-        self.release(contender, signals).await;
-        Err(caught.into())
+        self.tenure()
+            .run(command, signals, contender, lost, Contender::release)
+            .await
     }
 }

@@ -122,6 +122,14 @@ pub(crate) fn items(
     Ok(parts)
 }
 
+/// Returns the first line of stdin that is not blank.
+///
+/// # Errors
+/// If stdin cannot be read.
+pub(crate) async fn first_line() -> Result<Option<Bytes>, Failure> {
+    task::spawn_blocking(|| lines(io::stdin(), false).next().transpose()).await?
+}
+
 fn lines(input: impl Read + 'static, is_raw: bool) -> impl Iterator<Item = Result<Bytes, Failure>> {
     let mut input: BufReader<Box<dyn Read>> = BufReader::new(match is_raw {
         true => Box::new(input),

@@ -11,7 +11,7 @@ use crate::harness::cluster::{Access, Cluster, Raftctl, Run};
 
 /// The subcommands that change nothing in the cluster.
 const READS: &str = "get, ls, count, hll count, bloom check, bloom info, watch, export, exec, lease ls, lease show, \
-    ns ls, ns describe, status, health, members ls, user ls, role ls, token ls, ca show, login, context ls, \
+    ns ls, ns describe, status, health, members ls, user ls, role ls, token ls, ca show, login, logout, context ls, \
     context use, context rm, whoami, leader show, upgrade status, snapshot save, snapshot verify, \
     backup schedule ls, backup ls, backup verify, slow, clients, debug bundle, completion, version, diff";
 
@@ -38,6 +38,7 @@ const SEVERAL_REQUESTS: &[(&str, &str, Option<&str>)] = &[
     ("lock", "shop b:lock -- true", None),
     // It would not end if it won. The value exceeds a limit after the lease was granted.
     ("elect", "tiny a:leader too-long", None),
+    ("register", "tiny a:service too-long -- true", None),
     ("del", "shop --prefix a:gone", None),
     ("undo", "shop --prefix a:gone", None),
     ("bench put", BENCH, Some("keys of the benchmark")),
@@ -73,7 +74,11 @@ const BENCH: &str = "--namespace load --keys 5 --clients 1 --warmup 0s --duratio
 
 /// Returns the subcommands below `path` that have no subcommands.
 fn leaves(path: &[&str]) -> Vec<String> {
-    let help = Raftctl::new("").run(&[path, &["-h"]].concat()).text();
+    let line = match path {
+        [] => vec!["help", "commands"],
+        _ => [path, &["-h"]].concat(),
+    };
+    let help = Raftctl::new("").run(&line).text();
     let Some((_, listed)) = help.split_once("\nCommands:\n") else {
         return vec![path.join(" ")];
     };

@@ -14,7 +14,10 @@ use common::{
     },
 };
 
-use super::Invocation;
+use super::{
+    Invocation,
+    idempotent::{IfExists, IfNotExists},
+};
 use crate::{
     cli::args::ReadArgs,
     cluster::quota,
@@ -30,12 +33,7 @@ use history::{Histories, HistoryArgs};
 const NEARLY_FULL: u64 = 80;
 
 const CREATE: &str = "\
-A new namespace keeps a history of 24 hours and at most 64 MiB, unless it has a default TTL.
-
-Examples:
-  raftctl ns create bank
-  raftctl ns create config --history 30d
-  raftctl ns create cache --max-keys 100000 --max-bytes 64MiB --default-ttl 10m";
+A new namespace keeps a history of 24 hours and at most 64 MiB, unless it has a default TTL.";
 
 const SET: &str = "\
 Settings that are not named stay as they are. Existing keys stay, even beyond a new limit. A new \
@@ -43,12 +41,7 @@ default TTL applies to later writes. --history and --history-bytes turn the hist
 limits erase its oldest changes, and --history off erases all.
 
 With --large-hashes, a hash of a Redis client becomes a collection beyond 128 fields. Its changes \
-are then fast at any size, but watches and the history lack its fields.
-
-Examples:
-  raftctl ns set cache --max-keys 200000
-  raftctl ns set config --history 7d --history-bytes 256MiB
-  raftctl ns set cache --max-bytes none --default-ttl none";
+are then fast at any size, but watches and the history lack its fields.";
 
 /// The subcommands of `raftctl ns`.
 #[derive(clap::Subcommand, Debug)]
@@ -60,6 +53,8 @@ pub(crate) enum Command {
         name: String,
         #[command(flatten)]
         settings: SettingsArgs,
+        #[command(flatten)]
+        existing: IfNotExists,
     },
     /// List namespaces
     ///
@@ -106,6 +101,8 @@ pub(crate) enum Command {
         /// Namespace
         #[arg(value_name = "NS")]
         name: String,
+        #[command(flatten)]
+        missing: IfExists,
     },
 }
 
@@ -168,6 +165,15 @@ fn parse<T>(text: &str, limit: impl Fn(&str) -> Result<T, String>) -> Result<Cha
 }
 
 pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
+    let result = execute(command, invocation).await;
+    match command {
+        Command::Create { existing, .. } => existing.apply(result, &invocation.output),
+        Command::Delete { missing, .. } => missing.apply(result, &invocation.output),
+        _ => result,
+    }
+}
+
+async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     if let Command::Create { settings, .. } | Command::Set { settings, .. } = command {
         settings.history.check()?;
@@ -180,6 +186,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
         Command::Create {
             name,
             settings: args,
+            ..
         } => {
             let mut settings = NamespaceSettings::default();
             args.max_keys
@@ -294,7 +301,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
                 ),
             )
         }
-        Command::Delete { name } => {
+        Command::Delete { name, .. } => {
             let mut only_if_empty = false;
             if !invocation.prompt.assumes_yes() {
                 let describe = DescribeNamespace { name: name.clone() };

@@ -1,0 +1,202 @@
+//! `raftctl register`: keeps a key stored while a command runs.
+//!
+//! Only the first write replaces a value, so two processes with one key do not fight over it. The key is removed
+//! through its lease, so the key of a successor stays.
+
+use std::{cell::Cell, time::Duration};
+
+use bytes::Bytes;
+use common::{
+    Client, Error, Rejection,
+    types::{LeaseId, Lifetime, Put},
+};
+
+use super::Invocation;
+use crate::{
+    cli::args::{KeyArgs, bytes, parse_lease_ttl},
+    connection::{
+        follow::Outage,
+        tenure::{self, Kind, Tenure},
+        typo,
+    },
+    output::{Failure, Output, Value, text::quote},
+    system::signals::Signals,
+};
+
+/// The pause before a failed request is repeated, and between two writes of the key.
+const PAUSE: Duration = Duration::from_millis(250);
+
+const DETAILS: &str = "\
+Stores the key, runs CMD, and removes the key when CMD exits. CMD gets the signals of raftctl, and \
+raftctl exits with the exit code of CMD. If raftctl is killed, CMD ends and the key expires.
+
+An outage never stops CMD. If the key expires or is deleted, raftctl stores it again. If somebody \
+else overwrites it, that value stays.
+
+Without CMD, raftctl keeps the key until Ctrl-C. Plain output: REVISION, LEASE.";
+
+/// The arguments of `raftctl register`.
+#[derive(clap::Args, Debug)]
+#[command(after_help = DETAILS)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    at: KeyArgs,
+    /// Value, such as the address of the service
+    #[arg(required_unless_present = "text", allow_negative_numbers = true, value_parser = bytes())]
+    value: Option<Bytes>,
+    /// The value, which may be any text
+    #[arg(long = "value", conflicts_with = "value", allow_hyphen_values = true, value_parser = bytes())]
+    text: Option<Bytes>,
+    /// Expire the key if it is not renewed for this long
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_lease_ttl)]
+    ttl: Duration,
+    /// Command to run, after --
+    #[arg(last = true, value_name = "CMD", value_parser = bytes())]
+    command: Vec<Bytes>,
+}
+
+pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
+    let client = invocation.connect().await?;
+    let mut signals = Signals::listen_to_all()?;
+    let tenure = Tenure {
+        kind: Kind::Registration,
+        name: &args.at.key,
+        ttl: args.ttl,
+    };
+    let lease = tokio::select! {
+        lease = client.grant_lease(args.ttl) => lease?.id,
+        caught = signals.next() => return Err(caught.into()),
+    };
+    let registration = Registration {
+        args,
+        value: args.value.clone().or(args.text.clone()).unwrap_or_default(),
+        lease: Cell::new(lease),
+        client,
+        output: &invocation.output,
+    };
+    let stored = tokio::select! {
+        stored = registration.store() => stored,
+        never = registration.renew() => never,
+        caught = signals.next() => Err(caught.into()),
+    };
+    if stored.is_err() {
+        tenure.release(registration.remove(), &mut signals).await;
+        return stored;
+    }
+    let keep = async |it: &Registration<'_>| {
+        tokio::select! {
+            never = it.renew() => never,
+            never = it.repair() => never,
+        }
+    };
+    let command = tenure::command(&args.command);
+    tenure
+        .run(
+            command,
+            &mut signals,
+            registration,
+            keep,
+            Registration::remove,
+        )
+        .await
+}
+
+struct Registration<'a> {
+    args: &'a Args,
+    value: Bytes,
+    lease: Cell<LeaseId>,
+    client: Client,
+    output: &'a Output,
+}
+
+impl Registration<'_> {
+    /// Writes the key for the first time. A predecessor may have left it behind.
+    async fn store(&self) -> Result<(), Failure> {
+        let KeyArgs { namespace, key } = &self.args.at;
+        let put = Put {
+            lifetime: Lifetime::Lease(self.lease.get()),
+            ..Put::new(namespace, key.clone(), self.value.clone())
+        };
+        let reply = self.client.write(put).await?;
+        if reply.namespace_created {
+            typo::note_created(namespace, &self.client, self.output).await;
+        }
+        if reply.version > 1 {
+            self.output
+                .note(&format!("replaced the value of key {}", quote(key)));
+        }
+        // Otherwise, stdout belongs to the command.
+        if self.args.command.is_empty() {
+            let record = self
+                .args
+                .at
+                .record()
+                .field("revision", Value::Id(reply.revision));
+            self.output
+                .done(&record.field("lease", Value::Id(self.lease.get())))?;
+        }
+        self.output.flush()
+    }
+
+    /// Keeps the current lease alive.
+    async fn renew(&self) -> ! {
+        let every = self.args.ttl / 3;
+        let client = self.client.with_timeout(every);
+        let mut outage = Outage::new("renewing the registration", self.output);
+        loop {
+            tokio::time::sleep(every).await;
+            loop {
+                match client.keep_alive_lease(self.lease.get()).await {
+                    // `repair` replaces a lost lease.
+                    Ok(_) | Err(Error::Rejected(Rejection::LeaseNotFound { .. })) => break,
+                    Err(error) => outage.note(&error),
+                }
+                tokio::time::sleep(PAUSE).await;
+            }
+            outage.over();
+        }
+    }
+
+    /// Writes the key whenever it is missing.
+    async fn repair(&self) -> ! {
+        let KeyArgs { namespace, key } = &self.args.at;
+        let space = self.client.namespace(namespace);
+        let put = || {
+            space
+                .put(key.clone(), self.value.clone())
+                .lease(self.lease.get())
+                .if_absent()
+        };
+        let mut outage = Outage::new("the registration", self.output);
+        loop {
+            tenure::missing(&self.client, namespace, key).await;
+            let stored = async {
+                match put().await {
+                    Err(Error::Rejected(Rejection::LeaseNotFound { .. })) => {
+                        self.lease
+                            .set(self.client.grant_lease(self.args.ttl).await?.id);
+                        put().await
+                    }
+                    stored => stored,
+                }
+            };
+            match stored.await {
+                Ok(_) => {
+                    outage.over();
+                    self.output
+                        .note(&format!("key {} was gone, and is stored again", quote(key)));
+                }
+                Err(Error::Rejected(Rejection::ConditionFailed { .. })) => {}
+                Err(error) => outage.note(&error),
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    async fn remove(self) -> Result<(), Error> {
+        match self.client.revoke_lease(self.lease.get()).await {
+            Ok(_) | Err(Error::Rejected(Rejection::LeaseNotFound { .. })) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+}

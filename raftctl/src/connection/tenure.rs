@@ -1,0 +1,202 @@
+//! Shared by `lock`, `elect` and `register`: runs a command while a lease keeps a key.
+
+use std::{ffi::OsStr, io, os::unix::ffi::OsStrExt, process::Command, time::Duration};
+
+use bytes::Bytes;
+use common::{
+    Client, Error, Rejection,
+    client::{Start, WatchOptions},
+    types::WatchTarget,
+};
+use rustix::process::Signal;
+
+use crate::{
+    output::{
+        self, Exit, Failure,
+        error::reason,
+        text::{exact, quote},
+    },
+    system::{
+        child::{Child, exit_code},
+        signals::{Signals, is_from_terminal},
+    },
+};
+
+/// How long a command may take to exit after SIGTERM.
+const GRACE: Duration = Duration::from_secs(5);
+
+/// How long a release may delay the exit. The lease expires anyway.
+pub(super) const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The longest time between two reads of a key, in case its watch stalls.
+const RECHECK: Duration = Duration::from_secs(10);
+
+/// The pause before a failed watch starts again.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// What a key stands for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Lock,
+    Election,
+    Registration,
+}
+
+/// The time for which this process has a key.
+#[derive(Clone, Copy)]
+pub(crate) struct Tenure<'a> {
+    pub(crate) kind: Kind,
+    pub(crate) name: &'a [u8],
+    pub(crate) ttl: Duration,
+}
+
+/// Returns the command with these words, unless there are none.
+pub(crate) fn command(words: &[Bytes]) -> Option<Command> {
+    let mut words = words.iter().map(|word| OsStr::from_bytes(word));
+    let mut command = Command::new(words.next()?);
+    command.args(words);
+    Some(command)
+}
+
+impl Tenure<'_> {
+    pub(crate) fn title(self) -> String {
+        let kind = match self.kind {
+            Kind::Lock => "lock",
+            Kind::Election => "election",
+            Kind::Registration => "registration",
+        };
+        format!("{kind} {}", quote(self.name))
+    }
+
+    /// Runs a command, or waits for a signal if there is none. Then it gives up `held` with `release`. If `keep`
+    /// returns first, the key is lost, and the command is stopped. Nothing that it has started runs afterwards.
+    ///
+    /// # Errors
+    /// The exit code of the command, the signal, or the result of `keep`.
+    pub(crate) async fn run<T>(
+        self,
+        command: Option<Command>,
+        signals: &mut Signals,
+        held: T,
+        keep: impl AsyncFnOnce(&T) -> Failure,
+        release: impl AsyncFnOnce(T) -> Result<(), Error>,
+    ) -> Result<(), Failure> {
+        let mut keep = Box::pin(keep(&held));
+        let started = match (signals.pending().await, command) {
+            (Some(caught), _) => Err(caught.into()),
+            (None, Some(command)) => self.start(command),
+            (None, None) => tokio::select! {
+                caught = signals.next() => Err(caught.into()),
+                lost = &mut keep => return Err(lost),
+            },
+        };
+        let mut child = match started {
+            Ok(child) => child,
+            Err(failure) => {
+                drop(keep);
+                self.release(release(held), signals).await;
+                return Err(failure);
+            }
+        };
+        let failed = |error| Failure::io("cannot wait for CMD", &error);
+        let exit = loop {
+            tokio::select! {
+                status = child.wait() => break exit_code(status.map_err(failed)?),
+                caught = signals.next() => self.forward(caught, &mut child),
+                lost = &mut keep => {
+                    child.stop(GRACE).await.map_err(failed)?;
+                    return Err(lost);
+                }
+            }
+        };
+        drop(keep);
+        let release = self.release(release(held), signals);
+        // Clients must not find a service that has ended, but the next holder must wait for all processes.
+        if self.kind == Kind::Registration {
+            release.await;
+            child.stop(GRACE).await.map_err(failed)?;
+        } else {
+            child.stop(GRACE).await.map_err(failed)?;
+            release.await;
+        }
+        exit.result()
+    }
+
+    fn start(self, command: Command) -> Result<Child, Failure> {
+        let program = quote(command.get_program().as_bytes());
+        let mut child = Child::start(command).map_err(|error| {
+            output::warning(&format!("cannot run {program}: {}", reason(&error)));
+            // As shells do.
+            let is_missing = error.kind() == io::ErrorKind::NotFound;
+            Failure::Silent(Exit(if is_missing { 127 } else { 126 }))
+        })?;
+        let guarded = match self.kind {
+            Kind::Lock => child.guard(),
+            // A service runs for days.
+            Kind::Election | Kind::Registration => child.start_guard(),
+        };
+        if let Err(error) = guarded {
+            let reason = reason(&error);
+            output::warning(&format!("if raftctl is killed, CMD continues: {reason}"));
+        }
+        Ok(child)
+    }
+
+    /// Sends a request to end to all processes. Another signal, such as one to reload, would kill the workers of
+    /// a service, so only the command gets it.
+    fn forward(self, caught: Signal, child: &mut Child) {
+        let is_hangup = caught == Signal::HUP && self.kind == Kind::Lock;
+        if is_hangup || [Signal::INT, Signal::TERM].contains(&caught) {
+            child.pass_on(caught);
+        } else if !is_from_terminal(caught) {
+            child.send_to_command(caught);
+        }
+    }
+
+    /// Gives up the key, unless that takes too long or another signal arrives.
+    pub(crate) async fn release(
+        self,
+        request: impl Future<Output = Result<(), Error>>,
+        signals: &mut Signals,
+    ) {
+        let problem = tokio::select! {
+            released = tokio::time::timeout(RELEASE_TIMEOUT, request) => match released {
+                Ok(Ok(())) => return,
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => "the cluster does not respond".to_owned(),
+            },
+            _ = signals.next() => "interrupted".to_owned(),
+        };
+        let (title, ttl) = (self.title(), exact(self.ttl));
+        output::warning(&format!(
+            "{title} was not released ({problem}); it expires within {ttl}"
+        ));
+    }
+}
+
+/// Waits until a key does not exist. It outlasts any outage.
+pub(crate) async fn missing(client: &Client, namespace: &str, key: &Bytes) {
+    let space = client.namespace(namespace);
+    loop {
+        let mut watch = client.watch(WatchOptions {
+            namespace: namespace.to_owned(),
+            target: WatchTarget::Key(key.clone()),
+            start: Start::Initial,
+            previous: false,
+            keys_only: true,
+            resync: true,
+        });
+        loop {
+            // The member of the watch may lag, so a read decides.
+            match space.get(key.clone()).await {
+                Ok(None) | Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => return,
+                Ok(Some(_)) => {}
+                Err(_) => break,
+            }
+            if let Ok(Err(_)) = tokio::time::timeout(RECHECK, watch.next()).await {
+                break;
+            }
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
