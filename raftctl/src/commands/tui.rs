@@ -6,11 +6,14 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
+use clap::builder::PossibleValuesParser;
+
 use super::Invocation;
 use crate::{
-    cli::args::{INTERVALS, duration},
+    cli::args::{INTERVALS, bytes, duration},
     output::Failure,
-    tui::{self, Screen, Settings, Theme},
+    tui::{self, Settings, Theme},
 };
 
 const DETAILS: &str = "\
@@ -18,20 +21,20 @@ Shows members, load, elections, the log, namespaces and keys as they change. Eve
 cluster shows its effect and asks for confirmation. Press `?` for all keys, `:` for commands and \
 `q` to quit.
 
-`:leases`, `:locks`, `:users`, `:tokens`, `:backups`, `:slow`, `:clients` and `:contexts` open more \
-views.
+`:` also finds every view and namespace, such as `:locks` or `:default`.
 
 It also opens without a cluster, and connects when a member replies. The terminal should have 120 \
-columns and 35 lines; a smaller one shows less.
-
-Examples:
-  raftctl tui
-  raftctl tui --read-only --screen browser
-  raftctl -e n1:7420,n2:7420 tui --interval 1s";
+columns and 35 lines; a smaller one shows less.";
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = DETAILS)]
 pub(crate) struct Args {
+    /// Namespace to open
+    #[arg(value_name = "NS")]
+    namespace: Option<String>,
+    /// Show only keys with this prefix
+    #[arg(value_parser = bytes())]
+    prefix: Option<Bytes>,
     /// Disable everything that changes the cluster
     #[arg(long)]
     read_only: bool,
@@ -43,9 +46,13 @@ pub(crate) struct Args {
         value_parser = duration(INTERVALS)
     )]
     interval: Duration,
-    /// First screen
-    #[arg(long, value_enum, value_name = "NAME", default_value = "overview")]
-    screen: Screen,
+    /// First screen or view [default: overview, or browser with NS]
+    #[arg(
+        long,
+        value_name = "NAME",
+        value_parser = PossibleValuesParser::new(tui::places().map(|place| place.command))
+    )]
+    screen: Option<String>,
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
@@ -63,5 +70,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         interval: args.interval,
         theme: Theme::new(style.color, style.unicode, env::var_os("COLORTERM")),
     };
-    tui::run(settings, args.screen, invocation.config()).await
+    let prefix = args.prefix.as_deref().unwrap_or_default();
+    let keys = args.namespace.as_deref().map(|name| (name, prefix));
+    tui::run(settings, args.screen.as_deref(), keys, invocation.config()).await
 }

@@ -122,13 +122,28 @@ impl Destination {
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub(crate) async fn finish(mut self) -> Result<(), Failure> {
+    pub(crate) async fn finish(self) -> Result<(), Failure> {
+        self.persist(true).await
+    }
+
+    /// Makes a file appear like [`Destination::finish`], but replaces none.
+    ///
+    /// # Errors
+    /// If the file exists, or cannot be written.
+    pub(crate) async fn finish_new(self) -> Result<(), Failure> {
+        self.persist(false).await
+    }
+
+    async fn persist(mut self, may_replace: bool) -> Result<(), Failure> {
         let Some((path, temporary)) = self.replaces.take() else {
             return Ok(());
         };
         self.blocking(move |file| {
             file.sync_all()?;
-            temporary.persist(&path)?;
+            match may_replace {
+                true => temporary.persist(&path)?,
+                false => temporary.persist_noclobber(&path)?,
+            }
             let directory = path
                 .parent()
                 .filter(|parent| !parent.as_os_str().is_empty());

@@ -11,15 +11,28 @@ use super::{
     widgets::Pane,
 };
 
-/// The action of a key.
+/// The action of a key, and the right that it needs. [`Dashboard::refusal`] decides whether it is offered.
+///
+/// A namespace is the selected one in the list of namespaces, and the open one in the browser.
 pub(crate) enum Run {
+    /// Needs no right.
     View(fn(&mut Dashboard)),
-    /// Changes the cluster. `--read-only` removes the key.
+    /// Shows a screen.
+    Show(Screen),
+    /// Opens a table view.
+    Open(&'static tables::Kind),
+    /// Needs the grant `read` in the namespace.
+    Read(fn(&mut Dashboard)),
+    /// Changes a row of a table view, with the right of that view.
     Change(fn(&mut Dashboard)),
-    /// A change that needs the grant `write` in the namespace of the browser.
+    /// A change that needs the grant `write` in the namespace.
     Write(fn(&mut Dashboard)),
-    /// A change that needs the grant `manage` for the namespace of the browser.
+    /// A change that needs the grant `manage` for the namespace.
     Manage(fn(&mut Dashboard)),
+    /// A change that needs the grant `manage` for any name.
+    Create(fn(&mut Dashboard)),
+    /// A change that needs the grant `operate`.
+    Operate(fn(&mut Dashboard)),
 }
 
 /// A key, or several that do the same.
@@ -35,22 +48,32 @@ pub(crate) struct Binding {
 }
 
 impl Binding {
+    /// Runs the action, or says why it is not offered.
     pub(crate) fn run(&self, it: &mut Dashboard) {
+        // An earlier key of the same frame may have selected another namespace.
+        if it.screen == Screen::Namespaces {
+            it.namespaces.note_selection(&it.shared);
+        }
         match self.run {
-            View(run) | Change(run) | Run::Write(run) | Run::Manage(run) => run(it),
+            // A screen names the grant that it lacks.
+            Show(screen) => it.show_screen(screen),
+            Open(view) => it.open_view(view),
+            View(run) | Read(run) | Change(run) | Write(run) | Manage(run) | Create(run)
+            | Operate(run) => match it.refusal(&self.run, it.screen) {
+                Some(reason) => it.shared.show_error(reason),
+                None => run(it),
+            },
         }
     }
 
-    /// Returns whether the settings and the token allow the action.
-    fn is_offered(&self, it: &Dashboard) -> bool {
-        let rights = &it.shared.rights;
-        match self.run {
-            View(_) => true,
-            _ if it.shared.settings.read_only => false,
-            Change(_) => true,
-            Run::Write(_) => !it.browsed().is_some_and(|it| rights.only_reads(&it.0)),
-            Run::Manage(_) => !it.browsed().is_some_and(|it| rights.cannot_manage(&it.0)),
-        }
+    /// Returns whether the action opens a screen or a view.
+    pub(crate) fn is_place(&self) -> bool {
+        matches!(self.run, Show(_) | Open(_))
+    }
+
+    /// Returns whether the settings and the token allow the action on the current screen.
+    pub(crate) fn is_offered(&self, it: &Dashboard) -> bool {
+        it.refusal(&self.run, it.screen).is_none()
     }
 
     fn has(&self, name: &str) -> bool {
@@ -72,7 +95,7 @@ macro_rules! keys {
 }
 pub(crate) use keys;
 
-use Run::{Change, View};
+use Run::{Change, Create, Manage, Open, Operate, Read, Show, View, Write};
 
 const MOVE: &[Binding] = keys! {
     "j Down"        "" "" "next row"                             View(|it| it.step(1));
@@ -83,12 +106,13 @@ const MOVE: &[Binding] = keys! {
     "G End"         "" "" "last row"                             View(|it| it.end(true));
     "Tab"           "" "" "next pane or screen"                  View(|it| it.next_pane(1));
     "Shift-Tab"     "" "" "next pane or previous screen"         View(|it| it.next_pane(Screen::ALL.len() - 1));
+    "z"             "" "zoom" "enlarge or shrink the pane"       View(Dashboard::zoom);
     "Esc"           "" "" "leave the pane, remove the filter"    View(Dashboard::back);
 };
 
 const FIND: &[Binding] = keys! {
     "/" "filter"  "filter"        "filter the rows by a text"     View(Dashboard::filter);
-    ":" "command" ""              "run a command by name"         View(|it| it.overlay = Some(Overlay::Palette(Palette::default())));
+    ":" "command" ""              "find a view, namespace or command" View(|it| it.overlay = Some(Overlay::Palette(Palette::default())));
     "n" ""        "next match"    "next row that matches"         View(|it| it.search(true));
     "N" ""        "previous match" "previous row that matches"    View(|it| it.search(false));
     "s" ""        "sort"          "sort by the next column"       View(|it| it.view().0.table().sort());
@@ -96,12 +120,12 @@ const FIND: &[Binding] = keys! {
 };
 
 const GENERAL: &[Binding] = keys! {
-    "1"     ""       "overview"    "members, load, leaders, events" View(|it| it.show_screen(Screen::Overview));
-    "2"     ""       "members"     "one member in full"         View(|it| it.show_screen(Screen::Members));
-    "3"     ""       "raft"        "elections and the log"      View(|it| it.show_screen(Screen::Raft));
-    "4"     ""       "namespaces"  "namespaces"                 View(|it| it.show_screen(Screen::Namespaces));
-    "5"     ""       "browser"     "keys of a namespace"        View(|it| it.show_screen(Screen::Browser));
-    "6"     ""       "watch"       "changes as they happen"     View(|it| it.show_screen(Screen::Watch));
+    "1"     ""       "overview"    "members, load, leaders, events" Show(Screen::Overview);
+    "2"     ""       "members"     "one member in full"         Show(Screen::Members);
+    "3"     ""       "raft"        "elections and the log"      Show(Screen::Raft);
+    "4"     ""       "namespaces"  "namespaces"                 Show(Screen::Namespaces);
+    "5"     ""       "browser"     "keys of a namespace"        Show(Screen::Browser);
+    "6"     ""       "watch"       "changes as they happen"     Show(Screen::Watch);
     "Space" "freeze" "freeze"      "freeze or resume"           View(Dashboard::freeze);
     "+ ="   ""       "faster"      "refresh more often"         View(|it| it.set_interval(true));
     "-"     ""       "slower"      "refresh less often"         View(|it| it.set_interval(false));
@@ -111,24 +135,36 @@ const GENERAL: &[Binding] = keys! {
     "Ctrl-z" ""      "suspend"     "suspend"                    View(|it| it.shared.actions.push(TerminalAction::Suspend));
     "?"     "help"   "help"        "help"                       View(|it| it.overlay = Some(Overlay::Help(Pane::default())));
     "q Ctrl-c" ""    "quit"        "quit"                       View(|it| it.quit = true);
-    "" "" "transfer leadership" "let another member lead"       Change(dialogs::transfer);
-    "" "" "add member"          "add a member to the cluster"   Change(dialogs::add_member);
-    "" "" "create namespace"    "create a namespace"            Change(dialogs::create_namespace);
+    "" "" "transfer leadership" "let another member lead"       Operate(dialogs::transfer);
+    "" "" "add member"          "add a member to the cluster"   Operate(dialogs::add_member);
+    "" "" "create namespace"    "create a namespace"            Create(dialogs::create_namespace);
 };
 
 /// The table views.
 pub(crate) const VIEWS: &[Binding] = keys! {
-    "" "" "leases"   "leases and their keys"         View(|it| it.open_view(&tables::leases::VIEW));
-    "" "" "locks"    "locks, holders and waiters"    View(|it| it.open_view(&tables::locks::VIEW));
-    "" "" "users"    "users and their grants"        View(|it| it.open_view(&tables::users::VIEW));
-    "" "" "tokens"   "tokens of users and nodes"     View(|it| it.open_view(&tables::tokens::VIEW));
-    "" "" "backups"  "backup schedules and files"    View(|it| it.open_view(&tables::backups::VIEW));
-    "" "" "slow"     "slow requests"                 View(|it| it.open_view(&tables::slow::VIEW));
-    "" "" "clients"  "connected clients"             View(|it| it.open_view(&tables::clients::VIEW));
-    "" "" "contexts" "switch to another cluster"     View(|it| it.open_view(&tables::contexts::VIEW));
+    "!" "" "problems" "problems and their remedies"  Open(&tables::problems::VIEW);
+    "" "" "leases"   "leases and their keys"         Open(&tables::leases::VIEW);
+    "" "" "locks"    "locks, holders and waiters"    Open(&tables::locks::VIEW);
+    "" "" "users"    "users and their grants"        Open(&tables::users::VIEW);
+    "" "" "tokens"   "tokens of users and nodes"     Open(&tables::tokens::VIEW);
+    "" "" "backups"  "backup schedules and files"    Open(&tables::backups::VIEW);
+    "" "" "slow"     "slow requests"                 Open(&tables::slow::VIEW);
+    "" "" "clients"  "connected clients"             Open(&tables::clients::VIEW);
+    "" "" "contexts" "switch to another cluster"     Open(&tables::contexts::VIEW);
 };
 
-/// Returns the keys of the current screen, in the order of the footer.
+/// The keys that a narrow footer keeps longest, the most useful first. The others follow in their order.
+const USEFUL: &[&str] = &[":", "Esc", "f", "m", "e", "u", "Ctrl-d", "Enter"];
+
+/// The same while rows are marked.
+const USEFUL_WITH_MARKS: &[&str] = &[":", "Ctrl-d", "t", "x", "m"];
+
+/// Returns the screens and the views.
+pub(crate) fn places() -> impl Iterator<Item = &'static Binding> {
+    GENERAL.iter().chain(VIEWS).filter(|key| key.is_place())
+}
+
+/// Returns the keys of the current screen, in the order of the footer. Some may not be offered.
 pub(crate) fn all(it: &Dashboard) -> impl Iterator<Item = &'static Binding> + use<> {
     let (_, own) = it.screen.keys(it.tables.kind);
     let general = || [FIND, MOVE, GENERAL].into_iter().flatten();
@@ -140,27 +176,65 @@ pub(crate) fn all(it: &Dashboard) -> impl Iterator<Item = &'static Binding> + us
     let mut keys: Vec<&Binding> = own[..1].iter().chain(FIND.iter().map(chosen)).collect();
     keys.extend(others.chain(MOVE.iter().chain(GENERAL).map(chosen)));
     keys.extend(VIEWS);
-    keys.retain(|key| key.is_offered(it));
     keys.into_iter()
 }
 
-/// Returns all keys for the help, by title: first those of this screen.
+/// Returns the most useful keys that fit a footer of this width, each with its word.
+pub(crate) fn footer(it: &Dashboard, width: u16) -> Vec<(&'static str, &'static str)> {
+    if it.obstacle().is_some() {
+        return vec![(":", "command"), ("?", "help")];
+    }
+    let keys = all(it).filter(|key| !key.footer.is_empty() && key.is_offered(it));
+    let mut hints = vec![("j/k", "move")];
+    hints.extend(keys.map(|key| (key.keys.split(' ').next().unwrap_or(""), key.footer)));
+    let useful = match it.screen == Screen::Browser && !it.browser.table.marked.is_empty() {
+        true => USEFUL_WITH_MARKS,
+        false => USEFUL,
+    };
+    let mut kept = hints.clone();
+    kept.sort_by_key(|(key, _)| match useful.iter().position(|it| it == key) {
+        Some(rank) => rank,
+        // The arrows also move, so this hint matters less than the keys of the screen.
+        None if *key == "j/k" || GENERAL.iter().any(|it| it.has(key)) => usize::MAX,
+        None => useful.len(),
+    });
+    let mut room = usize::from(width).saturating_sub(" q quit ".len());
+    kept.retain(|(key, word)| {
+        let left = room.checked_sub(format!("{key} {word}   ").len());
+        room = left.unwrap_or(room);
+        left.is_some()
+    });
+    hints.retain(|hint| kept.contains(hint));
+    hints
+}
+
+/// Returns the offered keys for the help, by title: first those of this screen.
 pub(crate) fn help(it: &Dashboard) -> Vec<(&'static str, Vec<&'static Binding>)> {
     let screen = it.screen;
-    let general = [("Move", MOVE), ("Find", FIND), ("Everywhere", GENERAL)];
+    let general = [
+        ("Views", VIEWS),
+        ("Move", MOVE),
+        ("Find", FIND),
+        ("Everywhere", GENERAL),
+    ];
     let others = Screen::VARIANTS
         .iter()
         .copied()
         .filter(|other| *other != screen && *other != Screen::Table);
-    let titled = |screen: Screen| screen.keys(it.tables.kind);
-    let tables = std::iter::once(titled(screen))
-        .chain(general)
-        .chain(others.map(titled));
-    let shown = |key: &&Binding| !key.keys.is_empty() && key.is_offered(it);
-    let mut sections: Vec<_> = tables
-        .map(|(title, keys)| (title, keys.iter().filter(shown).collect()))
-        .collect();
-    sections.insert(1, ("Views", VIEWS.iter().collect()));
+    let section = |screen: Screen, (title, keys): (&'static str, &'static [Binding])| {
+        let named = keys
+            .iter()
+            .filter(|key| key.is_place() || !key.keys.is_empty());
+        let offered = named.filter(|key| it.refusal(&key.run, screen).is_none());
+        (title, offered.collect::<Vec<_>>())
+    };
+    let own = |screen: Screen| {
+        let is_allowed = it.refusal(&Show(screen), screen).is_none();
+        is_allowed.then(|| section(screen, screen.keys(it.tables.kind)))
+    };
+    let mut sections = Vec::from_iter(own(screen));
+    sections.extend(general.map(|keys| section(screen, keys)));
+    sections.extend(others.filter_map(own));
     sections
 }
 

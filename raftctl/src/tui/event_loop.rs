@@ -14,7 +14,7 @@ use common::{Client, ClientConfig};
 use tokio::{sync::mpsc, time::interval};
 
 use super::{
-    Dashboard, Screen, Settings, TerminalAction,
+    Dashboard, Settings, TerminalAction,
     requests::{Edit, Reply, Requests},
     terminal::Terminal,
 };
@@ -26,18 +26,19 @@ use crate::{
 /// The time between two frames without other events.
 const TICK: Duration = Duration::from_millis(100);
 
-/// Runs the dashboard until the user quits or a signal ends it.
+/// Runs the dashboard until the user quits or a signal ends it. It opens as [`Dashboard::arrive`] describes.
 ///
 /// # Errors
 /// If the terminal cannot be read or written.
 pub(crate) async fn run(
     settings: Settings,
-    screen: Screen,
+    place: Option<&str>,
+    keys: Option<(&str, &[u8])>,
     mut config: ClientConfig,
 ) -> Result<(), Failure> {
     let mut signals = Signals::listen()?;
     let (mut dashboard, mut replies) = open(settings, config.clone());
-    dashboard.show_screen(screen);
+    dashboard.arrive(place, keys);
     let mut terminal = Terminal::open(dashboard.mouse).map_err(Failure::Output)?;
     let unread = |error| Failure::io("cannot read the terminal", &error);
     let mut ticks = interval(TICK);
@@ -61,6 +62,7 @@ pub(crate) async fn run(
             caught = signals.next() => return Err(caught.into()),
             event = terminal.event() => dashboard.event(event.map_err(unread)?),
             Some(reply) = replies.recv() => reply(&mut dashboard),
+            () = dashboard.work() => {}
             _ = ticks.tick() => {}
         }
         // Events that arrived together share the next frame.

@@ -1,6 +1,7 @@
 //! The command palette: `:` and the name of a command, with completion.
 //!
-//! The commands are those of the keys, and two that take a name: `ns NAME` and `watch NAME PREFIX`.
+//! The commands are those of the keys, and two that take a name: `ns NAME PREFIX` and `watch NAME PREFIX`.
+//! The name of a namespace alone also finds it.
 
 use crossterm::event::{KeyCode, KeyEvent};
 use ratatui::{
@@ -12,13 +13,13 @@ use ratatui::{
 
 use super::{
     Dashboard, bindings,
-    text::pad,
+    text::{distinct, pad, widest},
     theme,
     widgets::{Panel, input::Input, put},
 };
 
-/// The number of suggestions that are visible.
-const LINES: u16 = 8;
+/// The maximum number of suggestions that are visible.
+const LINES: u16 = 30;
 
 /// The effect of a key.
 pub(crate) enum Outcome {
@@ -65,7 +66,8 @@ impl Palette {
     /// Draws the command in the last row and the suggestions above it.
     pub(crate) fn draw(&self, buffer: &mut Buffer, area: Rect, suggestions: &[Suggestion]) {
         self.input.draw_prompt(buffer, area, " :");
-        let height = (LINES + 2).min(area.height.saturating_sub(3));
+        let wanted = u16::try_from(suggestions.len()).unwrap_or(LINES);
+        let height = (wanted.clamp(1, LINES) + 2).min(area.height.saturating_sub(3));
         let place = Rect {
             y: area.bottom().saturating_sub(height + 1),
             width: area.width.min(90),
@@ -74,9 +76,20 @@ impl Palette {
         };
         Clear.render(place, buffer);
         let keys = "Enter run   Tab complete   Esc close";
-        let inner = Panel::new("Commands").bottom(keys, "").draw(buffer, place);
+        let position = match suggestions.len() {
+            0 => "no match".to_owned(),
+            count => format!("{} of {count}", self.selected + 1),
+        };
+        let inner = Panel::new("Commands")
+            .bottom(keys, position)
+            .draw(buffer, place);
         let lines = usize::from(inner.height);
         let hidden = (self.selected + 1).saturating_sub(lines);
+        let shown = suggestions.iter().skip(hidden).take(lines);
+        let names: Vec<&str> = shown.map(|(name, _)| &**name).collect();
+        let cells = widest(names.iter().copied())
+            .max(20)
+            .min(usize::from(inner.width) * 3 / 5);
         for (line, (at, (name, about))) in suggestions
             .iter()
             .enumerate()
@@ -84,7 +97,7 @@ impl Palette {
             .take(lines)
             .enumerate()
         {
-            let name = Span::styled(pad(name, usize::from(inner.width) * 2 / 5), theme::BOLD);
+            let name = Span::styled(pad(&distinct(name, &names, cells), cells), theme::BOLD);
             let about = Span::styled(format!("  {about}"), theme::DIM);
             put(
                 buffer,
@@ -121,34 +134,46 @@ impl Dashboard {
             let line = |(name, about)| (format!("{verb} {name}"), about);
             return names.into_iter().map(line).collect();
         }
-        let keys = bindings::all(self);
-        let commands = keys.filter(|key| !key.command.is_empty());
-        let commands = commands.map(|key| (key.command, key.about));
+        let typed = typed.trim();
+        let keys = bindings::all(self).filter(|key| !key.command.is_empty());
+        let (offered, withheld): (Vec<_>, Vec<_>) = keys.partition(|key| key.is_offered(self));
+        let (places, actions): (Vec<_>, Vec<_>) =
+            offered.into_iter().partition(|key| key.is_place());
+        let command = |key: &bindings::Binding| (key.command.to_owned(), key.about);
+        let listed = self.namespaces.listed.iter().flatten();
+        let readable = listed.filter(|it| !self.shared.rights.reads_nothing(Some(&it.name)));
         let more = [
             ("ns ", "open a namespace in the browser"),
             ("watch ", "watch a namespace"),
         ];
-        let commands = commands
-            .chain(more)
-            .map(|(name, about)| (name.to_owned(), about));
-        ranked(commands, typed.trim())
+        let mut all: Vec<Suggestion> = places.into_iter().map(command).collect();
+        all.extend(readable.map(|it| (format!("ns {}", it.name), "open the namespace")));
+        all.extend(actions.into_iter().map(command));
+        all.extend(more.map(|(name, about)| (name.to_owned(), about)));
+        // The full name of a withheld command must not run a similar one.
+        if withheld.iter().any(|key| key.command == typed) {
+            all.retain(|(line, _)| line.strip_prefix("ns ") == Some(typed));
+        }
+        ranked(all.into_iter(), typed)
     }
 
     /// Runs a command.
     pub(crate) fn run_command(&mut self, line: &str) {
         let mut words = line.split_whitespace();
         match (words.next(), words.next(), words.next()) {
-            (Some("ns"), Some(name), None) => self.browse(name.to_owned(), ""),
+            (Some("ns"), Some(name), prefix) => {
+                self.browse(name.to_owned(), prefix.unwrap_or_default())
+            }
             (Some("watch"), Some(name), prefix) => {
                 self.watch_keys(name.to_owned(), prefix.unwrap_or_default());
             }
             _ => {
                 let mut keys = bindings::all(self);
-                match keys.find(|key| !line.is_empty() && key.command == line) {
+                match keys.find(|key| !line.is_empty() && key.command == line.trim()) {
                     Some(key) => key.run(self),
                     None => self
                         .shared
-                        .show_error(format!("unknown command {line:?}; press ? for help")),
+                        .show_error(format!("no command or namespace {line:?}; : lists them")),
                 }
             }
         }
@@ -156,16 +181,19 @@ impl Dashboard {
 }
 
 /// Returns the names that contain the text, or its letters in order. Earlier and shorter matches are better.
+///
+/// A namespace follows a command that matches as early, unless its name is complete. So `:q` quits beside `qa`.
 fn ranked(names: impl Iterator<Item = Suggestion>, text: &str) -> Vec<Suggestion> {
     let text = text.to_lowercase();
     let rank = |name: &str| {
-        let name = name.to_lowercase();
+        let namespace = name.strip_prefix("ns ").filter(|name| !name.is_empty());
+        let name = namespace.unwrap_or(name).to_lowercase();
         let mut letters = name.chars();
         let in_order = text.chars().all(|letter| letters.any(|it| it == letter));
-        let length = if text.is_empty() { 0 } else { name.len() };
+        let order = (!text.is_empty()).then_some((name != text, namespace.is_some(), name.len()));
         name.find(&text)
             .or(in_order.then_some(usize::MAX))
-            .map(|at| (at, length))
+            .map(|at| (at, order))
     };
     let ranks = names.filter_map(|suggestion| Some((rank(&suggestion.0)?, suggestion)));
     let mut ranked: Vec<_> = ranks.collect();

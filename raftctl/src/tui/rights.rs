@@ -136,19 +136,24 @@ impl Rights {
         self.lacks_any(|it| matches!(it, Grant::Write(it) if it.covers(namespace, prefix)))
     }
 
-    /// Returns whether the user may write no key of a namespace.
-    pub(crate) fn only_reads(&self, namespace: &str) -> bool {
-        self.lacks_any(|it| matches!(it, Grant::Write(it) if prefix_in(it, namespace).is_some()))
+    /// Returns whether the user may read no key of a namespace, or of any namespace.
+    pub(crate) fn reads_nothing(&self, namespace: Option<&str>) -> bool {
+        self.lacks_any(|it| keys(it).is_some_and(|scope| reaches(scope, namespace)))
     }
 
-    /// Returns whether the user may not change the settings or the history of a namespace.
-    pub(crate) fn cannot_manage(&self, namespace: &str) -> bool {
-        self.lacks_any(|it| matches!(it, Grant::Manage(it) if it.covers(namespace, b"")))
+    /// Returns whether the user may write no key of a namespace, or of any namespace.
+    pub(crate) fn writes_nothing(&self, namespace: Option<&str>) -> bool {
+        self.lacks_any(|it| matches!(it, Grant::Write(it) if reaches(it, namespace)))
+    }
+
+    /// Returns whether the user may not manage a namespace, or any namespace.
+    pub(crate) fn manages_nothing(&self, namespace: Option<&str>) -> bool {
+        self.lacks_any(|it| matches!(it, Grant::Manage(it) if reaches(it, namespace)))
     }
 
     /// Returns whether the user may not see the size and the settings of a namespace.
     pub(crate) fn cannot_describe(&self, namespace: &str) -> bool {
-        self.cannot_read(namespace, b"") && self.cannot_manage(namespace)
+        self.cannot_read(namespace, b"") && self.manages_nothing(Some(namespace))
     }
 
     /// Returns the scopes in which the user may read keys.
@@ -175,6 +180,15 @@ fn prefix_in(scope: &Scope, namespace: &str) -> Option<String> {
     let prefix = text.split_once('/').map_or("", |(_, prefix)| prefix);
     let is_inside = scope.covers(namespace, prefix.as_bytes());
     is_inside.then(|| prefix.to_owned())
+}
+
+/// Returns whether a scope has keys in a namespace, or in any namespace.
+fn reaches(scope: &Scope, namespace: Option<&str>) -> bool {
+    match namespace {
+        Some(namespace) => prefix_in(scope, namespace).is_some(),
+        // A reserved scope, such as that of the grant `script`, has no keys.
+        None => !scope.to_string().starts_with('.'),
+    }
 }
 
 fn keys(grant: &Grant) -> Option<&Scope> {

@@ -1,34 +1,22 @@
 //! `raftctl export`: writes a namespace at one revision as JSON lines, or as configuration.
 
 mod config;
+pub(crate) mod lines;
 pub(super) mod select;
 
-use std::{
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use common::{
-    Client, Error,
-    types::{
-        CloseView, Entry, List, Moment, OpenView, ReadBlocks, ReadElements, ReadQuery, Revision,
-    },
-};
+use common::types::{Revision, WatchTarget};
 
-use super::{Invocation, get};
+use super::Invocation;
 use crate::{
     cli::args::{PastArgs, bytes},
-    connection::large,
-    formats::jsonl::Writer,
-    output::{self, Exit, Failure, Output, Record, Value, text::counted},
+    output::{self, Failure, Output, Record, Value, text::counted},
     system::file::Destination,
 };
 use config::ConfigArgs;
 use select::SelectArgs;
-
-/// How often an export to a file is restarted.
-const ATTEMPTS: u32 = 10;
 
 const DETAILS: &str = "\
 Exports all keys in order, as they were at one revision. FILE appears when it is complete. If the \
@@ -49,16 +37,7 @@ maps of strings. dir is a folder with one file for each key; it must have no oth
 that the format cannot hold is skipped with a warning.
 
 --watch replaces FILE in one step after each set of changes, and then runs --exec. FILE stays as \
-it is while the cluster is down.
-
-Examples:
-  raftctl export default default.jsonl
-  raftctl export default --prefix user/ | gzip > users.jsonl.gz
-  raftctl export default before.jsonl --at 1h
-  raftctl export default | raftctl -e other:7420 import default
-  raftctl export config app.env --prefix app/ --format env
-  raftctl export config conf.d --prefix nginx/ --format dir --watch \\
-    --exec 'nginx -s reload'";
+it is while the cluster is down.";
 
 /// The arguments of `raftctl export`.
 #[derive(clap::Args, Debug)]
@@ -106,30 +85,25 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let client = invocation.connect().await?;
     let mut file = Destination::open(args.path())?;
     let is_file = file.is_file();
-    let mut attempt = 1;
-    let (keys, revision) = loop {
-        let mut has_begun = false;
-        match export(args, &client, &mut file, &mut has_begun, output).await {
-            // A large change may have started just before the view was opened.
-            Err(Failure::Api(Error::ViewNotFound)) if !has_begun && attempt < ATTEMPTS => {
-                attempt += 1
-            }
-            Err(Failure::Api(Error::ViewNotFound)) if is_file && attempt < ATTEMPTS => {
-                output.note("the leader has changed: the export restarts");
-                attempt += 1;
-                file.restart().await?;
-            }
-            Err(Failure::Api(error @ Error::ViewNotFound)) if !is_file => {
-                let message =
-                    "the export is incomplete: the leader changed, or the reader was too slow";
-                let hint = "an export to a file restarts on its own: raftctl export NS FILE";
-                return Err(
-                    Failure::new(Exit::ERROR, error.code().as_str(), message).with_hint(hint)
-                );
-            }
-            exported => break exported?,
-        }
+    let bar = output.progress(None, "{spinner} exporting {human_pos} keys  {elapsed}");
+    let export = lines::Export {
+        client: &client,
+        namespace: &args.namespace,
+        targets: &[WatchTarget::Prefix(args.prefix.clone().unwrap_or_default())],
+        moment: args.past.moment(),
+        output,
+        progress: &|keys| bar.set_position(keys),
     };
+    let lines::Exported {
+        keys,
+        revision,
+        expired,
+    } = export.write(&mut file).await?;
+    bar.finish_and_clear();
+    if expired > 0 {
+        let keys = counted(expired, "key");
+        output::warning(&format!("the export omits {keys} whose TTL has passed"));
+    }
     file.finish().await?;
     confirm(args, keys, revision, is_file, output)
 }
@@ -152,152 +126,4 @@ fn confirm(
         .field("keys", Value::Count(keys))
         .field("revision", Value::Id(revision));
     output.done_as(&record, text)
-}
-
-/// Writes all lines. Returns the number of keys and their revision.
-async fn export(
-    args: &Args,
-    client: &Client,
-    file: &mut Destination,
-    has_begun: &mut bool,
-    output: &Output,
-) -> Result<(u64, Revision), Failure> {
-    let moment = args.past.moment();
-    let prefix = args.prefix.clone().unwrap_or_default();
-    large::unlocked(&client.namespace(&args.namespace), &prefix, output).await?;
-    // A past state does not change, so it needs no view.
-    let opened = match moment {
-        Some(_) => None,
-        None => Some(client.read(OpenView, Default::default()).await?),
-    };
-    let view = opened.as_ref().map(|opened| opened.view);
-    let mut list = List {
-        namespace: args.namespace.clone(),
-        prefix: prefix.clone(),
-        view,
-        ..List::default()
-    };
-    let bar = output.progress(None, "{spinner} exporting {human_pos} keys  {elapsed}");
-    let mut page = read(client, list.clone(), moment, output).await?;
-    *has_begun = true;
-    let revision = opened.map_or(page.revision, |opened| opened.revision);
-    let moment = moment.and(Some(Moment::Revision(revision)));
-    let mut writer = Writer::new(&args.namespace, &prefix, revision)?;
-    let mut expired = 0;
-    loop {
-        for entry in &page.entries {
-            // An import would replace the current value with one that expires at once.
-            if moment.is_some() && entry.ttl == Some(Duration::ZERO) {
-                expired += 1;
-                continue;
-            }
-            if entry.collection().is_some() {
-                let mut elements = ReadElements::new(&args.namespace, entry.key.clone());
-                elements.view = view;
-                let written =
-                    write_collection(client, entry, elements, moment, file, &mut writer, output);
-                expired += u64::from(!written.await?);
-                continue;
-            }
-            writer.entry(entry)?;
-            if entry.bloom.is_some() {
-                let blocks = ReadBlocks {
-                    namespace: args.namespace.clone(),
-                    key: entry.key.clone(),
-                    after: None,
-                    view,
-                };
-                write_blocks(client, blocks, moment, file, &mut writer, output).await?;
-            }
-        }
-        let Some(next) = page.next else { break };
-        list.page = Some(next);
-        // The next page is read while this one is written.
-        let next = read(client, list.clone(), moment, output);
-        let (written, next) = tokio::join!(file.write(writer.take()), next);
-        written?;
-        page = next?;
-        bar.set_position(writer.keys());
-    }
-    let keys = writer.keys();
-    file.write(writer.finish()?).await?;
-    bar.finish_and_clear();
-    if expired > 0 {
-        let keys = counted(expired, "key");
-        output::warning(&format!("the export omits {keys} whose TTL has passed"));
-    }
-    if let Some(view) = view {
-        // The leader also closes a view that nobody uses.
-        let _ = client.read(CloseView { view }, Default::default()).await;
-    }
-    Ok((keys, revision))
-}
-
-/// Reads a page. A past state has no view, so a large change may lock it at any time.
-async fn read<Q: ReadQuery + Clone>(
-    client: &Client,
-    query: Q,
-    moment: Option<Moment>,
-    output: &Output,
-) -> Result<Q::Reply, Error> {
-    large::outlast(output, async || {
-        get::read(client, query.clone(), moment, Default::default()).await
-    })
-    .await
-}
-
-/// Writes a collection with its elements, and the lines before it. Returns false if it has expired.
-async fn write_collection(
-    client: &Client,
-    entry: &Entry,
-    mut read: ReadElements,
-    moment: Option<Moment>,
-    file: &mut Destination,
-    writer: &mut Writer,
-    output: &Output,
-) -> Result<bool, Failure> {
-    loop {
-        let request = async || {
-            client
-                .elements(read.clone(), moment, Default::default())
-                .await
-        };
-        let page = large::outlast(output, request).await?;
-        if page.entry.is_none() {
-            return Ok(false);
-        }
-        if read.page.is_none() {
-            writer.collection(entry, page.last_id)?;
-        }
-        for element in &page.elements {
-            writer.element(element)?;
-        }
-        file.write(writer.take()).await?;
-        read.page = page.next;
-        if read.page.is_none() {
-            return Ok(true);
-        }
-    }
-}
-
-/// Writes the blocks of a Bloom filter, and the lines before them.
-async fn write_blocks(
-    client: &Client,
-    mut blocks: ReadBlocks,
-    moment: Option<Moment>,
-    file: &mut Destination,
-    writer: &mut Writer,
-    output: &Output,
-) -> Result<(), Failure> {
-    loop {
-        let page = read(client, blocks.clone(), moment, output).await?;
-        let Some(last) = page.last() else {
-            return Ok(());
-        };
-        blocks.after = Some((last.layer, last.block));
-        for block in &page {
-            writer.block(block)?;
-        }
-        file.write(writer.take()).await?;
-    }
 }

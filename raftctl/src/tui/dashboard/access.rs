@@ -10,7 +10,9 @@ use common::{
 use super::Dashboard;
 use crate::tui::{
     Screen,
+    bindings::Run,
     monitor::Monitor,
+    rights::Rights,
     screens::tables::Need,
     text::{escape, parse_prefix},
 };
@@ -18,8 +20,9 @@ use crate::tui::{
 impl Dashboard {
     /// Applies the reply to the question for the grants. A user who may not see the members starts at its keys.
     pub(crate) fn on_sender(&mut self, reply: Result<Sender, Error>) {
-        let (rights, now) = (&mut self.shared.rights, self.shared.monitor.now);
-        rights.on_reply(reply, now);
+        self.shared.rights.on_reply(reply, self.shared.monitor.now);
+        self.narrow_to_grants();
+        let rights = &self.shared.rights;
         if !rights.lacks(&Grant::Monitor) {
             return;
         }
@@ -41,6 +44,85 @@ impl Dashboard {
         }
     }
 
+    /// Opens the first screen, and a namespace with a prefix if there is one. `place` names a screen or a view.
+    pub(crate) fn arrive(&mut self, place: Option<&str>, keys: Option<(&str, &[u8])>) {
+        if let Some((namespace, prefix)) = keys {
+            self.browse(namespace.to_owned(), &escape(prefix));
+            if place == Some("watch") {
+                self.watch_selected();
+            }
+        }
+        if let Some(place) = place {
+            self.run_command(place);
+        }
+    }
+
+    /// Moves to the readable prefix of a namespace that was opened before the grants were known.
+    fn narrow_to_grants(&mut self) {
+        let is_partial = |name: &String| !self.shared.rights.prefix(name).is_empty();
+        let (browser, watch) = (&self.browser, &self.watch);
+        let browsed = browser
+            .namespace
+            .clone()
+            .filter(|name| is_partial(name) && browser.table.filter.is_empty());
+        let watched = watch
+            .namespace
+            .clone()
+            .filter(|name| is_partial(name) && watch.prefix.is_empty());
+        if let Some(namespace) = browsed {
+            let prefix = self.allowed_prefix(&namespace, "");
+            self.browser.open(namespace, &prefix);
+        }
+        if let Some(namespace) = watched {
+            let prefix = self.allowed_prefix(&namespace, "");
+            self.watch.open(namespace, &prefix);
+        }
+    }
+
+    /// Returns why an action of a screen is not offered, if that is so. Footer, help, palette and keys all ask here.
+    pub(crate) fn refusal(&self, run: &Run, screen: Screen) -> Option<String> {
+        let rights = &self.shared.rights;
+        let namespace = match screen {
+            _ if screen.tab() != self.screen.tab() => None,
+            Screen::Namespaces => self.namespaces.current.as_deref(),
+            Screen::Browser | Screen::History => self.browser.namespace.as_deref(),
+            _ => None,
+        };
+        let plain = |grant: &Grant| rights.lacks(grant).then(|| grant.to_string());
+        let of_view = |need: &Need| match need {
+            Need::Grant(grant) => plain(grant),
+            _ => None,
+        };
+        let scoped = |verb: &str, lacks: fn(&Rights, Option<&str>) -> bool, name: Option<&str>| {
+            lacks(rights, name).then(|| format!("{verb}:{}", name.unwrap_or("NS")))
+        };
+        let need = &self.tables.kind.need;
+        let missing = match run {
+            Run::View(_) | Run::Show(Screen::Namespaces) => None,
+            Run::Show(Screen::Overview | Screen::Members | Screen::Raft) => plain(&Grant::Monitor),
+            Run::Show(Screen::Browser | Screen::History | Screen::Watch) => {
+                scoped("read", Rights::reads_nothing, None)
+            }
+            Run::Show(Screen::Table) => of_view(need),
+            Run::Open(view) => of_view(&view.need),
+            Run::Read(_) => scoped("read", Rights::reads_nothing, namespace),
+            _ if self.shared.settings.read_only => {
+                return Some("--read-only disables all changes".to_owned());
+            }
+            _ if rights.rejection().is_some() => {
+                return Some("the token is not accepted".to_owned());
+            }
+            // These views list the user's leases, and only a writer gets one.
+            Run::Change(_) if *need == Need::Token => scoped("write", Rights::writes_nothing, None),
+            Run::Change(_) => of_view(need),
+            Run::Write(_) => scoped("write", Rights::writes_nothing, namespace),
+            Run::Manage(_) => scoped("manage", Rights::manages_nothing, namespace),
+            Run::Create(_) => scoped("manage", Rights::manages_nothing, None),
+            Run::Operate(_) => plain(&Grant::Operate),
+        };
+        missing.map(|grant| format!("this needs the grant {grant}"))
+    }
+
     /// Returns a prefix, or in place of an empty one the widest that the user may read. Both have escapes.
     pub(super) fn allowed_prefix(&self, namespace: &str, prefix: &str) -> String {
         match prefix {
@@ -55,7 +137,7 @@ impl Dashboard {
     }
 
     /// Returns why the screen cannot be shown, and what to do.
-    pub(super) fn obstacle(&self) -> Option<(String, String)> {
+    pub(crate) fn obstacle(&self) -> Option<(String, String)> {
         let rights = &self.shared.rights;
         if let Some(reason) = rights.rejection().filter(|_| !self.is_local()) {
             return Some(("The token is not accepted.".to_owned(), reason.to_owned()));
@@ -70,13 +152,21 @@ impl Dashboard {
 
     /// Returns whether the user may write all keys with a prefix. If not, it names the grant.
     pub(crate) fn check_write(&mut self, namespace: &str, prefix: &[u8]) -> bool {
-        let is_denied = self.shared.rights.cannot_write(namespace, prefix);
-        if is_denied {
-            let scope = scope(namespace, prefix);
-            self.shared
-                .show_error(format!("this needs the grant write:{scope}"));
+        let checked = self.may_write(namespace, prefix);
+        checked
+            .map_err(|reason| self.shared.show_error(reason))
+            .is_ok()
+    }
+
+    /// Checks that the user may write all keys with a prefix. The error names the grant.
+    pub(crate) fn may_write(&self, namespace: &str, prefix: &[u8]) -> Result<(), String> {
+        match self.shared.rights.cannot_write(namespace, prefix) {
+            true => Err(format!(
+                "this needs the grant write:{}",
+                scope(namespace, prefix)
+            )),
+            false => Ok(()),
         }
-        !is_denied
     }
 
     fn is_local(&self) -> bool {

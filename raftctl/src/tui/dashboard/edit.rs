@@ -13,6 +13,9 @@ impl Dashboard {
         let Some((namespace, key)) = self.browser.namespace.clone().zip(key) else {
             return self.shared.show_error("no key is selected");
         };
+        if !self.check_write(&namespace, &key) {
+            return;
+        }
         let draft = self.browser.draft.as_ref().map(|draft| &draft.0);
         let draft = draft.filter(|draft| draft.namespace == namespace && draft.key == key);
         let text = draft.and_then(|draft| draft.text.clone());

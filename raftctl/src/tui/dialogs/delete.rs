@@ -1,100 +1,188 @@
-//! Deletes a key. The dialog says whether an undo could restore it.
+//! Deletes keys and folders. The dialog says whether an undo could restore them.
 
-use std::sync::{Arc, OnceLock};
+use std::rc::Rc;
 
 use bytes::Bytes;
-use common::{Error, client::Namespace, types::Irreversible};
-
-use super::{Preview, open};
-use crate::tui::{
-    Dashboard,
-    requests::reason,
-    text::{self, size},
-    widgets::dialog::Dialog,
+use common::{
+    Client, Error,
+    types::{Delete, DeletePrefix, Irreversible, Operation, Revision, Txn, TxnResult},
 };
 
-struct Subject {
-    namespace: String,
-    key: Bytes,
-    /// The result of [`obstacle`], when it has arrived.
-    checked: Arc<OnceLock<Result<Option<&'static str>, Error>>>,
+use super::{
+    Preview, Question, Sent, inform,
+    selection::{Census, Purpose, Selection, per_request},
+};
+use crate::{
+    connection::patience::for_many_keys,
+    output::Failure,
+    tui::{Dashboard, text::counted, widgets::dialog::Dialog},
+};
+
+/// The maximum number of keys in a transaction. A larger one would delay other clients.
+const ATOMIC_KEYS: u64 = 10_000;
+
+/// A request, which takes one revision.
+enum Step {
+    Keys(Delete),
+    Folder(DeletePrefix),
+    All(Txn),
 }
 
+/// Deletes the marked rows, or the selected one.
 pub(crate) fn key(it: &mut Dashboard) {
-    let key = it.browser.selected_key();
-    let Some((namespace, key)) = it.browser.namespace.clone().zip(key) else {
-        return it.shared.show_error("no key is selected");
-    };
-    if !it.check_write(&namespace, &key) {
-        return;
+    if let Some(selection) = Selection::of(it, Purpose::Delete) {
+        let dialog = Dialog::new(
+            format!("Delete {}", selection.title()),
+            "Delete",
+            Vec::new(),
+        );
+        selection.ask(it, dialog, effect, send);
     }
-    let requests = &mut it.shared.requests;
-    let check = obstacle(requests.client.namespace(&namespace), key.clone());
-    let dialog = Dialog::new(
-        format!("Delete {}", text::key(&key, 40)),
-        "Delete",
-        Vec::new(),
+}
+
+/// Returns the requests. It prefers a single one, which cannot fail in part and which one undo reverts.
+fn steps(selection: &Selection) -> Vec<Step> {
+    let Selection {
+        namespace, targets, ..
+    } = selection;
+    let keys = selection
+        .batches()
+        .into_iter()
+        .map(|keys| Delete::new(namespace, keys));
+    let folders = selection.folders().map(|prefix: &Bytes| DeletePrefix {
+        namespace: namespace.clone(),
+        prefix: prefix.clone(),
+    });
+    let is_small = selection.counted().is_some_and(|it| it.keys <= ATOMIC_KEYS)
+        && targets.len() <= per_request(targets.iter().map(|it| it.prefix()));
+    if is_small && keys.len() + selection.folders().count() > 1 {
+        let then = keys
+            .map(Operation::Delete)
+            .chain(folders.map(Operation::DeletePrefix))
+            .collect();
+        return vec![Step::All(Txn {
+            then,
+            ..Txn::default()
+        })];
+    }
+    keys.map(Step::Keys)
+        .chain(folders.map(Step::Folder))
+        .collect()
+}
+
+impl Step {
+    /// Returns the number of deleted keys, and the revision.
+    async fn run(self, client: &Client) -> Result<(u64, Revision), Error> {
+        let reply = match self {
+            Self::Keys(delete) => client.write(delete).await?,
+            Self::Folder(delete) => for_many_keys(client).await?.write(delete).await?,
+            Self::All(txn) => {
+                let reply = client.write(txn).await?;
+                let counts = reply.results.iter().map(|result| match result {
+                    TxnResult::Deleted(reply) => reply.deleted,
+                    _ => 0,
+                });
+                return Ok((counts.sum(), reply.revision));
+            }
+        };
+        Ok((reply.deleted, reply.revision))
+    }
+}
+
+fn send(it: &mut Dashboard, _: &mut Question, selection: &Rc<Selection>) -> Sent {
+    selection.check_counted()?;
+    let (steps, client, title) = (
+        steps(selection),
+        selection.client.clone(),
+        selection.title(),
     );
-    let subject = Subject {
-        namespace,
-        key,
-        checked: Arc::default(),
-    };
-    let checked = subject.checked.clone();
-    requests.run(check, move |_, result| {
-        checked.get_or_init(|| result);
-    });
-    open(it, dialog, subject, effect, |it, _, subject| {
-        let (namespace, key) = (subject.namespace.clone(), subject.key.clone());
-        Ok(Some(it.shared.requests.change(|client| async move {
-            let name = text::key(&key, 40);
-            let reply = client.namespace(namespace).delete(key).await?;
-            Ok(match reply.deleted {
-                0 => format!("{name} did not exist"),
-                _ => format!("deleted {name}  revision {}", reply.revision),
-            })
-        })))
-    });
-}
-
-/// Returns why an undo could not restore a key, if that is so.
-async fn obstacle(space: Namespace, key: Bytes) -> Result<Option<&'static str>, Error> {
-    let preview = space.preview_delete(vec![key]).await?;
-    Ok(match preview.irreversible {
-        Some(Irreversible::NoHistory) => Some("the namespace keeps no history"),
-        Some(_) => Some("memory or disk space is low"),
-        None if preview.not_kept > 0 => Some("no history keeps a collection or a Bloom filter"),
-        None => None,
-    })
-}
-
-fn effect(it: &Dashboard, _: &Dialog, subject: &Subject) -> Preview {
-    let entry = match it.browser.find(&subject.key).0 {
-        Some(it) => format!(
-            "{}, version {}, revision {}",
-            size(it.size),
-            it.version,
-            it.revision
-        ),
-        None => "The key no longer exists.".to_owned(),
-    };
-    let (undo, warning) = match subject.checked.get() {
-        None => ("Checking whether this can be undone…", String::new()),
-        Some(Ok(None)) => (
-            "This can be undone: D lists the deleted keys.",
-            String::new(),
-        ),
-        Some(Ok(Some(why))) => ("", format!("! This cannot be undone: {why}.")),
-        Some(Err(Error::UpgradeRequired { .. })) => {
-            ("An undo needs the history of the namespace.", String::new())
+    let is_one_key = selection.targets.len() == 1 && selection.folders().next().is_none();
+    let delete = async move {
+        let (mut deleted, mut revision) = (0, 0);
+        for step in steps {
+            let (keys, at) = step.run(&client).await.map_err(|error| (deleted, error))?;
+            (deleted, revision) = (deleted + keys, at);
         }
-        Some(Err(error)) => (
-            "",
-            format!("! An undo may be impossible: {}", reason(error)),
-        ),
+        Ok(match deleted {
+            0 => format!("{title} did not exist"),
+            _ if is_one_key => format!("deleted {title}  revision {revision}"),
+            _ => format!("deleted {}  revision {revision}", counted(deleted, "key")),
+        })
     };
-    (
-        format!("In namespace {}.\n{entry}\n{undo}", subject.namespace),
-        warning,
-    )
+    Ok(Some(it.shared.requests.run_with_id(delete, on_deleted)))
+}
+
+/// Shows the result. An error comes with the number of keys that were deleted before it.
+pub(crate) fn on_deleted(it: &mut Dashboard, id: u64, result: Result<String, (u64, Error)>) {
+    match result {
+        Ok(text) => {
+            // After the dialog has closed, the marks may be new ones.
+            if it.awaits(id) {
+                it.browser.unmark();
+            }
+            it.on_changed(id, Ok(text));
+        }
+        Err((0, error)) => it.on_changed(id, Err(error)),
+        // The dialog must not offer the delete again, because its numbers are outdated.
+        Err((deleted, error)) => {
+            let text = format!(
+                "The delete stopped after {}: {}",
+                counted(deleted, "key"),
+                Failure::Api(error).in_full()
+            );
+            if !it.awaits(id) {
+                return it.shared.show_error(text);
+            }
+            let advice = "The marks stay. Ctrl-d shows what is left.".to_owned();
+            inform(it, "Deleted in part", (text, advice));
+        }
+    }
+}
+
+fn effect(_: &Dashboard, _: &Dialog, selection: &Selection) -> Preview {
+    let (mut effect, mut warnings) = (vec![selection.summary()], Vec::new());
+    match selection.census.get() {
+        None => effect.push("Checking whether this can be undone…".to_owned()),
+        Some(Err(_)) => warnings.push("! An undo may be impossible.".to_owned()),
+        Some(Ok(census)) => {
+            match obstacle(census) {
+                None => effect.push("This can be undone: D lists the deleted keys.".to_owned()),
+                Some(obstacle) => warnings.push(format!("! {obstacle}.")),
+            }
+            if let steps @ 2.. = steps(selection).len() {
+                effect.push(format!(
+                    "It takes {steps} steps, each with its own revision."
+                ));
+            }
+            let leased = census.entries.iter().filter(|it| it.lease.is_some());
+            if let leased @ 1.. = leased.count() as u64 {
+                warnings.push(format!(
+                    "! This deletes {} with a lease, which may hold a lock.",
+                    counted(leased, "key")
+                ));
+            }
+        }
+    }
+    (effect.join("\n"), warnings.join("\n"))
+}
+
+/// Returns why an undo could not restore all keys, if that is so.
+fn obstacle(census: &Census) -> Option<String> {
+    const NOT_KEPT: &str = "no history keeps a collection or a Bloom filter";
+    let Some(loss) = &census.loss else {
+        return Some("This cluster is too old to say whether an undo is possible".to_owned());
+    };
+    let why = match loss.irreversible {
+        Some(Irreversible::NoHistory) => "the namespace keeps no history",
+        Some(_) => "memory or disk space is low",
+        None if loss.not_kept == 0 => return None,
+        None if loss.not_kept == loss.keys => NOT_KEPT,
+        None => {
+            return Some(format!(
+                "{} cannot be restored: {NOT_KEPT}",
+                counted(loss.not_kept, "key")
+            ));
+        }
+    };
+    Some(format!("This cannot be undone: {why}"))
 }

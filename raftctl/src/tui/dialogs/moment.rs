@@ -9,9 +9,7 @@ use super::{
     field, open,
     undo::{self, Changes, Subject},
 };
-use crate::tui::{
-    Dashboard, Overlay, screens::history::Scope, text::parse_prefix, widgets::dialog::Dialog,
-};
+use crate::tui::{Dashboard, screens::history::Scope, text::parse_prefix, widgets::dialog::Dialog};
 
 /// Lists the differences of the keys with the prefix.
 pub(crate) fn diff(it: &mut Dashboard) {
@@ -83,7 +81,7 @@ fn ask(
             Ok(None)
         },
     );
-    if let Some(Overlay::Question(question)) = &mut it.overlay {
+    if let Some(question) = it.question() {
         question.is_prompt = true;
     }
 }

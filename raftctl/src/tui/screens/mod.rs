@@ -1,16 +1,15 @@
 //! The screens, one file each: its state, its keys, its drawing.
 
 pub(crate) mod browser;
-mod elements;
 pub(crate) mod history;
 pub(crate) mod members;
 pub(crate) mod namespaces;
 pub(crate) mod overview;
 pub(crate) mod raft;
 pub(crate) mod tables;
+mod usage;
 pub(crate) mod watch;
 
-use clap::ValueEnum;
 use ratatui::{buffer::Buffer, layout::Rect};
 use strum::{IntoStaticStr, VariantArray};
 
@@ -24,7 +23,7 @@ use super::{
 };
 
 /// A screen, in the order of the number keys.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, IntoStaticStr, VariantArray)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantArray)]
 pub(crate) enum Screen {
     Overview,
     Members,
@@ -33,10 +32,8 @@ pub(crate) enum Screen {
     Browser,
     Watch,
     /// A part of the browser. It has no number key.
-    #[value(skip)]
     History,
     /// One of the [`tables`]. It has no number key.
-    #[value(skip)]
     Table,
 }
 
@@ -77,6 +74,15 @@ pub(crate) trait View {
     fn rows(&self, shared: &Shared) -> Vec<Row>;
 
     fn table(&mut self) -> &mut Table;
+
+    /// Returns the prompt for the filter, and its text.
+    fn filter(&mut self) -> (&'static str, &str) {
+        (" /", &self.table().filter)
+    }
+
+    fn set_filter(&mut self, text: &str) {
+        self.table().set_filter(text);
+    }
 
     /// Returns the selected row.
     fn selected(&mut self, shared: &Shared) -> Option<Row> {

@@ -22,21 +22,22 @@ use crate::{
         text::{self, grouped, rounded, size},
         theme,
         widgets::{
-            Panel, message,
+            Panel, chart, message,
             table::{Cell, Column, Row, Table},
         },
     },
 };
 
 pub(super) const KEYS: &[Binding] = keys! {
-    "Enter"  "browse"  ""                  "open the namespace in the browser"    Run::View(|it| it.browse_selected());
-    "a"      "create"  ""                  "create a namespace"                   Run::Change(dialogs::create_namespace);
-    "Ctrl-d" "delete"  "delete namespace"  "delete the namespace and its keys"    Run::Change(dialogs::delete_namespace);
-    "w"      "watch"   "watch namespace"   "watch the namespace"                  Run::View(|it| it.watch_selected());
+    "Enter"  "browse"  ""                  "open the namespace in the browser"    Run::Read(|it| it.browse_selected());
+    "a"      "create"  ""                  "create a namespace"                   Run::Create(dialogs::create_namespace);
+    "e"      "settings" "settings"         "change quotas and default TTL"        Run::Manage(dialogs::set_namespace);
+    "Ctrl-d" "delete"  "delete namespace"  "delete the namespace and its keys"    Run::Manage(dialogs::delete_namespace);
+    "w"      "watch"   "watch namespace"   "watch the namespace"                  Run::Read(|it| it.watch_selected());
 };
 
 const COLUMNS: &[Column] = &[
-    Column::text("name", 11).grows(),
+    Column::name("name", 18).grows(),
     Column::number("keys", 10).sorts(),
     Column::number("bytes", 8).sorts(),
     Column::text("quota", 22).spare(1).sorts(),
@@ -56,6 +57,8 @@ const HISTORY_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(crate) struct Namespaces {
     table: Table,
+    /// The selected namespace. It decides which keys are offered.
+    pub(crate) current: Option<String>,
     /// None before the first reply.
     pub(crate) listed: Option<Vec<NamespaceInfo>>,
     error: Option<String>,
@@ -120,6 +123,10 @@ impl Namespaces {
         }
     }
 
+    pub(crate) fn note_selection(&mut self, shared: &Shared) {
+        self.current = self.selected(shared).map(|row| row.name);
+    }
+
     pub(crate) fn find(&self, name: &str) -> Option<&NamespaceInfo> {
         self.listed.iter().flatten().find(|it| it.name == name)
     }
@@ -175,6 +182,7 @@ impl View for Namespaces {
 
     fn draw(&mut self, buffer: &mut Buffer, area: Rect, shared: &Shared) {
         let rows = self.rows(shared);
+        self.current = self.table.selected(&rows).map(|row| row.name.clone());
         let mut panel = Panel::new("Namespaces");
         if let Some(listed) = &self.listed {
             panel = panel.about(listed.len().to_string());
@@ -252,19 +260,13 @@ fn cells(shared: &Shared, it: &NamespaceInfo, history: Cell) -> Vec<Cell> {
 
 /// Returns `▓▓▓▓▓▓▓░░░  63 % keys`.
 fn bar(percent: u64, of: &str) -> Cell {
-    let used = usize::try_from(percent).unwrap_or(100);
-    // Only a full quota has a full bar.
-    let filled = match used {
-        100.. => BAR,
-        _ => (used * BAR).div_ceil(100).min(BAR - 1),
-    };
     let style = match percent {
         100.. => theme::BAD,
         90.. => theme::WARNING,
         _ => theme::PLAIN,
     };
-    let (full, free) = ("▓".repeat(filled), "░".repeat(BAR - filled));
-    (format!("{full}{free} {percent:>3} % {of}"), style)
+    let bar = chart::bar(percent, BAR);
+    (format!("{bar} {percent:>3} % {of}"), style)
 }
 
 #[cfg(test)]

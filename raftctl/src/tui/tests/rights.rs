@@ -5,7 +5,7 @@ use common::{token::TokenId, types::Sender};
 use super::*;
 use crate::tui::screens::namespaces::with_granted;
 
-fn log_in(it: &mut Tester, grants: &[&str]) {
+pub(super) fn log_in(it: &mut Tester, grants: &[&str]) {
     it.dashboard.on_sender(Ok(Sender {
         user: Some(("shop".to_owned(), TokenId(7))),
         grants: grants.iter().map(|grant| grant.parse().unwrap()).collect(),

@@ -5,10 +5,10 @@ use ratatui::{
     buffer::Buffer,
     layout::{Position, Rect},
     style::{Modifier, Style},
-    text::Span,
+    text::{Line, Span},
 };
 
-use super::{Panel, centered, input::Input, inset, put};
+use super::{Panel, centered, diff, input::Input, inset, put};
 use crate::tui::{
     text::{pad, widest, wrap},
     theme,
@@ -47,6 +47,10 @@ pub(crate) struct Dialog {
     pub(crate) working: bool,
     /// Why the last attempt failed.
     pub(crate) error: Option<String>,
+    /// The change of a value, below the effect.
+    pub(crate) diff: Vec<crate::output::diff::Line>,
+    /// The page of a long diff that is shown.
+    page: usize,
     /// The fields come first, then Cancel and Confirm.
     focus: usize,
     buttons: [Rect; 2],
@@ -89,6 +93,8 @@ impl Dialog {
             KeyCode::Esc => return Some(Decision::Cancel),
             KeyCode::Enter if self.only_informs() => return Some(Decision::Cancel),
             _ if self.working || self.only_informs() => {}
+            KeyCode::PageDown => self.page += 1,
+            KeyCode::PageUp => self.page = self.page.saturating_sub(1),
             KeyCode::Tab | KeyCode::Down => self.focus = (self.focus + 1) % count,
             KeyCode::BackTab | KeyCode::Up => self.focus = (self.focus + count - 1) % count,
             KeyCode::Left | KeyCode::Right if self.focus >= fields => {
@@ -148,33 +154,36 @@ impl Dialog {
 
     /// Draws the dialog above everything else.
     pub(crate) fn draw(&mut self, buffer: &mut Buffer, area: Rect, effect: &str, warning: &str) {
-        let form = !self.fields.is_empty();
-        let least = if form { WIDTH.1 } else { WIDTH.0 };
+        let is_wide = !self.fields.is_empty() || !self.diff.is_empty();
+        let least = if is_wide { WIDTH.1 } else { WIDTH.0 };
         let wide = (widest(effect.lines()) + 4).clamp(least, WIDTH.1);
         let cells = wide.min(area.width.into()).saturating_sub(4);
         let lines = |text: &str, style: Style| {
             let lines = text.lines().flat_map(|line| wrap(line, cells));
             lines
-                .map(|line| Some(Span::styled(line, style)))
+                .map(|line| Some(Line::styled(line, style)))
                 .collect::<Vec<_>>()
         };
         // Each part ends with an empty line.
-        let mut body: Vec<Option<Span>> = Vec::new();
-        let mut part = |lines: Vec<Option<Span<'static>>>| {
+        let mut body: Vec<Option<Line>> = Vec::new();
+        let mut part = |lines: Vec<Option<Line<'static>>>| {
             if !lines.is_empty() {
                 body.extend(lines);
-                body.push(Some(Span::default()));
+                body.push(Some(Line::default()));
             }
             body.len()
         };
-        part(lines(effect, theme::PLAIN));
-        let first = part(lines(warning, theme::WARNING));
+        let after_effect = part(lines(effect, theme::PLAIN));
+        let mut first = part(lines(warning, theme::WARNING));
         // The fields are drawn into these lines below.
         part(vec![None; self.fields.len()]);
         let error = self.error.iter().map(|error| format!("✗ {error}"));
         part(lines(&error.collect::<String>(), theme::BAD));
 
         let room = usize::from(area.height.saturating_sub(3));
+        let diff = self.diff_page(cells, room.saturating_sub(body.len()));
+        first += diff.len();
+        body.splice(after_effect..after_effect, diff.into_iter().map(Some));
         let place = centered(buffer, area, wide, body.len().min(room) + 3);
         let inner = inset(Panel::new(&*self.title).draw(buffer, place), 1);
         // If there is not enough room, the fields and the error matter more than the effect.
@@ -197,6 +206,25 @@ impl Dialog {
         if let Some(row) = inner.rows().next_back() {
             self.draw_buttons(buffer, row);
         }
+    }
+
+    /// Returns the rows of the diff that fit, and a last row that numbers the page or is empty.
+    fn diff_page(&mut self, cells: usize, room: usize) -> Vec<Line<'static>> {
+        let rows = diff::layout(&self.diff, cells);
+        let mut pages = rows.chunks(room.saturating_sub(1).max(2));
+        let count = pages.len();
+        self.page = self.page.min(count.saturating_sub(1));
+        let Some(page) = pages.nth(self.page) else {
+            return Vec::new();
+        };
+        let last = match count {
+            1 => String::new(),
+            _ => format!(
+                "page {} of {count}   PgDn next   PgUp previous",
+                self.page + 1
+            ),
+        };
+        [page, &[Line::styled(last, theme::DIM)]].concat()
     }
 
     fn field(&self, buffer: &mut Buffer, row: Rect, at: usize, label: usize) {

@@ -8,9 +8,7 @@ mod wording;
 use common::{Error, types::WatchTarget};
 
 use super::{inform, open};
-use crate::tui::{
-    Dashboard, Overlay, screens::history::Scope, text::parse_prefix, widgets::dialog::Dialog,
-};
+use crate::tui::{Dashboard, screens::history::Scope, text::parse_prefix, widgets::dialog::Dialog};
 pub(crate) use plan::{Changes, Plan};
 
 /// The keys of an undo.
@@ -70,7 +68,7 @@ pub(super) fn plan(it: &mut Dashboard, subject: Subject, changes: Changes) {
     );
     let text = "Checking what the undo would change…".to_owned();
     inform(it, "Undo", (text, String::new()));
-    if let Some(Overlay::Question(question)) = &mut it.overlay {
+    if let Some(question) = it.question() {
         question.request = Some(id);
     }
 }

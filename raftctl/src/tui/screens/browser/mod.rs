@@ -149,6 +149,14 @@ impl Browser {
         (item.and_then(BrowseItem::entry), is_listed && is_current)
     }
 
+    /// Returns the value of a key, if the page has all of it.
+    pub(crate) fn short_value(&self, key: &Bytes) -> Option<&Bytes> {
+        match self.pages.items().iter().find(|item| item.contains(key))? {
+            BrowseItem::Key { entry, head } if head.len() as u64 == entry.size => Some(head),
+            _ => None,
+        }
+    }
+
     /// Returns whether a reply belongs to the current listing.
     fn is_current(&self, id: u64) -> bool {
         self.watch.as_ref().is_some_and(|watch| watch.id == id)

@@ -7,19 +7,12 @@ use common::types::{EventKind, PastChange};
 use ratatui::text::Line;
 
 use crate::{
-    output::diff::{self, Kind},
-    tui::{
-        text::{rows, wrap},
-        theme,
-        widgets::value::{Form, expand_tabs},
+    output::diff,
+    tui::widgets::{
+        diff::{compare, layout, note, shorten},
+        value::Form,
     },
 };
-
-/// The part of a diff that is shown, in bytes.
-const PREVIEW: usize = 64 * 1024;
-
-/// The maximum number of lines that are shown.
-const MAX_LINES: usize = 2000;
 
 pub(super) const NOT_READ: &str = "the value has not been read yet";
 
@@ -68,38 +61,18 @@ impl Diff {
     /// Compares the values in a form.
     pub(super) fn compare(&mut self, form: Form) {
         self.lines = match &self.result {
-            Ok(Some(change)) => shorten(differences(change, form)),
+            Ok(Some(change)) => shorten(
+                differences(change, form),
+                "`raftctl history --diff` shows the rest.",
+            ),
             Ok(None) => vec![note("The change has left the history.")],
             Err(reason) => vec![note(format!("The values could not be read: {reason}"))],
         };
     }
 
-    /// Returns the differences in rows of this width. Signs mark them, so they need no colour.
+    /// Returns the differences in rows of this width.
     pub(super) fn rows(&self, width: usize) -> Vec<Line<'static>> {
-        let mut all = Vec::new();
-        for line in &self.lines {
-            let style = match line.kind {
-                Kind::Unchanged => theme::PLAIN,
-                Kind::Removed => theme::BAD,
-                Kind::Added => theme::GOOD,
-                Kind::Note => {
-                    let text = wrap(&line.text, width).into_iter();
-                    all.extend(text.map(|row| Line::styled(row, theme::DIM)));
-                    continue;
-                }
-            };
-            let sign = line.kind.sign();
-            let text = rows(&line.text, width.saturating_sub(2)).into_iter();
-            all.extend(text.map(|row| Line::styled(format!("{sign} {row}"), style)));
-        }
-        all
-    }
-}
-
-fn note(text: impl Into<String>) -> diff::Line {
-    diff::Line {
-        kind: Kind::Note,
-        text: text.into(),
+        layout(&self.lines, width)
     }
 }
 
@@ -124,41 +97,17 @@ fn differences(change: &PastChange, form: Form) -> Vec<diff::Line> {
     let mut lines = Vec::from_iter(lacking.map(note));
     let (old, new) = values(change);
     let (old, new) = (old.map(|it| &it[..]), new.map(|it| &it[..]));
-    let format = |value: Option<&[u8]>| match value {
-        Some(value) => form.format(value).map(Some),
-        None => Some(None),
-    };
-    lines.extend(match format(old).zip(format(new)) {
-        _ if old.is_none() && new.is_none() => Vec::new(),
-        // Indenting must not hide a change of white space.
-        Some((old, new)) if old != new => diff::lines(old.as_deref(), new.as_deref()),
-        _ => diff::lines(old, new),
-    });
+    lines.extend(compare(old, new, form));
     lines
-}
-
-/// Keeps the start of a long diff, because each frame breaks all of its lines.
-fn shorten(lines: Vec<diff::Line>) -> Vec<diff::Line> {
-    let (mut kept, mut room) = (Vec::new(), PREVIEW);
-    for mut line in lines {
-        let is_last = line.text.len() > room || kept.len() == MAX_LINES;
-        let fits = (0..=room.min(line.text.len())).rfind(|at| line.text.is_char_boundary(*at));
-        line.text.truncate(fits.unwrap_or(0));
-        room -= line.text.len();
-        line.text = expand_tabs(&line.text);
-        kept.push(line);
-        if is_last {
-            kept.push(note("`raftctl history --diff` shows the rest."));
-            break;
-        }
-    }
-    kept
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tui::tests::history::{change, with_values};
+    use crate::tui::{
+        tests::history::{change, with_values},
+        widgets::diff::{MAX_LINES, PREVIEW},
+    };
 
     fn diff(change: PastChange, form: Form) -> Diff {
         Diff::new(change.clone(), Ok(Some(change)), form, Instant::now())

@@ -1,0 +1,188 @@
+//! Creates, changes and deletes namespaces.
+
+use bytesize::ByteSize;
+use common::{
+    Error,
+    types::{Change, NamespaceInfo, NamespaceSettings, SetNamespace},
+};
+
+use super::{Preview, field, name_field, open, optional_ttl};
+use crate::tui::{
+    Dashboard,
+    screens::View,
+    text::{counted, exact, grouped, size},
+    widgets::dialog::{Dialog, Field},
+};
+
+/// Returns the fields for the settings that [`typed_settings`] reads.
+fn setting_fields() -> Vec<Field> {
+    vec![
+        field("default ttl", "like 10m; empty: keys do not expire"),
+        field("max keys", "a number; empty: no limit"),
+        field("max bytes", "like 64MiB; empty: no limit"),
+    ]
+}
+
+/// Reads the settings from the field `first` on. A field for the size of a value may follow them.
+fn typed_settings(dialog: &Dialog, first: usize) -> Result<NamespaceSettings, String> {
+    let bytes = |at: usize| parsed::<ByteSize>(dialog.text(first + at), "a size like 64MiB");
+    Ok(NamespaceSettings {
+        default_ttl: optional_ttl(dialog.text(first))?,
+        max_keys: parsed(dialog.text(first + 1), "a number of keys")?,
+        max_bytes: bytes(2)?.map(|size| size.as_u64()),
+        max_value_bytes: bytes(3)?.map(|size| size.as_u64()),
+    })
+}
+
+/// Returns the settings as they are typed, in the order of their fields.
+fn texts(settings: &NamespaceSettings) -> [Option<String>; 4] {
+    // A rounded size would change a limit that the user has not touched.
+    let bytes = |bytes: u64| match size(bytes) {
+        text if text.parse() == Ok(ByteSize(bytes)) => text,
+        _ => bytes.to_string(),
+    };
+    [
+        settings.default_ttl.map(exact),
+        settings.max_keys.map(|keys| keys.to_string()),
+        settings.max_bytes.map(bytes),
+        settings.max_value_bytes.map(bytes),
+    ]
+}
+
+pub(crate) fn create_namespace(it: &mut Dashboard) {
+    let mut fields = vec![field("name", "letters, digits . _ -")];
+    fields.extend(setting_fields());
+    let effect = |it: &Dashboard, dialog: &Dialog, _: &()| {
+        let warning = match it.namespaces.find(dialog.text(0).trim()) {
+            Some(_) => "This namespace exists already.",
+            None if !dialog.text(1).trim().is_empty() => {
+                "! With a default TTL it gets no history, so nothing can be undone.\n\
+                 `raftctl ns set NAME --history 24h` turns it on."
+            }
+            None => "",
+        };
+        let effect = "On screen 4, e changes the settings later.";
+        (effect.to_owned(), warning.to_owned())
+    };
+    let dialog = Dialog::new("Create a namespace".to_owned(), "Create", fields);
+    open(it, dialog, (), effect, |it, dialog, ()| {
+        let name = dialog.text(0).trim().to_owned();
+        if name.is_empty() {
+            return Err("the name is missing".to_owned());
+        }
+        let settings = typed_settings(dialog, 1)?;
+        Ok(Some(it.shared.requests.change(|client| async move {
+            let namespace = client.create_namespace(name).settings(settings).await?;
+            let note = match client.namespace(&namespace.name).describe_history().await {
+                Ok(None) | Err(Error::UpgradeRequired { .. }) => " without a history",
+                _ => "",
+            };
+            Ok(format!("created namespace {}{note}", namespace.name))
+        })))
+    });
+}
+
+pub(crate) fn delete_namespace(it: &mut Dashboard) {
+    let Some(name) = it.namespaces.selected(&it.shared).map(|row| row.name) else {
+        return it.shared.show_error("no namespace is selected");
+    };
+    let effect = |it: &Dashboard, _: &Dialog, name: &String| {
+        let effect = match it.namespaces.find(name) {
+            Some(it) => format!("Deletes {} ({}).", counted(it.keys, "key"), size(it.bytes)),
+            None => "The namespace no longer exists.".to_owned(),
+        };
+        (effect, "This cannot be undone.".to_owned())
+    };
+    let title = format!("Delete namespace {name}");
+    let dialog = Dialog::new(title, "Delete", vec![name_field(&name)]);
+    open(it, dialog, name, effect, |it, _, name| {
+        let name = name.clone();
+        Ok(Some(it.shared.requests.change(|client| async move {
+            let reply = client.delete_namespace(&name).await?;
+            let keys = counted(reply.deleted, "key");
+            Ok(format!("deleted namespace {name} with {keys}"))
+        })))
+    });
+}
+
+/// Changes the quotas and the default TTL of the selected namespace.
+pub(crate) fn set_namespace(it: &mut Dashboard) {
+    let row = it.namespaces.selected(&it.shared);
+    let Some(before) = row.and_then(|row| it.namespaces.find(&row.name).cloned()) else {
+        return it.shared.show_error("no namespace is selected");
+    };
+    let mut fields = setting_fields();
+    fields.push(field("max value", "like 4KiB; empty: the server's limit"));
+    for (field, text) in fields.iter_mut().zip(texts(&before.settings)) {
+        field.input.insert(&text.unwrap_or_default());
+    }
+    let dialog = Dialog::new(format!("Settings of {}", before.name), "Save", fields);
+    open(
+        it,
+        dialog,
+        before,
+        effect_of_settings,
+        |it, dialog, before| {
+            let (old, new) = (&before.settings, typed_settings(dialog, 0)?);
+            let set = SetNamespace {
+                name: before.name.clone(),
+                max_keys: change(old.max_keys, new.max_keys),
+                max_bytes: change(old.max_bytes, new.max_bytes),
+                max_value_bytes: change(old.max_value_bytes, new.max_value_bytes),
+                default_ttl: change(old.default_ttl, new.default_ttl),
+            };
+            let done = format!("saved the settings of {}", before.name);
+            Ok(Some(it.shared.requests.change(|client| async move {
+                client.write(set).await.map(|_| done)
+            })))
+        },
+    );
+}
+
+/// Keeps an untouched setting, because another client may have changed it meanwhile.
+fn change<T: PartialEq>(old: Option<T>, new: Option<T>) -> Change<T> {
+    match old == new {
+        true => Change::Keep,
+        false => new.map_or(Change::Clear, Change::Set),
+    }
+}
+
+fn effect_of_settings(it: &Dashboard, dialog: &Dialog, before: &NamespaceInfo) -> Preview {
+    let now = it.namespaces.find(&before.name).unwrap_or(before);
+    let mut effect = format!(
+        "The namespace has {} ({}).",
+        counted(now.keys, "key"),
+        size(now.bytes)
+    );
+    let new = match typed_settings(dialog, 0) {
+        Ok(new) => new,
+        Err(reason) => return (effect, reason),
+    };
+    let pairs = texts(&before.settings).into_iter().zip(texts(&new));
+    for (field, (old, new)) in dialog.fields.iter().zip(pairs) {
+        if old != new {
+            let [old, new] = [&old, &new].map(|text| text.as_deref().unwrap_or("none"));
+            effect += &format!("\n{}: {old} → {new}", field.label);
+        }
+    }
+    if new.default_ttl != before.settings.default_ttl {
+        effect += "\nExisting keys keep their TTL.";
+    }
+    let keys = new.max_keys.filter(|max| *max < now.keys).map(grouped);
+    let bytes = new.max_bytes.filter(|max| *max < now.bytes).map(size);
+    let warning = keys.or(bytes).map(|limit| {
+        format!("! It exceeds the limit of {limit}. Its keys stay, but it cannot grow.")
+    });
+    (effect, warning.unwrap_or_default())
+}
+
+/// Parses a field that may be empty.
+fn parsed<T: std::str::FromStr>(text: &str, what: &str) -> Result<Option<T>, String> {
+    match text.trim() {
+        "" => Ok(None),
+        text => text
+            .parse()
+            .map(Some)
+            .map_err(|_| format!("{text:?} is not {what}")),
+    }
+}

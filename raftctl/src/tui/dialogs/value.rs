@@ -1,0 +1,177 @@
+//! Writes a value that was typed or edited.
+
+use bytes::Bytes;
+use common::types::{Condition, Lifetime, Put};
+
+use super::{Preview, field, open, optional_ttl};
+use crate::{
+    output::diff::Line,
+    tui::{
+        Dashboard,
+        requests::Edit,
+        text::{self, exact, parse_key, size},
+        widgets::{dialog::Dialog, diff, value::Form},
+    },
+};
+
+pub(crate) fn put(it: &mut Dashboard) {
+    let Some(namespace) = it.browser.namespace.clone() else {
+        return it.shared.show_error("no namespace is open");
+    };
+    let mut fields = vec![
+        field("key", "escapes: \\n \\t \\xNN \\\\"),
+        field("value", "text"),
+        field("ttl", "like 5m; empty: the namespace's TTL"),
+    ];
+    fields[0].input.insert(&it.browser.table.filter);
+    let dialog = Dialog::new(format!("Put a key in {namespace}"), "Put", fields);
+    open(
+        it,
+        dialog,
+        namespace,
+        |it, dialog, namespace| effect_of_put(it, dialog, namespace),
+        |it, dialog, namespace| {
+            let key = new_key(dialog.text(0))?;
+            it.may_write(namespace, &key)?;
+            // If the dialog says that it creates the key, it does not overwrite a newer one.
+            let creates = matches!(it.browser.find(&key), (None, true));
+            let put = Put {
+                condition: creates.then_some(Condition::Absent),
+                lifetime: optional_ttl(dialog.text(2))?.map_or(Lifetime::Default, Lifetime::Ttl),
+                ..Put::new(namespace, key, dialog.text(1).to_owned())
+            };
+            Ok(Some(send_put(it, put)))
+        },
+    );
+    if let Some(question) = it.question() {
+        question.compare = Some(overwritten);
+    }
+}
+
+/// Compares the typed value with the current one, if the browser has all of that.
+fn overwritten(it: &Dashboard, dialog: &Dialog) -> Option<Vec<Line>> {
+    let old = it.browser.short_value(&new_key(dialog.text(0)).ok()?)?;
+    Some(differences(Some(old), dialog.text(1).as_bytes()))
+}
+
+fn differences(old: Option<&[u8]>, new: &[u8]) -> Vec<Line> {
+    diff::shorten(
+        diff::compare(old, Some(new), Form::Json),
+        "The rest is too long to show.",
+    )
+}
+
+fn effect_of_put(it: &Dashboard, dialog: &Dialog, namespace: &str) -> Preview {
+    if dialog.text(0).is_empty() {
+        return ("Type a key and its value.".to_owned(), String::new());
+    }
+    let key = match new_key(dialog.text(0)) {
+        Ok(key) => key,
+        Err(reason) => return (String::new(), reason),
+    };
+    if let Err(reason) = it.may_write(namespace, &key) {
+        return (String::new(), format!("! {reason}"));
+    }
+    let entry = match it.browser.find(&key) {
+        (Some(it), _) => format!(
+            "Overwrites {}, version {}, revision {}.",
+            size(it.size),
+            it.version,
+            it.revision
+        ),
+        (None, true) => "Creates the key.".to_owned(),
+        (None, false) => "Creates the key or overwrites its value.".to_owned(),
+    };
+    match optional_ttl(dialog.text(2)) {
+        Ok(ttl) => {
+            let written = size(dialog.text(1).len() as u64);
+            let expires = ttl.map(|ttl| format!(" that expires after {}", exact(ttl)));
+            let expires = expires.unwrap_or_default();
+            (
+                format!("{entry}\nWrites {written}{expires}."),
+                String::new(),
+            )
+        }
+        Err(reason) => (entry, reason),
+    }
+}
+
+fn send_put(it: &mut Dashboard, put: Put) -> u64 {
+    it.shared.requests.change(|client| async move {
+        let name = text::key(&put.key, 40);
+        let reply = client.write(put).await?;
+        let (revision, version) = (reply.revision, reply.version);
+        Ok(format!(
+            "put {name}  revision {revision}  version {version}"
+        ))
+    })
+}
+
+/// The message when an edited text is not written.
+const KEPT: &str = "not written; e on this key continues with the text";
+
+/// Asks whether to write a text that was edited.
+pub(crate) fn write(it: &mut Dashboard, edit: Edit) {
+    let title = format!("Write {}", text::key(&edit.key, 40));
+    let mut dialog = Dialog::new(title, "Write", Vec::new());
+    dialog.cancelled = KEPT;
+    let old = (edit.base > 0).then_some(&edit.original[..]);
+    dialog.diff = differences(old, edit.text.as_deref().unwrap_or_default());
+    it.browser.draft = Some((edit.clone(), None));
+    let effect = |it: &Dashboard, _: &Dialog, edit: &Edit| {
+        let after = size(edit.text.as_ref().map_or(0, |text| text.len() as u64));
+        let entry = it.browser.find(&edit.key).0;
+        let warning = match entry.is_some_and(|it| it.revision > edit.base) {
+            true => "The key has changed: this write will fail.",
+            false => "",
+        };
+        let effect = match edit.base {
+            0 => format!("Creates the key with {after}, if it still does not exist."),
+            base => {
+                let before = size(edit.original.len() as u64);
+                format!("{before} → {after}, if revision {base} is still the latest.")
+            }
+        };
+        (effect, warning.to_owned())
+    };
+    open(it, dialog, edit, effect, |it, _, edit| {
+        let (condition, lifetime) = match edit.base {
+            0 => (Condition::Absent, Lifetime::Default),
+            base => (Condition::Revision(base), Lifetime::Keep),
+        };
+        let text = edit.text.clone().unwrap_or_default();
+        let put = Put {
+            condition: Some(condition),
+            lifetime,
+            ..Put::new(&edit.namespace, edit.key.clone(), text)
+        };
+        let request = Some(send_put(it, put));
+        it.browser.draft = Some((edit.clone(), request));
+        Ok(request)
+    });
+}
+
+/// Asks whether to edit a text again, because the key has changed since it was read.
+pub(super) fn edit_again(it: &mut Dashboard, edit: Edit) {
+    let title = format!("{} was changed", text::key(&edit.key, 40));
+    let mut dialog = Dialog::new(title, "Edit again", Vec::new());
+    dialog.cancelled = KEPT;
+    it.browser.draft = Some((edit.clone(), None));
+    let effect = |_: &Dashboard, _: &Dialog, edit: &Edit| {
+        let changed = format!("The key has changed since you read revision {}.", edit.base);
+        let kept = "Nothing was written. Your text is kept.";
+        (format!("{changed}\n{kept}"), String::new())
+    };
+    open(it, dialog, edit, effect, |it, _, edit| {
+        let (namespace, key) = (edit.namespace.clone(), edit.key.clone());
+        it.shared.requests.edit(namespace, key, edit.text.clone());
+        Ok(None)
+    });
+}
+
+fn new_key(text: &str) -> Result<Bytes, String> {
+    match text {
+        "" => Err("The key is missing.".to_owned()),
+        text => parse_key(text),
+    }
+}

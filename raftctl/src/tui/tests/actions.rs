@@ -1,0 +1,158 @@
+//! The offered keys, the first screen, and the dialogs for values and marked rows.
+
+use super::{rights::log_in, *};
+
+fn footer(it: &mut Tester) -> String {
+    it.dashboard.shared.notice = None;
+    it.text(SIZES[1]).lines().last().unwrap().to_owned()
+}
+
+fn suggested(it: &Tester, typed: &str) -> Vec<String> {
+    let found = it.dashboard.suggestions(typed).into_iter();
+    found.map(|(line, _)| line).collect()
+}
+
+#[test]
+fn a_command_is_offered_only_with_its_grant() {
+    for (keys, command, grant) in [
+        ("1", "remove member", "operate"),
+        ("2", "promote member", "operate"),
+        ("3", "transfer leadership", "operate"),
+        ("4", "create namespace", "manage:new*"),
+        ("4", "settings", "manage:audit-log"),
+        (":ns sessions<Enter>", "ttl", "write:sessions/a"),
+        (":locks<Enter>", "release lock", "write:locks"),
+        (":backups<Enter>", "run backup", "backup"),
+        ("1", "users", "admin"),
+    ] {
+        for (grant, is_offered) in [("script", false), (grant, true)] {
+            test(|it| {
+                log_in(it, &["monitor", "read:*", grant]);
+                it.dashboard.namespaces.on_list(Ok(namespaces()));
+                it.press(keys);
+                it.frame(SIZES[0]);
+                let found = suggested(it, "").contains(&command.to_owned());
+                assert_eq!(found, is_offered, "{command} with {grant}");
+            });
+        }
+    }
+}
+
+#[test]
+fn footer_and_help_follow_the_grants_and_the_selected_namespace() {
+    test(|it| {
+        log_in(it, &["read:*", "manage:locks"]);
+        it.dashboard.namespaces.on_list(Ok(namespaces()));
+        it.press("4e");
+        it.shows("this needs the grant manage:audit-log");
+        assert!(!footer(it).contains("settings"));
+        it.press("je");
+        it.shows("Settings of locks");
+        it.press("<Esc>");
+        assert!(footer(it).contains("e settings"));
+        it.press("?");
+        let help = it.text((200, 100));
+        assert!(help.contains("export"), "{help}");
+        for withheld in ["put a key", "member in full", ":users"] {
+            assert!(!help.contains(withheld), "{help}");
+        }
+    });
+}
+
+#[test]
+fn a_narrow_footer_keeps_the_useful_keys() {
+    test(|it| {
+        it.browse(entries(1039..1050), b"v");
+        for (keys, hints) in [
+            ("", ["m mark", "e edit", ": command"]),
+            ("m", ["Ctrl-d delete", "t ttl", "x export"]),
+        ] {
+            it.press(keys);
+            let footer = footer(it);
+            assert!(hints.iter().all(|it| footer.contains(it)), "{footer}");
+        }
+    });
+}
+
+#[test]
+fn the_palette_finds_views_and_namespaces() {
+    test(|it| {
+        let mut listed = namespaces();
+        listed[0].name = "qa".to_owned();
+        it.dashboard.namespaces.on_list(Ok(listed));
+        assert_eq!(suggested(it, "locks")[..2], ["locks", "ns locks"]);
+        assert_eq!(suggested(it, "q")[0], "quit");
+        assert_eq!(suggested(it, "qa")[0], "ns qa");
+        it.press(":");
+        it.shows("contexts");
+        it.shows("ns sessions");
+        it.press("sessions<Enter>");
+        assert_eq!(it.dashboard.browser.namespace.as_deref(), Some("sessions"));
+    });
+}
+
+#[test]
+fn the_named_namespace_opens_at_the_granted_prefix() {
+    for (place, screen) in [
+        (None, Screen::Browser),
+        (Some("watch"), Screen::Watch),
+        (Some("locks"), Screen::Table),
+    ] {
+        test(|it| {
+            it.dashboard.arrive(place, Some(("shop", b"")));
+            log_in(it, &["read:shop/cart/"]);
+            assert_eq!(it.dashboard.screen, screen);
+            assert_eq!(it.dashboard.browser.table.filter, "cart/");
+            assert_eq!(it.dashboard.obstacle(), None);
+        });
+    }
+}
+
+#[test]
+fn an_edit_shows_its_diff_in_pages() {
+    test(|it| {
+        it.work();
+        it.dashboard.on_edited(Ok(Some(Edit {
+            namespace: "sessions".to_owned(),
+            key: "app".into(),
+            base: 800,
+            original: "port = 80\n".into(),
+            text: Some(format!("port = 81\n{}last\n", "more\n".repeat(30)).into()),
+        })));
+        for text in ["revision 800", "- port = 80", "+ port = 81", "page 1 of 2"] {
+            it.shows(text);
+        }
+        it.dashboard.event(Event::Key(KeyCode::PageDown.into()));
+        it.shows("+ last");
+    });
+}
+
+#[test]
+fn a_put_opens_without_an_error_and_shows_what_it_overwrites() {
+    test(|it| {
+        let old = Entry {
+            value: "old".into(),
+            size: 3,
+            ..entry(1039, 800)
+        };
+        it.browse(vec![old], b"old");
+        it.press("a");
+        it.shows("Type a key and its value.");
+        it.press("user:1039<Enter>new");
+        it.shows("- old");
+        it.shows("+ new");
+    });
+}
+
+#[test]
+fn a_delete_that_fails_in_part_says_so_and_keeps_the_marks() {
+    test(|it| {
+        it.browse(entries(1039..1050), b"v");
+        it.press("m<Ctrl-d>");
+        it.press("<Tab><Enter>");
+        it.reply(|it, id| dialogs::delete::on_deleted(it, id, Err((7, Error::ShuttingDown))));
+        it.shows("Deleted in part");
+        it.shows("stopped after 7 keys");
+        assert!(!it.dashboard.browser.table.marked.is_empty());
+    });
+}
