@@ -219,9 +219,9 @@ fn invalid_arguments_are_exit_code_2() {
         &["--timeout", "soon", "status"],
         &["--timeout", "0s", "status"],
         &["-o", "yaml", "status"],
-        &["-e", "http://127.0.0.1:1", "status"],
+        &["-e", "http://127.0.0.1:1/v1", "status"],
         &["completion", "no-such-shell"],
-        &["ns"],
+        &["bloom"],
         &["-q", "-v", "status"],
     ] {
         let run = raftctl.run(arguments);
@@ -241,7 +241,7 @@ fn invalid_arguments_are_exit_code_2() {
 #[test]
 fn the_help_lists_only_existing_commands() {
     let raftctl = Raftctl::new("127.0.0.1:1");
-    let help = raftctl.run(&["--help"]);
+    let help = raftctl.run(&["help", "commands"]);
     assert_eq!((help.code, help.stderr.as_str()), (0, ""));
     for command in [
         "put",

@@ -82,7 +82,7 @@ async fn values_come_from_arguments_pipes_and_files() {
         2,
         "",
         "error: the value is missing\n\
-         hint: give it as an argument (\"\" is the empty value), with --file, or through a pipe\n",
+         hint: use `raftctl put NS KEY VALUE` (\"\" is the empty value), --file, or a pipe\n",
     );
 }
 

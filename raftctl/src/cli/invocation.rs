@@ -28,7 +28,7 @@ pub(crate) struct Invocation {
     pub(crate) output: Output,
     /// The name of the context, or else the first endpoint.
     pub(crate) cluster: String,
-    context: Option<Saved>,
+    pub(crate) context: Option<Saved>,
     pub(crate) endpoints: Vec<String>,
     pub(crate) credentials: Option<Credentials>,
     pub(crate) timeout: Duration,

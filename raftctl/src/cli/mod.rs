@@ -1,7 +1,11 @@
 //! The command line: global options, and a variant for each command.
 
 pub(crate) mod args;
+mod format;
+mod guess;
+pub(crate) mod help;
 mod invocation;
+mod words;
 
 use std::{
     ffi::OsString,
@@ -10,51 +14,27 @@ use std::{
 };
 
 use bytes::Bytes;
-use clap::{ColorChoice, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{ColorChoice, CommandFactory, FromArgMatches, Parser, Subcommand, error::ErrorKind};
 use common::{Error, Rejection, transport::MAX_TIMEOUT};
 
 use crate::{
     commands::{
         backup, bench, bloom, ca, clients, completion, context, count, debug, del, diff, edit,
         elect, exec, export, get, health, history, hll, import, incr, leader, lease, lock,
-        log_level, login, ls, man, members, ns, put, role, slow, snapshot, status, token, touch,
-        tui, txn, undo, upgrade, user, version, watch, whoami,
+        log_level, login, logout, ls, man, members, ns, put, register, role, slow, snapshot,
+        status, token, touch, tui, txn, undo, upgrade, user, version, watch, whoami,
     },
     connection::credentials::{Access, AccessArgs},
     output::{Failure, Format, Output, text::milliseconds},
     system::prompt::Prompt,
 };
 use args::duration;
+use format::FormatArgs;
+pub(crate) use format::wants_json;
 pub(crate) use invocation::{Invocation, Replies};
+use words::Words;
 
 const SHORTEST_TIMEOUT: Duration = Duration::from_millis(1);
-
-const EXIT_CODES: &str = "\
-Exit codes:
-  0  success                        6    no leader or no quorum; not applied
-  1  error                          7    timeout; a write may have been applied
-  2  usage                          8    not permitted
-  3  not found                      9    quota or limit exceeded, or disk full
-  4  condition failed, or exists    10   confirmation missing or declined
-  5  no member reachable            130  interrupted";
-
-const FORMATS: &str = "\
-Output formats:
-  table  for people
-  plain  for scripts: one record per line, fields separated by tabs, no header
-  json   for programs: one object per line
-
-Data goes to stdout, everything else to stderr.
-
-In plain output, a missing field is `-`. Keys and values escape a backslash as \\\\, a tab as \
-\\t, a newline as \\n, a carriage return as \\r, and other control characters and invalid UTF-8 \
-as \\xNN.
-
-In JSON, 64-bit ids, terms, log indexes and revisions are strings. Keys and values that are not \
-UTF-8 are base64, in `key_b64` and `value_b64`. Errors are {code, message, hint, retryable} on \
-stderr; a failed condition adds `key` and `current`.
-
-If --limit ends a list early, stderr has the token for --page: {\"next_page\": TOKEN} in JSON.";
 
 const HEALTH: &str = "\
 Exit codes:
@@ -73,8 +53,6 @@ an alarm, or if a disk has less than 5 % and less than 10 GiB free.";
     version,
     arg_required_else_help = true,
     subcommand_required = true,
-    after_help = EXIT_CODES,
-    after_long_help = format!("{FORMATS}\n\n{EXIT_CODES}"),
     max_term_width = 100
 )]
 pub(crate) struct Cli {
@@ -91,16 +69,8 @@ struct Globals {
     #[command(flatten)]
     access: AccessArgs,
 
-    /// Output format
-    #[arg(
-        short,
-        long,
-        global = true,
-        value_enum,
-        value_name = "FORMAT",
-        default_value = "table"
-    )]
-    output: Format,
+    #[command(flatten)]
+    format: FormatArgs,
 
     /// Time limit for a request, retries included [default: 5s]
     #[arg(long, global = true, value_name = "DURATION", value_parser = duration(SHORTEST_TIMEOUT..=MAX_TIMEOUT))]
@@ -183,6 +153,8 @@ enum Command {
     Lock(lock::Args),
     /// Run for leader, or observe who leads
     Elect(elect::Args),
+    /// Keep a key stored while a command runs
+    Register(register::Args),
     /// Manage namespaces
     #[command(subcommand)]
     Ns(ns::Command),
@@ -221,9 +193,15 @@ enum Command {
     Ca(ca::Command),
     /// Log in to a cluster, and use it by default
     ///
-    /// Asks for your token, unless --token-file or RAFTCTL_TOKEN has it, and stores it in a file that only you
+    /// Asks for your token, unless stdin, --token-file or RAFTCTL_TOKEN has it, and stores it in a file that only you
     /// can read: `raftnode/contexts.toml` in ~/.config. Plain output: USER, TOKEN (its id), GRANTS.
     Login(login::Args),
+    /// Forget the cluster in use and its token
+    ///
+    /// The token remains valid. `raftctl token rm` revokes it.
+    ///
+    /// Plain output: NAME.
+    Logout,
     /// Switch between saved clusters
     #[command(subcommand)]
     Context(context::Command),
@@ -281,6 +259,24 @@ impl Cli {
     /// # Errors
     /// A message from clap, help and version included.
     pub(crate) fn from_arguments(arguments: &[OsString]) -> Result<Self, clap::Error> {
+        Self::as_typed(arguments).or_else(|error| {
+            let words = Words::of(arguments);
+            let is_unknown = error.kind() == ErrorKind::InvalidSubcommand;
+            match guess::synonym(&words) {
+                Some(line) if is_unknown => {
+                    Self::as_typed(&line).map_err(|error| explain(error, &line))
+                }
+                // The command exists, so its own help and errors apply.
+                Some(line) if error.use_stderr() => {
+                    Self::as_typed(&line).map_err(|_| explain(error, arguments))
+                }
+                _ => Err(help::topic(&words).unwrap_or_else(|| explain(error, arguments))),
+            }
+        })
+    }
+
+    /// Parses the command line without guessing.
+    fn as_typed(arguments: &[OsString]) -> Result<Self, clap::Error> {
         let parsed = Self::try_parse_from(arguments);
         // A value may begin with a dash, but clap takes it for an option: `put NS KEY -h` must store
         // "-h", not print help.
@@ -315,7 +311,8 @@ impl Cli {
     pub(crate) fn output(&self) -> Output {
         let globals = &self.globals;
         Output::new(
-            globals.output,
+            // `invocation` reports an invalid format.
+            globals.format.resolve().unwrap_or(Format::Table),
             globals.color,
             globals.quiet,
             globals.verbose,
@@ -325,6 +322,7 @@ impl Cli {
     /// Prepares the command.
     pub(crate) fn invocation(&self) -> Result<Invocation, Failure> {
         let globals = &self.globals;
+        globals.format.resolve()?;
         let access = match &self.command {
             // The cluster of the last login has no effect on these.
             Command::Login(login) => {
@@ -383,6 +381,7 @@ impl Command {
             Self::Exec(args) => exec::run(args, invocation).await,
             Self::Lease(command) => lease::run(command, invocation).await,
             Self::Lock(args) => lock::run(args, invocation).await,
+            Self::Register(args) => register::run(args, invocation).await,
             Self::Elect(args) => elect::run(args, invocation).await,
             Self::Ns(command) => ns::run(command, invocation).await,
             Self::Status(args) => status::run(args, invocation).await,
@@ -394,6 +393,7 @@ impl Command {
             Self::Token(command) => token::run(command, invocation).await,
             Self::Ca(ca::Command::Show) => ca::show(invocation).await,
             Self::Login(args) => login::run(args, invocation).await,
+            Self::Logout => logout::run(invocation),
             Self::Context(command) => context::run(command, invocation),
             Self::Whoami => whoami::run(invocation).await,
             Self::Leader(command) => leader::run(command, invocation).await,
@@ -406,7 +406,7 @@ impl Command {
             Self::Debug(command) => debug::run(command, invocation).await,
             Self::Bench(command) => bench::run(command, invocation).await,
             Self::Completion(args) => completion::run(args, invocation),
-            Self::Man(args) => man::run(args, Cli::command()),
+            Self::Man(args) => man::run(args, help::manual()),
             Self::Version => version::run(invocation),
         }
     }
@@ -415,27 +415,20 @@ impl Command {
     fn value(&self) -> Option<&Bytes> {
         match self {
             Self::Put(args) => args.value.as_ref(),
-            Self::Elect(args) => args.value.as_ref(),
+            Self::Elect(args) => args.value(),
             _ => None,
         }
     }
 }
 
-/// Whether a command line that cannot be parsed requests JSON.
-pub(crate) fn wants_json(arguments: &[OsString]) -> bool {
-    let arguments = arguments.iter().map(|argument| argument.to_string_lossy());
-    let line = arguments
-        .take_while(|argument| argument != "--")
-        .collect::<Vec<_>>()
-        .join(" ");
-    let options = [
-        " -o json",
-        " -ojson",
-        " -o=json",
-        " --output json",
-        " --output=json",
-    ];
-    options.iter().any(|option| line.contains(option))
+/// Replaces clap's help with the full page, or adds a tip to a usage error.
+fn explain(error: clap::Error, arguments: &[OsString]) -> clap::Error {
+    match error.kind() {
+        ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+            help::page(arguments).unwrap_or(error)
+        }
+        _ => guess::with_tip(error, &Words::of(arguments)),
+    }
 }
 
 /// Converts a usage error for `-o json`: its message in one line, and its tip as the hint.

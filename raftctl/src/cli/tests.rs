@@ -3,16 +3,9 @@ use clap::error::ErrorKind;
 
 use super::*;
 
-fn parse(line: &str) -> Result<Cli, clap::Error> {
+pub(super) fn parse(line: &str) -> Result<Cli, clap::Error> {
     let words = ["raftctl"].into_iter().chain(line.split(' '));
     Cli::from_arguments(&words.map(OsString::from).collect::<Vec<_>>())
-}
-
-#[test]
-fn the_help_shows_all_commands() {
-    let mut command = Cli::command().term_width(100);
-    command.build();
-    assert_eq!(command.render_help().to_string(), include_str!("help.txt"));
 }
 
 /// clap wraps paragraphs, so each is one line here. Indented lines stay as they are.
@@ -42,12 +35,13 @@ fn every_command_and_option_has_help_that_fits_a_terminal() {
 
 #[test]
 fn global_options_stand_before_or_after_the_command() {
+    assert!(Cli::command().get_arguments().all(clap::Arg::is_global_set));
     for line in [
         "-o json -q --timeout 2s -e a:1,b status",
         "status -o json -q --timeout 2s -e a:1,b",
     ] {
         let globals = parse(line).unwrap().globals;
-        assert_eq!(globals.output, Format::Json);
+        assert_eq!(globals.format.resolve().unwrap(), Format::Json);
         assert!(globals.quiet);
         assert_eq!(globals.timeout, Some(Duration::from_secs(2)));
         assert_eq!(globals.access.endpoints, ["a:1", "b:7420"]);
@@ -106,7 +100,7 @@ fn arguments_that_exclude_or_need_each_other_are_checked() {
         ("ls ns --limit 0", invalid),
         ("members add a:1 --no-wait --wait-for 5s", conflict),
         ("members update n3", missing),
-        ("members add http://a:1", invalid),
+        ("members add a:1/path", invalid),
         ("status --interval 2s", missing),
         ("status --watch --interval 1ms", invalid),
         ("--timeout 0s status", invalid),

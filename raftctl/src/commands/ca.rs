@@ -6,20 +6,13 @@ use tokio::time::timeout;
 use super::{Invocation, token::authority};
 use crate::output::{Exit, Failure, Format, Record};
 
-const EXAMPLES: &str = "\
-Examples:
-  raftctl ca show > ca.pem
-  curl --cacert ca.pem --oauth2-bearer $TOKEN https://10.0.0.1:7420/v1/ns
-  redis-cli --tls --cacert ca.pem -h 10.0.0.1 -p 7420 --askpass";
-
 /// The subcommands of `raftctl ca`.
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum Command {
     /// Print the CA certificate, which HTTP and Redis clients need
     ///
     /// Your token identifies the CA, so no other server can supply the certificate. The output is PEM and
-    /// contains no secret.
-    #[command(after_help = EXAMPLES)]
+    /// contains no secret. redis-cli takes it with --tls --cacert FILE.
     Show,
 }
 

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::{Invocation, get::staleness};
 use crate::{
     cli::args::{PastArgs, ReadArgs, bytes},
+    connection::typo,
     output::{Failure, Record, Value},
 };
 
@@ -38,6 +39,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         count = count.at(moment);
     }
     let reply = count.reply().await?;
+    if let (0, Some(prefix)) = (reply.count, &args.prefix) {
+        typo::note_pattern(&args.namespace, prefix, &invocation.output);
+    }
     let record = Record::new()
         .json("namespace", &args.namespace)
         .field("count", reply.count)

@@ -33,11 +33,7 @@ The file is a tar archive with a directory for each member that responds:
 
 It contains names of members and namespaces, addresses and paths, but no keys, values or tokens.
 
-Plain output: FILE, BYTES, MEMBERS.
-
-Examples:
-  raftctl debug bundle
-  raftctl debug bundle problem.tar.gz --interval 1m";
+Plain output: FILE, BYTES, MEMBERS.";
 
 /// The subcommands of `raftctl debug`.
 #[derive(clap::Subcommand, Debug)]

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     cli::args::{ConditionArgs, bytes},
-    connection::large,
+    connection::{large, typo},
     output::{
         Failure, Format, Record, Value,
         text::{counted, quote},
@@ -32,13 +32,7 @@ by prefix then prints the command that reverts it on stderr. `raftctl history pu
 
 A delete that cannot be undone says so before it runs, unless --quiet hides the warning.
 
-Plain output: DELETED, REVISION. With --prev, the deleted entries follow as in `raftctl ls`.
-
-Examples:
-  raftctl del default greeting
-  raftctl del default a b c
-  raftctl del default greeting --if-version 3 --prev
-  raftctl del default --prefix sessions/";
+Plain output: DELETED, REVISION. With --prev, the deleted entries follow as in `raftctl ls`.";
 
 /// The arguments of `raftctl del`.
 #[derive(clap::Args, Debug)]
@@ -79,6 +73,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             (client.write(delete).await?, preview)
         }
     };
+    if let (0, Some(typed)) = (reply.deleted, args.prefix.as_ref().or(args.keys.first())) {
+        typo::note_pattern(namespace, typed, &invocation.output);
+    }
     let record = Record::new()
         .json("namespace", namespace)
         .field("deleted", Value::Count(reply.deleted))

@@ -28,12 +28,7 @@ change, and a diff of its value. A key that has its old value again is omitted.
 
 WHEN is a duration before now, a date in UTC, or a revision. The history must reach back to it.
 
-Plain output: KIND, KEY, REVISION, TIME, USER, BEFORE, AFTER. With --keys-only: KIND, KEY.
-
-Examples:
-  raftctl diff config --from 10m
-  raftctl diff config app.toml --from '2026-11-24 17:32'
-  raftctl diff config --prefix flags/ --from 1207 --to 1300 --keys-only";
+Plain output: KIND, KEY, REVISION, TIME, USER, BEFORE, AFTER. With --keys-only: KIND, KEY.";
 
 /// The arguments of `raftctl diff`.
 #[derive(clap::Args, Debug)]

@@ -34,11 +34,7 @@ the end is removed.
 If someone else changes the key in the meantime, nothing is written and the exit code is 4. The \
 differences are printed on stderr, and your text is kept in a file.
 
-Plain output: CHANGED (true or false), REVISION, VERSION.
-
-Examples:
-  raftctl edit default app/config.json
-  EDITOR='sed -i s/debug/info/' raftctl edit default app/config.json";
+Plain output: CHANGED (true or false), REVISION, VERSION.";
 
 /// The arguments of `raftctl edit`.
 #[derive(clap::Args, Debug)]

@@ -44,12 +44,7 @@ variable are an error.
 
 --watch restarts CMD once for each set of changes. A set ends after half a second without a \
 change, and after 5 s at most. CMD keeps running while the cluster is down. --signal does not \
-change the variables of CMD; it is for programs that read their keys again.
-
-Examples:
-  raftctl exec config app/ -- ./server
-  raftctl exec config app/ --watch -- ./server
-  raftctl exec config app/ --watch --signal HUP -- ./server";
+change the variables of CMD; it is for programs that read their keys again.";
 
 /// The arguments of `raftctl exec`.
 #[derive(clap::Args, Debug)]

@@ -14,13 +14,7 @@ The value is a decimal number between -2^63 and 2^63-1. Whitespace around it is 
 number written through a pipe works. A missing key counts as 0. An existing counter keeps \
 its TTL, so --ttl limits how often something happens in a window of time.
 
-Plain output: VALUE, REVISION, VERSION.
-
-Examples:
-  raftctl incr default visits
-  raftctl incr default stock -5
-  raftctl incr default attempts/n1 --ttl 10m
-  next=$(raftctl incr default ticket -o plain | cut -f 1)";
+Plain output: VALUE, REVISION, VERSION.";
 
 /// The arguments of `raftctl incr`.
 #[derive(clap::Args, Debug)]

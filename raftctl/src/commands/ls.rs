@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     cli::args::{PastArgs, ReadArgs, bytes, parse_page},
+    connection::typo,
     output::{Failure, Format, Record, Table, Tone, Value, text::base64},
 };
 
@@ -18,14 +19,7 @@ Lists keys in order. Keys written while a long list is printed may be missing, u
 
 If --limit leaves more keys, the token for --page is printed on stderr.
 
-Plain output: KEY, VALUE, REVISION, VERSION, CREATE_REVISION, TTL_MS, LEASE. With --keys-only: KEY.
-
-Examples:
-  raftctl ls default
-  raftctl ls default user/ --keys-only
-  raftctl ls default --start 2026-01 --end 2026-02 -o json
-  raftctl ls default --revision 1200
-  raftctl ls default --reverse --limit 1";
+Plain output: KEY, VALUE, REVISION, VERSION, CREATE_REVISION, TTL_MS, LEASE. With --keys-only: KEY.";
 
 /// The arguments of `raftctl ls`.
 #[derive(clap::Args, Debug)]
@@ -130,6 +124,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             }
             if printed == 0 && output.format() == Format::Table {
                 output.note("no keys");
+                typo::note_pattern(&args.namespace, &list.prefix, output);
             }
             if reply.staleness.is_some() {
                 output.note(&format!(

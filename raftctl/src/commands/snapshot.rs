@@ -40,12 +40,7 @@ and verified. With -, the backup goes to stdout, and is valid only if the exit c
 
 Plain output: CLUSTER, REVISION, KEYS, RECORDS, BYTES, CHECKSUM, MEMBER.
 
-`raftnoded restore FILE --data-dir DIR` makes a new cluster from it.
-
-Examples:
-  raftctl snapshot save monday.snap
-  raftctl snapshot save - | zstd > monday.snap.zst
-  raftctl snapshot save last.snap --from n2 --consistency stale";
+`raftnoded restore FILE --data-dir DIR` makes a new cluster from it.";
 
 const VERIFY: &str = "\
 Reads and checks the whole file, without a cluster. If it is damaged, incomplete or written by a \
@@ -57,11 +52,7 @@ const TRIGGER: &str = "\
 Members take snapshots automatically. An extra one shortens the next restart and frees log space. \
 The command waits up to ten minutes. If a member fails, the exit code is 1.
 
-Plain output: NAME, SNAPSHOT, STATE_BYTES, PURGED, LOG_BYTES, ERROR.
-
-Examples:
-  raftctl snapshot trigger
-  raftctl snapshot trigger n2";
+Plain output: NAME, SNAPSHOT, STATE_BYTES, PURGED, LOG_BYTES, ERROR.";
 
 /// The subcommands of `raftctl snapshot`.
 #[derive(clap::Subcommand, Debug)]

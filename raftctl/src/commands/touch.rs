@@ -8,12 +8,7 @@ use crate::{
 
 const DETAILS: &str = "\
 Changes neither the value nor the version or revision of the key. If the key does not exist, the \
-exit code is 3. Plain output: REVISION.
-
-Examples:
-  raftctl touch default invocation/4711 --ttl 30m
-  raftctl touch default owner --lease 1150
-  raftctl touch default code --no-ttl";
+exit code is 3. Plain output: REVISION.";
 
 /// The arguments of `raftctl touch`.
 #[derive(clap::Args, Debug)]

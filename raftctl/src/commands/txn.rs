@@ -54,17 +54,7 @@ Bytes that are not UTF-8 are base64, in key_b64, value_b64 and prefix_b64.
 
 If the conditions do not hold and there is no "else", the exit code is 4.
 
-Plain output: RAN (then, else or none), REVISION, then a line for each operation: OPERATION, NAMESPACE, KEY, RESULT, VALUE (read or previous), REVISION, VERSION.
-
-Examples:
-  raftctl txn -f transfer.json
-  raftctl txn <<'END'
-  {"namespace": "bank",
-   "compare": [{"key": "alice", "version": 3}, {"key": "bob", "exists": true}],
-   "then": [{"put": {"key": "alice", "value": "90"}},
-            {"put": {"key": "bob", "value": "60", "prev": true}}],
-   "else": [{"get": {"key": "alice"}}]}
-  END"#;
+Plain output: RAN (then, else or none), REVISION, then a line for each operation: OPERATION, NAMESPACE, KEY, RESULT, VALUE (read or previous), REVISION, VERSION."#;
 
 /// The arguments of `raftctl txn`.
 #[derive(clap::Args, Debug)]

@@ -46,16 +46,7 @@ reads the value from stdin. Its environment has RAFTNODE_TYPE, RAFTNODE_NAMESPAC
 RAFTNODE_KEY_B64, RAFTNODE_REVISION and RAFTNODE_VERSION; with --prev also RAFTNODE_PREV_VALUE, \
 RAFTNODE_PREV_REVISION and RAFTNODE_PREV_VERSION. A value with a zero byte or over 64 KiB does \
 not fit a variable and is omitted. If the command fails, the watch prints a warning and \
-continues; with --count, it then exits with 1.
-
-Examples:
-  raftctl watch sessions
-  raftctl watch sessions user: -o json
-  raftctl watch config --key app.toml --initial
-  raftctl watch default --from-rev 1204
-  raftctl watch default --key ready --count 1
-  raftctl watch config --key app.toml --initial --exec \\
-    'case $RAFTNODE_TYPE in entry|put) cat > app.toml; esac'";
+continues; with --count, it then exits with 1.";
 
 /// The arguments of `raftctl watch`.
 #[derive(clap::Args, Debug)]

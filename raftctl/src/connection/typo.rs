@@ -1,4 +1,4 @@
-//! Points out misspelled namespaces.
+//! Points out misspelled namespaces, and keys that were meant as patterns.
 //!
 //! A write creates a missing namespace, so a typo can go unnoticed. These functions list all
 //! namespaces, but only after one was created or not found.
@@ -9,7 +9,7 @@ use common::{
 };
 use similar::get_close_matches;
 
-use crate::output::Output;
+use crate::output::{Format, Output, error::argument};
 
 /// How similar two names must be, from 0 to 1.
 const SIMILARITY: f32 = 0.7;
@@ -39,6 +39,21 @@ pub(crate) async fn note_created(name: &str, client: &Client, output: &Output) {
     if !output.is_quiet() {
         let guess = guess(name, client).await;
         output.note(&format!("created namespace {name:?}{guess}"));
+    }
+}
+
+/// Tells people that a key or prefix that has matched nothing is not a pattern, if it looks like one.
+pub(crate) fn note_pattern(namespace: &str, typed: &[u8], output: &Output) {
+    if let Some(star) = typed.iter().position(|byte| *byte == b'*')
+        && output.format() == Format::Table
+    {
+        let mut command = format!("raftctl ls {}", argument(namespace, "NS"));
+        if star > 0 {
+            command += &format!(" {}", argument(&typed[..star], "PREFIX"));
+        }
+        output.note(&format!(
+            "* is not a wildcard; `{command}` lists keys by their prefix"
+        ));
     }
 }
 

@@ -18,7 +18,7 @@ use super::{
 /// Longer arguments are replaced by a placeholder in hints.
 const MAX_ARGUMENT: usize = 128;
 
-/// An exit code: one that `raftctl --help` documents, or that of another program.
+/// An exit code: one that `raftctl help exit-codes` documents, or that of another program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Exit(pub(crate) u8);
 

@@ -24,7 +24,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 const DETAILS: &str = "\
 Reads the output of `raftctl export`, .env, JSON, YAML, TOML, CSV, TSV, the exports of etcd and \
 Consul, a folder of files, or a running Redis. The format is detected. Nested names are joined \
-with /, and values stay as typed.
+with /, and values stay as typed. For etcd, pipe in `etcdctl get --prefix / -w json`.
 
 JSON lines, JSON arrays and tables have the fields key and value, and optionally ttl (30s) or \
 ttl_ms. In JSON, key_b64 and value_b64 hold any bytes. Without a TTL, keys of an export or of \
@@ -38,15 +38,7 @@ applied twice.
 
 The command that reverts the import is printed on stderr, also after an error.
 
-Plain output: IMPORTED, SKIPPED, REVISION. With --dry-run: ACTION, KEY, VALUE, TTL_MS.
-
-Examples:
-  raftctl import config .env
-  raftctl import config settings.yaml --dry-run
-  raftctl import cache redis://localhost:6379/0
-  etcdctl get --prefix / -w json | raftctl import config
-  gunzip -c users.jsonl.gz | raftctl import default
-  raftctl import default default.jsonl --on-conflict skip";
+Plain output: IMPORTED, SKIPPED, REVISION. With --dry-run: ACTION, KEY, VALUE, TTL_MS.";
 
 /// The arguments of `raftctl import`.
 #[derive(clap::Args, Debug)]

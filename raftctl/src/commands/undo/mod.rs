@@ -47,14 +47,7 @@ Bloom filters, and with --to the keys of locks.
 
 Plain output: UNDONE, REVISION, RESTORED, DELETED, SKIPPED. Then a line for each of the first 100 \
 changed and the first 100 skipped keys: EFFECT, KEY. EFFECT is recreate, revert, delete, \
-skip_expired, skip_not_kept or skip_lock.
-
-Examples:
-  raftctl undo config app.toml
-  raftctl undo config --to 10m
-  raftctl undo config --prefix flags/ --to '2026-11-24 17:32'
-  raftctl undo config --revision 1207 --dry-run
-  raftctl undo config --prefix user/ --revision 1207 --yes";
+skip_expired, skip_not_kept or skip_lock.";
 
 /// The arguments of `raftctl undo`.
 #[derive(clap::Args, Debug)]

@@ -1,0 +1,79 @@
+//! Command lines that users try from habit, such as those of etcdctl, redis-cli, consul and kubectl.
+//!
+//! Only a line that clap has rejected gets here, so no valid line changes its meaning. A guess runs only if it
+//! changes nothing. All others get a tip, which never contains the user's text.
+
+mod table;
+
+use std::{ffi::OsString, path::Path};
+
+use clap::{
+    CommandFactory,
+    error::{ContextKind, ContextValue, ErrorKind},
+};
+
+use super::{Cli, words::Words};
+use table::{COMMAND_TIPS, OPTION_TIPS, SYNONYMS};
+
+/// Returns the command line that the user means, if it is safe to run.
+pub(super) fn synonym(words: &Words<'_>) -> Option<Vec<OsString>> {
+    // `--local cluster status` is valid if that directory exists.
+    let mut pairs = words.arguments.windows(2);
+    if pairs.any(|pair| pair[0] == "--local" && Path::new(&pair[1]).is_dir()) {
+        return None;
+    }
+    SYNONYMS
+        .iter()
+        .find_map(|(pattern, command)| words.replace(pattern, command))
+}
+
+/// Replaces clap's suggestions, which go by spelling, if the intent is known.
+pub(super) fn with_tip(mut error: clap::Error, words: &Words<'_>) -> clap::Error {
+    if let Some(tip) = tip(&error, words) {
+        error.remove(ContextKind::SuggestedSubcommand);
+        error.remove(ContextKind::SuggestedArg);
+        error.insert(
+            ContextKind::Suggested,
+            ContextValue::StyledStrs(vec![tip.into()]),
+        );
+    }
+    error
+}
+
+fn tip(error: &clap::Error, words: &Words<'_>) -> Option<String> {
+    let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    let argument = context(ContextKind::InvalidArg);
+    match error.kind() {
+        ErrorKind::UnknownArgument if argument.starts_with('-') => {
+            let mut rows = OPTION_TIPS
+                .iter()
+                .filter(|(pattern, ..)| words.fit(pattern));
+            let row = rows.find(|(_, options, _)| options.split(' ').any(|it| it == argument));
+            row.map(|(.., tip)| (*tip).to_owned())
+        }
+        ErrorKind::UnknownArgument
+        | ErrorKind::InvalidSubcommand
+        | ErrorKind::MissingRequiredArgument => {
+            let row = COMMAND_TIPS.iter().find(|(pattern, _)| words.fit(pattern));
+            let tip = row.map(|(_, tip)| (*tip).to_owned());
+            tip.or_else(|| lower_case(&context(ContextKind::InvalidSubcommand)))
+                .or_else(|| {
+                    let tip =
+                        "the namespace comes first, such as default; `raftctl ns ls` lists them";
+                    (argument.contains("<NS>") || argument.contains("<KEY>"))
+                        .then(|| tip.to_owned())
+                })
+        }
+        _ => None,
+    }
+}
+
+/// Returns the tip for a command in capitals.
+fn lower_case(typed: &str) -> Option<String> {
+    let name = typed.to_lowercase();
+    let exists = name != typed && Cli::command().find_subcommand(&name).is_some();
+    exists.then(|| format!("commands are in lower case; see `raftctl help {name}`"))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,157 @@
+//! The known guesses. The first row that [fits](super::Words::fit) applies.
+
+/// A pattern, and the command that runs in its place. That command must change nothing.
+#[rustfmt::skip]
+pub(super) const SYNONYMS: &[(&str, &str)] = &[
+    ("ls|list|ns|namespace|namespaces", "ns ls"),
+    ("namespace|namespaces ls|list", "ns ls"),
+    ("ns|namespace show|get|info|read ...", "ns describe"),
+    ("describe ns|namespace ...", "ns describe"),
+    ("members|member|nodes|peers", "members ls"),
+    ("member|node|nodes ls|list", "members ls"),
+    ("cluster|catalog nodes|members", "members ls"),
+    ("operator raft list-peers", "members ls"),
+    ("leader", "leader show"),
+    ("lease|leases", "lease ls"),
+    ("lease timetolive|ttl|get ...", "lease show"),
+    ("user|users", "user ls"),
+    ("role|roles", "role ls"),
+    ("token|tokens", "token ls"),
+    ("ca", "ca show"),
+    ("context|contexts", "context ls"),
+    ("config get-contexts", "context ls"),
+    ("upgrade", "upgrade status"),
+    ("backup|backups", "backup schedule ls"),
+    ("backup schedule|schedules|status", "backup schedule ls"),
+    ("snapshot status|inspect ...", "snapshot verify"),
+    ("dashboard|ui|top ...", "tui"),
+    ("info|cluster|cluster-info", "status"),
+    ("endpoint|cluster status|info", "status"),
+    ("endpoint|cluster health", "health"),
+    ("ping", "health"),
+    ("client list|ls", "clients"),
+    ("slowlog", "slow"),
+    ("slowlog get", "slow"),
+    ("acl|auth whoami", "whoami"),
+    ("completions ...", "completion"),
+];
+
+const LIST: &str =
+    "`raftctl ls NS PREFIX` lists keys with their values; --keys-only omits the values";
+const DELETE_PREFIX: &str = "`raftctl del NS --prefix PREFIX` deletes all keys with a prefix";
+const PUT_TTL: &str = "`raftctl put NS KEY VALUE --ttl 30s` stores a key that expires";
+const PUT_IF: &str = "`raftctl put NS KEY VALUE --if-absent` writes only a new key; see also --if-present and --if-revision";
+const RESTORE: &str = "`raftnoded restore --help` shows how to restore a backup; `raftctl undo NS KEY` reverts a change";
+const SAVE: &str = "`raftctl snapshot save FILE` saves a backup now";
+const LOGIN: &str = "`raftctl login HOST:PORT` saves your token, which also identifies the CA; scripts use --token-file or RAFTCTL_TOKEN";
+const SWITCH: &str = "`raftctl context use NAME` switches to another cluster; `raftctl context ls` marks the current one";
+const NAMESPACE: &str =
+    "the namespace is the first argument of a command, as in `raftctl get NS KEY`";
+const WATCH: &str = "`raftctl watch NS PREFIX` prints changes as they happen";
+const CREATE: &str = "`raftctl ns create NS` creates a namespace";
+
+/// A pattern, and its tip.
+#[rustfmt::skip]
+pub(super) const COMMAND_TIPS: &[(&str, &str)] = &[
+    // Keys
+    ("keys|scan|find|search|tree|range|mget ...", LIST),
+    ("kv|key ...", "the commands for keys stand alone: `raftctl get NS KEY`, `raftctl put NS KEY VALUE`, `raftctl ls NS`"),
+    ("ttl|pttl|type|stat|strlen ...", "`raftctl get NS KEY --meta` shows the TTL and other details; `raftctl touch NS KEY --ttl 30s` sets the TTL"),
+    ("expire|pexpire|expireat ...", "`raftctl touch NS KEY --ttl 30s` makes a key expire"),
+    ("persist ...", "`raftctl touch NS KEY --no-ttl` keeps a key forever"),
+    ("exists ...", "`raftctl get NS KEY` exits with 3 if the key does not exist"),
+    ("cat|read|show|hget|hgetall|lrange|smembers|zrange|xrange ...", "`raftctl get NS KEY` prints a value of any type"),
+    ("hset|hdel|lpush|rpush|lpop|rpop|sadd|srem|zadd|xadd|publish|eval ...", "send this command with a Redis client, to the same port"),
+    ("setex|psetex ...", PUT_TTL),
+    ("set|put _ _ ex|px _", PUT_TTL),
+    ("set|put _ _ _ ex|px _", PUT_TTL),
+    ("setnx|cas ...", PUT_IF),
+    ("set|put _ _ _ nx|xx", PUT_IF),
+    ("create|add ns|namespace ...", CREATE),
+    ("write|add|create|update ...", "`raftctl put NS KEY VALUE` stores a value"),
+    ("remove|unlink|unset ...", "`raftctl del NS KEY` deletes a key"),
+    ("flushdb|flushall|flush|clear|truncate ...", DELETE_PREFIX),
+    ("decr|decrby|incrby ...", "`raftctl incr NS KEY -1` adds a number, which may be negative"),
+    ("dbsize|size ...", "`raftctl count NS` counts keys; `raftctl ns ls` shows all sizes"),
+    ("mset|multi|transaction ...", "`raftctl txn --help` shows how to change several keys at once"),
+    ("cp|copy|mv|rename ...", "`raftctl get NS KEY`, piped into `raftctl put NS KEY`, copies a value"),
+    ("pfadd|pfcount|pfmerge ...", "`raftctl hll --help` shows how to count distinct elements"),
+    ("monitor|subscribe|psubscribe|tail|follow|events ...", WATCH),
+    ("apply|load ...", "`raftctl import NS FILE` reads keys from a file"),
+    ("dump ...", "`raftctl export NS FILE` writes keys to a file"),
+    ("revert|rollback|rollout|undelete ...", "`raftctl undo NS KEY` reverts a change; `raftctl history NS` lists the changes"),
+    ("log|logs ...", "`raftctl history NS` lists changes of keys; `raftctl debug bundle` collects the logs of the members"),
+    // Namespaces
+    ("select ...", NAMESPACE),
+    ("ns use|select|switch ...", NAMESPACE),
+    ("ns|namespace add|new ...", CREATE),
+    ("get ns|namespace|namespaces", "`raftctl ns ls` lists the namespaces"),
+    ("ns remove|drop ...", "`raftctl ns delete NS` deletes a namespace and all its keys"),
+    ("namespace|namespaces|db|database|quota ...", "`raftctl ns --help` shows how to manage namespaces and their quotas"),
+    ("describe ...", "see `raftctl ns describe NS`, `raftctl get NS KEY --meta` or `raftctl status --details`"),
+    // Coordination
+    ("lease create|new|add ...", "`raftctl lease grant 30s` creates a lease"),
+    ("lease keep-alive|renew ...", "`raftctl lease keepalive 1150 --follow` keeps renewing the lease 1150"),
+    ("lease rm|del|delete ...", "`raftctl lease revoke 1150` deletes the lease 1150 and its keys"),
+    ("unlock|locks ...", "a lock ends with the command that holds it; `raftctl lock NS NAME --show` shows the holder"),
+    ("services|service|catalog ...", "`raftctl register NS KEY VALUE -- CMD` announces a service; `raftctl ls NS` lists them"),
+    ("run|env ...", "`raftctl exec NS PREFIX -- CMD` runs a program with keys as environment variables"),
+    // The cluster
+    ("get nodes|members|pods", "`raftctl members ls` lists the members"),
+    ("member|node add ...", "`raftctl members add HOST:PORT` adds a member"),
+    ("member|members|node del|delete ...", "`raftctl members remove MEMBER` removes a member"),
+    ("join|invite ...", "`raftctl members invite` prints the command that starts a new member"),
+    ("member|node|nodes|operator|leave|force-leave ...", "`raftctl members --help` shows how to add, replace and remove members"),
+    ("move-leader|failover|step-down|drain ...", "`raftctl leader transfer MEMBER` makes another member the leader"),
+    ("alarm|alarms|doctor ...", "`raftctl health` lists the problems with their remedies"),
+    ("compact|compaction|defrag ...", "members compact their logs on their own; `raftctl snapshot trigger` does it now"),
+    ("check|benchmark ...", "`raftctl health` checks the cluster; `raftctl bench --help` shows how to measure it"),
+    ("init|start|serve|server|agent ...", "a member is another program: see `raftnoded --help`"),
+    ("save|bgsave ...", SAVE),
+    ("backup save|create|now|take ...", SAVE),
+    ("snapshot create|take ...", SAVE),
+    ("backup|snapshot ls|list", "`raftctl backup schedule ls` lists the schedules; `raftctl backup ls SCHEDULE` lists their backups"),
+    ("restore ...", RESTORE),
+    ("backup|snapshot restore ...", RESTORE),
+    // Access
+    ("auth enable|disable", "a cluster is open or closed from its start: see `raftnoded --help`"),
+    ("auth|connect|signin ...", LOGIN),
+    ("config use-context|current-context|view ...", SWITCH),
+    ("context switch|set|current|show ...", SWITCH),
+    ("use|use-context ...", SWITCH),
+    ("context add|create|new ...", LOGIN),
+    ("config ...", "`raftctl ns set --help` shows the settings of a namespace, and `raftnoded --help` those of a member"),
+    ("acl|grant ...", "`raftctl user --help` shows how to manage users and their grants"),
+    ("user create|new ...", "`raftctl user add NAME read:NS` creates a user"),
+    ("user grant|grant-role ...", "`raftctl user set NAME --add role:NAME` adds a grant"),
+    ("user|role get|show|describe ...", "`raftctl user ls` and `raftctl role ls` show all grants"),
+    ("user passwd|password ...", "users have tokens; `raftctl token new USER` creates one"),
+    ("user remove ...", "`raftctl user rm NAME` removes a user"),
+    ("role add|create|grant|grant-permission ...", "`raftctl role set NAME --add read:NS` gives a role a grant"),
+    ("token create|add ...", "`raftctl token new USER` creates a token"),
+    ("token revoke|remove ...", "`raftctl token rm --help` shows how to revoke a token"),
+    ("del|delete|rm _", "`raftctl del NS KEY` needs a namespace, such as default, and a key"),
+    ("get _", "`raftctl get NS KEY` needs a namespace, such as default, and a key; `raftctl ls NS` lists the keys"),
+];
+
+/// A pattern, unknown options, and their tip. clap reports consul's `-recurse` as `-r`.
+#[rustfmt::skip]
+pub(super) const OPTION_TIPS: &[(&str, &str, &str)] = &[
+    ("get ...", "--prefix --recurse --recursive -r --keys-only --keys --from-key", LIST),
+    ("ls|list ...", "--recurse --recursive -r -R -l --keys --pattern --match", LIST),
+    ("del|delete|rm ...", "--recurse --recursive -r --all", DELETE_PREFIX),
+    ("get|ls|list ...", "--count-only --count", "`raftctl count NS PREFIX` counts keys"),
+    ("get|ls|list ...", "--watch --follow", WATCH),
+    ("get ...", "--print-value-only --raw", "`raftctl get NS KEY` prints only the value"),
+    ("count ...", "--prefix", "the prefix is an argument: `raftctl count NS PREFIX`"),
+    ("watch ...", "--rev --revision", "`raftctl watch NS --from-rev 1207` starts at a revision"),
+    ("put|set ...", "--ex --expire --expires", PUT_TTL),
+    ("put|set ...", "--nx --xx --cas --if-not-exists", PUT_IF),
+    ("...", "--scan", LIST),
+    ("...", "-n --namespace --ns --db --database", NAMESPACE),
+    ("...", "-A --all-namespaces", "a command uses one namespace; `raftctl ns ls` lists them"),
+    ("...", "-w --write-out --format", "-o json and -o plain choose the output format"),
+    ("...", "-p -u -s -H --host --port --server --address --url --http-addr", "-e HOST:PORT names a member"),
+    ("...", "-a --token --user --password --pass --cacert --cert --tls", LOGIN),
+    ("...", "--command-timeout --dial-timeout --request-timeout", "--timeout 10s sets the time limit"),
+];

@@ -1,0 +1,76 @@
+use clap::Parser;
+
+use super::*;
+use crate::cli::{tests::parse, usage_failure};
+
+#[test]
+fn a_guess_that_only_reads_runs_with_its_options() {
+    for (guess, meant) in [
+        ("ls", "ns ls"),
+        ("ns --consistency stale", "ns ls --consistency stale"),
+        ("-e ns members --json", "-e ns members ls --json"),
+        ("--local leader -ojson", "--local leader show -o json"),
+        ("member --timeout=2s -q list", "members ls -q --timeout 2s"),
+        ("backup schedule", "backup schedule ls"),
+        ("dashboard --read-only", "tui --read-only"),
+        ("describe ns Shop", "ns describe Shop"),
+        ("PING", "health"),
+    ] {
+        let [guessed, meant] = [guess, meant].map(|line| format!("{:?}", parse(line).unwrap()));
+        assert_eq!(guessed, meant, "{guess}");
+    }
+}
+
+#[test]
+fn other_guesses_get_a_tip() {
+    for (guess, tip) in [
+        ("backup save f", "snapshot save FILE"),
+        ("restore f", "raftnoded restore"),
+        ("-e a:1 snapshot restore f", "raftnoded restore"),
+        ("keys *", "ls NS PREFIX"),
+        ("ttl ns k", "--meta"),
+        ("get ns --prefix", "ls NS PREFIX"),
+        ("get -recurse app/", "ls NS PREFIX"),
+        ("get k", "get NS KEY"),
+        ("incr k", "the namespace comes first"),
+        ("ls --keys-only", "the namespace comes first"),
+        ("ls -n shop", "first argument"),
+        ("GET ns k", "lower case"),
+        ("set k v EX 10", "--ttl"),
+        ("member remove n1 --yes", "members --help"),
+        ("FLUSHALL --yes", "--prefix"),
+        ("--token=secret status", "--token-file"),
+        ("member list -w json", "-o json"),
+        ("ns creat a", "'create'"),
+    ] {
+        let hint = usage_failure(&parse(guess).unwrap_err()).hint().unwrap();
+        assert!(hint.contains(tip), "{guess}: {hint}");
+    }
+}
+
+#[test]
+fn each_synonym_is_a_command_that_only_reads() {
+    let reads = "ls describe show status verify tui health clients slow whoami completion";
+    for (_, command) in SYNONYMS {
+        let error = parse(&format!("{command} --help")).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::DisplayHelp, "{command}");
+        assert!(
+            reads.split(' ').any(|it| command.ends_with(it)),
+            "{command}"
+        );
+    }
+}
+
+#[test]
+fn each_command_in_a_tip_is_valid() {
+    let tips = COMMAND_TIPS.iter().map(|row| row.1);
+    let tips = tips.chain(OPTION_TIPS.iter().map(|row| row.2));
+    for line in tips
+        .flat_map(|tip| tip.split('`'))
+        .filter(|it| it.starts_with("raftctl "))
+    {
+        if let Err(error) = Cli::try_parse_from(line.replace("PORT", "1").split(' ')) {
+            assert_eq!(error.kind(), ErrorKind::DisplayHelp, "{line}: {error}");
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Completes keys one folder at a time. The cost depends on the number of completions, not of keys.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use common::{
+    Client, Error,
+    types::{Consistency, List},
+};
+
+/// The number of keys in a request, and of completions after which the search stops.
+const PAGE: u32 = 100;
+
+pub(super) fn is_separator(byte: &u8) -> bool {
+    matches!(byte, b'/' | b':')
+}
+
+/// Returns the keys and folders that continue `typed`, in order.
+///
+/// If there are too many, or the deadline passes, these are the first ones and the last. The shell inserts their
+/// common prefix, which is then that of all.
+pub(super) async fn folder(
+    client: &Client,
+    namespace: &str,
+    typed: &[u8],
+    deadline: Instant,
+) -> Result<Vec<Bytes>, Error> {
+    let mut list = List {
+        namespace: namespace.to_owned(),
+        prefix: Bytes::copy_from_slice(typed),
+        limit: PAGE,
+        keys_only: true,
+        ..List::default()
+    };
+    let fold = |key: &Bytes| match key.iter().skip(typed.len()).position(is_separator) {
+        Some(at) => key.slice(..=typed.len() + at),
+        None => key.clone(),
+    };
+    let mut names = Vec::new();
+    loop {
+        let reply = client.read(list.clone(), Consistency::STALE).await?;
+        names.extend(reply.entries.iter().map(|entry| fold(&entry.key)));
+        names.dedup();
+        if reply.next.is_none() || list.reverse {
+            return Ok(names);
+        }
+        list.page = reply.next;
+        if names.len() >= PAGE as usize || Instant::now() >= deadline {
+            (list.page, list.reverse, list.limit) = (None, true, 1);
+        } else if let Some(entry) = reply.entries.last()
+            && let Some((separator, name)) = fold(&entry.key).split_last()
+            && name.len() >= typed.len()
+            && is_separator(separator)
+        {
+            // Skips the rest of the folder.
+            list.start = Some([name, &[separator + 1]].concat().into());
+            list.page = None;
+        }
+    }
+}

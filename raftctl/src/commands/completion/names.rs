@@ -1,0 +1,146 @@
+//! Finds the names that an argument can take.
+//!
+//! Without an answer from the cluster within [`TIMEOUT`], there are none. There is never an error, because it would
+//! appear in the middle of the command line.
+
+use std::{
+    iter,
+    time::{Duration, Instant},
+};
+
+use clap::{Arg, ArgMatches, ColorChoice, FromArgMatches};
+use common::types::{Consistency, Grantee, ListAccess, ListNamespaces, ListSchedules};
+
+use super::{Invocation, keys};
+use crate::{
+    connection::{contexts::Contexts, credentials::AccessArgs},
+    output::{Format, Output},
+    system::prompt::Prompt,
+};
+
+/// People wait for completions, so they must be fast.
+const TIMEOUT: Duration = Duration::from_millis(500);
+
+/// What an argument names.
+#[derive(Clone, Copy)]
+pub(super) enum Kind {
+    Namespace,
+    Key,
+    Member,
+    Schedule,
+    User,
+    Role,
+    Token,
+    Context,
+}
+
+impl Kind {
+    /// Recognizes an argument by the path of its command, and by its value name in the help.
+    pub(super) fn of(path: &str, argument: &Arg) -> Option<Self> {
+        if !argument.get_action().takes_values() {
+            return None;
+        }
+        Some(
+            match (path, argument.get_value_names()?.first()?.as_str()) {
+                (_, "NS") => Self::Namespace,
+                (_, "KEY" | "PREFIX") | ("hll merge", _) | ("export", "P") => Self::Key,
+                (_, "MEMBER") => Self::Member,
+                (_, "SCHEDULE") => Self::Schedule,
+                (_, "USER") | ("user set" | "user rm", "NAME") => Self::User,
+                ("role set" | "role rm", "NAME") => Self::Role,
+                ("token rm", "ID") => Self::Token,
+                ("" | "context use" | "context rm", "NAME") => Self::Context,
+                _ => return None,
+            },
+        )
+    }
+
+    /// Returns names of this kind, among them those that start with `current`.
+    pub(super) fn names(self, typed: &ArgMatches, current: &str) -> Option<Vec<String>> {
+        if let Self::Context = self {
+            let contexts = Contexts::load().ok()?;
+            return Some(contexts.list().map(|(name, ..)| name.to_owned()).collect());
+        }
+        let invocation = invocation(typed)?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .ok()?;
+        let request = self.ask(&invocation, typed, current);
+        let names = runtime.block_on(async { tokio::time::timeout(TIMEOUT, request).await });
+        // The search for a host name may still block a thread.
+        runtime.shutdown_background();
+        names.ok()?
+    }
+
+    async fn ask(
+        self,
+        invocation: &Invocation,
+        typed: &ArgMatches,
+        current: &str,
+    ) -> Option<Vec<String>> {
+        let client = invocation.client();
+        Some(match self {
+            Self::Namespace => {
+                let all = client.read(ListNamespaces, Consistency::STALE).await.ok()?;
+                all.into_iter().map(|namespace| namespace.name).collect()
+            }
+            Self::Key => {
+                let command =
+                    iter::successors(Some(typed), |it| Some(it.subcommand()?.1)).last()?;
+                let namespace: &String = command.try_get_one("namespace").ok()??;
+                let deadline = Instant::now() + TIMEOUT / 2;
+                let all = keys::folder(&client, namespace, current.as_bytes(), deadline)
+                    .await
+                    .ok()?;
+                all.into_iter()
+                    .filter_map(|key| String::from_utf8(key.into()).ok())
+                    .collect()
+            }
+            Self::Member => {
+                let survey = invocation.look(&[]).await.ok()?;
+                let members = survey.membership();
+                members.map(|seen| seen.member.name.clone()).collect()
+            }
+            Self::Schedule => {
+                let all = client.read(ListSchedules, Consistency::STALE).await.ok()?;
+                all.into_iter().map(|info| info.schedule.name).collect()
+            }
+            Self::User | Self::Role => {
+                let all = client.read(ListAccess, Consistency::STALE).await.ok()?;
+                let names =
+                    all.grantees
+                        .into_iter()
+                        .filter_map(|it| match (self, it.grantee) {
+                            (Self::User, Grantee::User(name))
+                            | (Self::Role, Grantee::Role(name)) => Some(name),
+                            _ => None,
+                        });
+                names.collect()
+            }
+            Self::Token => {
+                let all = client.read(ListAccess, Consistency::STALE).await.ok()?;
+                all.tokens
+                    .iter()
+                    .map(|token| token.id.to_string())
+                    .collect()
+            }
+            Self::Context => return None,
+        })
+    }
+}
+
+/// Returns how to reach the cluster, with the options that were typed before the Tab.
+fn invocation(typed: &ArgMatches) -> Option<Invocation> {
+    let access = AccessArgs::from_arg_matches(typed).ok()?;
+    let access = access.resolve().ok()?;
+    let output = Output::new(Format::Table, ColorChoice::Never, true, false);
+    // A member that is down must leave time for the others.
+    let timeout = Some(TIMEOUT / 2);
+    Some(Invocation::new(
+        access,
+        timeout,
+        Prompt::new(false, true),
+        output,
+    ))
+}
