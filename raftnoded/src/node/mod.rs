@@ -10,7 +10,6 @@
 
 mod cluster;
 mod systemd;
-mod tokens;
 mod upkeep;
 
 use std::{
@@ -67,8 +66,6 @@ pub(crate) struct Node {
     identity: Identity,
     /// The keys of this member, if the cluster is closed.
     keys: Option<Arc<Keys>>,
-    /// Whether this start has created the CA of the cluster.
-    has_new_ca: bool,
     service: Arc<Service>,
     clients: Connections,
     peers: PeerServer,
@@ -149,7 +146,6 @@ impl Node {
         let files = config.tls_cert.as_deref().zip(config.tls_key.as_deref());
         let certificate = files.map(|(certificate, key)| GivenCertificate::open(certificate, key));
         let certificate = certificate.transpose()?.map(Arc::new);
-        let is_ca_given = config.ca.is_some() || Keys::has_authority(directory.path());
         let keys = open_keys(
             &config,
             &mut identity,
@@ -220,7 +216,6 @@ impl Node {
             clients: server.serve(client_listener, special_listeners),
             peers: PeerServer::start(peer_listener, node, keys.clone(), directory.clone())?,
             keys,
-            has_new_ca: !is_ca_given && Keys::has_authority(directory.path()),
             ready,
             config,
             directory,
@@ -344,10 +339,6 @@ impl Node {
         };
         if pristine && !founders.is_empty() {
             consensus.initialize(founders).await?;
-        }
-        if self.has_new_ca {
-            let marks = tokens::marks(&*engine)?;
-            tokens::write(marks, &consensus).await;
         }
         migrate::sweep(self.directory.path(), consensus.clone());
         let (member, state) = (consensus.clone(), Arc::clone(&engine));

@@ -325,6 +325,7 @@ pub(super) fn run_restore(
         };
         print(&format!(
             "old tokens no longer work, {unless}\n\
+             `raftctl token ls` lists them until you remove them with `raftctl token rm`\n\
              users keep their rights; create a token for each user: raftctl {} token new USER\n",
             shell::local(&config.data_dir),
         ));
