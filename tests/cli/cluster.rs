@@ -226,7 +226,7 @@ async fn every_member_reports_the_whole_cluster() {
         down + 1
     );
     assert!(health.text().starts_with(&begins), "{}", health.text());
-    let helps = format!("`raftctl members replace n{} HOST:PORT`\n", down + 1);
+    let helps = format!("`raftctl members invite --replace n{}`\n", down + 1);
     assert!(health.text().ends_with(&helps), "{}", health.text());
 }
 

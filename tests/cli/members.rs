@@ -266,7 +266,15 @@ async fn a_closed_cluster_finds_nodes_by_their_ports_for_clients() {
 
 #[tokio::test]
 async fn the_printed_invitation_replaces_a_lost_member() {
-    let mut cluster = closed::start(3, &[]).await;
+    replace_by_invitation(closed::start(3, &[]).await).await;
+}
+
+#[tokio::test]
+async fn the_printed_invitation_works_in_an_open_cluster() {
+    replace_by_invitation(Cluster::start(&[]).await).await;
+}
+
+async fn replace_by_invitation(mut cluster: Cluster) {
     cluster.settled().await;
     let (leader, lost) = (cluster.leader().await, cluster.follower().await);
     let name = cluster.members()[lost].name().to_owned();

@@ -1,6 +1,7 @@
 //! raftctl with pipes: exact stdout, stderr and exit codes.
 
 mod animation;
+mod browser;
 mod cluster;
 mod collections;
 mod contexts;
@@ -24,7 +25,6 @@ mod register;
 mod scripting;
 mod terminal;
 mod tui;
-mod browser;
 mod undo;
 mod views;
 

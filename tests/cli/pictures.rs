@@ -1,29 +1,48 @@
 //! Screenshots for the manual, taken from a cluster under load. `make screenshots` updates them. A test
 //! detects outdated ones.
 
-use std::{fs, path::PathBuf, time::Duration};
+use std::{cell::RefCell, fs, path::PathBuf, time::Duration};
 
 use common::types::{Get, Lifetime, Put};
 use tokio::task::JoinSet;
 
+use super::{
+    animation,
+    tui::{answer, quit},
+};
 use crate::harness::cluster::{Cluster, FAST_ELECTIONS, Kind, Screen, wait_at_most};
 
 /// Columns and lines of a screenshot.
 const SIZE: (u16, u16) = (112, 32);
 
 /// Duration of the load before the first screenshot, so that the charts have data.
-const WARM_UP: Duration = Duration::from_secs(45);
+const WARM_UP: Duration = Duration::from_secs(55);
+
+/// The duration of a frame of the animation.
+const STEP: Duration = Duration::from_millis(750);
 
 /// Tests run in the directory of their package.
 fn path(name: &str) -> PathBuf {
     PathBuf::from("../docs/pictures").join(format!("{name}.svg"))
 }
 
-fn save(name: &str, screen: &Screen) {
-    let svg = anstyle_svg::Term::new()
+fn term() -> anstyle_svg::Term {
+    anstyle_svg::Term::new()
         .bg_color(color(24, 28, 34))
         .fg_color(color(208, 214, 222))
-        .render_svg(&screen.colored());
+}
+
+/// Returns a whole frame. It arrives in parts, so this waits until the screen rests.
+fn capture(screen: &Screen) -> String {
+    let last = RefCell::new(String::new());
+    screen.wait("a whole frame", |screen| {
+        last.replace(screen.colored()) == *last.borrow()
+    });
+    last.into_inner()
+}
+
+fn save(name: &str, screen: &Screen) {
+    let svg = term().render_svg(&capture(screen));
     fs::create_dir_all(path(name).parent().expect("directory")).expect("directory");
     fs::write(path(name), svg).expect("picture");
 }
@@ -108,6 +127,91 @@ async fn draw() {
     screen.finish();
 }
 
+/// The keys of the animation.
+const SETTINGS: [(&str, &str); 10] = [
+    (
+        "checkout",
+        r#"{"currency":"EUR","retries":3,"timeout":"30s","methods":["card","invoice"]}"#,
+    ),
+    ("database-host", "db1.internal"),
+    ("database-pool", "32"),
+    ("features/gift-cards", "off"),
+    ("features/search", "on"),
+    ("greeting", "Free shipping until Sunday"),
+    ("orders-today", "1200"),
+    ("services/api/1", "10.0.0.17:8080"),
+    ("services/api/2", "10.0.0.18:8080"),
+    ("visitors", "310"),
+];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "writes into the checkout: run `make screenshots`"]
+async fn animate() {
+    let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
+    let _load = load(&cluster).await;
+    let client = cluster.client().await;
+    let put = async |key: &'static str, value: String| {
+        client
+            .write(Put::new("shop", key, value))
+            .await
+            .expect("put");
+    };
+    for (key, value) in SETTINGS {
+        put(key, value.to_owned()).await;
+    }
+    let variables = &[("COLORTERM", "truecolor".as_ref())];
+    let mut screen = Screen::open(
+        &cluster.endpoints(),
+        &[],
+        &Kind {
+            size: (SIZE.0, 24),
+            variables,
+        },
+    );
+    tokio::time::sleep(WARM_UP).await;
+    let mut frames = Vec::new();
+    let mut record = async |screen: &Screen, count: usize, caption: &str| {
+        for _ in 0..count {
+            tokio::time::sleep(STEP).await;
+            let (frame, width) = (capture(screen), usize::from(SIZE.0));
+            frames.push(format!("{frame}\n\x1b[1m{caption:^width$}\x1b[0m\n"));
+        }
+    };
+
+    screen.press(":ns shop\r");
+    screen.expect("currency");
+    for step in 1..=6 {
+        put("orders-today", (1200 + 3 * step).to_string()).await;
+        put("visitors", (310 + step * 17 % 23).to_string()).await;
+        record(&screen, 1, "Keys change as you watch.").await;
+    }
+
+    screen.press("1");
+    record(&screen, 3, "The leader is about to be killed.").await;
+    let leader = cluster.leader().await;
+    cluster.member(leader).kill();
+    screen.expect("process ended");
+    record(&screen, 5, "Another member leads, and writes continue.").await;
+
+    screen.press("5");
+    record(&screen, 2, "A script deletes all keys by mistake.").await;
+    let raftctl = cluster.raftctl(cluster.leader().await);
+    let keys = SETTINGS.map(|(key, _)| key);
+    assert_eq!(raftctl.run(&[&["del", "shop"], &keys[..]].concat()).code, 0);
+    record(&screen, 2, "A script deletes all keys by mistake.").await;
+    screen.press("D");
+    record(&screen, 3, "D lists the deleted keys.").await;
+    screen.press("U");
+    screen.expect("Restores 10 keys.");
+    record(&screen, 4, "U undoes the delete.").await;
+    answer(&mut screen, "\t\r");
+    screen.press("5");
+    screen.expect("db1.internal");
+    record(&screen, 4, "All keys are back.").await;
+    fs::write(path("dashboard"), animation::render(&term(), &frames, STEP)).expect("picture");
+    quit(screen);
+}
+
 /// Returns the text of a screenshot by line.
 fn words(svg: &str) -> Vec<String> {
     let lines = svg.lines().filter(|line| line.contains("<tspan"));
@@ -141,20 +245,20 @@ async fn screenshots_are_up_to_date() {
             "overview",
             "1",
             "Events",
-            &["1 Overview", "role", "j/k"][..],
+            &["1 Overview", "role", "q quit"][..],
         ),
         (
             "browser",
             ":ns sessions\r",
             "uid",
-            &["1 Overview", "j/k"][..],
+            &["1 Overview", "q quit"][..],
         ),
-        ("history", "h", "following", &["1 Overview", "j/k"][..]),
+        ("history", "h", "following", &["1 Overview", "q quit"][..]),
         (
             "failover",
             "1",
             "Events",
-            &["1 Overview", "role", "j/k"][..],
+            &["1 Overview", "role", "q quit"][..],
         ),
     ] {
         screen.press(keys);

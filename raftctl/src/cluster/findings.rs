@@ -12,6 +12,7 @@ use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 use super::{CatchUp, Health, Kind, MemberReport, Survey, label, used_percent};
 use crate::output::{
     read_only_advice,
+    shell::option,
     text::{counted_as, milliseconds, rounded, size},
 };
 
@@ -49,7 +50,7 @@ pub(crate) struct Finding {
 }
 
 impl Finding {
-    fn new(weight: Weight, what: impl Into<String>, help: impl Into<String>) -> Self {
+    pub(crate) fn new(weight: Weight, what: impl Into<String>, help: impl Into<String>) -> Self {
         let help = Some(help.into()).filter(|help| !help.is_empty());
         Self {
             weight,
@@ -100,10 +101,7 @@ impl Survey {
 
     fn command_to_replace(&self, seen: &MemberReport) -> String {
         let name = self.reference(&seen.member);
-        match self.is_closed {
-            true => format!("raftctl members invite --replace {name}"),
-            false => format!("raftctl members replace {name} HOST:PORT"),
-        }
+        format!("raftctl members invite{}", option("replace", name))
     }
 
     fn outages(&self) -> Vec<Finding> {
@@ -183,6 +181,7 @@ impl Survey {
                 "start it again; if it is permanently lost, `{}`",
                 self.command_to_replace(seen)
             ),
+            Health::Unreachable => "start it again, or restore the network".to_owned(),
             // It cannot reach the deletes in the log, so it needs a snapshot without the values.
             _ if lacks_memory_to_catch_up(seen) => {
                 "give it more memory; or delete keys, erase their history with \

@@ -199,6 +199,13 @@ impl MemberReport {
         )
     }
 
+    /// Returns how much of `--max-memory` the member uses, in percent, rounded up.
+    pub(crate) fn memory_percent(&self) -> Option<u64> {
+        let (used, max) = self.memory();
+        let percent = (u128::from(used.unwrap_or(0)) * 100).div_ceil(max?.into());
+        Some(u64::try_from(percent).unwrap_or(u64::MAX))
+    }
+
     /// Whether the member reports that it leads.
     pub(crate) fn leads(&self) -> bool {
         self.status()
@@ -255,6 +262,12 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
+    /// Returns the ids of the tokens that no longer work since a restore. Only the restored member knows them.
+    pub(crate) fn dead_tokens(&self) -> Vec<String> {
+        let details = self.members.iter().filter_map(|it| it.details.as_ref());
+        details.flat_map(|it| it.dead_tokens.clone()).collect()
+    }
+
     /// Returns the number of voters that a decision needs; 0 if there are no voters yet.
     pub(crate) fn quorum(&self) -> usize {
         quorum(self.voters)

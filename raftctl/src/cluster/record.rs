@@ -60,8 +60,8 @@ impl MemberReport {
         };
         let disk = status.and_then(|it| it.disk);
         let (memory, max_memory) = self.memory();
-        let memory_used = memory.map(|used| match max_memory {
-            Some(max) => format!("{} %", (u128::from(used) * 100).div_ceil(max.into())),
+        let memory_used = memory.map(|used| match self.memory_percent() {
+            Some(percent) => format!("{percent} %"),
             None => size(used),
         });
         let percent = self.catch_up.and_then(CatchUp::percent);

@@ -268,7 +268,7 @@ cluster c0ffee  leader \u{2605} n2  term 7  commit 1284913  quorum 2/3  degraded
 
 problem: n1 catching up (913 entries and 9s behind); `raftctl status --watch` shows the progress
 problem: n1: disk 96 % full, 4.0 GiB free; free disk space; a member with a full disk accepts no writes
-problem: n3 unreachable (Connection refused, 5 102 entries and 3m 2s behind); start it again; if it is permanently lost, `raftctl members replace n3 HOST:PORT`
+problem: n3 unreachable (Connection refused, 5 102 entries and 3m 2s behind); start it again; if it is permanently lost, `raftctl members invite --replace n3`
 note: n4 receives a snapshot, 12 MiB of 29 MiB (41 %); it becomes a voter once it has caught up
 ";
         assert_eq!(text(&in_trouble(), false, Style::PLAIN), expected);

@@ -4,7 +4,6 @@ use ratatui::{buffer::Buffer, layout::Rect, text::Span};
 
 use super::{
     monitor::{Monitor, Survey, label},
-    screens::Screen,
     text, theme,
     widgets::{inset, put},
 };
@@ -51,8 +50,7 @@ fn fit(mut alarms: Vec<String>, cells: usize, rows: usize) -> Vec<String> {
     }
     if alarms.len() > rows {
         let hidden = alarms.split_off(rows.saturating_sub(1)).len();
-        let screen = Screen::Members as u8 + 1;
-        alarms.push(format!("! {hidden} more alarms on screen {screen}"));
+        alarms.push(format!("! {hidden} more alarms; press !"));
         alarms.truncate(rows);
     }
     alarms

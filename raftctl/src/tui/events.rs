@@ -33,10 +33,13 @@ pub(crate) fn of_member(
     } else {
         &after.name
     };
+    let is_new = before.is_some_and(|before| before.id != 0 && before.id != after.id);
     let before = before.filter(|before| before.id == after.id);
     let restarted = before.is_some_and(|before| after.uptime < before.uptime);
     let mut events = Vec::new();
     match (away, restarted) {
+        _ if is_new => events.push((theme::PLAIN, format!("{name} started as a new node"))),
+        (Some(_), _) if before.is_none() => events.push((theme::GOOD, format!("{name} is up"))),
         (Some(away), true) => events.push((
             theme::GOOD,
             format!("{name} restarted, back after {}", rounded(away)),
@@ -96,6 +99,16 @@ fn new<'a>(texts: &'a [String], others: &[String]) -> impl Iterator<Item = &'a S
 /// Returns how the membership changed.
 pub(crate) fn of_membership(before: &[Member], after: &[Member]) -> Vec<(Style, String)> {
     let find = |all: &[Member], id| all.iter().find(|member| member.id == id).map(Kind::of);
+    // A replacement often takes the name of its predecessor. Ids only grow.
+    let name = |member: &Member| {
+        let (name, id) = (label(member), member.id);
+        let mut all = before.iter().chain(after);
+        match all.find(|other| other.id != id && label(other) == name) {
+            Some(other) if other.id > id => format!("old {name} (id {id})"),
+            Some(_) => format!("new {name} (id {id})"),
+            None => format!("{name} (id {id})"),
+        }
+    };
     let changed = after.iter().filter_map(|member| {
         let event = match (find(before, member.id), Kind::of(member)) {
             (Some(before), after) if before == after => return None,
@@ -105,12 +118,12 @@ pub(crate) fn of_membership(before: &[Member], after: &[Member]) -> Vec<(Style, 
             (_, Kind::Learner) => "is a learner now",
             (_, Kind::Joining) => "will become a voter when it has caught up",
         };
-        Some((theme::PLAIN, format!("{} {event}", label(member))))
+        Some((theme::PLAIN, format!("{} {event}", name(member))))
     });
     let gone = before
         .iter()
         .filter(|member| find(after, member.id).is_none());
-    let gone = gone.map(|member| (theme::PLAIN, format!("{} was removed", label(member))));
+    let gone = gone.map(|member| (theme::PLAIN, format!("{} was removed", name(member))));
     changed.chain(gone).collect()
 }
 
@@ -203,6 +216,24 @@ mod tests {
     }
 
     #[test]
+    fn a_new_member_is_not_back() {
+        let old = status(1, Role::Follower, Some(2));
+        let new = MemberStatus {
+            id: 4,
+            ..old.clone()
+        };
+        let away = Some(Duration::from_secs(105));
+        assert_eq!(
+            of_member(Some(&old), &new, away)[0].1,
+            "n1 started as a new node"
+        );
+        assert_eq!(of_member(None, &new, away)[0].1, "n1 is up");
+        let events = of_membership(&[member(1)], &[Member { id: 4, ..member(1) }]);
+        assert_eq!(events[0].1, "new n1 (id 4) was added as a voter");
+        assert_eq!(events[1].1, "old n1 (id 1) was removed");
+    }
+
+    #[test]
     fn changes_of_the_membership_are_reported() {
         let mut joining = member(3);
         joining.voter = false;
@@ -214,11 +245,11 @@ mod tests {
         };
         assert_eq!(
             texts(&before, &added),
-            ["n3 was added as a learner", "n2 was removed"]
+            ["n3 (id 3) was added as a learner", "n2 (id 2) was removed"]
         );
         assert_eq!(
             texts(&added, &[member(1), member(3)]),
-            ["n3 became a voter"]
+            ["n3 (id 3) became a voter"]
         );
     }
 }

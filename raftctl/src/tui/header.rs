@@ -114,8 +114,8 @@ fn facts(shared: &Shared) -> Vec<HeaderPart> {
     let (long, short, style) = leader(shared, survey);
     facts.push(fact(0, old(style), long, short));
     let mut index = |name: &str, index: u64| {
-        let short = format!("{}{index}", &name[..1]);
-        facts.push(fact(0, old(theme::PLAIN), format!("{name} {index}"), short));
+        let text = format!("{name} {index}");
+        facts.push(fact(0, old(theme::PLAIN), &*text, &*text));
     };
     if monitor.electing.is_none() {
         index("term", survey.term);
@@ -127,12 +127,8 @@ fn facts(shared: &Shared) -> Vec<HeaderPart> {
             true => theme::warn_if(survey.counts().acknowledging < voters),
             false => theme::BAD,
         };
-        facts.push(fact(
-            3,
-            style,
-            format!("quorum {up}/{voters}"),
-            format!("{up}/{voters}"),
-        ));
+        let text = format!("quorum {up}/{voters}");
+        facts.push(fact(3, style, &*text, &*text));
         facts.extend(problems(shared, survey));
         let upgrade = survey.upgrade();
         if upgrade.is_in_progress() {
@@ -169,23 +165,31 @@ fn leader(shared: &Shared, survey: &Survey) -> (String, String, Style) {
             .unwrap_or(survey.term);
         let time = span(monitor.since(since));
         let long = format!("leader — electing, term {term}, {time}");
-        return (long, format!("— electing t{term} {time}"), theme::WARNING);
+        return (
+            long,
+            format!("electing {time}  term {term}"),
+            theme::WARNING,
+        );
     }
     match &survey.leader {
         // It still calls itself the leader, but writes fail.
         Some(_) if !survey.has_quorum() => (
             "leader — none, no quorum".to_owned(),
-            "— no quorum".to_owned(),
+            "no quorum".to_owned(),
             theme::BAD,
         ),
         Some(leader) => {
             let name = label(leader);
-            let long = format!("leader ★ {}", cut(name, 24));
-            (long, format!("★ {}", cut(name, 12)), theme::LEADER)
+            let long = format!("leader ★ {}", monitor.shorten(name, 24));
+            (
+                long,
+                format!("★ {}", monitor.shorten(name, 12)),
+                theme::LEADER,
+            )
         }
         None => (
             "leader — none".to_owned(),
-            "— no leader".to_owned(),
+            "no leader".to_owned(),
             theme::BAD,
         ),
     }
@@ -200,12 +204,12 @@ fn problems(shared: &Shared, survey: &Survey) -> Option<HeaderPart> {
         Weight::Outage => theme::BAD,
         _ => theme::WARNING,
     };
-    let long = match count {
+    let text = match count {
         1 => "! 1 problem".to_owned(),
         _ => format!("! {count} problems"),
     };
     let shown = count > 0 && shared.monitor.electing.is_none();
-    shown.then(|| fact(2, style, long, format!("!{count}")))
+    shown.then(|| fact(2, style, &*text, &*text))
 }
 
 /// Returns the age of the data and the modes that are on.
@@ -273,8 +277,8 @@ pub(super) fn tabs(buffer: &mut Buffer, row: Rect, current: Screen) -> Vec<(Rect
     tabs
 }
 
-/// Draws the most useful keys that fit. `q quit` is always there.
-pub(super) fn footer(buffer: &mut Buffer, row: Rect, keys: &[(&str, &str)]) {
+/// Draws the most useful keys that fit. If `q` quits, that is always there.
+pub(super) fn footer(buffer: &mut Buffer, row: Rect, keys: &[(&str, &str)], quits: bool) {
     let width = usize::from(row.width);
     let wide = |(key, word): &(&str, &str)| key.chars().count() + word.len() + 1;
     let mut line = Line::raw(" ");
@@ -283,15 +287,20 @@ pub(super) fn footer(buffer: &mut Buffer, row: Rect, keys: &[(&str, &str)]) {
         line.push_span(Span::styled(format!(" {word}"), theme::DIM));
     };
     let quit = ("q", "quit");
+    let reserved = if quits { 3 + wide(&quit) } else { 0 };
     for key in keys {
-        if line.width() + wide(key) + 3 + wide(&quit) + 1 > width {
+        if line.width() + wide(key) + reserved + 1 > width {
             break;
         }
         add(&mut line, *key);
         line.push_span(Span::raw("   "));
     }
-    let missing = width.saturating_sub(line.width() + wide(&quit) + 1);
-    line.push_span(Span::raw(" ".repeat(missing)));
-    add(&mut line, quit);
+    if quits {
+        let missing = width.saturating_sub(line.width() + wide(&quit) + 1);
+        line.push_span(Span::raw(" ".repeat(missing)));
+        add(&mut line, quit);
+    } else {
+        line.spans.pop();
+    }
     put(buffer, row, 0, line);
 }

@@ -6,6 +6,7 @@
 //! - [`screens`] has one file per screen, with its state, keys and drawing. [`Shared`] has their common state.
 //! - [`bindings`] generates help, footer and command palette from the keys that the screens declare.
 //! - [`monitor`] has the state of the cluster and its history, and [`requests`] has all requests to it.
+//! - [`trouble`] says what fails, and what to do.
 //! - [`rights`] knows which requests the token allows.
 //! - [`widgets`] has the table, chart, dialog and others. They know nothing about raftnode.
 //!
@@ -14,6 +15,7 @@
 
 mod alarms;
 mod bindings;
+mod canary;
 mod dashboard;
 mod dialogs;
 mod event_loop;
@@ -30,10 +32,12 @@ mod shared;
 mod terminal;
 mod text;
 mod theme;
+mod trouble;
 mod widgets;
 
 use std::time::Duration;
 
+pub(crate) use bindings::places;
 use dashboard::{Dashboard, Overlay};
 pub(crate) use event_loop::run;
 pub(crate) use screens::Screen;

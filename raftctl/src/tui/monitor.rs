@@ -21,7 +21,7 @@ use ratatui::style::Style;
 
 use super::{
     events::{self, Event},
-    theme,
+    text, theme,
 };
 use crate::cluster;
 pub(crate) use crate::cluster::{CatchUp, Health, Kind, MemberReport, Survey, Weight, label};
@@ -121,6 +121,10 @@ pub(crate) struct Monitor {
     pub(crate) silent: Option<String>,
     /// How long there has been no leader although a majority is up.
     pub(crate) electing: Option<Instant>,
+    /// The start of the current outage. An election is one, too.
+    pub(crate) failing: Option<Instant>,
+    /// The names of all members, also of those that were removed since.
+    names: BTreeMap<NodeId, String>,
     pub(crate) samples: VecDeque<Sample>,
     sampled: Option<Instant>,
     /// By term.
@@ -144,6 +148,8 @@ impl Monitor {
             heard: None,
             silent: None,
             electing: None,
+            failing: None,
+            names: BTreeMap::new(),
             samples: VecDeque::new(),
             sampled: None,
             elections: BTreeMap::new(),
@@ -236,20 +242,33 @@ impl Monitor {
             .map(|(_, probe, _)| probe)
     }
 
-    /// Returns the name of a member, also if it was removed.
+    /// Returns the name of a member, also if it was removed. It is "old n1" if a later member has the name.
     pub(crate) fn name(&self, id: NodeId) -> String {
-        let statuses = self.probes.values().filter_map(|it| it.status.as_ref());
-        let mut members = statuses.flat_map(|status| &status.members);
-        let member = members.find(|member| member.id == id);
-        member.map_or_else(|| format!("id {id}"), |member| label(member).to_owned())
+        let Some(name) = self.names.get(&id) else {
+            return format!("id {id}");
+        };
+        match self
+            .names
+            .range(id..)
+            .skip(1)
+            .any(|(_, later)| later == name)
+        {
+            true => format!("old {name}"),
+            false => name.clone(),
+        }
     }
 
-    /// Returns the address at which the leader is polled.
-    pub(crate) fn leader_address(&self) -> Option<String> {
-        let leader = self.survey.as_ref()?.leader.as_ref()?.id;
-        let mut members = self.members();
-        members
-            .find(|(_, _, status)| status.id == leader)
+    /// Shortens the name of a member. The part that differs from the other names stays.
+    pub(crate) fn shorten(&self, name: &str, cells: usize) -> String {
+        let others: Vec<&str> = self.names.values().map(String::as_str).collect();
+        text::distinct(name, &others, cells)
+    }
+
+    /// Returns the address of the member whose log is shown: the leader, or else the one with the longest log.
+    pub(crate) fn log_address(&self) -> Option<String> {
+        let leader = self.survey.as_ref()?.leader.as_ref().map(|it| it.id);
+        let up = self.members().filter(|(_, probe, _)| probe.error.is_none());
+        up.max_by_key(|(.., status)| (Some(status.id) == leader, status.last_log))
             .map(|(address, ..)| address.clone())
     }
 
@@ -259,6 +278,19 @@ impl Monitor {
             .members()
             .filter_map(|(_, probe, _)| probe.rates.namespaces.get(namespace));
         rates.fold((0.0, 0.0), |sum, rate| (sum.0 + rate.0, sum.1 + rate.1))
+    }
+
+    /// Returns writes and reads per second in each namespace that has had requests.
+    pub(crate) fn all_traffic(&self) -> BTreeMap<&str, (f64, f64)> {
+        let mut all: BTreeMap<&str, (f64, f64)> = BTreeMap::new();
+        for (name, rate) in self
+            .members()
+            .flat_map(|(_, probe, _)| &probe.rates.namespaces)
+        {
+            let sum = all.entry(name).or_default();
+            *sum = (sum.0 + rate.0, sum.1 + rate.1);
+        }
+        all
     }
 
     fn sample(&mut self) {
@@ -433,6 +465,7 @@ impl Monitor {
             // The last picture stays.
             Err(error) if self.probes.values().all(|probe| probe.error.is_some()) => {
                 self.electing = None;
+                self.failing.get_or_insert(self.now);
                 self.silent = Some(match error {
                     Error::Unreachable { reason } => reason,
                     error => error.to_string(),
@@ -458,6 +491,13 @@ impl Monitor {
             None if majority => self.electing.or(Some(self.now)),
             _ => None,
         };
+        // A member whose first poll is still under way is not down.
+        let is_polled = |it: &Probe| it.replied.is_some() || it.error.is_some();
+        let is_complete = self.survey.is_some() && self.probes.values().all(is_polled);
+        self.failing = match survey.worst() {
+            Weight::Outage => self.failing.or(is_complete.then_some(self.now)),
+            _ => None,
+        };
         let members = |survey: &Survey| Some(survey.leader_status()?.members.clone());
         let before = self.survey.as_ref().and_then(members);
         if let (Some(before), Some(after)) = (before, members(&survey)) {
@@ -466,7 +506,12 @@ impl Monitor {
             }
         }
         for seen in survey.membership() {
-            self.follow(seen);
+            self.names
+                .insert(seen.member.id, label(&seen.member).to_owned());
+            // The last status of a leader that has just died would look like that of a slow follower.
+            if seen.status().is_none_or(|it| it.term >= survey.term) {
+                self.follow(seen);
+            }
         }
         self.survey = Some(survey);
     }
@@ -477,6 +522,7 @@ impl Monitor {
             probe.status.take_if(|it| it.cluster_id != cluster_id);
         }
         self.survey = None;
+        self.names.clear();
         self.samples.clear();
         self.elections.clear();
         self.catching_up.clear();

@@ -7,6 +7,7 @@ use ratatui::style::Style;
 
 use super::{
     Settings,
+    canary::Canary,
     monitor::Monitor,
     progress::Progress,
     requests::{Edit, Requests},
@@ -29,6 +30,7 @@ pub(crate) struct Shared {
     pub(crate) monitor: Monitor,
     /// The cluster when the screen was frozen.
     pub(crate) frozen: Option<Monitor>,
+    pub(crate) canary: Canary,
     pub(crate) requests: Requests,
     pub(crate) progress: Progress,
     pub(crate) rights: Rights,

@@ -23,6 +23,8 @@ pub(crate) const BOLD: Style = Style::new().add_modifier(Modifier::BOLD);
 pub(crate) const DIM: Style = Style::new().add_modifier(Modifier::DIM);
 /// The selected row.
 pub(crate) const SELECTED: Style = Style::new().bg(Color::DarkGray);
+/// The banner of an outage.
+pub(crate) const BANNER: Style = BOLD.fg(Color::White).bg(Color::Red);
 /// The cursor of a text input, the focused button.
 pub(crate) const CURSOR: Style = Style::new().add_modifier(Modifier::REVERSED);
 
@@ -76,6 +78,10 @@ impl Theme {
             }
             match self.colors {
                 Colors::None => without_color(cell),
+                Colors::Sixteen if Some(cell.bg) == BANNER.bg => {}
+                Colors::True if Some(cell.bg) == BANNER.bg => {
+                    (cell.fg, cell.bg) = (Color::Rgb(255, 255, 255), Color::Rgb(176, 42, 55));
+                }
                 Colors::Sixteen => reverse_selected(cell),
                 Colors::True => true_color(cell),
             }
@@ -93,7 +99,9 @@ fn without_color(cell: &mut Cell) {
 
 fn reverse_selected(cell: &mut Cell) {
     if cell.bg != Color::Reset {
-        cell.bg = Color::Reset;
+        // Each colour would become another background.
+        (cell.fg, cell.bg) = (Color::Reset, Color::Reset);
+        cell.modifier -= Modifier::DIM;
         cell.modifier |= Modifier::REVERSED;
     }
 }
@@ -120,10 +128,11 @@ fn ascii(symbol: &str) -> &'static str {
         "│" => "|",
         "─" | "—" | "·" | "▃" => "-",
         "┌" | "┐" | "└" | "┘" | "◌" | "▒" => "+",
-        "★" => "*",
+        "★" | "✓" => "*",
         "●" => "o",
         "✗" => "x",
-        "▌" | "→" => ">",
+        "▌" | "→" | "▸" => ">",
+        "←" => "<",
         "…" => "~",
         "↑" | "▲" | "▆" | "▇" => "^",
         "↓" | "▼" => "v",

@@ -1,12 +1,12 @@
-//! Lays out a frame: header, alarms, screen, footer and overlay.
+//! Lays out a frame: header, banner, alarms, screen, footer and overlay.
 
 use ratatui::{Frame, buffer::Buffer, layout::Rect, style::Style, text::Span};
 
 use super::{Dashboard, Overlay};
 use crate::tui::{
-    alarms, bindings, header, help,
+    Screen, alarms, bindings, header, help,
     screens::View,
-    theme,
+    theme, trouble,
     widgets::{inset, message, put},
 };
 
@@ -31,6 +31,11 @@ impl Dashboard {
             height: area.height - top - bottom,
             ..area
         };
+        if self.screen == Screen::Overview {
+            let listed = self.namespaces.listed.as_deref().unwrap_or_default();
+            self.overview.rank(listed, self.shared.shown());
+        }
+        let body = trouble::draw_banner(buffer, body, &self.shared);
         let body = alarms::draw(buffer, body, &self.shared.monitor);
         let body = self.shared.progress.draw(buffer, body);
         if let Some((text, details)) = self.obstacle() {
@@ -60,18 +65,9 @@ impl Dashboard {
                 vec![("Tab", "next"), ("Enter", "choose"), ("Esc", "cancel")]
             }
             _ if focused => vec![("j/k", "scroll"), ("Esc", "back"), ("Tab", "next pane")],
-            _ => {
-                let keys = bindings::all(self);
-                let keys = keys.filter(|key| !key.footer.is_empty());
-                let hint = |key: &bindings::Binding| {
-                    (key.keys.split(' ').next().unwrap_or(""), key.footer)
-                };
-                std::iter::once(("j/k", "move"))
-                    .chain(keys.map(hint))
-                    .collect()
-            }
+            _ => bindings::footer(self, row.width),
         };
-        header::footer(buffer, row, &hints);
+        header::footer(buffer, row, &hints, self.overlay.is_none());
     }
 
     fn draw_overlay(&mut self, buffer: &mut Buffer, area: Rect, body: Rect) {
@@ -89,12 +85,11 @@ impl Dashboard {
                 let suggestions = self.suggestions(palette.input.text());
                 palette.draw(buffer, area, &suggestions);
             }
-            Overlay::Filter(input, _) => input.draw_prompt(buffer, area, " /"),
+            Overlay::Filter(input, _) => input.draw_prompt(buffer, area, self.view().0.filter().0),
             // A dialog that does not fit covers the header.
             Overlay::Question(question) => {
                 let area = if body.height < 12 { area } else { body };
-                let (effect, warning) = (question.effect)(self, &question.dialog);
-                question.dialog.draw(buffer, area, &effect, &warning);
+                question.draw(buffer, area, self);
             }
         }
         self.overlay = Some(overlay);

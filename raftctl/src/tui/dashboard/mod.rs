@@ -22,7 +22,9 @@ use common::{
 use ratatui::layout::Rect;
 
 use super::{
-    Screen, Settings, Shared, dialogs,
+    Screen, Settings, Shared,
+    canary::Canary,
+    dialogs,
     monitor::Monitor,
     palette,
     progress::Progress,
@@ -93,6 +95,7 @@ impl Dashboard {
                 ),
                 settings,
                 frozen: None,
+                canary: Canary::default(),
                 progress: Progress::default(),
                 rights: Rights::new(requests.client.credentials()),
                 requests,
@@ -137,10 +140,10 @@ impl Dashboard {
         shared.monitor.tick(now, clock);
         shared.notice.take_if(|notice| now - notice.2 >= NOTICE);
         let thawed = shared.frozen.is_none();
-        let log = (self.screen == Screen::Raft && thawed).then(|| shared.monitor.leader_address());
+        let log = (self.screen == Screen::Raft && thawed).then(|| shared.monitor.log_address());
         let polling = PollSettings {
             interval: shared.settings.interval,
-            namespaces: self.screen == Screen::Namespaces,
+            namespaces: matches!(self.screen, Screen::Overview | Screen::Namespaces),
             log: log.flatten(),
         };
         if shared.rights.should_ask(now) {
@@ -150,9 +153,11 @@ impl Dashboard {
         let mut routes = shared.monitor.routes();
         routes.retain(|_| is_ready && !shared.rights.lacks(&Grant::Monitor));
         shared.requests.poll(&routes, polling);
+        shared.send_canary();
+        let ranks = self.screen == Screen::Overview && thawed;
         // The palette completes the names of namespaces.
         let completes = matches!(self.overlay, Some(Overlay::Palette(_)));
-        if is_ready && (self.namespaces.listed.is_none() || completes) {
+        if is_ready && (self.namespaces.listed.is_none() || completes || ranks) {
             self.namespaces.read_list(shared);
         }
         if is_ready && thawed {

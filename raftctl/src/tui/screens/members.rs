@@ -9,16 +9,19 @@ use ratatui::{
     text::Line,
 };
 
-use super::View;
+use super::{
+    View,
+    usage::{self, Share},
+};
 use crate::{
     output,
     tui::{
         Shared,
         bindings::{Binding, Run, keys},
         dialogs,
-        monitor::{Health, Kind, MemberReport, Monitor, Survey, Weight, label},
+        monitor::{Health, Kind, MemberReport, Monitor, Survey, label},
         text::{self, grouped, latency, rounded, size},
-        theme,
+        theme, trouble,
         widgets::{
             Pane, Panel, message, side_by_side,
             table::{Cell, Column, Row, Table},
@@ -28,26 +31,33 @@ use crate::{
 
 pub(super) const KEYS: &[Binding] = keys! {
     "Enter"  "details"    ""                "scroll the details"            Run::View(|it| it.next_pane(1));
-    "T"      "transfer"   ""                "transfer leadership"           Run::Change(dialogs::transfer);
-    "a"      "add member" ""                "add a member"                  Run::Change(dialogs::add_member);
-    "p"      "promote"    "promote member"  "make the learner a voter"      Run::Change(dialogs::promote_member);
-    "Ctrl-d" "remove"     "remove member"   "remove the member"             Run::Change(dialogs::remove_member);
+    "T"      "transfer"   ""                "transfer leadership"           Run::Operate(dialogs::transfer);
+    "a"      "add member" ""                "add a member"                  Run::Operate(dialogs::add_member);
+    "p"      "promote"    "promote member"  "make the learner a voter"      Run::Operate(dialogs::promote_member);
+    "Ctrl-d" "remove"     "remove member"   "remove the member"             Run::Operate(dialogs::remove_member);
 };
 
-/// The columns of the table of members.
-pub(super) const COLUMNS: &[Column] = &[
-    Column::text("  name", 8).sorts(),
-    Column::text("role", 11).sorts(),
-    Column::number("term", 4).spare(1),
-    Column::number("last log", 11).spare(2).sorts(),
-    Column::number("applied", 11).spare(4).sorts(),
-    Column::number("lag", 10).spare(3).sorts(),
-    Column::number("rtt", 6).spare(5).sorts(),
-    Column::number("fsync p99", 9).spare(6).sorts(),
-    Column::text("store", 7).spare(8),
-    Column::number("data", 8).spare(7).sorts(),
-    Column::number("up", 7).spare(8).sorts(),
-];
+/// The cells for a name, on a narrow and on a wide terminal.
+const SHORT_NAME: u16 = 12;
+const LONG_NAME: u16 = 32;
+
+/// Returns the columns of the table of members. A symbol precedes the name.
+const fn columns(name: u16) -> [Column; 12] {
+    [
+        Column::text("  name", name + 2).sorts(),
+        Column::text("role", 11).sorts(),
+        Column::number("term", 4).spare(3),
+        Column::number("last log", 11).spare(4).sorts(),
+        Column::number("applied", 11).spare(6).sorts(),
+        Column::number("lag", 10).spare(2).sorts(),
+        Column::number("rtt", 6).spare(5).sorts(),
+        Column::number("fsync p99", 9).spare(7).sorts(),
+        Column::text("store", 7).spare(9),
+        Column::number("memory", 8).spare(1).sorts(),
+        Column::number("disk", 6).spare(1).sorts(),
+        Column::number("up", 7).spare(8).sorts(),
+    ]
+}
 
 #[derive(Default)]
 pub(crate) struct Members {
@@ -70,10 +80,16 @@ impl View for Members {
 
     fn draw(&mut self, buffer: &mut Buffer, area: Rect, shared: &Shared) {
         let monitor = shared.shown();
+        if monitor.survey.is_none() {
+            let inner = panel(&self.table).draw(buffer, area);
+            return draw_absence(buffer, inner, monitor);
+        }
         let rows = self.rows(shared);
         let count = u16::try_from(rows.len()).unwrap_or(u16::MAX).clamp(1, 50);
-        let layout = if area.width >= 80 {
-            let width = (area.width / 4).clamp(28, 36);
+        let layout = if self.details.is_zoomed() {
+            Layout::vertical([Constraint::Length(0), Constraint::Fill(1)])
+        } else if area.width >= 80 {
+            let width = (area.width / 4).clamp(31, 36);
             Layout::horizontal([Constraint::Length(width), Constraint::Fill(1)])
         } else {
             let height = (count + 3).min(area.height / 2);
@@ -94,7 +110,9 @@ impl View for Members {
             return;
         };
         let seen = &survey.members[selected];
-        let panel = Panel::new(label(&seen.member)).about(role(monitor, survey, seen).0);
+        let panel =
+            Panel::new(monitor.shorten(label(&seen.member), usize::from(details.width / 2)))
+                .about(role(monitor, survey, seen).0);
         let cells = usize::from(details.width).saturating_sub(4);
         let lines = match cells {
             78.. => {
@@ -130,8 +148,9 @@ pub(super) fn rows(table: &Table, monitor: &Monitor) -> Vec<Row> {
                 .and_then(|probe| probe.round_trip)
                 .map_or(u64::MAX, micros),
             7 => number(&|status| micros(status.fsync_p99)),
-            9 => number(&data),
-            10 => number(&|status| status.uptime.as_secs()),
+            9 => Share::memory(seen).map_or(u64::MAX, |it| it.percent),
+            10 => Share::disk(seen).map_or(u64::MAX, |it| it.percent),
+            11 => number(&|status| status.uptime.as_secs()),
             _ => 0,
         };
         let role = status.map_or("down", |status| status.role.as_str());
@@ -146,10 +165,6 @@ pub(super) fn rows(table: &Table, monitor: &Monitor) -> Vec<Row> {
             order: (order, String::new()),
         }
     }))
-}
-
-fn data(status: &MemberStatus) -> u64 {
-    status.log_bytes.saturating_add(status.state_bytes)
 }
 
 /// Returns the panel around the table of members.
@@ -169,22 +184,29 @@ pub(super) fn table(
     match &monitor.survey {
         Some(_) if rows.is_empty() => message(buffer, area, "No member matches.", ""),
         Some(survey) => {
-            let cells = |row: &Row| cells(monitor, survey, &survey.members[row.item]);
-            table.draw(buffer, area, COLUMNS, &rows, focused, cells);
+            let (name, columns) = match area.width {
+                140.. => (LONG_NAME, &const { columns(LONG_NAME) }),
+                _ => (SHORT_NAME, &const { columns(SHORT_NAME) }),
+            };
+            let cells = |row: &Row| {
+                let name = monitor.shorten(&row.name, name.into());
+                cells(monitor, survey, &survey.members[row.item], &name)
+            };
+            table.draw(buffer, area, columns, &rows, focused, cells);
         }
-        None => {
-            let reason = monitor.silent.as_deref();
-            message(
-                buffer,
-                area,
-                reason.unwrap_or("Waiting for the first reply…"),
-                "",
-            );
-        }
+        None => draw_absence(buffer, area, monitor),
     }
 }
 
-fn cells(monitor: &Monitor, survey: &Survey, seen: &MemberReport) -> Vec<Cell> {
+/// Explains why no member is known, and how to start one.
+pub(super) fn draw_absence(buffer: &mut Buffer, area: Rect, monitor: &Monitor) {
+    match trouble::silence(monitor) {
+        Some(it) => message(buffer, area, &it.what, &it.help.unwrap_or_default()),
+        None => message(buffer, area, "Waiting for the first reply…", ""),
+    }
+}
+
+fn cells(monitor: &Monitor, survey: &Survey, seen: &MemberReport, name: &str) -> Vec<Cell> {
     let down = seen.health == Health::Unreachable;
     let silent = monitor.silent.is_some();
     // The last values of a member that is down stay, dimmed.
@@ -205,7 +227,7 @@ fn cells(monitor: &Monitor, survey: &Survey, seen: &MemberReport) -> Vec<Cell> {
         .probe(seen.member.id)
         .and_then(|probe| probe.round_trip);
     vec![
-        (format!("{mark} {}", label(&seen.member)), strong(style)),
+        (format!("{mark} {name}"), strong(style)),
         (word, strong(word_style)),
         cell(&|status| status.term.to_string()),
         cell(&|status| status.last_log.to_string()),
@@ -214,7 +236,8 @@ fn cells(monitor: &Monitor, survey: &Survey, seen: &MemberReport) -> Vec<Cell> {
         live(&|_| latency(trip)),
         cell(&|status| latency(Some(status.fsync_p99).filter(|time| !time.is_zero()))),
         cell(&|status| status.store.clone()),
-        cell(&|status| size(data(status))),
+        usage::cell(Share::memory(seen).filter(|_| !silent)),
+        usage::cell(Share::disk(seen).filter(|_| !silent)),
         live(&|status| rounded(status.uptime)),
     ]
 }
@@ -243,6 +266,7 @@ fn role(monitor: &Monitor, survey: &Survey, seen: &MemberReport) -> (String, Sty
         _ if role == Some(Role::Leader) && leader != Some(seen.member.id) => {
             ("old leader".to_owned(), theme::WARNING)
         }
+        _ if seen.leads() && !survey.has_quorum() => ("no quorum".to_owned(), theme::BAD),
         (Health::Ok, _) if seen.leads() => (word.to_owned(), theme::LEADER),
         (Health::Ok, _) => (word.to_owned(), theme::PLAIN),
         (Health::Unreachable, _) => {
@@ -280,6 +304,19 @@ fn lag(seen: &MemberReport) -> String {
         .unwrap_or(count)
 }
 
+/// Breaks a line of a record. Its value stays in its column.
+fn wrap_value(field: &str, cells: usize) -> Vec<Line<'static>> {
+    let value = field
+        .split_once("  ")
+        .map_or(field, |(_, value)| value.trim_start());
+    let mut name = &field[..field.len() - value.len()];
+    let indent = text::width(name);
+    let parts = text::wrap(value, cells.saturating_sub(indent)).into_iter();
+    parts
+        .map(|part| Line::raw(text::pad(std::mem::take(&mut name), indent) + &part))
+        .collect()
+}
+
 /// Returns everything about a member, in blocks. If it is down, most of it is from its last status.
 fn details(
     monitor: &Monitor,
@@ -302,12 +339,7 @@ fn details(
     let findings = survey.findings().into_iter();
     let own = findings.filter(|it| it.member == Some(seen.member.id));
     for finding in own.chain(survey.upgrade().finding()) {
-        let style = match finding.weight {
-            Weight::Outage => theme::BAD,
-            Weight::Problem => theme::WARNING,
-            Weight::Notice => theme::PLAIN,
-        };
-        attention.extend(wrap(&finding.what, style));
+        attention.extend(wrap(&finding.what, trouble::style(finding.weight)));
         attention.extend(wrap(&finding.help.unwrap_or_default(), theme::DIM));
     }
     for notice in seen.status().iter().flat_map(|status| &status.notices) {
@@ -369,10 +401,9 @@ fn details(
         let (peer, sent) = (monitor.name(transfer.peer), size(transfer.bytes));
         record = record.table(way, format!("{peer} {sent}{}", total.unwrap_or_default()));
     }
-    blocks.push(block(
-        "Member",
-        wrap(&record.lines(output::Style::PLAIN), theme::PLAIN),
-    ));
+    let fields = record.lines(output::Style::PLAIN);
+    let fields = fields.lines().flat_map(|field| wrap_value(field, cells));
+    blocks.push(block("Member", fields.collect()));
     let operations = probe.iter().flat_map(|probe| &probe.rates.operations);
     let operations = operations.map(|(kind, rate, done)| {
         let rate = format!("{}/s", text::rate(*rate));

@@ -1,6 +1,6 @@
-//! Screen 1: members, load, leaders, events. On a short terminal, the events are hidden last.
+//! Screen 1: members, load, capacity, leaders, events. On a short terminal, the events are hidden last.
 
-use common::types::{NodeId, OperationKind};
+use common::types::{NamespaceInfo, NodeId, OperationKind};
 use ratatui::{
     buffer::Buffer,
     layout::{Constraint, Layout, Rect},
@@ -8,7 +8,7 @@ use ratatui::{
     text::{Line, Span},
 };
 
-use super::{View, members};
+use super::{View, members, usage};
 use crate::tui::{
     Shared,
     bindings::{Binding, Run, keys},
@@ -25,18 +25,67 @@ use crate::tui::{
 
 pub(super) const KEYS: &[Binding] = keys! {
     "Enter"  "open"       ""                "show the member in full"       Run::View(|it| it.open_member());
-    "T"      "transfer"   ""                "transfer leadership"           Run::Change(dialogs::transfer);
-    "a"      "add member" ""                "add a member"                  Run::Change(dialogs::add_member);
-    "p"      "promote"    "promote member"  "make the learner a voter"      Run::Change(dialogs::promote_member);
-    "Ctrl-d" "remove"     "remove member"   "remove the member"             Run::Change(dialogs::remove_member);
+    "T"      "transfer"   ""                "transfer leadership"           Run::Operate(dialogs::transfer);
+    "a"      "add member" ""                "add a member"                  Run::Operate(dialogs::add_member);
+    "p"      "promote"    "promote member"  "make the learner a voter"      Run::Operate(dialogs::promote_member);
+    "Ctrl-d" "remove"     "remove member"   "remove the member"             Run::Operate(dialogs::remove_member);
 };
 
-/// The minimum width for three charts.
+/// The minimum width for all panels.
 const WIDE: u16 = 100;
+
+/// The minimum height of a chart.
+const CHART: u16 = 6;
 
 #[derive(Default)]
 pub(crate) struct Overview {
     pub(crate) table: Table,
+    busiest: Vec<(String, usage::Load)>,
+}
+
+impl Overview {
+    /// Finds the busiest namespaces for the next frame.
+    pub(crate) fn rank(&mut self, listed: &[NamespaceInfo], monitor: &Monitor) {
+        self.busiest = usage::busiest(listed, monitor);
+    }
+
+    /// Draws the panels between the members and the events. The charts get the rows that are left.
+    fn draw_load(&self, buffer: &mut Buffer, area: Rect, monitor: &Monitor, members: u16) {
+        let lists = members.max(height(self.busiest.len() + 3).min(area.height / 3));
+        let has_all = area.width >= WIDE && area.height >= CHART + lists;
+        let lists = if has_all { lists } else { 0 };
+        let leaders = if area.height >= CHART + lists.max(4) + 4 {
+            4
+        } else {
+            0
+        };
+        let heights = [
+            Constraint::Fill(1),
+            Constraint::Length(lists),
+            Constraint::Length(leaders),
+        ];
+        let [charts, lists, leaders] = Layout::vertical(heights).areas(area);
+        if has_all {
+            draw_charts(buffer, charts, monitor);
+            let [busiest, capacity] = Layout::horizontal([Constraint::Fill(1); 2]).areas(lists);
+            usage::draw_busiest(buffer, busiest, &self.busiest, monitor);
+            usage::draw_capacity(buffer, capacity, monitor);
+        } else {
+            let [writes, busiest] = Layout::horizontal([Constraint::Fill(1); 2]).areas(charts);
+            let [_, p99] = last_latency(monitor, OperationKind::Put);
+            let panel = Panel::new("Writes").about(format!("p99 {p99}"));
+            draw_history(buffer, writes, monitor, panel, |it| it.writes, "/s");
+            usage::draw_busiest(buffer, busiest, &self.busiest, monitor);
+        }
+        if leaders.height > 0 {
+            let inner = Panel::new("Leaders").draw(buffer, leaders);
+            draw_leaders(buffer, inset(inner, 1), monitor);
+        }
+    }
+}
+
+fn height(rows: usize) -> u16 {
+    u16::try_from(rows).unwrap_or(u16::MAX)
 }
 
 impl View for Overview {
@@ -50,11 +99,10 @@ impl View for Overview {
 
     fn draw(&mut self, buffer: &mut Buffer, area: Rect, shared: &Shared) {
         let monitor = shared.shown();
-        let count = monitor
-            .survey
-            .as_ref()
-            .map_or(1, |survey| survey.members.len());
-        let count = u16::try_from(count).unwrap_or(u16::MAX).clamp(1, 50);
+        let Some(survey) = &monitor.survey else {
+            return members::draw_absence(buffer, area, monitor);
+        };
+        let count = height(survey.members.len()).clamp(1, 50);
         if area.width < 60 || area.height < 12 {
             let members = (count + 1).min(4.max(area.height / 2));
             let heights = [Constraint::Length(members), Constraint::Fill(1)];
@@ -64,78 +112,49 @@ impl View for Overview {
         }
         let members = (count + 3).min((area.height / 2).max(5));
         let left = area.height - members;
-        let charts = match left {
-            0..8 => 0,
-            40.. => 8,
-            _ => 6,
+        let events = height(monitor.events.len() + monitor.elections.len() + 2);
+        let events = match left.saturating_sub(CHART) {
+            ..4 => left,
+            free => events.clamp(4, free.min((left / 4).max(8))),
         };
-        let leaders = if left - charts >= 12 { 4 } else { 0 };
-        let heights = [members, charts, leaders].map(Constraint::Length);
-        let [members, charts, leaders, events] =
-            Layout::vertical([heights[0], heights[1], heights[2], Constraint::Fill(1)]).areas(area);
-        let members = members::panel(&self.table).draw(buffer, members);
-        members::table(&mut self.table, buffer, members, monitor, true);
-        if charts.height > 0 {
-            draw_charts(buffer, charts, monitor);
-        }
-        if leaders.height > 0 {
-            let inner = Panel::new("Leaders").draw(buffer, leaders);
-            draw_leaders(buffer, inset(inner, 1), monitor);
+        let heights = [members, left - events, events].map(Constraint::Length);
+        let [members, load, events] = Layout::vertical(heights).areas(area);
+        let inner = members::panel(&self.table).draw(buffer, members);
+        members::table(&mut self.table, buffer, inner, monitor, true);
+        if load.height > 0 {
+            self.draw_load(buffer, load, monitor, members.height);
         }
         let inner = Panel::new("Events").about("UTC").draw(buffer, events);
         draw_events(buffer, inset(inner, 1), monitor);
     }
 }
 
+/// Returns the median and the 99th percentile of the last second.
+fn last_latency(monitor: &Monitor, kind: OperationKind) -> [String; 2] {
+    let last = monitor.samples.back().map(|it| it.latency(kind));
+    last.unwrap_or_default().map(latency)
+}
+
+/// Draws the rates of writes and reads. A high area has their latencies below them.
 fn draw_charts(buffer: &mut Buffer, area: Rect, monitor: &Monitor) {
-    if area.width < WIDE {
-        let last = monitor
-            .samples
-            .back()
-            .map(|it| it.latency(OperationKind::Put));
-        let [p50, p99] = last.unwrap_or_default().map(latency);
-        let panel = Panel::new("Writes").about(format!("p50 {p50}  p99 {p99}"));
-        return draw_history(buffer, area, monitor, panel, |it| it.writes, "/s");
-    }
-    let widths = [7, 7, 10].map(Constraint::Fill);
-    let [writes, reads, latencies] = Layout::horizontal(widths).areas(area);
-    draw_history(
-        buffer,
-        writes,
-        monitor,
-        Panel::new("Writes"),
-        |it| it.writes,
-        "/s",
-    );
-    draw_history(
-        buffer,
-        reads,
-        monitor,
-        Panel::new("Reads"),
-        |it| it.reads,
-        "/s",
-    );
-    let inner = inset(Panel::new("Latency").draw(buffer, latencies), 1);
-    let halves = Layout::vertical([Constraint::Fill(1); 2]).areas::<2>(inner);
-    for (area, kind) in halves
-        .into_iter()
-        .zip([OperationKind::Put, OperationKind::Get])
-    {
-        let last = monitor.samples.back().map(|sample| sample.latency(kind));
-        let [p50, p99] = last.unwrap_or_default().map(latency);
-        let text = format!("{}   p50 {p50:>6}   p99 {p99:>6}  ", kind.as_str());
-        let [figures, graph] =
-            Layout::horizontal([Constraint::Length(34), Constraint::Fill(1)]).areas(area);
-        put(
-            buffer,
-            figures,
-            usize::from(area.height.saturating_sub(1)),
-            text,
-        );
-        let millis =
-            |sample: &Sample| sample.latency(kind)[1].unwrap_or_default().as_secs_f64() * 1e3;
-        let values: Vec<f64> = monitor.samples.iter().map(millis).collect();
-        chart::area(buffer, graph, &values, style(monitor));
+    let halves = Layout::horizontal([Constraint::Fill(1); 2]).areas::<2>(area);
+    let charts = [
+        ("Writes", "Put latency", OperationKind::Put),
+        ("Reads", "Get latency", OperationKind::Get),
+    ];
+    for (area, (title, lower_title, kind)) in halves.into_iter().zip(charts) {
+        let [p50, p99] = last_latency(monitor, kind);
+        let rate = |it: &Sample| if kind.is_write() { it.writes } else { it.reads };
+        let panel = Panel::new(title).about(format!("p50 {p50}  p99 {p99}"));
+        if area.height < 2 * CHART + 2 {
+            draw_history(buffer, area, monitor, panel, rate, "/s");
+            continue;
+        }
+        let [upper, lower] = Layout::vertical([3, 2].map(Constraint::Fill)).areas(area);
+        draw_history(buffer, upper, monitor, panel, rate, "/s");
+        let millis = |it: &Sample| it.latency(kind)[1].unwrap_or_default().as_secs_f64() * 1e3;
+        let panel = Panel::new(lower_title).about("p99");
+        draw_history(buffer, lower, monitor, panel, millis, " ms");
     }
 }
 
@@ -153,7 +172,7 @@ pub(super) fn draw_history(
     area: Rect,
     monitor: &Monitor,
     panel: Panel,
-    value: fn(&Sample) -> f64,
+    value: impl Fn(&Sample) -> f64,
     unit: &str,
 ) {
     let width = usize::from(area.width.saturating_sub(4));
@@ -181,7 +200,7 @@ fn draw_leaders(buffer: &mut Buffer, area: Rect, monitor: &Monitor) {
     ids.dedup();
     let mut parts: Vec<chart::Part> = Vec::new();
     for election in monitor.elections.values() {
-        let label = monitor.name(election.to);
+        let label = monitor.shorten(&monitor.name(election.to), 24);
         if parts.last().is_some_and(|last| last.label == label) {
             continue;
         }
@@ -195,7 +214,7 @@ fn draw_leaders(buffer: &mut Buffer, area: Rect, monitor: &Monitor) {
             style: theme::CHART,
         });
     }
-    match monitor.electing {
+    match monitor.failing {
         Some(since) => {
             let ago = u64::try_from(monitor.since(since).as_millis()).unwrap_or(u64::MAX);
             parts.push(chart::Part {

@@ -23,16 +23,16 @@ use crate::tui::{
 };
 
 pub(super) const KEYS: &[Binding] = keys! {
-    "Enter" "open key"   ""  "open the key in the browser"   Run::View(|it| it.open_entry());
-    "T"     "transfer"   ""  "transfer leadership"           Run::Change(dialogs::transfer);
+    "Enter" "open key"   ""  "open the key in the browser"   Run::Read(|it| it.open_entry());
+    "T"     "transfer"   ""  "transfer leadership"           Run::Operate(dialogs::transfer);
 };
 
 const COLUMNS: &[Column] = &[
     Column::number("index", 11),
     Column::number("term", 4),
     Column::text("operation", 12),
-    Column::text("namespace", 16).spare(1),
-    Column::text("key", 8).grows(),
+    Column::name("namespace", 16).spare(1),
+    Column::name("key", 8).grows(),
     Column::number("size", 8).spare(2),
 ];
 
@@ -47,12 +47,12 @@ pub(crate) struct Raft {
 }
 
 impl Raft {
-    /// Records the end of the leader's log.
-    pub(crate) fn on_log(&mut self, leader: &str, mut log: Vec<LogLine>) {
+    /// Records the end of a member's log.
+    pub(crate) fn on_log(&mut self, member: &str, mut log: Vec<LogLine>) {
         log.reverse();
         self.log = log;
         self.table.follows = true;
-        leader.clone_into(&mut self.of);
+        member.clone_into(&mut self.of);
     }
 
     /// Returns namespace and key of the selected entry.
@@ -92,7 +92,11 @@ impl View for Raft {
         let monitor = shared.shown();
         let elections = u16::try_from(monitor.elections.len()).unwrap_or(50).min(50) + 3;
         let upper = elections.clamp(7, (area.height / 3).max(7));
-        let upper = if area.height < 14 { 0 } else { upper };
+        let upper = match area.height {
+            all if self.elections.is_zoomed() => all,
+            ..14 => 0,
+            _ => upper,
+        };
         let [upper, log] =
             Layout::vertical([Constraint::Length(upper), Constraint::Fill(1)]).areas(area);
         if upper.height > 0 {
@@ -123,7 +127,6 @@ impl View for Raft {
             };
             return message(buffer, inner, text, "");
         }
-        let width = usize::from(inner.width);
         let cells = |row: &Row| -> Vec<Cell> {
             let entry = &self.log[row.item];
             vec![
@@ -131,10 +134,7 @@ impl View for Raft {
                 (entry.term.to_string(), theme::DIM),
                 (entry.operation.clone(), theme::PLAIN),
                 (entry.namespace.clone().unwrap_or_default(), theme::DIM),
-                (
-                    text::key(entry.key.as_deref().unwrap_or_default(), width),
-                    theme::PLAIN,
-                ),
+                (row.name.clone(), theme::PLAIN),
                 (size(entry.size), theme::DIM),
             ]
         };
@@ -151,7 +151,12 @@ impl View for Raft {
 
 /// Returns the elections as lines, the newest first.
 fn elections_of(monitor: &Monitor) -> Vec<Line<'static>> {
-    let name = |id: Option<u64>| id.map_or_else(|| "—".to_owned(), |id| monitor.name(id));
+    let name = |id: Option<u64>| {
+        id.map_or_else(
+            || "—".to_owned(),
+            |id| monitor.shorten(&monitor.name(id), 12),
+        )
+    };
     let elections = || monitor.elections.values().rev();
     let names = elections().flat_map(|it| [name(it.from), name(Some(it.to))]);
     let cells = names
@@ -185,7 +190,7 @@ fn elections_of(monitor: &Monitor) -> Vec<Line<'static>> {
             pad(&name(election.from), cells),
             pad(&name(Some(election.to)), cells),
         );
-        let leads = at == 0 && monitor.electing.is_none();
+        let leads = at == 0 && monitor.failing.is_none();
         let style = if leads { theme::LEADER } else { theme::PLAIN };
         lines.push(Line::from(vec![
             Span::styled(format!("{:times$}", clock(election)), theme::DIM),

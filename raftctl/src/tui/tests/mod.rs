@@ -1,8 +1,11 @@
 //! The dashboard as a user sees it: keys and replies go in, frames come out.
 
+mod actions;
+mod browser;
 mod collections;
 mod fuzz;
 pub(super) mod history;
+mod outages;
 mod rights;
 mod views;
 
@@ -14,6 +17,7 @@ use std::{
 use bytes::Bytes;
 use common::{
     Client, ClientConfig, Error, Rejection,
+    protocol::BrowsePage,
     types::{
         Activity, Election, ElectionCause, Entry, EventKind, Latencies, LogLine, MemberStatus,
         NamespaceActivity, NamespaceInfo, NamespaceSettings, OperationActivity, OperationKind,
@@ -23,7 +27,7 @@ use common::{
 use crossterm::event::{Event, KeyCode, KeyEvent, KeyModifiers};
 use histogram::Histogram;
 use ratatui::{backend::TestBackend, buffer::Buffer, layout::Rect, style::Color};
-use requests::{Edit, Page, Reply, Requests, WatchReport};
+use requests::{Edit, Reply, Requests, WatchReport};
 use strum::VariantArray;
 use theme::Colors;
 use tokio::sync::mpsc;
@@ -194,8 +198,8 @@ impl Tester {
 
     fn page(&mut self, entries: Vec<Entry>, revision: u64) {
         self.reply(|it, id| {
-            let page = Page {
-                entries: entries.clone(),
+            let page = BrowsePage {
+                items: entries.iter().cloned().map(Into::into).collect(),
                 more: (false, true),
                 revision,
             };
@@ -329,7 +333,7 @@ fn activity(status: &MemberStatus, seconds: u64) -> Activity {
 fn entry(number: u64, revision: u64) -> Entry {
     Entry {
         key: format!("user:{number}").into(),
-        value: Bytes::new(),
+        value: format!(r#"{{"uid":{number},"cart":["#).into(),
         size: 212,
         create_revision: revision - 2,
         revision,
@@ -438,7 +442,7 @@ fn keys_and_changes() {
             key: format!("user:{number}").into(),
             revision: number,
             at_ms: CLOCK + number * 100,
-            value: Bytes::new(),
+            value: format!(r#"{{"uid":{number}"#).into(),
             size: 212,
             version: number % 2 + 1,
             create_revision: number,
@@ -486,7 +490,7 @@ fn a_failover_is_visible_on_every_screen() {
         it.wait(4000);
         it.press("1");
         it.shows("leader ★ n3 ── term 8");
-        it.shows("✗ n2          down 4s");
+        it.shows("down 4s");
         it.snapshot("failover");
         it.poll(Vec::new(), &[1, 2, 3]);
         it.wait(12_000);
@@ -529,10 +533,7 @@ fn every_size_shows_leader_term_and_commit_index() {
                     header.contains("★ n2") && header.contains("1284913"),
                     "{header}"
                 );
-                assert!(
-                    header.contains("t7") || header.contains("term 7"),
-                    "{header}"
-                );
+                assert!(header.contains("term 7"), "{header}");
             }
         }
     });
@@ -561,10 +562,7 @@ fn every_screen_shows_all_alarms_from_the_first_reply_on() {
         let small = it.text(SIZES[2]);
         assert!(small.contains("! n2: backup failed"), "{small}");
         let smallest = it.text((40, 10));
-        assert!(
-            smallest.contains("! 2 more alarms on screen 2"),
-            "{smallest}"
-        );
+        assert!(smallest.contains("! 2 more alarms; press !"), "{smallest}");
         it.poll(statuses(), &[]);
         assert!(!it.text(SIZES[0]).contains("! n1: a task restarted"));
     });
@@ -788,7 +786,7 @@ fn the_palette_completes_commands_and_namespaces() {
             ("q", "quit"),
             ("del", "delete key"),
             ("w", "watch"),
-            ("tl", "transfer leadership"),
+            ("trl", "transfer leadership"),
             ("ns se", "ns sessions"),
             ("watch default user:", "watch default user:"),
         ] {

@@ -1,4 +1,4 @@
-//! Charts over time: values as areas, and a timeline of parts.
+//! Charts: values over time as areas, a share as a bar, and a timeline of parts.
 
 use ratatui::{
     buffer::Buffer,
@@ -38,6 +38,15 @@ fn top(highest: f64) -> f64 {
     let unit = 10f64.powf(highest.log10().floor());
     let step = STEPS.into_iter().find(|step| step * unit >= highest);
     step.unwrap_or(10.0) * unit
+}
+
+/// Returns a share as a bar: `▓▓▓░░`. Only 100 % fills it.
+pub(crate) fn bar(percent: u64, cells: usize) -> String {
+    let filled = match usize::try_from(percent) {
+        Ok(used @ ..100) => (used * cells).div_ceil(100).min(cells.saturating_sub(1)),
+        _ => cells,
+    };
+    "▓".repeat(filled) + &"░".repeat(cells - filled)
 }
 
 /// A part of a timeline.

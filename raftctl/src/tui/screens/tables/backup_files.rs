@@ -25,11 +25,11 @@ pub(crate) static VIEW: Kind = Kind {
     title: "Backups of",
     need: Need::Grant(Grant::Backup),
     columns: &[
-        Column::text("file", 20).grows(),
+        Column::name("file", 20).grows(),
         Column::number("date", 14).sorts(),
         Column::number("revision", 12).spare(2).sorts(),
         Column::number("size", 9).spare(1).sorts(),
-        Column::text("member", 12).spare(3).sorts(),
+        Column::name("member", 12).spare(3).sorts(),
     ],
     keys: keys! {
         "Enter" "details" ""              "show the whole row"           Run::View(details);

@@ -19,7 +19,7 @@ pub(crate) static VIEW: Kind = Kind {
     title: "Backups",
     need: Need::Grant(Grant::Backup),
     columns: &[
-        Column::text("schedule", 10).grows(),
+        Column::name("schedule", 10).grows(),
         Column::text("state", 7).sorts(),
         Column::text("when", 11).spare(2),
         Column::number("last", 14).sorts(),

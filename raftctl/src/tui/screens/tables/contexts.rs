@@ -19,7 +19,7 @@ pub(crate) static VIEW: Kind = Kind {
     title: "Contexts",
     need: Need::Nothing,
     columns: &[
-        Column::text("context", 20),
+        Column::name("context", 20),
         Column::text("shown", 5),
         Column::text("default", 7).spare(2),
         Column::text("endpoints", 16).grows().spare(1),

@@ -36,8 +36,8 @@ static KEYS: Kind = Kind {
     title: "Keys of lease",
     need: Need::Token,
     columns: &[
-        Column::text("namespace", 16),
-        Column::text("key", 16).grows().sorts(),
+        Column::name("namespace", 16),
+        Column::name("key", 16).grows().sorts(),
     ],
     keys: keys! {
         "Enter" "browse" "" "open the key in the browser" Run::View(browse);

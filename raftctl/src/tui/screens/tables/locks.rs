@@ -36,9 +36,9 @@ pub(crate) static VIEW: Kind = Kind {
     title: "Locks",
     need: Need::Token,
     columns: &[
-        Column::text("lock", 14).grows(),
-        Column::text("namespace", 12).spare(2).sorts(),
-        Column::text("holder", 22).spare(1).sorts(),
+        Column::name("lock", 14).grows(),
+        Column::name("namespace", 12).spare(2).sorts(),
+        Column::name("holder", 22).spare(1).sorts(),
         Column::number("waiters", 9).sorts(),
         Column::number("time left", 11).sorts(),
         Column::number("fencing token", 15).spare(3).sorts(),

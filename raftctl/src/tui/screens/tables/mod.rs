@@ -10,6 +10,8 @@ pub(crate) mod contexts;
 mod item;
 pub(crate) mod leases;
 pub(crate) mod locks;
+mod paragraphs;
+pub(crate) mod problems;
 pub(crate) mod slow;
 mod source;
 pub(crate) mod tokens;
@@ -51,7 +53,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(30);
 pub(crate) struct Kind {
     pub(crate) title: &'static str,
     pub(crate) need: Need,
-    /// Each item has a field for each column.
+    /// Each item has a field for each column. A view without columns shows its items as [`paragraphs`].
     pub(crate) columns: &'static [Column],
     /// The first key opens the selected row, and changes nothing in the cluster.
     pub(crate) keys: &'static [Binding],
@@ -231,6 +233,10 @@ impl View for Tables {
             (None, None) => ("Reading…", ""),
             (Some(listing), _) if listing.items.is_empty() => self.kind.empty,
             (Some(_), _) if rows.is_empty() => ("No row matches.", "Esc removes the filter."),
+            (Some(listing), _) if self.kind.columns.is_empty() => {
+                let items = rows.iter().map(|row| &listing.items[row.item]);
+                return paragraphs::draw(buffer, inner, items, self.table.position(&rows));
+            }
             (Some(listing), _) => {
                 let cells = |row: &Row| {
                     let fields = listing.items[row.item].fields.iter();

@@ -25,9 +25,9 @@ pub(crate) static VIEW: Kind = Kind {
     need: Need::Grant(Grant::Monitor),
     columns: &[
         Column::text("time", 14),
-        Column::text("member", 8).spare(2).sorts(),
+        Column::name("member", 10).spare(2).sorts(),
         Column::text("operation", 13).sorts(),
-        Column::text("namespace", 11).grows().spare(1).sorts(),
+        Column::name("namespace", 11).grows().spare(1).sorts(),
         Column::number("size", 9).spare(3).sorts(),
         Column::number("took", 9).sorts(),
     ],

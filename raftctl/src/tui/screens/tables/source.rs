@@ -3,7 +3,10 @@
 use common::{Client, Error, client::Route, types::ReadQuery};
 use futures::future::join_all;
 
-use crate::tui::{Shared, requests::read_query, rights::Rights};
+use crate::{
+    cluster::Finding,
+    tui::{Shared, requests::read_query, rights::Rights, trouble},
+};
 
 /// The cluster, as a loader reaches it.
 #[derive(Clone)]
@@ -16,6 +19,8 @@ pub(crate) struct Source {
     pub(super) argument: String,
     /// In milliseconds since 1970.
     pub(super) now: u64,
+    pub(super) findings: Vec<Finding>,
+    pub(super) dead_tokens: Vec<String>,
     /// The name and route of each member, healthy followers first.
     members: Vec<(String, Route)>,
 }
@@ -28,6 +33,13 @@ impl Source {
             cluster: shared.settings.cluster.clone(),
             argument,
             now: shared.monitor.clock(),
+            findings: trouble::findings(shared),
+            dead_tokens: shared
+                .monitor
+                .survey
+                .iter()
+                .flat_map(|it| it.dead_tokens())
+                .collect(),
             members: shared.monitor.member_routes(),
         }
     }

@@ -18,8 +18,8 @@ pub(crate) static VIEW: Kind = Kind {
     need: Need::Grant(Grant::Admin),
     columns: &[
         Column::text("token", 16),
-        Column::text("user", 19).sorts(),
-        Column::text("label", 12).grows().spare(2).sorts(),
+        Column::name("user", 19).sorts(),
+        Column::name("label", 12).grows().spare(2).sorts(),
         Column::number("time left", 11).spare(1).sorts(),
     ],
     keys: keys! {
@@ -39,6 +39,12 @@ async fn load(source: Source) -> Result<Listing, Failure> {
     let user = &source.argument;
     tokens.retain(|token| user.is_empty() || token.user.as_ref() == Some(user));
     tokens.sort_by(|one, other| one.user.cmp(&other.user));
+    for token in tokens
+        .iter_mut()
+        .filter(|it| source.dead_tokens.contains(&it.id.to_string()))
+    {
+        token.label.insert_str(0, "(dead since a restore) ");
+    }
     Ok(tokens.iter().map(item).collect())
 }
 

@@ -18,7 +18,7 @@ pub(crate) static VIEW: Kind = Kind {
     title: "Users",
     need: Need::Grant(Grant::Admin),
     columns: &[
-        Column::text("user", 20),
+        Column::name("user", 20),
         Column::number("tokens", 8).spare(1).sorts(),
         Column::text("grants", 14).grows().sorts(),
     ],

@@ -1,0 +1,69 @@
+//! Detects an outage for a user who may not ask the members for their status.
+//!
+//! Every user may read its own grants. Only a leader with a majority answers a linearizable read, and any
+//! member answers a stale one.
+
+use std::time::{Duration, Instant};
+
+use common::{
+    Client, Error,
+    types::{Consistency, Grant, WhoAmI},
+};
+
+use super::{Shared, requests::reason};
+
+/// The pause between two reads.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// An election ends within this time, so it is no outage.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// An outage, as a client sees it.
+pub(crate) enum Symptom {
+    NoLeader,
+    /// No member replies, for this reason.
+    Silence(String),
+}
+
+#[derive(Default)]
+pub(crate) struct Canary {
+    /// The result of the last read.
+    pub(crate) symptom: Option<Symptom>,
+    is_reading: bool,
+    due: Option<Instant>,
+}
+
+impl Shared {
+    /// Starts the next read, if the user needs it and it is due.
+    pub(crate) fn send_canary(&mut self) {
+        let canary = &mut self.canary;
+        if !self.rights.lacks(&Grant::Monitor) {
+            canary.symptom = None;
+        } else if !canary.is_reading && canary.due.is_none_or(|due| due <= self.monitor.now) {
+            canary.is_reading = true;
+            let client = self.requests.client.with_timeout(TIMEOUT);
+            self.requests.run(read(client), |it, result| {
+                let result = result.inspect_err(|error| it.shared.rights.on_error(error));
+                it.shared.canary = Canary {
+                    symptom: result.unwrap_or_default(),
+                    is_reading: false,
+                    due: Some(it.shared.monitor.now + PAUSE),
+                };
+            });
+        }
+    }
+}
+
+async fn read(client: Client) -> Result<Option<Symptom>, Error> {
+    match client.read(WhoAmI, Consistency::Linearizable).await {
+        Err(error) if error.is_retryable() => {}
+        result => return result.map(|_| None),
+    }
+    match client.read(WhoAmI, Consistency::STALE).await {
+        Ok(_) => Ok(Some(Symptom::NoLeader)),
+        // A client that has reached the cluster before reports silent members in this way.
+        Err(Error::NoLeader { reason }) => Ok(Some(Symptom::Silence(reason))),
+        Err(error) if error.is_retryable() => Ok(Some(Symptom::Silence(reason(&error)))),
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,152 @@
+//! The banner, the list of problems, and the warning signs on the overview.
+
+use common::types::{Disk, MemberDetails};
+use ratatui::style::Modifier;
+
+use super::*;
+use crate::tui::screens::tables::problems;
+
+fn open_problems(it: &mut Tester) {
+    it.press("!");
+    it.reply(|it, id| {
+        let listing = trouble::findings(&it.shared)
+            .iter()
+            .map(problems::item)
+            .collect();
+        it.tables.on_load(id, Ok(listing), it.shared.monitor.now);
+    });
+}
+
+fn has_banner(it: &mut Tester) -> bool {
+    it.dashboard.shared.settings.theme.colors = Colors::Sixteen;
+    let frame = it.frame(SIZES[1]);
+    (0..80).all(|x| frame[(x, 2)].bg == Color::Red)
+}
+
+fn candidate(id: u64) -> MemberStatus {
+    let cluster_id = statuses().remove(0).cluster_id;
+    MemberStatus {
+        cluster_id,
+        ..cluster::tests::status(id, Role::Candidate, None)
+    }
+}
+
+#[test]
+fn every_screen_has_a_banner_without_a_majority() {
+    test(|it| {
+        it.work();
+        it.poll(vec![candidate(1)], &[2, 3]);
+        for key in "123456".chars() {
+            it.press(&key.to_string());
+            assert!(has_banner(it));
+            it.shows("Writes and consistent reads fail: 1 of 3 voters up, 2 needed");
+        }
+        open_problems(it);
+        it.snapshot("problems");
+        it.press("G");
+        assert!(it.text((40, 10)).contains("n3 unreachable"));
+        it.press("<Enter>");
+        it.shows("▌✗ n3");
+        it.poll(statuses(), &[]);
+        assert!(!has_banner(it));
+    });
+}
+
+#[test]
+fn only_a_long_election_gets_a_banner() {
+    test(|it| {
+        it.work();
+        it.poll(vec![candidate(1), candidate(3)], &[2]);
+        assert!(!has_banner(it));
+        it.wait(2000);
+        it.shows("reads fail: no leader");
+        it.poll(after_failover(), &[2]);
+        assert!(!has_banner(it));
+        open_problems(it);
+        it.shows("`raftctl members invite --replace n2`");
+    });
+}
+
+#[test]
+fn the_first_screen_says_how_to_start_a_member() {
+    test(|it| {
+        it.poll(Vec::new(), &[1, 2, 3]);
+        it.shows("All requests fail: no member replies");
+        it.shows("`systemctl start raftnoded`");
+    });
+}
+
+#[test]
+fn the_overview_shows_what_is_full_and_tells_long_names_apart() {
+    test(|it| {
+        it.work();
+        it.dashboard.namespaces.on_list(Ok(namespaces()));
+        let mut all = statuses();
+        for status in &mut all {
+            for member in &mut status.members {
+                member.name = format!("raftnode-production-{}.eu-west.example", member.id);
+            }
+            status.disk = Some(Disk {
+                total: 100 << 30,
+                free: 58 << 30,
+            });
+            let mut details = MemberDetails::default();
+            (details.memory_bytes, details.max_memory_bytes) = (1 << 30, 1 << 30);
+            it.dashboard
+                .shared
+                .monitor
+                .set_details(&status.client_address, details);
+        }
+        all[1].read_only = Some("its memory is full".to_owned());
+        it.poll(all, &[]);
+        it.shows("Writes that add data fail: its memory is full");
+        compare(
+            "overview_full",
+            &[(160, 48), (80, 24)].map(|size| it.text(size)).join("\n"),
+        );
+    });
+}
+
+#[test]
+fn the_selected_row_has_one_color() {
+    test(|it| {
+        it.work();
+        it.press("j");
+        it.dashboard.shared.settings.theme.colors = Colors::Sixteen;
+        let frame = it.frame(SIZES[1]);
+        for cell in (1..79).map(|x| &frame[(x, 5)]) {
+            assert_eq!(
+                (cell.fg, cell.modifier - Modifier::BOLD),
+                (Color::Reset, Modifier::REVERSED)
+            );
+        }
+    });
+}
+
+#[test]
+fn the_footer_offers_q_only_where_it_quits() {
+    test(|it| {
+        it.work();
+        for keys in ["a", ":", "/", "?"] {
+            it.shows("q quit");
+            it.press(keys);
+            assert!(!it.text(SIZES[1]).ends_with("q quit\n"), "{keys}");
+            it.press("<Esc>");
+        }
+    });
+}
+
+#[test]
+fn the_details_of_a_member_and_the_elections_fill_the_screen() {
+    test(|it| {
+        it.work();
+        for (screen, table) in [("2", "┌ Members"), ("3", "┌ Log ─")] {
+            it.press(screen);
+            it.shows(table);
+            it.press("z");
+            assert!(!it.text(SIZES[0]).contains(table));
+            it.press("z");
+            it.shows(table);
+        }
+    });
+}

@@ -1,0 +1,134 @@
+//! The problems of the cluster, and the banner that says what fails.
+//!
+//! The problems are those of `raftctl health`, unless no member reports its status.
+
+use std::time::Duration;
+
+use common::types::Grant;
+use ratatui::{buffer::Buffer, layout::Rect, style::Style};
+
+use super::{
+    Shared,
+    canary::Symptom,
+    monitor::Monitor,
+    text, theme,
+    widgets::{inset, put},
+};
+use crate::cluster::{Finding, Weight};
+
+/// A shorter election gets no banner, because clients wait for it.
+const ELECTION: Duration = Duration::from_secs(2);
+
+const NO_MEMBER: &str = "no member replies";
+
+const NO_LEADER: &str = "no leader replies";
+
+/// Returns everything that the user should know, outages first.
+pub(crate) fn findings(shared: &Shared) -> Vec<Finding> {
+    let monitor = &shared.monitor;
+    if let Some(reason) = shared.rights.rejection() {
+        let what = format!("the token is not accepted ({reason})");
+        return vec![Finding::new(
+            Weight::Problem,
+            what,
+            "`raftctl login` saves another one",
+        )];
+    }
+    if shared.rights.lacks(&Grant::Monitor) {
+        let help = "tell an operator: `raftctl health` shows the cause";
+        let outage = shared.canary.symptom.iter().map(|symptom| match symptom {
+            Symptom::NoLeader => NO_LEADER.to_owned(),
+            Symptom::Silence(reason) => format!("{NO_MEMBER} ({reason})"),
+        });
+        let outage = outage.map(|what| Finding::new(Weight::Outage, what, help));
+        let limit = Finding::new(
+            Weight::Notice,
+            "this token sees only outages",
+            "other problems need the grant monitor",
+        );
+        return outage.chain([limit]).collect();
+    }
+    match (silence(monitor), &monitor.survey) {
+        (Some(silence), _) => vec![silence],
+        (None, Some(survey)) => survey.findings(),
+        (None, None) => vec![Finding::new(
+            Weight::Notice,
+            "no member has replied yet",
+            "",
+        )],
+    }
+}
+
+/// Returns why no member reports its status, if none does.
+pub(crate) fn silence(monitor: &Monitor) -> Option<Finding> {
+    let reason = monitor.silent.as_ref()?;
+    let help = match monitor.survey {
+        // Without its usual options, `raftnoded` might start an empty cluster at the same address.
+        Some(_) => {
+            "start the members again, for example with `systemctl start raftnoded`, or restore the network"
+        }
+        None => {
+            "`systemctl start raftnoded` starts an installed member, and `raftnoded` a cluster of one on this \
+             machine; `raftctl -e HOST:PORT tui` connects to another address"
+        }
+    };
+    Some(Finding::new(
+        Weight::Outage,
+        format!("{NO_MEMBER} ({reason})"),
+        help,
+    ))
+}
+
+/// Returns the style of a finding.
+pub(crate) fn style(weight: Weight) -> Style {
+    match weight {
+        Weight::Outage => theme::BAD,
+        Weight::Problem => theme::WARNING,
+        Weight::Notice => theme::PLAIN,
+    }
+}
+
+/// Returns the requests that fail, and the cause.
+fn outage(shared: &Shared) -> Option<(&'static str, String)> {
+    const ALL: &str = "All requests";
+    const ORDERED: &str = "Writes and consistent reads";
+    let monitor = &shared.monitor;
+    match (&shared.canary.symptom, &monitor.silent) {
+        _ if shared.rights.rejection().is_some() => return None,
+        (Some(Symptom::NoLeader), _) => return Some((ORDERED, NO_LEADER.to_owned())),
+        (Some(Symptom::Silence(_)), _) | (_, Some(_)) => return Some((ALL, NO_MEMBER.to_owned())),
+        (None, None) => {}
+    }
+    let survey = monitor.survey.as_ref()?;
+    let Some(since) = monitor.failing else {
+        let reason = survey.leader_status()?.read_only.clone()?;
+        return Some(("Writes that add data", reason));
+    };
+    if monitor.electing.is_some() && monitor.since(since) < ELECTION {
+        return None;
+    }
+    let may_read = survey.leader.is_some() && survey.voters_up >= survey.quorum();
+    let cause = survey.findings().into_iter().next()?.what;
+    Some((if may_read { "Writes" } else { ORDERED }, cause))
+}
+
+/// Draws a banner during an outage, and returns the rest of the area.
+pub(super) fn draw_banner(buffer: &mut Buffer, area: Rect, shared: &Shared) -> Rect {
+    const HINT: &str = "! remedies";
+    let Some(((requests, cause), row)) = outage(shared).zip(area.rows().next()) else {
+        return area;
+    };
+    let inner = inset(row, 1);
+    let mut line = format!("{requests} fail: {}", text::escape(cause));
+    if inner.width >= 60 {
+        let cells = usize::from(inner.width) - HINT.len() - 2;
+        line = format!("{}  {HINT}", text::pad(&line, cells));
+    }
+    put(buffer, inner, 0, line);
+    buffer.set_style(row, theme::BANNER);
+    Rect {
+        y: area.y + 1,
+        height: area.height - 1,
+        ..area
+    }
+}
