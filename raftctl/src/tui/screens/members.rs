@@ -6,7 +6,7 @@ use ratatui::{
     buffer::Buffer,
     layout::{Constraint, Layout, Rect},
     style::Style,
-    text::Line,
+    text::{Line, Span},
 };
 
 use super::{
@@ -324,14 +324,15 @@ fn details(
     seen: &MemberReport,
     cells: usize,
 ) -> Vec<Vec<Line<'static>>> {
+    // The style of a whole line would also cover the block beside it.
     let wrap = |text: &str, style: Style| {
         let lines = text.lines().flat_map(|line| text::wrap(line, cells));
         lines
-            .map(|line| Line::styled(line, style))
+            .map(|line| Line::from(Span::styled(line, style)))
             .collect::<Vec<_>>()
     };
     let block = |title: &str, lines: Vec<Line<'static>>| {
-        let title = Line::styled(title.to_owned(), theme::BOLD);
+        let title = Line::from(Span::styled(title.to_owned(), theme::BOLD));
         [vec![title], lines, vec![Line::default()]].concat()
     };
     let mut blocks = Vec::new();

@@ -30,8 +30,8 @@ pub(super) const KEYS: &[Binding] = keys! {
 const COLUMNS: &[Column] = &[
     Column::number("index", 11),
     Column::number("term", 4),
-    Column::text("operation", 12),
-    Column::name("namespace", 16).spare(1),
+    Column::text("operation", 16),
+    Column::name("namespace", 14).spare(1),
     Column::name("key", 8).grows(),
     Column::number("size", 8).spare(2),
 ];

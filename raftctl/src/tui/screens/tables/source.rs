@@ -5,7 +5,7 @@ use futures::future::join_all;
 
 use crate::{
     cluster::Finding,
-    tui::{Shared, requests::read_query, rights::Rights, trouble},
+    tui::{Shared, requests::read_query, rights::Rights, text::distinct, trouble},
 };
 
 /// The cluster, as a loader reaches it.
@@ -67,11 +67,12 @@ impl Source {
         }
         let results = join_all(requests).await;
         let (mut replies, mut silent, mut error) = (Vec::new(), Vec::new(), no_member());
+        let names: Vec<&str> = self.members.iter().map(|(name, _)| &**name).collect();
         for ((name, _), result) in self.members.iter().zip(results) {
             match result {
                 Ok(reply) => replies.push((name.clone(), reply)),
                 Err(last) => {
-                    silent.push(name.as_str());
+                    silent.push(distinct(name, &names, 12));
                     error = last;
                 }
             }
