@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures::{TryStreamExt, future::BoxFuture};
 use tokio::{sync::watch, task::JoinHandle};
 
-use super::{Client, Namespace, Start, WatchItem, WatchOptions};
+use super::{Client, Namespace, Start, Watch, WatchItem, WatchOptions};
 use crate::{
     error::Error,
     types::{Entry, EventKind, LeaseId, Rejection, Revision, WatchTarget},
@@ -38,6 +38,9 @@ const MIN_PAUSE: Duration = Duration::from_millis(50);
 
 /// The longest such pause.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
+
+/// The longest time between two reads of a key, in case its watch stalls.
+const RECHECK: Duration = Duration::from_secs(10);
 
 /// A request for a lock. Await it to wait for the lock.
 #[must_use = "a lock is requested when it is awaited"]
@@ -166,6 +169,38 @@ impl IntoFuture for LockRequest {
 }
 
 impl Namespace {
+    /// Waits until a key does not exist. It retries after every error, so it outlasts any outage.
+    pub async fn wait_until_missing(&self, key: impl Into<Bytes>) {
+        let key = key.into();
+        loop {
+            let mut watch = self.watch_presence(key.clone());
+            loop {
+                // The member of the watch may lag, so a read decides.
+                match self.get(key.clone()).await {
+                    Ok(None) | Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => return,
+                    Ok(Some(_)) => {}
+                    Err(_) => break,
+                }
+                if let Ok(Err(_)) = tokio::time::timeout(RECHECK, watch.next()).await {
+                    break;
+                }
+            }
+            tokio::time::sleep(MAX_PAUSE).await;
+        }
+    }
+
+    /// Watches whether a key exists.
+    fn watch_presence(&self, key: Bytes) -> Watch {
+        self.client.watch(WatchOptions {
+            namespace: self.name.clone(),
+            target: WatchTarget::Key(key),
+            start: Start::Initial,
+            previous: false,
+            keys_only: true,
+            resync: true,
+        })
+    }
+
     /// Returns the entry of the contender that holds a lock or was elected, if there is one.
     ///
     /// # Errors
@@ -285,16 +320,9 @@ impl Contender {
 
     /// Waits until another contender has left the queue, or this one has lost its place.
     async fn gone(&self, other: Entry) -> Result<(), Error> {
-        let mut watch = self.namespace.client.watch(WatchOptions {
-            namespace: self.namespace.name.clone(),
-            target: WatchTarget::Key(other.key),
-            start: Start::Initial,
-            previous: false,
-            keys_only: true,
-            resync: true,
-        });
+        let mut watch = self.namespace.watch_presence(other.key);
         let mut there = false;
-        let lost = self.lost();
+        let lost = self.lease_lost();
         tokio::pin!(lost);
         loop {
             let item = tokio::select! {
@@ -312,8 +340,16 @@ impl Contender {
     }
 
     /// Waits until the place is lost, or may be: the lease has expired, or was not kept alive for its
-    /// TTL, or the cluster was restored from a backup without this place.
+    /// TTL, or the key was deleted, or the cluster was restored from a backup without this place.
     pub async fn lost(&self) {
+        tokio::select! {
+            () = self.lease_lost() => {}
+            // The next contender gets the name as soon as the key is deleted.
+            () = self.namespace.wait_until_missing(self.key.clone()) => {}
+        }
+    }
+
+    async fn lease_lost(&self) {
         let mut ends = self.ends.clone();
         loop {
             let Some(end) = *ends.borrow_and_update() else {

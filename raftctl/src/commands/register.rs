@@ -169,7 +169,10 @@ impl Registration<'_> {
         };
         let mut outage = Outage::new("the registration", self.output);
         loop {
-            tenure::missing(&self.client, namespace, key).await;
+            self.client
+                .namespace(namespace)
+                .wait_until_missing(key.clone())
+                .await;
             let stored = async {
                 match put().await {
                     Err(Error::Rejected(Rejection::LeaseNotFound { .. })) => {

@@ -193,11 +193,7 @@ impl Claim<'_> {
             }
         }
         let lost = async |contender: &Contender| {
-            tokio::select! {
-                () = contender.lost() => {}
-                // The next contender gets the name as soon as the key is deleted.
-                () = tenure::missing(client, self.namespace, contender.key()) => {}
-            }
+            contender.lost().await;
             self.lost()
         };
         self.tenure()

@@ -3,11 +3,7 @@
 use std::{ffi::OsStr, io, os::unix::ffi::OsStrExt, process::Command, time::Duration};
 
 use bytes::Bytes;
-use common::{
-    Client, Error, Rejection,
-    client::{Start, WatchOptions},
-    types::WatchTarget,
-};
+use common::Error;
 use rustix::process::Signal;
 
 use crate::{
@@ -27,12 +23,6 @@ const GRACE: Duration = Duration::from_secs(5);
 
 /// How long a release may delay the exit. The lease expires anyway.
 pub(super) const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The longest time between two reads of a key, in case its watch stalls.
-const RECHECK: Duration = Duration::from_secs(10);
-
-/// The pause before a failed watch starts again.
-const PAUSE: Duration = Duration::from_secs(1);
 
 /// What a key stands for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -171,32 +161,5 @@ impl Tenure<'_> {
         output::warning(&format!(
             "{title} was not released ({problem}); it expires within {ttl}"
         ));
-    }
-}
-
-/// Waits until a key does not exist. It outlasts any outage.
-pub(crate) async fn missing(client: &Client, namespace: &str, key: &Bytes) {
-    let space = client.namespace(namespace);
-    loop {
-        let mut watch = client.watch(WatchOptions {
-            namespace: namespace.to_owned(),
-            target: WatchTarget::Key(key.clone()),
-            start: Start::Initial,
-            previous: false,
-            keys_only: true,
-            resync: true,
-        });
-        loop {
-            // The member of the watch may lag, so a read decides.
-            match space.get(key.clone()).await {
-                Ok(None) | Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => return,
-                Ok(Some(_)) => {}
-                Err(_) => break,
-            }
-            if let Ok(Err(_)) = tokio::time::timeout(RECHECK, watch.next()).await {
-                break;
-            }
-        }
-        tokio::time::sleep(PAUSE).await;
     }
 }
