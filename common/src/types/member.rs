@@ -168,6 +168,8 @@ pub struct MemberDetails {
     pub scrub_stage: Option<String>,
     /// Why it cannot remove them.
     pub scrub_problem: Option<String>,
+    /// The ids of up to 1,000 tokens that no longer work, because this member was restored with a new CA.
+    pub dead_tokens: Vec<String>,
 }
 
 /// A file system.

@@ -68,7 +68,16 @@ async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failu
         }
         Command::Ls => {
             let list = client.read(ListAccess, Default::default()).await?;
-            output.table(list.tokens.iter().map(token))
+            let dead = invocation
+                .look(&[])
+                .await
+                .map(|it| it.dead_tokens())
+                .unwrap_or_default();
+            output.table(
+                list.tokens
+                    .iter()
+                    .map(|it| token(it, dead.contains(&it.id.to_string()))),
+            )
         }
         Command::Rm { id, .. } => {
             client.write(ChangeAccess::RemoveToken(*id)).await?;
@@ -78,7 +87,7 @@ async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failu
     }
 }
 
-fn token(info: &TokenInfo) -> Record {
+fn token(info: &TokenInfo, is_dead: bool) -> Record {
     Record::new()
         .field("id", info.id.to_string())
         .tone(Tone::Accent)
@@ -90,6 +99,8 @@ fn token(info: &TokenInfo) -> Record {
         )
         .field("label", Some(&info.label).filter(|label| !label.is_empty()))
         .field("expires_ms", info.remaining.map(Value::Millis))
+        .shown(is_dead.then(|| "dead since a restore".to_owned()))
+        .json("dead", serde_json::Value::Bool(is_dead))
 }
 
 /// Prints the secret.

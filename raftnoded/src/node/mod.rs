@@ -10,6 +10,7 @@
 
 mod cluster;
 mod systemd;
+mod tokens;
 mod upkeep;
 
 use std::{
@@ -66,6 +67,8 @@ pub(crate) struct Node {
     identity: Identity,
     /// The keys of this member, if the cluster is closed.
     keys: Option<Arc<Keys>>,
+    /// Whether this start has created the CA of the cluster.
+    has_new_ca: bool,
     service: Arc<Service>,
     clients: Connections,
     peers: PeerServer,
@@ -146,6 +149,7 @@ impl Node {
         let files = config.tls_cert.as_deref().zip(config.tls_key.as_deref());
         let certificate = files.map(|(certificate, key)| GivenCertificate::open(certificate, key));
         let certificate = certificate.transpose()?.map(Arc::new);
+        let is_ca_given = config.ca.is_some() || Keys::has_authority(directory.path());
         let keys = open_keys(
             &config,
             &mut identity,
@@ -216,6 +220,7 @@ impl Node {
             clients: server.serve(client_listener, special_listeners),
             peers: PeerServer::start(peer_listener, node, keys.clone(), directory.clone())?,
             keys,
+            has_new_ca: !is_ca_given && Keys::has_authority(directory.path()),
             ready,
             config,
             directory,
@@ -360,6 +365,7 @@ impl Node {
         self.service.join(Replica {
             cluster_id: membership.cluster_id,
             consensus: consensus.clone(),
+            dead_tokens: tokens::dead(self.directory.path(), &*engine, self.has_new_ca)?,
             engine,
             hub,
         });

@@ -125,6 +125,8 @@ pub struct Replica {
     pub engine: Arc<dyn Engine>,
     /// Recent changes.
     pub hub: Hub,
+    /// The ids of the tokens that no longer work since a restore.
+    pub dead_tokens: Vec<String>,
 }
 
 /// The context of a request.

@@ -123,6 +123,9 @@ async fn a_closed_cluster_is_created_and_restored() {
     let token = paste(home, &renew.replace(" USER", " ada"));
     fs::write(home.join("new.token"), token).expect("file");
     assert_eq!(paste(home, &get("new.token")).trim(), "hello");
+    let tokens = paste(home, &renew.replace("new USER", "ls -o table"));
+    let dead = tokens.matches("dead since a restore").count();
+    assert_eq!((tokens.matches(" ada ").count(), dead), (2, 1), "{tokens}");
 }
 
 #[tokio::test]

@@ -127,7 +127,10 @@ fn keys_of(window: &Window) -> &[bytes::Bytes] {
 impl QueryRules for Browse {
     fn limits(&self) -> Result<(), Error> {
         if self.parts() > Self::ITEMS {
-            return Err(invalid(format!("a page has at most {} keys; ask for fewer", Self::ITEMS)));
+            return Err(invalid(format!(
+                "a page has at most {} keys; ask for fewer",
+                Self::ITEMS
+            )));
         }
         let mut keys = keys_of(&self.window).iter().chain([&self.prefix]);
         keys.try_for_each(|key| check_prefix(&self.namespace, key))

@@ -47,6 +47,10 @@ impl Service {
             details.scrubbed = scrub.scrubbed;
             (details.scrub_stage, details.scrub_problem) = (scrub.stage, scrub.problem);
         }
+        details.dead_tokens = self
+            .replica
+            .get()
+            .map_or_else(Vec::new, |it| it.dead_tokens.clone());
         details
     }
 
