@@ -5,10 +5,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-use common::{Client, types::{Operation, Put, Txn}};
+use common::{
+    Client,
+    types::{Operation, Put, Txn},
+};
 
 use super::{list, processor_time, resident_mib, setup::Raftnode};
-use crate::harness::{cluster::{Cluster, FAST_ELECTIONS, Kind, Screen, wait_for}, variable};
+use crate::harness::{
+    cluster::{Cluster, FAST_ELECTIONS, Kind, Screen, wait_for},
+    variable,
+};
 
 /// Duration of each measurement.
 const DURATION: Duration = Duration::from_secs(10);
@@ -132,7 +138,10 @@ async fn write_until(client: &Client, name: &str, is_done: impl Fn(Duration) -> 
     while times.is_empty() || !is_done(began.elapsed()) {
         for _ in 0..100 {
             let sent = Instant::now();
-            client.write(Put::new("other", "k", "v")).await.expect("put");
+            client
+                .write(Put::new("other", "k", "v"))
+                .await
+                .expect("put");
             times.push(sent.elapsed().as_secs_f64() * 1e3);
         }
     }
@@ -155,9 +164,21 @@ async fn a_million_keys() {
 async fn browse(cluster: &Cluster, keys: usize) {
     let client = cluster.client().await;
     for first in (0..keys).step_by(1000) {
-        let put = |number| Operation::Put(Put::new("figures", key(number, keys), format!("{number:x<100}")));
+        let put = |number| {
+            Operation::Put(Put::new(
+                "figures",
+                key(number, keys),
+                format!("{number:x<100}"),
+            ))
+        };
         let then = (first..first + 1000).map(put).collect();
-        client.write(Txn { then, ..Txn::default() }).await.expect("transaction");
+        client
+            .write(Txn {
+                then,
+                ..Txn::default()
+            })
+            .await
+            .expect("transaction");
     }
     cluster.settled().await;
     let mut screen = Screen::open(&cluster.endpoints(), &[], &Kind::default());
@@ -193,7 +214,10 @@ async fn browse(cluster: &Cluster, keys: usize) {
         let found = format!("▌{}", &last[..last.len() - 3]);
         write_until(&client, name, |_| screen.text().contains(&found)).await;
     }
-    println!("the dashboard takes {:.0} MiB", resident_mib(screen.process()));
+    println!(
+        "the dashboard takes {:.0} MiB",
+        resident_mib(screen.process())
+    );
     screen.press("q");
     screen.finish();
 }

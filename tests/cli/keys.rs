@@ -82,7 +82,7 @@ async fn values_come_from_arguments_pipes_and_files() {
         2,
         "",
         "error: the value is missing\n\
-         hint: use `raftctl put NS KEY VALUE` (\"\" is the empty value), --file, or a pipe\n",
+         hint: use `raftctl put NS KEY VALUE` (\"\" is the empty value), --file, or a pipe; NS is a namespace, such as default\n",
     );
 }
 

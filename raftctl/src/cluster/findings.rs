@@ -181,7 +181,6 @@ impl Survey {
                 "start it again; if it is permanently lost, `{}`",
                 self.command_to_replace(seen)
             ),
-            Health::Unreachable => "start it again, or restore the network".to_owned(),
             // It cannot reach the deletes in the log, so it needs a snapshot without the values.
             _ if lacks_memory_to_catch_up(seen) => {
                 "give it more memory; or delete keys, erase their history with \

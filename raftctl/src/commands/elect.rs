@@ -118,9 +118,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         return observe(&claim, &client, &mut Signals::listen()?).await;
     };
     if args.name.is_some() && words.command.len() < args.command.len() && !value.starts_with(b"-") {
-        invocation
-            .output
-            .note("the word after -- is the value; to run it, give a value before --");
+        crate::output::warning("the word after -- is the value; to run it, give a value before --");
     }
     claim.hold(&client, value, args.wait, words.command).await
 }

@@ -113,6 +113,6 @@ async fn read_value(args: &Args, invocation: &Invocation) -> Result<Bytes, Failu
     }
     Err(Failure::usage(
         "the value is missing",
-        "use `raftctl put NS KEY VALUE` (\"\" is the empty value), --file, or a pipe",
+        "use `raftctl put NS KEY VALUE` (\"\" is the empty value), --file, or a pipe; NS is a namespace, such as default",
     ))
 }

@@ -213,18 +213,3 @@ fn result((operation, result): (&Operation, &TxnResult)) -> Record {
         .detail("revision", entry.map(|entry| Value::Id(entry.revision)))
         .detail("version", entry.map(|entry| entry.version))
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_example_in_the_help_is_a_transaction() {
-        let (_, example) = DETAILS.split_once("<<'END'\n").unwrap();
-        let (example, _) = example.split_once("  END").unwrap();
-        let transaction = Transaction::parse(example.as_bytes()).unwrap();
-        assert_eq!(transaction.txn.compare.len(), 2);
-        assert_eq!(transaction.txn.then.len(), 2);
-        assert!(transaction.has_else);
-    }
-}

@@ -6,11 +6,11 @@ use bytes::Bytes;
 use common::{
     BloomFilter, Client, Error, ErrorCode, HyperLogLog,
     protocol::{
-        Command, ControlRequest, ControlResponse, DataRequest, DataResponse, Diff, Effects, End,
-        Browse, Window, FindJob, HasLargeHashes, HistoryQuery, JobOutcome, ListChanges, ListTopics, Lookup,
+        Browse, Command, ControlRequest, ControlResponse, DataRequest, DataResponse, Diff, Effects,
+        End, FindJob, HasLargeHashes, HistoryQuery, JobOutcome, ListChanges, ListTopics, Lookup,
         Message, Mutation, OnCollection, PreviewDelete, PurgeHistory, Query, ReadSteps, Revert,
         Reverted, Run, Script, Scrub, SetHistory, SetLargeHashes, Span, Step, TopicKind, Undo,
-        Witness,
+        Window, Witness,
     },
     transport::{Connection, Hello, LATEST_PROTOCOL, MAX_REPLY_BYTES, Service, Wire, reframe},
     types::*,

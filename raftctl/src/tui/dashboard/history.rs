@@ -38,8 +38,11 @@ impl Dashboard {
         self.show_screen(Screen::History);
     }
 
-    /// Shows the history of the selected key.
+    /// Shows the history of the selected key or folder.
     pub(crate) fn open_key_history(&mut self) {
+        if self.screen == Screen::Browser && self.browser.enter_folder() {
+            return self.open_history(Scope::Changes);
+        }
         let Some((key, _)) = self.selected_change() else {
             return self.shared.show_error("no key is selected");
         };

@@ -66,8 +66,11 @@ impl Dashboard {
                 !filter.is_empty() || screen == Screen::Table && self.tables.ascend()
             }
         };
-        if !has_moved {
-            self.shared.notice = None;
+        if !has_moved
+            && self.shared.notice.take().is_none()
+            && let (Screen::Table, Some(origin)) = (self.screen, self.tables.origin)
+        {
+            self.show_screen(origin);
         }
     }
 

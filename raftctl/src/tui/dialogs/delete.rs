@@ -5,12 +5,15 @@ use std::rc::Rc;
 use bytes::Bytes;
 use common::{
     Client, Error,
-    types::{Delete, DeletePrefix, Irreversible, Operation, Revision, Txn, TxnResult},
+    types::{
+        Comparison, Delete, DeletePrefix, Irreversible, Operation, Operator, Revision, Target, Txn,
+        TxnResult,
+    },
 };
 
 use super::{
     Preview, Question, Sent, inform,
-    selection::{Census, Purpose, Selection, per_request},
+    selection::{Census, OUTDATED, Purpose, Selection, per_request},
 };
 use crate::{
     connection::patience::for_many_keys,
@@ -45,6 +48,9 @@ fn steps(selection: &Selection) -> Vec<Step> {
     let Selection {
         namespace, targets, ..
     } = selection;
+    if !selection.matched.is_empty() {
+        return unless_changed(selection);
+    }
     let keys = selection
         .batches()
         .into_iter()
@@ -70,6 +76,30 @@ fn steps(selection: &Selection) -> Vec<Step> {
         .collect()
 }
 
+/// Returns requests that delete the results of a search only while they have the values that matched.
+fn unless_changed(selection: &Selection) -> Vec<Step> {
+    let (namespace, keys) = (&selection.namespace, selection.keys());
+    let is_same = |key: &Bytes| Comparison {
+        namespace: namespace.clone(),
+        key: key.clone(),
+        target: Target::Revision(
+            Operator::Equal,
+            selection.matched.get(key).copied().unwrap_or(0),
+        ),
+    };
+    let step = |keys: &[Bytes]| {
+        Step::All(Txn {
+            compare: keys.iter().map(is_same).collect(),
+            then: vec![Operation::Delete(Delete::new(namespace, keys.to_vec()))],
+            otherwise: Vec::new(),
+        })
+    };
+    // Each key is sent twice.
+    keys.chunks(per_request(keys.iter()).div_ceil(2))
+        .map(step)
+        .collect()
+}
+
 impl Step {
     /// Returns the number of deleted keys, and the revision.
     async fn run(self, client: &Client) -> Result<(u64, Revision), Error> {
@@ -78,6 +108,11 @@ impl Step {
             Self::Folder(delete) => for_many_keys(client).await?.write(delete).await?,
             Self::All(txn) => {
                 let reply = client.write(txn).await?;
+                if !reply.succeeded {
+                    return Err(Error::Invalid {
+                        message: OUTDATED.to_owned(),
+                    });
+                }
                 let counts = reply.results.iter().map(|result| match result {
                     TxnResult::Deleted(reply) => reply.deleted,
                     _ => 0,

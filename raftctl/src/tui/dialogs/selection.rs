@@ -4,6 +4,7 @@
 
 use std::{
     cell::{Cell, OnceCell},
+    collections::BTreeMap,
     rc::Rc,
 };
 
@@ -11,7 +12,7 @@ use bytes::Bytes;
 use common::{
     Client, Error,
     client::Namespace,
-    types::{DeletePreview, Entry, MAX_DELETE_BYTES, WatchTarget},
+    types::{DeletePreview, Entry, MAX_DELETE_BYTES, Revision, WatchTarget},
 };
 use futures::{StreamExt, TryStreamExt, stream};
 
@@ -32,11 +33,17 @@ const PARALLEL: usize = 16;
 /// The number of rows that a dialog names.
 const NAMED: usize = 4;
 
+/// The refusal if a value may no longer match the search.
+pub(super) const OUTDATED: &str =
+    "a value has changed since the search found it; cancel, and search again";
+
 pub(super) struct Selection {
     pub(super) client: Client,
     pub(super) namespace: String,
     /// In order. None contains another.
     pub(super) targets: Vec<WatchTarget>,
+    /// After a search in values, the revision at which each key matched.
+    pub(super) matched: BTreeMap<Bytes, Revision>,
     purpose: Purpose,
     /// Empty until the cluster has replied.
     pub(super) census: OnceCell<Result<Census, Error>>,
@@ -54,7 +61,7 @@ pub(super) struct Census {
     pub(super) loss: Option<DeletePreview>,
 }
 
-/// What a dialog does with the keys.
+/// The action of a dialog.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Purpose {
     Read,
@@ -78,6 +85,7 @@ impl Selection {
             client: it.shared.requests.client.clone(),
             namespace,
             targets,
+            matched: it.browser.matched(),
             purpose,
             census: OnceCell::new(),
             done: Cell::new(0),
@@ -183,12 +191,21 @@ impl Selection {
         self.census.get()?.as_ref().ok()
     }
 
-    /// Refuses a change of folders whose size the user has not seen yet.
+    /// Refuses a change of folders whose size the user has not seen, and of values that may no longer match.
     pub(super) fn check_counted(&self) -> Result<(), String> {
-        match self.census.get().is_none() && self.folders().next().is_some() {
-            true => Err("wait for the number of keys, and confirm again".to_owned()),
-            false => Ok(()),
-        }
+        let has_changed = |it: &Entry| {
+            self.matched
+                .get(&it.key)
+                .is_some_and(|at| *at != it.revision)
+        };
+        let refusal = match self.census.get() {
+            _ if self.folders().next().is_none() && self.matched.is_empty() => return Ok(()),
+            None => "wait for the number of keys, and confirm again",
+            Some(Err(_)) => "the number of keys is unknown; cancel, and try again",
+            Some(Ok(census)) if census.entries.iter().any(has_changed) => OUTDATED,
+            Some(Ok(_)) => return Ok(()),
+        };
+        Err(refusal.to_owned())
     }
 
     /// Returns the name of the only row, or "3 keys and 1 folder".

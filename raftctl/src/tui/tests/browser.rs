@@ -106,12 +106,20 @@ fn only_a_prefix_that_never_had_keys_is_searched() {
         it.page(entries(1039..1041), 900);
         rows(it, &[]);
         it.shows("No key has this prefix.");
-        it.press("<Esc>/10");
+        for keys in ["T", "<Esc>/job:<Enter>"] {
+            it.press(keys);
+            rows(it, &[]);
+            it.shows("No key has this prefix.");
+        }
+        it.press("<Esc>/104<Enter>");
         rows(it, &[]);
-        it.press("4<Enter>");
         it.shows("key has \"104\"");
         // An undo must not cover all the keys that the search reads.
         assert_eq!(it.dashboard.browsed().unwrap().1, "104");
+        found(it, 1040..1042, true);
+        it.press("<Ctrl-d><Esc>U");
+        assert_eq!(it.dashboard.browsed().unwrap().1, "");
+        it.shows("key has \"104\"");
     });
 }
 
@@ -126,5 +134,14 @@ fn a_value_opens_in_its_form_and_can_fill_the_screen() {
         it.press("v<Esc>");
         it.shows("[hex]");
         it.shows("user:1040");
+    });
+}
+
+#[test]
+fn a_view_returns_to_the_keys() {
+    test(|it| {
+        it.browse(entries(1039..1050), b"v");
+        it.press("j!:locks<Enter><Esc>");
+        it.shows("▌user:1040");
     });
 }

@@ -26,8 +26,11 @@ impl Subject {
     }
 }
 
-/// Undoes the selected change or difference, or the latest change of the selected key.
+/// Undoes the selected change or difference, or the latest change of the selected key or folder.
 pub(crate) fn key(it: &mut Dashboard) {
+    if it.scope().is_none() && it.browser.enter_folder() {
+        return revision(it);
+    }
     let Some(((namespace, _), (key, revision))) = it.browsed().zip(it.selected_change()) else {
         return it.shared.show_error("no key is selected");
     };
@@ -82,7 +85,16 @@ pub(crate) fn on_plan(it: &mut Dashboard, id: u64, result: Result<Plan, Error>) 
         Ok(plan) => plan,
         Err(error) => return refuse(it, error),
     };
-    let preview = wording::effect(&plan, it.shared.monitor.clock());
+    let mut preview = wording::effect(&plan, it.shared.monitor.clock());
+    if matches!(plan.subject.target, WatchTarget::Prefix(_))
+        && it.scope().is_none()
+        && it.browser.is_narrowed()
+    {
+        preview.1.insert_str(
+            0,
+            "! The selected row, marks and searches do not limit this undo.\n",
+        );
+    }
     let effects = &plan.preview.effects;
     if effects.restored == 0 && effects.deleted == 0 {
         return inform(it, "Nothing to undo", preview);

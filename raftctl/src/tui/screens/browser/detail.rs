@@ -107,6 +107,13 @@ impl Detail {
         if self.requested.is_some() || self.loaded.as_ref().is_some_and(is_loaded) {
             return;
         }
+        // The list has all of a small value.
+        if let BrowseItem::Key { entry, head } = item
+            && head.len() as u64 == entry.size
+        {
+            self.requested = Some(row);
+            return self.on_content(&name, Ok(Content::Value(head.clone(), entry.size)), now);
+        }
         match item.entry() {
             // A Bloom filter has no value, and the list describes it.
             Some(entry) if entry.bloom.is_some() => return,

@@ -104,6 +104,8 @@ pub(crate) struct Browser {
     in_values: String,
     /// A typed prefix that no key has. Its text is searched instead.
     missing: Option<String>,
+    /// Whether no reply has arrived since the prefix was typed.
+    is_just_typed: bool,
     is_flat: bool,
     /// The shortest prefix that the user may read.
     root: String,
@@ -166,9 +168,8 @@ impl Browser {
         if !self.is_current(id) {
             return;
         }
-        let is_first = self.pages.read_at().is_none() && self.search.is_none();
-        if is_first && result.as_ref().is_ok_and(|page| page.items.is_empty()) {
-            self.missing = Some(self.table.filter.clone());
+        if let (Ok(page), None) = (&result, &self.search) {
+            self.on_listed(page.items.is_empty());
         }
         if let Some(at) = self.pages.on_page(result, now) {
             self.table.select(&self.list(), at);
@@ -180,9 +181,7 @@ impl Browser {
         let Some(search) = self.search.as_mut().filter(|it| it.awaits(id)) else {
             return;
         };
-        if search.is_first() && report.is_complete && report.scanned == 0 {
-            self.missing = Some(self.table.filter.clone());
-        }
+        let is_empty = report.is_complete && report.scanned == 0;
         // The cursor follows the best row only until the first pass ends. Then it stays on its key.
         let follows = search.is_first();
         if let Some(items) = search.on_report(report, now) {
@@ -192,6 +191,16 @@ impl Browser {
                 self.table.select(&self.list(), 0);
             }
             self.unmark_unlisted();
+        }
+        self.on_listed(is_empty);
+    }
+
+    /// Searches a text that was just typed, if no key starts with it. The name of a folder stays a prefix.
+    fn on_listed(&mut self, is_empty: bool) {
+        let filter = &self.table.filter;
+        let is_folder = filter.ends_with(Browse::SEPARATORS.map(char::from));
+        if std::mem::take(&mut self.is_just_typed) && is_empty && !is_folder {
+            self.missing = Some(filter.clone());
         }
     }
 
@@ -253,6 +262,8 @@ impl Browser {
     fn on_change(&mut self, key: Option<&Bytes>) {
         self.pages.is_stale |= key.is_none_or(|key| self.pages.covers(key));
         self.counts.on_change(key);
+        self.missing
+            .take_if(|it| key.is_some_and(|key| key.starts_with(&parse_prefix(it))));
         if let Some(search) = &mut self.search {
             search.is_stale = true;
         }
@@ -271,10 +282,7 @@ impl Browser {
     /// Returns the listing that the user asks for.
     fn wanted(&self) -> Listing {
         let (filter, folder) = (&*self.table.filter, self.folder());
-        let is_missing = self
-            .missing
-            .as_ref()
-            .is_some_and(|it| filter.starts_with(it));
+        let is_missing = self.missing.is_some();
         let (prefix, in_keys) = match filter.strip_prefix(folder) {
             Some(typed) if is_missing && self.in_keys.is_empty() => (folder, typed),
             _ => (filter, &*self.in_keys),
@@ -295,8 +303,7 @@ impl Browser {
     fn relist(&mut self) {
         let filter = self.table.filter.clone();
         let is_typed = filter != self.folder();
-        self.missing
-            .take_if(|it| !is_typed || !filter.starts_with(&**it));
+        self.missing.take_if(|it| !is_typed || *it != filter);
         let wanted = self.wanted();
         if wanted == self.listing {
             return;
@@ -393,7 +400,10 @@ impl View for Browser {
 
     fn set_filter(&mut self, text: &str) {
         match self.prompt {
-            Prompt::Prefix => self.table.set_filter(text),
+            Prompt::Prefix => {
+                self.table.set_filter(text);
+                (self.missing, self.is_just_typed) = (None, true);
+            }
             Prompt::Keys => text.clone_into(&mut self.in_keys),
             Prompt::Values => text.clone_into(&mut self.in_values),
         }

@@ -3,13 +3,16 @@
 //! A pass reads them in small pages, and pauses after each one, so that other clients do not notice. It keeps only the
 //! first results. If keys change, another pass follows in the background.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use common::{
     Client,
     protocol::BrowseItem,
-    types::{Consistency, Entry, List},
+    types::{Consistency, Entry, List, Revision},
 };
 use regex::bytes::Regex;
 use tokio::{sync::mpsc::Sender, time::sleep};
@@ -31,7 +34,7 @@ pub(super) const RESULTS: usize = 1000;
 const PAGE: u32 = 1000;
 
 /// The pause after a page, as a multiple of its time.
-const PAGE_REST: u32 = 4;
+const PAGE_REST: u32 = 2;
 
 /// The pause before another pass, as a multiple of the time of the last one.
 const PASS_REST: u32 = 10;
@@ -74,6 +77,8 @@ pub(super) struct Search {
     pass: Option<(Task, Instant)>,
     /// The report whose items are listed.
     shown: Report,
+    /// The revision at which each result matched.
+    pub(super) matched: BTreeMap<Bytes, Revision>,
     is_cancelled: bool,
     /// Whether a key has changed since the last pass began.
     pub(super) is_stale: bool,
@@ -146,6 +151,8 @@ impl Search {
             self.shown.error = report.error;
             return None;
         }
+        let entries = report.items.iter().filter_map(BrowseItem::entry);
+        self.matched = entries.map(|it| (it.key.clone(), it.revision)).collect();
         self.shown = report;
         Some(std::mem::take(&mut self.shown.items))
     }

@@ -1,11 +1,11 @@
 //! Moves between folders, and marks the rows for an action.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use common::{
     protocol::{Browse, BrowseItem, Window},
-    types::WatchTarget,
+    types::{Revision, WatchTarget},
 };
 
 use super::{
@@ -36,6 +36,11 @@ impl Browser {
             false => WatchTarget::Key(name.clone()),
         };
         let selected = self.selected_item();
+        // From now on, the history must cover the keys that were found.
+        if self.missing.take().is_some() {
+            self.in_keys.clone_from(&self.listing.criteria.in_keys);
+            self.table.filter = escape(&self.listing.prefix);
+        }
         if self.table.marked.is_empty() {
             return Vec::from_iter(selected.map(|it| target(it.name(), it.entry().is_none())));
         }
@@ -43,6 +48,22 @@ impl Browser {
         marked
             .map(|name| target(name, self.marked_folders.contains(name)))
             .collect()
+    }
+
+    /// Returns the revisions at which the values matched a search. A later value may not match.
+    pub(crate) fn matched(&self) -> BTreeMap<Bytes, Revision> {
+        let search = self.search.as_ref().filter(|_| !self.in_values.is_empty());
+        search.map(|it| it.matched.clone()).unwrap_or_default()
+    }
+
+    /// Returns whether a search, marks or a selected folder suggest fewer keys than the prefix has.
+    pub(crate) fn is_narrowed(&mut self) -> bool {
+        self.selected_folder().is_some() || self.search.is_some() || !self.table.marked.is_empty()
+    }
+
+    fn selected_folder(&mut self) -> Option<Bytes> {
+        let item = self.selected_item().filter(|it| it.entry().is_none())?;
+        Some(item.name().clone())
     }
 
     /// Marks the selected row or all rows. Rows that all have a mark lose it.
@@ -124,10 +145,18 @@ impl Browser {
 
     /// Opens the selected folder, or moves the focus between the keys and the value.
     pub(super) fn enter(&mut self) {
-        match self.selected_item() {
-            Some(BrowseItem::Folder { prefix, .. }) => self.open_folder(escape(prefix)),
-            _ => self.detail.pane.focused ^= true,
+        if !self.enter_folder() {
+            self.detail.pane.focused ^= true;
         }
+    }
+
+    /// Opens the selected row if it is a folder. Returns whether it is.
+    pub(crate) fn enter_folder(&mut self) -> bool {
+        let Some(prefix) = self.selected_folder() else {
+            return false;
+        };
+        self.open_folder(escape(prefix));
+        true
     }
 
     fn open_folder(&mut self, folder: String) {

@@ -3,7 +3,10 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use common::types::{EventKind, PastChange};
+use common::{
+    protocol::Browse,
+    types::{EventKind, PastChange},
+};
 use ratatui::text::Line;
 
 use crate::{
@@ -56,6 +59,16 @@ impl Diff {
             (_, (old, _)) => old,
         });
         value.cloned().ok_or("the value is not kept")
+    }
+
+    /// Returns the form in which the values are compared. Values that are not JSON fall back to text.
+    pub(super) fn form(&self, chosen: Form) -> Form {
+        let is_json =
+            |value: Bytes| Form::of(&Browse::head(&value), value.len() as u64) == Form::Json;
+        match chosen {
+            Form::Json if !self.value().is_ok_and(is_json) => Form::Text,
+            form => form,
+        }
     }
 
     /// Compares the values in a form.

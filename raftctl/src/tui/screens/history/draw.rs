@@ -34,7 +34,7 @@ const OF_KEY: &[Column] = &[
 
 /// The columns of several keys.
 const OF_PREFIX: &[Column] = &[
-    Column::text("key", 16).grows(),
+    Column::name("key", 16).grows(),
     Column::text("change", 8),
     Column::number("age", 7),
     Column::number("revision", 11).spare(1),
@@ -85,14 +85,13 @@ impl History {
             None => panel.bottom(place, since(listed.since_ms, now)),
         };
         let inner = panel.draw(buffer, area);
-        let width = usize::from(inner.width);
         let cells = |row: &Row| -> Vec<Cell> {
             let PastChange { event, user, .. } = &listed.changes[row.item];
             let none = || ("-".to_owned(), theme::DIM);
             let age = Duration::from_secs(now.saturating_sub(event.at_ms) / 1000);
             vec![
                 match event.kind {
-                    _ if !is_key => (text::key(&event.key, width), theme::PLAIN),
+                    _ if !is_key => (text::escape(&event.key), theme::PLAIN),
                     EventKind::Put | EventKind::Change => (size(event.size), theme::PLAIN),
                     _ => none(),
                 },
@@ -149,13 +148,14 @@ impl History {
         };
         let user = change.user.as_ref();
         let user = user.map_or_else(String::new, |user| format!("   by {}", escape(user)));
+        let diff = self.diff.as_ref().filter(|diff| diff.change == change);
         let mut lines = vec![
             Line::raw(format!("revision {}{before}", event.revision)),
             Line::raw(date_in_seconds(event.at_ms) + &user),
-            Line::from(self.form.tabs()),
+            Line::from(diff.map(|it| it.form(self.form).tabs()).unwrap_or_default()),
             Line::default(),
         ];
-        match self.diff.as_ref().filter(|diff| diff.change == change) {
+        match diff {
             Some(diff) => lines.extend(diff.rows(width)),
             None => lines.push(Line::styled("…", theme::DIM)),
         }

@@ -161,7 +161,9 @@ impl History {
 
     /// Compares the values in the next form.
     fn next_form(&mut self) {
-        self.form = self.form.next();
+        let next = self.form.next();
+        let is_possible = self.diff.as_ref().is_none_or(|it| it.form(next) == next);
+        self.form = if is_possible { next } else { next.next() };
         self.pane.rewind();
         if let Some(diff) = &mut self.diff {
             diff.compare(self.form);

@@ -14,6 +14,9 @@ use crate::{
 /// A folder with up to this many keys is counted, which costs about as much as a seek.
 const COUNTED: u64 = 8;
 
+/// A folder that starts with a larger value is not counted, because a scan reads the values, too.
+const SMALL_BYTES: u64 = 4096;
+
 /// Returns a page of keys and folders. The TTLs are from `now` on.
 ///
 /// # Errors
@@ -35,7 +38,10 @@ pub fn browse(reader: &dyn Reader, browse: &Browse, now: u64) -> Result<BrowsePa
         Window::Around(key) => {
             // A folder must not appear on both sides.
             let from = tree.folder_of(key).unwrap_or_else(|| key.clone());
-            (tree.side(Some(&from), true)?, tree.side(Some(&from), false)?)
+            (
+                tree.side(Some(&from), true)?,
+                tree.side(Some(&from), false)?,
+            )
         }
         Window::Keys(keys) => (Side::default(), tree.look_up(keys)?),
     };
@@ -65,7 +71,11 @@ struct Tree<'a> {
 
 impl Tree<'_> {
     fn shared_length(&self) -> Result<Option<usize>, StoreError> {
-        let end = |reverse| live(self.reader, self.id, self.range, reverse)?.next().transpose();
+        let end = |reverse| {
+            live(self.reader, self.id, self.range, reverse)?
+                .next()
+                .transpose()
+        };
         Ok(end(false)?.zip(end(true)?).map(|((first, _), (last, _))| {
             first.iter().zip(&last).take_while(|(a, b)| a == b).count()
         }))
@@ -91,8 +101,15 @@ impl Tree<'_> {
             && let Some((key, found)) = rest.next().transpose()?
         {
             let (folder, mut keys) = (self.folder_of(&key), 1);
-            while let Some(folder) = folder.as_ref().filter(|_| keys <= COUNTED)
-                && rest.next_if(|it| matches!(it, Ok((key, _)) if key.starts_with(folder))).is_some()
+            let most = if found.size() > SMALL_BYTES {
+                1
+            } else {
+                COUNTED
+            };
+            while let Some(folder) = folder.as_ref().filter(|_| keys <= most)
+                && rest
+                    .next_if(|it| matches!(it, Ok((key, _)) if key.starts_with(folder)))
+                    .is_some()
             {
                 keys += 1;
             }
@@ -100,13 +117,13 @@ impl Tree<'_> {
                 items.push(found.entry(key, false, self.now).into());
                 continue;
             };
-            if keys > COUNTED {
+            if keys > most {
                 let mut edge = prefix.to_vec();
                 // The last byte is a separator, so it has a successor.
                 edge[prefix.len() - 1] += u8::from(!reverse);
                 rest = seek(Some(&edge))?;
             }
-            let keys = (keys <= COUNTED).then_some(keys);
+            let keys = (keys <= most).then_some(keys);
             items.push(BrowseItem::Folder { prefix, keys });
         }
         let has_more = rest.peek().is_some();

@@ -146,7 +146,9 @@ pub(super) fn live<'r>(
         let (place, stored) = found?;
         let (_, key) = namespace::entry_key(&place)?;
         let found = Found::read(reader, Key::Entry(id, key), stored)?;
-        Ok(found.is_live(clock).then(|| (Bytes::copy_from_slice(key), found)))
+        Ok(found
+            .is_live(clock)
+            .then(|| (Bytes::copy_from_slice(key), found)))
     };
     let stored = scan(reader, keys::entries(id, range), reverse);
     Ok(stored.map(read).filter_map(Result::transpose))
