@@ -111,11 +111,6 @@ async fn cost_of_a_dashboard() {
     }
 }
 
-/// Returns the first row of the browser.
-fn top_row(screen: &Screen) -> String {
-    screen.text().lines().nth(4).unwrap_or_default().to_owned()
-}
-
 /// Half of the keys are in one folder. The others are in folders of 1,000 keys inside a second one.
 fn key(number: usize, keys: usize) -> String {
     match number.checked_sub(keys / 2) {
@@ -191,12 +186,12 @@ async fn browse(cluster: &Cluster, keys: usize) {
     step(&mut screen, "a large folder", "j\r", "▌user:0000000");
     step(&mut screen, "its last page", "G", &last);
     step(&mut screen, "its first page", "g", "▌user:0000000");
-    // Press Page Down as fast as the screen follows.
-    for _ in 0..300 {
-        let first = top_row(&screen);
+    // Page Down repeats, as if it were held: it does nothing while the next page is on its way.
+    wait_for("the cursor has passed many pages", async || {
         screen.press("\x1b[6~");
-        screen.wait("another page", |screen| top_row(screen) != first);
-    }
+        screen.text().contains("▌user:0004").then_some(())
+    })
+    .await;
     step(&mut screen, "one folder up", "\x1b[D", "▌user: ");
     screen.wait("the counts", |screen| !screen.text().contains("▸ …"));
 

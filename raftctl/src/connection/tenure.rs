@@ -24,7 +24,7 @@ const GRACE: Duration = Duration::from_secs(5);
 /// How long a release may delay the exit. The lease expires anyway.
 pub(super) const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What a key stands for.
+/// The purpose of a key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Lock,

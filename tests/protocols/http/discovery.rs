@@ -1,4 +1,4 @@
-//! What an application can ask about others: the members, and the holder of a lock.
+//! The routes for the members, and for the holder of a lock.
 
 use serde_json::{Value, json};
 

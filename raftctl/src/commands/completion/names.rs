@@ -21,7 +21,7 @@ use crate::{
 /// People wait for completions, so they must be fast.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What an argument names.
+/// The kind of name that an argument takes.
 #[derive(Clone, Copy)]
 pub(super) enum Kind {
     Namespace,

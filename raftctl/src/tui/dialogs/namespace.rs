@@ -139,7 +139,7 @@ pub(crate) fn set_namespace(it: &mut Dashboard) {
     );
 }
 
-/// Keeps an untouched setting, because another client may have changed it meanwhile.
+/// Keeps an untouched setting, because another client may have changed it since.
 fn change<T: PartialEq>(old: Option<T>, new: Option<T>) -> Change<T> {
     match old == new {
         true => Change::Keep,

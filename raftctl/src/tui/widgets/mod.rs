@@ -163,7 +163,15 @@ pub(crate) fn side_by_side(blocks: Vec<Vec<Line<'static>>>, cells: usize) -> Vec
     for block in blocks {
         let to_left =
             right.is_empty() && left.len() + block.len() / 2 < total / 2 || left.is_empty();
-        if to_left { &mut left } else { &mut right }.extend(block);
+        // The style of a line would also apply to its neighbour.
+        let styled = |Line { style, spans, .. }: Line<'static>| {
+            Line::from_iter(
+                spans
+                    .into_iter()
+                    .map(|it| Span::styled(it.content, style.patch(it.style))),
+            )
+        };
+        if to_left { &mut left } else { &mut right }.extend(block.into_iter().map(styled));
     }
     left.resize(left.len().max(right.len()), Line::default());
     let mut right = right.into_iter();

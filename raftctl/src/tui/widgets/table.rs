@@ -415,7 +415,7 @@ fn places(columns: &[Column], width: u16) -> Vec<(usize, u16, u16)> {
         let extra = match column.grows {
             _ if at == last => rest,
             true => column.wanted.saturating_sub(column.width).min(rest),
-            false => 0,
+            false => column.wanted.saturating_sub(column.width).min(rest / 2),
         };
         rest -= extra;
         let wide = column.width + extra;
