@@ -80,7 +80,11 @@ impl Consensus {
                 _ => Role::Follower,
             },
             term: metrics.current_term,
-            leader: self.leadership.leader(),
+            // Another task tracks the leader, and may still have that of the previous term.
+            leader: self
+                .leadership
+                .leader()
+                .filter(|id| metrics.current_leader == Some(*id)),
             last_log: metrics.last_log_index.unwrap_or(0),
             committed: index(metrics.cluster_committed),
             applied: index(metrics.last_applied),
