@@ -275,7 +275,7 @@ async fn a_transaction_runs_then_or_else() {
 }
 
 /// Creates a script that edits the file in its argument.
-fn editor(path: &Path, script: &str) -> String {
+pub(super) fn editor(path: &Path, script: &str) -> String {
     std::fs::write(path, format!("#!/bin/sh\n{script}\n")).expect("script");
     let mode = std::fs::Permissions::from_mode(0o755);
     std::fs::set_permissions(path, mode).expect("executable script");

@@ -26,6 +26,7 @@ mod scripting;
 mod terminal;
 mod tui;
 mod undo;
+mod value_types;
 mod views;
 
 use common::types::{Consistency, PutReply};

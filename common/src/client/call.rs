@@ -18,7 +18,7 @@ use crate::{
     error::{Error, format_duration},
     protocol::{
         Command, DataClient, Feature, HistoryQuery, HistoryReply, Outcome, Payload, Query,
-        QueryReply, ReadIndex, Requeue, Retry, Run, Since, Step, Witness, mismatch,
+        QueryReply, ReadIndex, Requeue, Retry, Run, Since, Step, TypedList, Witness, mismatch,
     },
     transport::{OversizedMessage, context_until},
     types::{
@@ -111,7 +111,9 @@ impl Client {
     ) -> Result<QueryReply, Error> {
         let consistency = match query {
             // The leader has the view.
-            Query::List(list) if list.view.is_some() => Consistency::Linearizable,
+            Query::List(list) | Query::ListTyped(TypedList(list)) if list.view.is_some() => {
+                Consistency::Linearizable
+            }
             _ => consistency,
         };
         self.send_read(query.since(), consistency, |data, context| {
@@ -133,6 +135,22 @@ impl Client {
     ) -> Result<P::Reply, Error> {
         let query = payload.into_request();
         P::reply(self.query(&query, consistency).await?)
+    }
+
+    /// Like [`Client::ask`], but reads a past state if there is a moment.
+    pub(super) async fn ask_at<P: Payload<Query>>(
+        &self,
+        payload: P,
+        moment: Option<Moment>,
+        consistency: Consistency,
+    ) -> Result<P::Reply, Error> {
+        match moment {
+            None => self.ask(payload, consistency).await,
+            Some(moment) => {
+                let past = (moment, payload.into_request());
+                P::reply(self.ask_history(past, consistency).await?)
+            }
+        }
     }
 
     /// Like [`Client::read`], for the payload of any query of a history.

@@ -7,9 +7,7 @@ use bytes::Bytes;
 use super::Client;
 use crate::{
     error::Error,
-    protocol::{
-        HasLargeHashes, Mutation, OnCollection, Payload, Run, SetLargeHashes, Step, StepResult,
-    },
+    protocol::{HasLargeHashes, Mutation, OnCollection, Run, SetLargeHashes, Step, StepResult},
     types::{
         Comparison, Condition, Consistency, Delete, Element, ElementPage, Get, GetReply, Lifetime,
         LoadElements, MAX_KEY_BYTES, Moment, ReadElements, Rejection, Rename, Revision, Target,
@@ -32,14 +30,7 @@ impl Client {
         moment: Option<Moment>,
         consistency: Consistency,
     ) -> Result<ElementPage, Error> {
-        let page = match moment {
-            None => self.ask(read, consistency).await?,
-            Some(moment) => {
-                let past = (moment, read.into_request());
-                ReadElements::reply(self.ask_history(past, consistency).await?)?
-            }
-        };
-        Ok(*page)
+        Ok(*self.ask_at(read, moment, consistency).await?)
     }
 
     /// Reads a key. Returns the [description](crate::types::Entry::collection) of a collection that has no value.

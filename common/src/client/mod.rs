@@ -32,6 +32,7 @@ mod search;
 mod session;
 #[cfg(test)]
 mod tests;
+mod typed;
 mod undo;
 mod watch;
 

@@ -5,12 +5,13 @@
 //! ```text
 //! {"raftnode_export":1,"namespace":"default","prefix":"user/","revision":"1204"}
 //! {"key":"user/1042","value":"{\"uid\":1042}"}
+//! {"key":"user/admin","value":"false","value_type":"json"}
 //! {"key_b64":"dXNlci//","value_b64":"gA==","ttl_ms":59000}
 //! {"key":"user/seen","bloom_b64":"..."}
 //! {"layer":0,"block":7,"bits_b64":"..."}
 //! {"key":"user/todo","collection":{"type":"list","length":1}}
 //! {"element":{"value":"call"}}
-//! {"end":true,"keys":"4"}
+//! {"end":true,"keys":"5"}
 //! ```
 //!
 //! The first line describes the export, and the last one shows that it is complete. The line of a Bloom
@@ -22,7 +23,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{Element, Id, millis, text_or_base64};
-use crate::types::{self, BloomBlock, Collection, Entry, Revision, StreamId};
+use crate::types::{self, BloomBlock, Collection, Entry, Revision, StreamId, ValueType};
 
 /// The version of the format. It changes if an older program would misread a newer file.
 pub const VERSION: u64 = 1;
@@ -60,6 +61,9 @@ pub struct Line<'a> {
     /// Any other value, in base64.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value_b64: Option<String>,
+    /// The type of the value, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value_type: Option<ValueType>,
     /// The shape of a Bloom filter, which has no value: [`BloomFilter::to_bytes`] in base64.
     ///
     /// [`BloomFilter::to_bytes`]: crate::BloomFilter::to_bytes
@@ -130,6 +134,14 @@ impl<'a> Line<'a> {
             // A TTL of zero would be invalid.
             ttl_ms: entry.ttl.map(|ttl| millis(ttl).max(1)),
             ..Self::default()
+        }
+    }
+
+    /// Creates the line of a key whose value may have a type.
+    pub fn typed(entry: &'a Entry, value_type: Option<ValueType>) -> Self {
+        Self {
+            value_type,
+            ..Self::entry(entry)
         }
     }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::types::{Entry, Revision};
+use crate::types::{Entry, Revision, ValueType};
 
 /// Reads a page of keys and folders. The cost does not depend on the number of keys in a folder.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,12 +55,29 @@ pub struct BrowsePage {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BrowseItem {
     /// An entry without its value, and the start of the value.
-    Key { entry: Entry, head: Bytes },
+    Key {
+        entry: Entry,
+        head: Bytes,
+        value_type: Option<ValueType>,
+    },
     /// At least two keys. Only a small folder has their number.
     Folder { prefix: Bytes, keys: Option<u64> },
 }
 
 impl BrowseItem {
+    /// Creates the row of a key.
+    pub fn key(mut entry: Entry, value_type: Option<ValueType>) -> Self {
+        let head = match entry.collection() {
+            Some(_) => Bytes::new(),
+            None => Browse::head(&std::mem::take(&mut entry.value)),
+        };
+        Self::Key {
+            entry,
+            head,
+            value_type,
+        }
+    }
+
     /// Returns the key, or the prefix of the folder.
     pub fn name(&self) -> &Bytes {
         match self {
@@ -87,11 +104,7 @@ impl BrowseItem {
 }
 
 impl From<Entry> for BrowseItem {
-    fn from(mut entry: Entry) -> Self {
-        let head = match entry.collection() {
-            Some(_) => Bytes::new(),
-            None => Browse::head(&std::mem::take(&mut entry.value)),
-        };
-        Self::Key { entry, head }
+    fn from(entry: Entry) -> Self {
+        Self::key(entry, None)
     }
 }

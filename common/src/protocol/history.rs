@@ -15,7 +15,7 @@ use crate::{error::Error, types::*};
 /// A read of a history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HistoryQuery {
-    /// Runs a [`Get`], [`List`], [`Count`], [`ReadBlocks`] or [`ReadElements`] on a past state.
+    /// Runs a [`Get`], a listing, [`Count`], [`ReadBlocks`] or [`ReadElements`] on a past state.
     At(Moment, Query),
     Changes(ListChanges),
     /// Returns what an undo would do.

@@ -36,6 +36,7 @@ mod services;
 mod table;
 #[cfg(test)]
 mod tests;
+mod typed;
 
 use futures::future::BoxFuture;
 use tarpc::{client::RpcError, context::Context};
@@ -52,6 +53,7 @@ pub use query::*;
 pub use run::*;
 pub use services::*;
 pub use table::*;
+pub use typed::*;
 
 /// The version of the log entries at feature level 0. Each level adds 1.
 pub const FIRST_COMMAND_VERSION: u8 = 5;

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Step, StepResult, mismatch};
+use super::{Step, StepResult, TypedPut, mismatch};
 use crate::{
     error::Error,
-    types::{self, Comparison, Put, Revision, Touch},
+    types::{self, Comparison, Revision, Touch},
 };
 
 /// A [`types::Run`] that can have newer steps.
@@ -82,7 +82,7 @@ pub struct Dated {
 /// The steps that can set an expiry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ExpiringWrite {
-    Put(Put),
+    Put(TypedPut),
     Touch(Touch),
     TouchValue(Touch),
 }
@@ -90,7 +90,7 @@ pub enum ExpiringWrite {
 impl From<ExpiringWrite> for Step {
     fn from(write: ExpiringWrite) -> Self {
         match write {
-            ExpiringWrite::Put(put) => Self::Put(put),
+            ExpiringWrite::Put(put) => put.into(),
             ExpiringWrite::Touch(touch) => Self::Touch(touch),
             ExpiringWrite::TouchValue(touch) => Self::TouchValue(touch),
         }
@@ -143,6 +143,7 @@ impl StepResult {
             | Self::Published
             | Self::Requeued
             | Self::Date(_)
+            | Self::Type(_)
             | Self::Failed(_) => &[],
         };
         entries.iter().map(|entry| entry.value.len() as u64).sum()

@@ -23,7 +23,8 @@ use super::{
     Feature::*,
     HasLargeHashes, Lookup, Message, Mutation, OnCollection, PurgeHistory, ReadSteps, Requeue,
     Retry::{Idempotent, NeedsTag, OnlyReads},
-    Revert, Run, RunReply, Script, Scrub, SetHistory, SetLargeHashes, Since, StepsReply, Undo,
+    Revert, Run, RunReply, Script, Scrub, SetHistory, SetLargeHashes, Since, StepsReply, TypedList,
+    TypedPage, TypedPut, Undo,
     generate::{
         FromPayload, Payload, Request, Retry, mismatch, payload, replies, requests, second,
     },
@@ -68,6 +69,7 @@ requests! {
         SetLargeHashes(SetLargeHashes)   -> Done,                         Collections, NeedsTag;
         Revert(Revert)                   -> Undone(Box<UndoReply>),       SafeUndo, NeedsTag;
         Scrub(Scrub)                     -> Purged(Revision),             Erasure, Idempotent;
+        PutTyped(TypedPut)               -> Put(PutReply),                ValueTypes, NeedsTag;
     }
 }
 
@@ -138,6 +140,9 @@ requests! {
         Dated(Box<Dated>),                                                  Dates, NeedsTag;
         /// Returns the `Date` of a key.
         GetDate(Get),                                                       Dates, OnlyReads;
+        PutTyped(TypedPut)                  -> Put(PutReply),               ValueTypes, NeedsTag;
+        /// Returns the `Type` of a key.
+        GetType(Get),                                                       ValueTypes, OnlyReads;
     }
 }
 
@@ -169,6 +174,8 @@ replies! {
         Requeued,
         /// The date of a key, if a [`Dated`] write has set its expiry.
         Date(Option<u64>),
+        /// The type of a value, if the key exists and has one.
+        Type(Option<ValueType>),
     }
 }
 
@@ -197,6 +204,7 @@ requests! {
         Elements(ReadElements)               -> Elements(Box<ElementPage>),     Collections, OnlyReads;
         LargeHashes(HasLargeHashes)          -> LargeHashes(bool),              Collections, OnlyReads;
         Browse(Browse)                       -> Browsed(BrowsePage),            Folders, OnlyReads;
+        ListTyped(TypedList)                 -> Typed(TypedPage),               ValueTypes, OnlyReads;
     }
 }
 
@@ -225,6 +233,7 @@ replies! {
         Elements(Box<ElementPage>),
         LargeHashes(bool),
         Browsed(BrowsePage),
+        Typed(TypedPage),
     }
 }
 

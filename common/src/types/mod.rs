@@ -15,6 +15,7 @@ mod query;
 mod rejection;
 mod scrub;
 mod support;
+mod value_type;
 mod watch;
 
 use std::time::Duration;
@@ -47,6 +48,7 @@ pub use preview::*;
 pub use query::*;
 pub use scrub::ScrubStatus;
 pub use support::{Diagnostics, SetLogLevelRequest, SlowRequest};
+pub use value_type::ValueType;
 pub use watch::{
     Cursor, Event, EventKind, MAX_WATCH_WAIT, PreviousValue, WatchReply, WatchRequest, WatchTarget,
 };

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use common::{
     Error, Rejection,
     json::Current,
+    protocol::TypedPut,
     types::{Condition, Entry, Get, Lifetime, Put},
 };
 use serde_json::json;
@@ -16,11 +17,11 @@ use crate::{
     cli::args::KeyArgs,
     connection::typo,
     output::{
-        Exit, Failure, Record, Value,
+        self, Exit, Failure, Record, Value,
         error::arguments,
         text::{escape, quote},
     },
-    system::editor::{Draft, not_text},
+    system::editor::{Draft, not_text, type_lost},
 };
 
 /// A longer search for differences is cut short.
@@ -28,7 +29,7 @@ const DIFF_TIME: Duration = Duration::from_secs(1);
 
 const DETAILS: &str = "\
 Opens the value in $VISUAL, $EDITOR or vi, and writes it when the editor exits. A missing key is \
-created. The key keeps its TTL. The value must be UTF-8 text. A newline that the editor adds at \
+created. The key keeps its TTL and its type. The value must be UTF-8 text. A newline that the editor adds at \
 the end is removed.
 
 If someone else changes the key in the meantime, nothing is written and the exit code is 4. The \
@@ -50,11 +51,10 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let client = invocation.connect().await?;
     let read = async || {
         let get = Get::new(namespace, key.clone());
-        match client.read(get, Default::default()).await {
-            Ok(reply) => Ok(reply.entry),
+        match client.get_typed(&get).await {
             // The write creates the namespace, or tells why not.
-            Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => Ok(None),
-            Err(error) => Err(error),
+            Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => Ok((None, None)),
+            found => found,
         }
     };
     let record = |changed: bool, written: Option<(u64, u64)>| {
@@ -65,7 +65,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             .field("version", version)
     };
     loop {
-        let base = read().await?;
+        let (base, old_type) = read().await?;
         let original = text(namespace, key, base.as_ref())?;
         let Some(draft) = Draft::edit(key, &original).await? else {
             let written = base.map(|base| (base.revision, base.version));
@@ -81,9 +81,13 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             lifetime: Lifetime::Keep,
             ..Put::new(namespace, key.clone(), draft.text.clone())
         };
-        match client.write(put).await {
+        let value_type = old_type.filter(|it| it.admits(&draft.text));
+        match client.put_typed(TypedPut { put, value_type }).await {
             Ok(reply) => {
                 draft.discard();
+                if let (Some(lost), None) = (old_type, value_type) {
+                    output::warning(&type_lost(lost));
+                }
                 if reply.namespace_created {
                     typo::note_created(namespace, &client, output).await;
                 }
@@ -94,7 +98,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             Err(Error::Rejected(Rejection::ConditionFailed { .. })) => {}
             Err(error) => return Err(error.into()),
         }
-        let theirs = read().await?;
+        let (theirs, _) = read().await?;
         let difference = difference(key, theirs.as_ref(), &draft.text);
         output.difference(&difference);
         let kept = draft.keep();

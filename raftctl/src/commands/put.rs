@@ -6,7 +6,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::types::{Condition, Lifetime, Put};
+use common::{
+    protocol::TypedPut,
+    types::{Condition, Lifetime, Put, ValueType},
+};
 
 use super::{Invocation, get::previous};
 use crate::{
@@ -19,6 +22,9 @@ use crate::{
 const DETAILS: &str = "\
 A value is stored exactly as given; a pipe's last newline is part of it. It may begin with a \
 dash. In a script, use --value=TEXT, which is safe for any text.
+
+--type json lets a program for the Python package read 5, false or null instead of a string. \
+--type text keeps a JSON object a string, for such a program and for TYPE in Redis.
 
 If a condition does not hold, nothing is written and the exit code is 4. The error shows the \
 key's current version and revision.
@@ -40,6 +46,9 @@ pub(crate) struct Args {
     /// Read the value from a file
     #[arg(long, value_name = "FILE", conflicts_with = "value")]
     file: Option<PathBuf>,
+    /// Type of the value: text, json or hash
+    #[arg(long = "type", value_name = "TYPE", value_parser = parse_type)]
+    value_type: Option<ValueType>,
     #[command(flatten)]
     lifetime: LifetimeArgs,
     /// Keep the current TTL or lease of the key
@@ -55,9 +64,20 @@ pub(crate) struct Args {
     prev: bool,
 }
 
+fn parse_type(name: &str) -> Result<ValueType, &'static str> {
+    ValueType::from_name(name).ok_or("use text, json or hash")
+}
+
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let KeyArgs { namespace, key } = &args.at;
     let value = read_value(args, invocation).await?;
+    let value_type = args.value_type;
+    if let Some(wanted) = value_type.filter(|it| !it.admits(&value)) {
+        return Err(Failure::usage(
+            format!("the value is not {}", wanted.description()),
+            "correct the value, or omit --type",
+        ));
+    }
     let client = invocation.connect().await?;
     let keep = args.keep_ttl.then_some(Lifetime::Keep);
     let absent = args.if_absent.then_some(Condition::Absent);
@@ -67,7 +87,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         previous: args.prev,
         ..Put::new(namespace, key.clone(), value)
     };
-    let reply = client.write(put).await?;
+    let reply = client.put_typed(TypedPut { put, value_type }).await?;
     if reply.namespace_created {
         typo::note_created(namespace, &client, &invocation.output).await;
     }

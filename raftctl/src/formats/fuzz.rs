@@ -27,7 +27,7 @@ fn samples() -> [Vec<u8>; 2] {
     ];
     let mut writer = Writer::new("default", b"user/", 1204).expect("into memory");
     for entry in &entries {
-        writer.entry(entry).expect("into memory");
+        writer.entry(entry, None).expect("into memory");
     }
     let export = writer.finish().expect("into memory");
     let others =
@@ -65,7 +65,7 @@ fn assert_is_exported(item: &Item) {
         ..entry(b"", b"", ttl)
     };
     let mut writer = Writer::new("default", b"", 1).expect("into memory");
-    writer.entry(&entry).expect("into memory");
+    writer.entry(&entry, None).expect("into memory");
     let read = &items(&writer.finish().expect("into memory"))[0];
     assert_eq!((&read.key, &read.value), (&item.key, &item.value));
 }

@@ -15,7 +15,10 @@ use common::{
         self,
         export::{Line, VERSION},
     },
-    types::{BLOOM_BLOCK_BYTES, BloomBlock, Element, Entry, Lifetime, MAX_TTL, Revision, StreamId},
+    types::{
+        BLOOM_BLOCK_BYTES, BloomBlock, Element, Entry, Lifetime, MAX_TTL, Revision, StreamId,
+        ValueType,
+    },
 };
 
 use super::{
@@ -23,7 +26,7 @@ use super::{
     collection::Parts,
     read::{
         self, Sink,
-        record::{Dialect, Object, cause},
+        record::{Dialect, Object, cause, check_type},
     },
 };
 use crate::output::{Failure, error::reason, text::from_base64};
@@ -46,9 +49,13 @@ impl Writer {
     }
 
     /// Appends a key. If it is a Bloom filter, its blocks must follow.
-    pub(crate) fn entry(&mut self, entry: &Entry) -> Result<(), Failure> {
+    pub(crate) fn entry(
+        &mut self,
+        entry: &Entry,
+        value_type: Option<ValueType>,
+    ) -> Result<(), Failure> {
         self.keys += 1;
-        self.line(&Line::entry(entry))
+        self.line(&Line::typed(entry, value_type))
     }
 
     /// Appends a block of the last Bloom filter.
@@ -323,10 +330,13 @@ impl<R: BufRead> Reader<R> {
             None if self.is_export => Lifetime::Forever,
             None => Lifetime::Default,
         };
+        let value_type = line.value_type;
+        check_type(value_type, &value).map_err(|it| self.invalid(it))?;
         Ok(Item {
             line: self.line,
             key,
             value,
+            value_type,
             lifetime,
             filter,
             collection: None,
@@ -467,7 +477,7 @@ pub(super) mod tests {
         };
         let mut writer = Writer::new("default", b"\xfe", 9).unwrap();
         for entry in &entries {
-            writer.entry(entry).unwrap();
+            writer.entry(entry, None).unwrap();
         }
         let mut export = writer.take();
         writer.block(&block).unwrap();
@@ -490,6 +500,7 @@ pub(super) mod tests {
             line,
             key: entry.key.clone(),
             value: entry.value.clone(),
+            value_type: None,
             lifetime,
             filter: blocks.map(|blocks| FilterPart {
                 filter: filter.clone(),
@@ -527,7 +538,7 @@ pub(super) mod tests {
         for _ in 0..1001 {
             writer.element(&element).unwrap();
         }
-        writer.entry(&entry(b"next", b"", None)).unwrap();
+        writer.entry(&entry(b"next", b"", None), None).unwrap();
         let export = String::from_utf8(writer.finish().unwrap()).unwrap();
         let expected = [
             r#"{"key":"jobs","collection":{"type":"list","length":1001}}"#,
@@ -585,10 +596,17 @@ pub(super) mod tests {
             r#""version":3"#,
             r#""ttl_ms":null"#,
             r#""keys":1"#,
+            r#""value_type":"text""#,
         ] {
             assert!(accepts(field), "{field}");
         }
-        for field in [r#""ttl_ms":0"#, r#""ttl":"soon""#, r#""key_b64":"YQ==""#] {
+        for field in [
+            r#""ttl_ms":0"#,
+            r#""ttl":"soon""#,
+            r#""key_b64":"YQ==""#,
+            r#""value_type":"date""#,
+            r#""value_type":"json""#,
+        ] {
             assert!(!accepts(field), "{field}");
         }
     }

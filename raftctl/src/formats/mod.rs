@@ -17,7 +17,7 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use common::{
     BloomFilter,
-    types::{BloomBlock, Lifetime, MAX_DELETE_BYTES},
+    types::{BloomBlock, Lifetime, MAX_DELETE_BYTES, ValueType},
 };
 
 pub(crate) use collection::CollectionPart;
@@ -38,6 +38,7 @@ pub(crate) struct Item {
     pub(crate) line: u64,
     pub(crate) key: Bytes,
     pub(crate) value: Bytes,
+    pub(crate) value_type: Option<ValueType>,
     pub(crate) lifetime: Lifetime,
     /// A part of a Bloom filter, which has no value.
     pub(crate) filter: Option<FilterPart>,
@@ -59,6 +60,7 @@ impl Item {
             line,
             key: key.into(),
             value: value.into(),
+            value_type: None,
             lifetime: Lifetime::Default,
             filter: None,
             collection: None,

@@ -10,6 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use common::types::ValueType;
 
 use super::signals;
 use crate::output::{self, Exit, Failure, error::arguments, text::quote};
@@ -80,6 +81,12 @@ impl Drop for Draft {
             output::warning(&format!("your text is kept in {}", self.path.display()));
         }
     }
+}
+
+/// Returns the warning for an edited text that the type of its key does not admit.
+pub(crate) fn type_lost(old: ValueType) -> String {
+    let (wanted, name) = (old.description(), old.as_str());
+    format!("the text is not {wanted}, so the key loses the type {name}")
 }
 
 /// Creates the failure of editing a value that is not UTF-8.

@@ -14,8 +14,8 @@ use common::{
     client::{Observer, Route, Start, Watch, WatchItem, WatchOptions},
     protocol::{Browse, BrowsePage},
     types::{
-        ActivityRequest, Consistency, Count, Cursor, ElementPage, Event, HistoryInfo, Moment,
-        ReadElements, ReadQuery, Revision, WatchTarget, WhoAmI,
+        ActivityRequest, Consistency, Count, Cursor, ElementPage, Event, Get, HistoryInfo, Moment,
+        ReadElements, ReadQuery, Revision, ValueType, WatchTarget, WhoAmI,
     },
 };
 use futures::{StreamExt, TryStreamExt};
@@ -70,8 +70,18 @@ pub(crate) struct Edit {
     /// The revision of `original`; 0 if there is no such key.
     pub(crate) base: Revision,
     pub(crate) original: Bytes,
+    /// The type of `original`.
+    pub(crate) value_type: Option<ValueType>,
     /// The edited text.
     pub(crate) text: Option<Bytes>,
+}
+
+impl Edit {
+    /// Returns the type of the edited text: the old one, if that admits it.
+    pub(crate) fn new_type(&self) -> Option<ValueType> {
+        let text = self.text.as_deref().unwrap_or_default();
+        self.value_type.filter(|it| it.admits(text))
+    }
 }
 
 /// The interval and the details of polls.
@@ -253,8 +263,9 @@ impl Requests {
     pub(crate) fn edit(&self, namespace: String, key: Bytes, text: Option<Bytes>) {
         let client = self.client.clone();
         let request = async move {
-            let entry = client.namespace(&namespace).get(key.clone()).await;
-            let (base, original) = match entry.map_err(|error| Failure::Api(error).in_full())? {
+            let found = client.get_typed(&Get::new(&namespace, key.clone())).await;
+            let (entry, value_type) = found.map_err(|error| Failure::Api(error).in_full())?;
+            let (base, original) = match entry {
                 Some(entry) if std::str::from_utf8(&entry.value).is_err() => {
                     return Err(not_text(&namespace, &key, entry.revision).in_full());
                 }
@@ -267,6 +278,7 @@ impl Requests {
                 key,
                 base,
                 original,
+                value_type,
                 text,
             })
         };
@@ -449,7 +461,7 @@ async fn poll(
 }
 
 /// Reads from the leader, or from any member if there is none.
-async fn read_anywhere<T, F>(
+pub(crate) async fn read_anywhere<T, F>(
     client: Client,
     read: impl Fn(Client, Consistency) -> F,
 ) -> Result<T, Error>

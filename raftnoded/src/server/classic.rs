@@ -7,8 +7,13 @@
 use std::{io, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
-use common::{Client, Error, Rejection, transport::Socket, types::Entry};
-use serde::{Deserialize, Serialize, de::IgnoredAny};
+use common::{
+    Client, Error, Rejection,
+    protocol::TypedPut,
+    transport::Socket,
+    types::{Get, Put, ValueType},
+};
+use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
 use serde_json::{
     Value, json, to_vec,
     value::{RawValue, to_raw_value},
@@ -111,9 +116,14 @@ struct Message<'a> {
     r#type: String,
     #[serde(borrow)]
     key: Option<&'a RawValue>,
-    #[serde(borrow)]
+    #[serde(borrow, default, deserialize_with = "with_null")]
     value: Option<&'a RawValue>,
     namespace: Option<String>,
+}
+
+/// Reads a field in which `null` is a value.
+fn with_null<'de, D: Deserializer<'de>>(field: D) -> Result<Option<&'de RawValue>, D::Error> {
+    Deserialize::deserialize(field).map(Some)
 }
 
 /// A reply to `put`, `get` or `delete`. Some clients check `data` and others `success`.
@@ -188,11 +198,19 @@ async fn reply(
 
 async fn put<'a>(message: &Message<'a>, client: &Client) -> Result<Data<'a>, String> {
     let value = required(message.value, "value")?;
-    let namespace = client.namespace(message.namespace());
-    match namespace.put(message.key()?.1, to_bytes(value)?).await {
-        Ok(_) => Ok(Data::Done(true)),
-        Err(error) => Err(error.to_string()),
-    }
+    let put = Put::new(message.namespace(), message.key()?.1, to_bytes(value)?);
+    let typed = TypedPut {
+        put: put.clone(),
+        value_type: Some(type_of(value)),
+    };
+    let stored = match client.put_typed(typed).await {
+        // Until an upgrade is finished, values have no type. Earlier releases refuse null.
+        Err(Error::UpgradeRequired { .. }) if value.get() != "null" => client.write(put).await,
+        stored => stored,
+    };
+    stored
+        .map(|_| Data::Done(true))
+        .map_err(|error| error.to_string())
 }
 
 async fn get<'a>(
@@ -203,22 +221,24 @@ async fn get<'a>(
 ) -> Result<Data<'a>, String> {
     let (key, bytes) = message.key()?;
     let namespace = message.namespace();
-    let space = client.namespace(namespace);
-    let read = || space.get(bytes.clone()).into_future();
-    let needed = |entry: &Option<Entry>| size::grown(size::encoded(entry), size::JSON_GROWTH);
-    let entry = match account.read(Instant::now() + TIMEOUT, read, needed).await {
-        Ok((entry, memory)) => {
+    let get = Get::new(namespace, bytes);
+    let read = || client.get_typed(&get);
+    let needed = |found: &_| size::grown(size::encoded(found), size::JSON_GROWTH);
+    let (entry, value_type) = match account.read(Instant::now() + TIMEOUT, read, needed).await {
+        Ok((found, memory)) => {
             *reserved = memory;
-            entry
+            found
         }
-        Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => None,
+        Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => (None, None),
         Err(error) => return Err(error.to_string()),
     };
     Ok(Data::Found {
         r#type: "get",
         key,
         namespace,
-        value: entry.map(|entry| to_json(&entry.value)).transpose()?,
+        value: entry
+            .map(|entry| to_json(&entry.value, value_type))
+            .transpose()?,
     })
 }
 
@@ -270,12 +290,18 @@ fn to_bytes(json: &RawValue) -> Result<Bytes, String> {
     Ok(Bytes::copy_from_slice(text.as_bytes()))
 }
 
-/// Returns objects and arrays as JSON, and any other value as a string.
-fn to_json(value: &[u8]) -> Result<Box<RawValue>, String> {
+fn type_of(json: &RawValue) -> ValueType {
+    match json.get().starts_with('"') {
+        true => ValueType::Text,
+        false => ValueType::Json,
+    }
+}
+
+/// Returns a value as its type says. Without one, objects and arrays are JSON, and all other values are strings.
+fn to_json(value: &[u8], value_type: Option<ValueType>) -> Result<Box<RawValue>, String> {
     let text = str::from_utf8(value).map_err(|_| "the value is not text; read it over HTTP")?;
-    if text.starts_with(['{', '['])
-        && let Ok(json) = RawValue::from_string(text.to_owned())
-    {
+    let is_json = value_type.map_or(text.starts_with(['{', '[']), |it| it != ValueType::Text);
+    if is_json && let Ok(json) = RawValue::from_string(text.to_owned()) {
         return Ok(json);
     }
     to_raw_value(text).map_err(|error| error.to_string())
@@ -285,24 +311,40 @@ fn to_json(value: &[u8]) -> Result<Box<RawValue>, String> {
 mod tests {
     use super::*;
 
+    fn returned(value: &[u8], value_type: Option<ValueType>) -> String {
+        to_json(value, value_type).unwrap().get().to_owned()
+    }
+
     #[test]
-    fn values_keep_their_text() {
-        let stored = |json: &str| {
-            let json = RawValue::from_string(json.to_owned()).unwrap();
-            to_bytes(&json).unwrap()
-        };
-        let returned = |value: &[u8]| to_json(value).unwrap().get().to_owned();
-        // Text, objects and arrays come back as they were sent.
-        for same in [
+    fn values_come_back_as_they_were_sent() {
+        for sent in [
             r#""a \"b\"\n""#,
             r#"{"b": 1.50, "a": 99999999999999999999}"#,
+            r#""{\"a\": 1}""#,
+            r#""false""#,
             "[]",
+            "1.50",
+            "false",
+            "null",
         ] {
-            assert_eq!(returned(&stored(same)), same);
+            let message = format!(r#"{{"type": "put", "value": {sent} }}"#);
+            let json = parse::<Message>(message.as_bytes()).unwrap().value.unwrap();
+            assert_eq!(
+                returned(&to_bytes(json).unwrap(), Some(type_of(json))),
+                sent
+            );
         }
-        assert_eq!(stored("1.50"), "1.50");
-        assert_eq!(returned(b"1.50"), r#""1.50""#);
-        assert_eq!(returned(b"{not JSON"), r#""{not JSON""#);
-        assert!(to_json(b"\xff").is_err());
+    }
+
+    #[test]
+    fn without_a_type_only_objects_and_arrays_are_json() {
+        assert_eq!(returned(b"[1.50]", None), "[1.50]");
+        assert_eq!(returned(b"1.50", None), r#""1.50""#);
+        assert_eq!(returned(b"{not JSON", None), r#""{not JSON""#);
+        assert_eq!(
+            returned(b"not JSON", Some(ValueType::Json)),
+            r#""not JSON""#
+        );
+        assert!(to_json(b"\xff", None).is_err());
     }
 }

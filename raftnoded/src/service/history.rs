@@ -136,17 +136,19 @@ fn preview_undo(
 )]
 fn read_past(past: &Past<'_>, query: &Query, view: &ReadView) -> Result<QueryReply, Error> {
     let (revision, now, staleness) = (past.revision(), view.now, view.staleness);
+    let list = |list| {
+        let mut typed = past.list(list, PAGE_BYTES, now)?;
+        typed.page.staleness = staleness;
+        Ok::<_, Error>(typed)
+    };
     Ok(match query {
         Query::Get(get) => QueryReply::Entry(GetReply {
             entry: past.get(get, now)?,
             revision,
             staleness,
         }),
-        Query::List(list) => {
-            let mut page = past.list(list, PAGE_BYTES, now)?;
-            page.staleness = staleness;
-            QueryReply::Entries(page)
-        }
+        Query::List(it) => QueryReply::Entries(list(it)?.page),
+        Query::ListTyped(it) => QueryReply::Typed(list(&it.0)?),
         Query::Count(count) => QueryReply::Count(CountReply {
             count: past.count(count)?,
             revision,

@@ -107,6 +107,11 @@ impl Read for Query {
                 page.staleness = staleness;
                 QueryReply::Entries(page)
             }
+            Query::ListTyped(list) => {
+                let mut typed = state_machine::list_typed(state, &list.0, PAGE_BYTES, now)?;
+                typed.page.staleness = staleness;
+                QueryReply::Typed(typed)
+            }
             Query::Count(count) => QueryReply::Count(CountReply {
                 count: state_machine::count(state, count)?,
                 revision,
@@ -273,6 +278,7 @@ fn may_show_expired(reading: &Reading<'_>, reply: &QueryReply) -> Result<bool, E
         QueryReply::Steps(reply) => Ok(reply.has_expired || reading.is_date_outdated()?),
         QueryReply::Elements(_) => reading.is_tick_due(),
         QueryReply::Entries(_)
+        | QueryReply::Typed(_)
         | QueryReply::Browsed(_)
         | QueryReply::LargeHashes(_)
         | QueryReply::Count(_)

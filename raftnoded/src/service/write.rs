@@ -255,7 +255,7 @@ fn reserve<'a>(
     // The steps of another run may belong to several clients.
     let is_whole = matches!(
         command,
-        Command::Put(_) | Command::Edit(_) | Command::Txn(_)
+        Command::Put(_) | Command::PutTyped(_) | Command::Edit(_) | Command::Txn(_)
     ) || matches!(command, Command::Run(run) if run.all_or_none || run.steps.len() == 1);
     match is_whole && replica.consensus.has(Feature::Scripts) {
         true => Ok(Err(cost)),

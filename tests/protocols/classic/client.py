@@ -8,6 +8,8 @@ from types import SimpleNamespace
 
 from raftnode.transport import Transport
 
+VALUES = ("Zoë", "", '"', "7", 7, False, None, "[]", [], {"first": "Ada", "born": [1815, 12, 10]})
+
 
 def original():
     # `__init__` would start a server.
@@ -33,7 +35,7 @@ def main(members):
         other = members[index - 1]
         for namespace in ("personal info", "default"):
             name = {"key": f"name {index}", "namespace": namespace}
-            for value in ("Zoë", "", '"', "7", {"first": "Ada", "born": [1815, 12, 10]}, []):
+            for value in VALUES:
                 put = send(address, type="put", value=value, **name)
                 expect(put, {"type": "put", "data": True, "success": True})
                 found = send(other, type="get", **name)

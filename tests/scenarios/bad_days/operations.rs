@@ -7,7 +7,8 @@ use bytes::Bytes;
 use common::{
     BloomFilter,
     protocol::{
-        Command, PurgeHistory, Revert, Reverted, Run, Scrub, SetHistory, SetLargeHashes, Step, Undo,
+        Command, PurgeHistory, Revert, Reverted, Run, Scrub, SetHistory, SetLargeHashes, Step,
+        TypedPut, Undo,
     },
     types::*,
 };
@@ -198,6 +199,7 @@ pub(super) fn commands(rng: &mut StdRng) -> Vec<(Command, bool)> {
     let max_keys = Change::Set(rng.random_range(1..1000));
     let changes = Reverted::After(Moment::Ago(Duration::from_millis(rng.random_range(0..200))));
     vec![
+        (Command::PutTyped(TypedPut { put: put.clone(), value_type: Some(ValueType::Text) }), true),
         (put.into(), true),
         (delete.into(), false),
         (DeletePrefix { namespace: shop(), prefix: other.clone() }.into(), false),

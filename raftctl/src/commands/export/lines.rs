@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use common::{
     Client, Error,
+    protocol::TypedPage,
     types::{
-        CloseView, Entry, List, Moment, OpenView, ReadBlocks, ReadElements, ReadQuery, Revision,
-        WatchTarget,
+        CloseView, Entry, List, Moment, OpenView, ReadBlocks, ReadElements, Revision, WatchTarget,
     },
 };
 
@@ -108,14 +108,14 @@ impl Export<'_> {
             _ => &[],
         };
         let (mut target, mut later) = (&targets[0], targets[1..].iter());
-        let mut page = read(client, list(target, None), moment, output).await?;
+        let mut typed = read_page(client, list(target, None), moment, output).await?;
         *has_begun = true;
-        let revision = opened.map_or(page.revision, |opened| opened.revision);
+        let revision = opened.map_or(typed.page.revision, |opened| opened.revision);
         let moment = moment.and(Some(Moment::Revision(revision)));
         let mut writer = Writer::new(namespace, prefix, revision)?;
         let mut expired = 0;
         loop {
-            for entry in page.entries.iter().filter(|it| target.includes(&it.key)) {
+            for (entry, value_type) in typed.entries().filter(|it| target.includes(&it.0.key)) {
                 // An import would replace the current value with one that expires at once.
                 if moment.is_some() && entry.ttl == Some(Duration::ZERO) {
                     expired += 1;
@@ -136,7 +136,7 @@ impl Export<'_> {
                     expired += u64::from(!written.await?);
                     continue;
                 }
-                writer.entry(entry)?;
+                writer.entry(entry, value_type)?;
                 if entry.bloom.is_some() {
                     let blocks = ReadBlocks {
                         namespace: namespace.to_owned(),
@@ -147,7 +147,8 @@ impl Export<'_> {
                     write_blocks(client, blocks, moment, file, &mut writer, output).await?;
                 }
             }
-            let next = page
+            let next = typed
+                .page
                 .next
                 .filter(|_| matches!(target, WatchTarget::Prefix(_)));
             if next.is_none() {
@@ -155,10 +156,10 @@ impl Export<'_> {
                 target = following;
             }
             // The next page is read while this one is written.
-            let next = read(client, list(target, next), moment, output);
+            let next = read_page(client, list(target, next), moment, output);
             let (written, next) = tokio::join!(file.write(writer.take()), next);
             written?;
-            page = next?;
+            typed = next?;
             (self.progress)(writer.keys());
         }
         let keys = writer.keys();
@@ -176,16 +177,18 @@ impl Export<'_> {
 }
 
 /// Reads a page. A past state has no view, so a large change may lock it at any time.
-async fn read<Q: ReadQuery + Clone>(
+async fn read_page(
     client: &Client,
-    query: Q,
+    list: List,
     moment: Option<Moment>,
     output: &Output,
-) -> Result<Q::Reply, Error> {
-    large::outlast(output, async || {
-        get::read(client, query.clone(), moment, Default::default()).await
-    })
-    .await
+) -> Result<TypedPage, Error> {
+    let read = async || {
+        client
+            .list_typed(list.clone(), moment, Default::default())
+            .await
+    };
+    large::outlast(output, read).await
 }
 
 /// Writes a collection with its elements, and the lines before it. Returns false if it has expired.
@@ -232,7 +235,8 @@ async fn write_blocks(
     output: &Output,
 ) -> Result<(), Failure> {
     loop {
-        let page = read(client, blocks.clone(), moment, output).await?;
+        let read = async || get::read(client, blocks.clone(), moment, Default::default()).await;
+        let page = large::outlast(output, read).await?;
         let Some(last) = page.last() else {
             return Ok(());
         };

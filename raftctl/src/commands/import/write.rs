@@ -8,9 +8,10 @@ use bytes::Bytes;
 use common::{
     Client, Error, ErrorCode, Rejection,
     client::Loader,
+    protocol::TypedPut,
     types::{
-        AddItems, Comparison, Condition, Delete, Get, LoadElements, LoadFilter, Operation, Put,
-        ReadElements, Revision, Run, Step, Target, Txn, TxnResult,
+        AddItems, Condition, Delete, Get, GetMany, LoadElements, LoadFilter, Put, PutReply,
+        ReadElements, Revision, Run, Step,
     },
 };
 use tokio::time::timeout;
@@ -20,7 +21,7 @@ use crate::{
     commands::undo::offer::{Extent, Written},
     formats::{CollectionPart, FilterPart, Item},
     output::{
-        Exit, Failure, Output,
+        self, Exit, Failure, Output,
         text::{counted, grouped, quote},
     },
 };
@@ -43,8 +44,8 @@ pub(super) struct Import<'a> {
     /// The first and last line of a batch that may be stored.
     pub(super) in_doubt: Option<(u64, u64)>,
     pub(super) created_namespace: bool,
-    /// Whether a key was found to exist. Until then, batches use conditional puts, which are cheaper.
-    expects_conflicts: bool,
+    /// False once the cluster has refused the type of a value.
+    stores_types: bool,
     /// A Bloom filter whose blocks are skipped, too.
     skipped_filter: Option<Bytes>,
     /// The collection whose further parts follow.
@@ -85,7 +86,7 @@ impl<'a> Import<'a> {
             line: 0,
             in_doubt: None,
             created_namespace: false,
-            expects_conflicts: false,
+            stores_types: true,
             skipped_filter: None,
             unfinished: None,
             remains: None,
@@ -171,12 +172,6 @@ impl<'a> Import<'a> {
     /// Writes keys in one transaction. Returns a key that exists and must not, or removes those that
     /// are skipped.
     async fn write_part(&mut self, items: &mut Vec<Item>) -> Result<Option<Item>, Error> {
-        let overwrite = self.on_conflict == OnConflict::Overwrite;
-        let put = |item: &Item, condition| Put {
-            lifetime: item.lifetime,
-            condition,
-            ..Put::new(self.namespace, item.key.clone(), item.value.clone())
-        };
         if let [item] = &items[..]
             && let Some(part) = &item.filter
         {
@@ -188,58 +183,33 @@ impl<'a> Import<'a> {
             return self.write_collection(item, part).await;
         }
         while !items.is_empty() {
-            let condition = (!overwrite).then_some(Condition::Absent);
-            let exists: Vec<bool> = if let [item] = &items[..] {
-                // The largest value fits into a put, but not into a transaction.
-                match self.client.write(put(item, condition)).await {
-                    Ok(reply) => {
-                        self.created_namespace |= reply.namespace_created;
-                        self.revision = Some(reply.revision);
-                        self.imported += 1;
-                        return Ok(None);
-                    }
-                    Err(Error::Rejected(Rejection::ConditionFailed { .. })) => vec![true],
-                    Err(error) => return Err(error),
-                }
-            } else {
-                let absent = |item: &Item| Comparison {
-                    namespace: self.namespace.to_owned(),
-                    key: item.key.clone(),
-                    target: Target::Exists(false),
-                };
-                let get = |item: &Item| Operation::Get(Get::new(self.namespace, item.key.clone()));
-                let (compared, condition) = match self.expects_conflicts {
-                    true => (&items[..], None),
-                    false => (&[][..], condition),
-                };
-                let txn = Txn {
-                    compare: compared.iter().map(absent).collect(),
-                    then: items
-                        .iter()
-                        .map(|item| Operation::Put(put(item, condition)))
-                        .collect(),
-                    // Tells which keys exist.
-                    otherwise: compared.iter().map(get).collect(),
-                };
-                let reply = match self.client.write(txn).await {
-                    Err(Error::Rejected(Rejection::ConditionFailed { .. }))
-                        if condition.is_some() =>
-                    {
-                        self.expects_conflicts = true;
-                        continue;
-                    }
-                    reply => reply?,
-                };
-                if reply.succeeded {
-                    let created = |result: &TxnResult| matches!(result, TxnResult::Put(reply) if reply.namespace_created);
-                    self.created_namespace |= reply.results.iter().any(created);
-                    self.revision = Some(reply.revision);
+            match self.put_all(items).await {
+                Ok(Some(replies)) => {
+                    self.created_namespace |= replies.iter().any(|it| it.namespace_created);
+                    self.revision = replies.last().map(|it| it.revision);
                     self.imported += items.len() as u64;
                     return Ok(None);
                 }
-                let found = |result: &TxnResult| matches!(result, TxnResult::Get(Some(_)));
-                reply.results.iter().map(found).collect()
-            };
+                Ok(None) => {}
+                Err(Error::UpgradeRequired { .. }) if self.stores_types => {
+                    self.stores_types = false;
+                    output::warning(
+                        "the values are stored without their types, because the cluster's upgrade is not finished",
+                    );
+                    continue;
+                }
+                Err(error) => return Err(error),
+            }
+            // The reply may end early. The next attempt then finds the other keys.
+            let keys = items
+                .iter()
+                .map(|it| Get::new(self.namespace, it.key.clone()))
+                .collect();
+            let found = self
+                .client
+                .read(GetMany { keys }, Default::default())
+                .await?;
+            let exists = Vec::from_iter(found.entries.iter().map(Option::is_some));
             if self.on_conflict == OnConflict::Fail
                 && let Some(first) = exists.iter().position(|exists| *exists)
             {
@@ -250,6 +220,29 @@ impl<'a> Import<'a> {
             items.retain(|_| exists.next() != Some(true));
         }
         Ok(None)
+    }
+
+    /// Stores all values or none. Returns `None` if a key exists and must not.
+    async fn put_all(&self, items: &[Item]) -> Result<Option<Vec<PutReply>>, Error> {
+        let typed = |item: &Item| TypedPut {
+            put: Put {
+                lifetime: item.lifetime,
+                condition: (self.on_conflict != OnConflict::Overwrite).then_some(Condition::Absent),
+                ..Put::new(self.namespace, item.key.clone(), item.value.clone())
+            },
+            value_type: item.value_type.filter(|_| self.stores_types),
+        };
+        let [item] = items else {
+            return self
+                .client
+                .put_all(Vec::new(), items.iter().map(typed).collect())
+                .await;
+        };
+        // The largest value fits into a put, but not into a transaction.
+        match self.client.put_typed(typed(item)).await {
+            Err(Error::Rejected(Rejection::ConditionFailed { .. })) => Ok(None),
+            reply => Ok(Some(vec![reply?])),
+        }
     }
 
     /// Writes a part of a Bloom filter. A filter from the same export gets the bits that it lacks, so an

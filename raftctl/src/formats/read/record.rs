@@ -3,7 +3,7 @@
 use std::{borrow::Cow, fmt, time::Duration};
 
 use bytes::Bytes;
-use common::types::{Lifetime, MAX_TTL};
+use common::types::{Lifetime, MAX_TTL, ValueType};
 use serde::{
     Deserialize, Deserializer,
     de::{MapAccess, Visitor},
@@ -20,7 +20,15 @@ use crate::{
 };
 
 /// The fields that make a key.
-const FIELDS: [&str; 6] = ["key", "key_b64", "value", "value_b64", "ttl_ms", "ttl"];
+const FIELDS: [&str; 7] = [
+    "key",
+    "key_b64",
+    "value",
+    "value_b64",
+    "value_type",
+    "ttl_ms",
+    "ttl",
+];
 
 /// The fields in the output of `raftctl`, etcd and Consul that only describe the old store.
 const METADATA: [&str; 11] = [
@@ -156,10 +164,28 @@ impl Object<'_> {
         };
         let key = bytes("key", "key_b64", dialect == Dialect::Etcd)?;
         let value = bytes("value", "value_b64", dialect != Dialect::Plain)?;
+        let value_type = field("value_type")?.map(|name| {
+            ValueType::from_name(&name).ok_or("`value_type` is not text, json or hash")
+        });
+        let value_type = value_type.transpose()?;
+        check_type(value_type, &value)?;
         Ok(Item {
+            value_type,
             lifetime: lifetime(field("ttl_ms")?.as_deref(), field("ttl")?.as_deref())?,
             ..Item::new(line, key, value)
         })
+    }
+}
+
+/// Checks that a value fits its field `value_type`.
+pub(crate) fn check_type(value_type: Option<ValueType>, value: &[u8]) -> Result<(), String> {
+    match value_type.filter(|it| !it.admits(value)) {
+        Some(it) => Err(format!(
+            "`value_type` is {}, but the value is not {}",
+            it.as_str(),
+            it.description()
+        )),
+        None => Ok(()),
     }
 }
 

@@ -1,11 +1,15 @@
 //! Writes a value that was typed or edited.
 
 use bytes::Bytes;
-use common::types::{Condition, Lifetime, Put};
+use common::{
+    protocol::TypedPut,
+    types::{Condition, Lifetime, Put, ValueType},
+};
 
 use super::{Preview, field, open, optional_ttl};
 use crate::{
     output::diff::Line,
+    system::editor::type_lost,
     tui::{
         Dashboard,
         requests::Edit,
@@ -40,7 +44,7 @@ pub(crate) fn put(it: &mut Dashboard) {
                 lifetime: optional_ttl(dialog.text(2))?.map_or(Lifetime::Default, Lifetime::Ttl),
                 ..Put::new(namespace, key, dialog.text(1).to_owned())
             };
-            Ok(Some(send_put(it, put)))
+            Ok(Some(send_put(it, put, None)))
         },
     );
     if let Some(question) = it.question() {
@@ -96,10 +100,10 @@ fn effect_of_put(it: &Dashboard, dialog: &Dialog, namespace: &str) -> Preview {
     }
 }
 
-fn send_put(it: &mut Dashboard, put: Put) -> u64 {
+fn send_put(it: &mut Dashboard, put: Put, value_type: Option<ValueType>) -> u64 {
     it.shared.requests.change(|client| async move {
         let name = text::key(&put.key, 40);
-        let reply = client.write(put).await?;
+        let reply = client.put_typed(TypedPut { put, value_type }).await?;
         let (revision, version) = (reply.revision, reply.version);
         Ok(format!(
             "put {name}  revision {revision}  version {version}"
@@ -122,8 +126,11 @@ pub(crate) fn write(it: &mut Dashboard, edit: Edit) {
         let after = size(edit.text.as_ref().map_or(0, |text| text.len() as u64));
         let entry = it.browser.find(&edit.key).0;
         let warning = match entry.is_some_and(|it| it.revision > edit.base) {
-            true => "The key has changed: this write will fail.",
-            false => "",
+            true => "The key has changed: this write will fail.".to_owned(),
+            false => match (edit.value_type, edit.new_type()) {
+                (Some(lost), None) => format!("! {}", type_lost(lost)),
+                _ => String::new(),
+            },
         };
         let effect = match edit.base {
             0 => format!("Creates the key with {after}, if it still does not exist."),
@@ -132,7 +139,7 @@ pub(crate) fn write(it: &mut Dashboard, edit: Edit) {
                 format!("{before} → {after}, if revision {base} is still the latest.")
             }
         };
-        (effect, warning.to_owned())
+        (effect, warning)
     };
     open(it, dialog, edit, effect, |it, _, edit| {
         let (condition, lifetime) = match edit.base {
@@ -145,7 +152,7 @@ pub(crate) fn write(it: &mut Dashboard, edit: Edit) {
             lifetime,
             ..Put::new(&edit.namespace, edit.key.clone(), text)
         };
-        let request = Some(send_put(it, put));
+        let request = Some(send_put(it, put, edit.new_type()));
         it.browser.draft = Some((edit.clone(), request));
         Ok(request)
     });

@@ -193,7 +193,10 @@ fn cells(event: &Event) -> Vec<Cell> {
         put(size(event.size)),
         (key, theme::PLAIN),
         match event.kind {
-            EventKind::Put => (value::summary(&event.value, event.size).1, theme::PLAIN),
+            EventKind::Put => (
+                value::summary(&event.value, event.size, None).1,
+                theme::PLAIN,
+            ),
             _ => Cell::default(),
         },
     ]

@@ -117,6 +117,7 @@ fn an_edit_shows_its_diff_in_pages() {
             key: "app".into(),
             base: 800,
             original: "port = 80\n".into(),
+            value_type: None,
             text: Some(format!("port = 81\n{}last\n", "more\n".repeat(30)).into()),
         })));
         for text in ["revision 800", "- port = 80", "+ port = 81", "page 1 of 2"] {

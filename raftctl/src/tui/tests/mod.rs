@@ -734,6 +734,7 @@ fn a_dialog_shows_the_effect_and_the_result() {
             key: "user:1039".into(),
             base: 800,
             original: "before".into(),
+            value_type: None,
             text: Some("after".into()),
         };
         it.dashboard.on_edited(Ok(Some(edit)));

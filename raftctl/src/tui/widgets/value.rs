@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use common::HyperLogLog;
+use common::{HyperLogLog, types::ValueType};
 use ratatui::{
     style::Style,
     text::{Line, Span},
@@ -109,8 +109,8 @@ impl Form {
     }
 }
 
-/// Returns the type of a value of this size, and its start as one line.
-pub(crate) fn summary(head: &[u8], size: u64) -> (&'static str, String) {
+/// Returns the type of a value of this size, and its start as one line. Without a stored type, the bytes decide.
+pub(crate) fn summary(head: &[u8], size: u64, stored: Option<ValueType>) -> (&'static str, String) {
     let valid = head.utf8_chunks().next().map_or("", |it| it.valid());
     let (kind, line) = match Form::of(head, size) {
         _ if size == 0 => ("empty", String::new()),
@@ -128,6 +128,10 @@ pub(crate) fn summary(head: &[u8], size: u64) -> (&'static str, String) {
         ),
         Form::Text if serde_json::from_slice::<f64>(head).is_ok() => ("number", valid.to_owned()),
         Form::Text => ("text", valid.to_owned()),
+    };
+    let kind = match (stored, kind) {
+        (None, _) | (_, "empty" | "binary") | (Some(ValueType::Json), "number") => kind,
+        (Some(stored), _) => stored.as_str(),
     };
     let line = escape_for_terminal(line.as_bytes())
         .replace('\n', r"\n")
@@ -312,9 +316,23 @@ mod tests {
             (b"", 9, "", "…"),
         ] {
             assert_eq!(
-                summary(head, head.len() as u64 + missing),
+                summary(head, head.len() as u64 + missing, None),
                 (kind, line.to_owned())
             );
+        }
+    }
+
+    #[test]
+    fn a_stored_type_replaces_the_guess() {
+        for (value, stored, kind) in [
+            (r#"{"a":"b"}"#, ValueType::Text, "text"),
+            (r#"{"a":"b"}"#, ValueType::Hash, "hash"),
+            ("5", ValueType::Text, "text"),
+            ("5", ValueType::Json, "number"),
+            ("false", ValueType::Json, "json"),
+        ] {
+            let (shown, _) = summary(value.as_bytes(), value.len() as u64, Some(stored));
+            assert_eq!(shown, kind, "{value}");
         }
     }
 

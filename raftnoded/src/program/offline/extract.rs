@@ -52,10 +52,10 @@ pub(crate) fn extract(
     let mut keys = 0;
     loop {
         let now = state_machine::clock(&state)?;
-        let page = state_machine::list(&state, &list, PAGE_BYTES, now);
-        let page = page.map_err(|error| rejected(error, source))?;
-        keys += page.entries.len() as u64;
-        for entry in &page.entries {
+        let typed = state_machine::list_typed(&state, &list, PAGE_BYTES, now);
+        let typed = typed.map_err(|error| rejected(error, source))?;
+        keys += typed.page.entries.len() as u64;
+        for (entry, value_type) in typed.entries() {
             if entry.collection().is_some() {
                 let mut read = ReadElements::new(namespace, entry.key.clone());
                 loop {
@@ -75,7 +75,7 @@ pub(crate) fn extract(
                 }
                 continue;
             }
-            write(output, &Line::entry(entry)).map_err(unwritable)?;
+            write(output, &Line::typed(entry, value_type)).map_err(unwritable)?;
             let mut read = ReadBlocks {
                 namespace: namespace.to_owned(),
                 key: entry.key.clone(),
@@ -91,7 +91,7 @@ pub(crate) fn extract(
                 }
             }
         }
-        list.page = page.next;
+        list.page = typed.page.next;
         if list.page.is_none() {
             break;
         }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use common::{
     Rejection,
     protocol::{ExpiringWrite, Step, StepResult},
-    types::{Condition, Delete, Entry, Get, Lifetime, Rename, Touch, TouchWhen},
+    types::{Condition, Delete, Entry, Get, Lifetime, Rename, Touch, TouchWhen, ValueType},
 };
 
 use super::{
@@ -45,20 +45,29 @@ pub(super) fn exists(namespace: &str, request: Request, steps: &mut Vec<Step>) -
 }
 
 /// Returns the type of a key, as the command TYPE names it.
-pub(crate) fn type_of(entry: &Entry) -> &'static str {
+pub(crate) fn type_of(entry: &Entry, value_type: Option<ValueType>) -> &'static str {
     match entry.collection() {
         Some(collection) => collection.kind.as_str(),
         None if entry.bloom.is_some() => "MBbloom--",
+        None if value_type == Some(ValueType::Text) => "string",
         None if Fields::parse(&entry.value).is_some() => "hash",
         None => "string",
     }
 }
 
 pub(super) fn kind(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+    steps.push(Step::GetType(Get::new(namespace, request[1].clone())));
     steps.push(read(namespace, &request[1]));
     Ok(Box::new(|results| {
+        let value_type = match results.next()? {
+            StepResult::Type(value_type) => value_type,
+            // The step was downgraded.
+            _ => None,
+        };
         let entry = results.entry()?;
-        Ok(Reply::Text(entry.map_or("none", |entry| type_of(&entry))))
+        Ok(Reply::Text(
+            entry.map_or("none", |entry| type_of(&entry, value_type)),
+        ))
     }))
 }
 

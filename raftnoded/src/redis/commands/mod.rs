@@ -40,7 +40,7 @@ pub(crate) use keys::type_of;
 pub(crate) use pattern::Pattern;
 pub(crate) use scan::{Cursors, Scan};
 use steps::Add;
-pub(crate) use steps::{Call, Draft, Limits, Results, Steps, results_size};
+pub(crate) use steps::{Call, Draft, Limits, Results, Steps, downgrade, results_size};
 pub(crate) use strings::msetnx;
 pub(crate) use table::COMMANDS;
 

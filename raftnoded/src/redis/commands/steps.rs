@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 use common::{
     Error, Rejection,
-    protocol::{Fault, Payload, Script, Step, StepResult},
+    protocol::{Fault, Feature, Payload, Script, Step, StepResult},
     types::{CollectionKind, Entry, Get, Lifetime, Put, PutReply},
 };
 
@@ -68,21 +68,9 @@ impl Steps {
         self.sums.truncate(len);
     }
 
-    /// Replaces the steps from a position on by those that feature level 0 has, as far as there are any.
-    pub(crate) fn downgrade(&mut self, from: usize) {
-        for step in &mut self.steps[from..] {
-            match step {
-                Step::Lookup(it) if it.kind == CollectionKind::Hash => {
-                    *step = Step::Get(Get::new(&it.namespace, it.key.clone()));
-                }
-                Step::TouchValue(touch) => *step = Step::Touch(touch.clone()),
-                // A leader of release 0.1 rejects a TTL of zero, and with it the whole request.
-                Step::Touch(touch) if touch.lifetime == Lifetime::Ttl(Duration::ZERO) => {
-                    touch.lifetime = Lifetime::Ttl(Duration::from_millis(1));
-                }
-                _ => {}
-            }
-        }
+    /// Applies [`downgrade`] to the steps from a position on.
+    pub(crate) fn downgrade(&mut self, from: usize, has: impl Fn(Feature) -> bool) {
+        downgrade(&mut self.steps[from..], has);
     }
 
     pub(crate) fn into_vec(self) -> Vec<Step> {
@@ -137,6 +125,30 @@ impl Steps {
                 "--max-value-bytes",
             )),
             false => Ok(()),
+        }
+    }
+}
+
+/// Replaces the steps that a cluster lacks by older ones, as far as there are any.
+pub(crate) fn downgrade(steps: &mut [Step], has: impl Fn(Feature) -> bool) {
+    if has(Feature::ValueTypes) {
+        return;
+    }
+    let has_collections = has(Feature::Collections);
+    for step in steps {
+        match step {
+            Step::PutTyped(typed) => *step = Step::Put(std::mem::take(&mut typed.put)),
+            Step::GetType(get) => *step = Step::Get(std::mem::take(get)),
+            _ if has_collections => {}
+            Step::Lookup(it) if it.kind == CollectionKind::Hash => {
+                *step = Step::Get(Get::new(&it.namespace, it.key.clone()));
+            }
+            Step::TouchValue(touch) => *step = Step::Touch(touch.clone()),
+            // A leader of release 0.1 rejects a TTL of zero, and with it the whole request.
+            Step::Touch(touch) if touch.lifetime == Lifetime::Ttl(Duration::ZERO) => {
+                touch.lifetime = Lifetime::Ttl(Duration::from_millis(1));
+            }
+            _ => {}
         }
     }
 }

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use common::{
     Error,
-    protocol::{AddFloat, ExpiringWrite, Fault, Step},
+    protocol::{AddFloat, ExpiringWrite, Fault, Step, TypedPut},
     types::{
-        Comparison, Condition, Delete, Edit, Entry, Increment, Lifetime, Operation, Put, Target,
-        Touch, TouchWhen, Txn, ValueChange,
+        Comparison, Condition, Delete, Edit, Entry, Increment, Lifetime, Put, Target, Touch,
+        TouchWhen, ValueChange, ValueType,
     },
 };
 
@@ -15,6 +15,12 @@ use super::{
     steps::has_value, syntax_error, wrong_number,
 };
 use crate::redis::expiry::{Calendar, Expiry, Unit};
+
+/// Returns a put whose value stays a string, even if it looks like a hash.
+fn string(put: Put) -> TypedPut {
+    let value_type = ValueType::of_string(&put.value);
+    TypedPut { put, value_type }
+}
 
 pub(super) fn get(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
     steps.push(read(namespace, &request[1]));
@@ -96,7 +102,11 @@ pub(super) fn set(
     if reads {
         steps.push(read(namespace, &request[1]));
     }
-    steps.push(expiry.unwrap_or_default().step(ExpiringWrite::Put(put)));
+    steps.push(
+        expiry
+            .unwrap_or_default()
+            .step(ExpiringWrite::Put(string(put))),
+    );
     Ok(Box::new(move |results| {
         let existing = match reads {
             true => results.value()?,
@@ -142,7 +152,7 @@ fn set_expired(put: Put, steps: &mut Vec<Step>) -> Plan<Answer> {
 }
 
 fn put(put: Put, steps: &mut Vec<Step>) -> Plan<Answer> {
-    steps.push(Step::Put(put));
+    steps.push(string(put).into());
     Ok(Box::new(|results| results.next().map(|_| Reply::OK)))
 }
 
@@ -194,10 +204,11 @@ pub(super) fn psetex(
 
 pub(super) fn setnx(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
     let [key, value] = arguments(request);
-    steps.push(Step::Put(Put {
+    let put = Put {
         condition: Some(Condition::Absent),
         ..Put::new(namespace, key, value)
-    }));
+    };
+    steps.push(string(put).into());
     Ok(Box::new(|results| {
         Ok(Reply::Integer(results.stored()?.is_some().into()))
     }))
@@ -205,10 +216,11 @@ pub(super) fn setnx(namespace: &str, request: Request, steps: &mut Vec<Step>) ->
 
 pub(super) fn getset(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
     let [key, value] = arguments(request);
-    steps.push(Step::Put(Put {
+    let put = Put {
         previous: true,
         ..Put::new(namespace, key, value)
-    }));
+    };
+    steps.push(string(put).into());
     Ok(Box::new(|results| {
         let previous = results.stored()?.and_then(|reply| reply.previous);
         Ok(Reply::maybe(previous.map(|entry| entry.value)))
@@ -273,12 +285,12 @@ pub(super) fn getex(
 }
 
 /// Returns the pairs of MSET or MSETNX.
-fn pairs(namespace: &str, request: &Request, name: &str) -> Plan<Vec<Put>> {
+fn pairs(namespace: &str, request: &Request, name: &str) -> Plan<Vec<TypedPut>> {
     let (pairs, rest) = request[1..].as_chunks::<2>();
     match rest {
         [] => Ok(pairs
             .iter()
-            .map(|[key, value]| Put::new(namespace, key.clone(), value.clone()))
+            .map(|[key, value]| string(Put::new(namespace, key.clone(), value.clone())))
             .collect()),
         _ => Err(wrong_number(name)),
     }
@@ -287,7 +299,7 @@ fn pairs(namespace: &str, request: &Request, name: &str) -> Plan<Vec<Put>> {
 pub(super) fn mset(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
     let pairs = pairs(namespace, &request, "mset")?;
     let count = pairs.len();
-    steps.extend(pairs.into_iter().map(Step::Put));
+    steps.extend(pairs.into_iter().map(Step::from));
     Ok(Box::new(move |results| {
         for _ in 0..count {
             results.next()?;
@@ -296,8 +308,12 @@ pub(super) fn mset(namespace: &str, request: Request, steps: &mut Vec<Step>) -> 
     }))
 }
 
-/// Returns the transaction that MSETNX means.
-pub(crate) fn msetnx(namespace: &str, request: &Request, limits: &dyn Limits) -> Plan<Txn> {
+/// Returns the comparisons and the steps of MSETNX.
+pub(crate) fn msetnx(
+    namespace: &str,
+    request: &Request,
+    limits: &dyn Limits,
+) -> Plan<(Vec<Comparison>, Vec<Step>)> {
     // Each pair is a comparison and an operation, which count 64 bytes each.
     let (size, limit) = (request.len() * 64, limits.max_request());
     if size > limit {
@@ -305,16 +321,13 @@ pub(crate) fn msetnx(namespace: &str, request: &Request, limits: &dyn Limits) ->
         return Err(Reply::from(&error));
     }
     let pairs = pairs(namespace, request, "msetnx")?;
-    let absent = |put: &Put| Comparison {
+    let absent = |TypedPut { put, .. }: &TypedPut| Comparison {
         namespace: put.namespace.clone(),
         key: put.key.clone(),
         target: Target::Exists(false),
     };
-    Ok(Txn {
-        compare: pairs.iter().map(absent).collect(),
-        then: pairs.into_iter().map(Operation::Put).collect(),
-        otherwise: Vec::new(),
-    })
+    let compare = pairs.iter().map(absent).collect();
+    Ok((compare, pairs.into_iter().map(Step::from).collect()))
 }
 
 fn add(namespace: &str, key: &Bytes, by: i64, steps: &mut Vec<Step>) -> Plan<Answer> {

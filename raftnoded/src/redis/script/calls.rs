@@ -69,6 +69,7 @@ impl Host<'_, '_, '_> {
         let mut steps = Steps::default();
         let call = draft.add_to(&mut steps, &self.namespace, self.supervisor.limits());
         self.stage.require(steps.check())?;
+        steps.downgrade(0, |feature| self.stage.has(feature));
         let (call, steps) = (call?, steps.into_vec());
         for step in &steps {
             if self.only_reads && !step.only_reads() {
@@ -171,24 +172,21 @@ impl Host<'_, '_, '_> {
         };
         let allowed = self.supervisor.check_listing(&list.namespace, &list.prefix);
         self.stage.require(allowed)?;
-        let Some(page) = self.stage.list(&list)? else {
+        let Some(typed) = self.stage.list(&list)? else {
             return Ok((0, None));
         };
-        let bytes = page
-            .entries
-            .iter()
-            .map(|it| it.key.len().max(KEY_BYTES))
-            .sum();
-        for entry in page.entries {
+        let mut bytes = 0;
+        for (entry, value_type) in typed.entries() {
+            bytes += entry.key.len().max(KEY_BYTES);
             if scan.pattern.matches(&entry.key)?
                 && scan
                     .kind
                     .as_ref()
-                    .is_none_or(|it| type_of(&entry).eq_ignore_ascii_case(it))
+                    .is_none_or(|it| type_of(entry, value_type).eq_ignore_ascii_case(it))
             {
-                keys.push(Reply::Bytes(entry.key));
+                keys.push(Reply::Bytes(entry.key.clone()));
             }
         }
-        Ok((bytes, page.next))
+        Ok((bytes, typed.page.next))
     }
 }

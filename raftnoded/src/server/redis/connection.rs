@@ -10,7 +10,6 @@ use std::{
 use bytes::Bytes;
 use common::{
     Error,
-    protocol::Feature,
     token::{InvalidToken, Token},
     transport::{MAX_HANDSHAKE_BYTES, Socket},
     types::MAX_LISTED_CLIENTS,
@@ -23,13 +22,13 @@ use super::{
     batch::{Batch, Pending},
     commands::{self, Planned, Unbatched},
     link::Link,
-    pipeline::{MAX_BYTES, MAX_STEPS},
+    pipeline::{MAX_BYTES, MAX_STEPS, store_if},
     session::Session,
 };
 use crate::{
     process::connections::PendingLogin,
     redis::{
-        commands::{Draft, Steps},
+        commands::{Draft, Steps, downgrade},
         reply::Reply,
         request::{Malformed, Parser, Request},
     },
@@ -318,9 +317,7 @@ impl<'a> Connection<'a> {
         } else {
             draft.add_to(steps, namespace, &bounds)
         };
-        if !self.server.gateway.service.has(Feature::Collections) {
-            steps.downgrade(before);
-        }
+        steps.downgrade(before, |feature| self.server.gateway.service.has(feature));
         Ok(call.map_or_else(Pending::Ready, Pending::Waiting))
     }
 
@@ -339,10 +336,15 @@ impl<'a> Connection<'a> {
             Unbatched::Flush(namespaces) => self.flush(namespaces).await,
             Unbatched::Watch(keys) => self.watch(keys).await,
             Unbatched::Exec(transaction) => self.exec(transaction).await,
-            Unbatched::Txn(txn) => {
+            Unbatched::StoreIf(compare, mut steps) => {
+                downgrade(&mut steps, |feature| {
+                    self.server.gateway.service.has(feature)
+                });
                 let backend = self.backend.clone();
-                let reply = self.attend(backend.client.write(txn)).await??;
-                Ok(Reply::Integer(reply.succeeded.into()))
+                let stored = self
+                    .attend(store_if(&backend.client, compare, &steps))
+                    .await??;
+                Ok(Reply::Integer(stored.is_some().into()))
             }
             Unbatched::Scan(scan) => self.scan(scan).await,
             Unbatched::Keys(pattern) => self.keys(pattern).await,

@@ -3,8 +3,8 @@
 use bytes::{Bytes, BytesMut};
 use common::{
     Error,
-    protocol::Step,
-    types::{Consistency, Count, Delete, Entry, List, ListNamespaces, ListReply, ReadQuery},
+    protocol::{Feature, Payload, Query, Step, TypedList, TypedPage},
+    types::{Consistency, Count, Delete, Entry, List, ListNamespaces},
 };
 
 use super::{
@@ -37,13 +37,13 @@ fn size(entries: &[Entry]) -> usize {
 
 /// Returns the number of the keys that match, and their part of a reply.
 fn filter(
-    entries: Vec<Entry>,
+    page: &TypedPage,
     pattern: &mut Pattern,
     kind: Option<&str>,
 ) -> Result<(usize, Bytes), Reply> {
     let (mut count, mut encoded) = (0, BytesMut::new());
-    for entry in entries {
-        let has_kind = |kind| type_of(&entry).eq_ignore_ascii_case(kind);
+    for (entry, value_type) in page.entries() {
+        let has_kind = |kind| type_of(entry, value_type).eq_ignore_ascii_case(kind);
         if pattern.matches(&entry.key)? && kind.is_none_or(has_kind) {
             count += 1;
             Reply::write_bytes(&mut encoded, &entry.key);
@@ -68,14 +68,17 @@ fn partly_flushed(error: &Error, emptied: &[&str]) -> Reply {
 impl Connection<'_> {
     /// Runs a query that may pass over millions of expired or deleted keys, or wait for other scans. A Redis client
     /// cannot ask for more time, so the query gets it unless the cluster is stalled.
-    async fn read_long<Q: ReadQuery + Clone>(&mut self, query: Q) -> Outcome<Option<Q::Reply>> {
+    async fn read_long<Q: Payload<Query> + Clone>(
+        &mut self,
+        query: Q,
+    ) -> Outcome<Option<Q::Reply>> {
         let client = self.backend.client.clone();
-        let first = client.read(query.clone(), Consistency::Linearizable);
+        let first = client.ask(query.clone(), Consistency::Linearizable);
         let result = match self.attend(first).await? {
             Err(Error::DeadlineExceeded { .. }) if !self.server.gateway.service.is_stalled() => {
                 let client = client.with_timeout(MAX_TIMEOUT);
                 // Boxed, because each connection needs memory for the largest future.
-                Box::pin(self.attend(client.read(query, Consistency::Linearizable))).await?
+                Box::pin(self.attend(client.ask(query, Consistency::Linearizable))).await?
             }
             result => result,
         };
@@ -171,14 +174,18 @@ impl Connection<'_> {
         keys: &mut Keys,
     ) -> Outcome<Option<Bytes>> {
         let reserved = self.expect(PAGE_BYTES).await?;
-        let Some(ListReply { entries, next, .. }) = self.read_long(list).await? else {
+        let typed = match kind.is_some() && self.server.gateway.service.has(Feature::ValueTypes) {
+            true => self.read_long(TypedList(list)).await?,
+            false => self.read_long(list).await?.map(TypedPage::from),
+        };
+        let Some(mut typed) = typed else {
             return Ok(None);
         };
-        let bytes = size(&entries);
+        let (bytes, next) = (size(&typed.page.entries), typed.page.next.take());
         self.link.usage.hold(Use::Results, keys.bytes + bytes);
         drop(reserved);
         let mut moved = pattern.clone();
-        let work = move || (filter(entries, &mut moved, kind.as_deref()), moved);
+        let work = move || (filter(&typed, &mut moved, kind.as_deref()), moved);
         let found;
         (found, *pattern) = match bytes <= SMALL_PAGE {
             true => work(),

@@ -22,8 +22,8 @@ use std::{
 
 use common::{
     Client, Error, Rejection,
-    protocol::{Command, Payload, Query, ReadSteps, Run, Step, StepResult},
-    types::{Comparison, Consistency, GetMany, Operation, Txn, TxnResult},
+    protocol::{Command, Payload, Query, ReadSteps, Run, Step, StepResult, TypedPut},
+    types::{Comparison, Consistency, GetMany},
 };
 use tokio::{
     sync::{Mutex, mpsc, oneshot},
@@ -187,21 +187,16 @@ pub(super) async fn store_if(
     compare: Vec<Comparison>,
     steps: &[Step],
 ) -> Result<Option<Vec<StepResult>>, Error> {
-    let then = steps.iter().filter_map(|step| match step {
-        Step::Put(put) => Some(Operation::Put(put.clone())),
+    let puts = steps.iter().filter_map(|step| match step {
+        Step::Put(put) => Some(TypedPut {
+            put: put.clone(),
+            value_type: None,
+        }),
+        Step::PutTyped(typed) => Some(typed.clone()),
         _ => None,
     });
-    let txn = Txn {
-        compare,
-        then: then.collect(),
-        otherwise: Vec::new(),
-    };
-    let reply = client.write(txn).await?;
-    let results = reply.results.into_iter().filter_map(|result| match result {
-        TxnResult::Put(reply) => Some(StepResult::Put(reply)),
-        _ => None,
-    });
-    Ok(reply.succeeded.then(|| results.collect()))
+    let replies = client.put_all(compare, puts.collect()).await?;
+    Ok(replies.map(|all| all.into_iter().map(StepResult::Put).collect()))
 }
 
 /// Returns whether steps need no log entry.

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use common::{
     Error, Rejection,
-    protocol::{Feature, Requeue, Run, Step, StepResult},
+    protocol::{Feature, Requeue, Run, Step, StepResult, TypedPut},
     types::{
         Comparison, Consistency, DescribeNamespace, Get, MAX_DELETE_BYTES, NamespaceInfo, Operator,
         Quota, Revision, Target,
@@ -285,7 +285,7 @@ impl Connection<'_> {
         if all.is_empty() && watched.keys.is_empty() {
             return Ok(Some(Vec::new()));
         }
-        let only_stores = |step: &Step| matches!(step, Step::Put(put) if put.condition.is_none() && !put.previous);
+        let only_stores = |step: &Step| matches!(step, Step::Put(put) | Step::PutTyped(TypedPut { put, .. }) if put.condition.is_none() && !put.previous);
         let bytes = steps.size(all.clone());
         let is_txn = !all_or_none.is_empty()
             && bytes + watched.bytes <= MAX_DELETE_BYTES
@@ -431,7 +431,9 @@ fn writes(namespace: &str, steps: &Steps) -> BTreeMap<Bytes, Write> {
     for (at, step) in steps[0..steps.len()].iter().enumerate() {
         let size = steps.size(at..at + 1);
         let (name, key, stored, added) = match step {
-            Step::Put(put) => (&put.namespace, &put.key, put.value.len(), 0),
+            Step::Put(put) | Step::PutTyped(TypedPut { put, .. }) => {
+                (&put.namespace, &put.key, put.value.len(), 0)
+            }
             Step::Increment(increment) => (&increment.namespace, &increment.key, 0, size),
             Step::Edit(edit) => (&edit.namespace, &edit.key, 0, size),
             Step::AddItems(add) => (&add.namespace, &add.key, 0, size),
@@ -447,6 +449,7 @@ fn writes(namespace: &str, steps: &Steps) -> BTreeMap<Bytes, Write> {
             | Step::Requeue(_)
             | Step::Dated(_)
             | Step::GetDate(_)
+            | Step::GetType(_)
             | Step::Script(_)
             | Step::Effects(_) => continue,
         };

@@ -47,6 +47,7 @@ pub(crate) fn of_reply(reply: &QueryReply) -> usize {
     let parts = match reply {
         QueryReply::Found(found) => found.entries.len(),
         QueryReply::Entries(page) => page.entries.len(),
+        QueryReply::Typed(typed) => typed.page.entries.len(),
         QueryReply::Namespaces(all) => all.len(),
         QueryReply::Leases(page) => page.leases.len(),
         QueryReply::Access(list) => list.grantees.len() + list.tokens.len(),

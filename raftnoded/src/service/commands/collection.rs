@@ -325,7 +325,7 @@ impl QueryRules for ReadSteps {
                     .check(&it.namespace, &it.key, usize::MAX)
                     .map(drop);
             }
-            let (Step::Get(get) | Step::GetDate(get)) = step else {
+            let (Step::Get(get) | Step::GetDate(get) | Step::GetType(get)) = step else {
                 return Err(invalid("a read has a step that writes"));
             };
             QueryRules::limits(get)

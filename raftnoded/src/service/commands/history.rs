@@ -2,7 +2,9 @@
 
 use common::{
     Error,
-    protocol::{HistoryQuery, PreviewDelete, PurgeHistory, Query, Revert, SetHistory, Undo},
+    protocol::{
+        HistoryQuery, PreviewDelete, PurgeHistory, Query, Revert, SetHistory, TypedList, Undo,
+    },
     types::{
         Change, MAX_HISTORY_BYTES, MAX_TTL, MIN_HISTORY_AGE, MIN_HISTORY_BYTES, OperationKind,
     },
@@ -242,7 +244,9 @@ impl QueryRules for HistoryQuery {
 pub(crate) fn past_namespace(query: &Query) -> Result<&str, Error> {
     match query {
         Query::Get(get) if get.items.is_empty() => Ok(&get.namespace),
-        Query::List(list) if list.view.is_none() => Ok(&list.namespace),
+        Query::List(list) | Query::ListTyped(TypedList(list)) if list.view.is_none() => {
+            Ok(&list.namespace)
+        }
         Query::ReadBlocks(read) if read.view.is_none() => Ok(&read.namespace),
         Query::Elements(read) if read.view.is_none() => Ok(&read.namespace),
         Query::Count(count) => Ok(&count.namespace),

@@ -2,7 +2,7 @@
 
 use common::{
     Error,
-    protocol::{Browse, Window},
+    protocol::{Browse, TypedList, Window},
     types::{CloseView, Count, Get, GetMany, GetRevision, List, OpenView, OperationKind},
 };
 
@@ -112,6 +112,28 @@ impl QueryRules for List {
     fn activity(&self) -> Label<'_> {
         let place = Place::key(&self.namespace, &self.prefix);
         Label::query(OperationKind::List, place)
+    }
+}
+
+impl QueryRules for TypedList {
+    fn limits(&self) -> Result<(), Error> {
+        self.0.limits()
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        self.0.rights(user)
+    }
+
+    fn parts(&self) -> usize {
+        self.0.parts()
+    }
+
+    fn plan(&self) -> Plan<'_> {
+        self.0.plan()
+    }
+
+    fn activity(&self) -> Label<'_> {
+        self.0.activity()
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use common::{
     Error,
-    protocol::{Dated, ExpiringWrite},
+    protocol::{Dated, ExpiringWrite, TypedPut},
     types::{Increment, Lifetime, OperationKind, Put, Touch},
 };
 
@@ -45,6 +45,28 @@ impl CommandRules for Put {
     fn activity(&self) -> Label<'_> {
         let place = Place::key(&self.namespace, &self.key);
         Label::new("put", OperationKind::Put, place)
+    }
+}
+
+impl CommandRules for TypedPut {
+    fn limits(&self, bounds: &Bounds) -> Result<usize, Error> {
+        self.put.limits(bounds)
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        self.put.rights(user)
+    }
+
+    fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
+        self.put.cost(uses)
+    }
+
+    fn audit(&self) -> Option<Audit> {
+        self.put.audit()
+    }
+
+    fn activity(&self) -> Label<'_> {
+        self.put.activity()
     }
 }
 

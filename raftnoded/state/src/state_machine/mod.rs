@@ -68,7 +68,7 @@ pub use commands::{
     bloom::read_blocks,
     browse::browse,
     expiry::{next_deadline, next_end},
-    kv::{count, get, get_live, get_many, list},
+    kv::{count, get, get_live, get_many, list, list_typed},
     lease::{describe_lease, leases},
     namespace::{created_by, describe, exists, has_dropped, namespaces},
     run::read_steps,

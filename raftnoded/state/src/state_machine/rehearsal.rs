@@ -18,8 +18,8 @@
 use bytes::Bytes;
 use common::{
     Error,
-    protocol::{Command, Effects, Run, Script, Step, StepResult, TextChange},
-    types::{List, ListReply},
+    protocol::{Command, Effects, Feature, Run, Script, Step, StepResult, TextChange, TypedPage},
+    types::List,
 };
 
 use super::{
@@ -113,10 +113,15 @@ impl Stage<'_, '_> {
         Ok(results)
     }
 
+    /// Returns whether the cluster has a feature.
+    pub fn has(&self, feature: Feature) -> bool {
+        self.applier.has(feature)
+    }
+
     /// Returns a page of keys. A missing namespace has none.
-    pub fn list(&mut self, list: &List) -> Result<Option<ListReply>, Halt> {
+    pub fn list(&mut self, list: &List) -> Result<Option<TypedPage>, Halt> {
         self.applier.store_clock();
-        let page = match kv::list(
+        let page = match kv::list_typed(
             &self.applier.batch,
             list,
             RUN_BYTES as usize,

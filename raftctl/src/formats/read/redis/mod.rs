@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use common::types::{CollectionKind, Element, Lifetime, MAX_TTL};
+use common::types::{CollectionKind, Element, Lifetime, MAX_TTL, ValueType};
 use redis::{
     Client, Connection, IntoConnectionInfo, RedisError, RedisResult, Value, cmd, from_redis_value,
     pipe,
@@ -110,6 +110,7 @@ impl Server {
                         };
                         match content {
                             Content::Value(value) => sink.item(Item {
+                                value_type: ValueType::of_string(&value),
                                 value: value.into(),
                                 ..item
                             })?,
@@ -162,6 +163,7 @@ impl Server {
                 let Some(json) = to_json(&first) else { break };
                 return sink.item(Item {
                     value: json.into(),
+                    value_type: Some(ValueType::Hash),
                     ..item
                 });
             };

@@ -108,7 +108,7 @@ impl Detail {
             return;
         }
         // The list has all of a small value.
-        if let BrowseItem::Key { entry, head } = item
+        if let BrowseItem::Key { entry, head, .. } = item
             && head.len() as u64 == entry.size
         {
             self.requested = Some(row);

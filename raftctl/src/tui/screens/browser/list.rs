@@ -44,10 +44,14 @@ pub(super) fn order(column: usize) -> Order {
 pub(super) fn summary(item: &BrowseItem) -> (&'static str, String) {
     match item {
         BrowseItem::Folder { keys, .. } => ("folder", folder_size(*keys)),
-        BrowseItem::Key { entry, head } => match (entry.collection(), &entry.bloom) {
+        BrowseItem::Key {
+            entry,
+            head,
+            value_type,
+        } => match (entry.collection(), &entry.bloom) {
             (Some(it), _) => (it.kind.as_str(), counted(it.length, "element")),
             (_, Some(filter)) => ("bloom", counted(filter.items(), "item")),
-            _ => value::summary(head, entry.size),
+            _ => value::summary(head, entry.size, *value_type),
         },
     }
 }

@@ -154,7 +154,7 @@ impl Browser {
     /// Returns the value of a key, if the page has all of it.
     pub(crate) fn short_value(&self, key: &Bytes) -> Option<&Bytes> {
         match self.pages.items().iter().find(|item| item.contains(key))? {
-            BrowseItem::Key { entry, head } if head.len() as u64 == entry.size => Some(head),
+            BrowseItem::Key { entry, head, .. } if head.len() as u64 == entry.size => Some(head),
             _ => None,
         }
     }

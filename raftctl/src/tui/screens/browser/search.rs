@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use common::{
     Client,
-    protocol::BrowseItem,
+    protocol::{BrowseItem, TypedPage},
     types::{Consistency, Entry, List, Revision},
 };
 use regex::bytes::Regex;
@@ -23,7 +23,7 @@ use super::{
 };
 use crate::tui::{
     Shared,
-    requests::{Reply, Task, read_query, reason},
+    requests::{Reply, Task, read_anywhere, reason},
     text::{counted_as, grouped},
 };
 
@@ -228,11 +228,11 @@ impl Pass {
     }
 
     /// Adds a page that was read this long after the first one.
-    fn add(&mut self, entries: Vec<Entry>, later: Duration) {
-        self.report.scanned += entries.len() as u64;
+    fn add(&mut self, typed: &TypedPage, later: Duration) {
+        self.report.scanned += typed.page.entries.len() as u64;
         let worst = self.best.get(RESULTS - 1).map(|(rank, _)| *rank);
-        for entry in entries {
-            if !self.matches(&entry) {
+        for (entry, value_type) in typed.entries() {
+            if !self.matches(entry) {
                 continue;
             }
             self.report.matched += 1;
@@ -250,7 +250,8 @@ impl Pass {
                 |it| if self.criteria.descending { !it } else { it },
             );
             if worst.is_none_or(|worst| rank < worst) {
-                self.best.push((rank, entry.into()));
+                self.best
+                    .push((rank, BrowseItem::key(entry.clone(), value_type)));
             }
         }
         // The sort is stable, so equal ranks stay in the order of their keys.
@@ -263,16 +264,22 @@ impl Pass {
         let (mut next_report, mut is_stale) = (began, false);
         while !self.report.is_complete {
             let asked = Instant::now();
+            let list = self.list.clone();
+            let read = move |client: Client, consistency| {
+                let list = list.clone();
+                async move { client.list_typed(list, None, consistency).await }
+            };
             // Without a leader, each page would wait for one.
             let page = match is_stale {
-                true => client.read(self.list.clone(), Consistency::STALE).await,
-                false => read_query(&client, self.list.clone()).await,
+                true => read(client.clone(), Consistency::STALE).await,
+                false => read_anywhere(client.clone(), read).await,
             };
             self.report.error = page.as_ref().err().map(reason);
             let pause = match page {
-                Ok(page) => {
+                Ok(typed) => {
+                    self.add(&typed, began.elapsed());
+                    let page = typed.page;
                     is_stale = page.staleness.is_some();
-                    self.add(page.entries, began.elapsed());
                     self.report.is_complete = page.next.is_none();
                     self.list.page = page.next;
                     REPORT.min(PAGE_REST * asked.elapsed())
@@ -334,7 +341,13 @@ mod tests {
             };
             let mut pass = Pass::new("n", &"k/".into(), &criteria).unwrap();
             for start in [0, 1000, 2000] {
-                pass.add((start..start + 1000).map(entry).collect(), Duration::ZERO);
+                let page = common::types::ListReply {
+                    entries: (start..start + 1000).map(entry).collect(),
+                    next: None,
+                    revision: 0,
+                    staleness: None,
+                };
+                pass.add(&page.into(), Duration::ZERO);
             }
             assert_eq!(
                 (pass.report.scanned, pass.report.matched),

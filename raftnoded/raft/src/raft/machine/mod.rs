@@ -279,6 +279,7 @@ pub(super) struct DecodedEntry {
     change: Change,
 }
 
+#[expect(clippy::large_enum_variant, reason = "nearly every entry is a command")]
 enum Change {
     Nothing,
     Command(Proposal),

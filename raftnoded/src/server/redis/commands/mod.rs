@@ -8,7 +8,10 @@ mod server;
 mod unbatched;
 
 use bytes::Bytes;
-use common::{protocol::TopicKind, types::Txn};
+use common::{
+    protocol::{Step, TopicKind},
+    types::Comparison,
+};
 
 use super::session::{Session, Transaction};
 use crate::redis::{
@@ -44,7 +47,7 @@ pub(super) enum Unbatched {
     Watch(Vec<Bytes>),
     Exec(Transaction),
     /// Replies 1 if the comparisons held, else 0.
-    Txn(Txn),
+    StoreIf(Vec<Comparison>, Vec<Step>),
     Scan(Scan),
     Keys(Pattern),
     Info(Sections),

@@ -24,7 +24,8 @@ pub(super) fn plan(session: &mut Session, command: Alone, request: Request) -> P
         Alone::FlushDb => flush(&request, vec![namespace.clone()]),
         Alone::Info => server::sections(session, request),
         Alone::Keys => Ok(Unbatched::Keys(Pattern::new(request[1].clone()))),
-        Alone::MSetNx => msetnx(namespace, &request, &session.bounds).map(Unbatched::Txn),
+        Alone::MSetNx => msetnx(namespace, &request, &session.bounds)
+            .map(|(compare, steps)| Unbatched::StoreIf(compare, steps)),
         Alone::PubSub => pubsub(session, &request),
         Alone::Scan => Scan::parse(&request).map(Unbatched::Scan),
         Alone::Subscription => Ok(subscription(&request)),

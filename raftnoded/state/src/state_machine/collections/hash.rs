@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use common::{
     protocol::{End, Feature, SetLargeHashes},
-    types::{CollectionKind, Element, Entry, Get, Lifetime, Rejection},
+    types::{CollectionKind, Element, Entry, Get, Lifetime, Rejection, ValueType},
 };
 
 use super::{
@@ -166,7 +166,8 @@ fn store(
         || (fits.is_ok() && !(has_many && is_on(&applier.batch, namespace)?))
     {
         fits?;
-        return put::keep(applier, namespace, key, json.into(), Content::Value).map(drop);
+        let content = Content::Value(Some(ValueType::Hash));
+        return put::keep(applier, namespace, key, json.into(), content).map(drop);
     }
     metered(applier, |applier, meter| {
         let mut hash = Writer::replacing(applier, target(meter, namespace, key))?;

@@ -8,7 +8,10 @@ use common::protocol::{Browse, BrowseItem, BrowsePage, Window};
 use super::{kv::live, namespace};
 use crate::{
     engine::Reader,
-    state_machine::{KeyRange, StoreError, applied, layout::keys::NamespaceId},
+    state_machine::{
+        KeyRange, StoreError, applied,
+        layout::{entry::Found, keys::NamespaceId},
+    },
 };
 
 /// A folder with up to this many keys is counted, which costs about as much as a seek.
@@ -81,6 +84,10 @@ impl Tree<'_> {
         }))
     }
 
+    fn item(&self, key: Bytes, found: &Found) -> BrowseItem {
+        BrowseItem::key(found.entry(key, false, self.now), found.head.value_type)
+    }
+
     fn folder_of(&self, key: &Bytes) -> Option<Bytes> {
         let end = (self.shared?..key.len()).find(|at| Browse::SEPARATORS.contains(&key[*at]))?;
         Some(key.slice(..=end))
@@ -114,7 +121,7 @@ impl Tree<'_> {
                 keys += 1;
             }
             let Some(prefix) = folder.filter(|_| keys > 1) else {
-                items.push(found.entry(key, false, self.now).into());
+                items.push(self.item(key, &found));
                 continue;
             };
             if keys > most {
@@ -136,7 +143,7 @@ impl Tree<'_> {
         for key in keys.iter().filter(|key| self.range.contains(key)) {
             for found in live(self.reader, self.id, key.into(), false)? {
                 let (key, found) = found?;
-                side.items.push(found.entry(key, false, self.now).into());
+                side.items.push(self.item(key, &found));
             }
         }
         Ok(side)

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use common::{
     HyperLogLog,
-    types::{Edit, EditReply, Rejection, Rename, RenameReply, ValueChange},
+    types::{Edit, EditReply, Rejection, Rename, RenameReply, ValueChange, ValueType},
 };
 
 use super::{
@@ -48,7 +48,7 @@ pub(crate) fn edit(applier: &mut Applier<'_>, edit: &Edit) -> Result<EditReply, 
         } if fields.is_empty() => rewrite(applier, edit, |applier, old| {
             let json = hash::parse(applier, namespace, key, old)?.to_json();
             check_size(json.len() as u64, old.map_or(0, <[u8]>::len) as u64, limit)?;
-            Ok((Some((json, Content::Value)), 0))
+            Ok((Some((json, Content::Value(Some(ValueType::Hash)))), 0))
         }),
         ValueChange::SetFields { fields, only_new } => {
             hash::change(applier, namespace, key, |hash| {
@@ -169,7 +169,8 @@ fn splice(old: Option<&[u8]>, offset: u64, bytes: &[u8], limit: u64) -> Result<E
     value.resize(old.len().max(end), 0);
     value[end - bytes.len()..end].copy_from_slice(bytes);
     let length = signed(value.len());
-    Ok((Some((value, Content::Value)), length))
+    let content = Content::Value(ValueType::of_string(&value));
+    Ok((Some((value, content)), length))
 }
 
 /// Rejects a value that is too large, unless it was as large before.

@@ -26,7 +26,8 @@ pub(crate) fn add(applier: &mut Applier<'_>, add: &AddFloat) -> Result<Bytes, St
     let found = entry::shown(applier, namespace, key)?;
     let old = found.as_ref().map(|it| it.value(namespace, key));
     let sum = sum(old.transpose()?, &add.by)?;
-    put::keep(applier, namespace, key, sum.clone(), Content::Value).map(|_| sum)
+    let content = Content::Value(found.and_then(|it| it.head.value_type));
+    put::keep(applier, namespace, key, sum.clone(), content).map(|_| sum)
 }
 
 fn sum(old: Option<&[u8]>, by: &[u8]) -> Result<Bytes, Fault> {

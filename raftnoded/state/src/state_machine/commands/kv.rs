@@ -3,7 +3,10 @@
 use std::ops::Bound::{Excluded, Unbounded};
 
 use bytes::Bytes;
-use common::types::{Count, Entry, Get, List, ListReply, MAX_GET_KEYS, Rejection};
+use common::{
+    protocol::TypedPage,
+    types::{Count, Entry, Get, List, ListReply, MAX_GET_KEYS, Rejection},
+};
 
 use super::namespace;
 use crate::{
@@ -127,11 +130,20 @@ pub fn list(
     max_bytes: usize,
     now: u64,
 ) -> Result<ListReply, StoreError> {
+    Ok(list_typed(reader, list, max_bytes, now)?.page)
+}
+
+/// Like [`list`], with the types of the values.
+pub fn list_typed(
+    reader: &dyn Reader,
+    list: &List,
+    max_bytes: usize,
+    now: u64,
+) -> Result<TypedPage, StoreError> {
     let id = namespace::require(reader, &list.namespace)?.id;
     let found = live(reader, id, remaining(list)?, list.reverse)?;
-    let entries = found.map(|it| it.map(|(key, found)| found.entry(key, list.keys_only, now)));
     let revision = applied(reader)?.map_or(0, |position| position.index);
-    page(list, entries, max_bytes, revision)
+    page(list, found, max_bytes, revision, now)
 }
 
 /// Returns the keys of a range that have not expired, with their records.
@@ -162,21 +174,24 @@ pub(crate) fn page_limit(list: &List) -> usize {
     }
 }
 
-/// Returns the first entries as a page.
+/// Returns the first keys as a page, with their TTLs from `now` on.
 pub fn page(
     list: &List,
-    entries: impl Iterator<Item = Result<Entry, StoreError>>,
+    keys: impl Iterator<Item = Result<(Bytes, Found), StoreError>>,
     max_bytes: usize,
     revision: u64,
-) -> Result<ListReply, StoreError> {
+    now: u64,
+) -> Result<TypedPage, StoreError> {
     let mut reply = ListReply {
         entries: Vec::new(),
         next: None,
         revision,
         staleness: None,
     };
-    let mut bytes = 0;
-    for entry in entries {
+    let (mut types, mut bytes) = (Vec::new(), 0);
+    for found in keys {
+        let value_type = found.as_ref().ok().and_then(|(_, it)| it.head.value_type);
+        let entry = found.map(|(key, found)| found.entry(key, list.keys_only, now));
         bytes += entry.as_ref().map_or(0, |it| {
             let layers = it.bloom.as_ref().map_or(0, |it| size_of_val(&*it.layers));
             it.key.len() + it.value.len() + layers
@@ -189,8 +204,9 @@ pub fn page(
             break;
         }
         reply.entries.push(entry?);
+        types.push(value_type);
     }
-    Ok(reply)
+    Ok(TypedPage { page: reply, types })
 }
 
 /// Counts keys. Without a prefix, the cost is constant.

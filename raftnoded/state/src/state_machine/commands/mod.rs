@@ -25,6 +25,7 @@ use super::{Applier, StoreError, collections, erase, history, level, retry};
 pub(super) fn run(applier: &mut Applier<'_>, command: &Command) -> Result<Outcome, StoreError> {
     Ok(match command {
         Command::Put(put) => Outcome::Put(put::put(applier, put)?),
+        Command::PutTyped(typed) => Outcome::Put(put::typed(applier, typed, None)?),
         Command::Delete(delete) => Outcome::Deleted(delete::delete(applier, delete)?),
         Command::DeletePrefix(delete) => delete::start_prefix(applier, delete)?,
         Command::Touch(touch) => Outcome::Touched(put::touch(applier, touch)?),

@@ -3,9 +3,10 @@
 //! All checks come before the first write.
 
 use bytes::Bytes;
+use common::protocol::{Feature, TypedPut};
 use common::types::{
     EventKind, Increment, IncrementReply, Lifetime, NamespaceSettings, Put, PutReply, Rejection,
-    Touch, TouchReply, TouchWhen,
+    Touch, TouchReply, TouchWhen, ValueType,
 };
 
 use super::{expiry, lease, namespace, parts};
@@ -26,9 +27,9 @@ use crate::{
 /// The content of a write.
 #[derive(Clone, Copy)]
 pub enum Content {
-    Value,
+    Value(Option<ValueType>),
     /// A value from the history. Its undo has passed the quotas as a whole.
-    Restored,
+    Restored(Option<ValueType>),
     /// A value that changes too often for a copy of it in each event, or in the history.
     HyperLogLog,
     /// The record of a Bloom filter or collection, which stands for its [`parts`].
@@ -41,7 +42,16 @@ pub enum Content {
 }
 
 pub(crate) fn put(applier: &mut Applier<'_>, put: &Put) -> Result<PutReply, StoreError> {
-    store(applier, put, Content::Value, None)
+    store(applier, put, Content::Value(None), None)
+}
+
+/// Stores a value with its type. A `life` replaces the lifetime in the command.
+pub(crate) fn typed(
+    applier: &mut Applier<'_>,
+    typed: &TypedPut,
+    life: Option<Life>,
+) -> Result<PutReply, StoreError> {
+    store(applier, &typed.put, Content::Value(typed.value_type), life)
 }
 
 /// Replaces a value. The key keeps its expiry.
@@ -59,7 +69,7 @@ pub(crate) fn keep(
     store(applier, &put, content, None)
 }
 
-/// Stores the value of another entry, with its expiry.
+/// Stores the value of another entry, with its type and its expiry.
 pub(crate) fn moved(
     applier: &mut Applier<'_>,
     namespace: &str,
@@ -72,7 +82,11 @@ pub(crate) fn moved(
     let largest = if from.collection().is_some() { 0 } else { size };
     let content = from
         .parts_id()
-        .map_or(Content::Value, |id| Content::Parts { id, size, largest });
+        .map_or(Content::Value(from.head.value_type), |id| Content::Parts {
+            id,
+            size,
+            largest,
+        });
     store(applier, &put, content, Some(from.head.life))
 }
 
@@ -107,10 +121,16 @@ pub(crate) fn store(
     let length = put.value.len() as u64;
     let (sketch, parts_id, largest) = match content {
         Content::Parts { id, size, largest } => (Some(size), Some(id), largest),
-        Content::Value | Content::Restored | Content::HyperLogLog => (None, None, length),
+        Content::Value(_) | Content::Restored(_) | Content::HyperLogLog => (None, None, length),
+    };
+    let value_type = match content {
+        Content::Value(it) | Content::Restored(it) => {
+            it.filter(|_| applier.has(Feature::ValueTypes))
+        }
+        Content::HyperLogLog | Content::Parts { .. } => None,
     };
     let size = sketch.unwrap_or(length);
-    if !matches!(content, Content::Restored) {
+    if !matches!(content, Content::Restored(_)) {
         quota::check(applier, put, (size, largest), &space, found.as_ref())?;
     }
     let mut previous = None;
@@ -124,6 +144,7 @@ pub(crate) fn store(
         version: live.map_or(0, |found| found.head.version) + 1,
         life,
         sketch,
+        value_type,
     };
     if namespace_created {
         namespace::start(applier, name, &space);
@@ -153,7 +174,7 @@ pub(crate) fn store(
         None => None,
     };
     match content {
-        Content::Value | Content::Restored => {
+        Content::Value(_) | Content::Restored(_) => {
             applier.record(space.id, EventKind::Put, &encoded, replaced.as_ref())?;
             applier.emit(EventKind::Put, name, encoded, Some(stored), replaced);
         }
@@ -286,7 +307,8 @@ pub(crate) fn increment(
         by,
         lifetime,
     } = increment;
-    let current = match entry::shown(applier, namespace, key)? {
+    let found = entry::shown(applier, namespace, key)?;
+    let current = match &found {
         None => 0,
         Some(found) => {
             number(found.value(namespace, key)?).ok_or_else(|| Rejection::NotAnInteger {
@@ -302,7 +324,8 @@ pub(crate) fn increment(
         lifetime: *lifetime,
         ..Put::new(namespace, key.clone(), value.to_string())
     };
-    let stored = put(applier, &sum)?;
+    let value_type = found.and_then(|it| it.head.value_type);
+    let stored = store(applier, &sum, Content::Value(value_type), None)?;
     Ok(IncrementReply {
         revision: stored.revision,
         version: stored.version,

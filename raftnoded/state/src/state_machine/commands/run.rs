@@ -144,6 +144,7 @@ fn attempt(applier: &mut Applier<'_>, step: &Step) -> Result<StepResult, StoreEr
             StepResult::Entry(answer.transpose()?)
         }
         Step::Put(put) => StepResult::Put(put::put(applier, put)?),
+        Step::PutTyped(typed) => StepResult::Put(put::typed(applier, typed, None)?),
         Step::Delete(delete) => StepResult::Deleted(delete::delete(applier, delete)?),
         Step::Touch(touch) => StepResult::Touched(put::touch(applier, touch)?),
         Step::Increment(add) => StepResult::Incremented(put::increment(applier, add)?),
@@ -162,9 +163,7 @@ fn attempt(applier: &mut Applier<'_>, step: &Step) -> Result<StepResult, StoreEr
         Step::Dated(dated) => {
             let life = Some(Life::Date(dated.date));
             match &dated.write {
-                ExpiringWrite::Put(put) => {
-                    StepResult::Put(put::store(applier, put, put::Content::Value, life)?)
-                }
+                ExpiringWrite::Put(typed) => StepResult::Put(put::typed(applier, typed, life)?),
                 ExpiringWrite::Touch(touch) => {
                     StepResult::Touched(put::touch_with(applier, touch, life)?)
                 }
@@ -174,6 +173,10 @@ fn attempt(applier: &mut Applier<'_>, step: &Step) -> Result<StepResult, StoreEr
         Step::GetDate(get) => {
             let found = entry::shown(applier, &get.namespace, &get.key)?;
             StepResult::Date(found.and_then(|it| it.date()))
+        }
+        Step::GetType(get) => {
+            let found = entry::shown(applier, &get.namespace, &get.key)?;
+            StepResult::Type(found.and_then(|it| it.head.value_type))
         }
         Step::Publish(message) => {
             applier.cost.add(message.content.len() as u64);
@@ -238,12 +241,15 @@ fn read(state: State<'_>, step: &Step, now: u64) -> Result<StepResult, StoreErro
     if let Step::Lookup(lookup) = step {
         return collections::look_up(state, lookup);
     }
-    let (Step::Get(get) | Step::GetDate(get)) = step else {
+    let (Step::Get(get) | Step::GetDate(get) | Step::GetType(get)) = step else {
         return Err(Fault::Unsupported.into());
     };
     let found = state.find(&get.namespace, &get.key)?;
     if let Step::GetDate(_) = step {
         return Ok(StepResult::Date(found.and_then(|it| it.date())));
+    }
+    if let Step::GetType(_) = step {
+        return Ok(StepResult::Type(found.and_then(|it| it.head.value_type)));
     }
     let entry: Option<Result<_, EngineError>> = found.map(|it| it.answer(state.reader, get, now));
     Ok(StepResult::Entry(entry.transpose()?))

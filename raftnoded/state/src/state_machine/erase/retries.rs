@@ -4,7 +4,7 @@ use std::iter;
 
 use bytes::Bytes;
 use common::{
-    protocol::{Command, ExpiringWrite, Lookup, Mutation, Outcome, Step},
+    protocol::{Command, ExpiringWrite, Lookup, Mutation, Outcome, Step, TypedPut},
     types::Operation,
 };
 
@@ -53,7 +53,9 @@ fn named<'a>(namespace: &'a str, keys: impl IntoIterator<Item = &'a Bytes>) -> S
 )]
 fn source(command: &Command, has_succeeded: bool, result: usize) -> Source<'_> {
     match command {
-        Command::Put(put) => named(&put.namespace, [&put.key]),
+        Command::Put(put) | Command::PutTyped(TypedPut { put, .. }) => {
+            named(&put.namespace, [&put.key])
+        }
         Command::Delete(delete) => named(&delete.namespace, &delete.keys),
         Command::Txn(txn) => {
             let branch = if has_succeeded {
@@ -80,10 +82,10 @@ fn source(command: &Command, has_succeeded: bool, result: usize) -> Source<'_> {
 fn source_of_step(step: &Step) -> Source<'_> {
     match step {
         Step::Get(get) => named(&get.namespace, [&get.key]),
-        Step::Put(put) => named(&put.namespace, [&put.key]),
+        Step::Put(put) | Step::PutTyped(TypedPut { put, .. }) => named(&put.namespace, [&put.key]),
         Step::Delete(delete) => named(&delete.namespace, &delete.keys),
         Step::Dated(dated) => match &dated.write {
-            ExpiringWrite::Put(put) => named(&put.namespace, [&put.key]),
+            ExpiringWrite::Put(TypedPut { put, .. }) => named(&put.namespace, [&put.key]),
             _ => None,
         },
         Step::Lookup(on) => match &on.operation {

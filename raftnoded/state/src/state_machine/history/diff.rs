@@ -197,17 +197,20 @@ fn compare(
         if !entry.lacks_value {
             entry.value = stored.slice_ref(value);
         }
-        Ok::<_, EngineError>(entry)
+        Ok::<_, EngineError>((entry, head.value_type))
     };
-    let mut difference = Difference::default();
-    (difference.before, difference.after) =
-        (before.map(side).transpose()?, after.map(side).transpose()?);
-    let is_equal = match (&difference.before, &difference.after) {
-        (Some(one), Some(other)) => {
-            !one.lacks_value && !other.lacks_value && one.value == other.value
+    let (before, after) = (before.map(side).transpose()?, after.map(side).transpose()?);
+    let is_equal = match (&before, &after) {
+        (Some((one, one_type)), Some((other, other_type))) => {
+            !one.lacks_value
+                && !other.lacks_value
+                && one.value == other.value
+                && one_type == other_type
         }
         (one, other) => one == other,
     };
+    let mut difference = Difference::default();
+    (difference.before, difference.after) = (before.map(|it| it.0), after.map(|it| it.0));
     if !with_values {
         let sides = difference.before.iter_mut().chain(&mut difference.after);
         sides.for_each(|side| side.value = Bytes::new());

@@ -5,10 +5,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use common::{
     Error,
-    types::{
-        BloomBlock, Count, ElementPage, Entry, Get, List, ListReply, Moment, ReadBlocks,
-        ReadElements,
-    },
+    protocol::TypedPage,
+    types::{BloomBlock, Count, ElementPage, Entry, Get, List, Moment, ReadBlocks, ReadElements},
 };
 
 use super::log::{CONTINUE, Change, Log, Old, STOP};
@@ -172,18 +170,18 @@ impl<'a> Past<'a> {
         Ok(keys.saturating_sub(written))
     }
 
-    /// Returns a page, like [`kv::list`].
+    /// Returns a page, like [`kv::list_typed`].
     ///
     /// # Errors
     /// [`Error::ValueNotKept`], or the token is from another listing.
-    pub fn list(&self, list: &List, max_bytes: usize, now: u64) -> Result<ListReply, StoreError> {
+    pub fn list(&self, list: &List, max_bytes: usize, now: u64) -> Result<TypedPage, StoreError> {
         let (reader, id) = (self.log.reader, self.log.space.id);
         let range = kv::remaining(list)?;
         let earlier = self.first_replaced(range, list)?;
         let mut values = Values::new(&self.log, earlier.iter().map(|(key, old)| (&key[..], *old)))?;
         let mut earlier = earlier.into_iter().peekable();
         let mut current = scan(reader, keys::entries(id, range), list.reverse).peekable();
-        let mut next = || -> Result<Option<Entry>, StoreError> {
+        let mut next = || -> Result<Option<(Bytes, Found)>, StoreError> {
             loop {
                 let is_first = |(key, _): &(Vec<u8>, Old)| match current.peek() {
                     Some(Ok((place, _))) => (key[..] < place[Key::ENTRY_PREFIX..]) != list.reverse,
@@ -203,11 +201,11 @@ impl<'a> Past<'a> {
                     return Ok(None);
                 };
                 let found = self.read(&key, stored, list.keys_only)?;
-                return Ok(Some(found.entry(key, list.keys_only, now)));
+                return Ok(Some((key, found)));
             }
         };
-        let entries = std::iter::from_fn(|| next().transpose());
-        kv::page(list, entries, max_bytes, self.revision)
+        let keys = std::iter::from_fn(|| next().transpose());
+        kv::page(list, keys, max_bytes, self.revision, now)
     }
 
     /// Returns the replaced entries of this state in the order of a listing: one more than fit in a page.

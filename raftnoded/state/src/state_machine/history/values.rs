@@ -98,9 +98,17 @@ impl<'a> Values<'a> {
         }
         let (head, _) = record::decode_entry(place, &stored)?;
         match record::decode_entry(place, &holder)? {
-            (EntryHead { sketch: None, .. }, value) => Ok(record::encode_entry(
+            (
+                EntryHead {
+                    sketch: None,
+                    value_type,
+                    ..
+                },
+                value,
+            ) => Ok(record::encode_entry(
                 &EntryHead {
                     sketch: None,
+                    value_type,
                     ..head
                 },
                 value,

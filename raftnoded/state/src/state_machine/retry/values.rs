@@ -108,7 +108,8 @@ impl<'a> Values<'a> {
             | StepResult::Published
             | StepResult::Failed(_)
             | StepResult::Requeued
-            | StepResult::Date(_) => {}
+            | StepResult::Date(_)
+            | StepResult::Type(_) => {}
         }
     }
 

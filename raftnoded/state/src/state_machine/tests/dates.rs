@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use common::protocol::{Dated, ExpiringWrite};
+use common::protocol::{Dated, ExpiringWrite, TypedPut};
 use proptest::prelude::*;
 
 use super::*;
 
 fn put_until(key: u8, date: u64) -> Work {
-    let write = ExpiringWrite::Put(Put::new(DEFAULT_NAMESPACE, vec![key], "v"));
+    let write = ExpiringWrite::Put(TypedPut {
+        put: Put::new(DEFAULT_NAMESPACE, vec![key], "v"),
+        value_type: None,
+    });
     work(Command::Run(Run {
         steps: vec![Step::Dated(Box::new(Dated { date, write }))],
         ..Run::default()

@@ -50,7 +50,7 @@ fn keys_fold_alike_from_every_place_on_every_engine() {
 
         let middle = page(&store, "u:", Window::Around("u:249".into()));
         assert_eq!((middle.items.len(), middle.more), (400, (true, true)));
-        let BrowseItem::Key { entry, head } = &middle.items[0] else {
+        let BrowseItem::Key { entry, head, .. } = &middle.items[0] else {
             panic!("{middle:?}");
         };
         assert_eq!(entry.key, "u:049");

@@ -348,7 +348,11 @@ fn a_bloom_filter_has_a_past_but_no_past_blocks() {
     let error = Error::from(at(2).read_blocks(&read, 1 << 20).unwrap_err());
     assert!(matches!(error, Error::ValueNotKept { revision: 2, .. }));
     assert!(
-        at(2).list(&List::default(), 1 << 20, 0).unwrap().entries[0]
+        at(2)
+            .list(&List::default(), 1 << 20, 0)
+            .unwrap()
+            .page
+            .entries[0]
             .bloom
             .is_some()
     );

@@ -28,7 +28,7 @@ pub(super) fn revert(prefix: &'static str, changes: Reverted) -> Revert {
     }
 }
 
-fn undo(prefix: &'static str, revision: u64) -> Command {
+pub(super) fn undo(prefix: &'static str, revision: u64) -> Command {
     Command::Revert(revert(prefix, Reverted::Revision(revision)))
 }
 
@@ -88,7 +88,7 @@ impl Store {
     }
 
     /// Returns the revision of the job.
-    fn run_job(&mut self, command: Command) -> u64 {
+    pub(super) fn run_job(&mut self, command: Command) -> u64 {
         let job = self.start_job(command);
         self.finish_job(job).unwrap();
         job
@@ -136,7 +136,7 @@ impl Store {
     }
 }
 
-fn at_level(level: FeatureLevel) -> Store {
+pub(super) fn at_level(level: FeatureLevel) -> Store {
     let mut store = Store::new(TestEngine::memory());
     store.apply(&[raise(level)]);
     store

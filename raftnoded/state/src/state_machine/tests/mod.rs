@@ -23,6 +23,7 @@ mod rehearsal;
 mod released;
 mod schedule;
 mod snapshot;
+mod value_types;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -212,7 +212,12 @@ pub fn undo(applier: &mut Applier<'_>, undo: &Undo) -> Result<UndoReply, StoreEr
             let stored = replaced.read(&applier.batch, old)?;
             let (head, value) = record::decode_entry(Key::Entry(id, &key), stored)?;
             let put = Put::new(name, key, Bytes::copy_from_slice(value));
-            put::store(applier, &put, Content::Value, Some(head.life))?;
+            put::store(
+                applier,
+                &put,
+                Content::Value(head.value_type),
+                Some(head.life),
+            )?;
         }
         Ok(())
     })?;

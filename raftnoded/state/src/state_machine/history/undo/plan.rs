@@ -212,6 +212,7 @@ impl Planner<'_> {
                         Before::Entry(
                             EntryHead {
                                 sketch: None,
+                                value_type: found.head.value_type,
                                 ..head
                             },
                             found.stored_value(),
@@ -272,6 +273,7 @@ impl Planner<'_> {
                 let is_same = |it: &Found| {
                     head.sketch.or(it.head.sketch).is_none()
                         && it.head.life == head.life
+                        && it.head.value_type == head.value_type
                         && it.stored_value() == value
                 };
                 if is_to_moment && current.is_some_and(is_same) {

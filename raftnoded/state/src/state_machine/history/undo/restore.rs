@@ -176,7 +176,12 @@ pub(crate) fn apply(
             life = Life::Until(applier.clock);
         }
         let put = Put::new(name, key.clone(), Bytes::copy_from_slice(value));
-        put::store(applier, &put, Content::Restored, Some(life))?;
+        put::store(
+            applier,
+            &put,
+            Content::Restored(head.value_type),
+            Some(life),
+        )?;
     }
     Ok(steps.into_iter().map(|step| step.place).collect())
 }

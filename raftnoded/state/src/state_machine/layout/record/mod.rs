@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::{
     token::TokenHash,
-    types::{Grant, NamespaceSettings},
+    types::{Grant, NamespaceSettings, ValueType},
 };
 use postcard::ser_flavors::Size;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -23,6 +23,13 @@ const FORM_SKETCH: u8 = 2;
 
 /// A [`reference()`]: the fields of a sketch, then a revision.
 const FORM_REFERENCE: u8 = 3;
+
+/// An entry with a value adds one of these to its form, so a type takes no space.
+const TYPE_BITS: [(u8, ValueType); 3] = [
+    (0x10, ValueType::Text),
+    (0x20, ValueType::Json),
+    (0x30, ValueType::Hash),
+];
 
 /// A namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +52,8 @@ pub struct EntryHead {
     pub life: Life,
     /// The size of a sketch or collection, if its content is not shown as a value.
     pub sketch: Option<u64>,
+    /// The type of the value. It is stored only together with the value.
+    pub value_type: Option<ValueType>,
 }
 
 impl EntryHead {
@@ -167,10 +176,12 @@ pub(crate) fn find<T: DeserializeOwned>(
 /// Encodes an entry: its head, then its value.
 pub fn encode_entry(head: &EntryHead, value: &[u8]) -> Slice {
     let numbers = (head.create_revision, head.revision, head.version);
+    let bits = TYPE_BITS.iter().find(|it| Some(it.1) == head.value_type);
+    let bits = bits.map_or(0, |it| it.0);
     match (head.sketch, head.life) {
         (Some(size), life) => with_tail(FORM_SKETCH, &(numbers, life, size), value),
-        (None, Life::Forever) => with_tail(FORM, &numbers, value),
-        (None, life) => with_tail(FORM_EXPIRING, &(numbers, life), value),
+        (None, Life::Forever) => with_tail(FORM | bits, &numbers, value),
+        (None, life) => with_tail(FORM_EXPIRING | bits, &(numbers, life), value),
     }
 }
 
@@ -179,23 +190,24 @@ pub fn decode_entry<'a>(
     key: Key<'_>,
     bytes: &'a [u8],
 ) -> Result<(EntryHead, &'a [u8]), EngineError> {
+    let Some((&first, body)) = bytes.split_first() else {
+        return Err(corrupt(key, "it is empty"));
+    };
+    let typed = TYPE_BITS.iter().find(|it| it.0 == first & !FORM_EXPIRING);
+    let (form, value_type) = typed.map_or((first, None), |&(bits, it)| (first ^ bits, Some(it)));
     let mut sketch = None;
-    let ((numbers, life), value) = match bytes.split_first() {
-        Some((&FORM_EXPIRING, body)) => take(key, body)?,
-        Some((&FORM_SKETCH, body)) => {
-            let ((numbers, life, size), value) = take(key, body)?;
+    let ((numbers, life), value) = match form {
+        FORM => take(key, body).map(|(numbers, value)| ((numbers, Life::Forever), value))?,
+        FORM_EXPIRING => take(key, body)?,
+        FORM_SKETCH | FORM_REFERENCE => {
+            let ((numbers, life, size), rest) = take(key, body)?;
             sketch = Some(size);
-            ((numbers, life), value)
+            (
+                (numbers, life),
+                if form == FORM_SKETCH { rest } else { &[] },
+            )
         }
-        Some((&FORM_REFERENCE, body)) => {
-            let ((numbers, life, size), _) = take(key, body)?;
-            sketch = Some(size);
-            ((numbers, life), &[][..])
-        }
-        _ => {
-            let (numbers, value) = split(key, bytes)?;
-            ((numbers, Life::Forever), value)
-        }
+        _ => return Err(corrupt(key, format!("form {form} is unknown"))),
     };
     let (create_revision, revision, version) = numbers;
     let head = EntryHead {
@@ -204,6 +216,7 @@ pub fn decode_entry<'a>(
         version,
         life,
         sketch,
+        value_type,
     };
     Ok((head, value))
 }

@@ -3,9 +3,11 @@ use super::*;
 #[test]
 fn entries_round_trip_whatever_their_length() {
     let lives = [Life::Forever, Life::Until(u64::MAX), Life::Lease(u64::MAX)];
-    for (life, sketch) in lives
+    let typed = TYPE_BITS.map(|(_, it)| (None, Some(it)));
+    let contents = [&[(None, None), (Some(u64::MAX), None)], &typed[..]].concat();
+    for (life, &(sketch, value_type)) in lives
         .into_iter()
-        .flat_map(|it| [(it, None), (it, Some(u64::MAX))])
+        .flat_map(|life| contents.iter().map(move |it| (life, it)))
     {
         for length in [0, 1, 50, 200, 255, 256, 257, 10_000] {
             let head = EntryHead {
@@ -14,6 +16,7 @@ fn entries_round_trip_whatever_their_length() {
                 version: u64::MAX,
                 life,
                 sketch,
+                value_type,
             };
             let value = vec![7; length];
             let stored = encode_entry(&head, &value);

@@ -247,7 +247,7 @@ impl Game {
             keys_only: true,
             ..List::default()
         };
-        let before = past.list(&all, usize::MAX, now).unwrap().entries;
+        let before = past.list(&all, usize::MAX, now).unwrap().page.entries;
         let (mut then, mut puts) = (Vec::new(), Vec::new());
         for (key, event) in first {
             let old = before.iter().find(|entry| entry.key == key);
@@ -393,7 +393,7 @@ impl Game {
             expected.iter_mut().for_each(|entry| entry.value.clear());
         }
         loop {
-            let page = past.list(&list, max_bytes, 0).unwrap();
+            let page = past.list(&list, max_bytes, 0).unwrap().page;
             found.extend(page.entries.into_iter().map(plain));
             list.page = page.next;
             if list.page.is_none() {

@@ -443,7 +443,7 @@ impl Game {
                 ..List::default()
             };
             assert_eq!(
-                past.list(&list, usize::MAX, 0).unwrap().entries[0].value,
+                past.list(&list, usize::MAX, 0).unwrap().page.entries[0].value,
                 value
             );
             let next = later.iter().find(|(it, _)| it.key() == key.as_bytes());

@@ -1,0 +1,142 @@
+//! Values keep their types across protocols, edits, exports and backups.
+
+use std::io::Write;
+
+use serde_json::{Value, json};
+
+use super::data::editor;
+use crate::{
+    compatibility::levels::found_at_level,
+    harness::{
+        cluster::{Cluster, daemon, finish},
+        resp::Client,
+        wire::connect,
+    },
+};
+
+/// Sends a message of the Python package, and returns the `data` of the reply.
+fn original(cluster: &Cluster, message: &Value) -> Value {
+    let mut socket = connect(cluster.address(0));
+    socket
+        .write_all(message.to_string().as_bytes())
+        .expect("message");
+    let reply: Value = serde_json::from_reader(socket).expect("reply");
+    reply["data"].clone()
+}
+
+fn put(cluster: &Cluster, key: &str, value: &Value) -> Value {
+    original(cluster, &json!({"type": "put", "key": key, "value": value}))
+}
+
+fn get(cluster: &Cluster, namespace: &str, key: &str) -> Value {
+    let message = json!({"type": "get", "namespace": namespace, "key": key});
+    original(cluster, &message)["value"].clone()
+}
+
+/// Each way to store a string in Redis, and a hash.
+const WRITES: &str = "SET s:1 {}; SET s:2 {} KEEPTTL; SET s:3 {} EXAT $DATE; SETEX s:4 999 {}; SETNX s:5 {}; \
+    GETSET s:6 {}; MSET s:7 {} other 1; MSETNX s:8 {}; SET s:9 {; APPEND s:9 }; \
+    EVAL redis.call('set','s:0','{}') 0; HSET s:hash a b";
+
+fn write_with_redis(cluster: &Cluster) -> Client {
+    let mut redis = Client::connect(cluster.address(0));
+    let tomorrow = std::time::UNIX_EPOCH.elapsed().expect("date").as_secs() + 86_400;
+    assert_eq!(
+        redis.run(&WRITES.replace("$DATE", &tomorrow.to_string())),
+        "OK; OK; OK; OK; 1; nil; OK; 1; OK; 2; nil; 1"
+    );
+    redis
+}
+
+#[tokio::test]
+async fn types_survive_an_export_and_a_backup() {
+    let cluster = Cluster::single(&[]).await;
+    let raftctl = cluster.raftctl(0);
+    let values = json!({"null": null, "no": false, "number": 1.5, "digits": "5", "text": "[1]", "list": [1]});
+    let values = values.as_object().expect("object");
+    for (key, value) in values {
+        assert_eq!(put(&cluster, key, value), true);
+    }
+    let mut redis = write_with_redis(&cluster);
+    raftctl.run(&["get", "default", "null"]).prints("null");
+    assert_eq!(redis.run("GET no; GET s:hash"), r#"false; {"a":"b"}"#);
+
+    let file = cluster.directory().join("backup.snap");
+    let file = file.to_str().expect("path in UTF-8");
+    assert_eq!(raftctl.run(&["snapshot", "save", file]).code, 0);
+    let extract = ["extract", file, "--namespace", "default"];
+    for (namespace, export) in [
+        ("exported", raftctl.run(&["export", "default"])),
+        ("past", raftctl.run(&["export", "default", "--at", "0s"])),
+        ("extracted", finish(daemon().args(extract), None)),
+    ] {
+        let imported = raftctl.run_with_input(&export.stdout, &["-q", "import", namespace]);
+        assert_eq!(imported.code, 0, "{export:?} {imported:?}");
+    }
+    for namespace in ["default", "exported", "past", "extracted"] {
+        for (key, value) in values {
+            assert_eq!(get(&cluster, namespace, key), *value, "{namespace}");
+        }
+        assert_eq!(redis.run(&format!("SELECT {namespace}")), "OK");
+        assert_eq!(redis.run("TYPE s:1; TYPE s:hash"), "string; hash");
+        let scans = "SCAN 0 COUNT 99 TYPE hash; EVAL return(redis.call('scan',0,'count',99,'type','hash')) 0";
+        assert_eq!(
+            redis.run(scans),
+            "[0 [s:hash]]; [0 [s:hash]]",
+            "{namespace}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn put_names_a_type_and_an_edit_keeps_it() {
+    let cluster = Cluster::single(&[]).await;
+    let raftctl = cluster.raftctl(0);
+    let put = |value| raftctl.run(&["-q", "put", "default", "k", value, "--type", "json"]);
+    let refused = put("no");
+    assert!(refused.stderr.contains("not valid JSON"), "{refused:?}");
+    put("false").prints("");
+    assert_eq!(get(&cluster, "default", "k"), false);
+    let edit = |text: &str| {
+        let script = editor(
+            &cluster.directory().join("editor"),
+            &format!("echo {text} > $1"),
+        );
+        let mut command = raftctl.command();
+        command
+            .env("EDITOR", script)
+            .env("TMPDIR", cluster.directory());
+        finish(command.args(["-q", "edit", "default", "k"]), None)
+    };
+    edit("true").prints("");
+    assert_eq!(get(&cluster, "default", "k"), true);
+    let warning = "warning: the text is not valid JSON, so the key loses the type json\n";
+    edit("yes").is(0, "", warning);
+    assert_eq!(get(&cluster, "default", "k"), "yes");
+}
+
+#[tokio::test]
+async fn an_unfinished_upgrade_has_no_types() {
+    let cluster = found_at_level(1, false, &[]).await;
+    assert_eq!(put(&cluster, "k", &json!(5)), true);
+    assert_eq!(get(&cluster, "default", "k"), "5");
+    assert_eq!(put(&cluster, "k", &Value::Null), false);
+    let mut redis = write_with_redis(&cluster);
+    let reads = "TYPE s:1; EVAL return(redis.call('type','s:1')) 0; SCAN 0 MATCH s:1 TYPE hash";
+    assert_eq!(redis.run(reads), "hash; hash; [0 [s:1]]");
+
+    let raftctl = cluster.raftctl(0);
+    assert_eq!(
+        raftctl
+            .run(&["export", "default", "--prefix", "k"])
+            .objects()[1],
+        json!({"key": "k", "value": "5"})
+    );
+    let lines = br#"{"key":"a","value":"5","value_type":"json"}
+{"key":"b","value":"5"}"#;
+    let imported = raftctl.run_with_input(lines, &["import", "default"]);
+    assert!(
+        imported.code == 0 && imported.stderr.contains("without their types"),
+        "{imported:?}"
+    );
+}
