@@ -3,6 +3,7 @@
 //! A reader yields [`Item`]s, and [`Batches`] groups them into transactions. A writer collects bytes, and the
 //! command decides where they go.
 
+pub(crate) mod cell;
 mod collection;
 #[cfg(test)]
 mod fuzz;

@@ -77,7 +77,8 @@ fn by_name(path: &Path) -> Option<Format> {
     let name = path.file_name()?.to_str()?.to_lowercase();
     let extension = name.rsplit_once('.')?.1;
     let format = Format::from_str(extension, true).ok();
-    let format = format.filter(|format| *format != Format::Dir);
+    let format =
+        format.filter(|format| !matches!(format, Format::Dir | Format::Docker | Format::Systemd));
     format.or(name.starts_with(".env.").then_some(Format::Env))
 }
 

@@ -3,14 +3,17 @@
 //! A reader blocks, and passes keys to a [`Sink`]. It never interprets a value: `007` and `no` stay text. JSON,
 //! tables, folders and Redis stream. The other formats are read whole, up to [`MAX_DOCUMENT_BYTES`].
 
+mod assignments;
 mod detect;
 mod env;
 pub(crate) mod folder;
 mod json;
+mod lines;
 mod meter;
 mod quotes;
 pub(super) mod record;
 pub(crate) mod redis;
+mod seen;
 mod table;
 #[cfg(test)]
 pub(super) mod tests;
@@ -28,7 +31,7 @@ use clap::ValueEnum;
 
 use self::record::Dialect;
 use super::{Batches, Item, jsonl};
-use crate::output::{Exit, Failure, error::reason};
+use crate::output::{Exit, Failure, error::reason, text::quote};
 
 /// The maximum size of a source that is read whole.
 const MAX_DOCUMENT_BYTES: u64 = 64 << 20;
@@ -44,7 +47,10 @@ const MAX_REMARKS: usize = 100;
 pub(crate) enum Format {
     Jsonl,
     Json,
+    #[value(alias = "dotenv")]
     Env,
+    Docker,
+    Systemd,
     #[value(alias = "yml")]
     Yaml,
     Toml,
@@ -150,6 +156,8 @@ pub(crate) fn stream(
         Format::Etcd => json::read(input, Some(Dialect::Etcd), sink),
         Format::Consul => json::read(input, Some(Dialect::Consul), sink),
         Format::Env => env::read(&document(input)?, sink),
+        Format::Docker => env::docker::read(&document(input)?, sink),
+        Format::Systemd => env::systemd::read(&document(input)?, sink),
         Format::Yaml => yaml::read(&document(input)?, sink),
         Format::Toml => toml::read(&document(input)?, sink),
         Format::Csv | Format::Tsv => table::read(&head, input, sink),
@@ -164,6 +172,15 @@ fn document(input: impl BufRead) -> Result<String, Failure> {
 /// Appends a nested name to the name of its parent, which the top level lacks.
 fn join(parent: Option<&str>, name: &str) -> String {
     parent.map_or_else(|| name.to_owned(), |parent| format!("{parent}/{name}"))
+}
+
+/// Quotes a name for a message. A long one is cut.
+fn excerpt(name: impl AsRef<[u8]>) -> String {
+    const MAX_BYTES: usize = 200;
+    match name.as_ref() {
+        name if name.len() > MAX_BYTES => format!("{}...", quote(&name[..MAX_BYTES])),
+        name => quote(name),
+    }
 }
 
 /// Returns the error for a line. The message must not repeat a value, which may be a secret.

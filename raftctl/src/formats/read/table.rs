@@ -6,7 +6,7 @@ use csv::{ErrorKind, ReaderBuilder, StringRecord, Trim};
 
 use super::{Sink, invalid, meter::Meter, quotes::StrictQuotes, record::lifetime, unreadable};
 use crate::{
-    formats::Item,
+    formats::{Item, cell},
     output::{Failure, error::reason, text::quote},
 };
 
@@ -23,6 +23,8 @@ struct Header {
     value: usize,
     /// Whether spaces align the columns.
     is_padded: bool,
+    /// Whether `raftctl export` has written the file.
+    is_own: bool,
 }
 
 impl Header {
@@ -45,10 +47,12 @@ impl Header {
         let record = record.ok()?;
         let names: Vec<_> = record.iter().map(|it| it.trim().to_lowercase()).collect();
         let column = |wanted| names.iter().position(|name| name == wanted);
+        let is_own = names.iter().any(|name| name == cell::HEADER[2]);
         Some(Self {
+            is_own,
             key: column("key").or(column("name"))?,
             value: column("value")?,
-            is_padded: record.iter().any(|name| name.starts_with(' ')),
+            is_padded: !is_own && record.iter().any(|name| name.starts_with(' ')),
             end,
             delimiter,
             names,
@@ -91,7 +95,8 @@ pub(super) fn read(head: &[u8], input: impl BufRead, sink: &mut Sink) -> Result<
         true => Trim::All,
         false => Trim::None,
     };
-    let input = StrictQuotes::new(input, header.delimiter);
+    // The parser would drop a byte order mark at the start of the first key.
+    let input = StrictQuotes::new((&b"\n"[..]).chain(input), header.delimiter);
     let mut rows = parser(header.delimiter).trim(trim).from_reader(input);
     let failure = |error: csv::Error| match error.kind() {
         ErrorKind::Io(error) => invalid(meter.line(), reason(error)),
@@ -105,7 +110,7 @@ pub(super) fn read(head: &[u8], input: impl BufRead, sink: &mut Sink) -> Result<
         if meter.has_ended() {
             return Err(invalid(line, "the closing quote is missing"));
         }
-        if row.iter().all(|cell| cell.trim().is_empty()) {
+        if row.as_slice().is_empty() || !header.is_own && row.as_slice().trim().is_empty() {
             continue;
         }
         // A quote after a space does not open a quoted cell.
@@ -125,6 +130,10 @@ pub(super) fn read(head: &[u8], input: impl BufRead, sink: &mut Sink) -> Result<
         let key = row.get(header.key).filter(|key| !key.is_empty());
         let (Some(key), Some(value)) = (key, row.get(header.value)) else {
             return Err(invalid(line, "the row lacks a key or a value"));
+        };
+        let (key, value) = match header.is_own {
+            true => (cell::unprotect(key), cell::unprotect(value)),
+            false => (key, value),
         };
         let cell = |column: Option<usize>| row.get(column?);
         sink.item(Item {
