@@ -5,7 +5,12 @@ use std::{fs, os::unix::fs::symlink};
 use ::redis::cmd;
 
 use super::{put, single};
-use crate::harness::{cluster::Raftctl, etcd::Etcd, redis_server::Redis, skip};
+use crate::harness::{
+    cluster::{Access, Raftctl},
+    etcd::Etcd,
+    redis_server::Redis,
+    skip,
+};
 
 /// Returns the keys and values of a namespace, escaped and joined with `=`.
 fn pairs(raftctl: &Raftctl, namespace: &str) -> Vec<String> {
@@ -61,6 +66,137 @@ async fn a_folder_is_imported_without_what_lies_outside() {
 }
 
 #[tokio::test]
+async fn a_mounted_config_map_has_the_keys_that_its_pod_sees() {
+    let (cluster, raftctl, _) = single().await;
+    let root = cluster.directory().join("etc");
+    let mount = root.join("app");
+    for (version, host) in [("..2026_01", "old"), ("..2026_02", "new")] {
+        fs::create_dir_all(mount.join(version).join("tls")).expect("folder");
+        fs::write(mount.join(version).join("host"), host).expect("file");
+        fs::write(mount.join(version).join("tls/mode"), "strict").expect("file");
+    }
+    symlink("..2026_02", mount.join("..data")).expect("link");
+    symlink("..data/host", mount.join("host")).expect("link");
+    symlink("..data/tls", mount.join("tls")).expect("link");
+    fs::write(root.join("..plain"), "x").expect("file");
+    let path = root.to_str().expect("path in UTF-8");
+    raftctl.run(&["-q", "import", "default", path]).prints("");
+    let expected = ["..plain=x", "app/host=new", "app/tls/mode=strict"];
+    assert_eq!(pairs(&raftctl, "default"), expected);
+}
+
+#[tokio::test]
+async fn a_refused_file_stores_nothing_and_a_dry_run_says_why() {
+    let cluster =
+        Access::Closed.prepare(1, &["--max-value-bytes", "2000", "--max-memory", "16MiB"]);
+    let cluster = cluster.started().await;
+    let admin = cluster.raftctl(0);
+    for line in [
+        "ns create shop --max-keys 4",
+        "ns create small --max-bytes 20 --max-value 15",
+        "put shop a/old 1",
+    ] {
+        let run = admin.run(&Vec::from_iter(line.split(' ')));
+        assert_eq!(run.code, 0, "{run:?}");
+    }
+    let token = admin.run(&["user", "add", "ada", "write:shop/a/"]).text();
+    let ada = cluster
+        .raftctl(0)
+        .with_token(Some(&token.trim().parse().expect("token")));
+    let file = cluster.directory().join("keys.csv");
+    let path = file.to_str().expect("path in UTF-8");
+    let long = |length| "x".repeat(length);
+    for (raftctl, namespace, rows, code, message) in [
+        (
+            &admin,
+            "new",
+            "b,\"".to_owned(),
+            1,
+            "line 4: the closing quote",
+        ),
+        (
+            &admin,
+            "new",
+            "a/1,3".to_owned(),
+            4,
+            "line 4: key \"a/1\" is also in line 2",
+        ),
+        (
+            &admin,
+            "new",
+            format!("{},3", long(5000)),
+            9,
+            "line 4: key of 5000",
+        ),
+        (
+            &admin,
+            "new",
+            format!("b,{}", long(2001)),
+            9,
+            "line 4: value of 2001",
+        ),
+        (&admin, "shop", "b,3\nc,4".to_owned(), 9, "line 5: "),
+        (&admin, "small", format!("b,{}", long(12)), 9, "max-bytes"),
+        (&admin, "small", format!("b,{}", long(16)), 9, "max-value"),
+        (&ada, "shop", "b,3".to_owned(), 8, "line 4: "),
+        (&ada, "shop", "a/old,3".to_owned(), 4, "exist"),
+    ] {
+        fs::write(&file, format!("key,value\na/1,1\na/2,2\n{rows}\n")).expect("file");
+        let import = ["-q", "import", namespace, path, "--batch", "1"];
+        let (real, dry) = (
+            raftctl.run(&import),
+            raftctl.run(&[&import[..], &["--dry-run"]].concat()),
+        );
+        // A preview of changes to existing keys succeeds.
+        let dry_code = if message == "exist" { 0 } else { code };
+        assert_eq!((real.code, dry.code), (code, dry_code), "{real:?} {dry:?}");
+        assert!(
+            real.stderr.contains(message) && dry.stderr.contains(message),
+            "{real:?} {dry:?}"
+        );
+        assert_eq!(pairs(&admin, "shop"), ["a/old=1"]);
+        assert_eq!(pairs(&admin, "small"), [""; 0]);
+        assert_eq!(admin.run(&["ns", "describe", "new"]).code, 3);
+    }
+
+    let rows = (0..9000).map(|number| format!("{number},{}\n", long(2000)));
+    fs::write(&file, format!("key,value\n{}", String::from_iter(rows))).expect("file");
+    let large = admin.run(&["import", "new", path]);
+    assert!(large.stderr.contains("memory would be full"), "{large:?}");
+    assert_eq!(admin.run(&["ns", "describe", "new"]).code, 3);
+
+    // Keys that exist or come twice fill a quota only once.
+    fs::write(&file, "key,value\na/old,2\nb,1\nc,1\nd,1\nb,2\n").expect("file");
+    let warning = "warning: line 6: key \"b\" is also in line 3; the last value counts\n";
+    admin
+        .run(&["-q", "import", "shop", path, "--on-conflict", "overwrite"])
+        .is(0, "", warning);
+    assert_eq!(pairs(&admin, "shop"), ["a/old=2", "b=2", "c=1", "d=1"]);
+}
+
+#[tokio::test]
+async fn a_document_from_a_pipe_is_checked_and_a_stream_says_what_it_stored() {
+    let (_cluster, raftctl, _) = single().await;
+    let import = |input: &str, more: &[&str]| {
+        let arguments = [&["-q", "import", "default", "--batch", "1"], more].concat();
+        raftctl.run_with_input(input.as_bytes(), &arguments)
+    };
+    let profiles = "a: 1\nb: 1\nc: 1\n---\na: 2\n";
+    assert_eq!(import(profiles, &[]).code, 4);
+    assert_eq!(pairs(&raftctl, "default"), [""; 0]);
+    import(profiles, &["--document", "1,2"]).prints("");
+    assert_eq!(pairs(&raftctl, "default"), ["a=2", "b=1", "c=1"]);
+
+    let stream = import("key,value\nx,1\ny,2\nx,3\n", &[]);
+    for text in [
+        "also in line 2; imported 1 key (up to line 2)",
+        "to revert this: raftctl undo",
+    ] {
+        assert!(stream.stderr.contains(text), "{stream:?}");
+    }
+}
+
+#[tokio::test]
 async fn items_from_a_pipe_are_text_unless_they_are_raw() {
     let (_cluster, raftctl, _) = single().await;
     let text = "\u{feff}ada\r\n\r\nbo b\r\n";
@@ -70,6 +206,15 @@ async fn items_from_a_pipe_are_text_unless_they_are_raw() {
     let check = ["bloom", "check", "default", "seen", "-o", "plain"];
     let checked = raftctl.run_with_input(text.as_bytes(), &check);
     checked.prints("ada\tmaybe\nbo b\tmaybe\n");
+    let spaced = raftctl.run_with_input(b"ada\r\rada \rbo b\t", &check);
+    assert_eq!(spaced.text().matches("\tno\n").count(), 2, "{spaced:?}");
+    assert!(
+        spaced
+            .stderr
+            .starts_with("warning: line 3 ends with a space"),
+        "{spaced:?}"
+    );
+    assert_eq!(spaced.stderr.lines().count(), 1);
     let add = ["-q", "hll", "add", "default", "all", "--raw"];
     raftctl.run_with_input(b"a\r\na\n\n", &add).prints("");
     let count = raftctl.run(&["hll", "count", "default", "all"]);

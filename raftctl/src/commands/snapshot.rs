@@ -211,7 +211,9 @@ async fn copy(
 }
 
 async fn verify(path: &Path, invocation: &Invocation) -> Result<(), Failure> {
-    let Source { name, size, reader } = input::open(Some(path))?;
+    let Source {
+        name, size, reader, ..
+    } = input::open(Some(path))?;
     let template = "verifying {wide_bar} {binary_bytes}/{binary_total_bytes}";
     let bar = invocation.output.progress(size, template);
     let file = BufReader::with_capacity(1 << 20, bar.wrap_read(reader));

@@ -1,4 +1,4 @@
-//! Exports and similar lines with mutated bytes.
+//! Exports and the files of other programs, with mutated bytes.
 
 use std::{collections::HashSet, time::Duration};
 
@@ -74,4 +74,89 @@ fn assert_is_exported(item: &Item) {
 fn export() {
     let target = Target::new("export", env!("CARGO_MANIFEST_DIR"));
     target.samples(samples()).run(read);
+}
+
+/// A file of each format that people write.
+const FILES: [(Format, &str); 11] = [
+    (
+        Format::Env,
+        "# c\nexport A='O\\'B'\nB=\"x\\n$Y\" # c\nC='a'\\''b'\r\nA=1\n",
+    ),
+    (Format::Docker, "# c\n A=\"x\" \r\nB=\n"),
+    (Format::Systemd, "; c\nA='x' \"y\\\"\"z\\\n 1\nB = 2\n"),
+    (
+        Format::Properties,
+        "! c\na\\ b : \\u00fc\\ud83d\\ude00\\\n  x\n#---\nc\r",
+    ),
+    (
+        Format::Ini,
+        "; c\na=1\n[s] ; c\nb: x\n[DEFAULT]\nc = ${a}\n",
+    ),
+    (Format::IniPython, "[s]\na = \"x\"\n\n  y ; z\nb: 1\n"),
+    (
+        Format::IniPhp,
+        "[s]\na[] = \"x\\\"\" ; c\na[7] = 'y'\nb = ü;\n",
+    ),
+    (
+        Format::Json,
+        "// c\n{\"a\": {\"b\": [1, \"\\u00fc\", {},], /* c */},\r\n\"c\": null,}",
+    ),
+    (
+        Format::Yaml,
+        "a: &a {x: [1, ~]}\nb:\n  <<: *a\n  y: |\n    ü\n---\nc: !!binary aGk=\n",
+    ),
+    (
+        Format::Toml,
+        "a.b = 'ü'\n[t]\nc = [1.0, {d = 2}]\n[[t.s]]\n\"e\" = \"\"\"\nx\"\"\"\n",
+    ),
+    (
+        Format::Csv,
+        "Title\r\nkey;value;ttl;raftnode_csv_1\r\na;\"'=\"\"\n\";30s;\rb;;;\n",
+    ),
+];
+
+fn read_file(input: &[u8], format: Option<Format>) -> Answer {
+    let outcome = Outcome::of(input, "", format, LIMIT);
+    let lines = input
+        .iter()
+        .filter(|byte| matches!(byte, b'\n' | b'\r'))
+        .count() as u64
+        + 1;
+    let items = outcome.batches.concat();
+    assert!(
+        items.iter().all(|item| (1..=lines).contains(&item.line)),
+        "a line is outside the input"
+    );
+    // Names in a message would make each result a new kind.
+    outcome
+        .ended
+        .map_err(|error| error.split('"').next().unwrap_or_default().to_owned())?;
+    Ok(format!("{} keys", items.len()))
+}
+
+/// The first byte of an input chooses its format.
+#[test]
+fn files() {
+    let samples = (0..)
+        .zip(FILES)
+        .map(|(number, (_, text))| [&[number], text.as_bytes()].concat());
+    let target = Target::new("files", env!("CARGO_MANIFEST_DIR"));
+    target.samples(samples).run(|input| {
+        let (number, text) = input.split_first().ok_or("empty")?;
+        read_file(text, Some(FILES[usize::from(*number) % FILES.len()].0))
+    });
+}
+
+#[test]
+fn detection() {
+    let samples = [
+        "a.b=1\nc=x\n",
+        "[s]\na = 1\n",
+        "a: 1\n",
+        "key,value\na,1\n",
+        "{\"a\": 1} // c",
+    ];
+    let target = Target::new("detection", env!("CARGO_MANIFEST_DIR"));
+    let target = target.samples(samples.map(Vec::from)).rounds(5000);
+    target.run(|input| read_file(input, None));
 }

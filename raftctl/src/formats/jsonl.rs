@@ -31,6 +31,9 @@ use super::{
 };
 use crate::output::{Failure, error::reason, text::from_base64};
 
+/// The maximum number of objects in a line. A field of a stream takes 170 bytes, even if it is only `{}`.
+const MAX_OBJECTS: usize = 1_000_000;
+
 /// Writes an export into a buffer.
 pub(crate) struct Writer {
     buffer: Vec<u8>,
@@ -113,6 +116,17 @@ pub(super) fn read(
     ended
 }
 
+/// Counts the objects and arrays in JSON.
+fn objects(text: &[u8]) -> usize {
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    let opens = |byte: &&u8| {
+        is_quoted ^= **byte == b'"' && !is_escaped;
+        is_escaped = **byte == b'\\' && !is_escaped;
+        matches!(**byte, b'{' | b'[') && !is_quoted
+    };
+    text.iter().filter(opens).count()
+}
+
 /// Validates the order of lines.
 struct Reader<R> {
     input: R,
@@ -164,14 +178,20 @@ impl<R: BufRead> Reader<R> {
             if self.has_ended {
                 return Err(self.invalid("there is text after the last line of the export"));
             }
-            if !self.is_export
-                && let Ok(object) = serde_json::from_slice::<Object>(&text)
-                && object.is_record()
-            {
-                self.keys += 1;
-                self.filter = None;
-                object.read(self.line, dialect, sink)?;
-                continue;
+            match (!self.is_export).then(|| serde_json::from_slice::<Object>(&text)) {
+                Some(Ok(object)) if object.is_record() => {
+                    self.keys += 1;
+                    self.filter = None;
+                    object.read(self.line, dialect, sink)?;
+                    continue;
+                }
+                // The object has too many fields.
+                Some(Err(error))
+                    if error.is_data() && text.trim_ascii_start().starts_with(b"{") =>
+                {
+                    return Err(self.invalid(cause(&error)));
+                }
+                _ => {}
             }
             let line = self.parse(&text)?;
             if let Some(version) = line.version {
@@ -259,6 +279,11 @@ impl<R: BufRead> Reader<R> {
         if !text.trim_ascii_start().starts_with(b"{") {
             return Err(self.invalid(self.or_encoding(text, "not a JSON object")));
         }
+        if text.len() > 2 * MAX_OBJECTS && objects(text) > MAX_OBJECTS {
+            return Err(self.invalid(format!(
+                "the line exceeds the limit of {MAX_OBJECTS} objects"
+            )));
+        }
         serde_json::from_slice(text).map_err(|error| {
             if error.is_eof() && !text.ends_with(b"\n") {
                 return self.invalid("the input ends within this line");
@@ -333,13 +358,10 @@ impl<R: BufRead> Reader<R> {
         let value_type = line.value_type;
         check_type(value_type, &value).map_err(|it| self.invalid(it))?;
         Ok(Item {
-            line: self.line,
-            key,
-            value,
             value_type,
             lifetime,
             filter,
-            collection: None,
+            ..Item::new(self.line, key, value)
         })
     }
 
@@ -497,16 +519,12 @@ pub(super) mod tests {
         assert_eq!(str::from_utf8(&export).unwrap(), expected);
 
         let item = |line, entry: &Entry, lifetime, blocks: Option<_>| Item {
-            line,
-            key: entry.key.clone(),
-            value: entry.value.clone(),
-            value_type: None,
             lifetime,
             filter: blocks.map(|blocks| FilterPart {
                 filter: filter.clone(),
                 blocks,
             }),
-            collection: None,
+            ..Item::new(line, entry.key.clone(), entry.value.clone())
         };
         assert_eq!(
             items(&export),

@@ -45,6 +45,8 @@ pub(crate) struct Item {
     pub(crate) filter: Option<FilterPart>,
     /// A part of a collection, which has no value.
     pub(crate) collection: Option<CollectionPart>,
+    /// Whether the key is known to come earlier in the source.
+    pub(crate) is_repeat: bool,
 }
 
 /// A part of a Bloom filter: the first one has no blocks.
@@ -56,7 +58,7 @@ pub(crate) struct FilterPart {
 
 impl Item {
     /// Creates a key with the default TTL.
-    fn new(line: u64, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Self {
+    pub(crate) fn new(line: u64, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Self {
         Self {
             line,
             key: key.into(),
@@ -65,12 +67,20 @@ impl Item {
             lifetime: Lifetime::Default,
             filter: None,
             collection: None,
+            is_repeat: false,
         }
     }
 
     /// Whether no further elements of the key follow.
     pub(crate) fn ends_key(&self) -> bool {
         self.collection.as_ref().is_none_or(|part| part.is_last)
+    }
+
+    /// Whether this has further blocks of a Bloom filter.
+    pub(crate) fn is_block(&self) -> bool {
+        self.filter
+            .as_ref()
+            .is_some_and(|part| !part.blocks.is_empty())
     }
 
     /// Whether this needs a separate batch, because no transaction can write it.

@@ -14,7 +14,7 @@ use tokio::{
     task,
 };
 
-use crate::output::Failure;
+use crate::output::{Failure, warning};
 
 /// The maximum number of items in a part.
 const MAX_ITEMS: usize = 1000;
@@ -27,6 +27,8 @@ pub(crate) struct Source {
     pub(crate) name: String,
     /// The size of a file.
     pub(crate) size: Option<u64>,
+    /// The file behind `reader`, if it is a regular one. Both share their position.
+    pub(crate) file: Option<File>,
     pub(crate) reader: Box<dyn Read + Send>,
 }
 
@@ -36,7 +38,11 @@ pub(crate) struct Source {
 /// If the file cannot be read.
 pub(crate) fn open(path: Option<&Path>) -> Result<Source, Failure> {
     let Some(path) = path.filter(|path| *path != Path::new("-")) else {
+        let stdin = io::stdin().as_fd().try_clone_to_owned().map(File::from);
         return Ok(Source {
+            file: stdin
+                .ok()
+                .filter(|it| it.metadata().is_ok_and(|it| it.is_file())),
             name: "standard input".to_owned(),
             size: None,
             reader: Box::new(io::stdin()),
@@ -48,6 +54,7 @@ pub(crate) fn open(path: Option<&Path>) -> Result<Source, Failure> {
         Ok((metadata, file)) => Ok(Source {
             name,
             size: metadata.is_file().then_some(metadata.len()),
+            file: file.try_clone().ok().filter(|_| metadata.is_file()),
             reader: Box::new(file),
         }),
         Err(error) => Err(Failure::io(format!("cannot read {name}"), &error)),
@@ -79,7 +86,7 @@ impl Source {
 /// Returns arguments in parts, or the lines of a pipe if there are none. A part has at most
 /// [`MAX_ITEMS`] and [`PART_BYTES`], or one item.
 ///
-/// Unless `is_raw`, the pipe is text: it is decoded, a line may end with CRLF, and blank lines are skipped.
+/// Unless `is_raw`, the pipe is text: it is decoded, a line may end with CRLF or CR, and blank lines are skipped.
 ///
 /// # Errors
 /// If there are neither. A part is an error if the pipe cannot be read.
@@ -97,7 +104,7 @@ pub(crate) fn items(
     }
     task::spawn_blocking(move || {
         let mut given = arguments.into_iter().map(Ok).peekable();
-        let mut lines = lines(io::stdin(), is_raw);
+        let mut lines = Lines::new(io::stdin(), is_raw).items();
         let items: &mut dyn Iterator<Item = _> = match given.peek() {
             Some(_) => &mut given,
             None => &mut lines,
@@ -127,36 +134,89 @@ pub(crate) fn items(
 /// # Errors
 /// If stdin cannot be read.
 pub(crate) async fn first_line() -> Result<Option<Bytes>, Failure> {
-    task::spawn_blocking(|| lines(io::stdin(), false).next().transpose()).await?
+    task::spawn_blocking(|| Lines::new(io::stdin(), false).next().transpose()).await?
 }
 
-fn lines(input: impl Read + 'static, is_raw: bool) -> impl Iterator<Item = Result<Bytes, Failure>> {
-    let mut input: BufReader<Box<dyn Read>> = BufReader::new(match is_raw {
-        true => Box::new(input),
-        false => Box::new(common::text::decode(input)),
-    });
-    let lines = std::iter::from_fn(move || line(&mut input).transpose());
-    lines.filter_map(move |line| match line {
-        Ok(line) if !is_raw && line.trim_ascii().is_empty() => None,
-        Ok(line) if !is_raw && line.ends_with(b"\r") => Some(Ok(line.slice(..line.len() - 1))),
-        line => Some(line),
-    })
+/// The lines of a pipe. Unless `is_raw`, it is decoded, CR also ends a line, and blank lines are skipped.
+struct Lines {
+    input: BufReader<Box<dyn Read>>,
+    is_raw: bool,
+    /// The number of the latest line.
+    number: u64,
+    follows_return: bool,
 }
 
-/// Reads a line, without its line feed.
-fn line(input: impl BufRead) -> Result<Option<Bytes>, Failure> {
-    let mut line = Vec::new();
-    let limit = DEFAULT_MAX_VALUE_BYTES;
-    let mut limited = input.take(limit as u64 + 1);
-    let read = limited.read_until(b'\n', &mut line);
-    let length = read.map_err(|error| Failure::io("cannot read standard input", &error))?;
-    if length > limit {
-        return Err(Error::too_large("line", length, limit, "fixed").into());
+impl Lines {
+    fn new(input: impl Read + 'static, is_raw: bool) -> Self {
+        Self {
+            input: BufReader::new(match is_raw {
+                true => Box::new(input),
+                false => Box::new(common::text::decode(input)),
+            }),
+            is_raw,
+            number: 0,
+            follows_return: false,
+        }
     }
-    if line.last() == Some(&b'\n') {
-        line.pop();
+
+    /// Reads a line, without its end.
+    fn line(&mut self) -> Result<Option<Bytes>, Failure> {
+        let mut line = Vec::new();
+        loop {
+            let available = match self.input.fill_buf() {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                read => read.map_err(|error| Failure::io("cannot read standard input", &error))?,
+            };
+            if std::mem::take(&mut self.follows_return) && available.starts_with(b"\n") {
+                self.input.consume(1);
+                continue;
+            }
+            let is_end = |byte: &u8| *byte == b'\n' || *byte == b'\r' && !self.is_raw;
+            let length = available.iter().position(is_end).unwrap_or(available.len());
+            let end = available.get(length).copied();
+            line.extend_from_slice(&available[..length]);
+            self.input.consume(length + usize::from(end.is_some()));
+            if line.len() >= DEFAULT_MAX_VALUE_BYTES {
+                let limit = DEFAULT_MAX_VALUE_BYTES;
+                return Err(Error::too_large("line", line.len() + 1, limit, "fixed").into());
+            }
+            if end.is_some() || length == 0 {
+                self.number += 1;
+                self.follows_return = end == Some(b'\r');
+                return Ok((end.is_some() || !line.is_empty()).then(|| line.into()));
+            }
+        }
     }
-    Ok((length > 0).then(|| line.into()))
+
+    /// Returns the items. Warns once of spaces at the end of one, because nobody sees them.
+    fn items(mut self) -> impl Iterator<Item = Result<Bytes, Failure>> {
+        let mut may_warn = !self.is_raw;
+        std::iter::from_fn(move || {
+            let item = self.next()?;
+            if item.as_ref().is_ok_and(|it| it.trim_ascii_end() != it)
+                && std::mem::take(&mut may_warn)
+            {
+                warning(&format!(
+                    "line {} ends with a space or a tab, which is part of its item; later lines may, too",
+                    self.number
+                ));
+            }
+            Some(item)
+        })
+    }
+}
+
+impl Iterator for Lines {
+    type Item = Result<Bytes, Failure>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            match self.line() {
+                Ok(Some(line)) if !self.is_raw && line.trim_ascii().is_empty() => {}
+                line => return line.transpose(),
+            }
+        }
+    }
 }
 
 /// Whether stdin is a pipe, a file or a socket. A forgotten argument must not be read as nothing from

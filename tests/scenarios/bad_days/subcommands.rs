@@ -27,14 +27,15 @@ const EACH_MEMBER: &str = "log-level, snapshot trigger";
 /// The other subcommands, with arguments, and what an error must say after a change. `@` is a directory with
 /// [`write_files`], and `<` precedes the input.
 const SEVERAL_REQUESTS: &[(&str, &str, Option<&str>)] = &[
-    ("import", "shop @/keys --batch 1", Some("imported 1 key")),
+    ("import", "shop @/keys --batch 1", None),
+    ("import", "shop --batch 1 < @/keys", Some("imported 1 key")),
     ("import", "shop @/filter --on-conflict overwrite", None),
     (
         "bloom add",
         "shop a:small < @/items",
         Some("the filter has the first"),
     ),
-    ("import", "shop @/list", Some("a part of key \"a:list\"")),
+    ("import", "shop < @/list", Some("a part of key \"a:list\"")),
     ("lock", "shop b:lock -- true", None),
     // It would not end if it won. The value exceeds a limit after the lease was granted.
     ("elect", "tiny a:leader too-long", None),
@@ -229,6 +230,12 @@ async fn with_full_memory() {
             put => drop(put.expect("put")),
         }
     }
+    let preview = shop.run(&shop.cluster.raftctl(0), "import shop @/keys --dry-run");
+    assert!(
+        preview.stderr.contains("memory is full"),
+        "{}",
+        preview.stderr
+    );
     shop.check("admin").await;
     let old = shop.client.namespace("shop").get("a:old").await;
     assert_eq!(old.expect("get").expect("old value").value, "value");

@@ -1,5 +1,7 @@
 //! `raftctl import`: writes keys from a file, a folder or Redis.
 
+mod check;
+mod place;
 mod preview;
 mod source;
 mod write;
@@ -22,16 +24,17 @@ use crate::{
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 const DETAILS: &str = "\
-Reads the output of `raftctl export`, .env, JSON, YAML, TOML, CSV, TSV, the exports of etcd and \
-Consul, a folder of files, or a running Redis. The format is detected. Nested names are joined \
+Reads the output of `raftctl export`, .env, Java properties, INI, JSON, YAML, TOML, CSV, TSV, the \
+exports of etcd and Consul, a folder of files, or a running Redis. The format is detected. If two \
+formats would read the text differently, --format must choose. Nested names are joined \
 with /, and values stay as typed. For etcd, pipe in `etcdctl get --prefix / -w json`.
 
 JSON lines, JSON arrays and tables have the fields key and value, and optionally ttl (30s) or \
 ttl_ms. In JSON, key_b64 and value_b64 hold any bytes. Without a TTL, keys of an export or of \
 Redis never expire, and other keys get the default TTL of the namespace.
 
-Keys are written in order, in batches. If a line cannot be imported, the error names it and the \
-last line that is stored. Nothing after an invalid line is imported.
+A file or a folder is checked before the first write, so a refused one stores nothing. JSON and \
+tables from a pipe are written as they arrive. Then an error names the last line that is stored.
 
 If the cluster stops answering, raftctl retries for 5 minutes, or for --timeout. No batch is \
 applied twice.
@@ -49,10 +52,13 @@ pub(crate) struct Args {
     namespace: String,
     /// File, folder or redis:// URL; by default, read stdin
     source: Option<PathBuf>,
-    /// Format of the source: jsonl, json, env, yaml, toml, csv, tsv, etcd, consul or dir
+    /// Format of the source: jsonl, json, env, docker, systemd, properties, ini, ini-python, ini-php, yaml, toml, csv, tsv, etcd, consul or dir
     #[arg(long, value_enum, ignore_case = true, hide_possible_values = true)]
     format: Option<Format>,
-    /// Show what would be added and changed, and write nothing
+    /// Documents of a YAML or properties file, from 1; a later one overrides an earlier one
+    #[arg(long, value_name = "N,...", value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..))]
+    document: Vec<u32>,
+    /// Show what would be added, changed or refused, and write nothing
     #[arg(long)]
     dry_run: bool,
     /// What to do if a key exists: skip, overwrite or fail
@@ -80,7 +86,7 @@ enum OnConflict {
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let source = Source::open(args)?;
-    let (name, unit) = (source.name(), source.unit());
+    let name = source.name();
     let client = invocation
         .connect_with(|config| {
             if !invocation.chosen && !args.dry_run {
@@ -90,8 +96,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         .await?;
     let mut reader = source.start(args, output);
     if args.dry_run {
-        let space = client.namespace(&args.namespace);
-        let shown = preview::run(&mut reader, &space, args.on_conflict, output).await;
+        let shown = preview::run(&mut reader, &client, args, output).await;
         reader.bar.finish_and_clear();
         return shown.map_err(|failure| match failure {
             Failure::Other {
@@ -111,9 +116,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         });
     }
     let mut signals = Signals::listen()?;
-    let mut import = Import::new(&client, args, unit);
+    let mut import = Import::new(&client, args, reader.unit);
     let ended = tokio::select! {
-        ended = import.run(&mut reader, output) => ended.map(|()| None),
+        ended = import.run(&mut reader, args, output) => ended.map(|()| None),
         caught = signals.next() => Ok(Some(caught)),
     };
     reader.bar.finish_and_clear();
@@ -126,8 +131,10 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     };
     // The cluster may be down, and the user must not wait for it again.
     let impatient = client.with_timeout(invocation.timeout);
+    // After an error, even a quiet import says how to revert its part.
+    let is_wanted = !output.is_quiet() || ended.is_err();
     let offer = async {
-        let written = import.written()?;
+        let written = import.written().filter(|_| is_wanted)?;
         tokio::select! {
             offer = written.offer(&impatient, invocation) => offer,
             _ = signals.next() => None,
@@ -157,6 +164,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
                     format!("{hint}, then {resume}")
                 }
                 Some(hint) if import.in_doubt.is_none() => hint,
+                _ if !import.has_written() => String::new(),
                 _ => resume.to_owned(),
             };
             if let Some(offer) = offer.await {

@@ -1,23 +1,29 @@
 //! Opens the source of an import, and reads it in another thread.
+//!
+//! A file, a folder and a document from a pipe can be read again. So they are checked first, and no key has to
+//! wait in memory.
 
 use std::{
-    io::{self, IsTerminal},
+    fs::File,
+    io::{self, Cursor, IsTerminal, Seek, SeekFrom},
     path::{Path, PathBuf},
+    time::SystemTime,
 };
 
+use bytes::Bytes;
 use indicatif::ProgressBar;
 use tokio::{
     sync::mpsc::{self, Receiver},
     task::{self, JoinHandle},
 };
 
-use super::Args;
+use super::{Args, OnConflict, place::Unit};
 use crate::{
     formats::{
         Item,
-        read::{self, Event, Format, Sink, folder, redis::Server},
+        read::{self, Event, Format, Options, Rule, Sink, folder, redis::Server},
     },
-    output::{Failure, Output, warning},
+    output::{Exit, Failure, Output, warning},
     system::input,
 };
 
@@ -26,6 +32,64 @@ pub(super) enum Source {
     Stream(input::Source),
     Folder(PathBuf),
     Redis(Box<Server>),
+}
+
+/// The way to read a source again.
+enum Again {
+    File {
+        file: File,
+        start: u64,
+        version: (u64, SystemTime),
+    },
+    Document(Bytes),
+    Folder(PathBuf),
+}
+
+impl Again {
+    fn file(file: &File) -> io::Result<Self> {
+        let mut file = file.try_clone()?;
+        Ok(Self::File {
+            start: file.stream_position()?,
+            version: version(&file)?,
+            file,
+        })
+    }
+
+    fn open(self, name: String) -> Result<Source, Failure> {
+        let (size, reader): (_, Box<dyn io::Read + Send>) = match self {
+            Self::Folder(path) => return Ok(Source::Folder(path)),
+            Self::Document(text) => (text.len() as u64, Box::new(Cursor::new(text))),
+            Self::File {
+                mut file,
+                start,
+                version: checked,
+            } => {
+                let found = file
+                    .seek(SeekFrom::Start(start))
+                    .and_then(|_| version(&file));
+                if found.map_err(|error| Failure::io("cannot read it again", &error))? != checked {
+                    return Err(Failure::new(
+                        Exit::ERROR,
+                        "invalid_input",
+                        "the file changed during the check",
+                    )
+                    .with_hint("import it when its writer has finished"));
+                }
+                (checked.0.saturating_sub(start), Box::new(file))
+            }
+        };
+        Ok(Source::Stream(input::Source {
+            name,
+            size: Some(size),
+            file: None,
+            reader,
+        }))
+    }
+}
+
+fn version(file: &File) -> io::Result<(u64, SystemTime)> {
+    let metadata = file.metadata()?;
+    Ok((metadata.len(), metadata.modified()?))
 }
 
 impl Source {
@@ -44,13 +108,14 @@ impl Source {
         } else {
             Self::Stream(input::open(Some(path))?)
         };
-        match (&source, args.format) {
-            (Self::Stream(_), _) | (Self::Folder(_), Some(Format::Dir)) | (_, None) => Ok(source),
-            _ => Err(Failure::usage(
-                format!("{} is not a file", source.name()),
-                "omit --format",
-            )),
-        }
+        let option = match (&source, args.format) {
+            (Self::Stream(_), _) => return Ok(source),
+            _ if !args.document.is_empty() => "--document",
+            (Self::Folder(_), Some(Format::Dir)) | (_, None) => return Ok(source),
+            _ => "--format",
+        };
+        let message = format!("{} is not a file", source.name());
+        Err(Failure::usage(message, format!("omit {option}")))
     }
 
     pub(super) fn name(&self) -> String {
@@ -61,39 +126,57 @@ impl Source {
         }
     }
 
-    /// Returns the unit of [`Item::line`].
-    pub(super) fn unit(&self) -> &'static str {
-        match self {
-            Self::Stream(_) => "line",
-            Self::Folder(_) => "file",
-            Self::Redis(_) => "key",
-        }
+    pub(super) fn start(self, args: &Args, output: &Output) -> Reader {
+        self.read(args, true, output)
     }
 
-    pub(super) fn start(self, args: &Args, output: &Output) -> Reader {
+    fn read(self, args: &Args, is_first: bool, output: &Output) -> Reader {
+        let (unit, again) = match &self {
+            Self::Stream(stream) => (
+                Unit::Line,
+                stream.file.as_ref().and_then(|it| Again::file(it).ok()),
+            ),
+            Self::Folder(path) => (Unit::File, Some(Again::Folder(path.clone()))),
+            Self::Redis(_) => (Unit::Key, None),
+        };
         let (size, template) = match &self {
             Self::Stream(stream) if stream.size.is_some() => {
-                (stream.size, "importing {wide_bar} {bytes}/{total_bytes}")
+                (stream.size, "{msg} {wide_bar} {bytes}/{total_bytes}")
             }
-            Self::Stream(_) => (None, "{spinner} importing {bytes}  {elapsed}"),
-            _ => (None, "{spinner} importing {human_pos} keys  {elapsed}"),
+            Self::Stream(_) => (None, "{spinner} {msg} {bytes}  {elapsed}"),
+            _ => (None, "{spinner} {msg} {human_pos} keys  {elapsed}"),
         };
+        let is_check = args.dry_run || is_first && again.is_some();
         let bar = output.progress(size, template);
-        let (name, progress) = (self.name(), bar.clone());
-        let (path, format, limit) = (args.source.clone(), args.format, args.batch as usize);
+        bar.set_message(if is_check { "checking" } else { "importing" });
+        let options = Options {
+            path: args.source.clone(),
+            format: args.format,
+            documents: args.document.clone(),
+            repeats: is_first.then_some(match args.on_conflict {
+                OnConflict::Fail => Rule::Refuse,
+                OnConflict::Skip => Rule::KeepFirst,
+                OnConflict::Overwrite => Rule::KeepLast,
+            }),
+        };
+        let (name, progress, limit) = (self.name(), bar.clone(), args.batch as usize);
         let (sender, events) = mpsc::channel(2);
         let thread = task::spawn_blocking(move || {
-            let counts_keys = !matches!(self, Self::Stream(_));
             let mut send = |event| {
-                if let (Event::Batch(batch), true) = (&event, counts_keys) {
-                    progress.inc(batch.iter().filter(|item| item.ends_key()).count() as u64);
+                match &event {
+                    Event::Batch(batch) if unit != Unit::Line => {
+                        progress.inc(batch.iter().filter(|item| item.ends_key()).count() as u64);
+                    }
+                    Event::Batch(_) => {}
+                    _ if is_first => {}
+                    // The first reading has made these remarks.
+                    _ => return true,
                 }
                 sender.blocking_send(event).is_ok()
             };
             Sink::run(limit, &mut send, |sink| match self {
                 Self::Stream(stream) => {
-                    let input = progress.wrap_read(stream.reader);
-                    read::stream(input, path.as_deref(), format, sink)
+                    read::stream(progress.wrap_read(stream.reader), &options, sink)
                 }
                 Self::Folder(path) => folder::read(&path, sink),
                 Self::Redis(server) => server.read(sink),
@@ -101,7 +184,9 @@ impl Source {
         });
         Reader {
             bar,
+            unit,
             name,
+            again,
             events,
             thread,
             is_empty: true,
@@ -112,7 +197,9 @@ impl Source {
 /// A source that is being read.
 pub(super) struct Reader {
     pub(super) bar: ProgressBar,
+    pub(super) unit: Unit,
     name: String,
+    again: Option<Again>,
     events: Receiver<Event>,
     thread: JoinHandle<Result<(), Failure>>,
     is_empty: bool,
@@ -127,6 +214,7 @@ impl Reader {
                     self.is_empty = false;
                     return Ok(Some(batch));
                 }
+                Event::Document(text) => self.again = Some(Again::Document(text)),
                 Event::Note(text) => self.bar.suspend(|| output.note(&text)),
                 Event::Warning(text) => self.bar.suspend(|| warning(&text)),
             }
@@ -137,5 +225,19 @@ impl Reader {
             self.bar.suspend(|| warning(&text));
         }
         Ok(None)
+    }
+
+    /// Whether the source can be read again. That is known with the first batch.
+    pub(super) fn can_restart(&self) -> bool {
+        self.again.is_some()
+    }
+
+    /// Starts again after the last batch, if that is possible.
+    pub(super) fn restart(&mut self, args: &Args, output: &Output) -> Result<(), Failure> {
+        if let Some(again) = self.again.take() {
+            self.bar.finish_and_clear();
+            *self = again.open(self.name.clone())?.read(args, false, output);
+        }
+        Ok(())
     }
 }

@@ -16,12 +16,12 @@ use common::{
 };
 use tokio::time::timeout;
 
-use super::{Args, OnConflict, source::Reader};
+use super::{Args, OnConflict, check::Check, place::Unit, source::Reader};
 use crate::{
     commands::undo::offer::{Extent, Written},
     formats::{CollectionPart, FilterPart, Item},
     output::{
-        self, Exit, Failure, Output,
+        self, Failure, Output,
         text::{counted, grouped, quote},
     },
 };
@@ -34,8 +34,7 @@ pub(super) struct Import<'a> {
     client: &'a Client,
     namespace: &'a str,
     on_conflict: OnConflict,
-    /// The word for a position in the source.
-    unit: &'static str,
+    unit: Unit,
     pub(super) imported: u64,
     pub(super) skipped: u64,
     pub(super) revision: Option<Revision>,
@@ -74,7 +73,7 @@ enum Unfinished {
 }
 
 impl<'a> Import<'a> {
-    pub(super) fn new(client: &'a Client, args: &'a Args, unit: &'static str) -> Self {
+    pub(super) fn new(client: &'a Client, args: &'a Args, unit: Unit) -> Self {
         Self {
             client,
             namespace: &args.namespace,
@@ -96,22 +95,29 @@ impl<'a> Import<'a> {
         }
     }
 
-    /// Writes all batches.
+    /// Checks the source if it can be read twice, and writes all batches.
     pub(super) async fn run(
         &mut self,
         reader: &mut Reader,
+        args: &Args,
         output: &Output,
     ) -> Result<(), Failure> {
-        while let Some(batch) = reader.next(output).await? {
-            let write = self.write(batch);
-            tokio::pin!(write);
-            if let Ok(written) = timeout(SILENCE, &mut write).await {
-                written?;
-            } else {
-                let text = "the cluster does not respond; the import retries until Ctrl-C";
-                reader.bar.suspend(|| output.note(text));
-                write.await?;
+        let mut next = reader.next(output).await?;
+        if next.is_some() && reader.can_restart() {
+            let started = Check::start(self.client, args, self.unit);
+            let mut check = patiently(started, reader, output).await?;
+            while let Some(batch) = next {
+                let stored = patiently(check.lookup(&batch), reader, output).await?;
+                check.batch(&batch, &stored)?;
+                next = reader.next(output).await?;
             }
+            patiently(check.finish(), reader, output).await?;
+            reader.restart(args, output)?;
+            next = reader.next(output).await?;
+        }
+        while let Some(batch) = next {
+            patiently(self.write(batch), reader, output).await?;
+            next = reader.next(output).await?;
         }
         Ok(())
     }
@@ -141,29 +147,12 @@ impl<'a> Import<'a> {
                 // A collection is stored with its last part.
                 Ok(None) if self.unfinished.is_some() => {}
                 Ok(None) => self.line = lines.1,
-                Ok(Some(existing)) => {
-                    let (line, key) = (existing.line, quote(&existing.key));
-                    let message = format!("{} {line}: key {key} exists", self.unit);
-                    return Err(Failure::new(Exit::PRECONDITION, "exists", message).with_hint(
-                        "--on-conflict skip keeps existing keys, --on-conflict overwrite replaces them",
-                    ));
-                }
+                Ok(Some(existing)) => return Err(self.unit.exists(&existing)),
                 Err(error) if error.code() == ErrorCode::TooLarge && part.len() > 1 => {
                     let second = part.split_off(part.len() / 2);
                     parts.extend([second, part]);
                 }
-                Err(error) => {
-                    let failure = Failure::from(error);
-                    let place = match &part[..] {
-                        // Only lines can be found by their number.
-                        [item] if self.unit != "line" => format!("key {}", quote(&item.key)),
-                        _ => self.named(lines),
-                    };
-                    let message = format!("{place}: {failure}");
-                    let failure = Failure::new(failure.exit(), failure.code(), message)
-                        .with_hint(failure.hint().unwrap_or_default());
-                    return Err(failure);
-                }
+                Err(error) => return Err(self.unit.refused(&part, error)),
             }
         }
         Ok(())
@@ -412,7 +401,7 @@ impl<'a> Import<'a> {
             text.push_str(&format!(" (up to {} {})", self.unit, self.line));
         }
         if let Some(lines) = self.in_doubt {
-            text.push_str(&format!("; {} may be stored", self.named(lines)));
+            text.push_str(&format!("; {} may be stored", self.unit.range(lines)));
         }
         if let Some((key, remains)) = &self.remains {
             let key = quote(key);
@@ -426,11 +415,15 @@ impl<'a> Import<'a> {
         }
         text
     }
+}
 
-    fn named(&self, (first, last): (u64, u64)) -> String {
-        match first == last {
-            true => format!("{} {first}", self.unit),
-            false => format!("{}s {first} to {last}", self.unit),
-        }
+/// Awaits a request, and tells the user if that takes long.
+async fn patiently<T>(request: impl Future<Output = T>, reader: &Reader, output: &Output) -> T {
+    tokio::pin!(request);
+    if let Ok(reply) = timeout(SILENCE, &mut request).await {
+        return reply;
     }
+    let text = "the cluster does not respond; the import retries until Ctrl-C";
+    reader.bar.suspend(|| output.note(text));
+    request.await
 }

@@ -62,7 +62,7 @@ pub(crate) enum Extent {
 }
 
 impl Written<'_> {
-    /// Returns how to revert it. With `--quiet`, scripts do not wait for that.
+    /// Returns how to revert it.
     pub(crate) async fn offer(&self, client: &Client, invocation: &Invocation) -> Option<Offer> {
         // The prefix lets the command work with a token that is restricted to it.
         let scope = Scope::new(self.namespace, None, Some(&common_prefix(self.keys)));
@@ -75,9 +75,6 @@ impl Written<'_> {
         client: &Client,
         invocation: &Invocation,
     ) -> Option<Offer> {
-        if invocation.output.is_quiet() {
-            return None;
-        }
         let (first, before) = (self.first, self.first.saturating_sub(1));
         let (revision, to, options) = match self.extent {
             Extent::One => (Some(first), None, format!("--revision {first}")),
@@ -214,6 +211,10 @@ pub(super) async fn revert(
     client: &Client,
     invocation: &Invocation,
 ) {
+    // Scripts do not wait for the check.
+    if invocation.output.is_quiet() {
+        return;
+    }
     let written = Written {
         namespace: scope.namespace,
         keys: &[permitted],

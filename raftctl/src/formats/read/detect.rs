@@ -14,17 +14,17 @@ use serde::{
     de::{IgnoredAny, MapAccess, Visitor},
 };
 
-use super::{Format, table};
-use crate::output::{Exit, Failure};
+use super::{Format, Sink, comments::WithoutComments, guess, invalid};
+use crate::output::Failure;
 
 /// The number of bytes that decide.
-const HEAD_BYTES: u64 = 64 * 1024;
+pub(super) const HEAD_BYTES: usize = 64 * 1024;
 
 /// Reads the start of the input. It stops after a first line with a key, because a pipe may be slow.
 pub(super) fn head(input: impl BufRead, chosen: Option<Format>) -> io::Result<Vec<u8>> {
     let mut head = Vec::new();
     if chosen != Some(Format::Jsonl) {
-        let mut input = input.take(HEAD_BYTES);
+        let mut input = input.take(HEAD_BYTES as u64);
         input.read_until(b'\n', &mut head)?;
         if !has_lines(&head) {
             input.read_to_end(&mut head)?;
@@ -42,68 +42,66 @@ pub(super) fn has_lines(head: &[u8]) -> bool {
     let has_key = has(&["key", "key_b64"]);
     let has_value = has(&["value", "value_b64", "bloom_b64", "mod_revision"]);
     let is_cut = !is_complete && rest.is_none();
-    let has_more = is_complete && rest.is_some_and(|rest| !rest.trim_ascii().is_empty());
+    let has_more =
+        is_complete && rest.is_some_and(|rest| rest.trim_ascii_start().starts_with(b"{"));
     has(&["raftnode_export"])
         || has_key && has_value
         || is_cut && (has_key || has_value)
         || has_more
 }
 
-/// Returns the format for the start of the input and its path.
+/// Returns the format for the start of the input and its path, or nothing if only the whole text can tell.
 ///
 /// # Errors
 /// If no format fits.
-pub(super) fn format(head: &[u8], path: Option<&Path>) -> Result<Format, Failure> {
+pub(super) fn format(
+    head: &[u8],
+    path: Option<&Path>,
+    sink: &mut Sink,
+) -> Result<Option<Format>, Failure> {
     let text = String::from_utf8_lossy(head);
-    let is_header = |name: &String| name == "header";
-    let unknown = |message| Failure::new(Exit::ERROR, "invalid_input", message);
     if has_lines(head) {
-        Ok(Format::Jsonl)
+        // One line with `key` and `value` is also a valid object of two names.
+        if path.and_then(by_name) == Some(Format::Json) && !text.contains("raftnode_export") {
+            sink.warn("line 1 is read as a record; --format jsonl confirms that, and --format json reads its fields as keys".to_owned());
+        }
+        Ok(Some(Format::Jsonl))
     } else if head.contains(&0) {
-        Err(unknown("line 1: the input is not text")
+        Err(invalid(1, "the input is not text")
             .with_hint("unpack it, or save it as UTF-8; `raftctl put --file` stores any bytes"))
-    } else if names(head).0.first().is_some_and(is_header) && text.contains("\"cluster_id\"") {
-        Ok(Format::Etcd)
+    } else if is_etcd(&text) {
+        Ok(Some(Format::Etcd))
+    } else if let Some(format) = path.and_then(by_name) {
+        Ok(Some(format))
     } else {
-        let format = path.and_then(by_name).or_else(|| by_content(&text));
-        format.ok_or_else(|| {
-            unknown("the format is unknown")
-                .with_hint("name it with --format: json, jsonl, env, yaml, toml, csv or tsv")
-        })
+        match guess::candidates(&text)[..] {
+            [] => Err(guess::unknown(&[])),
+            [streaming @ (Format::Json | Format::Csv)] => Ok(Some(streaming)),
+            _ => Ok(None),
+        }
     }
+}
+
+/// Whether the text starts a reply of etcd. Its members may have any order.
+fn is_etcd(text: &str) -> bool {
+    let mut json = Vec::new();
+    // The text may end within a comment.
+    let _ = WithoutComments::new(text.as_bytes()).read_to_end(&mut json);
+    let (names, _) = names(&json);
+    let has = |member: &str, field| names.iter().any(|it| it == member) && text.contains(field);
+    names
+        .iter()
+        .all(|it| ["header", "kvs", "count", "more"].contains(&it.as_str()))
+        && (has("header", "\"cluster_id\"") || has("kvs", "\"mod_revision\""))
 }
 
 fn by_name(path: &Path) -> Option<Format> {
     let name = path.file_name()?.to_str()?.to_lowercase();
     let extension = name.rsplit_once('.')?.1;
     let format = Format::from_str(extension, true).ok();
-    let format =
-        format.filter(|format| !matches!(format, Format::Dir | Format::Docker | Format::Systemd));
+    // `.env.docker` names a place, and may have any rules.
+    let format = format.filter(|it| !matches!(it, Format::Dir | Format::Docker | Format::Systemd));
     format.or(name.starts_with(".env.").then_some(Format::Env))
-}
-
-fn by_content(text: &str) -> Option<Format> {
-    let mut lines = text.lines().map(str::trim);
-    let Some(first) = lines.find(|line| !line.is_empty() && !line.starts_with('#')) else {
-        return Some(Format::Env);
-    };
-    let array = text.trim_start().strip_prefix('[');
-    let assigned = first.split_once('=').map(|(name, _)| name);
-    let assigned = assigned.filter(|name| !name.contains([':', ',', ';']) && *name != "sep");
-    if first.starts_with('{') || array.is_some_and(|it| it.trim_start().starts_with(['{', ']'])) {
-        Some(Format::Json)
-    } else if first.starts_with('[') {
-        Some(Format::Toml)
-    } else if let Some(name) = assigned {
-        let is_toml = name.ends_with(' ')
-            && (first.parse::<toml::Table>().is_ok() || first.ends_with(['[', '{', '"']));
-        Some(if is_toml { Format::Toml } else { Format::Env })
-    } else if table::has_header(text.as_bytes()) {
-        Some(Format::Csv)
-    } else {
-        let is_yaml = first.starts_with("---") || first.ends_with(':') || first.contains(": ");
-        is_yaml.then_some(Format::Yaml)
-    }
 }
 
 /// Returns the names in a JSON object in lower case, up to the first error, and whether there is no error.

@@ -1,6 +1,6 @@
 //! One JSON value: an object of nested names, an array of records, or the reply of etcd.
 //!
-//! Only one member of the top level, or one record, is in memory at a time.
+//! Only one member of the top level, or one record, is in memory at a time. Comments and trailing commas are allowed.
 
 use std::{fmt, io::BufRead};
 
@@ -11,12 +11,17 @@ use serde::{
 use serde_json::value::RawValue;
 
 use super::{
-    MAX_DEPTH, Sink, invalid, join,
+    MAX_DEPTH, Sink,
+    comments::WithoutComments,
+    invalid, join, lines,
     meter::Meter,
     record::{self, Dialect, Object, cause},
-    too_deep,
+    seen::Seen,
+    too_deep, twice,
 };
 use crate::{formats::Item, output::Failure};
+
+const EXPECTED: &str = "an object or an array";
 
 pub(super) fn read(
     input: impl BufRead,
@@ -24,29 +29,38 @@ pub(super) fn read(
     sink: &mut Sink,
 ) -> Result<(), Failure> {
     let meter = Meter::default();
-    let mut parser = serde_json::Deserializer::from_reader(meter.wrap(input));
+    let mut parser = serde_json::Deserializer::from_reader(meter.wrap(WithoutComments::new(input)));
     let mut reader = Reader {
         meter: &meter,
         dialect,
         sink,
+        names: Seen::default(),
+        containers: 0,
         failure: None,
     };
     let read = parser.deserialize_any(&mut reader);
-    read.and_then(|()| parser.end()).map_err(|error| {
-        let own = reader.failure.take();
-        own.unwrap_or_else(|| invalid(meter.line(), cause(&error)))
-    })
+    read.and_then(|()| parser.end())
+        .map_err(|error| reader.failure(meter.line(), &error))
 }
 
 struct Reader<'a, 'b> {
     meter: &'a Meter,
     dialect: Option<Dialect>,
     sink: &'a mut Sink<'b>,
+    names: Seen,
+    /// The number of objects and arrays so far.
+    containers: u64,
     /// The error that stopped the parser, which can only carry text.
     failure: Option<Failure>,
 }
 
 impl Reader<'_, '_> {
+    /// Returns the reason why the parser has stopped.
+    fn failure(&mut self, line: u64, error: &serde_json::Error) -> Failure {
+        let own = self.failure.take();
+        own.unwrap_or_else(|| invalid(line, cause(error)))
+    }
+
     /// Ends a member or a record.
     fn finish<E: de::Error>(&mut self, result: Result<(), Failure>) -> Result<(), E> {
         self.meter.start_record();
@@ -59,7 +73,26 @@ impl Reader<'_, '_> {
 
     /// Returns the first line of the value that was just read.
     fn line(&self, value: &RawValue) -> u64 {
-        self.meter.line() - line_ends(value.get())
+        self.meter.line() - lines::ends(value.get())
+    }
+
+    /// Rejects a repeated name unless both values are scalars, for which the sink has a rule. Other programs drop
+    /// the whole first value, but here its keys would stay.
+    fn check_name(
+        &mut self,
+        object: u64,
+        name: &str,
+        value: &RawValue,
+        line: u64,
+    ) -> Result<(), Failure> {
+        let is_nested = value.get().starts_with(['{', '[']);
+        let nested = self.names.line((object, name, true));
+        let scalar = || is_nested.then(|| self.names.line((object, name, false)))?;
+        if let Some(earlier) = nested.or_else(scalar) {
+            return Err(twice(name, line, earlier));
+        }
+        self.names.replace((object, name, is_nested), line);
+        Ok(())
     }
 
     /// Passes on all keys in a value that starts in `line`.
@@ -67,47 +100,93 @@ impl Reader<'_, '_> {
         &mut self,
         key: String,
         value: &RawValue,
-        mut line: u64,
+        line: u64,
         depth: usize,
     ) -> Result<(), Failure> {
         if depth > MAX_DEPTH {
             return Err(too_deep(line));
         }
         let text = value.get();
-        let children = match text.as_bytes().first() {
-            Some(b'{') => serde_json::from_str(text).map(|object: Object| object.0),
-            Some(b'[') => serde_json::from_str(text).map(|values: Vec<&RawValue>| {
-                let names = (0_u64..).map(|index| index.to_string());
-                names.zip(values).collect()
-            }),
-            _ => Ok(Vec::new()),
+        let value = match text.as_bytes() {
+            [b'{', inside @ .., _] if inside.trim_ascii().is_empty() => "{}".into(),
+            [b'[', inside @ .., _] if inside.trim_ascii().is_empty() => "[]".into(),
+            [b'{' | b'[', ..] => {
+                self.containers += 1;
+                let children = Children {
+                    number: self.containers,
+                    reader: self,
+                    key: &key,
+                    rest: text,
+                    line,
+                    depth,
+                };
+                let read = serde_json::Deserializer::from_str(text).deserialize_any(children);
+                return read.map_err(|error| self.failure(line, &error));
+            }
+            _ => record::text(value).map_err(|message| invalid(line, message))?,
         };
-        let children = children.map_err(|error| invalid(line, cause(&error)))?;
-        if children.is_empty() {
-            let value = record::text(value).map_err(|message| invalid(line, message))?;
-            return self.sink.item(Item::new(line, key, value.into_owned()));
-        }
-        let mut counted = 0;
-        for (name, child) in children {
-            // A child is a slice of the text.
-            let start = child.get().as_ptr().addr() - text.as_ptr().addr();
-            line += line_ends(&text[counted..start]);
-            counted = start;
-            self.flatten(join(Some(&key), &name), child, line, depth + 1)?;
-        }
-        Ok(())
+        self.sink.item(Item::new(line, key, value.into_owned()))
     }
 }
 
-fn line_ends(text: &str) -> u64 {
-    text.matches('\n').count() as u64
+/// Flattens the members of an object or the elements of an array, one at a time.
+struct Children<'r, 'a, 'b> {
+    reader: &'r mut Reader<'a, 'b>,
+    /// Tells the names of this container from those of others.
+    number: u64,
+    key: &'r str,
+    /// The text from the latest child on, which starts in `line`.
+    rest: &'r str,
+    line: u64,
+    depth: usize,
+}
+
+impl Children<'_, '_, '_> {
+    fn child(&mut self, name: &str, value: &RawValue, is_member: bool) -> Result<(), Failure> {
+        // A child is a slice of the text.
+        let start = value.get().as_ptr().addr() - self.rest.as_ptr().addr();
+        self.line += lines::ends(&self.rest[..start]);
+        self.rest = &self.rest[start..];
+        if is_member {
+            self.reader
+                .check_name(self.number, name, value, self.line)?;
+        }
+        let key = join(Some(self.key), name, self.line)?;
+        self.reader.flatten(key, value, self.line, self.depth + 1)
+    }
+}
+
+impl<'de> Visitor<'de> for Children<'_, '_, '_> {
+    type Value = ();
+
+    fn expecting(&self, formatter: &mut fmt::Formatter) -> fmt::Result {
+        formatter.write_str(EXPECTED)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut elements: A) -> Result<(), A::Error> {
+        let mut index = 0_u64;
+        while let Some(value) = elements.next_element()? {
+            let read = self.child(&index.to_string(), value, false);
+            self.reader.finish::<A::Error>(read)?;
+            index += 1;
+        }
+        Ok(())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut members: A) -> Result<(), A::Error> {
+        while let Some((name, value)) = members.next_entry::<String, _>()? {
+            let read = self.child(&name, value, true);
+            self.reader.finish::<A::Error>(read)?;
+        }
+        Ok(())
+    }
 }
 
 impl<'de> Visitor<'de> for &mut Reader<'_, '_> {
     type Value = ();
 
     fn expecting(&self, formatter: &mut fmt::Formatter) -> fmt::Result {
-        formatter.write_str("an object or an array")
+        formatter.write_str(EXPECTED)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut records: A) -> Result<(), A::Error> {
@@ -115,6 +194,7 @@ impl<'de> Visitor<'de> for &mut Reader<'_, '_> {
             let line = self.line(&value);
             let read = match serde_json::from_str::<Object>(value.get()) {
                 Ok(object) => object.read(line, self.dialect, self.sink),
+                Err(error) if value.get().starts_with('{') => Err(invalid(line, cause(&error))),
                 Err(_) => Err(invalid(line, "not an object with `key` and `value`")),
             };
             self.finish::<A::Error>(read)?;
@@ -133,7 +213,8 @@ impl<'de> Visitor<'de> for &mut Reader<'_, '_> {
             let read = match (self.dialect, name.as_str()) {
                 (None | Some(Dialect::Plain), _) => {
                     let line = self.line(&value);
-                    self.flatten(name, &value, line, 1)
+                    let checked = self.check_name(0, &name, &value, line);
+                    checked.and_then(|()| self.flatten(name, &value, line, 1))
                 }
                 (Some(Dialect::Etcd), "header" | "count" | "more") => {
                     if name == "more" && value.get() == "true" {

@@ -12,7 +12,7 @@ use crate::formats::MAX_RECORD_BYTES;
 pub(super) struct Meter {
     /// The number of line ends before the last byte.
     lines: Cell<u64>,
-    is_at_line_end: Cell<bool>,
+    last_byte: Cell<u8>,
     /// The size of the current record.
     bytes: Cell<usize>,
     has_ended: Cell<bool>,
@@ -56,12 +56,18 @@ impl<R: BufRead> Read for Metered<'_, R> {
         let available = self.input.fill_buf()?;
         meter.has_ended.set(available.is_empty());
         let available = &available[..available.len().min(buffer.len())];
-        let end = available.iter().position(|byte| *byte == b'\n');
+        let end = available
+            .iter()
+            .position(|byte| matches!(byte, b'\n' | b'\r'));
         let length = end.map_or(available.len(), |end| end + 1);
         buffer[..length].copy_from_slice(&available[..length]);
         self.input.consume(length);
-        if length > 0 && meter.is_at_line_end.replace(end.is_some()) {
-            meter.lines.set(meter.lines.get() + 1);
+        if let Some(last) = buffer[..length].last() {
+            let starts_line = match meter.last_byte.replace(*last) {
+                b'\r' => buffer[0] != b'\n',
+                previous => previous == b'\n',
+            };
+            meter.lines.set(meter.lines.get() + u64::from(starts_line));
         }
         meter.bytes.set(meter.bytes.get() + length);
         Ok(length)

@@ -2,18 +2,27 @@
 //!
 //! A reader blocks, and passes keys to a [`Sink`]. It never interprets a value: `007` and `no` stay text. JSON,
 //! tables, folders and Redis stream. The other formats are read whole, up to [`MAX_DOCUMENT_BYTES`].
+//!
+//! A few bytes of input can describe many keys, so a reader never collects its items. One that builds a tree limits
+//! its nodes.
 
 mod assignments;
+mod comments;
 mod detect;
 mod env;
 pub(crate) mod folder;
+mod guess;
+mod ini;
 mod json;
 mod lines;
 mod meter;
+mod properties;
 mod quotes;
 pub(super) mod record;
 pub(crate) mod redis;
+mod repeats;
 mod seen;
+mod sink;
 mod table;
 #[cfg(test)]
 pub(super) mod tests;
@@ -21,16 +30,21 @@ mod toml;
 mod yaml;
 
 use std::{
-    collections::HashSet,
-    fmt::Display,
-    io::{self, BufRead, BufReader, Cursor, Read},
-    path::Path,
+    fmt::{self, Display},
+    io::{self, BufReader, Cursor, Read},
+    path::PathBuf,
 };
 
+use bytes::Bytes;
 use clap::ValueEnum;
+use common::{Error, types::MAX_KEY_BYTES};
 
 use self::record::Dialect;
-use super::{Batches, Item, jsonl};
+pub(crate) use self::{
+    repeats::Rule,
+    sink::{Event, Sink},
+};
+use super::jsonl;
 use crate::output::{Exit, Failure, error::reason, text::quote};
 
 /// The maximum size of a source that is read whole.
@@ -39,18 +53,20 @@ const MAX_DOCUMENT_BYTES: u64 = 64 << 20;
 /// The maximum number of levels in a document.
 const MAX_DEPTH: usize = 64;
 
-/// The maximum number of remarks about a source.
-const MAX_REMARKS: usize = 100;
-
 /// The format of a source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
     Jsonl,
+    #[value(alias = "jsonc")]
     Json,
     #[value(alias = "dotenv")]
     Env,
     Docker,
     Systemd,
+    Properties,
+    Ini,
+    IniPython,
+    IniPhp,
     #[value(alias = "yml")]
     Yaml,
     Toml,
@@ -61,121 +77,151 @@ pub(crate) enum Format {
     Dir,
 }
 
-/// A result of a reader.
-#[derive(Debug)]
-pub(crate) enum Event {
-    /// Keys that fit into a transaction. No key comes twice.
-    Batch(Vec<Item>),
-    /// An assumption that the user may want to correct.
-    Note(String),
-    /// A part of the source that is not imported.
-    Warning(String),
-}
-
-/// Receives the keys of a reader, and passes them on in batches.
-pub(crate) struct Sink<'a> {
-    batches: Batches,
-    remarks: HashSet<String>,
-    /// Returns false if the import has ended.
-    send: &'a mut dyn FnMut(Event) -> bool,
-}
-
-impl<'a> Sink<'a> {
-    /// Runs a reader. A batch has at most `limit` keys.
-    ///
-    /// # Errors
-    /// If the reader fails. The unfinished batch is dropped, so a small source with an error writes nothing.
-    pub(crate) fn run(
-        limit: usize,
-        send: &'a mut dyn FnMut(Event) -> bool,
-        read: impl FnOnce(&mut Self) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
-        let mut sink = Self {
-            batches: Batches::new(limit),
-            remarks: HashSet::new(),
-            send,
-        };
-        read(&mut sink)?;
-        sink.flush()
-    }
-
-    pub(super) fn item(&mut self, item: Item) -> Result<(), Failure> {
-        let full = self.batches.push(item);
-        full.map_or(Ok(()), |batch| self.batch(batch))
-    }
-
-    /// Passes on the unfinished batch.
-    pub(super) fn flush(&mut self) -> Result<(), Failure> {
-        let batch = self.batches.take();
-        self.batch(batch)
-    }
-
-    fn batch(&mut self, batch: Vec<Item>) -> Result<(), Failure> {
-        match batch.is_empty() || (self.send)(Event::Batch(batch)) {
-            true => Ok(()),
-            false => Err(Failure::Silent(Exit::ERROR)),
-        }
-    }
-
-    fn warn(&mut self, text: String) {
-        self.remark(Event::Warning, text);
-    }
-
-    /// Passes on each text once.
-    fn remark(&mut self, kind: fn(String) -> Event, text: String) {
-        if self.remarks.len() > MAX_REMARKS || !self.remarks.insert(text.clone()) {
-            return;
-        }
-        (self.send)(match self.remarks.len() > MAX_REMARKS {
-            true => Event::Warning("further warnings are not shown".to_owned()),
-            false => kind(text),
-        });
+impl Display for Format {
+    fn fmt(&self, formatter: &mut fmt::Formatter) -> fmt::Result {
+        let value = self.to_possible_value().ok_or(fmt::Error)?;
+        formatter.write_str(value.get_name())
     }
 }
 
-/// Reads a file or a pipe. Without a format, its start and its name decide.
+/// How to read a file or a pipe.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Options {
+    pub(crate) path: Option<PathBuf>,
+    /// Without a format, the path and the content decide.
+    pub(crate) format: Option<Format>,
+    /// The numbers of the chosen documents, from 1.
+    pub(crate) documents: Vec<u32>,
+    /// Without a rule, repeated keys are not looked for.
+    pub(crate) repeats: Option<Rule>,
+}
+
+/// Reads a file or a pipe.
 ///
 /// # Errors
 /// If it cannot be read or is invalid.
-pub(crate) fn stream(
-    input: impl Read,
-    path: Option<&Path>,
-    chosen: Option<Format>,
-    sink: &mut Sink,
-) -> Result<(), Failure> {
+pub(crate) fn stream(input: impl Read, options: &Options, sink: &mut Sink) -> Result<(), Failure> {
+    let chosen = options.format;
     let mut input = BufReader::with_capacity(256 * 1024, common::text::decode(input));
     let head = detect::head(&mut input, chosen).map_err(|error| unreadable(&error))?;
-    let format = chosen.map_or_else(|| detect::format(&head, path), Ok)?;
+    let format = match chosen {
+        Some(_) => chosen,
+        None => detect::format(&head, options.path.as_deref(), sink)?,
+    };
+    format.map_or(Ok(()), |format| allow_documents(format, options))?;
+    sink.find_repeats(options.repeats);
     let has_lines = detect::has_lines(&head);
     let input = Cursor::new(&head).chain(input);
     match format {
-        Format::Jsonl => jsonl::read(input, chosen.map(|_| Dialect::Plain), sink),
-        Format::Etcd if has_lines => jsonl::read(input, Some(Dialect::Etcd), sink),
-        Format::Consul if has_lines => jsonl::read(input, Some(Dialect::Consul), sink),
-        Format::Json => json::read(input, chosen.map(|_| Dialect::Plain), sink),
-        Format::Etcd => json::read(input, Some(Dialect::Etcd), sink),
-        Format::Consul => json::read(input, Some(Dialect::Consul), sink),
-        Format::Env => env::read(&document(input)?, sink),
-        Format::Docker => env::docker::read(&document(input)?, sink),
-        Format::Systemd => env::systemd::read(&document(input)?, sink),
-        Format::Yaml => yaml::read(&document(input)?, sink),
-        Format::Toml => toml::read(&document(input)?, sink),
-        Format::Csv | Format::Tsv => table::read(&head, input, sink),
-        Format::Dir => Err(Failure::usage("not a folder", "omit --format dir")),
+        Some(Format::Jsonl) => jsonl::read(input, chosen.map(|_| Dialect::Plain), sink),
+        Some(Format::Etcd) if has_lines => jsonl::read(input, Some(Dialect::Etcd), sink),
+        Some(Format::Consul) if has_lines => jsonl::read(input, Some(Dialect::Consul), sink),
+        Some(Format::Json) => json::read(input, chosen.map(|_| Dialect::Plain), sink),
+        Some(Format::Etcd) => json::read(input, Some(Dialect::Etcd), sink),
+        Some(Format::Consul) => json::read(input, Some(Dialect::Consul), sink),
+        Some(Format::Csv | Format::Tsv) => table::read(&head, input, sink),
+        Some(Format::Dir) => Err(Failure::usage("not a folder", "omit --format dir")),
+        _ => {
+            let bytes = whole(input)?;
+            sink.document(bytes.clone());
+            let format = format.map_or_else(|| guess::format(utf8(&bytes)?), Ok)?;
+            allow_documents(format, options)?;
+            document(&bytes, format, &options.documents, sink)
+        }
     }
 }
 
-fn document(input: impl BufRead) -> Result<String, Failure> {
-    common::text::read(input, MAX_DOCUMENT_BYTES).map_err(|error| unreadable(&error))
+/// Reads an input that is in memory.
+fn document(bytes: &[u8], format: Format, chosen: &[u32], sink: &mut Sink) -> Result<(), Failure> {
+    match format {
+        Format::Env => env::read(utf8(bytes)?, sink),
+        Format::Docker => env::docker::read(utf8(bytes)?, sink),
+        Format::Systemd => env::systemd::read(utf8(bytes)?, sink),
+        Format::Properties => properties::read(bytes, chosen, sink),
+        Format::Ini => ini::read(utf8(bytes)?, ini::Dialect::Common, sink),
+        Format::IniPython => ini::read(utf8(bytes)?, ini::Dialect::Python, sink),
+        Format::IniPhp => ini::read(utf8(bytes)?, ini::Dialect::Php, sink),
+        Format::Yaml => yaml::read(utf8(bytes)?, chosen, sink),
+        Format::Toml => toml::read(utf8(bytes)?, sink),
+        Format::Csv | Format::Tsv => table::read(bytes, bytes, sink),
+        Format::Json | Format::Jsonl | Format::Etcd | Format::Consul | Format::Dir => {
+            json::read(bytes, None, sink)
+        }
+    }
+}
+
+fn whole(input: impl Read) -> Result<Bytes, Failure> {
+    let mut bytes = Vec::new();
+    let read = input.take(MAX_DOCUMENT_BYTES + 1).read_to_end(&mut bytes);
+    if read.map_err(|error| unreadable(&error))? as u64 > MAX_DOCUMENT_BYTES {
+        let message = format!("it is larger than {} MiB", MAX_DOCUMENT_BYTES >> 20);
+        return Err(unreadable(&io::Error::other(message)).with_hint(SPLIT));
+    }
+    Ok(bytes.into())
+}
+
+/// The hint for a document that exceeds a limit.
+const SPLIT: &str = "split the file, or convert it to JSON lines, which may have any size";
+
+fn utf8(bytes: &[u8]) -> Result<&str, Failure> {
+    str::from_utf8(bytes).map_err(|error| {
+        let valid = String::from_utf8_lossy(&bytes[..error.valid_up_to()]);
+        invalid(lines::ends(&valid) + 1, "not UTF-8").with_hint("save the file in that encoding")
+    })
+}
+
+fn allow_documents(format: Format, options: &Options) -> Result<(), Failure> {
+    if options.documents.is_empty() || matches!(format, Format::Yaml | Format::Properties) {
+        return Ok(());
+    }
+    let message = format!("the format {format} has no documents");
+    Err(Failure::usage(message, "omit --document"))
+}
+
+/// Checks the choice among documents that start in these lines. Lists them if the user has not chosen.
+fn check_choice(starts: &[u64], chosen: &[u32], sink: &mut Sink) -> Result<(), Failure> {
+    const MAX_LISTED: usize = 20;
+    let listed = (1..).zip(starts).take(MAX_LISTED);
+    let listed: Vec<_> = listed
+        .map(|(number, line)| format!("{number} (line {line})"))
+        .collect();
+    let more = if starts.len() > MAX_LISTED {
+        ", ..."
+    } else {
+        ""
+    };
+    let hint = format!("--document chooses among {}{more}", listed.join(", "));
+    if let Some(missing) = chosen.iter().find(|it| **it as usize > starts.len()) {
+        let message = format!("there is no document {missing}");
+        return Err(Failure::usage(
+            message,
+            if starts.is_empty() { "" } else { &hint },
+        ));
+    }
+    if chosen.is_empty() && starts.len() > 1 {
+        sink.warn(format!("all {} documents are read; {hint}", starts.len()));
+    }
+    Ok(())
 }
 
 /// Appends a nested name to the name of its parent, which the top level lacks.
-fn join(parent: Option<&str>, name: &str) -> String {
-    parent.map_or_else(|| name.to_owned(), |parent| format!("{parent}/{name}"))
+///
+/// # Errors
+/// If no key is that long. All children would repeat the name.
+fn join(parent: Option<&str>, name: &str, line: u64) -> Result<String, Failure> {
+    let length = parent.map_or(0, |parent| parent.len() + 1) + name.len();
+    if length > MAX_KEY_BYTES {
+        let failure = Failure::from(Error::too_large("key", length, MAX_KEY_BYTES, "fixed"));
+        let message = format!("line {line}: {failure}");
+        return Err(
+            Failure::new(failure.exit(), failure.code(), message).with_hint("shorten the names")
+        );
+    }
+    Ok(parent.map_or_else(|| name.to_owned(), |parent| [parent, name].join("/")))
 }
 
 /// Quotes a name for a message. A long one is cut.
-fn excerpt(name: impl AsRef<[u8]>) -> String {
+pub(crate) fn excerpt(name: impl AsRef<[u8]>) -> String {
     const MAX_BYTES: usize = 200;
     match name.as_ref() {
         name if name.len() > MAX_BYTES => format!("{}...", quote(&name[..MAX_BYTES])),
@@ -187,6 +233,12 @@ fn excerpt(name: impl AsRef<[u8]>) -> String {
 pub(super) fn invalid(line: u64, message: impl Display) -> Failure {
     let message = format!("line {line}: {message}");
     Failure::new(Exit::ERROR, "invalid_input", message).with_hint("correct the input")
+}
+
+/// Returns the error for a name that its mapping already has.
+fn twice(name: &str, line: u64, earlier: u64) -> Failure {
+    let message = format!("the name {} is also in line {earlier}", excerpt(name));
+    invalid(line, message).with_hint("remove or rename one of them")
 }
 
 fn too_deep(line: u64) -> Failure {

@@ -1,6 +1,11 @@
-//! Rejects text after the closing quote of a cell. The parser would read `"a" b` as `a b`.
+//! Rejects text after the closing quote of a cell, and a row with too many cells.
+//!
+//! The parser would read `"a" b` as `a b`, and it takes 8 bytes for each empty cell.
 
 use std::io::{self, Read};
+
+/// The maximum number of cells in a row, as in a spreadsheet.
+const MAX_CELLS: usize = 16_384;
 
 #[derive(Clone, Copy)]
 enum Place {
@@ -18,6 +23,8 @@ pub(super) struct StrictQuotes<R> {
     input: R,
     delimiter: u8,
     place: Place,
+    /// The number of complete cells in the current row.
+    cells: usize,
 }
 
 impl<R> StrictQuotes<R> {
@@ -26,6 +33,7 @@ impl<R> StrictQuotes<R> {
             input,
             delimiter,
             place: Place::CellStart,
+            cells: 0,
         }
     }
 }
@@ -38,7 +46,18 @@ impl<R: Read> Read for StrictQuotes<R> {
             self.place = match (self.place, byte) {
                 (Place::Quoted, b'"') => Place::AfterQuote,
                 (Place::Quoted, _) | (Place::CellStart | Place::AfterQuote, b'"') => Place::Quoted,
-                _ if ends_cell => Place::CellStart,
+                _ if ends_cell => {
+                    self.cells = if byte == self.delimiter {
+                        self.cells + 1
+                    } else {
+                        0
+                    };
+                    if self.cells == MAX_CELLS {
+                        let message = format!("the row exceeds the limit of {MAX_CELLS} cells");
+                        return Err(io::Error::other(message));
+                    }
+                    Place::CellStart
+                }
                 (Place::AfterQuote | Place::Padding, b' ') => Place::Padding,
                 (Place::AfterQuote | Place::Padding, _) => {
                     return Err(io::Error::other(

@@ -6,18 +6,18 @@ use bytes::Bytes;
 use common::types::{Lifetime, MAX_TTL, ValueType};
 use serde::{
     Deserialize, Deserializer,
-    de::{MapAccess, Visitor},
+    de::{self, MapAccess, Visitor},
 };
 use serde_json::value::RawValue;
 
-use super::{Event, Sink, invalid};
+use super::{Event, Sink, excerpt, invalid};
 use crate::{
     formats::Item,
-    output::{
-        Failure,
-        text::{from_base64, quote},
-    },
+    output::{Failure, text::from_base64},
 };
+
+/// The maximum number of fields in a record.
+const MAX_FIELDS: usize = 10_000;
 
 /// The fields that make a key.
 const FIELDS: [&str; 7] = [
@@ -57,7 +57,7 @@ pub(crate) enum Dialect {
 }
 
 /// The members of a JSON object in their order, with unparsed values.
-pub(crate) struct Object<'a>(pub(super) Vec<(String, &'a RawValue)>);
+pub(crate) struct Object<'a>(Vec<(String, &'a RawValue)>);
 
 impl<'de> Deserialize<'de> for Object<'de> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -74,6 +74,10 @@ impl<'de> Visitor<'de> for Object<'de> {
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
         while let Some(member) = map.next_entry()? {
+            if self.0.len() == MAX_FIELDS {
+                let message = format!("the record exceeds the limit of {MAX_FIELDS} fields");
+                return Err(de::Error::custom(message));
+            }
             self.0.push(member);
         }
         Ok(self)
@@ -134,20 +138,24 @@ impl Object<'_> {
         }
         let is_set = |name| self.get(name).is_some_and(|value| value.get() != "0");
         if is_set("lease") && dialect == Dialect::Etcd {
-            let key = quote(&item.key);
+            let key = excerpt(&item.key);
             sink.warn(format!("key {key} loses its lease: etcd exports no TTL"));
         }
         for (name, _) in &self.0 {
             let is = |known: &&str| name.eq_ignore_ascii_case(known);
             let is_unused = dialect == Dialect::Consul && is(&"flags") && !is_set("flags");
             if !FIELDS.iter().chain(&METADATA).any(is) && !is_unused {
-                sink.warn(format!("the unknown field {} is ignored", quote(name)));
+                sink.warn(format!("the unknown field {} is ignored", excerpt(name)));
             }
         }
         sink.item(item)
     }
 
     fn item(&self, line: u64, dialect: Dialect) -> Result<Item, String> {
+        let is_repeated = |name: &&str| self.0.iter().filter(|it| it.0 == *name).count() > 1;
+        if let Some(name) = FIELDS.into_iter().find(is_repeated) {
+            return Err(format!("the field `{name}` comes twice"));
+        }
         let field = |name: &str| self.get(name).map(text).transpose();
         let decode = |name: &str, text: &str| {
             let bytes = from_base64(text).map(Bytes::from);

@@ -4,10 +4,13 @@ use std::io::{self, BufRead, Read};
 
 use csv::{ErrorKind, ReaderBuilder, StringRecord, Trim};
 
-use super::{Sink, invalid, meter::Meter, quotes::StrictQuotes, record::lifetime, unreadable};
+use super::{
+    Sink, detect::HEAD_BYTES, excerpt, invalid, lines, meter::Meter, quotes::StrictQuotes,
+    record::lifetime, unreadable,
+};
 use crate::{
     formats::{Item, cell},
-    output::{Failure, error::reason, text::quote},
+    output::{Failure, error::reason},
 };
 
 /// The number of lines in which the header is expected. A title may come first.
@@ -30,6 +33,7 @@ struct Header {
 impl Header {
     fn find(head: &[u8]) -> Option<Self> {
         let mut end = 0;
+        let head = &head[..head.len().min(HEAD_BYTES)];
         let lines = head.split_inclusive(|byte| matches!(byte, b'\n' | b'\r'));
         let lines = lines.map(|line| {
             end += line.len();
@@ -47,7 +51,9 @@ impl Header {
         let record = record.ok()?;
         let names: Vec<_> = record.iter().map(|it| it.trim().to_lowercase()).collect();
         let column = |wanted| names.iter().position(|name| name == wanted);
-        let is_own = names.iter().any(|name| name == cell::HEADER[2]);
+        let is_own = names
+            .iter()
+            .any(|name| name.replace([' ', '-'], "_") == cell::HEADER[2]);
         Some(Self {
             is_own,
             key: column("key").or(column("name"))?,
@@ -69,8 +75,10 @@ fn parser(delimiter: u8) -> ReaderBuilder {
     parser
 }
 
-pub(super) fn has_header(head: &[u8]) -> bool {
-    Header::find(head).is_some()
+/// Returns the line that could be a header.
+pub(super) fn header_line(head: &[u8]) -> Option<&[u8]> {
+    let start = head[..Header::find(head)?.end].trim_ascii_end();
+    start.rsplit(|byte| matches!(byte, b'\n' | b'\r')).next()
 }
 
 /// Reads `input`, which starts with `head`.
@@ -85,6 +93,14 @@ pub(super) fn read(head: &[u8], input: impl BufRead, sink: &mut Sink) -> Result<
     let column = |wanted| header.names.iter().position(|name| name == wanted);
     let (millis, ttl) = (column("ttl_ms"), column("ttl"));
     let used = [Some(header.key), Some(header.value), millis, ttl];
+
+    for name in used.iter().flatten().map(|column| &header.names[*column]) {
+        if header.names.iter().filter(|it| *it == name).count() > 1 {
+            let before = String::from_utf8_lossy(head[..header.end].trim_ascii_end());
+            let message = format!("the column `{name}` comes twice");
+            return Err(invalid(lines::ends(&before) + 1, message));
+        }
+    }
 
     let meter = Meter::default();
     // With a final line end, only an open quote makes a row reach the end of the input.
@@ -105,12 +121,14 @@ pub(super) fn read(head: &[u8], input: impl BufRead, sink: &mut Sink) -> Result<
     let mut row = StringRecord::new();
     while rows.read_record(&mut row).map_err(failure)? {
         meter.start_record();
-        let line_ends = row.as_slice().matches('\n').count() as u64;
+        let line_ends = lines::ends(row.as_slice());
         let line = meter.line() + u64::from(meter.has_ended()) - line_ends;
         if meter.has_ended() {
             return Err(invalid(line, "the closing quote is missing"));
         }
-        if row.as_slice().is_empty() || !header.is_own && row.as_slice().trim().is_empty() {
+        // In an export, a key may consist of spaces.
+        let is_exact = header.is_own && row.len() > 1 && !row.as_slice().is_empty();
+        if !is_exact && row.as_slice().trim().is_empty() {
             continue;
         }
         // A quote after a space does not open a quoted cell.
@@ -120,7 +138,7 @@ pub(super) fn read(head: &[u8], input: impl BufRead, sink: &mut Sink) -> Result<
         for (index, cell) in row.iter().enumerate() {
             match header.names.get(index) {
                 _ if cell.is_empty() || used.contains(&Some(index)) => {}
-                Some(name) => sink.warn(format!("the unknown column {} is ignored", quote(name))),
+                Some(name) => sink.warn(format!("the unknown column {} is ignored", excerpt(name))),
                 None => {
                     let message = "the row is longer than the header; put the value in quotes";
                     return Err(invalid(line, message));

@@ -1,51 +1,165 @@
 //! TOML. Numbers and dates are copied from the text, so they keep their spelling.
 
-use toml::{
-    Spanned,
-    de::{DeTable, DeValue},
-};
+use std::ops::Range;
 
-use super::{Sink, invalid, join};
+use toml::de::{DeTable, DeValue, Error};
+use toml_parser::{Source, lexer::TokenKind};
+
+use super::{SPLIT, Sink, invalid, join, lines, twice};
 use crate::{formats::Item, output::Failure};
+
+/// The memory that the parser may take.
+const MAX_TREE_BYTES: usize = 768 << 20;
+
+/// The memory that the parser takes for a token, and for one that may start a table.
+const TOKEN_BYTES: usize = 100;
+const TABLE_BYTES: usize = 1200;
+
+/// A value in the document.
+struct Node<'a> {
+    /// The index of its table or array.
+    parent: Option<usize>,
+    name: Name<'a>,
+    value: &'a DeValue<'a>,
+    span: Range<usize>,
+}
+
+enum Name<'a> {
+    Key(&'a str),
+    Index(usize),
+}
 
 pub(super) fn read(text: &str, sink: &mut Sink) -> Result<(), Failure> {
     let text = text.replace("\r\n", "\n");
-    let ends: Vec<usize> = text.match_indices('\n').map(|(at, _)| at).collect();
-    let line = |offset| ends.partition_point(|end| *end < offset) as u64 + 1;
+    check_size(&text)?;
     // The parser limits the nesting.
-    let table = DeTable::parse(&text).map_err(|error| {
-        let offset = error.span().map_or(0, |span| span.start);
-        invalid(line(offset), error.message())
-    })?;
-    let mut values = Vec::new();
-    let mut open: Vec<_> = members(None, table.get_ref()).collect();
-    while let Some((key, value)) = open.pop() {
-        let typed = match value.get_ref() {
-            DeValue::Table(table) if table.is_empty() => "{}",
-            DeValue::Table(table) => {
-                open.extend(members(Some(&key), table));
-                continue;
-            }
-            DeValue::Array(array) if !array.is_empty() => {
-                let name = |index: usize| join(Some(&key), &index.to_string());
-                open.extend((0..).map(name).zip(array.iter()));
-                continue;
-            }
-            DeValue::String(string) => string.as_ref(),
-            _ => &text[value.span()],
-        };
-        values.push((value.span().start, key, typed));
+    let table = DeTable::parse(&text).map_err(|error| failure(&text, &error))?;
+    let nodes = nodes(table.get_ref());
+    let mut values: Vec<_> = nodes
+        .iter()
+        .filter_map(|node| Some((node, typed(node, &text)?)))
+        .collect();
+    values.sort_by_key(|(node, _)| node.span.start);
+    let (mut line, mut counted) = (1, 0);
+    for (node, value) in values {
+        line += lines::ends(&text[counted..node.span.start]);
+        counted = node.span.start;
+        sink.item(Item::new(line, key(node, &nodes, line)?, value.to_owned()))?;
     }
-    values.sort_unstable();
-    values.into_iter().try_for_each(|(offset, key, value)| {
-        sink.item(Item::new(line(offset), key, value.to_owned()))
-    })
+    Ok(())
 }
 
-fn members<'a, 'i>(
-    parent: Option<&str>,
-    table: &'a DeTable<'i>,
-) -> impl Iterator<Item = (String, &'a Spanned<DeValue<'i>>)> {
-    let members = table.iter();
-    members.map(move |(name, value)| (join(parent, name.get_ref()), value))
+pub(super) fn is_valid(text: &str) -> bool {
+    check_size(text).is_ok() && DeTable::parse(text).is_ok()
+}
+
+/// Rejects a text whose tree would be too large. The parser has no such limit.
+fn check_size(text: &str) -> Result<(), Failure> {
+    let mut bytes = 0;
+    for token in Source::new(text).lex() {
+        bytes += match token.kind() {
+            TokenKind::Dot | TokenKind::LeftSquareBracket | TokenKind::LeftCurlyBracket => {
+                TABLE_BYTES
+            }
+            _ => TOKEN_BYTES,
+        };
+        if bytes > MAX_TREE_BYTES {
+            let most = MAX_TREE_BYTES >> 20;
+            let message = format!("the tables and values exceed the limit of {most} MiB of memory");
+            return Err(invalid(line(text, token.span().start()), message).with_hint(SPLIT));
+        }
+    }
+    Ok(())
+}
+
+fn line(text: &str, offset: usize) -> u64 {
+    lines::ends(text.get(..offset).unwrap_or(text)) + 1
+}
+
+/// Returns all values, each after its parent.
+fn nodes<'a>(root: &'a DeTable<'a>) -> Vec<Node<'a>> {
+    let members = |parent, table: &'a DeTable<'a>| {
+        table.iter().map(move |(name, value)| Node {
+            parent,
+            name: Name::Key(name.get_ref()),
+            value: value.get_ref(),
+            span: value.span(),
+        })
+    };
+    let mut nodes: Vec<_> = members(None, root).collect();
+    let mut next = 0;
+    while let Some(value) = nodes.get(next).map(|node| node.value) {
+        match value {
+            DeValue::Table(table) => nodes.extend(members(Some(next), table)),
+            DeValue::Array(array) => {
+                nodes.extend(array.iter().enumerate().map(|(index, value)| Node {
+                    parent: Some(next),
+                    name: Name::Index(index),
+                    value: value.get_ref(),
+                    span: value.span(),
+                }))
+            }
+            _ => {}
+        }
+        next += 1;
+    }
+    nodes
+}
+
+/// Returns the value of a node without children.
+fn typed<'a>(node: &Node<'a>, text: &'a str) -> Option<&'a str> {
+    match node.value {
+        DeValue::Table(table) => table.is_empty().then_some("{}"),
+        DeValue::Array(array) => array.is_empty().then_some("[]"),
+        DeValue::String(string) => Some(string),
+        _ => text.get(node.span.clone()),
+    }
+}
+
+fn key(node: &Node, nodes: &[Node], line: u64) -> Result<String, Failure> {
+    let parent = node.parent.map(|parent| key(&nodes[parent], nodes, line));
+    let parent = parent.transpose()?;
+    match node.name {
+        Name::Key(name) => join(parent.as_deref(), name, line),
+        Name::Index(index) => join(parent.as_deref(), &index.to_string(), line),
+    }
+}
+
+fn failure(text: &str, error: &Error) -> Failure {
+    let span = error.span().unwrap_or_default();
+    let is_repeat = ["duplicate key", "cannot extend"]
+        .iter()
+        .any(|it| error.message().starts_with(it));
+    match is_repeat.then(|| first_use(text, span.clone())).flatten() {
+        Some((name, earlier)) => twice(&name, line(text, span.start), earlier),
+        None => invalid(line(text, span.start), error.message()),
+    }
+}
+
+/// Returns a repeated name and its first line, which the parser does not tell. With a placeholder instead of the
+/// repetition, both are in one table.
+fn first_use(text: &str, repeated: Range<usize>) -> Option<(String, u64)> {
+    let assignment = format!("{}=0", text.get(repeated.clone())?);
+    let alone = DeTable::parse(&assignment).ok()?;
+    let name = alone.get_ref().keys().next()?.get_ref();
+    let placeholder = format!("_{:x}", rand::random::<u128>());
+    // The rest might have any number of errors.
+    let end = repeated.end
+        + text[repeated.end..]
+            .find('\n')
+            .unwrap_or(text.len() - repeated.end);
+    let changed = [
+        &text[..repeated.start],
+        &placeholder,
+        &text[repeated.end..end],
+    ]
+    .concat();
+    let (table, _) = DeTable::parse_recoverable(&changed);
+    let nodes = nodes(table.get_ref());
+    let is_named = |node: &Node, wanted: &str| matches!(node.name, Name::Key(it) if it == wanted);
+    let parent = nodes.iter().find(|it| is_named(it, &placeholder))?.parent;
+    let first = nodes
+        .iter()
+        .find(|it| it.parent == parent && is_named(it, name))?;
+    Some((name.to_string(), line(&changed, first.span.start)))
 }

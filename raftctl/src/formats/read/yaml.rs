@@ -8,12 +8,16 @@ use std::{
     rc::Rc,
 };
 
-use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
+use bytes::Bytes;
+use granit_parser::{Event, Parser, ScalarStyle, StrInput, Tag, options};
 
-use super::{MAX_DEPTH, Sink, invalid, join, too_deep};
+use super::{MAX_DEPTH, SPLIT, Sink, check_choice, invalid, join, too_deep, twice};
 use crate::{
     formats::Item,
-    output::{Failure, text::quote},
+    output::{
+        Failure,
+        text::{from_base64, grouped},
+    },
 };
 
 /// The number of bytes that all aliases together may add.
@@ -22,107 +26,233 @@ const MAX_ALIAS_BYTES: usize = 16 << 20;
 /// The size of a node without its text.
 const NODE_BYTES: usize = 16;
 
+/// The maximum number of names and values. Each takes about 200 bytes.
+const MAX_NODES: u64 = 3_000_000;
+
+/// The tags of the standard that do not change the text of a value.
+const PLAIN_TAGS: &str = "str int float bool null timestamp seq map set omap pairs merge";
+
 struct Node {
-    line: u64,
     /// The value of a node without children.
-    text: String,
+    text: Box<str>,
     /// The members of a mapping, or the numbered elements of a sequence.
-    children: Vec<(String, Rc<Node>)>,
+    children: Vec<Child>,
     kind: Kind,
     size: usize,
     height: usize,
 }
 
+#[derive(Clone)]
+struct Child {
+    name: Rc<str>,
+    /// The line of the name, or of the element.
+    line: u64,
+    node: Rc<Node>,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Scalar,
+    /// Base64 with the tag `!!binary`.
+    Binary,
     /// `<<` without quotes.
     Merge,
     Sequence,
     Mapping,
 }
 
-pub(super) fn read(text: &str, sink: &mut Sink) -> Result<(), Failure> {
+/// Reads the `chosen` documents, of which a later one overrides an earlier one. Without a choice, reads all.
+pub(super) fn read(text: &str, chosen: &[u32], sink: &mut Sink) -> Result<(), Failure> {
+    // Most programs read the end of a file as libyaml does.
+    let options = options! { block_scalar_eof_without_line_feed: true };
     let mut loader = Loader {
-        parser: Parser::new_from_str(text),
+        parser: Parser::new_from_str_with_options(text, options),
         anchors: HashMap::new(),
         alias_bytes: 0,
+        nodes: 0,
+        is_chosen: true,
     };
-    while let Some(root) = loader.node(0)? {
+    let (mut starts, mut roots) = (Vec::new(), Vec::new());
+    loop {
+        loader.is_chosen = chosen.is_empty() || chosen.contains(&(starts.len() as u32 + 1));
+        let Some((line, root)) = loader.node(0)? else {
+            break;
+        };
         match root.kind {
-            Kind::Mapping => flatten(None, &root, root.line, sink)?,
-            Kind::Scalar if root.text.is_empty() => {}
-            _ => return Err(invalid(root.line, "expected lines of `name: value`")),
+            Kind::Scalar if root.text.is_empty() => continue,
+            _ if !loader.is_chosen => {}
+            Kind::Mapping => roots.push(root),
+            _ => return Err(invalid(line, "expected lines of `name: value`")),
         }
+        starts.push(line);
+    }
+    check_choice(&starts, chosen, sink)?;
+    if !chosen.is_empty() {
+        roots = Vec::from_iter(overlay(&roots));
+    }
+    let read = roots
+        .iter()
+        .try_for_each(|root| flatten(None, root, 0, sink));
+    read.map_err(|failure| match failure.code() {
+        "exists" if roots.len() > 1 => failure.with_hint(
+            "choose one with --document 1, or let one override another with --document 1,2",
+        ),
+        _ => failure,
+    })
+}
+
+fn flatten(parent: Option<&str>, node: &Node, line: u64, sink: &mut Sink) -> Result<(), Failure> {
+    for child in &node.children {
+        // The target of an alias is further up.
+        let (node, line) = (&child.node, line.max(child.line));
+        let key = join(parent, &child.name, line)?;
+        let value = match node.kind {
+            _ if !node.children.is_empty() => {
+                flatten(Some(&key), node, line, sink)?;
+                continue;
+            }
+            Kind::Binary => from_base64(&String::from_iter(node.text.split_whitespace()))
+                .ok_or_else(|| invalid(line, "the value of `!!binary` is not base64"))?
+                .into(),
+            _ => Bytes::from(node.text.to_string()),
+        };
+        sink.item(Item::new(line, key, value))?;
     }
     Ok(())
 }
 
-fn flatten(parent: Option<&str>, node: &Node, line: u64, sink: &mut Sink) -> Result<(), Failure> {
-    for (name, child) in &node.children {
-        // The target of an alias is further up.
-        let (key, line) = (join(parent, name), line.max(child.line));
-        match child.children.is_empty() {
-            true => sink.item(Item::new(line, key, child.text.clone()))?,
-            false => flatten(Some(&key), child, line, sink)?,
+/// Merges the mappings at the end of `layers`. Any other value replaces all before it, as a list does in Spring.
+fn overlay(layers: &[Rc<Node>]) -> Option<Rc<Node>> {
+    let last = layers.last()?;
+    let mappings = layers.rsplit(|it| it.kind != Kind::Mapping).next()?;
+    if mappings.len() < 2 {
+        return Some(Rc::clone(last));
+    }
+    let mut members = HashMap::<_, (usize, &Child, Vec<_>)>::new();
+    for (place, child) in mappings.iter().flat_map(|it| &it.children).enumerate() {
+        let member = members
+            .entry(&child.name)
+            .or_insert((place, child, Vec::new()));
+        member.1 = child;
+        member.2.push(Rc::clone(&child.node));
+    }
+    let mut members = Vec::from_iter(members.into_values());
+    members.sort_unstable_by_key(|(place, ..)| *place);
+    let children = members.into_iter().filter_map(|(_, child, layers)| {
+        // Each value keeps the line of its own document.
+        let is_merged = layers.len() > 1 && child.node.kind == Kind::Mapping;
+        Some(Child {
+            name: Rc::clone(&child.name),
+            line: if is_merged { 0 } else { child.line },
+            node: overlay(&layers)?,
+        })
+    });
+    Some(Rc::new(Node::new(
+        Kind::Mapping,
+        "{}".into(),
+        children.collect(),
+    )))
+}
+
+impl Node {
+    fn new(kind: Kind, text: Box<str>, mut children: Vec<Child>) -> Self {
+        children.shrink_to_fit();
+        let sizes = children.iter().map(|it| it.name.len() + it.node.size);
+        let heights = children.iter().map(|it| it.node.height + 1);
+        Self {
+            size: NODE_BYTES + text.len() + sizes.sum::<usize>(),
+            height: heights.max().unwrap_or(0),
+            text,
+            children,
+            kind,
         }
     }
-    Ok(())
 }
 
 struct Loader<'a> {
     parser: Parser<'a, StrInput<'a>>,
     anchors: HashMap<usize, Rc<Node>>,
     alias_bytes: usize,
+    nodes: u64,
+    /// Whether the current document is imported.
+    is_chosen: bool,
 }
 
 impl Loader<'_> {
-    /// Returns the next node, or nothing at the end of a collection or of the input.
-    fn node(&mut self, depth: usize) -> Result<Option<Rc<Node>>, Failure> {
-        let (line, anchor, kind, text, children) = loop {
+    /// Returns the next node and its line, or nothing at the end of a collection or of the input.
+    fn node(&mut self, depth: usize) -> Result<Option<(u64, Rc<Node>)>, Failure> {
+        let (line, anchor, node) = loop {
             let Some(next) = self.parser.next() else {
                 return Ok(None);
             };
             let (event, span) =
                 next.map_err(|error| invalid(error.marker().line() as u64, error.info()))?;
             let line = span.start.line() as u64;
+            if event.is_node() {
+                self.count(1, line)?;
+            }
+            let is_binary = self.is_chosen && is_binary(event.tag(), line)?;
             break match event {
-                Event::SequenceEnd | Event::MappingEnd | Event::StreamEnd => return Ok(None),
+                Event::SequenceEnd { .. } | Event::MappingEnd { .. } | Event::StreamEnd { .. } => {
+                    return Ok(None);
+                }
                 _ if depth > MAX_DEPTH => return Err(too_deep(line)),
-                Event::Alias(anchor) => return self.alias(anchor, line, depth).map(Some),
-                Event::Scalar(text, style, anchor, _) => {
-                    let is_merge = style == ScalarStyle::Plain && text == "<<";
-                    let kind = if is_merge { Kind::Merge } else { Kind::Scalar };
-                    (line, anchor, kind, text.into_owned(), Vec::new())
+                Event::Alias { anchor_id, .. } => {
+                    return Ok(Some((line, self.alias(anchor_id, line, depth)?)));
                 }
-                Event::SequenceStart(anchor, _) => {
+                Event::Scalar {
+                    value,
+                    style,
+                    anchor_id,
+                    ..
+                } => {
+                    let is_plain = matches!(style, ScalarStyle::Plain { .. });
+                    let (kind, text) = match &*value {
+                        text if is_binary => (Kind::Binary, text),
+                        "<<" if is_plain => (Kind::Merge, "<<"),
+                        // The parser writes `~` for a value that is left out.
+                        _ if style.is_omitted() => (Kind::Scalar, ""),
+                        text => (Kind::Scalar, text),
+                    };
+                    (line, anchor_id, Node::new(kind, text.into(), Vec::new()))
+                }
+                Event::SequenceStart { anchor_id, .. } => {
                     let mut elements = Vec::new();
-                    while let Some(element) = self.node(depth + 1)? {
-                        elements.push((elements.len().to_string(), element));
+                    while let Some((line, node)) = self.node(depth + 1)? {
+                        let name = elements.len().to_string().into();
+                        elements.push(Child { name, line, node });
                     }
-                    (line, anchor, Kind::Sequence, "[]".to_owned(), elements)
+                    (
+                        line,
+                        anchor_id,
+                        Node::new(Kind::Sequence, "[]".into(), elements),
+                    )
                 }
-                Event::MappingStart(anchor, _) => {
+                Event::MappingStart { anchor_id, .. } => {
                     let members = self.members(depth + 1)?;
-                    (line, anchor, Kind::Mapping, "{}".to_owned(), members)
+                    (
+                        line,
+                        anchor_id,
+                        Node::new(Kind::Mapping, "{}".into(), members),
+                    )
                 }
                 _ => continue,
             };
         };
-        let sizes = children.iter().map(|(name, it)| name.len() + it.size);
-        let heights = children.iter().map(|(_, child)| child.height + 1);
-        let node = Rc::new(Node {
-            size: NODE_BYTES + text.len() + sizes.sum::<usize>(),
-            height: heights.max().unwrap_or(0),
-            line,
-            text,
-            children,
-            kind,
-        });
+        let node = Rc::new(node);
         if anchor != 0 {
             self.anchors.insert(anchor, Rc::clone(&node));
         }
-        Ok(Some(node))
+        Ok(Some((line, node)))
+    }
+
+    fn count(&mut self, nodes: usize, line: u64) -> Result<(), Failure> {
+        self.nodes += nodes as u64;
+        if self.nodes > MAX_NODES {
+            let message = format!("the limit is {} names and values", grouped(MAX_NODES));
+            return Err(invalid(line, message).with_hint(SPLIT));
+        }
+        Ok(())
     }
 
     fn alias(&mut self, anchor: usize, line: u64, depth: usize) -> Result<Rc<Node>, Failure> {
@@ -140,33 +270,70 @@ impl Loader<'_> {
     }
 
     /// Reads a mapping. Its own members take precedence over merged ones.
-    fn members(&mut self, depth: usize) -> Result<Vec<(String, Rc<Node>)>, Failure> {
-        let (mut members, mut merged, mut names) = (Vec::new(), Vec::new(), HashSet::new());
-        while let Some(name) = self.node(depth)? {
+    fn members(&mut self, depth: usize) -> Result<Vec<Child>, Failure> {
+        let (mut members, mut merged) = (Vec::<Child>::new(), Vec::new());
+        let mut names = HashSet::new();
+        while let Some((line, name)) = self.node(depth)? {
             let value = self.node(depth)?;
-            let value = value.ok_or_else(|| invalid(name.line, "the value is missing"))?;
-            match (name.kind, value.kind) {
-                (Kind::Merge, Kind::Sequence) => {
-                    merged.extend(value.children.iter().map(|(_, it)| Rc::clone(it)));
+            let (_, node) = value.ok_or_else(|| invalid(line, "the value is missing"))?;
+            match name.kind {
+                Kind::Merge if node.kind == Kind::Sequence => {
+                    merged.extend(node.children.iter().map(|it| (line, Rc::clone(&it.node))));
                 }
-                (Kind::Merge, _) => merged.push(value),
-                (Kind::Scalar, _) if names.insert(name.text.clone()) => {
-                    members.push((name.text.clone(), value));
+                Kind::Merge => merged.push((line, node)),
+                Kind::Scalar => {
+                    let name = Rc::<str>::from(&*name.text);
+                    if !names.insert(Rc::clone(&name)) && self.is_chosen {
+                        let earlier = members.iter().find(|it| it.name == name);
+                        return Err(twice(&name, line, earlier.map_or(line, |it| it.line)));
+                    }
+                    members.push(Child { name, line, node });
                 }
-                (Kind::Scalar, _) => {
-                    let message = format!("the name {} comes twice", quote(&name.text));
-                    return Err(invalid(name.line, message));
-                }
-                _ => return Err(invalid(name.line, "a name must be text")),
+                _ if !self.is_chosen => {}
+                _ => return Err(invalid(line, "a name must be text; is this a template?")),
             }
         }
-        for mapping in merged {
+        // The line of the `<<` that has brought each name.
+        let mut origins = HashMap::new();
+        for (line, mapping) in merged {
             if mapping.kind != Kind::Mapping {
-                return Err(invalid(mapping.line, "`<<` can only merge mappings"));
+                return Err(invalid(line, "`<<` can only merge mappings"));
             }
-            let all = mapping.children.iter();
-            members.extend(all.filter(|(name, _)| names.insert(name.clone())).cloned());
+            self.count(mapping.children.len(), line)?;
+            for child in mapping
+                .children
+                .iter()
+                .filter(|it| !names.contains(&it.name))
+            {
+                match origins.insert(Rc::clone(&child.name), line) {
+                    None => members.push(child.clone()),
+                    // Programs disagree on which of two `<<` wins.
+                    Some(earlier) if earlier != line => {
+                        return Err(twice(&child.name, line, earlier));
+                    }
+                    Some(_) => {}
+                }
+            }
         }
         Ok(members)
+    }
+}
+
+/// Returns whether a tag is `!!binary`.
+///
+/// # Errors
+/// If only the program of the file knows its meaning, as for `!include`.
+fn is_binary(tag: Option<&Tag>, line: u64) -> Result<bool, Failure> {
+    let Some(tag) = tag.filter(|tag| tag.original() != "!") else {
+        return Ok(false);
+    };
+    match tag.suffix_in_namespace("tag:yaml.org,2002:").as_deref() {
+        Some("binary") => Ok(true),
+        Some(name) if PLAIN_TAGS.split(' ').any(|plain| plain == name) => Ok(false),
+        _ => Err(invalid(
+            line,
+            "the value has a tag, which only its own program can resolve",
+        )
+        .with_hint("replace the value by what it stands for, or put it in quotes with its `!`")),
     }
 }

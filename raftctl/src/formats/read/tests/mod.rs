@@ -1,10 +1,15 @@
 //! Each format with clean, untidy and invalid input.
 
+mod dialects;
+mod limits;
+mod repeats;
+
 use std::{io, time::Duration};
 
 use common::types::Lifetime;
 
 use super::*;
+use crate::formats::Item;
 
 /// Everything that a reader passed on.
 pub(crate) struct Outcome {
@@ -15,18 +20,26 @@ pub(crate) struct Outcome {
 
 impl Outcome {
     pub(crate) fn of(input: impl Read, name: &str, format: Option<Format>, limit: usize) -> Self {
+        let options = Options {
+            path: Some(name.into()),
+            format,
+            repeats: Some(Rule::KeepLast),
+            ..Options::default()
+        };
+        Self::with(input, &options, limit)
+    }
+
+    pub(crate) fn with(input: impl Read, options: &Options, limit: usize) -> Self {
         let (mut batches, mut warnings) = (Vec::new(), Vec::new());
         let mut send = |event| {
             match event {
                 Event::Batch(batch) => batches.push(batch),
                 Event::Warning(text) => warnings.push(text),
-                Event::Note(_) => {}
+                Event::Note(_) | Event::Document(_) => {}
             }
             true
         };
-        let ended = Sink::run(limit, &mut send, |sink| {
-            stream(input, Some(Path::new(name)), format, sink)
-        });
+        let ended = Sink::run(limit, &mut send, |sink| stream(input, options, sink));
         Self {
             batches,
             warnings,
@@ -57,6 +70,8 @@ fn every_format_is_detected_however_it_was_saved() {
         "a/b=007\rc=1.10\rd=no\r",
         "a:\n  b: 007\nc: 1.10\nd: no\n",
         "a.b = '007'\nc = 1.10\nd = \"no\"\n",
+        "// zip\n{\"a\": {\"b\": \"007\", /* , */},\n\"c\": 1.10, // ]\n\"d\": \"no\",\n}",
+        r#"{"count":3,"header":{"cluster_id":1},"kvs":[{"key":"YS9i","value":"MDA3"},{"key":"Yw==","value":"MS4xMA=="},{"key":"ZA==","value":"bm8="}]}"#,
         "key,value\na/b,007\nc,1.10\nd,\"no\"",
         "Settings: all\n\nVALUE;Key;\n007;a/b;\n;;\n1.10;c;\nno;d;\n",
         "name\tvalue\na/b\t007\nc\t1.10\nd\tno\n",
@@ -113,6 +128,8 @@ fn the_option_overrides_the_content_and_lines_override_the_name() {
     let pairs = |format| Outcome::of(&text[..], "keys.yaml", format, 9).pairs();
     assert_eq!(pairs(None), ["a=b"]);
     assert_eq!(pairs(Some(Format::Json)), ["key=a", "value=b"]);
+    let doubtful = Outcome::of(&text[..], "keys.json", None, 9);
+    assert!(doubtful.warnings[0].starts_with("line 1 is read as a record"));
     let flagged = br#"[{"key":"a","value":"test","flags":0}]"#;
     assert_eq!(
         Outcome::of(&flagged[..], "", Some(Format::Json), 9).pairs(),
@@ -140,7 +157,7 @@ fn a_ttl_has_several_spellings() {
 #[test]
 fn an_unknown_field_gets_one_warning() {
     let lines = "{\"key\":\"a\",\"value\":\"\",\"expires\":1,\"revision\":\"2\"}\n".repeat(2);
-    let warnings = read(&lines).warnings;
+    let warnings = read(&lines.replacen("\"a\"", "\"0\"", 1)).warnings;
     assert_eq!(warnings, ["the unknown field \"expires\" is ignored"]);
     let warnings = read("key,value,owner\na,1,x\nb,2,y\n").warnings;
     assert_eq!(warnings, ["the unknown column \"owner\" is ignored"]);
@@ -171,9 +188,9 @@ fn an_invalid_document_names_line_and_cause_and_yields_nothing() {
         ("key,value\na,\"1\nb,2\n", "line 2: the closing quote"),
         ("key\tvalue\na\t1\nb\t\"x\" y\n", "line 3: text follows"),
         ("key,value\na,\"x\" \"y\"\n", "line 2: text follows"),
-        ("a: 1\na: 2\n", "line 2: the name \"a\" comes twice"),
+        ("a: 1\na: 2\n", "line 2: the name \"a\" is also in line 1"),
         ("a: &a [*a]\n", "line 1: an alias contains itself"),
-        ("[t]\na = 1\nb = \n", "line 3: "),
+        ("[t]\na = [1]\nb = \n", "line 3: "),
         ("{\n\"a\": 1,\n\"b\" 2}", "line 3: expected `:`"),
         ("[\n{\n\"key\": \"a\"\n}]", "line 2: either `value`"),
         ("hello", "the format is unknown"),
@@ -214,9 +231,20 @@ fn json_and_tables_yield_keys_before_their_end() {
     ] {
         let mut input = Cursor::new(format!("{start}{}", entry.repeat(1 << 18)));
         let ended = Sink::run(1, &mut |_| false, |sink| {
-            stream(&mut input, None, None, sink)
+            stream(&mut input, &Options::default(), sink)
         });
         assert!(matches!(ended, Err(Failure::Silent(_))), "{start}");
         assert!(input.position() < 1 << 19, "{start}");
     }
+}
+
+fn read_as(format: Format, text: &str) -> Outcome {
+    Outcome::of(text.as_bytes(), "", Some(format), 100)
+}
+
+/// Asserts that the error of an input contains a text.
+#[track_caller]
+fn refuses(outcome: Outcome, message: &str) {
+    let found = outcome.ended.expect_err(message);
+    assert!(found.contains(message), "{found}");
 }

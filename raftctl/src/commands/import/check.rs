@@ -1,0 +1,331 @@
+//! Finds what the cluster would refuse, before an import writes.
+//!
+//! The check is not a reservation: other clients may write in between. Where a size is uncertain, it takes the
+//! lower one, so it refuses nothing that would work.
+
+use std::{
+    hash::{BuildHasher, RandomState},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use common::{
+    Client, Error, ErrorCode, Rejection,
+    client::Report,
+    types::{
+        Condition, Consistency, Element, Get, GetMany, Grant, Lifetime, MAX_DELETE_BYTES,
+        MAX_KEY_BYTES, NamespaceInfo, Put, Quota, Revision, Role, Sender, WhoAmI,
+    },
+};
+use futures::{StreamExt, stream::FuturesUnordered};
+
+use super::{Args, OnConflict, place::Unit};
+use crate::{
+    formats::Item,
+    output::{Failure, text::size},
+};
+
+/// How long a member may take to tell its free space.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A key that the namespace has.
+#[derive(Clone, Copy)]
+pub(super) struct Stored {
+    size: u64,
+    /// The hash of its value, and of whether it expires. A dry run compares it.
+    content: u64,
+}
+
+pub(super) struct Check<'a> {
+    client: &'a Client,
+    args: &'a Args,
+    unit: Unit,
+    user: String,
+    grants: Vec<Grant>,
+    /// The namespace with the keys that were checked so far, if it exists and the user may describe it.
+    space: Option<NamespaceInfo>,
+    /// Whether the namespace may have keys.
+    has_keys: bool,
+    /// Whether the result depends on the keys that exist.
+    needs_lookup: bool,
+    seed: RandomState,
+    /// The item with the largest value, without that value, and its size.
+    largest: Option<(Item, usize)>,
+    /// The size of the earlier parts of the current collection.
+    parts_bytes: u64,
+    /// The bytes that the import adds to keys and values.
+    growth: i64,
+}
+
+impl<'a> Check<'a> {
+    pub(super) async fn start(
+        client: &'a Client,
+        args: &'a Args,
+        unit: Unit,
+    ) -> Result<Self, Failure> {
+        let Sender { user, grants } = client.read(WhoAmI, Consistency::Linearizable).await?;
+        // A refused request would leave a line in the audit log.
+        let may_describe = grants.iter().any(|grant| match grant {
+            Grant::Read(scope) | Grant::Write(scope) | Grant::Manage(scope) => {
+                scope.covers(&args.namespace, b"")
+            }
+            grant => *grant == Grant::Admin,
+        });
+        let space = match may_describe {
+            true => match client.describe_namespace(&args.namespace).await {
+                Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => None,
+                space => Some(space?),
+            },
+            false => None,
+        };
+        let has_keys = !may_describe || space.as_ref().is_some_and(|space| space.keys > 0);
+        let quotas = space.as_ref().map(|space| &space.settings);
+        let has_quota = quotas.is_some_and(|it| {
+            it.max_keys
+                .or(it.max_bytes)
+                .or(it.max_value_bytes)
+                .is_some()
+        });
+        Ok(Self {
+            needs_lookup: has_keys
+                && (has_quota || args.dry_run || args.on_conflict == OnConflict::Fail),
+            client,
+            args,
+            unit,
+            user: user.map(|(name, _)| name).unwrap_or_default(),
+            grants,
+            space,
+            seed: RandomState::new(),
+            largest: None,
+            parts_bytes: 0,
+            growth: 0,
+            has_keys,
+        })
+    }
+
+    /// Returns what the namespace has under the key of each item. A key that cannot be read counts as missing.
+    pub(super) async fn lookup(&self, batch: &[Item]) -> Result<Vec<Option<Stored>>, Failure> {
+        let mut stored = vec![None; batch.len()];
+        if !self.needs_lookup {
+            return Ok(stored);
+        }
+        let is_readable = |item: &Item| {
+            (1..=MAX_KEY_BYTES).contains(&item.key.len()) && self.may(&item.key, false)
+        };
+        let is_wanted = |item: &Item| item.ends_key() && !item.is_block() && is_readable(item);
+        let wanted = Vec::from_iter((0..batch.len()).filter(|it| is_wanted(&batch[*it])));
+        let mut rest = &wanted[..];
+        // The values of a whole batch might not fit into memory.
+        while !rest.is_empty() {
+            let get = |index: &usize| Get::new(&self.args.namespace, batch[*index].key.clone());
+            let keys = rest.iter().map(get).collect();
+            let reply = self
+                .client
+                .read(GetMany { keys }, Consistency::Linearizable)
+                .await?;
+            for (index, entry) in rest.iter().zip(&reply.entries) {
+                stored[*index] = entry.as_ref().map(|entry| Stored {
+                    size: entry.size,
+                    content: match self.args.dry_run {
+                        true => self.seed.hash_one((&entry.value, entry.ttl.is_some())),
+                        false => 0,
+                    },
+                });
+            }
+            rest = &rest[reply.entries.len().clamp(1, rest.len())..];
+        }
+        Ok(stored)
+    }
+
+    /// Whether the import would store what a key already has.
+    pub(super) fn is_same(&self, item: &Item, stored: Stored) -> bool {
+        let expires = matches!(item.lifetime, Lifetime::Ttl(_));
+        item.filter.is_none()
+            && item.collection.is_none()
+            && stored.content == self.seed.hash_one((&item.value, expires))
+    }
+
+    /// Checks a batch, given the result of [`Check::lookup`].
+    pub(super) fn batch(
+        &mut self,
+        batch: &[Item],
+        stored: &[Option<Stored>],
+    ) -> Result<(), Failure> {
+        let before = self.space.as_ref().map(|space| (space.keys, space.bytes));
+        for (item, stored) in batch.iter().zip(stored).filter(|it| !it.0.is_block()) {
+            // A dry run lists such keys instead.
+            if stored.is_some() && self.args.on_conflict == OnConflict::Fail && !self.args.dry_run {
+                return Err(self.unit.exists(item));
+            }
+            let checked = self.item(item, *stored);
+            checked.map_err(|error| self.unit.refused(std::slice::from_ref(item), error))?;
+        }
+        let Some((space, (keys, bytes))) = self.space.as_ref().zip(before) else {
+            return Ok(());
+        };
+        // A namespace that is above its quota accepts what does not make it grow.
+        let usage = [
+            (Quota::Keys, keys, space.keys, space.settings.max_keys),
+            (Quota::Bytes, bytes, space.bytes, space.settings.max_bytes),
+        ];
+        let mut grown = usage
+            .into_iter()
+            .filter(|(_, before, after, _)| after > before);
+        let checked =
+            grown.try_for_each(|(quota, _, wanted, limit)| self.quota(quota, wanted, limit));
+        checked.map_err(|error| self.unit.refused(batch, error))
+    }
+
+    fn item(&mut self, item: &Item, stored: Option<Stored>) -> Result<(), Error> {
+        let length = item.key.len();
+        if length == 0 {
+            let message = "a key has at least one byte".to_owned();
+            return Err(Error::Invalid { message });
+        } else if length > MAX_KEY_BYTES {
+            return Err(Error::too_large("key", length, MAX_KEY_BYTES, "fixed"));
+        } else if !self.may(&item.key, true) {
+            return Err(Error::Forbidden {
+                user: self.user.clone(),
+                missing: Grant::Write(self.args.namespace.as_str().into()),
+            });
+        }
+        let elements = item.collection.iter().flat_map(|part| &part.elements);
+        let largest = elements
+            .clone()
+            .map(largest_value)
+            .max()
+            .unwrap_or(item.value.len());
+        if self
+            .largest
+            .as_ref()
+            .is_none_or(|(_, size)| largest > *size)
+        {
+            self.largest = Some((Item::new(item.line, item.key.clone(), ""), largest));
+        }
+        self.parts_bytes += elements.map(Element::size).sum::<u64>();
+        if !item.ends_key() {
+            return Ok(());
+        }
+        let filter = item.filter.as_ref().map_or(0, |part| part.filter.size());
+        let size = std::mem::take(&mut self.parts_bytes) + filter + item.value.len() as u64;
+        let is_skipped =
+            self.args.on_conflict == OnConflict::Skip && (stored.is_some() || item.is_repeat);
+        if is_skipped {
+            return Ok(());
+        }
+        let (keys, added, freed) = match stored {
+            // The size of the earlier value is not known any more.
+            _ if item.is_repeat => (0, 0, 0),
+            Some(old) => (0, size, old.size),
+            None => (1, length as u64 + size, 0),
+        };
+        self.growth += added as i64 - freed as i64;
+        let Some(space) = &mut self.space else {
+            return Ok(());
+        };
+        (space.keys, space.bytes) = (
+            space.keys + keys,
+            (space.bytes + added).saturating_sub(freed),
+        );
+        let limit = space.settings.max_value_bytes;
+        self.quota(Quota::Value, largest as u64, limit)
+    }
+
+    fn may(&self, key: &[u8], writes: bool) -> bool {
+        self.grants.iter().any(|grant| match grant {
+            Grant::Write(scope) => scope.covers(&self.args.namespace, key),
+            Grant::Read(scope) => !writes && scope.covers(&self.args.namespace, key),
+            grant => *grant == Grant::Admin,
+        })
+    }
+
+    fn quota(&self, quota: Quota, wanted: u64, limit: Option<u64>) -> Result<(), Error> {
+        match limit.filter(|limit| wanted > *limit) {
+            None => Ok(()),
+            Some(limit) => Err(Error::Rejected(Rejection::QuotaExceeded {
+                namespace: self.args.namespace.clone(),
+                quota,
+                wanted,
+                limit,
+            })),
+        }
+    }
+
+    /// Ends the check with what only the leader knows.
+    pub(super) async fn finish(self) -> Result<(), Failure> {
+        self.probe().await?;
+        let may_ask =
+            |grant: &Grant| matches!(grant, Grant::Admin | Grant::Monitor | Grant::Operate);
+        // A small import that a full cluster refuses fails at its first write.
+        let least = if self.args.dry_run {
+            0
+        } else {
+            MAX_DELETE_BYTES as i64
+        };
+        if self.growth > least
+            && self.grants.iter().any(may_ask)
+            && let Some(reason) = self.lack_of_space().await
+        {
+            return Err(Error::ReadOnly { reason }.into());
+        }
+        Ok(())
+    }
+
+    /// Returns why the leader has no room for the keys, if that is certain. Histories make room when memory gets low.
+    async fn lack_of_space(&self) -> Option<String> {
+        let members = self.client.members().into_iter();
+        let reports = members.map(|it| self.client.report_of(it.client_address, STATUS_TIMEOUT));
+        let mut reports = FuturesUnordered::from_iter(reports);
+        let Report {
+            status, details, ..
+        } = loop {
+            match reports.next().await? {
+                Ok(report) if report.status.role == Role::Leader => break report,
+                _ => {}
+            }
+        };
+        let (needed, limit) = (self.growth.unsigned_abs(), details.max_memory_bytes);
+        // Without a lookup, a key that is skipped counts as new, and an overwritten one frees nothing.
+        let is_exact = self.needs_lookup || !self.has_keys;
+        let is_certain = is_exact || self.args.on_conflict == OnConflict::Overwrite;
+        if is_certain && status.store == "memory" && limit > 0 && needed > limit {
+            let (needed, limit) = (size(needed), size(limit));
+            return Some(format!(
+                "memory would be full: the import takes over {needed} of {limit} (--max-memory)"
+            ));
+        }
+        status.read_only.filter(|_| is_exact)
+    }
+
+    /// Sends a put whose condition never holds. That tests `--max-value-bytes`, and whether a namespace is created.
+    async fn probe(&self) -> Result<(), Failure> {
+        let Some((item, size)) = self.largest.clone() else {
+            return Ok(());
+        };
+        let put = Put {
+            condition: Some(Condition::Revision(Revision::MAX)),
+            ..Put::new(&self.args.namespace, item.key.clone(), vec![0; size])
+        };
+        match self.client.write(put).await {
+            Err(error) if error.code() != ErrorCode::ConditionFailed => {
+                Err(self.unit.refused(&[item], error))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Returns the size of the largest name or value in an element.
+fn largest_value(element: &Element) -> usize {
+    let larger = |name: &Bytes, value: &Bytes| name.len().max(value.len());
+    match element {
+        Element::Plain(value) | Element::Scored(value, _) => value.len(),
+        Element::Field(name, value) => larger(name, value),
+        Element::Item(_, fields) => fields
+            .iter()
+            .map(|it| larger(&it.0, &it.1))
+            .max()
+            .unwrap_or(0),
+        _ => 0,
+    }
+}

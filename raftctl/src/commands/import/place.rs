@@ -1,0 +1,51 @@
+//! Names the place in a source that an error refers to.
+
+use common::Error;
+
+use crate::{
+    formats::{Item, read::excerpt},
+    output::{Exit, Failure},
+};
+
+/// What [`Item::line`] counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]
+#[strum(serialize_all = "lowercase")]
+pub(super) enum Unit {
+    Line,
+    File,
+    Key,
+}
+
+impl Unit {
+    pub(super) fn range(self, (first, last): (u64, u64)) -> String {
+        match first == last {
+            true => format!("{self} {first}"),
+            false => format!("{self}s {first} to {last}"),
+        }
+    }
+
+    /// Returns the error for a key that must not exist.
+    pub(super) fn exists(self, item: &Item) -> Failure {
+        let message = format!("{self} {}: key {} exists", item.line, excerpt(&item.key));
+        Failure::new(Exit::PRECONDITION, "exists", message).with_hint(
+            "--on-conflict skip keeps existing keys, --on-conflict overwrite replaces them",
+        )
+    }
+
+    /// Returns the error for items that the cluster refuses.
+    pub(super) fn refused(self, items: &[Item], error: Error) -> Failure {
+        let line = |item: Option<&Item>| item.map_or(0, |item| item.line);
+        let place = match items {
+            // Only lines can be found by their number.
+            [item] if self != Self::Line => format!("key {}", excerpt(&item.key)),
+            _ => self.range((line(items.first()), line(items.last()))),
+        };
+        let failure = Failure::from(error);
+        Failure::new(
+            failure.exit(),
+            failure.code(),
+            format!("{place}: {failure}"),
+        )
+        .with_hint(failure.hint().unwrap_or_default())
+    }
+}

@@ -1,0 +1,189 @@
+//! Finds the format of a text whose name does not tell it.
+//!
+//! The look of the text selects candidates, and each of them reads it. If two give different keys or values, the
+//! user must choose.
+
+use std::hash::{BuildHasher, RandomState};
+
+use super::{Event, Format, Sink, document, invalid, lines, table};
+use crate::output::{Exit, Failure};
+
+/// Returns the format of a whole text.
+///
+/// # Errors
+/// If no format fits, or two disagree.
+pub(super) fn format(text: &str) -> Result<Format, Failure> {
+    let candidates = candidates(text);
+    if let [only] = candidates[..] {
+        return Ok(only);
+    }
+    let seed = RandomState::new();
+    let (mut found, mut errors) = (None::<(Format, Reading)>, Vec::new());
+    for format in candidates {
+        // Any text is valid as properties, so they can only contradict another format.
+        if format == Format::Properties && found.is_none() {
+            break;
+        }
+        match (reading(text, format, &seed), &found) {
+            (Err(failure), _) => errors.push((format, failure)),
+            (Ok(reading), None) => found = Some((format, reading)),
+            (Ok(reading), Some((first, expected))) => {
+                if let Some(line) = difference(expected, &reading) {
+                    let message = format!("the formats {first} and {format} read this differently");
+                    let hint = format!("choose --format {first} or --format {format}");
+                    return Err(invalid(line, message).with_hint(hint));
+                }
+            }
+        }
+    }
+    found
+        .map(|(format, _)| format)
+        .ok_or_else(|| unknown(&errors))
+}
+
+/// Returns the error for a text that these formats reject.
+pub(super) fn unknown(errors: &[(Format, Failure)]) -> Failure {
+    let causes = errors
+        .iter()
+        .map(|(format, failure)| format!("; as {format}, {failure}"));
+    let message = format!("the format is unknown{}", String::from_iter(causes));
+    // A reader may know the formats that would fit.
+    let mut hints = errors
+        .iter()
+        .rev()
+        .filter_map(|(_, failure)| failure.hint());
+    let hint = hints
+        .find(|hint| hint.contains("--format"))
+        .unwrap_or_else(|| {
+            "name it with --format: json, jsonl, env, properties, ini, yaml, toml, csv or tsv"
+                .to_owned()
+        });
+    Failure::new(Exit::ERROR, "invalid_input", message).with_hint(hint)
+}
+
+/// The line and the hash of each key with its value.
+type Reading = Vec<(u32, u64)>;
+
+fn reading(text: &str, format: Format, seed: &RandomState) -> Result<Reading, Failure> {
+    let mut reading = Reading::new();
+    let mut send = |event| {
+        if let Event::Batch(batch) = event {
+            let items = batch.iter();
+            reading.extend(items.map(|it| (it.line as u32, seed.hash_one((&it.key, &it.value)))));
+        }
+        true
+    };
+    Sink::run(1000, &mut send, |sink| {
+        document(text.as_bytes(), format, &[], sink)
+    })?;
+    Ok(reading)
+}
+
+/// Returns the first line in which two readings differ.
+fn difference(one: &Reading, other: &Reading) -> Option<u64> {
+    let equal = one
+        .iter()
+        .zip(other)
+        .take_while(|(a, b)| a.1 == b.1)
+        .count();
+    let next = one.get(equal).into_iter().chain(other.get(equal));
+    next.map(|(line, _)| u64::from(*line)).min()
+}
+
+/// Returns the formats in which people write such a text.
+pub(super) fn candidates(text: &str) -> Vec<Format> {
+    let all = lines::numbered(text).map(|(_, line)| line.trim());
+    let mut content = all.filter(|line| !line.is_empty() && !line.starts_with(['#', ';', '!']));
+    let Some(first) = content.next() else {
+        return vec![Format::Env];
+    };
+    let array = text.trim_start().strip_prefix('[');
+    let has_records = array.is_some_and(|it| it.trim_start().starts_with(['{', ']', '/']));
+    if has_records || ["{", "//", "/*"].iter().any(|it| first.starts_with(it)) {
+        return vec![Format::Json];
+    }
+    let assigned = first.split_once('=').map(|(name, _)| name);
+    let assigned = assigned.filter(|name| !name.contains([':', ',', ';']) && *name != "sep");
+    let choices = if assigned.is_some() || first.starts_with('[') {
+        let signs = Signs::of(text);
+        let starts_as_toml = assigned.is_none_or(|name| name.ends_with(' ') && is_toml(first));
+        let has_syntax = signs.spaces || signs.quotes || signs.brackets;
+        let is_nested = starts_as_toml || signs.section;
+        let is_java = (signs.lower_case || signs.escapes) && !signs.quotes && !signs.export;
+        vec![
+            (Format::Env, !starts_as_toml),
+            (Format::Toml, is_nested || signs.lower_case && has_syntax),
+            (
+                Format::Ini,
+                (is_nested || signs.semicolon) && signs.assignment && !signs.brackets,
+            ),
+            (
+                Format::Properties,
+                is_java && !signs.section && !signs.brackets,
+            ),
+        ]
+    } else {
+        let is_yaml = ["---", "%YAML"].iter().any(|it| first.starts_with(it))
+            || first.ends_with(':')
+            || first.contains(": ");
+        let header = table::header_line(text.as_bytes());
+        // A header may be a part of a value or of a comment.
+        let fits_yaml =
+            |line: &[u8]| matches!(line, [b' ' | b'-' | b'#', ..]) || line.contains(&b':');
+        vec![
+            (Format::Yaml, is_yaml && header.is_none_or(fits_yaml)),
+            (Format::Csv, header.is_some()),
+        ]
+    };
+    let fitting = choices.into_iter().filter(|(_, fits)| *fits);
+    fitting.map(|(format, _)| format).collect()
+}
+
+/// Whether an assignment is TOML, or the start of it.
+fn is_toml(line: &str) -> bool {
+    line.ends_with(['[', '{', '"', '\'', ',']) || super::toml::is_valid(line)
+}
+
+/// What occurs in the lines of a text.
+#[derive(Default)]
+struct Signs {
+    section: bool,
+    /// A comment that starts with `;`.
+    semicolon: bool,
+    assignment: bool,
+    export: bool,
+    /// A name that is unusual for a variable.
+    lower_case: bool,
+    /// A space before `=`.
+    spaces: bool,
+    /// A value that starts with a quote.
+    quotes: bool,
+    /// A value that starts with `[` or `{`.
+    brackets: bool,
+    /// The escapes that Java writes.
+    escapes: bool,
+}
+
+impl Signs {
+    fn of(text: &str) -> Self {
+        let mut signs = Self::default();
+        for (_, line) in lines::numbered(text) {
+            let line = line.trim();
+            signs.section |= line.starts_with('[');
+            signs.semicolon |= line.starts_with(';');
+            if !line.starts_with(['#', ';', '['])
+                && let Some((name, value)) = line.split_once(['=', ':'])
+            {
+                let value = value.trim_start();
+                signs.assignment = true;
+                signs.export |= name.starts_with("export ");
+                signs.lower_case |= name.contains(|it: char| it.is_lowercase() || it == '.');
+                signs.spaces |= name.ends_with(' ');
+                signs.quotes |= value.starts_with(['"', '\'']);
+                signs.brackets |= value.starts_with(['[', '{']);
+                signs.escapes |= [r"\:", r"\=", r"\u0"].iter().any(|it| value.contains(it));
+            }
+        }
+        signs
+    }
+}

@@ -1,0 +1,170 @@
+//! INI files. The name of a section comes before the names in it.
+//!
+//! The format has no standard. [`Dialect::Common`] accepts only lines that programs agree on. The crates for INI
+//! read the other lines in one way, and do not tell that there is another.
+
+mod php;
+
+use std::iter::Peekable;
+
+use super::{Sink, invalid, join, lines};
+use crate::{formats::Item, output::Failure};
+
+const BLANKS: [char; 2] = [' ', '\t'];
+
+const CHOOSE: &str = "choose the rules: --format ini-python keeps the rest of the line and joins indented lines; \
+                      --format ini-php removes quotes and `;` comments";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Dialect {
+    Common,
+    /// `configparser`, without interpolation.
+    Python,
+    /// `parse_ini_file`, without constants and operators.
+    Php,
+}
+
+pub(super) fn read(text: &str, dialect: Dialect, sink: &mut Sink) -> Result<(), Failure> {
+    let mut lines = lines::numbered(text).peekable();
+    let (mut section, mut lists) = (None, php::Lists::default());
+    while let Some((line, whole)) = lines.next() {
+        let text = whole.trim_matches(BLANKS);
+        if text.trim().is_empty() || is_comment(text) {
+            continue;
+        }
+        if let Some(header) = text.strip_prefix('[') {
+            let name = section_name(header).map_err(|message| invalid(line, message))?;
+            if name == "DEFAULT" && dialect != Dialect::Php {
+                sink.warn(format!(
+                    "line {line}: the keys of DEFAULT are not copied into other sections"
+                ));
+            }
+            section = Some(name);
+            continue;
+        }
+        let (name, value) = split(text, dialect, line)?;
+        let (name, value) = match (name.trim(), value.trim()) {
+            trimmed if dialect == Dialect::Python || trimmed == (name, value) => trimmed,
+            _ => {
+                return Err(invalid(
+                    line,
+                    "an invisible character, such as a no-break space, is next to the name or value",
+                ));
+            }
+        };
+        let depth = indent(whole);
+        let mut key = join(section, name, line)?;
+        let value = match dialect {
+            Dialect::Common => {
+                agreed(value).map_err(|what| disputed(line, what))?;
+                if let Some((line, ..)) = continuation(&mut lines, depth) {
+                    return Err(disputed(
+                        line,
+                        "whether an indented line continues the value",
+                    ));
+                }
+                value.to_owned()
+            }
+            Dialect::Python => {
+                let mut value = value.to_owned();
+                while let Some((_, blank_lines, more)) = continuation(&mut lines, depth) {
+                    value.extend(std::iter::repeat_n('\n', blank_lines + 1));
+                    value.push_str(more);
+                }
+                value
+            }
+            Dialect::Php => {
+                key = lists.key(key, line)?;
+                php::value(value).map_err(|message| invalid(line, message))?
+            }
+        };
+        if value.contains("${") || value.contains("%(") {
+            sink.warn(format!(
+                "line {line}: a reference is kept as typed, and not expanded"
+            ));
+        }
+        sink.item(Item::new(line, key, value))?;
+    }
+    Ok(())
+}
+
+fn is_comment(text: &str) -> bool {
+    text.starts_with([';', '#'])
+}
+
+fn indent(line: &str) -> usize {
+    line.len() - line.trim_start_matches(BLANKS).len()
+}
+
+fn disputed(line: u64, what: &str) -> Failure {
+    invalid(line, format!("programs that read INI disagree on {what}")).with_hint(CHOOSE)
+}
+
+/// Returns the name in the text after `[`.
+fn section_name(header: &str) -> Result<&str, &'static str> {
+    match header.split_once(']') {
+        None => Err("the closing `]` is missing"),
+        Some(("", _)) => Err("the section has no name"),
+        Some((name, rest)) if rest.is_empty() || is_comment(rest.trim_start()) => Ok(name),
+        Some(_) => Err("there is text after the closing `]`"),
+    }
+}
+
+/// Returns the name and the rest of the line.
+fn split(text: &str, dialect: Dialect, line: u64) -> Result<(&str, &str), Failure> {
+    let parts = match dialect {
+        Dialect::Php => text.split_once('='),
+        Dialect::Common | Dialect::Python => text.split_once(['=', ':']),
+    };
+    let Some((name, value)) = parts.filter(|(name, _)| !name.is_empty() && !name.contains(';'))
+    else {
+        return Err(invalid(line, "expected `name = value` or `[section]`")
+            .with_hint("give the name a value, or remove the line; other files are not included"));
+    };
+    if dialect == Dialect::Common {
+        if text[name.len()..].starts_with(':') && value.contains('=') {
+            return Err(disputed(line, "whether `:` or `=` ends the name"));
+        }
+        if name.trim_end().ends_with(']') {
+            return Err(disputed(line, "brackets in a name"));
+        }
+    }
+    Ok((
+        name.trim_end_matches(BLANKS),
+        value.trim_start_matches(BLANKS),
+    ))
+}
+
+/// Returns what programs read differently in a value.
+fn agreed(value: &str) -> Result<(), &'static str> {
+    let has_hash = value.contains(" #") || value.contains("\t#") || value.starts_with("# ");
+    if value.contains('"') || value.starts_with('\'') {
+        Err("whether quotes belong to the value")
+    } else if value.contains(';') || has_hash {
+        Err("whether `;` or `#` starts a comment after a value")
+    } else if value.ends_with('\\') {
+        Err("whether a backslash continues the line")
+    } else {
+        Ok(())
+    }
+}
+
+/// Takes the next line with content if it is indented more than `depth`. Returns its number, the number of blank
+/// lines before it, and its text.
+fn continuation<'a>(
+    lines: &mut Peekable<impl Iterator<Item = (u64, &'a str)>>,
+    depth: usize,
+) -> Option<(u64, usize, &'a str)> {
+    let mut blank_lines = 0;
+    loop {
+        let &(number, line) = lines.peek()?;
+        let text = line.trim();
+        if text.is_empty() {
+            blank_lines += 1;
+        } else if !is_comment(text) {
+            lines.next_if(|_| indent(line) > depth)?;
+            return Some((number, blank_lines, text));
+        }
+        lines.next();
+    }
+}
