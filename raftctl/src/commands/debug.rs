@@ -77,6 +77,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
         .map_err(|error| Failure::io("cannot create the archive", &error))?;
     let bytes = archive.len() as u64;
     destination.write(archive).await?;
+    let is_stdout = destination.is_stdout();
     destination.finish().await?;
     let name = file.display().to_string();
     let text = format!(
@@ -85,6 +86,11 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
         counted(members as u64, "member"),
         size(bytes)
     );
+    // The confirmation would become part of the archive.
+    if is_stdout {
+        output.verbose(&text);
+        return Ok(());
+    }
     let record = Record::new()
         .field("file", name)
         .field("bytes", Value::Size(bytes))

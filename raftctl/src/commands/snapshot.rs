@@ -1,7 +1,6 @@
 //! `raftctl snapshot`: saves and verifies backups, and takes snapshots of members.
 
 use std::{
-    fs,
     io::BufReader,
     path::{Path, PathBuf},
     time::Duration,
@@ -25,7 +24,7 @@ use crate::{
         text::{counted, escape, size},
     },
     system::{
-        file::Destination,
+        file::{self, Destination},
         input::{self, Source},
     },
 };
@@ -102,8 +101,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
 
 async fn save(args: &SaveArgs, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
-    let exists = fs::metadata(&args.file).is_ok_and(|found| found.is_file());
-    if exists && !args.force && args.file != Path::new("-") {
+    if file::existing(&args.file).is_some() && !args.force {
         let message = format!("{} exists; nothing was written", args.file.display());
         return Err(
             Failure::new(Exit::PRECONDITION, "file_exists", message).with_hint("use another name")

@@ -1,25 +1,46 @@
-//! Files that appear when they are complete.
+//! Files that appear when they are complete, and streams.
 
 use std::{
-    fs::{self, File, Permissions},
+    fs::{self, File, Metadata},
     io::{self, Seek, Write},
-    os::{
-        fd::AsFd,
-        unix::fs::{MetadataExt, PermissionsExt, fchown},
-    },
-    path::{Path, PathBuf},
+    os::{fd::RawFd, unix::ffi::OsStrExt},
+    path::Path,
 };
 
-use tempfile::TempPath;
+use rustix::io::Errno;
 
+use super::{
+    place::{self, Place},
+    replacement::Replacement,
+};
 use crate::output::Failure;
 
-/// The destination of an export or a backup: a file, a device, or stdout.
+const STDOUT: RawFd = 1;
+
+/// The destination of an export or a backup: a file, a device, a pipe, or a descriptor such as stdout.
 pub(crate) struct Destination {
+    /// The stream, or the temporary file of the replacement.
     file: File,
-    /// The path of a regular file, and the temporary one that replaces it at the end.
-    replaces: Option<(PathBuf, TempPath)>,
-    is_stdout: bool,
+    replacement: Option<Replacement>,
+    /// The path for messages. Stdout has none.
+    name: Option<String>,
+}
+
+/// Returns the regular file that a [`Destination`] would replace. It replaces none behind `/dev/stdout`.
+pub(crate) fn existing(path: &Path) -> Option<Metadata> {
+    match locate(path) {
+        Ok(Place::Name(path)) => fs::metadata(path).ok().filter(Metadata::is_file),
+        _ => None,
+    }
+}
+
+fn locate(path: &Path) -> io::Result<Place> {
+    match path.as_os_str().as_bytes() {
+        // These work without `/proc`, too.
+        b"-" | b"/dev/stdout" => Ok(Place::Descriptor(STDOUT)),
+        [.., b'/'] => Err(Errno::ISDIR.into()),
+        _ => place::resolve(path),
+    }
 }
 
 impl Destination {
@@ -28,70 +49,41 @@ impl Destination {
     /// # Errors
     /// If the file cannot be created.
     pub(crate) fn open(path: Option<&Path>) -> Result<Self, Failure> {
-        let path = path.filter(|path| *path != Path::new("-"));
-        let opened = match path {
-            None => io::stdout()
-                .as_fd()
-                .try_clone_to_owned()
-                .map(|stdout| Self {
-                    file: stdout.into(),
-                    replaces: None,
-                    is_stdout: true,
-                }),
-            Some(path) => Self::create(path),
-        };
-        let name = path.unwrap_or(Path::new("standard output")).display();
-        opened.map_err(|error| Failure::io(format!("cannot write {name}"), &error))
-    }
-
-    fn create(path: &Path) -> io::Result<Self> {
-        // A symbolic link stays one.
-        let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-        let existing = fs::metadata(&path).ok();
-        if existing
-            .as_ref()
-            .is_some_and(|existing| !existing.is_file())
-        {
-            return Ok(Self {
-                file: File::options().write(true).open(&path)?,
-                replaces: None,
-                is_stdout: false,
-            });
-        }
-        let directory = path
-            .parent()
-            .filter(|parent| !parent.as_os_str().is_empty());
-        // Only the user can read it: exports and backups contain all secrets.
-        let (file, temporary) =
-            tempfile::NamedTempFile::new_in(directory.unwrap_or(Path::new(".")))?.into_parts();
-        if let Some(existing) = existing {
-            // Only root may give a file away.
-            let _ = fchown(&file, None, Some(existing.gid()));
-            let _ = fchown(&file, Some(existing.uid()), None);
-            file.set_permissions(existing.permissions())?;
-        }
+        let path = path.unwrap_or(Path::new("-"));
+        let name = path.display().to_string();
+        let place = locate(path);
+        let name = (!matches!(place, Ok(Place::Descriptor(STDOUT)))).then_some(name);
+        let stream = |file| (None, file);
+        let opened = place.and_then(|place| match place {
+            Place::Descriptor(number) => place::duplicate(number).map(stream),
+            Place::Foreign(path) => File::options().append(true).open(path).map(stream),
+            Place::Name(path) if fs::metadata(&path).is_ok_and(|it| !it.is_file()) => {
+                File::options().write(true).open(path).map(stream)
+            }
+            Place::Name(path) => Replacement::start(path).map(|(it, file)| (Some(it), file)),
+        });
+        let (replacement, file) = opened.map_err(|error| failure(name.as_deref(), error))?;
         Ok(Self {
             file,
-            replaces: Some((path, temporary)),
-            is_stdout: false,
+            replacement,
+            name,
         })
     }
 
     /// Whether nobody sees the file before [`Destination::finish`].
     pub(crate) fn is_file(&self) -> bool {
-        self.replaces.is_some()
+        self.replacement.is_some()
     }
 
-    /// Sets the permissions of a file. Those of a device or of stdout stay.
-    ///
-    /// # Errors
-    /// If the file system refuses.
-    pub(crate) async fn set_mode(&mut self, mode: u32) -> Result<(), Failure> {
-        if !self.is_file() {
-            return Ok(());
+    pub(crate) fn is_stdout(&self) -> bool {
+        self.name.is_none()
+    }
+
+    /// Chooses the permissions of a file. Those of a stream stay.
+    pub(crate) fn set_mode(&mut self, mode: u32) {
+        if let Some(replacement) = &mut self.replacement {
+            replacement.mode = Some(mode);
         }
-        self.blocking(move |file| file.set_permissions(Permissions::from_mode(mode)))
-            .await
     }
 
     /// Writes bytes. A slow reader does not delay other tasks.
@@ -123,7 +115,7 @@ impl Destination {
     /// # Errors
     /// If the file cannot be written.
     pub(crate) async fn finish(self) -> Result<(), Failure> {
-        self.persist(true).await
+        self.persist(Replacement::finish).await
     }
 
     /// Makes a file appear like [`Destination::finish`], but replaces none.
@@ -131,25 +123,17 @@ impl Destination {
     /// # Errors
     /// If the file exists, or cannot be written.
     pub(crate) async fn finish_new(self) -> Result<(), Failure> {
-        self.persist(false).await
+        self.persist(Replacement::finish_new).await
     }
 
-    async fn persist(mut self, may_replace: bool) -> Result<(), Failure> {
-        let Some((path, temporary)) = self.replaces.take() else {
-            return Ok(());
-        };
-        self.blocking(move |file| {
-            file.sync_all()?;
-            match may_replace {
-                true => temporary.persist(&path)?,
-                false => temporary.persist_noclobber(&path)?,
-            }
-            let directory = path
-                .parent()
-                .filter(|parent| !parent.as_os_str().is_empty());
-            File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
-        })
-        .await
+    async fn persist(
+        mut self,
+        finish: fn(Replacement, File) -> io::Result<()>,
+    ) -> Result<(), Failure> {
+        match self.replacement.take() {
+            Some(replacement) => self.blocking(move |file| finish(replacement, file)).await,
+            None => Ok(()),
+        }
     }
 
     async fn blocking(
@@ -158,23 +142,39 @@ impl Destination {
     ) -> Result<(), Failure> {
         let file = self.file.try_clone();
         let written = tokio::task::spawn_blocking(move || work(file?)).await?;
-        written.map_err(|error| match self.is_stdout {
-            true => Failure::Output(error),
-            false => Failure::io("cannot write the file", &error),
-        })
+        written.map_err(|error| failure(self.name.as_deref(), error))
+    }
+}
+
+fn failure(name: Option<&str>, error: io::Error) -> Failure {
+    match name {
+        Some(name) => Failure::io(format!("cannot write {name}"), &error),
+        None => Failure::Output(error),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::{
+        fd::AsRawFd,
+        unix::fs::{PermissionsExt, symlink},
+    };
+
     use super::*;
+    use crate::system::attributes::tests::{ACL, DEFAULT_ACL, attribute, grant, label};
+
+    async fn write(path: &Path, content: &'static str) {
+        let mut file = Destination::open(Some(path)).unwrap();
+        file.write(content).await.unwrap();
+        file.finish().await.unwrap();
+    }
 
     #[tokio::test]
     async fn a_file_appears_when_it_is_complete() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("out");
         let link = directory.path().join("link");
-        std::os::unix::fs::symlink("out", &link).unwrap();
+        symlink("out", &link).unwrap();
         let mode = || fs::metadata(&path).unwrap().permissions().mode() & 0o777;
 
         fs::write(&path, "old").unwrap();
@@ -199,6 +199,64 @@ mod tests {
             .await
             .unwrap();
         assert_eq!(mode(), 0o600);
+    }
+
+    #[tokio::test]
+    async fn a_file_keeps_its_links() {
+        let directory = tempfile::tempdir().unwrap();
+        let [first, second, path, hard] =
+            ["1", "2", "a/out", "h"].map(|it| directory.path().join(it));
+        fs::create_dir(directory.path().join("a")).unwrap();
+        symlink("2", &first).unwrap();
+        symlink("a/out", &second).unwrap();
+        write(&first, "a long text").await;
+        assert!(first.is_symlink() && second.is_symlink());
+
+        fs::hard_link(&path, &hard).unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o440)).unwrap();
+        let mut file = Destination::open(Some(&first)).unwrap();
+        file.write("dropped").await.unwrap();
+        drop(file);
+        assert_eq!(fs::read(&hard).unwrap(), b"a long text");
+        write(&first, "short").await;
+        assert_eq!(fs::read(&hard).unwrap(), b"short");
+        assert_eq!(hard.metadata().unwrap().permissions().mode() & 0o777, 0o440);
+        assert_eq!(fs::read_dir(path.parent().unwrap()).unwrap().count(), 1);
+
+        fs::remove_file(&second).unwrap();
+        symlink("1", &second).unwrap();
+        assert!(Destination::open(Some(&first)).is_err());
+    }
+
+    #[tokio::test]
+    async fn a_file_keeps_its_extended_attributes_and_gains_none() {
+        let directory = tempfile::tempdir().unwrap();
+        let [shared, plain] = ["shared", "plain"].map(|name| directory.path().join(name));
+        write(&shared, "old").await;
+        write(&plain, "old").await;
+        let Some(acl) = grant(&shared, ACL, 1234) else {
+            return;
+        };
+        label(&shared);
+        grant(directory.path(), DEFAULT_ACL, 4321);
+        let reader = File::open(&shared).unwrap();
+        write(&shared, "new").await;
+        write(&plain, "new").await;
+        assert_eq!(attribute(&shared, ACL), Some(acl));
+        assert!(attribute(&shared, "user.label").is_some());
+        assert_eq!(attribute(&plain, ACL), None);
+        // It was still replaced in one step.
+        assert_eq!(io::read_to_string(reader).unwrap(), "old");
+    }
+
+    #[test]
+    fn a_descriptor_that_was_not_inherited_is_not_written() {
+        let own = tempfile::NamedTempFile::new().unwrap();
+        let path = format!("/dev/fd/{}", own.as_raw_fd());
+        assert!(existing(path.as_ref()).is_none());
+        let error = Destination::open(Some(path.as_ref())).err().unwrap();
+        let message = format!("cannot write {path}: Bad file descriptor");
+        assert_eq!(error.to_string(), message);
     }
 
     #[tokio::test]

@@ -158,7 +158,7 @@ impl Target<'_> {
                 let mut file = Destination::open(self.path)?;
                 let is_file = file.is_file();
                 if let Some(mode) = config.mode {
-                    file.set_mode(mode).await?;
+                    file.set_mode(mode);
                 }
                 file.write(text).await?;
                 file.finish().await?;
