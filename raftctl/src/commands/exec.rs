@@ -124,8 +124,8 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let states = source.states(state.revision, output);
     let mut selection = Selection::new(&args.select, &source.prefix);
     let convert = |selection: &mut Selection<'_>, state: State| {
-        let allowed = &args.select.allow;
-        let converted = selection.convert(&state.entries, |pairs| env::variables(pairs, allowed));
+        let naming = args.select.naming();
+        let converted = selection.convert(&state.entries, |pairs| env::variables(pairs, naming));
         converted.map(|(variables, _)| variables)
     };
     let variables = convert(&mut selection, state)?;

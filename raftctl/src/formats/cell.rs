@@ -9,7 +9,6 @@ use std::borrow::Cow;
 pub(crate) const HEADER: [&str; 3] = ["key", "value", "raftnode_csv_1"];
 
 /// Returns the cell for a text.
-#[cfg_attr(not(test), allow(dead_code))]
 pub(crate) fn protect(text: &str) -> Cow<'_, str> {
     match needs_apostrophe(text) {
         true => format!("'{text}").into(),

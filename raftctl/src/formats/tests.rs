@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fs};
 
+use clap::ValueEnum;
 use proptest::{
     collection::{btree_map, vec},
     prelude::*,
@@ -9,13 +10,23 @@ use proptest::{
 
 use super::{
     read::{self, Event, Format, Sink, tests::Outcome},
-    write::{self, Pair, Written},
+    write::{self, Pair, Written, dialect::Dialect, env::Naming},
 };
 
 /// Any characters, and many that mean something in a format.
 fn text() -> impl Strategy<Value = String> {
     let special = r#"[ \t\r\n'"\\$#=:,&*<!~{}\[\]0.a/\u{85}\u{2028}\u{feff}-]{0,8}"#;
-    prop_oneof![special, "(?s).{0,8}", "007|1.10|no|null|<<|key|value|kvs"]
+    let quoted = r#"['"\\$`{}#n \n]{0,5}"#;
+    prop_oneof![
+        special,
+        quoted,
+        "(?s).{0,8}",
+        "007|1.10|no|null|<<|key|value|kvs"
+    ]
+}
+
+fn key() -> impl Strategy<Value = String> {
+    text().prop_filter("a key is not empty", |key| !key.is_empty())
 }
 
 fn pairs<V: Into<Vec<u8>>>(map: BTreeMap<String, V>) -> Vec<Pair> {
@@ -23,9 +34,10 @@ fn pairs<V: Into<Vec<u8>>>(map: BTreeMap<String, V>) -> Vec<Pair> {
     map.into_iter().map(pair).collect()
 }
 
-/// Returns the pairs that a format has not skipped.
+/// Returns the pairs that a format has neither skipped nor refused.
 fn kept<T>(pairs: &[Pair], written: &Written<T>) -> Vec<Pair> {
-    let is_kept = |(key, _): &&Pair| written.skipped.iter().all(|it| it.key != key);
+    let problems = || written.skipped.iter().chain(&written.refused);
+    let is_kept = |(key, _): &&Pair| problems().all(|it| it.key != key);
     pairs.iter().filter(is_kept).cloned().collect()
 }
 
@@ -57,10 +69,21 @@ proptest! {
     }
 
     #[test]
-    fn variables_survive(map in btree_map("[A-Z_][A-Z0-9_]{0,5}", text(), 1..5)) {
+    fn variables_survive(map in btree_map("[A-Za-z_][A-Za-z0-9_]{0,5}", text(), 1..5)) {
         let pairs = pairs(map);
-        let written = write::env::write(&pairs, &["*".to_owned()]).unwrap();
-        prop_assert_eq!(read_back(&written.content, Format::Env), kept(&pairs, &written));
+        let naming = Naming { allowed: &["*".to_owned()], keeps_case: true };
+        for dialect in Dialect::ALL {
+            let written = write::env::write(&pairs, naming, dialect).unwrap();
+            let format = Format::from_str(dialect.format(), false).unwrap();
+            prop_assert_eq!(read_back(&written.content, format), kept(&pairs, &written));
+        }
+    }
+
+    #[test]
+    fn a_table_survives(map in btree_map(key(), text(), 1..5)) {
+        let pairs = pairs(map);
+        let written = write::csv::write(&pairs).unwrap();
+        prop_assert_eq!(read_back(&written.content, Format::Csv), kept(&pairs, &written));
     }
 
     #[test]

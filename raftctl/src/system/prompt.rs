@@ -46,6 +46,11 @@ impl Prompt {
         self.yes
     }
 
+    /// Whether the user can be asked.
+    pub(crate) fn is_interactive(self) -> bool {
+        self.interactive
+    }
+
     /// Asks before a destructive change. The default is no. `effect` is a clause such as "this deletes
     /// 12 keys".
     ///

@@ -2,6 +2,7 @@
 
 use std::{
     ffi::{OsStr, OsString},
+    fs,
     path::{Path, PathBuf},
     pin::pin,
     process::Command,
@@ -13,17 +14,18 @@ use futures::StreamExt;
 use rustix::process::Signal;
 
 use super::{
-    Args, Invocation, confirm,
+    Args, Invocation, announce_emptying, confirm,
     select::{SelectArgs, Selection},
 };
 use crate::{
     connection::prefix::{Prefix, State},
-    formats::write::{Pair, Written, dir, env, json, yaml},
+    formats::write::{Pair, Written, csv, dialect::Dialect, dir, env, json, yaml},
     output::{self, Exit, Failure, Output},
     system::{
         child::{Child, exit_code},
-        file::Destination,
+        file::{self, Destination},
         folder,
+        prompt::Prompt,
         signals::Signals,
     },
 };
@@ -35,8 +37,12 @@ const RETRY: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Format {
     Env,
+    Docker,
+    Systemd,
+    Dotenv,
     Json,
     Yaml,
+    Csv,
     Dir,
 }
 
@@ -52,7 +58,7 @@ pub(super) struct ConfigArgs {
     /// Run this shell command after each write of FILE
     #[arg(long, value_name = "CMD", requires = "format")]
     exec: Option<OsString>,
-    /// Permissions of the files, such as 640 [default: 600, or those of an existing FILE]
+    /// Permissions of the files, such as 640 [default: 600, or those of an existing file]
     #[arg(long, value_name = "OCTAL", requires = "format", value_parser = parse_mode)]
     mode: Option<u32>,
     #[command(flatten)]
@@ -71,14 +77,33 @@ enum Content {
     Files(Vec<(PathBuf, Bytes)>),
 }
 
+impl Content {
+    /// Whether a target has anything other than this content without keys.
+    fn empties(&self, path: &Path) -> bool {
+        match self {
+            Self::Text(empty) => file::existing(path).is_some_and(|old| {
+                let is_same = || fs::read(path).is_ok_and(|old| old == empty.as_bytes());
+                old.len() > 0 && (old.len() != empty.len() as u64 || !is_same())
+            }),
+            Self::Files(_) => folder::has_files(path),
+        }
+    }
+}
+
 impl Format {
-    fn write(self, pairs: &[Pair], allowed: &[String]) -> Result<Written<Content>, Failure> {
-        Ok(match self {
-            Self::Env => env::write(pairs, allowed)?.map(Content::Text),
-            Self::Json => json::write(pairs).map(Content::Text),
-            Self::Yaml => yaml::write(pairs).map(Content::Text),
-            Self::Dir => dir::write(pairs).map(Content::Files),
-        })
+    fn write(self, pairs: &[Pair], select: &SelectArgs) -> Result<Written<Content>, Failure> {
+        let variables = |dialect| env::write(pairs, select.naming(), dialect);
+        let text = match self {
+            Self::Env => variables(Dialect::Shell)?,
+            Self::Docker => variables(Dialect::Docker)?,
+            Self::Systemd => variables(Dialect::Systemd)?,
+            Self::Dotenv => variables(Dialect::Dotenv)?,
+            Self::Json => json::write(pairs),
+            Self::Yaml => yaml::write(pairs),
+            Self::Csv => csv::write(pairs)?,
+            Self::Dir => return Ok(dir::write(pairs).map(Content::Files)),
+        };
+        Ok(text.map(Content::Text))
     }
 }
 
@@ -105,17 +130,13 @@ pub(super) async fn run(
         format,
         path,
         output,
+        prompt: invocation.prompt,
         selection: Selection::new(&config.select, &source.prefix),
         written: None,
     };
     let state = source.read(args.past.moment(), output).await?;
     if state.entries.is_empty() {
         output::warning("there are no keys to export");
-        // The prefix may be misspelled.
-        if let Some(path) = path.filter(|path| has_content(path)) {
-            let effect = format!("this empties {path:?}");
-            invocation.prompt.confirm(effect).await?;
-        }
     }
     if config.watch {
         return watch(&source, state, target).await;
@@ -127,19 +148,13 @@ pub(super) async fn run(
     }
 }
 
-fn has_content(path: &Path) -> bool {
-    match path.read_dir() {
-        Ok(mut entries) => entries.next().is_some(),
-        Err(_) => path.metadata().is_ok_and(|it| it.is_file() && it.len() > 0),
-    }
-}
-
 /// The file or folder of an export.
 struct Target<'a> {
     args: &'a Args,
     format: Format,
     path: Option<&'a Path>,
     output: &'a Output,
+    prompt: Prompt,
     selection: Selection<'a>,
     written: Option<Content>,
 }
@@ -148,10 +163,15 @@ impl Target<'_> {
     /// Writes a state, unless that would change nothing. Returns whether it was written.
     async fn update(&mut self, state: &State) -> Result<bool, Failure> {
         let (config, format) = (&self.args.config, self.format);
-        let write = |pairs: &[Pair]| format.write(pairs, &config.select.allow);
+        let write = |pairs: &[Pair]| format.write(pairs, &config.select);
         let (content, keys) = self.selection.convert(&state.entries, write)?;
         if self.written.as_ref() == Some(&content) {
             return Ok(false);
+        }
+        if let Some(path) = self.path.filter(|path| keys == 0 && content.empties(path)) {
+            // At the start, the prefix may be misspelled. Later, somebody has removed the keys.
+            let asks = self.written.is_none();
+            announce_emptying(path, asks.then_some(self.prompt)).await?;
         }
         let is_file = match content.clone() {
             Content::Text(text) => {

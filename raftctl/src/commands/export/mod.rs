@@ -4,7 +4,12 @@ mod config;
 pub(crate) mod lines;
 pub(super) mod select;
 
-use std::path::{Path, PathBuf};
+use std::{
+    fs::File,
+    io::{BufRead, BufReader, Read},
+    os::unix::ffi::OsStrExt,
+    path::{Path, PathBuf},
+};
 
 use bytes::Bytes;
 use common::types::{Revision, WatchTarget};
@@ -12,8 +17,14 @@ use common::types::{Revision, WatchTarget};
 use super::Invocation;
 use crate::{
     cli::args::{PastArgs, bytes},
-    output::{self, Failure, Output, Record, Value, text::counted},
-    system::file::Destination,
+    output::{
+        self, Failure, Output, Record, Value,
+        text::{counted, quote},
+    },
+    system::{
+        file::{self, Destination},
+        prompt::Prompt,
+    },
 };
 use config::ConfigArgs;
 use select::SelectArgs;
@@ -31,12 +42,20 @@ between them is a key: {\"key\":..,\"value\":..,\"ttl_ms\":..}. Bytes that are n
 base64, in key_b64 and value_b64. Keys that do not expire have no ttl_ms. A Bloom filter has \
 bloom_b64, and its blocks follow. A collection has its type and length, and its elements follow.
 
---format writes only names and values, and removes a prefix such as app/ from the names. env has \
-lines of NAME='text' for a shell, with the variables of `raftctl exec`. json and yaml are flat \
-maps of strings. dir is a folder with one file for each key; it must have no other files. A key \
-that the format cannot hold is skipped with a warning.
+--format writes only names and values, and removes a prefix such as app/ from the names:
+  env      the variables of `raftctl exec`, for a shell
+  docker   the same for docker --env-file and kubectl --from-env-file
+  systemd  the same for EnvironmentFile=
+  dotenv   the same for dotenv libraries, node --env-file and Compose
+  json     a flat map of strings
+  yaml     the same in YAML
+  csv      a table of keys and values, in which no cell is a formula
+  dir      a folder with one file for each key; it must have no other files
 
---watch replaces FILE in one step after each set of changes, and then runs --exec. FILE stays as \
+A key that the format cannot hold is an error. env, json, yaml and dir skip it with a warning \
+instead. An existing FILE keeps its permissions, owner, ACL and links.
+
+--watch replaces FILE after each set of changes, and then runs --exec. FILE stays as \
 it is while the cluster is down.";
 
 /// The arguments of `raftctl export`.
@@ -77,8 +96,8 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     }
     if args.config.select != SelectArgs::default() {
         return Err(Failure::usage(
-            "--keep-prefix, --allow and --strict need --format",
-            "add --format env, json, yaml or dir",
+            "--keep-prefix, --keep-case, --allow and --strict need --format",
+            "add --format env, or another format that `raftctl export --help` lists",
         ));
     }
     let output = &invocation.output;
@@ -104,8 +123,55 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         let keys = counted(expired, "key");
         output::warning(&format!("the export omits {keys} whose TTL has passed"));
     }
+    let path = args.path().filter(|_| is_file);
+    if let Some(path) = path.filter(|path| keys == 0 && has_keys(path)) {
+        // A scheduled export must not fail when its namespace becomes empty.
+        let prompt = Some(invocation.prompt).filter(|prompt| prompt.is_interactive());
+        announce_emptying(path, prompt).await?;
+    }
     file.finish().await?;
+    if let Some(advice) = path.and_then(advice) {
+        output.caution(&format!("the export has written JSON lines; {advice}"));
+    }
     confirm(args, keys, revision, is_file, output)
+}
+
+/// Whether a file has anything other than JSON lines without keys.
+fn has_keys(path: &Path) -> bool {
+    let second_line = || {
+        let start = BufReader::new(File::open(path).ok()?.take(64 * 1024));
+        start.lines().nth(1)?.ok()
+    };
+    file::existing(path).is_some_and(|old| old.len() > 0)
+        && !second_line().is_some_and(|line| line.starts_with(r#"{"end":true"#))
+}
+
+/// Says that an export without keys is about to replace a target with content. With a prompt, the user must agree.
+async fn announce_emptying(path: &Path, prompt: Option<Prompt>) -> Result<(), Failure> {
+    let effect = format!("this empties {}", quote(path.as_os_str().as_bytes()));
+    match prompt.filter(|prompt| !prompt.assumes_yes()) {
+        Some(prompt) => prompt.confirm(effect).await?,
+        None => output::warning(&effect),
+    }
+    Ok(())
+}
+
+/// Returns what to do if the name of a file promises another format than JSON lines.
+fn advice(path: &Path) -> Option<&'static str> {
+    let name = path.file_name()?.to_string_lossy().to_lowercase();
+    let variables = "for variables, add --format env (a shell), docker, systemd or dotenv";
+    Some(match name.rsplit_once('.')?.1 {
+        "jsonl" | "ndjson" => return None,
+        "json" => "for one JSON object, add --format json",
+        "yaml" | "yml" => "for YAML, add --format yaml",
+        "csv" | "tsv" => "for a table with commas, add --format csv",
+        "env" | "envrc" | "sh" => variables,
+        _ if name.starts_with(".env.") => variables,
+        "toml" | "ini" | "properties" | "conf" | "cfg" | "xml" => {
+            "for configuration, add a --format that `raftctl export --help` lists"
+        }
+        _ => return None,
+    })
 }
 
 /// Confirms an export. If its data went to stdout, nothing else may.
@@ -126,4 +192,28 @@ fn confirm(
         .field("keys", Value::Count(keys))
         .field("revision", Value::Id(revision));
     output.done_as(&record, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_a_file_suggests_its_format() {
+        let table = [
+            ("app.env", "--format env"),
+            ("a/.env", "--format env"),
+            (".env.local", "--format env"),
+            ("APP.YML", "--format yaml"),
+            (".env.json", "--format json"),
+            ("a.csv", "--format csv"),
+            ("a.toml", "--format"),
+        ];
+        for (name, option) in table {
+            assert!(advice(name.as_ref()).unwrap().contains(option), "{name}");
+        }
+        for name in ["a.jsonl", ".env.jsonl", "env", "a.env/b", "a.bak"] {
+            assert_eq!(advice(name.as_ref()), None);
+        }
+    }
 }

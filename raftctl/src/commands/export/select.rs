@@ -5,7 +5,7 @@ use std::{collections::HashSet, time::Duration};
 use common::{HyperLogLog, types::Entry};
 
 use crate::{
-    formats::write::{Pair, Skipped, Written},
+    formats::write::{Pair, Problem, Written, env::Naming, holders},
     output::{
         self, Exit, Failure,
         text::{counted, quote},
@@ -18,12 +18,24 @@ pub(crate) struct SelectArgs {
     /// Keep the prefix in the names
     #[arg(long)]
     keep_prefix: bool,
+    /// Keep the letter case in the names of variables
+    #[arg(long)]
+    keep_case: bool,
     /// Let keys set these protected variables, such as PATH or 'LD_*'
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
-    pub(crate) allow: Vec<String>,
+    allow: Vec<String>,
     /// Fail instead of skipping a key
     #[arg(long)]
     strict: bool,
+}
+
+impl SelectArgs {
+    pub(crate) fn naming(&self) -> Naming<'_> {
+        Naming {
+            allowed: &self.allow,
+            keeps_case: self.keep_case,
+        }
+    }
 }
 
 /// Converts the states of a prefix. It does not repeat a warning while its cause lasts.
@@ -31,7 +43,7 @@ pub(crate) struct Selection<'a> {
     args: &'a SelectArgs,
     /// The start of each key that is not part of its name.
     removed: &'a [u8],
-    skipped: HashSet<String>,
+    warnings: HashSet<String>,
     problem: Option<String>,
 }
 
@@ -40,7 +52,7 @@ impl<'a> Selection<'a> {
         Self {
             args,
             removed: if args.keep_prefix { &[] } else { stem(prefix) },
-            skipped: HashSet::new(),
+            warnings: HashSet::new(),
             problem: None,
         }
     }
@@ -48,7 +60,7 @@ impl<'a> Selection<'a> {
     /// Converts entries with a format, and warns about skipped keys. Also returns the number of the others.
     ///
     /// # Errors
-    /// If the format fails, or a key is skipped with `--strict`.
+    /// If the format fails or refuses a key, or a key is skipped with `--strict`.
     pub(crate) fn convert<T>(
         &mut self,
         entries: &[Entry],
@@ -69,28 +81,40 @@ impl<'a> Selection<'a> {
                 pairs.push((key, entry.value.clone()));
                 continue;
             };
-            let reason = reason.to_owned();
-            skipped.push(Skipped { key, reason });
+            skipped.push(Problem::new(&key, reason));
         }
         let written = format(&pairs)?;
         skipped.extend(written.skipped);
-        let describe = |it: &Skipped| {
+        let describe = |it: &Problem| {
             let key = quote([self.removed, &it.key[..]].concat());
             format!("key {key}: {}", it.reason)
         };
-        let skipped: Vec<String> = skipped.iter().map(describe).collect();
+        if let [first, others @ ..] = &written.refused[..] {
+            let mut message = format!("this format cannot hold {}", describe(first));
+            if !others.is_empty() {
+                let others = counted(others.len() as u64, "other key");
+                message += &format!("; it also cannot hold {others}");
+            }
+            let pair = pairs.iter().find(|(key, _)| *key == first.key);
+            let hint = match pair.map(holders).unwrap_or_default().join(", ") {
+                none if none.is_empty() => "an export without --format holds any key".to_owned(),
+                formats => format!("choose a --format that holds this key: {formats}"),
+            };
+            return Err(Failure::new(Exit::ERROR, "key_refused", message).with_hint(hint));
+        }
         if let (Some(first), true) = (skipped.first(), self.args.strict) {
             let all = counted(skipped.len() as u64, "key");
             let hint = format!("omit --strict to skip {all}");
-            let message = format!("cannot use {first}");
+            let message = format!("cannot use {}", describe(first));
             return Err(Failure::new(Exit::ERROR, "key_skipped", message).with_hint(hint));
         }
-        for new in skipped.iter().filter(|it| !self.skipped.contains(*it)) {
-            output::warning(&format!("skipped {new}"));
+        let skips = skipped.iter().map(|it| format!("skipped {}", describe(it)));
+        let warnings: Vec<String> = skips.chain(written.misread.iter().map(describe)).collect();
+        for new in warnings.iter().filter(|it| !self.warnings.contains(*it)) {
+            output::warning(new);
         }
-        let keys = (entries.len() - skipped.len()) as u64;
-        self.skipped = skipped.into_iter().collect();
-        Ok((written.content, keys))
+        self.warnings = warnings.into_iter().collect();
+        Ok((written.content, (entries.len() - skipped.len()) as u64))
     }
 
     /// Returns the result of an update, or warns that the last good state stays in use.

@@ -5,6 +5,7 @@ use std::{collections::HashSet, ffi::OsStr, os::unix::ffi::OsStrExt, path::PathB
 use bytes::Bytes;
 
 use super::{Pair, Written, each};
+use crate::system::folder::is_reserved;
 
 /// The longest name that common file systems allow.
 const MAX_NAME: usize = 255;
@@ -31,7 +32,11 @@ pub(crate) fn write(pairs: &[Pair]) -> Written<Vec<(PathBuf, Bytes)>> {
     })
 }
 
-fn check(key: &[u8]) -> Result<(), &'static str> {
+/// Checks that a key is a path inside the folder.
+pub(super) fn check(key: &[u8]) -> Result<(), &'static str> {
+    if is_reserved(OsStr::from_bytes(key).as_ref()) {
+        return Err("the export or the file system needs its name");
+    }
     key.split(|byte| *byte == b'/')
         .try_for_each(|name| match name {
             b"" => Err("its name starts or ends with /, or has //"),

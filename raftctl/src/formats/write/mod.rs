@@ -1,8 +1,10 @@
 //! Writes keys as configuration for other programs.
 //!
-//! Each format is a function of keys and values. It never changes a value: it skips a key that it cannot hold, and
-//! says why.
+//! Each format is a function of keys and values. It never changes a value: it skips or refuses a key that it cannot
+//! hold, and says why. The formats of release 0.2 skip, because scripts rely on that. All others refuse.
 
+pub(crate) mod csv;
+pub(crate) mod dialect;
 pub(crate) mod dir;
 pub(crate) mod env;
 pub(crate) mod json;
@@ -10,21 +12,37 @@ pub(crate) mod yaml;
 
 use bytes::Bytes;
 
+use dialect::Dialect;
+
 /// A key and its value.
 pub(crate) type Pair = (Bytes, Bytes);
 
-/// A key that a format cannot hold.
+/// The problem of a format with a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Skipped {
+pub(crate) struct Problem {
     pub(crate) key: Bytes,
     pub(crate) reason: String,
+}
+
+impl Problem {
+    pub(crate) fn new(key: &Bytes, reason: impl Into<String>) -> Self {
+        Self {
+            key: key.clone(),
+            reason: reason.into(),
+        }
+    }
 }
 
 /// The result of a format.
 #[derive(Debug)]
 pub(crate) struct Written<T> {
     pub(crate) content: T,
-    pub(crate) skipped: Vec<Skipped>,
+    /// The keys that the content can do without.
+    pub(crate) skipped: Vec<Problem>,
+    /// The keys without which the content must not be used.
+    pub(crate) refused: Vec<Problem>,
+    /// The keys in the content that other programs than its intended reader get wrong.
+    pub(crate) misread: Vec<Problem>,
 }
 
 impl<T> Written<T> {
@@ -32,8 +50,22 @@ impl<T> Written<T> {
         Written {
             content: convert(self.content),
             skipped: self.skipped,
+            refused: self.refused,
+            misread: self.misread,
         }
     }
+}
+
+/// Returns the formats that can hold a key, by their names for `--format`.
+pub(crate) fn holders((key, value): &Pair) -> Vec<&'static str> {
+    let holds = |it: &Dialect| env::name(key).is_ok_and(|name| it.line(&name, value).is_ok());
+    let dialects = Dialect::ALL.into_iter().filter(holds);
+    let mut formats: Vec<_> = dialects.map(Dialect::format).collect();
+    if name_and_text(key, value).is_ok() {
+        formats.extend(["json", "yaml"]);
+    }
+    formats.extend(dir::check(key).ok().map(|()| "dir"));
+    formats
 }
 
 /// Converts each pair, or skips it with the reason that `convert` returns.
@@ -45,24 +77,29 @@ fn each<'a, T>(
     for (key, value) in pairs {
         match convert(key, value) {
             Ok(converted) => content.push(converted),
-            Err(reason) => skipped.push(Skipped {
-                key: key.clone(),
-                reason,
-            }),
+            Err(reason) => skipped.push(Problem::new(key, reason)),
         }
     }
-    Written { content, skipped }
+    Written {
+        content,
+        skipped,
+        refused: Vec::new(),
+        misread: Vec::new(),
+    }
 }
 
 /// Returns the pairs that are text.
 fn texts(pairs: &[Pair]) -> Written<Vec<(&str, &str)>> {
-    each(pairs, |key, value| {
-        Ok((text(key, "name")?, text(value, "value")?))
-    })
+    each(pairs, |key, value| Ok(name_and_text(key, value)?))
 }
 
-fn text<'a>(bytes: &'a [u8], part: &str) -> Result<&'a str, String> {
-    str::from_utf8(bytes).map_err(|_| format!("its {part} is not UTF-8"))
+fn name_and_text<'a>(key: &'a [u8], value: &'a [u8]) -> Result<(&'a str, &'a str), &'static str> {
+    let name = str::from_utf8(key).map_err(|_| "its name is not UTF-8")?;
+    Ok((name, text(value)?))
+}
+
+fn text(value: &[u8]) -> Result<&str, &'static str> {
+    str::from_utf8(value).map_err(|_| "its value is not UTF-8")
 }
 
 #[cfg(test)]

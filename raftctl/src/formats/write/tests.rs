@@ -2,7 +2,7 @@ use std::process::Command;
 
 use saphyr_parser::{Event, Parser};
 
-use super::*;
+use super::{env::Naming, *};
 
 const TRICKY: &str =
     " it's \"$(echo x)\" `echo y` $HOME \\n \\\n\r\n\t# ü\x1b\u{85}\u{2028}\u{feff} ";
@@ -15,24 +15,148 @@ fn pairs<V: AsRef<[u8]>>(pairs: &[(&str, V)]) -> Vec<Pair> {
         .collect()
 }
 
+fn keys(problems: &[Problem]) -> Vec<&Bytes> {
+    problems.iter().map(|it| &it.key).collect()
+}
+
 fn skipped<T>(written: &Written<T>) -> Vec<&Bytes> {
-    written.skipped.iter().map(|it| &it.key).collect()
+    keys(&written.skipped)
+}
+
+fn shell(pairs: &[Pair]) -> Written<String> {
+    env::write(pairs, Naming::default(), Dialect::Shell).unwrap()
 }
 
 #[test]
 fn keys_become_the_names_of_variables() {
     let keys = ["db/host", "2fa.max-age", "a=b", "grün", "path", "ld/audit"];
     let pairs = pairs(&keys.map(|key| (key, "")));
-    let written = env::write(&pairs, &[]).unwrap();
+    let written = shell(&pairs);
     assert_eq!(written.content, "DB_HOST=''\n_2FA_MAX_AGE=''\nA_B=''\n");
     assert_eq!(skipped(&written), ["grün", "path", "ld/audit"]);
-    let written = env::write(&pairs, &["LD_*".to_owned()]).unwrap();
+    let naming = Naming {
+        allowed: &["LD_*".to_owned()],
+        keeps_case: false,
+    };
+    let written = env::variables(&pairs, naming).unwrap();
     assert_eq!(skipped(&written), ["grün", "path"]);
 }
 
 #[test]
+fn a_name_that_keeps_its_case_stays_protected() {
+    let keys = [
+        "TF_VAR/region",
+        "a",
+        "A",
+        "http_proxy",
+        "Path",
+        "ENV",
+        "env",
+    ];
+    let pairs = pairs(&keys.map(|key| (key, "")));
+    let names = |allowed: &[String]| {
+        let keeps_case = true;
+        let written = env::variables(
+            &pairs,
+            Naming {
+                allowed,
+                keeps_case,
+            },
+        );
+        let names = written.unwrap().content.into_iter().map(|(name, _)| name);
+        names.collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(names(&[]), "TF_VAR_region a A");
+    let allowed = ["HTTP_PROXY", "env"].map(str::to_owned);
+    assert_eq!(names(&allowed), "TF_VAR_region a A http_proxy env");
+}
+
+#[test]
+fn each_dialect_has_its_quotes() {
+    // The value, and its spelling for a shell, Docker, systemd and dotenv. An empty one is refused.
+    let table = [
+        [" a#", "' a#'", " a#", r#"" a#""#, "' a#'"],
+        ["it's", r#""it's""#, "it's", r#""it's""#, r#""it's""#],
+        ["$a`", "'$a`'", "$a`", r#""\$a\`""#, "'$a`'"],
+        ["a\nb", "'a\nb'", "", "\"a\nb\"", r#""a\nb""#],
+        ["\"\n", "'\"\n'", "", "\"\\\"\n\"", "'\"\n'"],
+        [r"\\a", r"'\\a'", r"\\a", r#""\\\\a""#, r"\\a"],
+        ["a'$", r"'a'\''$'", "a'$", r#""a'\$""#, ""],
+        [r"a\", r"'a\'", r"a\", r#""a\\""#, ""],
+        [r"\'a", r"'\'\''a'", r"\'a", r#""\\'a""#, ""],
+        ["${a}", "'${a}'", "${a}", r#""\${a}""#, ""],
+        ["a\r", "'a\r'", "", "\"a\r\"", ""],
+        ["\u{ffff}", "'\u{ffff}'", "\u{ffff}", "", "'\u{ffff}'"],
+    ];
+    for [value, spellings @ ..] in table {
+        for (dialect, spelling) in Dialect::ALL.into_iter().zip(spellings) {
+            let line = (!spelling.is_empty()).then(|| format!("A={spelling}\n"));
+            assert_eq!(
+                dialect.line("A", value.as_bytes()).ok(),
+                line,
+                "{dialect:?}"
+            );
+        }
+    }
+    let fits = |dialect: Dialect, line: usize| dialect.line("A", &vec![b'x'; line - 3]).is_ok();
+    assert!(fits(Dialect::Docker, 65536) && !fits(Dialect::Docker, 65537));
+    assert!(fits(Dialect::Systemd, 131072) && !fits(Dialect::Systemd, 131073));
+}
+
+#[test]
+fn a_file_for_a_shell_names_the_format_for_other_readers() {
+    let values = [("a", "it's"), ("b", "$a\n"), ("c", "a'\""), ("d", "${a}")];
+    let misread = shell(&pairs(&values)).misread;
+    let reasons: Vec<_> = misread
+        .iter()
+        .map(|it| (&it.key[..], &*it.reason))
+        .collect();
+    let both = "its quotes are for a shell; systemd needs --format systemd; a dotenv library \
+                needs --format dotenv";
+    let none = "its quotes are for a shell; instead of a dotenv library, use `raftctl exec` or \
+                --format json";
+    assert_eq!(reasons, [(&b"c"[..], both), (b"d", none)]);
+}
+
+#[test]
+fn newer_formats_refuse_what_they_cannot_hold() {
+    let pairs = pairs(&[
+        ("binary", &b"\xff"[..]),
+        ("grün", b""),
+        ("path", b""),
+        ("zero", b"\0"),
+    ]);
+    for dialect in [Dialect::Docker, Dialect::Systemd, Dialect::Dotenv] {
+        let written = env::write(&pairs, Naming::default(), dialect).unwrap();
+        assert_eq!(keys(&written.refused), ["binary", "grün", "zero"]);
+        assert_eq!(skipped(&written), ["path"]);
+    }
+    assert_eq!(
+        keys(&csv::write(&pairs).unwrap().refused),
+        ["binary", "zero"]
+    );
+    assert_eq!(holders(&pairs[0]), ["dir"]);
+    assert_eq!(holders(&pairs[1]), ["json", "yaml", "dir"]);
+}
+
+#[test]
+fn no_cell_is_a_formula() {
+    let written = csv::write(&pairs(&[("@a", "=1+1"), ("b", "\",=1"), ("c", "x;=1;")])).unwrap();
+    let lines = [
+        "key,value,raftnode_csv_1",
+        r#""'@a","'=1+1","""#,
+        r#""b",""",=1","""#,
+        r#""c","x;=1;","""#,
+        "",
+    ];
+    assert_eq!(written.content, lines.join("\r\n"));
+    assert_eq!(keys(&written.misread), ["c"]);
+}
+
+#[test]
 fn two_keys_cannot_set_one_variable() {
-    let failure = env::write(&pairs(&[("a.b", "1"), ("a/b", "2")]), &[]).unwrap_err();
+    let pairs = pairs(&[("a.b", "1"), ("a/b", "2")]);
+    let failure = env::variables(&pairs, Naming::default()).unwrap_err();
     let message = r#"the keys "a.b" and "a/b" both set A_B"#;
     assert_eq!(failure.to_string(), message);
 }
@@ -41,9 +165,9 @@ fn two_keys_cannot_set_one_variable() {
 fn a_format_skips_the_values_that_it_cannot_hold() {
     let large = vec![b'x'; 128 * 1024];
     let pairs = pairs(&[("binary", &b"\xff"[..]), ("large", &large), ("zero", b"\0")]);
-    let variables = env::variables(&pairs, &[]).unwrap();
+    let variables = env::variables(&pairs, Naming::default()).unwrap();
     assert_eq!(skipped(&variables), ["large", "zero"]);
-    let file = env::write(&pairs, &[]).unwrap();
+    let file = shell(&pairs);
     assert_eq!(skipped(&file), ["binary", "zero"]);
     assert_eq!(skipped(&json::write(&pairs)), ["binary"]);
     assert_eq!(skipped(&yaml::write(&pairs)), ["binary"]);
@@ -52,7 +176,7 @@ fn a_format_skips_the_values_that_it_cannot_hold() {
 
 #[test]
 fn a_shell_reads_values_as_text() {
-    let file = env::write(&pairs(&[("a", TRICKY)]), &[]).unwrap().content;
+    let file = shell(&pairs(&[("a", TRICKY)])).content;
     for shell in ["sh", "bash"] {
         let script = format!("{file}printf %s \"$A\"");
         let printed = Command::new(shell).args(["-c", &script]).output();
@@ -85,8 +209,10 @@ fn no_key_leaves_the_folder() {
         "a\0",
         &long,
         "db",
+        ".raftctl",
+        "lost+found/a",
     ];
-    let good = ["a", "db/host", "..a"];
+    let good = ["a", "db/host", "..a", ".raftctlrc"];
     let all: Vec<_> = bad.iter().chain(&good).map(|key| (*key, "")).collect();
     let written = dir::write(&pairs(&all));
     assert_eq!(skipped(&written), bad);

@@ -1,0 +1,166 @@
+//! `raftctl export --format`.
+
+mod readers;
+mod targets;
+
+use std::{fs, os::unix::fs::MetadataExt};
+
+use rustix::process::Signal;
+
+use super::{
+    exec::{Running, done, reader},
+    put, single,
+};
+use crate::harness::cluster::Access;
+
+#[tokio::test]
+async fn keys_are_written_in_each_format() {
+    let (cluster, raftctl, direct) = single().await;
+    let before = put(&direct, "app/db/host", "it's").await.revision;
+    put(&direct, "app/port", "007").await;
+    let export = |options: &str| done(&raftctl, &format!("export default --prefix app/ {options}"));
+    let env = "DB_HOST=\"it's\"\nPORT='007'\n";
+    assert_eq!(export("--format env"), env);
+    let json = "{\n  \"db/host\": \"it's\",\n  \"port\": \"007\"\n}\n";
+    assert_eq!(export("--format json"), json);
+    let past = export(&format!("--format yaml --keep-prefix --revision {before}"));
+    assert_eq!(past, "\"app/db/host\": \"it's\"\n");
+
+    assert_eq!(
+        export("--format docker --keep-case"),
+        "db_host=it's\nport=007\n"
+    );
+    let table = export("--format csv");
+    let imported = raftctl.run_with_input(table.as_bytes(), &["import", "-q", "copy"]);
+    assert_eq!(imported.code, 0, "{imported:?}");
+    assert_eq!(done(&raftctl, "export copy --format json"), json);
+    let exec = "exec default app/ --keep-case -- printenv db_host";
+    assert_eq!(done(&raftctl, exec), "it's\n");
+
+    let file = cluster.directory().join("app.env");
+    for (options, mode) in [("", 0o600), (" --mode 640", 0o640), ("", 0o640)] {
+        export(&format!("--format env {}{options}", file.display()));
+        assert_eq!(fs::read_to_string(&file).expect("file"), env);
+        assert_eq!(fs::metadata(&file).expect("file").mode() & 0o777, mode);
+    }
+    let file = file.to_str().expect("path");
+    let failed = raftctl.run(&[
+        "-q",
+        "export",
+        "default",
+        file,
+        "--format=env",
+        "--exec=exit 3",
+    ]);
+    failed.is(1, "", "error: the command of --exec exited with 3\n");
+    for options in ["--format=dir", "--watch", "--strict", "--keep-case"] {
+        assert_eq!(raftctl.run(&["export", "default", options]).code, 2);
+    }
+}
+
+#[tokio::test]
+async fn a_folder_stays_current_when_the_leader_dies() {
+    let mut cluster = Access::Closed.start(3, &[]).await;
+    let leader = cluster.leader().await;
+    let follower = (leader + 1) % 3;
+    let admin = cluster.raftctl(follower);
+    done(&admin, "put default app/db/host a");
+    done(&admin, "put default app/../outside x");
+    let folder = cluster.directory().join("config");
+    let path = folder.to_str().expect("path");
+    // A command that fails does not end the watch.
+    let reload = format!("--exec=cat '{path}/db/host'; exit 1");
+    let line = [
+        "-q",
+        "export",
+        "default",
+        path,
+        "--prefix=app/",
+        "--format=dir",
+        "--watch",
+        &reload,
+    ];
+    let mut export = Running::start(&reader(&cluster, leader), &line);
+    export.prints("a").await;
+    export.notes("skipped key \"app/../outside\"").await;
+    assert!(!cluster.directory().join("outside").exists());
+
+    cluster.member(leader).kill();
+    cluster.leader().await;
+    done(&admin, "--timeout 30s put default app/db/host b");
+    export.prints("ab").await;
+
+    fs::write(folder.join("notes"), "mine").expect("file");
+    done(&admin, "--timeout 30s put default app/db/host c");
+    export.notes("something else has written \"notes\"").await;
+    fs::remove_file(folder.join("notes")).expect("the file is still there");
+    export.prints("abc").await;
+    export.send(Signal::TERM);
+    assert_eq!(export.exit_code().await, Some(143));
+}
+
+#[tokio::test]
+async fn a_value_that_a_format_cannot_hold_leaves_the_file() {
+    let (cluster, raftctl, direct) = single().await;
+    put(&direct, "app/pem", "a\nb").await;
+    let file = cluster.directory().join("app.env");
+    let path = file.to_str().expect("path");
+    let lines = raftctl.run(&["export", "default", path]);
+    let warning = "warning: the export has written JSON lines; for variables, add --format env (a \
+                   shell), docker, systemd or dotenv\n";
+    assert_eq!((lines.code, &*lines.stderr), (0, warning));
+
+    let before = fs::read(&file).expect("file");
+    let error = "error: this format cannot hold key \"app/pem\": its value has a line break\n\
+                 hint: choose a --format that holds this key: env, systemd, dotenv, json, yaml, dir\n";
+    let line = [
+        "export",
+        "default",
+        path,
+        "--prefix=app/",
+        "--format=docker",
+    ];
+    raftctl.run(&line).is(1, "", error);
+    assert_eq!(fs::read(&file).expect("file"), before);
+}
+
+#[tokio::test]
+async fn an_export_that_empties_its_target_says_so_first() {
+    let (cluster, raftctl, direct) = single().await;
+    put(&direct, "app/a", "1").await;
+    done(&raftctl, "hll add default sketches/a ada");
+    let export = |line: String| raftctl.run(&line.split(' ').collect::<Vec<_>>());
+    for (format, inside) in [("csv", ""), ("dir", "/a")] {
+        let path = cluster.directory().join(format).display().to_string();
+        let line = format!("export default {path} --format={format}");
+        done(&raftctl, &format!("{line} --prefix=app/"));
+        let before = fs::read(format!("{path}{inside}")).expect("file");
+        for prefix in ["misspelled/", "sketches/"] {
+            assert_eq!(export(format!("{line} --prefix={prefix}")).code, 10);
+            assert_eq!(fs::read(format!("{path}{inside}")).expect("file"), before);
+        }
+        let forced = export(format!("{line} --prefix=none/ --yes"));
+        assert!(forced.stderr.contains("this empties"), "{forced:?}");
+        // Now there is nothing to lose.
+        done(&raftctl, &format!("{line} --prefix=none/"));
+    }
+
+    let path = cluster.directory().join("lines").display().to_string();
+    for (prefix, warns) in [("app/", false), ("none/", true), ("none/", false)] {
+        let run = export(format!("export default {path} --prefix={prefix}"));
+        assert_eq!((run.code, run.stderr.contains("this empties")), (0, warns));
+    }
+
+    let line = [
+        "export",
+        "default",
+        &path,
+        "--prefix=app/",
+        "--format=env",
+        "--watch",
+    ];
+    let mut watch = Running::start(&raftctl, &line);
+    watch.shows("\n").await;
+    done(&raftctl, "del default app/a");
+    watch.notes("this empties").await;
+}
