@@ -12,9 +12,10 @@ use bytes::Bytes;
 use common::{
     Client, Error, ErrorCode, Rejection,
     client::Report,
+    protocol::{ReadSteps, Step, StepResult},
     types::{
         Condition, Consistency, Element, Get, GetMany, Grant, Lifetime, MAX_DELETE_BYTES,
-        MAX_KEY_BYTES, NamespaceInfo, Put, Quota, Revision, Role, Sender, WhoAmI,
+        MAX_KEY_BYTES, NamespaceInfo, Put, Quota, Revision, Role, Sender, ValueType, WhoAmI,
     },
 };
 use futures::{StreamExt, stream::FuturesUnordered};
@@ -34,6 +35,8 @@ pub(super) struct Stored {
     size: u64,
     /// The hash of its value, and of whether it expires. A dry run compares it.
     content: u64,
+    /// Only a dry run reads it.
+    value_type: Option<ValueType>,
 }
 
 pub(super) struct Check<'a> {
@@ -130,11 +133,36 @@ impl<'a> Check<'a> {
                         true => self.seed.hash_one((&entry.value, entry.ttl.is_some())),
                         false => 0,
                     },
+                    value_type: None,
                 });
             }
             rest = &rest[reply.entries.len().clamp(1, rest.len())..];
         }
+        if self.args.dry_run {
+            self.add_types(batch, &mut stored).await?;
+        }
         Ok(stored)
+    }
+
+    /// Reads the types of the keys that exist.
+    async fn add_types(&self, batch: &[Item], stored: &mut [Option<Stored>]) -> Result<(), Error> {
+        let found = batch.iter().zip(stored);
+        let mut found = Vec::from_iter(found.filter_map(|(item, it)| Some((item, it.as_mut()?))));
+        while !found.is_empty() {
+            let get = |item: &Item| Step::GetType(Get::new(&self.args.namespace, item.key.clone()));
+            let steps = ReadSteps(found.iter().map(|(item, _)| get(item)).collect());
+            let results = match self.client.ask(steps, Consistency::Linearizable).await {
+                Err(Error::UpgradeRequired { .. }) => return Ok(()),
+                reply => reply?.results,
+            };
+            let answered = found.drain(..results.len().clamp(1, found.len()));
+            for ((_, stored), result) in answered.zip(results) {
+                if let StepResult::Type(value_type) = result {
+                    stored.value_type = value_type;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Whether the import would store what a key already has.
@@ -142,6 +170,7 @@ impl<'a> Check<'a> {
         let expires = matches!(item.lifetime, Lifetime::Ttl(_));
         item.filter.is_none()
             && item.collection.is_none()
+            && stored.value_type == item.value_type
             && stored.content == self.seed.hash_one((&item.value, expires))
     }
 

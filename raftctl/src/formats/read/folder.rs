@@ -19,6 +19,7 @@ use super::Sink;
 use crate::{
     formats::Item,
     output::{Failure, text::quote},
+    system::folder::is_reserved,
 };
 
 /// The link to the current files of a mount.
@@ -38,6 +39,9 @@ pub(crate) fn read(root: &Path, sink: &mut Sink) -> Result<(), Failure> {
             .symlink_metadata()
             .map_err(|error| failure(&path, &error))?;
         let is_inside = || path.canonicalize().is_ok_and(|it| it.starts_with(&root));
+        if is_reserved(&name) {
+            continue;
+        }
         if kind.is_dir() && name.ends_with(".git") {
             sink.warn(format!("skipped {}: it belongs to Git", quote(key)));
         } else if kind.is_dir() {
