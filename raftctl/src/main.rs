@@ -31,7 +31,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let arguments: Vec<OsString> = env::args_os().collect();
-    if let Some(exit) = system::child::run_guard(&arguments) {
+    if let Some(exit) = system::child::guard::run(&arguments) {
         return exit;
     }
     if let Some(exit) = commands::completion::answer::<Cli>(&arguments) {

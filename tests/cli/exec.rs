@@ -188,3 +188,26 @@ async fn a_program_can_get_a_signal_instead_of_a_restart() {
     exec.prints("1\nstill 1\n").await;
     assert_eq!(exec.exit_code().await, Some(3));
 }
+
+#[tokio::test]
+async fn a_program_can_require_keys() {
+    let (_cluster, raftctl, direct) = single().await;
+    let line = ["exec", "default", "app/", "--require-keys"];
+    let run = || raftctl.run(&[&line[..], &["--", "echo", "started"]].concat());
+    let error = "error: there are no keys for CMD\nhint: check the namespace and the prefix\n";
+    run().is(3, "", error);
+    put(&direct, "app/path", "/elsewhere").await;
+    let skipped = run();
+    assert_eq!((skipped.code, skipped.text()), (3, String::new()));
+    assert!(skipped.stderr.contains("all keys for CMD are skipped"));
+
+    put(&direct, "app/a", "1").await;
+    let command = ["--watch", "--", "sh", "-c", r#"echo "$A"; exec sleep 300"#];
+    let exec = Running::start(&raftctl, &[&line[..], &command].concat());
+    exec.prints("1\n").await;
+    done(&raftctl, "del default --prefix app/ --yes");
+    exec.notes("the last configuration stays in use: there are no keys")
+        .await;
+    put(&direct, "app/a", "2").await;
+    exec.prints("1\n2\n").await;
+}

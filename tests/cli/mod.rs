@@ -23,6 +23,7 @@ mod pictures;
 mod refusals;
 mod register;
 mod scripting;
+mod supervision;
 mod terminal;
 mod tui;
 mod undo;

@@ -1,20 +1,21 @@
 //! `raftctl exec`: runs a program with keys as environment variables.
 //!
-//! Without `--watch`, the program replaces this process. With it, the program is a child, and no failure of the
-//! cluster ends it.
+//! The program replaces this process, unless there is something to supervise: changes with `--watch`, or the orphans
+//! and signals of a container. Then the program is a child, and no failure of the cluster ends it.
 
 use std::{
     ffi::{OsStr, OsString},
     io,
     os::unix::{ffi::OsStrExt, process::CommandExt},
+    path::Path,
     pin::pin,
     process::Command,
     time::Duration,
 };
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt};
-use rustix::process::Signal;
+use futures::{Stream, StreamExt, stream};
+use rustix::process::{Signal, getpid};
 
 use super::{
     Invocation,
@@ -33,6 +34,15 @@ use crate::{
 
 const LONGEST_GRACE: Duration = Duration::from_secs(3600);
 
+/// The message and the hint for a prefix without keys.
+const NO_KEYS: (&str, &str) = (
+    "there are no keys for CMD",
+    "check the namespace and the prefix",
+);
+
+/// The names of programs that work only as process 1.
+const INITS: [&str; 2] = ["init", "systemd"];
+
 const DETAILS: &str = "\
 Each key with PREFIX becomes a variable: with the prefix app/, the key app/db/host sets DB_HOST. \
 Keys replace inherited variables. CMD receives the signals for raftctl, and its exit code is that \
@@ -44,7 +54,10 @@ variable are an error.
 
 --watch restarts CMD once for each set of changes. A set ends after half a second without a \
 change, and after 5 s at most. CMD keeps running while the cluster is down. --signal does not \
-change the variables of CMD; it is for programs that read their keys again.";
+change the variables of CMD; it is for programs that read their keys again.
+
+With --watch, and as process 1 of a container, CMD is a child of raftctl. raftctl then reaps \
+orphans, and stops all processes of CMD when CMD restarts or exits. Otherwise, CMD replaces raftctl.";
 
 /// The arguments of `raftctl exec`.
 #[derive(clap::Args, Debug)]
@@ -68,6 +81,12 @@ pub(crate) struct Args {
     /// Time between SIGTERM and SIGKILL in a restart
     #[arg(long, value_name = "DURATION", default_value = "10s", requires = "watch", value_parser = duration(Duration::ZERO..=LONGEST_GRACE))]
     grace: Duration,
+    /// Never start or restart CMD without keys
+    #[arg(long)]
+    require_keys: bool,
+    /// Let CMD replace raftctl even as process 1, as init and systemd do
+    #[arg(long, conflicts_with = "watch")]
+    no_init: bool,
     #[command(flatten)]
     select: SelectArgs,
     /// Command to run, after --
@@ -85,14 +104,28 @@ impl Args {
         command
     }
 
-    fn start(&self, variables: &[Variable]) -> Result<Child, Failure> {
-        let started = Child::start(self.command(variables));
-        let mut child = started.map_err(|error| self.cannot_run(&error))?;
-        if let Err(error) = child.start_guard() {
-            let reason = reason(&error);
-            output::warning(&format!("if raftctl is killed, CMD continues: {reason}"));
+    fn is_supervised(&self) -> bool {
+        let name = Path::new(&self.command[0]).file_name().unwrap_or_default();
+        let is_init = self.no_init || INITS.iter().any(|init| name == *init);
+        // Process 1 ignores each signal without a handler, and most programs reap no orphans.
+        self.watch || getpid().is_init() && !is_init
+    }
+
+    /// Refuses a configuration without variables, if keys are required.
+    fn check(&self, variables: Vec<Variable>, state: &State) -> Result<Vec<Variable>, Failure> {
+        if !self.require_keys || !variables.is_empty() {
+            return Ok(variables);
         }
-        Ok(child)
+        let (message, hint) = if state.entries.is_empty() {
+            NO_KEYS
+        } else {
+            ("all keys for CMD are skipped", "the warnings say why")
+        };
+        Err(Failure::new(Exit::NOT_FOUND, "no_keys", message).with_hint(hint))
+    }
+
+    fn start(&self, variables: &[Variable]) -> Result<Child, Failure> {
+        Child::supervise(self.command(variables)).map_err(|error| self.cannot_run(&error))
     }
 
     fn cannot_run(&self, error: &io::Error) -> Failure {
@@ -112,31 +145,50 @@ impl Args {
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let prefix = args.prefix.as_ref().or(args.prefix_option.as_ref());
-    let source = Prefix {
-        client: invocation.connect().await?,
-        namespace: args.namespace.clone(),
-        prefix: prefix.cloned().unwrap_or_default(),
+    let read = async {
+        let source = Prefix {
+            client: invocation.connect().await?,
+            namespace: args.namespace.clone(),
+            prefix: prefix.cloned().unwrap_or_default(),
+        };
+        let state = source.read(None, output).await?;
+        Ok::<_, Failure>((source, state))
     };
-    let state = source.read(None, output).await?;
-    if state.entries.is_empty() {
-        output::warning("there are no keys for CMD; check the namespace and the prefix");
+    let signals = args.is_supervised().then(Signals::listen_to_all);
+    let mut signals = signals.transpose()?;
+    let (source, state) = match &mut signals {
+        None => read.await?,
+        Some(signals) => tokio::select! {
+            biased;
+            caught = signals.next() => return Err(caught.into()),
+            read = read => read?,
+        },
+    };
+    if state.entries.is_empty() && !args.require_keys {
+        output::warning(&format!("{}; {}", NO_KEYS.0, NO_KEYS.1));
     }
     let states = source.states(state.revision, output);
     let mut selection = Selection::new(&args.select, &source.prefix);
     let convert = |selection: &mut Selection<'_>, state: State| {
         let naming = args.select.naming();
         let converted = selection.convert(&state.entries, |pairs| env::variables(pairs, naming));
-        converted.map(|(variables, _)| variables)
+        args.check(converted?.0, &state)
     };
     let variables = convert(&mut selection, state)?;
-    if !args.watch {
+    let Some(signals) = signals else {
         return Err(args.cannot_run(&args.command(&variables).exec()));
+    };
+    if !args.watch {
+        // The connection is of no further use.
+        drop(states);
+        drop(source);
+        return supervise(args, variables, stream::empty(), signals, output).await;
     }
     let updates = states.filter_map(|state| {
         let update = state.and_then(|state| convert(&mut selection, state));
         std::future::ready(selection.tolerate(update))
     });
-    supervise(args, variables, updates, output).await
+    supervise(args, variables, updates, signals, output).await
 }
 
 /// Runs the command until it exits on its own or because of a signal. Nothing that it has started runs afterwards.
@@ -144,28 +196,25 @@ async fn supervise(
     args: &Args,
     mut variables: Vec<Variable>,
     updates: impl Stream<Item = Vec<Variable>>,
+    mut signals: Signals,
     output: &Output,
 ) -> Result<(), Failure> {
-    let failed = |error| Failure::io("cannot wait for CMD", &error);
-    // A JVM survives SIGQUIT, so that one does not end the watch.
-    let ends = |signal| [Signal::INT, Signal::TERM].contains(&signal);
-    let mut updates = pin!(updates);
-    let mut signals = Signals::listen_to_all()?;
+    let mut updates = pin!(updates.fuse());
+    if let Some(caught) = signals.pending() {
+        return Err(caught.into());
+    }
     let mut child = args.start(&variables)?;
     let mut is_ending = false;
     loop {
         let new = tokio::select! {
             biased;
             status = child.wait() => {
-                let exit = exit_code(status.map_err(failed)?);
-                child.stop(args.grace).await.map_err(failed)?;
-                return exit.result();
+                child.stop(args.grace).await;
+                return exit_code(status).result();
             }
-            caught = signals.next() => {
-                is_ending |= ends(caught);
-                if !signals::is_from_terminal(caught) {
-                    child.send_to_command(caught);
-                }
+            caught = signals.next_any() => {
+                is_ending |= ends(caught.signal);
+                child.forward(caught);
                 continue;
             }
             Some(new) = updates.next(), if !is_ending => new,
@@ -175,18 +224,12 @@ async fn supervise(
         }
         if let Some(signal) = args.signal {
             output.note("the keys have changed: CMD gets the signal");
-            child.send_to_command(signal);
+            child.send(signal);
             variables = new;
             continue;
         }
         output.note("the keys have changed: CMD restarts");
-        child.stop(args.grace).await.map_err(failed)?;
-        // A request to end may have arrived during the stop.
-        while let Some(caught) = signals.pending().await {
-            if ends(caught) {
-                return Err(caught.into());
-            }
-        }
+        stop_for_restart(&child, args.grace, &mut signals).await?;
         child = match args.start(&new) {
             Ok(child) => {
                 variables = new;
@@ -198,5 +241,36 @@ async fn supervise(
                 args.start(&variables)?
             }
         };
+    }
+}
+
+/// Whether a signal ends the restarts. A JVM survives SIGQUIT, so that one does not.
+fn ends(signal: Signal) -> bool {
+    [Signal::INT, Signal::TERM].contains(&signal)
+}
+
+/// Stops the command, which receives signals until it has exited.
+///
+/// # Errors
+/// If a request to end has arrived meanwhile.
+async fn stop_for_restart(
+    child: &Child,
+    grace: Duration,
+    signals: &mut Signals,
+) -> Result<(), Failure> {
+    let (mut stop, mut result) = (pin!(child.stop(grace)), Ok(()));
+    loop {
+        let caught = tokio::select! {
+            biased;
+            caught = signals.next_any() => caught,
+            () = &mut stop => return result,
+        };
+        if ends(caught.signal) {
+            result = Err(caught.signal.into());
+        }
+        // The command has SIGTERM already, and many programs abort their shutdown at a second one.
+        if caught.signal != Signal::TERM {
+            child.forward(caught);
+        }
     }
 }

@@ -270,19 +270,8 @@ async fn execute(
     let failed = |error| Failure::io("cannot run the command of --exec", &error);
     let value = parts.value.map_or(&[][..], |value| &value[..]);
     let mut child = Child::start_with(shell, value).map_err(failed)?;
-    let mut caught = None;
-    let status = loop {
-        tokio::select! {
-            status = child.wait() => break status.map_err(failed)?,
-            signal = signals.next() => {
-                match caught {
-                    None => child.pass_on(signal),
-                    Some(_) => child.send(Signal::KILL),
-                }
-                caught = Some(signal);
-            }
-        }
-    };
+    let status = child.finish(signals).await;
+    let caught = child.interruption();
     if !status.success() && caught.is_none() {
         let key = parts
             .key

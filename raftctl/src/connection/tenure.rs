@@ -14,7 +14,7 @@ use crate::{
     },
     system::{
         child::{Child, exit_code},
-        signals::{Signals, is_from_terminal},
+        signals::{Caught, Signals},
     },
 };
 
@@ -48,6 +48,16 @@ pub(crate) fn command(words: &[Bytes]) -> Option<Command> {
     Some(command)
 }
 
+fn start(command: Command) -> Result<Child, Failure> {
+    let program = quote(command.get_program().as_bytes());
+    Child::supervise(command).map_err(|error| {
+        output::warning(&format!("cannot run {program}: {}", reason(&error)));
+        // As shells do.
+        let is_missing = error.kind() == io::ErrorKind::NotFound;
+        Failure::Silent(Exit(if is_missing { 127 } else { 126 }))
+    })
+}
+
 impl Tenure<'_> {
     pub(crate) fn title(self) -> String {
         let kind = match self.kind {
@@ -72,9 +82,9 @@ impl Tenure<'_> {
         release: impl AsyncFnOnce(T) -> Result<(), Error>,
     ) -> Result<(), Failure> {
         let mut keep = Box::pin(keep(&held));
-        let started = match (signals.pending().await, command) {
+        let started = match (signals.pending(), command) {
             (Some(caught), _) => Err(caught.into()),
-            (None, Some(command)) => self.start(command),
+            (None, Some(command)) => start(command),
             (None, None) => tokio::select! {
                 caught = signals.next() => Err(caught.into()),
                 lost = &mut keep => return Err(lost),
@@ -88,13 +98,12 @@ impl Tenure<'_> {
                 return Err(failure);
             }
         };
-        let failed = |error| Failure::io("cannot wait for CMD", &error);
         let exit = loop {
             tokio::select! {
-                status = child.wait() => break exit_code(status.map_err(failed)?),
-                caught = signals.next() => self.forward(caught, &mut child),
+                status = child.wait() => break exit_code(status),
+                caught = signals.next_any() => self.forward(caught, &child),
                 lost = &mut keep => {
-                    child.stop(GRACE).await.map_err(failed)?;
+                    child.stop(GRACE).await;
                     return Err(lost);
                 }
             }
@@ -104,42 +113,22 @@ impl Tenure<'_> {
         // Clients must not find a service that has ended, but the next holder must wait for all processes.
         if self.kind == Kind::Registration {
             release.await;
-            child.stop(GRACE).await.map_err(failed)?;
+            child.stop(GRACE).await;
         } else {
-            child.stop(GRACE).await.map_err(failed)?;
+            child.stop(GRACE).await;
             release.await;
         }
         exit.result()
     }
 
-    fn start(self, command: Command) -> Result<Child, Failure> {
-        let program = quote(command.get_program().as_bytes());
-        let mut child = Child::start(command).map_err(|error| {
-            output::warning(&format!("cannot run {program}: {}", reason(&error)));
-            // As shells do.
-            let is_missing = error.kind() == io::ErrorKind::NotFound;
-            Failure::Silent(Exit(if is_missing { 127 } else { 126 }))
-        })?;
-        let guarded = match self.kind {
-            Kind::Lock => child.guard(),
-            // A service runs for days.
-            Kind::Election | Kind::Registration => child.start_guard(),
-        };
-        if let Err(error) = guarded {
-            let reason = reason(&error);
-            output::warning(&format!("if raftctl is killed, CMD continues: {reason}"));
-        }
-        Ok(child)
-    }
-
     /// Sends a request to end to all processes. Another signal, such as one to reload, would kill the workers of
     /// a service, so only the command gets it.
-    fn forward(self, caught: Signal, child: &mut Child) {
-        let is_hangup = caught == Signal::HUP && self.kind == Kind::Lock;
-        if is_hangup || [Signal::INT, Signal::TERM].contains(&caught) {
-            child.pass_on(caught);
-        } else if !is_from_terminal(caught) {
-            child.send_to_command(caught);
+    fn forward(self, caught: Caught, child: &Child) {
+        let is_hangup = caught.signal == Signal::HUP && self.kind == Kind::Lock;
+        if is_hangup || [Signal::INT, Signal::TERM].contains(&caught.signal) {
+            child.forward_to_all(caught);
+        } else {
+            child.forward(caught);
         }
     }
 

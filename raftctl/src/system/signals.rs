@@ -4,19 +4,39 @@
 //! ([`Signals`]) or an editor has the terminal ([`hold`]).
 
 use std::{
-    fs,
-    future::poll_fn,
-    io,
+    collections::VecDeque,
+    fs::{self, File},
+    os::unix::net,
     sync::atomic::{AtomicUsize, Ordering},
-    task::Poll,
 };
 
-use futures::FutureExt;
-use rustix::process::Signal;
-use tokio::signal::unix::{self, SignalKind};
+use rustix::process::{Signal, getpid};
+use signal_hook::iterator::{backend::SignalDelivery, exfiltrator::WithRawSiginfo};
+use tokio::{
+    io::AsyncReadExt,
+    net::UnixStream,
+    signal::unix::{self, SignalKind},
+};
 
 use super::prompt::restore_terminal;
 use crate::output::{Exit, Failure};
+
+/// The signals that cannot be caught, or that report an event or a fault of this very process.
+const OWN: [Signal; 10] = [
+    Signal::KILL,
+    Signal::STOP,
+    Signal::CHILD,
+    Signal::PIPE,
+    Signal::BUS,
+    Signal::FPE,
+    Signal::ILL,
+    Signal::SEGV,
+    Signal::SYS,
+    Signal::TRAP,
+];
+
+/// The signals that suspend and resume a process.
+const JOB_CONTROL: [Signal; 4] = [Signal::TSTP, Signal::TTIN, Signal::TTOU, Signal::CONT];
 
 /// The number of guards: a command that handles signals may open an editor.
 static GUARDS: AtomicUsize = AtomicUsize::new(0);
@@ -75,9 +95,19 @@ pub(crate) fn parse(name: &str) -> Result<Signal, &'static str> {
     }
 }
 
+/// A signal that has arrived.
+#[derive(Clone, Copy)]
+pub(crate) struct Caught {
+    pub(crate) signal: Signal,
+    /// Whether the terminal has sent it, and not a process.
+    pub(crate) is_from_terminal: bool,
+}
+
 /// Receives the signals for a command that has to clean up before it exits.
 pub(crate) struct Signals {
-    receivers: Vec<(Signal, unix::Signal)>,
+    handled: Vec<Signal>,
+    delivery: SignalDelivery<UnixStream, WithRawSiginfo>,
+    arrived: VecDeque<Caught>,
     _held: InterruptGuard,
 }
 
@@ -87,56 +117,100 @@ impl Signals {
     /// # Errors
     /// If the operating system refuses.
     pub(crate) fn listen() -> Result<Self, Failure> {
-        Self::listen_to(&[])
+        Self::listen_to(vec![Signal::INT, Signal::TERM, Signal::HUP])
     }
 
-    /// Also receives SIGQUIT, SIGUSR1 and SIGUSR2, to forward them.
+    /// Starts to receive all signals that can be forwarded.
     ///
     /// # Errors
     /// If the operating system refuses.
     pub(crate) fn listen_to_all() -> Result<Self, Failure> {
-        Self::listen_to(&[Signal::QUIT, Signal::USR1, Signal::USR2])
+        // A shell notices Ctrl-Z only if this program is suspended, too. Process 1 never is.
+        let is_job = !getpid().is_init() && File::open("/dev/tty").is_ok();
+        let mut signals = all();
+        signals.retain(|it| !(OWN.contains(it) || is_job && JOB_CONTROL.contains(it)));
+        Self::listen_to(signals)
     }
 
-    fn listen_to(further: &[Signal]) -> Result<Self, Failure> {
+    fn listen_to(mut handled: Vec<Signal>) -> Result<Self, Failure> {
         // Under nohup, the program continues without its terminal.
-        let hangup = (!is_ignored(Signal::HUP)).then_some(Signal::HUP);
-        let signals = [Signal::INT, Signal::TERM].into_iter().chain(hangup);
-        let receivers = signals.chain(further.iter().copied()).map(|signal| {
-            let receiver = unix::signal(SignalKind::from_raw(signal.as_raw()));
-            receiver.map(|receiver| (signal, receiver))
+        handled.retain(|signal| *signal != Signal::HUP || !is_ignored(*signal));
+        let delivery = net::UnixStream::pair().and_then(|(read, write)| {
+            read.set_nonblocking(true)?;
+            let numbers = handled.iter().map(|signal| signal.as_raw());
+            SignalDelivery::with_pipe(UnixStream::from_std(read)?, write, WithRawSiginfo, numbers)
         });
-        let receivers: io::Result<_> = receivers.collect();
         Ok(Self {
-            receivers: receivers.map_err(|error| Failure::io("cannot handle signals", &error))?,
+            delivery: delivery.map_err(|error| Failure::io("cannot handle signals", &error))?,
+            handled,
+            arrived: VecDeque::new(),
             _held: hold(),
         })
     }
 
-    /// Returns the next signal. Cancel safe.
+    /// Returns the next signal that would have ended the program, and drops others. Cancel safe.
     pub(crate) async fn next(&mut self) -> Signal {
-        let caught = poll_fn(|context| {
-            for (signal, receiver) in &mut self.receivers {
-                if receiver.poll_recv(context) == Poll::Ready(Some(())) {
-                    return Poll::Ready(*signal);
-                }
+        loop {
+            let signal = self.next_any().await.signal;
+            if is_fatal(signal) {
+                return signal;
             }
-            Poll::Pending
-        });
-        let caught = caught.await;
-        if caught == Signal::INT {
+        }
+    }
+
+    /// Like [`Signals::next`], but returns only a signal that has already arrived.
+    pub(crate) fn pending(&mut self) -> Option<Signal> {
+        let mut arrived = std::iter::from_fn(|| Some(self.take()?.signal));
+        arrived.find(|signal| is_fatal(*signal))
+    }
+
+    /// Returns the next signal, to forward it. Cancel safe.
+    pub(crate) async fn next_any(&mut self) -> Caught {
+        loop {
+            if let Some(caught) = self.take() {
+                return caught;
+            }
+            // The handler writes a byte. The other end is open for as long as this one.
+            let _ = self.delivery.get_read_mut().read_u8().await;
+        }
+    }
+
+    fn take(&mut self) -> Option<Caught> {
+        if self.arrived.is_empty() {
+            self.arrived
+                .extend(self.delivery.pending().filter_map(|info| {
+                    let signal = *self
+                        .handled
+                        .iter()
+                        .find(|it| it.as_raw() == info.si_signo)?;
+                    Some(Caught {
+                        signal,
+                        is_from_terminal: is_from_terminal(signal, info.si_code),
+                    })
+                }));
+        }
+        let caught = self.arrived.pop_front()?;
+        if caught.signal == Signal::INT {
             // The terminal shows `^C`: continue on a new line.
             restore_terminal();
         }
-        caught
+        Some(caught)
     }
+}
 
-    /// Returns a signal that has already arrived.
-    pub(crate) async fn pending(&mut self) -> Option<Signal> {
-        // The runtime delivers signals only between tasks.
-        tokio::task::yield_now().await;
-        self.next().now_or_never()
-    }
+/// Returns the signals of this system.
+fn all() -> Vec<Signal> {
+    let all = (1..64).filter_map(Signal::from_named_raw);
+    #[cfg(target_os = "linux")]
+    let all = all.chain((0..).map_while(<Signal as rustix_libc_wrappers::process::SignalExt>::rt));
+    all.collect()
+}
+
+/// Whether a signal ends a process that has no handler for it.
+fn is_fatal(signal: Signal) -> bool {
+    // BSD has it for Ctrl-T.
+    let is_info = signal_hook::low_level::signal_name(signal.as_raw()) == Some("SIGINFO");
+    !(is_info || JOB_CONTROL.contains(&signal) || [Signal::WINCH, Signal::URG].contains(&signal))
 }
 
 /// Whether the program was started with a signal ignored. Only Linux reports this.
@@ -147,16 +221,21 @@ fn is_ignored(signal: Signal) -> bool {
     mask.is_some_and(|mask| mask >> (signal.as_raw() - 1) & 1 == 1)
 }
 
-/// Whether the terminal has presumably sent a signal. Then the processes that the program has started have it, too.
-pub(crate) fn is_from_terminal(caught: Signal) -> bool {
-    [Signal::INT, Signal::QUIT].contains(&caught) && is_foreground()
+/// Whether the terminal has sent a signal. `code` is its `si_code`.
+#[cfg(target_os = "linux")]
+fn is_from_terminal(signal: Signal, code: i32) -> bool {
+    let others = [Signal::INT, Signal::QUIT, Signal::WINCH, Signal::HUP];
+    code == rustix_libc_wrappers::libc::SI_KERNEL
+        && (others.contains(&signal) || JOB_CONTROL.contains(&signal))
 }
 
-fn is_foreground() -> bool {
-    let foreground = rustix::termios::tcgetpgrp(io::stdin());
-    foreground
-        .or_else(|_| rustix::termios::tcgetpgrp(io::stderr()))
-        .is_ok_and(|group| group == rustix::process::getpgrp())
+/// Whether the terminal has presumably sent a signal. Not all systems name the sender.
+#[cfg(not(target_os = "linux"))]
+fn is_from_terminal(signal: Signal, _: i32) -> bool {
+    let foreground = rustix::termios::tcgetpgrp(std::io::stdin());
+    let foreground = foreground.or_else(|_| rustix::termios::tcgetpgrp(std::io::stderr()));
+    ([Signal::INT, Signal::QUIT].contains(&signal) || !is_fatal(signal))
+        && foreground.is_ok_and(|group| group == rustix::process::getpgrp())
 }
 
 #[cfg(test)]

@@ -1,20 +1,18 @@
 //! `raftctl export --format`: writes keys as configuration, and keeps it current.
 
 use std::{
-    ffi::{OsStr, OsString},
     fs,
     path::{Path, PathBuf},
     pin::pin,
-    process::Command,
     time::Duration,
 };
 
 use bytes::Bytes;
 use futures::StreamExt;
-use rustix::process::Signal;
 
 use super::{
     Args, Invocation, announce_emptying, confirm,
+    reload::ReloadArgs,
     select::{SelectArgs, Selection},
 };
 use crate::{
@@ -22,7 +20,6 @@ use crate::{
     formats::write::{Pair, Written, csv, dialect::Dialect, dir, env, json, yaml},
     output::{self, Exit, Failure, Output},
     system::{
-        child::{Child, exit_code},
         file::{self, Destination},
         folder,
         prompt::Prompt,
@@ -55,9 +52,8 @@ pub(super) struct ConfigArgs {
     /// Keep FILE current until Ctrl-C
     #[arg(long, requires = "format", conflicts_with_all = ["revision", "at"])]
     watch: bool,
-    /// Run this shell command after each write of FILE
-    #[arg(long, value_name = "CMD", requires = "format")]
-    exec: Option<OsString>,
+    #[command(flatten)]
+    reload: ReloadArgs,
     /// Permissions of the files, such as 640 [default: 600, or those of an existing file]
     #[arg(long, value_name = "OCTAL", requires = "format", value_parser = parse_mode)]
     mode: Option<u32>,
@@ -114,7 +110,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let (output, config) = (&invocation.output, &args.config);
     let path = args.path().filter(|path| *path != Path::new("-"));
-    if path.is_none() && (format == Format::Dir || config.watch || config.exec.is_some()) {
+    if path.is_none() && (format == Format::Dir || config.watch || config.reload.has_command()) {
         return Err(Failure::usage(
             "--format dir, --watch and --exec cannot write to stdout",
             "name the file or folder after the namespace",
@@ -142,10 +138,10 @@ pub(super) async fn run(
         return watch(&source, state, target).await;
     }
     target.update(&state).await?;
-    match &config.exec {
-        Some(command) => reload(command, &mut Signals::listen()?).await,
-        None => Ok(()),
+    if config.reload.has_command() {
+        config.reload.run(&mut Signals::listen()?).await?;
     }
+    Ok(())
 }
 
 /// The file or folder of an export.
@@ -207,10 +203,10 @@ async fn watch(source: &Prefix, first: State, mut target: Target<'_>) -> Result<
     drop(first);
     let mut unwritten = None;
     loop {
-        if let (Some(command), true) = (&target.args.config.exec, is_changed) {
-            match reload(command, &mut signals).await {
+        if is_changed {
+            match target.args.config.reload.run(&mut signals).await {
                 Err(ended @ Failure::Silent(_)) => return Err(ended),
-                Err(failure) => output::warning(&failure.to_string()),
+                Err(failure) => output::warning(&failure.in_full()),
                 Ok(()) => {}
             }
         }
@@ -229,31 +225,5 @@ async fn watch(source: &Prefix, first: State, mut target: Target<'_>) -> Result<
             unwritten = None;
         }
         is_changed = target.selection.tolerate(updated).unwrap_or(false);
-    }
-}
-
-/// Runs the command of `--exec`. It receives the first signal, too; the second one kills it.
-async fn reload(command: &OsStr, signals: &mut Signals) -> Result<(), Failure> {
-    let failed = |error| Failure::io("cannot run the command of --exec", &error);
-    let mut shell = Command::new("sh");
-    shell.arg("-c").arg(command);
-    let mut child = Child::start(shell).map_err(failed)?;
-    let mut caught = None;
-    let status = loop {
-        tokio::select! {
-            status = child.wait() => break status.map_err(failed)?,
-            signal = signals.next() => match caught.replace(signal) {
-                None => child.pass_on(signal),
-                Some(_) => child.send(Signal::KILL),
-            },
-        }
-    };
-    match (caught, exit_code(status)) {
-        (Some(caught), _) => Err(caught.into()),
-        (None, Exit::OK) => Ok(()),
-        (None, Exit(code)) => {
-            let message = format!("the command of --exec exited with {code}");
-            Err(Failure::new(Exit::ERROR, "exec_failed", message))
-        }
     }
 }

@@ -2,6 +2,7 @@
 
 mod config;
 pub(crate) mod lines;
+mod reload;
 pub(super) mod select;
 
 use std::{
@@ -55,8 +56,8 @@ bloom_b64, and its blocks follow. A collection has its type and length, and its 
 A key that the format cannot hold is an error. env, json, yaml and dir skip it with a warning \
 instead. An existing FILE keeps its permissions, owner, ACL and links.
 
---watch replaces FILE after each set of changes, and then runs --exec. FILE stays as \
-it is while the cluster is down.";
+--watch replaces FILE after each set of changes, and then runs --exec. FILE stays as it is while \
+the cluster is down. A command that exceeds --exec-timeout is stopped, and the watch continues.";
 
 /// The arguments of `raftctl export`.
 #[derive(clap::Args, Debug)]

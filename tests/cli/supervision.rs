@@ -1,0 +1,257 @@
+//! The processes and signals of the commands that raftctl runs.
+
+use std::{fs, process::Command};
+
+use rustix::process::{Pid, Signal, kill_process, test_kill_process};
+
+use super::{
+    exec::{Running, done},
+    put, single,
+};
+use crate::harness::{
+    cluster::{Raftctl, Terminal, wait_for},
+    skip,
+};
+
+/// Starts processes that are hard to find. Each prints its id on a line: one has no environment, one is a daemon,
+/// one ignores SIGTERM, and one has other limits.
+const ELUSIVE: &str = r#"
+    report='echo $$; exec sleep 300'
+    env -i /bin/sh -c "$report" &
+    (env -i setsid /bin/sh -c "$report" &)
+    (trap '' TERM; sh -c "$report" &)
+    (ulimit -x unlimited; setsid sh -c "$report") &
+"#;
+
+/// Waits until stdout has this number of lines, and returns them as ids.
+async fn ids(running: &Running, count: usize) -> Vec<Pid> {
+    wait_for("the processes have started", async || {
+        let stdout = running.stdout();
+        let ids = stdout.lines().map(|id| Pid::from_raw(id.parse().ok()?));
+        ids.collect::<Option<Vec<_>>>()
+            .filter(|ids| ids.len() == count)
+    })
+    .await
+}
+
+fn runs(id: Pid) -> bool {
+    let status = fs::read_to_string(format!("/proc/{}/status", id.as_raw_pid()));
+    status.is_ok_and(|status| !status.contains("(zombie)"))
+}
+
+async fn all_end(ids: &[Pid]) {
+    let ended = async || (!ids.iter().copied().any(runs)).then_some(());
+    wait_for("the processes end", ended).await;
+}
+
+fn start(raftctl: &Raftctl, line: &str, script: &str) -> Running {
+    let words = line.split(' ').chain(["--", "bash", "-c", script]);
+    Running::start(raftctl, &words.collect::<Vec<_>>())
+}
+
+/// Returns a command that runs raftctl after these words.
+fn wrapped(words: &[&str], raftctl: &Raftctl) -> Command {
+    let (inner, mut command) = (raftctl.command(), Command::new(words[0]));
+    command.args(&words[1..]).arg(inner.get_program());
+    let variables = inner.get_envs();
+    command.envs(variables.filter_map(|(name, value)| Some((name, value?))));
+    command
+}
+
+#[tokio::test]
+async fn no_process_survives_a_restart_or_a_killed_raftctl() {
+    let (_cluster, raftctl, direct) = single().await;
+    put(&direct, "a", "1").await;
+    let script = format!("{ELUSIVE} wait");
+    let exec = start(&raftctl, "exec default --watch --grace=100ms", &script);
+    let old = ids(&exec, 4).await;
+    put(&direct, "a", "2").await;
+    let all = ids(&exec, 8).await;
+    assert!(old.iter().all(|id| test_kill_process(*id).is_err()));
+    assert!(all[4..].iter().copied().all(runs));
+    exec.send(Signal::KILL);
+    all_end(&all).await;
+}
+
+#[tokio::test]
+async fn no_process_survives_its_command() {
+    let (_cluster, raftctl, _) = single().await;
+    // As after `su`, only its adoption tells where this daemon comes from.
+    let script = "(ulimit -x unlimited; setsid sleep 300 & echo $!); kill -USR1 $$";
+    for line in ["exec default --watch", "lock default job"] {
+        let mut running = start(&raftctl, line, script);
+        assert_eq!(running.exit_code().await, Some(128 + libc::SIGUSR1));
+        assert!(test_kill_process(ids(&running, 1).await[0]).is_err());
+    }
+}
+
+#[tokio::test]
+async fn no_process_survives_a_nested_raftctl() {
+    let (_cluster, raftctl, _) = single().await;
+    let mut outer = raftctl.command();
+    let inner = outer.get_program().to_owned();
+    outer.args(["lock", "default", "job", "--"]).arg(inner);
+    outer.args(["exec", "default", "--watch", "--", "bash", "-c"]);
+    let outer = Running::spawn(outer.arg(format!("{ELUSIVE} wait")));
+    let all = ids(&outer, 4).await;
+    outer.send(Signal::KILL);
+    all_end(&all).await;
+}
+
+#[tokio::test]
+async fn other_children_of_raftctl_are_left_alone() {
+    let (_cluster, raftctl, _) = single().await;
+    let entry = r#"sleep 300 & echo $!; exec "$@""#;
+    let mut command = wrapped(&["sh", "-c", entry, "sh"], &raftctl);
+    command.args(["exec", "default", "--watch", "--", "sh", "-c"]);
+    let mut exec = Running::spawn(command.arg("setsid sleep 300 & echo $!"));
+    assert_eq!(exec.exit_code().await, Some(0));
+    let all = ids(&exec, 2).await;
+    assert_eq!([runs(all[0]), runs(all[1])], [true, false]);
+    kill_process(all[0], Signal::KILL).expect("signal");
+}
+
+#[tokio::test]
+async fn signals_reach_the_command() {
+    let (_cluster, raftctl, _) = single().await;
+    let names = "HUP QUIT USR1 USR2 WINCH ALRM ABRT PWR TSTP TTIN TTOU CONT RTMIN+3 RTMAX";
+    let script = format!(
+        r#"for name in {names}; do trap "echo $name" $name; done
+        trap 'exit 7' TERM; echo $PPID; sleep 300 & while :; do wait; done"#
+    );
+    for line in ["exec default --watch", "register default web/1 a:80"] {
+        // Without a terminal, the signals of job control are forwarded, too.
+        let mut command = wrapped(&["setsid"], &raftctl);
+        command.args(line.split(' '));
+        let mut running = Running::spawn(command.args(["--", "bash", "-c", &script]));
+        let id = ids(&running, 1).await[0].as_raw_pid();
+        let mut expected = running.stdout();
+        for name in names.split(' ') {
+            let mut kill = Command::new("bash");
+            kill.args(["-c", &format!("kill -s {name} {id}")]);
+            assert!(kill.status().expect("bash").success());
+            expected += &format!("{name}\n");
+            running.prints(&expected).await;
+        }
+        running.send(Signal::TERM);
+        assert_eq!(running.exit_code().await, Some(7));
+    }
+}
+
+#[tokio::test]
+async fn a_resized_window_does_not_end_the_wait_for_a_lock() {
+    let (_cluster, raftctl, _) = single().await;
+    let mut holder = start(&raftctl, "lock default job", "echo held; exec sleep 300");
+    holder.shows("held").await;
+    let mut waiter = start(&raftctl, "lock default job", "exit 3");
+    waiter.notes("waiting").await;
+    waiter.send(Signal::WINCH);
+    holder.send(Signal::TERM);
+    assert_eq!(waiter.exit_code().await, Some(3));
+}
+
+#[tokio::test]
+async fn a_command_keeps_its_terminal() {
+    let (cluster, _, _) = single().await;
+    let script = cluster.directory().join("script");
+    let text = r#"read -r word; echo "read $word"
+        trap 'echo "interrupt $((n += 1))"' INT; trap 'echo "$n in all"; exit 7' TERM; trap 'echo resumed' CONT
+        (trap '' INT; exec sleep 300) & echo "raftctl is $PPID."; while :; do wait; done"#;
+    fs::write(&script, text).expect("file");
+    let mut bash = Terminal::bash(cluster.address(0));
+    let script = script.display();
+    bash.press(&format!("raftctl exec default --watch -- bash {script}\r"));
+    bash.expect("there are no keys");
+    bash.press("this\r");
+    bash.expect("read this\nraftctl is ");
+    let id = wait_for("the id is shown", async || {
+        let text = bash.text();
+        let (id, _) = text.split_once("raftctl is ")?.1.split_once('.')?;
+        Pid::from_raw(id.parse().ok()?)
+    })
+    .await;
+    bash.press("\u{1a}");
+    bash.expect("Stopped");
+    bash.press("fg; exit\r");
+    bash.expect("resumed");
+    // The command must handle Ctrl-C before raftctl does. Otherwise, a second signal could merge with the first.
+    let parent = fs::read_to_string(format!("/proc/{}/stat", id.as_raw_pid())).expect("stat");
+    let shell = parent.split(' ').nth(3).and_then(|id| id.parse().ok());
+    let shell = shell.and_then(Pid::from_raw).expect("id");
+    let send = |id, signal| kill_process(id, signal).expect("signal");
+    send(shell, Signal::STOP);
+    send(id, Signal::STOP);
+    bash.press("\u{3}");
+    bash.expect("interrupt 1\n");
+    send(id, Signal::CONT);
+    send(shell, Signal::CONT);
+    // raftctl answers it with a new line.
+    bash.expect("interrupt 1\n\n");
+    send(id, Signal::INT);
+    bash.expect("interrupt 2");
+    send(id, Signal::TERM);
+    let (shown, code) = bash.finish();
+    assert!(shown.contains("2 in all"), "{shown}");
+    assert_eq!(code, 7, "{shown}");
+}
+
+#[tokio::test]
+#[ignore = "test-all: needs root and unshare"]
+async fn process_1_reaps_orphans_and_forwards_sigterm() {
+    let container = ["unshare", "--pid", "--kill-child", "--mount-proc"];
+    let probe = Command::new("unshare")
+        .args(&container[1..])
+        .arg("true")
+        .output();
+    if !probe.is_ok_and(|probe| probe.status.success()) {
+        skip("it needs root and unshare");
+        return;
+    }
+    let (cluster, raftctl, _) = single().await;
+    let run = async |line: &str, command: &[&str]| {
+        let mut exec = wrapped(&container, &raftctl);
+        let mut exec = Running::spawn(exec.args(line.split(' ')).arg("--").args(command));
+        (exec.exit_code().await, exec.stdout())
+    };
+    // A zombie would still take signals.
+    let script = "orphan=$(true & echo $!); while kill -0 $orphan; do sleep 0.02; done; \
+        kill 1; exec sleep 300";
+    for line in ["exec default", "exec default --watch"] {
+        let ended = run(line, &["sh", "-c", script]).await;
+        assert_eq!(ended, (Some(143), String::new()));
+    }
+    let init = cluster.directory().join("init");
+    std::os::unix::fs::symlink("/bin/sh", &init).expect("link");
+    let init = init.to_str().expect("path");
+    for (line, program) in [("exec default --no-init", "sh"), ("exec default", init)] {
+        let ended = run(line, &[program, "-c", "echo $$"]).await;
+        assert_eq!(ended, (Some(0), "1\n".to_owned()));
+    }
+}
+
+#[tokio::test]
+async fn a_reload_that_hangs_is_stopped_and_its_daemon_is_not() {
+    let (cluster, raftctl, direct) = single().await;
+    put(&direct, "a", "1").await;
+    let file = cluster.directory().join("app.env");
+    let mut command = raftctl.command();
+    command.args(["-q", "export", "default", "--format=env", "--watch"]);
+    let script = r#"if grep -q 1 "$FILE"; then
+            setsid sleep 300 & echo $!; sleep 300 & echo $!; wait
+        else sleep 300 & echo $!; fi"#;
+    command.args(["--exec-timeout=2s", "--exec", script]);
+    let mut export = Running::spawn(command.arg(&file).env("FILE", &file));
+    ids(&export, 2).await;
+    done(&raftctl, "put default a 2");
+    export
+        .notes("warning: the command of --exec was stopped after 2s")
+        .await;
+    let all = ids(&export, 3).await;
+    assert_eq!(fs::read_to_string(&file).expect("file"), "A='2'\n");
+    export.send(Signal::KILL);
+    assert_eq!(export.exit_code().await, None);
+    assert_eq!([0, 1, 2].map(|it| runs(all[it])), [true, false, true]);
+    for daemon in [all[0], all[2]] {
+        kill_process(daemon, Signal::KILL).expect("signal");
+    }
+}
