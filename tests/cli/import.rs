@@ -53,13 +53,15 @@ async fn a_folder_is_imported_without_what_lies_outside() {
     fs::create_dir_all(folder.join("tls")).expect("folder");
     fs::write(folder.join("tls/key"), b"\xff\r\n").expect("file");
     fs::write(cluster.directory().join("other"), "x").expect("file");
+    fs::write(folder.join(".raftctl"), "").expect("file");
     symlink("tls/key", folder.join(".inside")).expect("link");
     symlink("../other", folder.join("outside")).expect("link");
     let path = folder.to_str().expect("path in UTF-8");
     raftctl.run(&["-q", "import", "default", path]).is(
         0,
         "",
-        "warning: skipped \"outside\": not a file in this folder\n",
+        "warning: skipped \".raftctl\": it belongs to an export or to the file system\n\
+         warning: skipped \"outside\": not a file in this folder\n",
     );
     let imported = pairs(&raftctl, "default");
     assert_eq!(imported, [r".inside=\xff\r\n", r"tls/key=\xff\r\n"]);

@@ -101,7 +101,10 @@ async fn put_names_a_type_and_an_edit_keeps_it() {
         let arguments = ["-o", "plain", "import", "default", "--dry-run"];
         raftctl.run_with_input(line.as_bytes(), &arguments).text()
     };
-    assert_eq!(dry_run(r#"{"key":"k","value":"false","value_type":"json"}"#), "");
+    assert_eq!(
+        dry_run(r#"{"key":"k","value":"false","value_type":"json"}"#),
+        ""
+    );
     assert!(dry_run(r#"{"key":"k","value":"false"}"#).starts_with("change"));
     let edit = |text: &str| {
         let script = editor(

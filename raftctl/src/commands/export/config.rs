@@ -139,7 +139,7 @@ pub(super) async fn run(
     }
     target.update(&state).await?;
     if config.reload.has_command() {
-        config.reload.run(&mut Signals::listen()?).await?;
+        config.reload.run(false, &mut Signals::listen()?).await?;
     }
     Ok(())
 }
@@ -204,7 +204,7 @@ async fn watch(source: &Prefix, first: State, mut target: Target<'_>) -> Result<
     let mut unwritten = None;
     loop {
         if is_changed {
-            match target.args.config.reload.run(&mut signals).await {
+            match target.args.config.reload.run(true, &mut signals).await {
                 Err(ended @ Failure::Silent(_)) => return Err(ended),
                 Err(failure) => output::warning(&failure.in_full()),
                 Ok(()) => {}

@@ -1,6 +1,7 @@
 //! `raftctl export --exec`: runs a command after a write.
 //!
-//! The next write waits for the command, so that it reads one configuration. A time limit bounds that wait.
+//! The next write waits for the command, so that it reads one configuration. A time limit bounds that wait. An
+//! export without a watch has no next write, and by default no limit.
 
 use std::{ffi::OsString, process::Command, time::Duration};
 
@@ -18,6 +19,9 @@ use crate::{
 /// A command that runs for longer gets a warning.
 const SLOW: Duration = Duration::from_secs(10);
 
+/// The default time limit in a watch.
+const WATCH_LIMIT: Duration = Duration::from_secs(30);
+
 /// How long a command may take to exit after SIGTERM.
 const GRACE: Duration = Duration::from_secs(5);
 
@@ -27,9 +31,9 @@ pub(super) struct ReloadArgs {
     /// Run this shell command after each write of FILE
     #[arg(long, value_name = "CMD", requires = "format")]
     exec: Option<OsString>,
-    /// Stop the command of --exec after this time
-    #[arg(long, value_name = "DURATION", default_value = "30s", requires = "exec", value_parser = duration(Duration::from_millis(100)..=Duration::MAX))]
-    exec_timeout: Duration,
+    /// Stop the command of --exec after this time [default: 30s with --watch]
+    #[arg(long, value_name = "DURATION", requires = "exec", value_parser = duration(Duration::from_millis(100)..=Duration::MAX))]
+    exec_timeout: Option<Duration>,
 }
 
 impl ReloadArgs {
@@ -41,7 +45,7 @@ impl ReloadArgs {
     ///
     /// # Errors
     /// If the command fails or exceeds its time. A signal is a [`Failure::Silent`].
-    pub(super) async fn run(&self, signals: &mut Signals) -> Result<(), Failure> {
+    pub(super) async fn run(&self, is_watch: bool, signals: &mut Signals) -> Result<(), Failure> {
         let Some(command) = &self.exec else {
             return Ok(());
         };
@@ -49,14 +53,20 @@ impl ReloadArgs {
         shell.arg("-c").arg(command);
         let mut child = Child::start(shell)
             .map_err(|error| Failure::io("cannot run the command of --exec", &error))?;
-        let limit = exact(self.exec_timeout);
-        let mut status = timeout(SLOW.min(self.exec_timeout), child.finish(signals)).await;
-        if status.is_err() && self.exec_timeout > SLOW {
-            let slow = exact(SLOW);
+        let limit = self.exec_timeout.or(is_watch.then_some(WATCH_LIMIT));
+        let longest = limit.unwrap_or(Duration::MAX);
+        let mut status = timeout(SLOW.min(longest), child.finish(signals)).await;
+        if status.is_err() && longest > SLOW {
+            let (slow, rule) = (
+                exact(SLOW),
+                limit.map_or("--exec-timeout sets a time limit".to_owned(), |it| {
+                    format!("its time limit is {}", exact(it))
+                }),
+            );
             output::warning(&format!(
-                "the command of --exec still runs after {slow}; its time limit is {limit}"
+                "the command of --exec still runs after {slow}; {rule}"
             ));
-            status = timeout(self.exec_timeout - SLOW, child.finish(signals)).await;
+            status = timeout(longest - SLOW, child.finish(signals)).await;
         }
         if status.is_err() {
             // Even SIGKILL does not end a process that waits for a broken disk.
@@ -70,7 +80,7 @@ impl ReloadArgs {
             (Some(caught), _) => Err(caught.into()),
             (None, Ok(Exit::OK)) => Ok(()),
             (None, Ok(Exit(code))) => Err(failed(format!("exited with {code}"))),
-            (None, Err(_)) => Err(failed(format!("was stopped after {limit}"))
+            (None, Err(_)) => Err(failed(format!("was stopped after {}", exact(longest)))
                 .with_hint("if it needs more time, raise --exec-timeout")),
         }
     }

@@ -40,9 +40,11 @@ pub(crate) fn read(root: &Path, sink: &mut Sink) -> Result<(), Failure> {
             .map_err(|error| failure(&path, &error))?;
         let is_inside = || path.canonicalize().is_ok_and(|it| it.starts_with(&root));
         if is_reserved(&name) {
-            continue;
-        }
-        if kind.is_dir() && name.ends_with(".git") {
+            let key = quote(key);
+            sink.warn(format!(
+                "skipped {key}: it belongs to an export or to the file system"
+            ));
+        } else if kind.is_dir() && name.ends_with(".git") {
             sink.warn(format!("skipped {}: it belongs to Git", quote(key)));
         } else if kind.is_dir() {
             open.extend(entries(&path, &name)?);
