@@ -34,9 +34,12 @@ async fn ids(running: &Running, count: usize) -> Vec<Pid> {
     .await
 }
 
+fn status(id: Pid) -> Option<String> {
+    fs::read_to_string(format!("/proc/{}/status", id.as_raw_pid())).ok()
+}
+
 fn runs(id: Pid) -> bool {
-    let status = fs::read_to_string(format!("/proc/{}/status", id.as_raw_pid()));
-    status.is_ok_and(|status| !status.contains("(zombie)"))
+    status(id).is_some_and(|status| !status.contains("(zombie)"))
 }
 
 async fn all_end(ids: &[Pid]) {
@@ -151,48 +154,69 @@ async fn a_resized_window_does_not_end_the_wait_for_a_lock() {
 }
 
 #[tokio::test]
-async fn a_command_keeps_its_terminal() {
+async fn a_command_keeps_its_input_and_job_control() {
     let (cluster, _, _) = single().await;
-    let script = cluster.directory().join("script");
-    let text = r#"read -r word; echo "read $word"
-        trap 'echo "interrupt $((n += 1))"' INT; trap 'echo "$n in all"; exit 7' TERM; trap 'echo resumed' CONT
-        (trap '' INT; exec sleep 300) & echo "raftctl is $PPID."; while :; do wait; done"#;
-    fs::write(&script, text).expect("file");
     let mut bash = Terminal::bash(cluster.address(0));
-    let script = script.display();
-    bash.press(&format!("raftctl exec default --watch -- bash {script}\r"));
+    let script = "for n in 1 2; do read -r word; echo read $word; done; exit 7";
+    bash.press(&format!(
+        "raftctl exec default --watch -- sh -c '{script}'\r"
+    ));
     bash.expect("there are no keys");
     bash.press("this\r");
-    bash.expect("read this\nraftctl is ");
+    bash.expect("read this");
+    bash.press("\u{1a}");
+    bash.expect("Stopped");
+    bash.press("echo $((6 * 7))nd; fg; exit\r");
+    bash.expect("42nd");
+    bash.press("that\r");
+    let (shown, code) = bash.finish();
+    assert!(shown.contains("read that"), "{shown}");
+    assert_eq!(code, 7, "{shown}");
+}
+
+#[tokio::test]
+async fn an_interrupt_arrives_once_from_the_terminal_and_from_a_process() {
+    let (cluster, _, _) = single().await;
+    let script = r#"trap 'echo "interrupt $((n += 1))"' INT; trap 'exit $n' TERM
+        (trap '' INT; echo "raftctl is $PPID."; exec sleep 300) & while :; do wait; done"#;
+    let line = ["exec", "default", "--watch", "--", "bash", "-c", script];
+    let mut terminal = Terminal::raftctl(cluster.address(0), &line);
     let id = wait_for("the id is shown", async || {
-        let text = bash.text();
+        let text = terminal.text();
         let (id, _) = text.split_once("raftctl is ")?.1.split_once('.')?;
         Pid::from_raw(id.parse().ok()?)
     })
     .await;
-    bash.press("\u{1a}");
-    bash.expect("Stopped");
-    bash.press("fg; exit\r");
-    bash.expect("resumed");
+    let send = |signal| kill_process(id, signal).expect("signal");
     // The command must handle Ctrl-C before raftctl does. Otherwise, a second signal could merge with the first.
-    let parent = fs::read_to_string(format!("/proc/{}/stat", id.as_raw_pid())).expect("stat");
-    let shell = parent.split(' ').nth(3).and_then(|id| id.parse().ok());
-    let shell = shell.and_then(Pid::from_raw).expect("id");
-    let send = |id, signal| kill_process(id, signal).expect("signal");
-    send(shell, Signal::STOP);
-    send(id, Signal::STOP);
-    bash.press("\u{3}");
-    bash.expect("interrupt 1\n");
-    send(id, Signal::CONT);
-    send(shell, Signal::CONT);
+    send(Signal::STOP);
+    wait_for("raftctl is suspended", async || {
+        status(id)?.contains("(stopped)").then_some(())
+    })
+    .await;
+    terminal.press("\u{3}");
+    terminal.expect("interrupt 1\n");
+    send(Signal::CONT);
     // raftctl answers it with a new line.
-    bash.expect("interrupt 1\n\n");
-    send(id, Signal::INT);
-    bash.expect("interrupt 2");
-    send(id, Signal::TERM);
-    let (shown, code) = bash.finish();
-    assert!(shown.contains("2 in all"), "{shown}");
-    assert_eq!(code, 7, "{shown}");
+    terminal.expect("interrupt 1\n\n");
+    send(Signal::INT);
+    terminal.expect("interrupt 2");
+    send(Signal::TERM);
+    let (shown, interrupts) = terminal.finish();
+    assert_eq!(interrupts, 2, "{shown}");
+}
+
+#[tokio::test]
+async fn the_command_of_a_watch_need_not_read_its_input() {
+    let (_cluster, raftctl, direct) = single().await;
+    let value = "x".repeat(300_000);
+    let put = direct.put("default", "a", value).await.expect("put");
+    let from = format!("--from-rev={}", put.revision);
+    for (script, printed) in [("wc -c", "300000\n"), ("true", "")] {
+        let line = ["-q", "watch", "default", &from, "--count=1", "--exec"];
+        let run = raftctl.run(&[&line[..], &[script]].concat());
+        assert_eq!((run.code, &*run.text()), (0, printed), "{run:?}");
+    }
 }
 
 #[tokio::test]
