@@ -109,8 +109,8 @@ impl Server {
                             ..Item::new(number, key, "")
                         };
                         match content {
-                            Content::Value(value) => sink.item(Item {
-                                value_type: ValueType::of_string(&value),
+                            Content::Value(value_type, value) => sink.item(Item {
+                                value_type,
                                 value: value.into(),
                                 ..item
                             })?,
@@ -224,7 +224,7 @@ impl Server {
 
 /// The content of a key.
 enum Content {
-    Value(Vec<u8>),
+    Value(Option<ValueType>, Vec<u8>),
     /// Its elements are not read yet.
     Collection(CollectionKind),
 }
@@ -262,10 +262,12 @@ fn fetch(connection: &mut Connection, keys: &[Vec<u8>]) -> RedisResult<Vec<Fetch
         let reply = replies.next().unwrap_or(Value::Nil);
         let ttl = from_redis_value(replies.next().unwrap_or(Value::Nil))?;
         let value = match (kind.as_str(), reply) {
-            ("string", Value::BulkString(value)) => Ok(Content::Value(value)),
+            ("string", Value::BulkString(value)) => {
+                Ok(Content::Value(ValueType::of_string(&value), value))
+            }
             ("string" | "none", _) => Err("that changed during import".to_owned()),
             ("hash", reply) => match whole_hash(reply).and_then(|fields| to_json(&fields)) {
-                Some(json) => Ok(Content::Value(json)),
+                Some(json) => Ok(Content::Value(Some(ValueType::Hash), json)),
                 None => Ok(Content::Collection(CollectionKind::Hash)),
             },
             _ => CollectionKind::from_name(kind)
