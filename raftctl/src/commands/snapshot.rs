@@ -110,6 +110,7 @@ async fn save(args: &SaveArgs, invocation: &Invocation) -> Result<(), Failure> {
     let from: Vec<String> = args.from.iter().cloned().collect();
     let mut members = invocation.routes(&from).await?.into_iter().peekable();
     let mut file = Destination::open(Some(&args.file))?;
+    file.spare_old();
     let (about, summary) = loop {
         let Some((name, route)) = members.next() else {
             let reason = "no member can save a backup".to_owned();

@@ -36,7 +36,14 @@ pub(super) fn copy(path: &Path, old: &Metadata, new: &File, chosen: Option<u32>)
     let _ = fchown(new, None, Some(old.gid()));
     let extended = copy_extended(path, new);
     let _ = fchown(new, Some(old.uid()), None);
-    let permissions = set_mode(new, chosen.unwrap_or(mode(old)));
+    // The rights of the old group must not go to another one.
+    let has_group = new.metadata().is_ok_and(|new| new.gid() == old.gid());
+    let kept = if has_group {
+        mode(old)
+    } else {
+        mode(old) & !0o070 | (mode(old) & 0o007) << 3
+    };
+    let permissions = set_mode(new, chosen.unwrap_or(kept));
     // Some file systems have one owner for all files, and refuse every change. So only the result counts.
     let is_same = |new: Metadata| (new.uid(), new.gid()) == (old.uid(), old.gid());
     extended.is_ok() && permissions.is_ok() && new.metadata().is_ok_and(is_same)

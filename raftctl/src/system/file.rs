@@ -86,6 +86,14 @@ impl Destination {
         }
     }
 
+    /// Replaces an old file even if that separates it from its hard links. A backup needs this: the links may be
+    /// older backups, and a crash must leave one version whole.
+    pub(crate) fn spare_old(&mut self) {
+        if let Some(replacement) = &mut self.replacement {
+            replacement.spares_old = true;
+        }
+    }
+
     /// Writes bytes. A slow reader does not delay other tasks.
     ///
     /// # Errors
@@ -222,6 +230,13 @@ mod tests {
         assert_eq!(fs::read(&hard).unwrap(), b"short");
         assert_eq!(hard.metadata().unwrap().permissions().mode() & 0o777, 0o440);
         assert_eq!(fs::read_dir(path.parent().unwrap()).unwrap().count(), 1);
+
+        let mut backup = Destination::open(Some(&first)).unwrap();
+        backup.spare_old();
+        backup.write("backup").await.unwrap();
+        backup.finish().await.unwrap();
+        assert_eq!(fs::read(&path).unwrap(), b"backup");
+        assert_eq!(fs::read(&hard).unwrap(), b"short");
 
         fs::remove_file(&second).unwrap();
         symlink("1", &second).unwrap();

@@ -5,7 +5,7 @@
 //! that we cannot set. Then the complete content is copied into the old file, and a reader may find a mixture.
 
 use std::{
-    fs::File,
+    fs::{File, Metadata},
     io::{self, ErrorKind, Read, Seek},
     os::unix::{
         ffi::OsStrExt,
@@ -17,6 +17,7 @@ use std::{
 use rustix::{
     fs::{FallocateFlags, MemfdFlags, OFlags, fallocate, memfd_create},
     io::Errno,
+    process::geteuid,
 };
 use tempfile::{NamedTempFile, TempPath};
 
@@ -30,6 +31,8 @@ pub(super) struct Replacement {
     beside: Option<TempPath>,
     /// The permissions, instead of those of the old file.
     pub(super) mode: Option<u32>,
+    /// Whether the old file is overwritten only if it cannot be replaced at all.
+    pub(super) spares_old: bool,
 }
 
 impl Replacement {
@@ -49,20 +52,32 @@ impl Replacement {
             }
             Err(error) => return Err(error),
         };
-        let mode = None;
-        Ok((Self { path, beside, mode }, file))
+        let replacement = Self {
+            path,
+            beside,
+            mode: None,
+            spares_old: false,
+        };
+        Ok((replacement, file))
     }
 
     /// Gives the file the content of the temporary file, so that it survives a power cut.
     pub(super) fn finish(self, mut file: File) -> io::Result<()> {
-        let Self { path, beside, mode } = self;
+        let Self {
+            path,
+            beside,
+            mode,
+            spares_old,
+        } = self;
         let is_kept = match path.symlink_metadata() {
             Ok(old) if old.is_file() => {
                 beside.is_some() && attributes::copy(&path, &old, &file, mode) && old.nlink() == 1
             }
             _ => true,
         };
-        if let Some(beside) = beside.filter(|_| is_kept || !can_keep_in_place(&path)) {
+        if let Some(beside) =
+            beside.filter(|_| is_kept || spares_old || !can_keep_in_place(&path, mode))
+        {
             if let Some(mode) = mode {
                 attributes::set_mode(&file, mode)?;
             }
@@ -98,13 +113,22 @@ fn is_forbidden(error: &io::Error) -> bool {
     )
 }
 
-/// Whether a file that no new one can stand for can be overwritten. Otherwise, warns that it is replaced anyway.
-pub(super) fn can_keep_in_place(path: &Path) -> bool {
-    let opened = open_in_place(path);
-    if opened.is_err() {
+/// Whether a file that no new one can stand for can be overwritten, and get `mode`. Otherwise, warns that it is
+/// replaced anyway.
+pub(super) fn can_keep_in_place(path: &Path, mode: Option<u32>) -> bool {
+    let user = geteuid();
+    let can_get_mode = |old: Metadata| {
+        mode.is_none_or(|it| it == attributes::mode(&old))
+            || user.is_root()
+            || user.as_raw() == old.uid()
+    };
+    let is_possible = open_in_place(path)
+        .and_then(|it| it.metadata())
+        .is_ok_and(can_get_mode);
+    if !is_possible {
         warn_of_loss(path);
     }
-    opened.is_ok()
+    is_possible
 }
 
 /// Warns that a new file lacks something of the old one.

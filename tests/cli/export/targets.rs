@@ -91,6 +91,14 @@ async fn a_target_keeps_its_owner_and_its_mount() {
         stat -c %a home/tree home/tree/db home/tree/db/a";
     check(read_only, "22\n500\n500\n400\n");
 
+    // Neither a new file nor the old one can have all that is asked for.
+    let of_others = "mkdir -m 777 w; mkdir w/tree; touch w/mode w/group
+        chown 12:99 w/mode; chmod 660 w/mode; chown 12:34 w/group; chmod 640 w/group
+        as=$user; { out one dir w/tree; out one docker w/group; } 2>&1 | grep -c ^warning
+        $as ./raftctl -q export default --prefix one/ --format docker --mode 640 w/mode 2> /dev/null
+        cat w/tree/db/a w/mode; stat -c %a w/mode w/group";
+    check(of_others, "2\n1DB_A=1\n640\n600\n");
+
     let mounted = "touch host inside; mount --bind host inside; out one docker inside
         mkdir -p volume/lost+found config; mount --bind volume config
         out one dir config; out two dir config; cat host volume/db/a

@@ -29,6 +29,7 @@ use rustix::{
 use super::{
     attributes::{self, Writable},
     place::{self, Place, is_mount_point},
+    replacement::warn_of_loss,
 };
 use crate::output::{
     self, Exit, Failure,
@@ -82,10 +83,8 @@ pub(crate) fn replace(
     };
     let beside = parent.join(format!(".{}{RECORD}", escape(name.as_bytes())));
     let inside = target.join(RECORD);
-    let is_fixed = target.exists()
-        && (inside.exists()
-            || is_mount_point(&target)
-            || access(parent, Access::WRITE_OK).is_err());
+    let is_fixed =
+        target.exists() && (inside.exists() || is_mount_point(&target) || !is_writable(parent));
     let record = if is_fixed { &inside } else { &beside };
     let workspace = Workspace::create(record).map_err(failed)?;
 
@@ -110,13 +109,23 @@ pub(crate) fn replace(
     let write = || {
         let new = stage::build(&workspace, &target, root.iter().chain(&old), files, mode)?;
         record::write(record, &old, &new.items)?;
-        if !is_fixed && new.keeps_folders && swap(&new.root, &target, old.is_empty())? {
+        let must_swap = !is_fixed && !new.keeps_folders && !is_writable(&target);
+        if (must_swap || !is_fixed && new.keeps_folders)
+            && swap(&new.root, &target, old.is_empty())?
+        {
+            if must_swap {
+                warn_of_loss(&target);
+            }
             File::open(parent)?.sync_all()?;
             return rescue(&new.root, old.iter().chain(&new.items), parent);
         }
         merge(&workspace, &new, &target, &old, mode.is_some())
     };
     write().map_err(failed)
+}
+
+fn is_writable(folder: &Path) -> bool {
+    access(folder, Access::WRITE_OK).is_ok()
 }
 
 /// Swaps the staged folder and the target. An empty target is only replaced. Returns false if the file system cannot.

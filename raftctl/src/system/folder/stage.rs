@@ -135,7 +135,7 @@ impl<'a> Builder<'a> {
             return attributes::set_mode(&file, self.mode.unwrap_or(0o600));
         };
         let is_kept = attributes::copy(&current, &old.metadata, &file, self.mode);
-        if !(is_kept && old.metadata.nlink() == 1) && can_keep_in_place(&current) {
+        if !(is_kept && old.metadata.nlink() == 1) && can_keep_in_place(&current, self.mode) {
             if self.link(old, &self.workspace.path, Path::new("link"))? {
                 self.shared.push((path, content));
                 return fs::rename(self.workspace.path.join("link"), staged);

@@ -143,13 +143,19 @@ fn a_link_to_a_new_folder_stays_a_link() {
 #[test]
 fn the_remains_of_a_killed_export_are_removed() {
     let parent = tempfile::tempdir().unwrap();
-    let [target, left] = ["out", ".out.raftctl-abc123"].map(|name| parent.path().join(name));
+    let names = [
+        "out",
+        ".out.raftctl-tmp-abcdef123456",
+        ".out.raftctl-backup",
+    ];
+    let [target, left, other] = names.map(|name| parent.path().join(name));
+    fs::create_dir(&other).unwrap();
     replace(&target, &file("a", "1"), None).unwrap();
     fs::create_dir(&left).unwrap();
     fs::hard_link(target.join("a"), left.join("a")).unwrap();
     let reader = File::open(target.join("a")).unwrap();
     replace(&target, &file("a", "2"), None).unwrap();
-    assert!(!left.exists());
+    assert!(!left.exists() && other.exists());
     assert_eq!(io::read_to_string(reader).unwrap(), "1");
 }
 

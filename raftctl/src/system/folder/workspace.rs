@@ -17,7 +17,7 @@ use rustix::{
 };
 
 /// The number of random characters at the end of the name of a workspace.
-const RANDOM: usize = 6;
+const RANDOM: usize = 12;
 
 /// A folder beside a record. It is locked while it is in use, and removed when it is dropped.
 pub(super) struct Workspace {
@@ -31,7 +31,7 @@ impl Workspace {
     pub(super) fn create(record: &Path) -> io::Result<Self> {
         let home = record.parent().unwrap_or(record);
         let mut prefix = OsString::from(record.file_name().unwrap_or_default());
-        prefix.push("-");
+        prefix.push("-tmp-");
         // An abandoned workspace has secrets, and hard links that would make the files look shared.
         for entry in fs::read_dir(home).into_iter().flatten().flatten() {
             let name = entry.file_name();
