@@ -142,6 +142,23 @@ async fn signals_reach_the_command() {
 }
 
 #[tokio::test]
+async fn a_signal_that_the_caller_ignores_stays_ignored() {
+    let (_cluster, raftctl, _) = single().await;
+    let mut command = wrapped(&["sh", "-c", r#"trap '' USR1; exec "$@""#, "sh"], &raftctl);
+    command.args([
+        "-q",
+        "lock",
+        "default",
+        "l",
+        "--",
+        "sh",
+        "-c",
+        "kill -USR1 $$; echo alive",
+    ]);
+    crate::harness::cluster::finish(&mut command, None).prints("alive\n");
+}
+
+#[tokio::test]
 async fn a_resized_window_does_not_end_the_wait_for_a_lock() {
     let (_cluster, raftctl, _) = single().await;
     let mut holder = start(&raftctl, "lock default job", "echo held; exec sleep 300");

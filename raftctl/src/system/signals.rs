@@ -133,8 +133,10 @@ impl Signals {
     }
 
     fn listen_to(mut handled: Vec<Signal>) -> Result<Self, Failure> {
-        // Under nohup, the program continues without its terminal.
-        handled.retain(|signal| *signal != Signal::HUP || !is_ignored(*signal));
+        // What the caller ignores stays ignored, also for a command: under nohup, both continue without their
+        // terminal. A shell ignores SIGINT and SIGQUIT in each background job, so that says nothing about the user.
+        let (ignored, always) = (ignored(), [Signal::INT, Signal::QUIT, Signal::TERM]);
+        handled.retain(|it| always.contains(it) || ignored >> (it.as_raw() - 1) & 1 == 0);
         let delivery = net::UnixStream::pair().and_then(|(read, write)| {
             read.set_nonblocking(true)?;
             let numbers = handled.iter().map(|signal| signal.as_raw());
@@ -213,12 +215,12 @@ fn is_fatal(signal: Signal) -> bool {
     !(is_info || JOB_CONTROL.contains(&signal) || [Signal::WINCH, Signal::URG].contains(&signal))
 }
 
-/// Whether the program was started with a signal ignored. Only Linux reports this.
-fn is_ignored(signal: Signal) -> bool {
+/// Returns the ignored signals, with bit 0 for signal 1. Only Linux reports them.
+fn ignored() -> u128 {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    mask.is_some_and(|mask| mask >> (signal.as_raw() - 1) & 1 == 1)
+    mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok())
+        .unwrap_or(0)
 }
 
 /// Whether the terminal has sent a signal. `code` is its `si_code`.
