@@ -194,12 +194,12 @@ async fn a_program_can_require_keys() {
     let (_cluster, raftctl, direct) = single().await;
     let line = ["exec", "default", "app/", "--require-keys"];
     let run = || raftctl.run(&[&line[..], &["--", "echo", "started"]].concat());
-    let error = "error: there are no keys for CMD\nhint: check the namespace and the prefix\n";
+    let error = "error: there are no keys\nhint: check the namespace and the prefix\n";
     run().is(3, "", error);
     put(&direct, "app/path", "/elsewhere").await;
     let skipped = run();
     assert_eq!((skipped.code, skipped.text()), (3, String::new()));
-    assert!(skipped.stderr.contains("all keys for CMD are skipped"));
+    assert!(skipped.stderr.contains("all keys are skipped"));
 
     put(&direct, "app/a", "1").await;
     let command = ["--watch", "--", "sh", "-c", r#"echo "$A"; exec sleep 300"#];

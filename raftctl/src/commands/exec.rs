@@ -34,12 +34,6 @@ use crate::{
 
 const LONGEST_GRACE: Duration = Duration::from_secs(3600);
 
-/// The message and the hint for a prefix without keys.
-const NO_KEYS: (&str, &str) = (
-    "there are no keys for CMD",
-    "check the namespace and the prefix",
-);
-
 /// The names of programs that work only as process 1.
 const INITS: [&str; 2] = ["init", "systemd"];
 
@@ -81,9 +75,6 @@ pub(crate) struct Args {
     /// Time between SIGTERM and SIGKILL in a restart
     #[arg(long, value_name = "DURATION", default_value = "10s", requires = "watch", value_parser = duration(Duration::ZERO..=LONGEST_GRACE))]
     grace: Duration,
-    /// Never start or restart CMD without keys
-    #[arg(long)]
-    require_keys: bool,
     /// Let CMD replace raftctl even as process 1, as init and systemd do
     #[arg(long, conflicts_with = "watch")]
     no_init: bool,
@@ -109,19 +100,6 @@ impl Args {
         let is_init = self.no_init || INITS.iter().any(|init| name == *init);
         // Process 1 ignores each signal without a handler, and most programs reap no orphans.
         self.watch || getpid().is_init() && !is_init
-    }
-
-    /// Refuses a configuration without variables, if keys are required.
-    fn check(&self, variables: Vec<Variable>, state: &State) -> Result<Vec<Variable>, Failure> {
-        if !self.require_keys || !variables.is_empty() {
-            return Ok(variables);
-        }
-        let (message, hint) = if state.entries.is_empty() {
-            NO_KEYS
-        } else {
-            ("all keys for CMD are skipped", "the warnings say why")
-        };
-        Err(Failure::new(Exit::NOT_FOUND, "no_keys", message).with_hint(hint))
     }
 
     fn start(&self, variables: &[Variable]) -> Result<Child, Failure> {
@@ -164,15 +142,15 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             read = read => read?,
         },
     };
-    if state.entries.is_empty() && !args.require_keys {
-        output::warning(&format!("{}; {}", NO_KEYS.0, NO_KEYS.1));
+    if state.entries.is_empty() && !args.select.require_keys {
+        output::warning("there are no keys for CMD; check the namespace and the prefix");
     }
     let states = source.states(state.revision, output);
     let mut selection = Selection::new(&args.select, &source.prefix);
     let convert = |selection: &mut Selection<'_>, state: State| {
         let naming = args.select.naming();
         let converted = selection.convert(&state.entries, |pairs| env::variables(pairs, naming));
-        args.check(converted?.0, &state)
+        converted.map(|(variables, _)| variables)
     };
     let variables = convert(&mut selection, state)?;
     let Some(signals) = signals else {

@@ -137,6 +137,8 @@ async fn an_export_that_empties_its_target_says_so_first() {
         let before = fs::read(format!("{path}{inside}")).expect("file");
         for prefix in ["misspelled/", "sketches/"] {
             assert_eq!(export(format!("{line} --prefix={prefix}")).code, 10);
+            let required = format!("{line} --prefix={prefix} --yes --require-keys");
+            assert_eq!(export(required).code, 3);
             assert_eq!(fs::read(format!("{path}{inside}")).expect("file"), before);
         }
         let forced = export(format!("{line} --prefix=none/ --yes"));

@@ -131,7 +131,7 @@ pub(super) async fn run(
         written: None,
     };
     let state = source.read(args.past.moment(), output).await?;
-    if state.entries.is_empty() {
+    if state.entries.is_empty() && !config.select.require_keys {
         output::warning("there are no keys to export");
     }
     if config.watch {

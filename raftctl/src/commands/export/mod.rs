@@ -97,7 +97,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     }
     if args.config.select != SelectArgs::default() {
         return Err(Failure::usage(
-            "--keep-prefix, --keep-case, --allow and --strict need --format",
+            "--keep-prefix, --keep-case, --allow, --strict and --require-keys need --format",
             "add --format env, or another format that `raftctl export --help` lists",
         ));
     }

@@ -27,6 +27,9 @@ pub(crate) struct SelectArgs {
     /// Fail instead of skipping a key
     #[arg(long)]
     strict: bool,
+    /// Fail if there are no keys; a watch keeps the last configuration
+    #[arg(long)]
+    pub(crate) require_keys: bool,
 }
 
 impl SelectArgs {
@@ -60,7 +63,7 @@ impl<'a> Selection<'a> {
     /// Converts entries with a format, and warns about skipped keys. Also returns the number of the others.
     ///
     /// # Errors
-    /// If the format fails or refuses a key, or a key is skipped with `--strict`.
+    /// If the format fails or refuses a key, a key is skipped with `--strict`, or none is left with `--require-keys`.
     pub(crate) fn convert<T>(
         &mut self,
         entries: &[Entry],
@@ -114,7 +117,15 @@ impl<'a> Selection<'a> {
             output::warning(new);
         }
         self.warnings = warnings.into_iter().collect();
-        Ok((written.content, (entries.len() - skipped.len()) as u64))
+        let keys = (entries.len() - skipped.len()) as u64;
+        if keys == 0 && self.args.require_keys {
+            let (message, hint) = match entries {
+                [] => ("there are no keys", "check the namespace and the prefix"),
+                _ => ("all keys are skipped", "the warnings say why"),
+            };
+            return Err(Failure::new(Exit::NOT_FOUND, "no_keys", message).with_hint(hint));
+        }
+        Ok((written.content, keys))
     }
 
     /// Returns the result of an update, or warns that the last good state stays in use.
