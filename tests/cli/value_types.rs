@@ -106,6 +106,15 @@ async fn put_names_a_type_and_an_edit_keeps_it() {
         ""
     );
     assert!(dry_run(r#"{"key":"k","value":"false"}"#).starts_with("change"));
+    let typed = super::revision(&cluster.direct(0).await, "k")
+        .await
+        .to_string();
+    raftctl
+        .run(&["-q", "put", "default", "k", "false"])
+        .prints("");
+    let diff = raftctl.run(&["diff", "default", "--from", &typed]);
+    assert!(diff.text().contains("only the type"), "{diff:?}");
+    put("false").prints("");
     let edit = |text: &str| {
         let script = editor(
             &cluster.directory().join("editor"),

@@ -82,10 +82,15 @@ pub(crate) fn lines(old: Option<&[u8]>, new: Option<&[u8]>) -> Vec<Line> {
     lines
 }
 
-/// Compares the values of two entries, as far as they are kept.
+/// Compares the two sides of a difference, as far as their values are kept.
 pub(crate) fn entries(old: Option<&DiffEntry>, new: Option<&DiffEntry>) -> Vec<Line> {
     if !old.iter().chain(&new).any(|it| it.lacks_value) {
-        return lines(old.map(|it| &it.value[..]), new.map(|it| &it.value[..]));
+        return match (old.map(|it| &it.value[..]), new.map(|it| &it.value[..])) {
+            (Some(old), Some(new)) if old == new => {
+                vec![Line::new(Kind::Note, "only the type of the value differs")]
+            }
+            (old, new) => lines(old, new),
+        };
     }
     let side = |kind, entry: Option<&DiffEntry>| match entry {
         Some(entry) if entry.lacks_value => vec![Line::new(
