@@ -186,6 +186,7 @@ async fn a_document_from_a_pipe_is_checked_and_a_stream_says_what_it_stored() {
     let profiles = "a: 1\nb: 1\nc: 1\n---\na: 2\n";
     assert_eq!(import(profiles, &[]).code, 4);
     assert_eq!(pairs(&raftctl, "default"), [""; 0]);
+    assert_eq!(import(profiles, &["--document", "2,1"]).code, 2);
     import(profiles, &["--document", "1,2"]).prints("");
     assert_eq!(pairs(&raftctl, "default"), ["a=2", "b=1", "c=1"]);
 
@@ -264,6 +265,7 @@ async fn redis_arrives_with_equal_keys_values_and_ttls() {
     let mut expected = vec![
         r#"cart={"tea":"2"}"#.to_owned(),
         "jobs=-".to_owned(),
+        "json={}".to_owned(),
         "token=007".to_owned(),
     ];
     for number in 0..500 {
@@ -275,6 +277,7 @@ async fn redis_arrives_with_equal_keys_values_and_ttls() {
     for line in [
         "SET token 007 EX 3600",
         "HSET cart tea 2",
+        "SET json {}",
         "RPUSH jobs a",
         "SELECT 3",
         "SET other 1",
@@ -305,6 +308,9 @@ async fn redis_arrives_with_equal_keys_values_and_ttls() {
     };
     assert!(ttl("token").is_some_and(|ttl| (3_400_000..=3_600_000).contains(&ttl)));
     assert_eq!(ttl("cart"), None);
+    let types =
+        crate::harness::resp::Client::connect(cluster.address(0)).run("TYPE cart; TYPE json");
+    assert_eq!(types, "hash; string");
     let jobs = raftctl.run(&["get", "default", "jobs", "-o", "plain"]);
     jobs.prints("a\n");
 }

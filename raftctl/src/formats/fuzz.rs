@@ -77,7 +77,7 @@ fn export() {
 }
 
 /// A file of each format that people write.
-const FILES: [(Format, &str); 11] = [
+const FILES: [(Format, &str); 12] = [
     (
         Format::Env,
         "# c\nexport A='O\\'B'\nB=\"x\\n$Y\" # c\nC='a'\\''b'\r\nA=1\n",
@@ -113,6 +113,7 @@ const FILES: [(Format, &str); 11] = [
         Format::Csv,
         "Title\r\nkey;value;ttl;raftnode_csv_1\r\na;\"'=\"\"\n\";30s;\rb;;;\n",
     ),
+    (Format::IniMysql, "[s]\nflag # c\na = \"x#\\\"\\s\" # c\n"),
 ];
 
 fn read_file(input: &[u8], format: Option<Format>) -> Answer {

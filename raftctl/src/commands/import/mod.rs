@@ -52,10 +52,10 @@ pub(crate) struct Args {
     namespace: String,
     /// File, folder or redis:// URL; by default, read stdin
     source: Option<PathBuf>,
-    /// Format of the source: jsonl, json, env, docker, systemd, properties, ini, ini-python, ini-php, yaml, toml, csv, tsv, etcd, consul or dir
+    /// Format of the source: jsonl, json, env, docker, systemd, properties, ini, ini-python, ini-php, ini-mysql, yaml, toml, csv, tsv, etcd, consul or dir
     #[arg(long, value_enum, ignore_case = true, hide_possible_values = true)]
     format: Option<Format>,
-    /// Documents of a YAML or properties file, from 1; a later one overrides an earlier one
+    /// Documents of a YAML or properties file, from 1 and in order; a later one overrides an earlier one
     #[arg(long, value_name = "N,...", value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..))]
     document: Vec<u32>,
     /// Show what would be added, changed or refused, and write nothing

@@ -94,6 +94,12 @@ fn version(file: &File) -> io::Result<(u64, SystemTime)> {
 
 impl Source {
     pub(super) fn open(args: &Args) -> Result<Self, Failure> {
+        if !args.document.is_sorted() {
+            return Err(Failure::usage(
+                "--document cannot change the order: a later document of the file always overrides an earlier one",
+                "list the numbers in ascending order",
+            ));
+        }
         let path = args.source.as_deref().unwrap_or(Path::new("-"));
         let text = path.to_string_lossy();
         let source = if text == "-" && io::stdin().is_terminal() {

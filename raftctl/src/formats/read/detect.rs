@@ -71,11 +71,12 @@ pub(super) fn format(
             .with_hint("unpack it, or save it as UTF-8; `raftctl put --file` stores any bytes"))
     } else if is_etcd(&text) {
         Ok(Some(Format::Etcd))
-    } else if let Some(format) = path.and_then(by_name) {
+    } else if let Some(format) = path.and_then(|it| by_name(it).or_else(|| ini_by_name(it, &text)))
+    {
         Ok(Some(format))
     } else {
         match guess::candidates(&text)[..] {
-            [] => Err(guess::unknown(&[])),
+            [] => Err(guess::unknown(&text, &[])),
             [streaming @ (Format::Json | Format::Csv)] => Ok(Some(streaming)),
             _ => Ok(None),
         }
@@ -97,11 +98,26 @@ fn is_etcd(text: &str) -> bool {
 
 fn by_name(path: &Path) -> Option<Format> {
     let name = path.file_name()?.to_str()?.to_lowercase();
-    let extension = name.rsplit_once('.')?.1;
+    let extension = match &*name {
+        "setup.cfg" | "tox.ini" | "pytest.ini" => return Some(Format::IniPython),
+        "php.ini" => return Some(Format::IniPhp),
+        "my.cnf" | ".my.cnf" | "my.ini" => return Some(Format::IniMysql),
+        name => name.rsplit_once('.')?.1,
+    };
     let format = Format::from_str(extension, true).ok();
     // `.env.docker` names a place, and may have any rules.
     let format = format.filter(|it| !matches!(it, Format::Dir | Format::Docker | Format::Systemd));
     format.or(name.starts_with(".env.").then_some(Format::Env))
+}
+
+/// Recognizes the extensions under which a text with sections is INI, even if it is valid TOML.
+fn ini_by_name(path: &Path, text: &str) -> Option<Format> {
+    const EXTENSIONS: &str = "cfg cnf desktop editorconfig gitconfig mount service socket timer";
+    let extension = path.file_name()?.to_str()?.rsplit_once('.')?.1;
+    let is_known = EXTENSIONS
+        .split(' ')
+        .any(|it| it.eq_ignore_ascii_case(extension));
+    (is_known && text.lines().any(|line| line.starts_with('['))).then_some(Format::Ini)
 }
 
 /// Returns the names in a JSON object in lower case, up to the first error, and whether there is no error.

@@ -8,20 +8,26 @@ use std::hash::{BuildHasher, RandomState};
 use super::{Event, Format, Sink, document, invalid, lines, table};
 use crate::output::{Exit, Failure};
 
+const NAME_IT: &str = "if it is json, env, properties, ini, yaml, toml or csv, name that with --format; \
+                       `raftctl put NS KEY --file FILE` stores any other file as one value";
+
 /// Returns the format of a whole text.
 ///
 /// # Errors
 /// If no format fits, or two disagree.
 pub(super) fn format(text: &str) -> Result<Format, Failure> {
     let candidates = candidates(text);
+    if candidates.contains(&Format::Env) || candidates.contains(&Format::Ini) {
+        check_slashes(text)?;
+    }
     if let [only] = candidates[..] {
         return Ok(only);
     }
     let seed = RandomState::new();
     let (mut found, mut errors) = (None::<(Format, Reading)>, Vec::new());
     for format in candidates {
-        // Any text is valid as properties, so they can only contradict another format.
-        if format == Format::Properties && found.is_none() {
+        // These accept nearly any text, so they can only contradict another format.
+        if matches!(format, Format::Properties | Format::IniPhp) && found.is_none() {
             break;
         }
         match (reading(text, format, &seed), &found) {
@@ -38,15 +44,34 @@ pub(super) fn format(text: &str) -> Result<Format, Failure> {
     }
     found
         .map(|(format, _)| format)
-        .ok_or_else(|| unknown(&errors))
+        .ok_or_else(|| unknown(text, &errors))
+}
+
+/// Refuses a value without quotes in which `//` may start a comment, as in HOCON.
+fn check_slashes(text: &str) -> Result<(), Failure> {
+    let has_comment = |line: &str| {
+        let start = line.split_once(" // ").map_or("", |(start, _)| start);
+        start.contains('=') && !start.contains(['"', '\'', '#', ';'])
+    };
+    match lines::numbered(text).find(|(_, line)| has_comment(line)) {
+        Some((line, _)) => Err(invalid(
+            line,
+            "the format is unknown, and `//` may start a comment",
+        )
+        .with_hint(NAME_IT)),
+        None => Ok(()),
+    }
 }
 
 /// Returns the error for a text that these formats reject.
-pub(super) fn unknown(errors: &[(Format, Failure)]) -> Failure {
+pub(super) fn unknown(text: &str, errors: &[(Format, Failure)]) -> Failure {
     let causes = errors
         .iter()
         .map(|(format, failure)| format!("; as {format}, {failure}"));
-    let message = format!("the format is unknown{}", String::from_iter(causes));
+    let message = match first_line(text).filter(|_| errors.is_empty()) {
+        Some((line, _)) => format!("line {line}: the format is unknown"),
+        None => format!("the format is unknown{}", String::from_iter(causes)),
+    };
     // A reader may know the formats that would fit.
     let mut hints = errors
         .iter()
@@ -54,10 +79,7 @@ pub(super) fn unknown(errors: &[(Format, Failure)]) -> Failure {
         .filter_map(|(_, failure)| failure.hint());
     let hint = hints
         .find(|hint| hint.contains("--format"))
-        .unwrap_or_else(|| {
-            "name it with --format: json, jsonl, env, properties, ini, yaml, toml, csv or tsv"
-                .to_owned()
-        });
+        .unwrap_or_else(|| NAME_IT.to_owned());
     Failure::new(Exit::ERROR, "invalid_input", message).with_hint(hint)
 }
 
@@ -90,12 +112,18 @@ fn difference(one: &Reading, other: &Reading) -> Option<u64> {
     next.map(|(line, _)| u64::from(*line)).min()
 }
 
+/// Returns the first line that is neither blank nor a comment.
+fn first_line(text: &str) -> Option<(u64, &str)> {
+    let mut all = lines::numbered(text).map(|(number, line)| (number, line.trim()));
+    all.find(|(_, line)| !line.is_empty() && !line.starts_with(['#', ';', '!']))
+}
+
 /// Returns the formats in which people write such a text.
 pub(super) fn candidates(text: &str) -> Vec<Format> {
-    let all = lines::numbered(text).map(|(_, line)| line.trim());
-    let mut content = all.filter(|line| !line.is_empty() && !line.starts_with(['#', ';', '!']));
-    let Some(first) = content.next() else {
-        return vec![Format::Env];
+    let first = match first_line(text) {
+        None => return vec![Format::Env],
+        Some((_, xml)) if xml.starts_with('<') && xml.ends_with('>') => return Vec::new(),
+        Some((_, first)) => first,
     };
     let array = text.trim_start().strip_prefix('[');
     let has_records = array.is_some_and(|it| it.trim_start().starts_with(['{', ']', '/']));
@@ -104,8 +132,8 @@ pub(super) fn candidates(text: &str) -> Vec<Format> {
     }
     let assigned = first.split_once('=').map(|(name, _)| name);
     let assigned = assigned.filter(|name| !name.contains([':', ',', ';']) && *name != "sep");
+    let signs = Signs::of(text);
     let choices = if assigned.is_some() || first.starts_with('[') {
-        let signs = Signs::of(text);
         let starts_as_toml = assigned.is_none_or(|name| name.ends_with(' ') && is_toml(first));
         let has_syntax = signs.spaces || signs.quotes || signs.brackets;
         let is_nested = starts_as_toml || signs.section;
@@ -117,6 +145,11 @@ pub(super) fn candidates(text: &str) -> Vec<Format> {
                 Format::Ini,
                 (is_nested || signs.semicolon) && signs.assignment && !signs.brackets,
             ),
+            // Quotes alone mean the same to TOML and to most programs that read INI.
+            (
+                Format::IniPhp,
+                signs.section && signs.quoted_escapes && !signs.brackets,
+            ),
             (
                 Format::Properties,
                 is_java && !signs.section && !signs.brackets,
@@ -126,6 +159,7 @@ pub(super) fn candidates(text: &str) -> Vec<Format> {
         let is_yaml = ["---", "%YAML"].iter().any(|it| first.starts_with(it))
             || first.ends_with(':')
             || first.contains(": ");
+        let is_flat = !text.lines().any(|line| line.starts_with([' ', '-']));
         let header = table::header_line(text.as_bytes());
         // A header may be a part of a value or of a comment.
         let fits_yaml =
@@ -133,6 +167,10 @@ pub(super) fn candidates(text: &str) -> Vec<Format> {
         vec![
             (Format::Yaml, is_yaml && header.is_none_or(fits_yaml)),
             (Format::Csv, header.is_some()),
+            (
+                Format::Properties,
+                is_yaml && is_flat && signs.escapes && !signs.quotes,
+            ),
         ]
     };
     let fitting = choices.into_iter().filter(|(_, fits)| *fits);
@@ -162,6 +200,8 @@ struct Signs {
     brackets: bool,
     /// The escapes that Java writes.
     escapes: bool,
+    /// A value in double quotes with an escape for a control character, which may also be a part of a path.
+    quoted_escapes: bool,
 }
 
 impl Signs {
@@ -180,6 +220,10 @@ impl Signs {
                 signs.lower_case |= name.contains(|it: char| it.is_lowercase() || it == '.');
                 signs.spaces |= name.ends_with(' ');
                 signs.quotes |= value.starts_with(['"', '\'']);
+                signs.quoted_escapes |= value.starts_with('"')
+                    && [r"\b", r"\f", r"\n", r"\r", r"\t"]
+                        .iter()
+                        .any(|it| value.contains(it));
                 signs.brackets |= value.starts_with(['[', '{']);
                 signs.escapes |= [r"\:", r"\=", r"\u0"].iter().any(|it| value.contains(it));
             }

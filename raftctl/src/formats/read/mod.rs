@@ -67,6 +67,7 @@ pub(crate) enum Format {
     Ini,
     IniPython,
     IniPhp,
+    IniMysql,
     #[value(alias = "yml")]
     Yaml,
     Toml,
@@ -141,6 +142,7 @@ fn document(bytes: &[u8], format: Format, chosen: &[u32], sink: &mut Sink) -> Re
         Format::Ini => ini::read(utf8(bytes)?, ini::Dialect::Common, sink),
         Format::IniPython => ini::read(utf8(bytes)?, ini::Dialect::Python, sink),
         Format::IniPhp => ini::read(utf8(bytes)?, ini::Dialect::Php, sink),
+        Format::IniMysql => ini::read(utf8(bytes)?, ini::Dialect::Mysql, sink),
         Format::Yaml => yaml::read(utf8(bytes)?, chosen, sink),
         Format::Toml => toml::read(utf8(bytes)?, sink),
         Format::Csv | Format::Tsv => table::read(bytes, bytes, sink),

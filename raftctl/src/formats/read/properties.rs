@@ -28,6 +28,11 @@ pub(super) fn read(bytes: &[u8], chosen: &[u32], sink: &mut Sink) -> Result<(), 
                     "line {line}: the quotes are part of the value, as in Java"
                 ));
             }
+            if name.starts_with(['<', '[', '{', '}']) || value == "{" {
+                assignments.sink.warn(format!(
+                    "line {line} looks like another format, but is read as a property"
+                ));
+            }
             let unescape = |text| unescape(text).map_err(|message| invalid(line, message));
             assignments.set(line, &unescape(name)?, unescape(value)?)
         })

@@ -186,7 +186,10 @@ impl Loader<'_> {
                 return Ok(None);
             };
             let (event, span) =
-                next.map_err(|error| invalid(error.marker().line() as u64, error.info()))?;
+                next.map_err(|error| {
+                    let hint = "correct the line; a value needs quotes if it starts with a sign such as `@`, or contains `: `";
+                    invalid(error.marker().line() as u64, error.info()).with_hint(hint)
+                })?;
             let line = span.start.line() as u64;
             if event.is_node() {
                 self.count(1, line)?;

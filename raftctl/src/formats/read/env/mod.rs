@@ -35,6 +35,12 @@ pub(super) fn read(text: &str, sink: &mut Sink) -> Result<(), Failure> {
                     let text = format!("line {line}: `$` is kept as typed, and not expanded");
                     assignments.sink.warn(text);
                 }
+                if value.has_shell_syntax {
+                    let text = format!(
+                        "line {line}: the value is kept as typed; a shell would read it differently"
+                    );
+                    assignments.sink.warn(text);
+                }
                 assignments.set(line, name, value.text)?;
             }
             line += rest[..rest.len() - after.len()].matches('\n').count() as u64;
@@ -61,6 +67,8 @@ struct Value {
     text: String,
     /// Whether a shell would expand a part of it.
     has_variable: bool,
+    /// Whether it is not quoted, and has quotes, backslashes or another assignment inside.
+    has_shell_syntax: bool,
 }
 
 /// A value and the text after it, or an error.
@@ -126,8 +134,20 @@ fn unquoted(line: &str) -> Result<Value, &'static str> {
     }
     Ok(Value {
         has_variable: text.split('$').skip(1).any(starts_variable),
+        has_shell_syntax: text.contains(['\'', '"', '\\'])
+            || text.split(BLANKS).skip(1).any(is_assignment),
         text: text.to_owned(),
     })
+}
+
+fn is_assignment(word: &str) -> bool {
+    let is_name = |name: &str| {
+        !name.is_empty()
+            && name
+                .bytes()
+                .all(|it| it.is_ascii_alphanumeric() || it == b'_')
+    };
+    word.split_once('=').is_some_and(|(name, _)| is_name(name))
 }
 
 /// Whether a `$` before this text is expanded.
@@ -161,7 +181,7 @@ fn escaped_quotes(text: &str) -> Parsed<'_> {
     }
     let value = Value {
         text: content.replace("\\'", "'"),
-        has_variable: false,
+        ..Value::default()
     };
     Ok((value, &rest[1..]))
 }

@@ -3,6 +3,7 @@
 //! The format has no standard. [`Dialect::Common`] accepts only lines that programs agree on. The crates for INI
 //! read the other lines in one way, and do not tell that there is another.
 
+mod mysql;
 mod php;
 
 use std::iter::Peekable;
@@ -12,8 +13,8 @@ use crate::{formats::Item, output::Failure};
 
 const BLANKS: [char; 2] = [' ', '\t'];
 
-const CHOOSE: &str = "choose the rules: --format ini-python keeps the rest of the line and joins indented lines; \
-                      --format ini-php removes quotes and `;` comments";
+const CHOOSE: &str = "name the program that reads the file: --format ini-python, ini-php or ini-mysql; \
+                      for another program, check the values with --dry-run";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dialect {
@@ -22,6 +23,8 @@ pub(super) enum Dialect {
     Python,
     /// `parse_ini_file`, without constants and operators.
     Php,
+    /// `my.cnf`, without included files.
+    Mysql,
 }
 
 pub(super) fn read(text: &str, dialect: Dialect, sink: &mut Sink) -> Result<(), Failure> {
@@ -34,7 +37,7 @@ pub(super) fn read(text: &str, dialect: Dialect, sink: &mut Sink) -> Result<(), 
         }
         if let Some(header) = text.strip_prefix('[') {
             let name = section_name(header).map_err(|message| invalid(line, message))?;
-            if name == "DEFAULT" && dialect != Dialect::Php {
+            if name == "DEFAULT" && matches!(dialect, Dialect::Common | Dialect::Python) {
                 sink.warn(format!(
                     "line {line}: the keys of DEFAULT are not copied into other sections"
                 ));
@@ -52,7 +55,7 @@ pub(super) fn read(text: &str, dialect: Dialect, sink: &mut Sink) -> Result<(), 
                 ));
             }
         };
-        let depth = indent(whole);
+        let (depth, typed) = (indent(whole), value);
         let mut key = join(section, name, line)?;
         let value = match dialect {
             Dialect::Common => {
@@ -77,7 +80,14 @@ pub(super) fn read(text: &str, dialect: Dialect, sink: &mut Sink) -> Result<(), 
                 key = lists.key(key, line)?;
                 php::value(value).map_err(|message| invalid(line, message))?
             }
+            Dialect::Mysql => mysql::value(value),
         };
+        // The file may belong to none of the dialects.
+        if let Some(what) = foreign(typed).filter(|_| value.starts_with(typed)) {
+            sink.warn(format!(
+                "line {line}: {what} is kept as a part of the value"
+            ));
+        }
         if value.contains("${") || value.contains("%(") {
             sink.warn(format!(
                 "line {line}: a reference is kept as typed, and not expanded"
@@ -112,14 +122,23 @@ fn section_name(header: &str) -> Result<&str, &'static str> {
 
 /// Returns the name and the rest of the line.
 fn split(text: &str, dialect: Dialect, line: u64) -> Result<(&str, &str), Failure> {
+    if text.starts_with("!include") {
+        return Err(invalid(line, "other files are not included")
+            .with_hint("remove the line, and import those files on their own"));
+    }
     let parts = match dialect {
+        // A name alone turns an option on.
+        Dialect::Mysql => {
+            let text = mysql::without_comment(text);
+            text.split_once('=').or(Some((text, "")))
+        }
         Dialect::Php => text.split_once('='),
         Dialect::Common | Dialect::Python => text.split_once(['=', ':']),
     };
     let Some((name, value)) = parts.filter(|(name, _)| !name.is_empty() && !name.contains(';'))
     else {
         return Err(invalid(line, "expected `name = value` or `[section]`")
-            .with_hint("give the name a value, or remove the line; other files are not included"));
+            .with_hint("give the name a value; only --format ini-mysql reads a name alone"));
     };
     if dialect == Dialect::Common {
         if text[name.len()..].starts_with(':') && value.contains('=') {
@@ -135,9 +154,24 @@ fn split(text: &str, dialect: Dialect, line: u64) -> Result<(&str, &str), Failur
     ))
 }
 
+fn has_after_blank(value: &str, sign: char) -> bool {
+    value
+        .match_indices(sign)
+        .any(|(at, _)| value[..at].ends_with(BLANKS))
+}
+
+/// Returns a part of a value that many programs would remove.
+fn foreign(value: &str) -> Option<&'static str> {
+    if has_after_blank(value, '#') || has_after_blank(value, ';') {
+        Some("what looks like a comment")
+    } else {
+        value.ends_with('\\').then_some("the backslash at its end")
+    }
+}
+
 /// Returns what programs read differently in a value.
 fn agreed(value: &str) -> Result<(), &'static str> {
-    let has_hash = value.contains(" #") || value.contains("\t#") || value.starts_with("# ");
+    let has_hash = has_after_blank(value, '#') || value.starts_with("# ");
     if value.contains('"') || value.starts_with('\'') {
         Err("whether quotes belong to the value")
     } else if value.contains(';') || has_hash {

@@ -114,6 +114,45 @@ fn a_dialect_of_ini_decides_the_rest() {
         read_as(Format::IniPhp, "a = X \"y\""),
         "line 1: only a part",
     );
+    let mysql = "[s]\nflag # c\na = 1#c\nb = \"x#\\\"\" # c\nc = C:\\dir\\sx\n";
+    let pairs = read_as(Format::IniMysql, mysql).pairs();
+    assert_eq!(pairs, ["s/flag=", "s/a=1", "s/b=x#\"", "s/c=C:\\dir x"]);
+    refuses(
+        read_as(Format::IniMysql, "\n!includedir d"),
+        "line 2: other files",
+    );
+}
+
+#[test]
+fn a_chosen_format_warns_of_the_syntax_of_others() {
+    for (format, line) in [
+        (Format::IniPython, "b = 1 ; c"),
+        (Format::IniPhp, "b = 1 # c"),
+        (Format::IniPhp, "b = x \\"),
+        (Format::Properties, "server {"),
+        (Format::Env, "b=a\\ b"),
+        (Format::Env, "b=1; c=2"),
+    ] {
+        let warnings = read_as(format, &format!("a=-x -Dy=z\n{line}\n")).warnings;
+        assert!(
+            matches!(&warnings[..], [only] if only.starts_with("line 2")),
+            "{line}: {warnings:?}"
+        );
+    }
+    assert_eq!(
+        read_as(Format::IniPhp, "a = \"x # y\" ; z").warnings,
+        [""; 0]
+    );
+}
+
+#[test]
+fn the_name_of_a_file_can_choose_the_dialect() {
+    let read = |name| Outcome::of(&b"[s]\na = \"x\"\n"[..], name, None, 9);
+    assert_eq!(read("setup.cfg").pairs(), ["s/a=\"x\""]);
+    for name in ["php.ini", "my.cnf", "toml.conf"] {
+        assert_eq!(read(name).pairs(), ["s/a=x"]);
+    }
+    refuses(read("other.cfg"), "line 2: programs that read INI disagree");
 }
 
 #[test]
@@ -177,6 +216,13 @@ fn a_text_that_fits_two_formats_needs_the_option() {
             "title: x\nseed: |\n  name,value\n  a,3\n",
             "line 1: the formats yaml and csv",
         ),
+        (
+            "[a]\np = \"C:\\temp\"\n",
+            "line 2: the formats toml and ini-php",
+        ),
+        ("a: Caf\\u00e9\n", "line 1: the formats yaml and properties"),
+        ("a = 1\nb = 2 // c\n", "line 2: the format is unknown"),
+        ("# c\n<a b=\"c\">\n", "line 2: the format is unknown"),
         ("a.b=1,\\\n  2\n", "as env, line 1: "),
         ("[a]\nb = c ; d\n", "as ini, line 2: "),
     ] {
