@@ -1,4 +1,4 @@
-//! What the writer of a value meant by its bytes.
+//! The type of a value.
 
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 

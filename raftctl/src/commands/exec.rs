@@ -230,7 +230,7 @@ fn ends(signal: Signal) -> bool {
 /// Stops the command, which receives signals until it has exited.
 ///
 /// # Errors
-/// If a request to end has arrived meanwhile.
+/// If a request to end has arrived during the stop.
 async fn stop_for_restart(
     child: &Child,
     grace: Duration,

@@ -133,7 +133,7 @@ impl Signals {
     }
 
     fn listen_to(mut handled: Vec<Signal>) -> Result<Self, Failure> {
-        // What the caller ignores stays ignored, also for a command: under nohup, both continue without their
+        // An ignored signal stays ignored, also for a command: under nohup, both continue without their
         // terminal. A shell ignores SIGINT and SIGQUIT in each background job, so that says nothing about the user.
         let (ignored, always) = (ignored(), [Signal::INT, Signal::QUIT, Signal::TERM]);
         handled.retain(|it| always.contains(it) || ignored >> (it.as_raw() - 1) & 1 == 0);

@@ -182,7 +182,7 @@ fn is_toml(line: &str) -> bool {
     line.ends_with(['[', '{', '"', '\'', ',']) || super::toml::is_valid(line)
 }
 
-/// What occurs in the lines of a text.
+/// The features of a text that point to a format.
 #[derive(Default)]
 struct Signs {
     section: bool,

@@ -11,7 +11,7 @@ use crate::{
     output::{Exit, Failure, text::grouped},
 };
 
-/// What becomes of a key that comes twice.
+/// The handling of a key that comes twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
     Refuse,

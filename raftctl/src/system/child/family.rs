@@ -10,7 +10,7 @@ use rustix::process::Signal;
 
 use super::process::{Identity, Process};
 
-/// How often a kill looks for processes that have started meanwhile.
+/// How often a kill looks for new processes.
 const ROUNDS: usize = 16;
 
 /// The processes of a command.

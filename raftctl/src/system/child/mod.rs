@@ -5,7 +5,7 @@
 //!
 //! # Caveats
 //!
-//! - A [`Child`] reaps all children of this program, so no other code may wait for one meanwhile.
+//! - A [`Child`] reaps all children of this program, so no other code may wait for one while it exists.
 //! - Systems without the `/proc` of Linux know only the command itself, and have no guard.
 
 mod family;
@@ -97,7 +97,7 @@ impl Child {
         }
     }
 
-    /// Waits until the command exits, and reaps orphans meanwhile. Cancel safe.
+    /// Waits until the command exits, and reaps orphans until then. Cancel safe.
     pub(crate) async fn wait(&mut self) -> ExitStatus {
         loop {
             if let Some(status) = self.reap() {

@@ -4,7 +4,7 @@ use std::{collections::HashSet, fmt, fs, path::Path, process, str, sync::LazyLoc
 
 use rustix::process::{Pid, Signal, getpid, kill_process};
 
-/// How often a list looks for processes that have started meanwhile.
+/// How often a list looks for new processes.
 const ROUNDS: usize = 16;
 
 /// Whether `/proc` has the ids that this program uses. It may be that of another PID namespace.
@@ -13,7 +13,7 @@ static IS_VISIBLE: LazyLock<bool> = LazyLock::new(|| {
     cfg!(target_os = "linux") && fs::read_link("/proc/self").is_ok_and(|it| it == Path::new(&own))
 });
 
-/// Names one process for ever. An id alone is reused.
+/// Identifies one process. An id alone can be reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Identity {
     pub(super) id: Pid,

@@ -124,7 +124,7 @@ fn section_name(header: &str) -> Result<&str, &'static str> {
 fn split(text: &str, dialect: Dialect, line: u64) -> Result<(&str, &str), Failure> {
     if text.starts_with("!include") {
         return Err(invalid(line, "other files are not included")
-            .with_hint("remove the line, and import those files on their own"));
+            .with_hint("remove the line, and import those files separately"));
     }
     let parts = match dialect {
         // A name alone turns an option on.
