@@ -11,7 +11,7 @@ use std::{
 
 use tarpc::{ClientMessage, Response, client};
 
-use super::local::Line;
+use super::{dispatch::Dispatch, local::Line};
 use crate::{
     error::{Error, format_duration},
     protocol::{ControlClient, DataClient, EmbeddedMember, Lineage},
@@ -24,11 +24,10 @@ use crate::{
     types::{Leader, NodeId, Revision},
 };
 
-/// How many requests the task of a connection buffers.
+/// How many requests the task of a control connection buffers.
 const REQUEST_BUFFER: usize = 1024;
 
-/// How many bytes a connection buffers for a slow member. Beyond that, requests wait without a
-/// deadline.
+/// How many bytes a connection buffers for a slow member. Further requests wait.
 const WRITE_BUFFER: usize = 16 * 1024 * 1024;
 
 /// How long to wait for the member's own address before also trying a relay.
@@ -111,11 +110,11 @@ impl Link {
         connection
             .codec_mut()
             .limit_sent(usize::try_from(welcome.max_request_bytes).unwrap_or(usize::MAX));
-        let client::NewClient { client, dispatch } = client::new(client_config(), connection);
-        let link = Self::new(address, Line::Connection(client), &welcome, token);
+        let (dispatch, serving) = Dispatch::new(connection);
+        let link = Self::new(address, Line::Connection(dispatch.into()), &welcome, token);
         let closing = Arc::clone(&link.about);
         tokio::spawn(async move {
-            let ended = dispatch.await;
+            let ended = serving.await;
             closing.closed.store(true, Ordering::Release);
             if let Err(error) = ended {
                 tracing::debug!(%error, "connection lost");
@@ -156,8 +155,7 @@ impl Link {
         let greeting = self
             .data
             .greet(context_until(Instant::now() + timeout), await_leader);
-        // The deadline does not apply while the write buffer is full.
-        let Ok(Ok(Ok(welcome))) = tokio::time::timeout(timeout, greeting).await else {
+        let Ok(Ok(welcome)) = greeting.await else {
             self.close();
             return None;
         };

@@ -2,13 +2,17 @@
 
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
+use futures::{
+    FutureExt,
+    future::{BoxFuture, Either},
+};
 use serde::{Serialize, de::DeserializeOwned};
 use tarpc::{
-    client::{Channel, RpcError, stub::Stub},
+    client::{RpcError, stub::Stub},
     context::Context,
 };
 
+use super::dispatch::Dispatch;
 use crate::{
     api,
     protocol::{DataRequest, DataResponse, EmbeddedMember},
@@ -69,7 +73,7 @@ fn transcode<T: DeserializeOwned>(message: &impl Serialize) -> Result<T, RpcErro
 /// Carries requests to a member.
 #[derive(Clone)]
 pub(super) enum Line {
-    Connection(Channel<DataRequest, DataResponse>),
+    Connection(Arc<Dispatch>),
     Local {
         member: Arc<dyn EmbeddedMember>,
         follow_leader: bool,
@@ -89,18 +93,21 @@ impl Stub for Line {
     type Req = DataRequest;
     type Resp = DataResponse;
 
-    async fn call(&self, context: Context, request: DataRequest) -> Result<DataResponse, RpcError> {
+    // An async function would store the request twice, and each caller would copy that.
+    fn call(
+        &self,
+        context: Context,
+        request: DataRequest,
+    ) -> impl Future<Output = Result<DataResponse, RpcError>> {
         match self {
-            // Boxed, because the future of each caller would contain and copy it.
-            Self::Connection(channel) => Box::pin(channel.call(context, request)).await,
+            Self::Connection(dispatch) => Either::Left(dispatch.call(context.deadline, request)),
             Self::Local {
                 member,
                 follow_leader,
             } => {
                 let reply = member.call(*follow_leader, context, request);
-                tokio::time::timeout_at(context.deadline.into(), reply)
-                    .await
-                    .unwrap_or(Err(RpcError::DeadlineExceeded))
+                let reply = tokio::time::timeout_at(context.deadline.into(), reply);
+                Either::Right(reply.map(|it| it.unwrap_or(Err(RpcError::DeadlineExceeded))))
             }
         }
     }

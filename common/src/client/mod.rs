@@ -19,6 +19,7 @@ mod call;
 mod collection;
 mod coordination;
 mod diff;
+mod dispatch;
 mod history;
 mod link;
 mod local;

@@ -50,7 +50,7 @@ pub(super) struct State {
     pub(super) members: Vec<Member>,
     /// The first member's address and cluster. Members of other clusters are rejected, until
     /// [`Router::follow_restore`] chooses one.
-    cluster: Option<(String, String)>,
+    cluster: Option<(String, String, Lineage)>,
     /// Whether [`Router::compare_endpoints`] has succeeded.
     compared: bool,
     /// Whether any member has ever replied. If so, unreachable members are probably restarting.
@@ -229,9 +229,9 @@ impl Router {
             return Ok(());
         }
         let mut state = self.state();
-        let (first, first_cluster) = state
+        let (first, first_cluster, _) = state
             .cluster
-            .get_or_insert_with(|| (address.to_owned(), cluster.to_owned()));
+            .get_or_insert_with(|| (address.to_owned(), cluster.to_owned(), Lineage::of(cluster)));
         if *first_cluster == cluster {
             return Ok(());
         }
@@ -262,7 +262,7 @@ impl Router {
             return false;
         };
         tracing::debug!(%address, %cluster, "the cluster was restored");
-        state.cluster = Some((address.clone(), cluster.to_owned()));
+        state.cluster = Some((address.clone(), cluster.to_owned(), Lineage::of(cluster)));
         (state.link, state.any, state.leader, state.silent) = (None, None, None, None);
         state.open.clear();
         true
@@ -274,7 +274,7 @@ impl Router {
         state
             .cluster
             .as_ref()
-            .map_or(0, |(_, id)| Lineage::of(id).restored_at)
+            .map_or(0, |(.., lineage)| lineage.restored_at)
     }
 
     /// Whether the connection for writes is open, and belongs to this cluster.
@@ -318,7 +318,7 @@ impl Router {
     async fn compare_endpoints(&self, contact: Duration) -> Result<(), Error> {
         let unknown: Vec<String> = {
             let state = self.state();
-            let first = state.cluster.as_ref().map(|(first, _)| first);
+            let first = state.cluster.as_ref().map(|(first, ..)| first);
             let named = |address: &&String| {
                 let mut members = state.members.iter();
                 members.any(|member| member.client_address == **address)
@@ -365,7 +365,7 @@ impl Router {
         let (this, data) = (Arc::clone(self), link.data.clone());
         tokio::spawn(async move {
             let greeting = data.greet(context_until(now + MEMBERS_INTERVAL), None);
-            if let Ok(Ok(Ok(welcome))) = tokio::time::timeout(MEMBERS_INTERVAL, greeting).await
+            if let Ok(Ok(welcome)) = greeting.await
                 && !welcome.members.is_empty()
             {
                 this.state().members = welcome.members;

@@ -7,7 +7,6 @@
 //! it needs more. It does not use a session that was idle for long, because that may have expired.
 
 use std::{
-    collections::BTreeSet,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -25,6 +24,8 @@ const TTL: Duration = Duration::from_secs(60);
 /// The sessions of one client.
 pub(super) struct Sessions {
     ttl: Duration,
+    /// How long a session may be idle and still be used.
+    fresh: Duration,
     pool: Mutex<Vec<Session>>,
     /// When a write last got a random id.
     single: Mutex<Option<Instant>>,
@@ -35,14 +36,16 @@ pub(super) struct Sessions {
 struct Session {
     id: u64,
     next: u64,
-    /// The numbers of the writes without a reply.
-    waiting: BTreeSet<u64>,
+    /// The writes without a reply: bit 0 for the last number, bit 1 for the one before it.
+    waiting: u64,
     used: Instant,
 }
 
+const _: () = assert!(SESSION_WINDOW <= u64::BITS as u64);
+
 impl Session {
     fn first_unacked(&self) -> u64 {
-        self.waiting.first().copied().unwrap_or(self.next)
+        self.next - u64::from(u64::BITS - self.waiting.leading_zeros())
     }
 
     fn has_room(&self) -> bool {
@@ -63,7 +66,10 @@ impl Drop for Ticket {
         };
         let mut pool = self.sessions.pool.lock();
         if let Some(session) = pool.iter_mut().find(|one| one.id == session) {
-            session.waiting.remove(&seq);
+            // A restored cluster may have given the id of a discarded session to this one.
+            let age = (session.next - 1).checked_sub(seq);
+            let age = age.and_then(|it| u32::try_from(it).ok());
+            session.waiting &= !age.map_or(0, |age| 1_u64.unbounded_shl(age));
         }
     }
 }
@@ -71,8 +77,10 @@ impl Drop for Ticket {
 impl Sessions {
     /// Creates the sessions of a client whose requests take at most `timeout`.
     pub(super) fn new(timeout: Duration) -> Self {
+        let ttl = timeout.saturating_mul(2).clamp(TTL, MAX_SESSION_TTL);
         Self {
-            ttl: timeout.saturating_mul(2).clamp(TTL, MAX_SESSION_TTL),
+            ttl,
+            fresh: ttl * 2 / 3,
             pool: Mutex::default(),
             single: Mutex::default(),
             opening: tokio::sync::Mutex::default(),
@@ -103,7 +111,7 @@ impl Sessions {
             self.pool.lock().push(Session {
                 id,
                 next: 1,
-                waiting: BTreeSet::new(),
+                waiting: 0,
                 used,
             });
         }
@@ -129,15 +137,16 @@ impl Sessions {
     /// Returns a tag from an open session that has room.
     pub(super) fn take(self: &Arc<Self>) -> Option<Ticket> {
         let now = Instant::now();
-        let fresh = self.ttl * 2 / 3;
+        let stale_at = now.checked_sub(self.fresh);
+        let is_fresh = |one: &Session| Some(one.used) > stale_at;
         let mut pool = self.pool.lock();
-        pool.retain(|one| !one.waiting.is_empty() || now - one.used < fresh);
+        pool.retain(|one| one.waiting != 0 || is_fresh(one));
         let session = pool
             .iter_mut()
-            .find(|one| one.has_room() && now - one.used < fresh)?;
+            .find(|one| one.has_room() && is_fresh(one))?;
         let seq = session.next;
         session.next += 1;
-        session.waiting.insert(seq);
+        session.waiting = session.waiting << 1 | 1;
         session.used = now;
         Some(Ticket {
             sessions: Arc::clone(self),

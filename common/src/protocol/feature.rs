@@ -85,6 +85,8 @@ features! {
         Erasure,
         /// A member folds keys into folders, and sends the start of their values.
         Folders,
+        /// The leader confirms reads by asking other members for their term.
+        Witnesses,
         /// An entry stores the type of its value.
         ValueTypes,
     }

@@ -33,6 +33,7 @@ mod lineage;
 mod query;
 mod run;
 mod services;
+mod sharing;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -52,6 +53,8 @@ pub use lineage::Lineage;
 pub use query::*;
 pub use run::*;
 pub use services::*;
+pub use sharing::decode_sharing;
+pub(crate) use sharing::shared;
 pub use table::*;
 pub use typed::*;
 

@@ -8,6 +8,7 @@ use std::{
 };
 
 use bytes::{Buf, BufMut, BytesMut};
+use postcard::ser_flavors::Flavor;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tarpc::{ClientMessage, Request, Response, ServerError};
 use tokio_util::codec::{Decoder, Encoder};
@@ -71,13 +72,50 @@ pub trait Wire: Sized {
     fn read(bytes: &[u8]) -> io::Result<Self>;
 }
 
+/// Lets postcard append to a buffer. Its own adapters call `memcpy` for each number, and most have one byte.
+///
+/// Only `raftnoded` may use it.
+#[doc(hidden)]
+pub struct Appender<'a, B>(pub &'a mut B);
+
+/// Implements [`Appender`] for buffers, each with its method to append a byte.
+macro_rules! append_to {
+    ($($buffer:ty => $push:expr),*) => {$(
+        impl Flavor for Appender<'_, $buffer> {
+            type Output = ();
+
+            #[inline]
+            fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+                $push(self.0, byte);
+                Ok(())
+            }
+
+            #[inline]
+            fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+                match bytes {
+                    [byte] => $push(self.0, *byte),
+                    _ => self.0.extend_from_slice(bytes),
+                }
+                Ok(())
+            }
+
+            fn finalize(self) -> postcard::Result<()> {
+                Ok(())
+            }
+        }
+    )*};
+}
+append_to!(
+    Vec<u8> => Vec::push,
+    BytesMut => |buffer: &mut BytesMut, byte| buffer.extend_from_slice(&[byte])
+);
+
 /// Appends a value to `buffer`, encoded with postcard.
 ///
 /// # Errors
 /// If the value cannot be encoded.
 pub fn write_postcard<T: Serialize>(value: &T, buffer: &mut BytesMut) -> io::Result<()> {
-    postcard::to_io(value, buffer.writer())
-        .map(drop)
+    postcard::serialize_with_flavor(value, Appender(buffer))
         .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 

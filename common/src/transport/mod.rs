@@ -32,6 +32,8 @@ use crate::{
     types::{Leader, Member, NodeId},
 };
 
+#[doc(hidden)]
+pub use codec::Appender;
 pub(crate) use codec::context_until;
 pub use codec::{MessageCodec, OversizedMessage, Wire, read_postcard, write_postcard};
 pub(crate) use rotation::Reload;

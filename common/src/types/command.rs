@@ -187,8 +187,10 @@ pub struct Put {
     /// The namespace. The server creates a missing one, unless its settings forbid it.
     pub namespace: String,
     /// The key: 1 to [`MAX_KEY_BYTES`](super::MAX_KEY_BYTES) bytes.
+    #[serde(deserialize_with = "crate::protocol::shared")]
     pub key: Bytes,
     /// The value: at most the server's `--max-value-bytes`.
+    #[serde(deserialize_with = "crate::protocol::shared")]
     pub value: Bytes,
     /// Reject the command unless this holds.
     pub condition: Option<Condition>,
