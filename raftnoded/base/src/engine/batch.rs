@@ -7,10 +7,10 @@
 //! is a measure of both its time and its memory.
 
 use std::collections::{BTreeMap, btree_map};
-use std::ops::Bound;
+use std::ops::{Bound, RangeInclusive};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use super::{EngineError, Reader, Record, Scan, Slice, is_empty_range, key::Key};
+use super::{EngineError, RawKey, Reader, Record, Scan, Slice, is_empty_range};
 
 /// The work of finding or writing a record, without its bytes. It decides whether an undo runs in pieces, so a change
 /// needs a new feature level.
@@ -18,7 +18,7 @@ const RECORD_WORK: u64 = 256;
 
 /// Puts and deletes, at most one per key.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct Writes(BTreeMap<Key, Option<Slice>>);
+pub struct Writes(BTreeMap<RawKey, Option<Slice>>);
 
 impl Writes {
     pub fn is_empty(&self) -> bool {
@@ -35,14 +35,14 @@ impl Writes {
     }
 
     /// Puts or deletes a key, instead of an earlier write of it.
-    pub fn set(&mut self, key: impl Into<Slice>, value: Option<Slice>) {
-        self.0.insert(Key::new(key.into()), value);
+    pub fn set(&mut self, key: impl Into<RawKey>, value: Option<Slice>) {
+        self.0.insert(key.into(), value);
     }
 }
 
 impl IntoIterator for Writes {
-    type Item = (Key, Option<Slice>);
-    type IntoIter = btree_map::IntoIter<Key, Option<Slice>>;
+    type Item = (RawKey, Option<Slice>);
+    type IntoIter = btree_map::IntoIter<RawKey, Option<Slice>>;
 
     fn into_iter(self) -> Self::IntoIter {
         self.0.into_iter()
@@ -61,7 +61,7 @@ pub struct Changed<'a> {
 /// A range of records that must not be read, because a revision is changing them.
 pub struct Lock {
     pub revision: u64,
-    pub range: (Bound<Slice>, Bound<Slice>),
+    pub range: (Bound<RawKey>, Bound<RawKey>),
 }
 
 impl Lock {
@@ -77,10 +77,12 @@ pub struct Batch<'a> {
     base: &'a dyn Reader,
     writes: Writes,
     /// For each savepoint, what `writes` had then for the keys that changed since.
-    savepoints: Vec<BTreeMap<Key, Option<Option<Slice>>>>,
+    savepoints: Vec<BTreeMap<RawKey, Option<Option<Slice>>>>,
     work: AtomicU64,
     max_work: u64,
     locks: Vec<Lock>,
+    /// A range in which `base` has no record.
+    vacant: Option<RangeInclusive<RawKey>>,
 }
 
 impl<'a> Batch<'a> {
@@ -92,6 +94,15 @@ impl<'a> Batch<'a> {
             work: AtomicU64::new(0),
             max_work: u64::MAX,
             locks: Vec::new(),
+            vacant: None,
+        }
+    }
+
+    /// Checks whether a range is empty. If so, lookups in it no longer reach the engine. It changes no
+    /// result, and counts no work.
+    pub fn probe(&mut self, range: RangeInclusive<RawKey>) {
+        if self.base.is_vacant(range.start(), range.end()) {
+            self.vacant = Some(range);
         }
     }
 
@@ -128,17 +139,16 @@ impl<'a> Batch<'a> {
         }
     }
 
-    pub fn put(&mut self, key: impl Into<Slice>, value: impl Into<Slice>) {
+    pub fn put(&mut self, key: impl Into<RawKey>, value: impl Into<Slice>) {
         self.set(key.into(), Some(value.into()));
     }
 
-    pub fn delete(&mut self, key: impl Into<Slice>) {
+    pub fn delete(&mut self, key: impl Into<RawKey>) {
         self.set(key.into(), None);
     }
 
-    fn set(&mut self, key: Slice, value: Option<Slice>) {
+    fn set(&mut self, key: RawKey, value: Option<Slice>) {
         *self.work.get_mut() += key.len() as u64 + work_of(value.as_ref());
-        let key = Key::new(key);
         match self.savepoints.last_mut() {
             None => drop(self.writes.0.insert(key, value)),
             Some(undo) => {
@@ -208,8 +218,10 @@ impl<'a> Batch<'a> {
 impl Reader for Batch<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
         self.check_locks(Bound::Included(key), Bound::Included(key))?;
-        let found = match self.writes.0.get(&Key::new(key)) {
+        let raw = RawKey::from(key);
+        let found = match self.writes.0.get(&raw) {
             Some(written) => written.clone(),
+            None if self.vacant.as_ref().is_some_and(|it| it.contains(&raw)) => None,
             None => self.base.get(key)?,
         };
         self.spend(work_of(found.as_ref()))?;
@@ -249,13 +261,13 @@ struct Merge<'a, W> {
     base: Scan<'a>,
     written: W,
     next_base: Option<Record>,
-    next_written: Option<(&'a Key, &'a Option<Slice>)>,
+    next_written: Option<(&'a RawKey, &'a Option<Slice>)>,
     reverse: bool,
     started: bool,
     failed: bool,
 }
 
-impl<'a, W: Iterator<Item = (&'a Key, &'a Option<Slice>)>> Merge<'a, W> {
+impl<'a, W: Iterator<Item = (&'a RawKey, &'a Option<Slice>)>> Merge<'a, W> {
     fn new(base: Scan<'a>, written: W, reverse: bool) -> Self {
         Self {
             base,
@@ -296,13 +308,13 @@ impl<'a, W: Iterator<Item = (&'a Key, &'a Option<Slice>)>> Merge<'a, W> {
                 std::mem::replace(&mut self.next_written, self.written.next())
                 && let Some(value) = value
             {
-                return Ok(Some((key.to_slice(), value.clone())));
+                return Ok(Some((key.clone(), value.clone())));
             }
         }
     }
 }
 
-impl<'a, W: Iterator<Item = (&'a Key, &'a Option<Slice>)>> Iterator for Merge<'a, W> {
+impl<'a, W: Iterator<Item = (&'a RawKey, &'a Option<Slice>)>> Iterator for Merge<'a, W> {
     type Item = Result<Record, EngineError>;
 
     fn next(&mut self) -> Option<Self::Item> {

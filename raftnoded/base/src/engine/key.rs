@@ -1,8 +1,7 @@
-//! Keys of trees that can usually be compared without following a pointer.
+//! The keys of an engine.
 //!
-//! A search compares a key with about a dozen others, each somewhere else in memory. The cache
-//! misses took a quarter of the time of a busy member. So the node itself has the first [`HEAD`]
-//! bytes of each key, and a short key needs no other memory.
+//! Each request builds several keys, and a batch compares each with a dozen others. So a short key needs no
+//! allocation, and most comparisons follow no pointer.
 
 use std::{
     borrow::Borrow,
@@ -11,14 +10,14 @@ use std::{
     ops::Deref,
 };
 
-use super::Slice;
+use super::{Slice, join};
 
-/// The bytes of a key in the node: the prefix of the layout and about 20 bytes of the user's key.
+/// The bytes of a key that need no allocation: the prefix of the layout and about 20 bytes of the user's key.
 const HEAD: usize = 24;
 
-/// A byte string, ordered like its bytes.
+/// The key of a record. It is ordered like its bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Key {
+pub struct RawKey {
     /// The first bytes, padded with zeros.
     head: [u8; HEAD],
     body: Body,
@@ -33,30 +32,71 @@ enum Body {
     Long(Slice),
 }
 
-impl Key {
-    pub(super) fn new(bytes: impl AsRef<[u8]> + Into<Slice>) -> Self {
-        let length = bytes.as_ref().len();
-        let start = &bytes.as_ref()[..length.min(HEAD)];
+impl RawKey {
+    /// Concatenates byte strings.
+    #[inline]
+    pub fn join(parts: &[&[u8]]) -> Self {
+        let length = parts.iter().map(|part| part.len()).sum();
         let mut head = [0; HEAD];
-        head[..start.len()].copy_from_slice(start);
-        let body = match length <= HEAD {
-            true => Body::Short(length),
-            false => Body::Long(bytes.into()),
-        };
+        if length > HEAD {
+            let bytes = join(parts);
+            head.copy_from_slice(&bytes[..HEAD]);
+            let body = Body::Long(bytes);
+            return Self { head, body };
+        }
+        let mut at = 0;
+        for part in parts {
+            head[at..at + part.len()].copy_from_slice(part);
+            at += part.len();
+        }
+        let body = Body::Short(length);
         Self { head, body }
     }
 
-    pub(super) fn to_slice(&self) -> Slice {
+    /// Returns the memory that it takes besides itself.
+    pub fn allocation(&self) -> Option<&Slice> {
         match &self.body {
-            Body::Short(_) => Slice::from(&**self),
-            Body::Long(bytes) => Slice::clone(bytes),
+            Body::Short(_) => None,
+            Body::Long(bytes) => Some(bytes),
         }
     }
 }
 
-impl Deref for Key {
+impl Default for RawKey {
+    fn default() -> Self {
+        Self::join(&[])
+    }
+}
+
+impl From<&[u8]> for RawKey {
+    #[inline]
+    fn from(bytes: &[u8]) -> Self {
+        Self::join(&[bytes])
+    }
+}
+
+impl<const N: usize> From<[u8; N]> for RawKey {
+    fn from(bytes: [u8; N]) -> Self {
+        Self::join(&[&bytes])
+    }
+}
+
+impl From<Vec<u8>> for RawKey {
+    fn from(bytes: Vec<u8>) -> Self {
+        Self::join(&[&bytes])
+    }
+}
+
+impl AsRef<[u8]> for RawKey {
+    fn as_ref(&self) -> &[u8] {
+        self
+    }
+}
+
+impl Deref for RawKey {
     type Target = [u8];
 
+    #[inline]
     fn deref(&self) -> &[u8] {
         match &self.body {
             Body::Short(length) => &self.head[..*length],
@@ -65,19 +105,19 @@ impl Deref for Key {
     }
 }
 
-impl Borrow<[u8]> for Key {
+impl Borrow<[u8]> for RawKey {
     fn borrow(&self) -> &[u8] {
         self
     }
 }
 
-impl Hash for Key {
+impl Hash for RawKey {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (**self).hash(state);
     }
 }
 
-impl Ord for Key {
+impl Ord for RawKey {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         // Comparing integers is faster than calling `memcmp`.
@@ -91,7 +131,7 @@ impl Ord for Key {
     }
 }
 
-impl PartialOrd for Key {
+impl PartialOrd for RawKey {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
@@ -115,9 +155,9 @@ mod tests {
     proptest! {
         #[test]
         fn keys_order_as_their_bytes(a in keys(), b in keys()) {
-            let key = |bytes: &[u8]| Key::new(bytes);
+            let key = |bytes: &[u8]| RawKey::from(bytes);
             prop_assert_eq!(key(&a).cmp(&key(&b)), a.cmp(&b));
-            prop_assert_eq!(&*key(&a).to_slice(), &a[..]);
+            prop_assert_eq!(&*key(&a), &a[..]);
             prop_assert_eq!(key(&a) == key(&b), a == b);
         }
     }

@@ -1,40 +1,34 @@
-//! An engine in RAM: a persistent B+ tree behind a lock.
+//! An engine in RAM: a [`Tree`] for each first byte of a key, behind a lock.
 //!
-//! A view is a clone of the root pointer, so it costs the same for any size. While a view exists, a
+//! So the few records that every request reads are not below the levels of all entries.
+//!
+//! A view is a clone of one pointer, so it costs the same for any size. While a view exists, a
 //! write copies the nodes on its path and not the tree.
 //!
 //! Two large states may not fit into memory, so the old one can be released before it is replaced.
 //!
 //! Nothing is written to disk: the caller writes snapshot files and replays its log.
 
-use std::collections::VecDeque;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use imbl::OrdMap;
 use parking_lot::RwLock;
 
 use super::{
     Aborted, Engine, EngineError, Reader, Record, ReplaceError, Scan, Slice, View, Writes,
-    is_empty_range, key::Key,
+    is_empty_range, tree::Tree,
 };
 
 /// A larger batch blocks readers for more than about ten milliseconds.
 const LARGE_BATCH: usize = 10_000;
 
-/// How many records a scan of the live engine reads at once, at first and at most.
-const FIRST_CHUNK: usize = 16;
-const LARGEST_CHUNK: usize = 512;
-
-/// The memory of a record besides its key and value: its place in a node that is half full, and the
+/// The memory of a record besides its key and value: its place in a node that deletes have left a third full, and the
 /// header of its value.
 const RECORD_BYTES: u64 = 128;
 
 /// A smaller state stays readable until it is replaced.
 const MIN_RELEASED_BYTES: u64 = 16 << 20;
-
-type Map = OrdMap<Key, Slice>;
 
 #[derive(Default)]
 pub struct Memory {
@@ -43,14 +37,57 @@ pub struct Memory {
     bytes: AtomicU64,
 }
 
+/// The trees, by the first byte of their keys. The empty key is in the first one.
+#[derive(Clone)]
+struct Trees(Arc<[Option<Tree>; 256]>);
+
+impl Default for Trees {
+    fn default() -> Self {
+        Self(Arc::new([const { None }; 256]))
+    }
+}
+
+fn index_of(key: &[u8]) -> usize {
+    key.first().map_or(0, |first| usize::from(*first))
+}
+
+impl Trees {
+    fn tree_for(&mut self, key: &[u8]) -> &mut Tree {
+        Arc::make_mut(&mut self.0)[index_of(key)].get_or_insert_default()
+    }
+
+    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, reverse: bool) -> Scan<'static> {
+        let index = |bound, unbounded| match bound {
+            Bound::Included(key) | Bound::Excluded(key) => index_of(key),
+            Bound::Unbounded => unbounded,
+        };
+        let trees = self.0[index(start, 0)..=index(end, 255)].iter().flatten();
+        let mut scans: Vec<_> = trees.map(|it| it.scan(start, end, reverse)).collect();
+        if reverse {
+            scans.reverse();
+        }
+        Box::new(scans.into_iter().flatten().map(Ok))
+    }
+}
+
 #[derive(Clone, Default)]
 struct Content {
-    map: Map,
+    trees: Trees,
     /// The first bytes of the keys that were released.
     released: Option<Range<u8>>,
 }
 
 impl Content {
+    fn records(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, reverse: bool) -> Scan<'static> {
+        if is_empty_range(start, end) {
+            return Box::new(std::iter::empty());
+        }
+        match self.check(start, end) {
+            Ok(()) => self.trees.scan(start, end, reverse),
+            Err(error) => Box::new(std::iter::once(Err(error))),
+        }
+    }
+
     /// Fails if there may have been released records between the bounds.
     fn check(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Result<(), EngineError> {
         let Some(released) = &self.released else {
@@ -75,16 +112,16 @@ fn size(key: usize, value: &[u8]) -> u64 {
 }
 
 /// Returns the bytes that were added and removed.
-fn apply(map: &mut Map, writes: Writes) -> (u64, u64) {
+fn apply(trees: &mut Trees, writes: Writes) -> (u64, u64) {
     let (mut added, mut removed) = (0, 0);
     for (key, value) in writes {
         let length = key.len();
         let old = match value {
             Some(value) => {
                 added += size(length, &value);
-                map.insert(key, value)
+                trees.tree_for(&key).insert(&key, value)
             }
-            None => map.remove(&key),
+            None => trees.tree_for(&key).remove(&key),
         };
         removed += old.map_or(0, |old| size(length, &old));
     }
@@ -97,8 +134,8 @@ impl Memory {
     }
 
     /// Replaces the content. Freeing the old one may take long, so it happens without the lock.
-    fn set(&self, map: Map, released: Option<Range<u8>>) {
-        let old = std::mem::replace(&mut *self.content.write(), Content { map, released });
+    fn set(&self, trees: Trees, released: Option<Range<u8>>) {
+        let old = std::mem::replace(&mut *self.content.write(), Content { trees, released });
         drop(old);
     }
 }
@@ -109,21 +146,11 @@ impl Reader for Memory {
     }
 
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, reverse: bool) -> Scan<'_> {
-        if is_empty_range(start, end) {
-            return Box::new(std::iter::empty());
-        }
-        let content = self.content.read().clone();
-        if let Err(error) = content.check(start, end) {
-            return Box::new(std::iter::once(Err(error)));
-        }
-        Box::new(Cursor {
-            map: content.map,
-            start: start.map(Slice::from),
-            end: end.map(Slice::from),
-            reverse,
-            chunk: FIRST_CHUNK,
-            ready: VecDeque::new(),
-        })
+        self.content.read().records(start, end, reverse)
+    }
+
+    fn is_vacant(&self, first: &[u8], last: &[u8]) -> bool {
+        self.content.read().is_vacant(first, last)
     }
 }
 
@@ -135,12 +162,12 @@ impl Engine for Memory {
     fn write(&self, writes: Writes) -> Result<(), EngineError> {
         let (added, removed) = if writes.len() > LARGE_BATCH {
             // Readers must not wait long. Small batches are cheaper in place.
-            let mut map = self.content.read().map.clone();
-            let change = apply(&mut map, writes);
-            self.set(map, None);
+            let mut trees = self.content.read().trees.clone();
+            let change = apply(&mut trees, writes);
+            self.set(trees, None);
             change
         } else {
-            apply(&mut self.content.write().map, writes)
+            apply(&mut self.content.write().trees, writes)
         };
         self.bytes
             .store(self.memory_bytes() + added - removed, Relaxed);
@@ -159,13 +186,13 @@ impl Engine for Memory {
         &self,
         records: &mut dyn Iterator<Item = Result<Record, Aborted>>,
     ) -> Result<(), ReplaceError> {
-        let (mut map, mut bytes) = (Map::default(), 0);
+        let (mut trees, mut bytes) = (Trees::default(), 0);
         for record in records {
             let (key, value) = record.map_err(|Aborted| ReplaceError::Aborted)?;
             bytes += size(key.len(), &value);
-            map.insert(Key::new(key), value);
+            trees.tree_for(&key).insert(&key, value);
         }
-        self.set(map, None);
+        self.set(trees, None);
         self.bytes.store(bytes, Relaxed);
         Ok(())
     }
@@ -174,14 +201,8 @@ impl Engine for Memory {
         if self.memory_bytes() < MIN_RELEASED_BYTES {
             return;
         }
-        let kept = {
-            let all = self.content.read().map.clone();
-            let first = |byte: u8| Key::new(&[byte][..]);
-            let before = all.range(..first(first_bytes.start));
-            let kept = before.chain(all.range(first(first_bytes.end)..));
-            kept.map(|(key, value)| (key.clone(), value.clone()))
-                .collect()
-        };
+        let mut kept = self.content.read().trees.clone();
+        Arc::make_mut(&mut kept.0)[first_bytes.start.into()..first_bytes.end.into()].fill(None);
         self.set(kept, Some(first_bytes));
     }
 
@@ -205,75 +226,18 @@ impl Engine for Memory {
 impl Reader for Content {
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
         self.check(Bound::Included(key), Bound::Included(key))?;
-        Ok(self.map.get(&Key::new(key)).cloned())
+        let tree = self.trees.0[index_of(key)].as_ref();
+        Ok(tree.and_then(|tree| tree.get(key)).cloned())
     }
 
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, reverse: bool) -> Scan<'_> {
-        if is_empty_range(start, end) {
-            return Box::new(std::iter::empty());
-        }
-        if let Err(error) = self.check(start, end) {
-            return Box::new(std::iter::once(Err(error)));
-        }
-        let range = self.map.range((start.map(Key::new), end.map(Key::new)));
-        let record = |(key, value): (&Key, &Slice)| Ok((key.to_slice(), value.clone()));
-        if reverse {
-            Box::new(range.rev().map(record))
-        } else {
-            Box::new(range.map(record))
-        }
+        self.records(start, end, reverse)
     }
-}
 
-/// A scan of the live engine. It has its own clone of the map, so it holds no lock. It reads in
-/// chunks, because an iterator cannot borrow from a map next to it.
-struct Cursor {
-    map: Map,
-    start: Bound<Slice>,
-    end: Bound<Slice>,
-    reverse: bool,
-    chunk: usize,
-    ready: VecDeque<Record>,
-}
-
-impl Cursor {
-    fn refill(&mut self) {
-        let (start, end) = (as_bytes(&self.start), as_bytes(&self.end));
-        if is_empty_range(start, end) {
-            return;
-        }
-        let range = self.map.range((start.map(Key::new), end.map(Key::new)));
-        let record = |(key, value): (&Key, &Slice)| (key.to_slice(), value.clone());
-        if self.reverse {
-            self.ready.extend(range.rev().take(self.chunk).map(record));
-        } else {
-            self.ready.extend(range.take(self.chunk).map(record));
-        }
-        self.chunk = (self.chunk * 2).min(LARGEST_CHUNK);
-        if let Some((last, _)) = self.ready.back() {
-            let edge = Bound::Excluded(last.clone());
-            if self.reverse {
-                self.end = edge;
-            } else {
-                self.start = edge;
-            }
-        }
+    fn is_vacant(&self, first: &[u8], last: &[u8]) -> bool {
+        let mut records = self.records(Bound::Included(first), Bound::Included(last), false);
+        records.next().is_none()
     }
-}
-
-impl Iterator for Cursor {
-    type Item = Result<Record, EngineError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        if self.ready.is_empty() {
-            self.refill();
-        }
-        self.ready.pop_front().map(Ok)
-    }
-}
-
-fn as_bytes(bound: &Bound<Slice>) -> Bound<&[u8]> {
-    bound.as_ref().map(|key| key.as_ref())
 }
 
 #[cfg(test)]

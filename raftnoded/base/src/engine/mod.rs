@@ -26,13 +26,16 @@ pub mod rocksdb;
 pub mod testing;
 #[cfg(test)]
 mod tests;
+mod tree;
 
+use std::iter;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::process::failure::{DATA, Failure};
 pub use batch::{Batch, Lock, Writes};
+pub use key::RawKey;
 pub use memory::Memory;
 #[cfg(feature = "rocksdb")]
 pub use rocksdb::RocksDb;
@@ -44,7 +47,7 @@ const LOADING: Duration = Duration::from_millis(100);
 pub type Slice = Arc<[u8]>;
 
 /// A key and its value.
-pub type Record = (Slice, Slice);
+pub type Record = (RawKey, Slice);
 
 /// The records of a range, in key order. An error ends it.
 pub type Scan<'a> = Box<dyn Iterator<Item = Result<Record, EngineError>> + 'a>;
@@ -59,6 +62,11 @@ pub trait Reader: Send + Sync {
     /// Returns the records between the bounds, ascending, or descending if `reverse`. Later writes
     /// are not visible.
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, reverse: bool) -> Scan<'_>;
+
+    /// Returns true only if there is no record from `first` to `last`. It may return false if that takes long to tell.
+    fn is_vacant(&self, _first: &[u8], _last: &[u8]) -> bool {
+        false
+    }
 }
 
 /// An ordered key-value engine.
@@ -75,6 +83,12 @@ pub trait Engine: Reader {
 
     /// The same, for a reader that passes many records once. It leaves the caches to other readers.
     fn bulk_snapshot(&self) -> View {
+        self.snapshot()
+    }
+
+    /// The same, for a reader that must not wait long. Its reads fail with [`EngineError::Interrupted`] after a few
+    /// that may have needed a disk.
+    fn quick_snapshot(&self) -> View {
         self.snapshot()
     }
 
@@ -172,8 +186,8 @@ pub enum EngineError {
     /// An earlier write failed.
     #[error("the {engine} engine stopped after an earlier error; restart the node")]
     Stopped { engine: &'static str },
-    /// No fault: a batch has reached the limit that its owner set with [`Batch::interrupt_at`].
-    #[error("the batch has reached its limit of work")]
+    /// No fault: a reader has reached the limit of [`Batch::interrupt_at`] or [`Engine::quick_snapshot`].
+    #[error("the reader has reached its limit of work")]
     Interrupted,
     /// No fault: a read of a batch has met a [`Lock`].
     #[error("the records are locked by revision {revision}")]
@@ -201,6 +215,20 @@ impl From<EngineError> for Failure {
     fn from(error: EngineError) -> Self {
         Self::new(DATA, error)
     }
+}
+
+/// Concatenates byte strings, with one allocation.
+pub fn join(parts: &[&[u8]]) -> Slice {
+    let length = parts.iter().map(|part| part.len()).sum();
+    let mut joined: Slice = iter::repeat_n(0, length).collect();
+    if let Some(mut place) = Arc::get_mut(&mut joined) {
+        for part in parts {
+            let (start, rest) = place.split_at_mut(part.len());
+            start.copy_from_slice(part);
+            place = rest;
+        }
+    }
+    joined
 }
 
 /// Returns whether no key can be between the bounds. `BTreeMap::range` panics on such ranges.

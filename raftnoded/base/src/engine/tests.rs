@@ -80,7 +80,7 @@ impl Script {
         let is_open = batch.is_some();
         let target = batch.unwrap_or(&mut own);
         for (key, value) in writes {
-            target.set(key, value);
+            target.set(&key[..], value);
         }
         if is_open {
             return Ok(());
@@ -178,7 +178,9 @@ impl goldenscript::Runner for Script {
             }
             Step::Replace(records) | Step::ReplaceAborted(records) => {
                 let abort = matches!(step, Step::ReplaceAborted(_));
-                let records = records.iter().map(|(k, v)| Ok((slice(k), slice(v))));
+                let records = records
+                    .iter()
+                    .map(|(k, v)| Ok((k.as_bytes().into(), slice(v))));
                 let mut records = records.chain(abort.then_some(Err(Aborted)));
                 self.engine.get().replace(&mut records)?;
             }
@@ -409,5 +411,40 @@ fn a_live_scan_shows_no_later_write_on_every_engine() {
                 .replace(&mut all.map(|record| Ok(record.unwrap())))
                 .unwrap();
         }
+    }
+}
+
+#[test]
+fn a_probe_changes_no_result() {
+    let key = |number: u32| RawKey::from(number.to_be_bytes());
+    for engine in engines() {
+        let mut writes = Writes::default();
+        for stored in [0, 100, 200] {
+            writes.set(key(stored), Some(slice("stored")));
+        }
+        engine.get().write(writes).unwrap();
+        // Only the first range has no stored key.
+        assert!(engine.get().is_vacant(&key(1), &key(99)));
+        for (first, last) in [(1, 99), (0, 99), (1, 100), (50, 150)] {
+            let mut batch = Batch::new(&**engine.get());
+            batch.put(key(10), slice("before"));
+            batch.probe(key(first)..=key(last));
+            batch.put(key(20), slice("after"));
+            let found = (0..300).filter(|it| batch.get(&key(*it)).unwrap().is_some());
+            assert_eq!(Vec::from_iter(found), [0, 10, 20, 100, 200]);
+        }
+    }
+}
+
+#[test]
+fn a_quick_view_gives_up_only_while_its_keys_are_not_cached() {
+    for engine in engines() {
+        let engine = engine.get();
+        let read = |view: View| (0..100_u8).try_for_each(|key| view.get(&[key]).map(drop));
+        let first = read(engine.quick_snapshot());
+        let gave_up = matches!(first, Err(EngineError::Interrupted));
+        assert_eq!(gave_up, engine.may_block());
+        read(engine.snapshot()).unwrap();
+        read(engine.quick_snapshot()).unwrap();
     }
 }

@@ -79,7 +79,8 @@ impl OldState<'_> {
             return Err(SnapshotError::ForeignCluster { expected, found }.into());
         }
         let header = state_machine::records_of(reader.header());
-        let all = header.into_iter().map(Ok).chain(reader);
+        let records = reader.map(|it| it.map(|(key, value)| (key[..].into(), value)));
+        let all = header.into_iter().map(Ok).chain(records);
         in_batches(engine, all, |batch, (key, value)| {
             batch.put(key, value);
             Ok(())

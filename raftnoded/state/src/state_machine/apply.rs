@@ -20,11 +20,14 @@ use super::{
     event::{Event, Names},
     history::{self, limits::Purge, recorder::Recorder},
     job::{self, Job, JobEvents},
-    layout::{keys::Key, record},
+    layout::{
+        keys::Key,
+        record::{self, NamespaceRecord},
+    },
     level,
     net::{Popped, Tally},
     proposal::{Action, Policy, Proposal, Upkeep},
-    retry,
+    retry::{self, session::Sessions},
 };
 use crate::engine::{Batch, EngineError, Reader, Writes};
 #[cfg(feature = "failpoints")]
@@ -65,10 +68,21 @@ pub struct Applier<'a> {
     pub(super) popped: Vec<Popped>,
     pub(super) names: Names,
     pub(super) recorder: Recorder,
+    pub(super) sessions: Sessions,
+    pub(super) decoded: Decoded,
     pub(super) jobs: Vec<Job>,
     pub(super) job_events: JobEvents,
     /// The number of keys above which a change is a job. Only tests lower it.
     pub(super) max_small_keys: u32,
+}
+
+/// Records of the batch that nearly every write reads. A rollback forgets them.
+#[derive(Default)]
+pub(super) struct Decoded {
+    /// The namespace of the last put.
+    pub(super) namespace: Option<(String, NamespaceRecord)>,
+    /// The last user, and the size of the large replies in its sessions.
+    pub(super) session_bytes: Option<(u64, u64)>,
 }
 
 /// The effect of a run of log entries.
@@ -127,6 +141,8 @@ impl<'a> Applier<'a> {
             popped: Vec::new(),
             names: Names::default(),
             recorder: Recorder::default(),
+            sessions: Sessions::default(),
+            decoded: Decoded::default(),
             jobs: job::jobs(base)?,
             job_events: JobEvents::default(),
             max_small_keys: crate::limits::PIECE_KEYS,
@@ -195,6 +211,8 @@ impl<'a> Applier<'a> {
             }
             Action::Upkeep(ref upkeep) => {
                 self.recorder.begin(0, None);
+                // Expiry and sweeps read sessions from the batch.
+                self.sessions.flush(&mut self.batch);
                 match *upkeep {
                     Upkeep::Reclaim { limit } => namespace::reclaim(self, limit)?,
                     Upkeep::Expire { limit } => expiry::expire(self, limit)?,
@@ -324,6 +342,7 @@ impl<'a> Applier<'a> {
             self.batch.release_savepoint();
         } else {
             self.batch.roll_back();
+            self.decoded = Decoded::default();
             self.recorder.roll_back(recorded);
             self.events.truncate(events);
             self.messages.truncate(messages);
@@ -354,6 +373,7 @@ impl<'a> Applier<'a> {
     /// Returns the changes, with the position of the last entry.
     pub fn finish(mut self, last: Option<Position>) -> Applied {
         self.recorder.flush(&mut self.batch);
+        self.sessions.flush(&mut self.batch);
         self.store_clock();
         if let Some(last) = last {
             self.batch.put(Key::Applied.encode(), record::encode(&last));

@@ -27,7 +27,7 @@ use super::{
         record::{self, EntryHead},
     },
 };
-use crate::engine::{EngineError, Slice};
+use crate::engine::{EngineError, RawKey, Slice};
 
 /// A change of an entry, or the deletion of a namespace.
 #[derive(Debug, Clone)]
@@ -41,7 +41,7 @@ pub struct Event {
     /// The name of the namespace.
     pub namespace: Arc<str>,
     /// The engine's key of the entry; empty for a namespace.
-    pub(super) place: Slice,
+    pub(super) place: RawKey,
     pub(super) new: Option<Slice>,
     pub(super) old: Option<Slice>,
 }
@@ -56,8 +56,12 @@ impl Event {
     pub fn size(&self) -> usize {
         // Each slice has two reference counts.
         let allocated = |slice: &Slice| (slice.len() + 16).next_multiple_of(16);
-        let optional = |slice: &Option<Slice>| slice.as_ref().map_or(0, allocated);
-        size_of::<Self>() + allocated(&self.place) + optional(&self.new) + optional(&self.old)
+        let slices = [
+            self.place.allocation(),
+            self.new.as_ref(),
+            self.old.as_ref(),
+        ];
+        size_of::<Self>() + slices.into_iter().flatten().map(allocated).sum::<usize>()
     }
 
     /// Whether the new value of a put is no longer known.
@@ -144,7 +148,7 @@ impl Names {
 
 impl Applier<'_> {
     /// Notes that an entry has a new expiry.
-    pub(super) fn emit_touch(&mut self, namespace: &str, place: Slice) {
+    pub(super) fn emit_touch(&mut self, namespace: &str, place: RawKey) {
         self.touched.push(Event {
             revision: self.index,
             date: self.date,
@@ -161,7 +165,7 @@ impl Applier<'_> {
         &mut self,
         kind: EventKind,
         namespace: &str,
-        place: Slice,
+        place: RawKey,
         new: Option<Slice>,
         old: Option<Slice>,
     ) {

@@ -51,6 +51,7 @@ mod job;
 pub mod layout;
 mod level;
 mod net;
+mod ordered;
 mod proposal;
 mod quota;
 mod range;
@@ -230,7 +231,7 @@ pub fn hash(reader: &dyn Reader) -> Result<u64, EngineError> {
     let mut hash = OFFSET_BASIS;
     for record in scan(reader, layout::keys::data(), false) {
         let (key, value) = record?;
-        for part in [&key, &value] {
+        for part in [&key[..], &value] {
             hash = feed(hash, &(part.len() as u64).to_le_bytes());
             hash = feed(hash, part);
         }

@@ -21,7 +21,7 @@ use super::{
     },
     quota::{self, Share, Wanted},
 };
-use crate::engine::{EngineError, Slice};
+use crate::engine::{EngineError, RawKey};
 
 /// The memory of a key without its name and value, approximately.
 const KEY_BYTES: i64 = 150;
@@ -154,7 +154,7 @@ impl Applier<'_> {
 
 /// Returns the namespaces that have changed since the last savepoint.
 fn changed_namespaces(applier: &Applier<'_>) -> Result<Vec<Changed>, EngineError> {
-    fn bytes(bound: &Bound<Slice>) -> Bound<&[u8]> {
+    fn bytes(bound: &Bound<RawKey>) -> Bound<&[u8]> {
         bound.as_ref().map(AsRef::as_ref)
     }
     let (start, end) = keys::namespaces();

@@ -11,8 +11,10 @@
 //! in milliseconds. The [date](super::date) is the one that a majority of the wall clocks has reached, in
 //! milliseconds since 1970.
 
+use bytes::Bytes;
 use common::{
-    protocol::{Command, FIRST_COMMAND_VERSION, Feature},
+    protocol::{Command, FIRST_COMMAND_VERSION, Feature, decode_sharing},
+    transport::Appender,
     types::{FeatureLevel, Tag},
 };
 use postcard::ser_flavors::Size;
@@ -198,8 +200,10 @@ fn encode_head(level: FeatureLevel, head: &Head, more: usize) -> Vec<u8> {
     extend(buffer, head)
 }
 
-pub(super) fn extend<T: Serialize>(buffer: Vec<u8>, value: &T) -> Vec<u8> {
-    postcard::to_extend(value, buffer).expect("numbers, strings and bytes always fit in a vector")
+pub(super) fn extend<T: Serialize>(mut buffer: Vec<u8>, value: &T) -> Vec<u8> {
+    postcard::serialize_with_flavor(value, Appender(&mut buffer))
+        .expect("numbers, strings and bytes always fit in a vector");
+    buffer
 }
 
 /// Writes the time of the cluster and the date, both in milliseconds, into an encoded entry.
@@ -245,11 +249,19 @@ pub enum Action {
 }
 
 impl Proposal {
-    /// Decodes a log entry. It copies keys and values once.
+    /// Decodes a copy of a log entry.
     ///
     /// # Errors
     /// [`CommandError`]
     pub fn decode(bytes: &[u8]) -> Result<Self, CommandError> {
+        Self::decode_sharing(&Bytes::copy_from_slice(bytes))
+    }
+
+    /// The same, but the keys and values of puts share the memory of the entry.
+    ///
+    /// # Errors
+    /// [`CommandError`]
+    pub fn decode_sharing(bytes: &Bytes) -> Result<Self, CommandError> {
         if let Some(&found) = bytes.first()
             && !(FIRST_COMMAND_VERSION..=COMMAND_VERSION).contains(&found)
         {
@@ -277,7 +289,7 @@ impl Proposal {
             Head::Write { .. } | Head::Upkeep(_) => (None, None, None),
         };
         let (author, action, rest) = match head {
-            Head::Upkeep(upkeep) => (Author::default(), Action::Upkeep(upkeep), body),
+            Head::Upkeep(upkeep) => (Author::default(), Action::Upkeep(upkeep), body.len()),
             Head::Write {
                 tag,
                 policy,
@@ -295,7 +307,7 @@ impl Proposal {
                 author,
                 ..
             } => {
-                let (command, rest) = postcard::take_from_bytes(body).map_err(unreadable)?;
+                let (command, rest) = decode_sharing(bytes.slice_ref(body)).map_err(unreadable)?;
                 let fingerprint = match (request, tag) {
                     (Some(request), _) => request,
                     (None, Some(_)) => {
@@ -312,8 +324,8 @@ impl Proposal {
                 (author, write, rest)
             }
         };
-        if !rest.is_empty() {
-            return Err(malformed(format!("{} bytes follow its end", rest.len())));
+        if rest > 0 {
+            return Err(malformed(format!("{rest} bytes follow its end")));
         }
         Ok(Self {
             now: number(1),

@@ -165,6 +165,8 @@ impl<'a> Rehearsal<'a> {
     pub fn pass(&mut self, entry: &[u8]) -> Result<(), EngineError> {
         // The members will report the reply.
         let _ = self.applier.apply(self.index, decode(entry)?)?;
+        // A scratch state reads sessions from the batch.
+        self.applier.sessions.flush(&mut self.applier.batch);
         self.index += 1;
         Ok(())
     }

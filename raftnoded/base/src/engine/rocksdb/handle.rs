@@ -8,11 +8,17 @@ use std::mem;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use ::rocksdb as rdb;
 
 use super::{EngineError, Reader, Record, Scan, Slice, is_empty_range, recent::Recent};
+
+/// The number of tombstones after which [`Handle::is_vacant`] gives up.
+const MAX_TOMBSTONES: u64 = 100;
+
+/// The number of records that a quick view may read from RocksDB.
+const QUICK_READS: u32 = 8;
 
 pub struct Handle {
     // Declared before `files`, so that the database is closed before its files are deleted.
@@ -74,6 +80,15 @@ impl Handle {
         Ok(found.map(|value| Slice::from(&*value)))
     }
 
+    /// See [`Reader::is_vacant`].
+    pub fn is_vacant(&self, first: &[u8], last: &[u8], mut options: rdb::ReadOptions) -> bool {
+        options.set_max_skippable_internal_keys(MAX_TOMBSTONES);
+        let (start, end) = (Bound::Included(first), Bound::Included(last));
+        Rows::new(&self.db, options, start, end, false)
+            .next()
+            .is_none()
+    }
+
     pub fn write(&self, batch: rdb::WriteBatch) -> Result<(), EngineError> {
         self.db
             .write_without_wal(batch)
@@ -113,16 +128,29 @@ impl Handle {
     }
 }
 
+/// What a view is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Usage {
+    Ordinary,
+    /// It adds nothing to the cache of records, and its scans bypass the block cache.
+    Bulk,
+    /// It reads at most [`QUICK_READS`] records that are not in the cache of records.
+    Quick,
+}
+
 pub struct Pinned {
     // Declared before `handle`, so that it is released while the database is open.
     snapshot: rdb::SnapshotWithThreadMode<'static, rdb::DB>,
     handle: Arc<Handle>,
-    /// Whether even its narrow scans bypass the block cache.
-    is_bulk: bool,
+    /// See [`Recent::version`].
+    version: u64,
+    usage: Usage,
+    reads: AtomicU32,
 }
 
 impl Pinned {
-    pub fn new(handle: Arc<Handle>, is_bulk: bool) -> Self {
+    pub fn new(handle: Arc<Handle>, usage: Usage) -> Self {
+        let version = handle.recent.version();
         let snapshot = handle.db.snapshot();
         // SAFETY: the snapshot borrows from the database in `handle`. The `Arc` in this struct
         // keeps it alive and in place, and is dropped later. No method returns the snapshot.
@@ -135,7 +163,9 @@ impl Pinned {
         Self {
             snapshot,
             handle,
-            is_bulk,
+            version,
+            usage,
+            reads: AtomicU32::new(0),
         }
     }
 
@@ -148,17 +178,34 @@ impl Pinned {
 
 impl Reader for Pinned {
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
-        self.handle.get(key, &self.options())
+        let read = || {
+            let is_quick = self.usage == Usage::Quick;
+            match is_quick && self.reads.fetch_add(1, Ordering::Relaxed) >= QUICK_READS {
+                true => Err(EngineError::Interrupted),
+                false => self.handle.get(key, &self.options()),
+            }
+        };
+        match self.usage {
+            Usage::Bulk => read(),
+            Usage::Ordinary | Usage::Quick => self.handle.recent.get(key, self.version, read),
+        }
     }
 
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, reverse: bool) -> Scan<'_> {
         if is_empty_range(start, end) {
             return Box::new(std::iter::empty());
         }
+        if self.usage == Usage::Quick {
+            return Box::new(std::iter::once(Err(EngineError::Interrupted)));
+        }
         let mut options = self.options();
         // A snapshot stream reads everything once. It must not evict the blocks of requests, whose scans are narrow.
-        options.fill_cache(!self.is_bulk && is_narrow(start, end));
+        options.fill_cache(self.usage != Usage::Bulk && is_narrow(start, end));
         Box::new(Rows::new(&self.handle.db, options, start, end, reverse))
+    }
+
+    fn is_vacant(&self, first: &[u8], last: &[u8]) -> bool {
+        self.usage != Usage::Quick && self.handle.is_vacant(first, last, self.options())
     }
 }
 

@@ -51,7 +51,7 @@ use super::{
 };
 use crate::process::open_files::Files;
 use directory::Directory;
-use handle::{Handle, Pinned, Rows};
+use handle::{Handle, Pinned, Rows, Usage};
 use rewrite::Compactor;
 
 /// The most memtables: one is written to, the others are being flushed.
@@ -210,9 +210,8 @@ fn fill(
 impl Reader for RocksDb {
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
         let handle = self.handle();
-        handle
-            .recent
-            .get(key, || handle.get(key, &rdb::ReadOptions::default()))
+        let read = || handle.get(key, &rdb::ReadOptions::default());
+        handle.recent.get(key, handle.recent.version(), read)
     }
 
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, reverse: bool) -> Scan<'_> {
@@ -220,6 +219,11 @@ impl Reader for RocksDb {
             return Box::new(std::iter::empty());
         }
         Box::new(Rows::owned(self.handle(), start, end, reverse))
+    }
+
+    fn is_vacant(&self, first: &[u8], last: &[u8]) -> bool {
+        self.handle()
+            .is_vacant(first, last, rdb::ReadOptions::default())
     }
 }
 
@@ -244,11 +248,15 @@ impl Engine for RocksDb {
     }
 
     fn snapshot(&self) -> View {
-        Arc::new(Pinned::new(self.handle(), false))
+        Arc::new(Pinned::new(self.handle(), Usage::Ordinary))
     }
 
     fn bulk_snapshot(&self) -> View {
-        Arc::new(Pinned::new(self.handle(), true))
+        Arc::new(Pinned::new(self.handle(), Usage::Bulk))
+    }
+
+    fn quick_snapshot(&self) -> View {
+        Arc::new(Pinned::new(self.handle(), Usage::Quick))
     }
 
     fn persist(&self) -> Result<(), EngineError> {

@@ -6,17 +6,19 @@
 //! # Invariants
 //!
 //! - Readers see all of a write or nothing. Its records count only after it has ended; until then, RocksDB is asked.
-//! - A reader adds a record only if no write has been in progress since its lookup began.
+//! - A reader adds a record only if no write has been in progress since its lookup began, or its view was taken.
+//! - A record has not changed since its version. So it is also right for a view of a later version.
 
 use std::{
-    hash::{BuildHasher, RandomState},
+    hash::BuildHasher,
     sync::atomic::{AtomicU64, Ordering::SeqCst},
 };
 
+use foldhash::fast::RandomState;
 use lru::LruCache;
 use parking_lot::Mutex;
 
-use crate::engine::{EngineError, Slice, key::Key};
+use crate::engine::{EngineError, RawKey, Slice};
 
 /// The number of parts with separate locks.
 const SHARDS: usize = 16;
@@ -35,7 +37,7 @@ pub(super) struct Recent {
 }
 
 struct Shard {
-    records: LruCache<Key, Cached>,
+    records: LruCache<RawKey, Cached>,
     bytes: usize,
     max_bytes: usize,
 }
@@ -52,7 +54,7 @@ fn size(key: &[u8], value: Option<&Slice>) -> usize {
 
 impl Shard {
     /// Adds or replaces a record, and evicts others.
-    fn set(&mut self, key: Key, value: Option<Slice>, since: u64) {
+    fn set(&mut self, key: RawKey, value: Option<Slice>, since: u64) {
         let bytes = size(&key, value.as_ref());
         let old = match bytes <= MAX_RECORD_BYTES {
             true => {
@@ -62,13 +64,30 @@ impl Shard {
             false => self.records.pop_entry(&key),
         };
         self.forget(old);
+        self.evict();
+    }
+
+    /// Changes or removes a record, if it is here. That takes one lookup, and does not count as a use.
+    fn update(&mut self, key: &[u8], value: Option<&Slice>, since: u64) {
+        let bytes = size(key, value);
+        if value.is_none() || bytes > MAX_RECORD_BYTES {
+            let removed = self.records.pop_entry(key);
+            self.forget(removed);
+        } else if let Some(cached) = self.records.peek_mut(key) {
+            self.bytes = self.bytes + bytes - size(key, cached.value.as_ref());
+            (cached.value, cached.since) = (value.cloned(), since);
+            self.evict();
+        }
+    }
+
+    fn evict(&mut self) {
         while self.bytes > self.max_bytes {
             let oldest = self.records.pop_lru();
             self.forget(oldest);
         }
     }
 
-    fn forget(&mut self, removed: Option<(Key, Cached)>) {
+    fn forget(&mut self, removed: Option<(RawKey, Cached)>) {
         self.bytes -= removed.map_or(0, |(key, it)| size(&key, it.value.as_ref()));
     }
 }
@@ -84,7 +103,7 @@ impl Recent {
         };
         Self {
             shards: std::array::from_fn(shard),
-            hasher: RandomState::new(),
+            hasher: RandomState::default(),
             version: AtomicU64::new(0),
         }
     }
@@ -93,13 +112,19 @@ impl Recent {
         &self.shards[self.hasher.hash_one(key) as usize % SHARDS]
     }
 
+    /// Returns the version for a lookup or a view that begins after this call.
+    pub(super) fn version(&self) -> u64 {
+        self.version.load(SeqCst)
+    }
+
     /// Returns a value from here, or from `read`.
     pub(super) fn get(
         &self,
         key: &[u8],
+        version: u64,
         read: impl FnOnce() -> Result<Option<Slice>, EngineError>,
     ) -> Result<Option<Slice>, EngineError> {
-        let (shard, version) = (self.shard(key), self.version.load(SeqCst));
+        let shard = self.shard(key);
         if let Some(cached) = shard.lock().records.get(key)
             && cached.since <= version
         {
@@ -107,8 +132,8 @@ impl Recent {
         }
         let value = read()?;
         let mut shard = shard.lock();
-        if version % 2 == 0 && self.version.load(SeqCst) == version {
-            shard.set(Key::new(key), value.clone(), version);
+        if version.is_multiple_of(2) && self.version() == version {
+            shard.set(key.into(), value.clone(), version);
         }
         Ok(value)
     }
@@ -121,13 +146,7 @@ impl Recent {
     ) -> Result<(), EngineError> {
         let end = self.version.fetch_add(1, SeqCst) + 2;
         for (key, value) in changes {
-            let mut shard = self.shard(key).lock();
-            if value.is_none() {
-                let deleted = shard.records.pop_entry(key);
-                shard.forget(deleted);
-            } else if shard.records.contains(key) {
-                shard.set(Key::new(key), value.cloned(), end);
-            }
+            self.shard(key).lock().update(key, value, end);
         }
         write()?;
         self.version.store(end, SeqCst);
@@ -145,7 +164,9 @@ mod tests {
 
     /// Returns the value for a key that has `stored` in RocksDB.
     fn get(recent: &Recent, key: &[u8], stored: u8) -> Option<Slice> {
-        recent.get(key, || Ok(value(stored))).unwrap()
+        recent
+            .get(key, recent.version(), || Ok(value(stored)))
+            .unwrap()
     }
 
     fn put(recent: &Recent, key: &[u8], byte: u8, during: impl FnOnce()) {
@@ -176,12 +197,29 @@ mod tests {
             put(&recent, b"a", 2, || {});
             Ok(value(1))
         };
-        recent.get(b"a", overtaken).unwrap();
+        recent.get(b"a", recent.version(), overtaken).unwrap();
         put(&recent, b"b", 2, || drop(get(&recent, b"b", 1)));
         assert_eq!(
             [get(&recent, b"a", 2), get(&recent, b"b", 2)],
             [value(2), value(2)]
         );
+    }
+
+    #[test]
+    fn a_view_uses_only_records_that_are_no_newer() {
+        let recent = Recent::new(1 << 20);
+        get(&recent, b"same", 1);
+        get(&recent, b"changed", 1);
+        let view = recent.version();
+        put(&recent, b"changed", 2, || {});
+        put(&recent, b"unknown", 2, || {});
+        let in_view = |key: &[u8], stored| recent.get(key, view, || Ok(value(stored))).unwrap();
+        assert_eq!(in_view(b"same", 0), value(1));
+        for key in [b"changed", b"unknown"] {
+            assert_eq!(in_view(key, 1), value(1));
+            assert_eq!(get(&recent, key, 2), value(2));
+            assert_eq!(in_view(key, 1), value(1));
+        }
     }
 
     #[test]

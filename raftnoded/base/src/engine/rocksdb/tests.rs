@@ -19,7 +19,7 @@ fn records(pairs: &[(&str, &str)]) -> Vec<Result<Record, Aborted>> {
     let slice = |text: &str| Slice::from(text.as_bytes());
     pairs
         .iter()
-        .map(|(k, v)| Ok((slice(k), slice(v))))
+        .map(|(k, v)| Ok((k.as_bytes().into(), slice(v))))
         .collect()
 }
 
@@ -302,4 +302,16 @@ fn a_rewrite_waits_for_older_views_and_covers_all_tables() {
     drop(older);
     while rewrite.step().unwrap() != Rewritten::All {}
     assert_eq!((copies(), get(&engine, "m").as_deref()), (0, Some("new")));
+}
+
+#[test]
+fn a_probe_gives_up_at_many_tombstones() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksDb::open(dir.path()).unwrap();
+    let mut writes = Writes::default();
+    for key in 0..200_u8 {
+        writes.set([key], None);
+    }
+    engine.write(writes).unwrap();
+    assert!(engine.is_vacant(&[0], &[10]) && !engine.is_vacant(&[0], &[200]));
 }

@@ -101,6 +101,8 @@ pub struct Progress {
     /// The access revision of the state. While it changes, this is ahead of the state, so that nobody reads new
     /// data with old rights.
     pub access: AtomicU64,
+    /// The highest commit index that this member has sent to another one.
+    pub announced: AtomicU64,
     pub members: Mutex<AppliedMembers>,
     pub apply_durations: Durations,
 }
@@ -181,10 +183,12 @@ impl Machine {
         let mut responders = responders.into_iter();
         let is_large = entries.iter().any(|entry| size_of(entry) > LARGE_ENTRY);
         let decode = || {
-            entries
-                .into_iter()
-                .map(DecodedEntry::new)
-                .collect::<io::Result<VecDeque<_>>>()
+            // `collect` would copy each entry three more times.
+            let mut steps = VecDeque::with_capacity(entries.len());
+            for entry in entries {
+                steps.push_back(DecodedEntry::new(entry)?);
+            }
+            io::Result::Ok(steps)
         };
         let mut steps = match is_large {
             true => run_blocking(decode).await??,
@@ -297,7 +301,7 @@ impl DecodedEntry {
         let change = match entry.payload {
             EntryPayload::Blank => Change::Nothing,
             EntryPayload::Normal(proposal) => {
-                Change::Command(Proposal::decode(&proposal.0).map_err(|error| {
+                Change::Command(Proposal::decode_sharing(&proposal.0).map_err(|error| {
                     io::Error::new(
                         io::ErrorKind::InvalidData,
                         format!("log entry {}: {error}", id.index()),
@@ -360,7 +364,7 @@ fn apply_batch(
     let mut applier = Applier::new(bulk.as_deref().unwrap_or(engine)).map_err(io::Error::other)?;
     applier.limit_events(max_event_bytes);
     applier.interrupt_at(max_work);
-    let mut replies = Vec::new();
+    let mut replies = Vec::with_capacity(steps.len());
     let mut last = None;
     let mut members = None;
     for DecodedEntry { id, change } in &*steps {

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::{
-    engine::{EngineError, Slice},
+    engine::{EngineError, RawKey, Slice},
     state_machine::layout::{keys::Key, record},
 };
 
@@ -88,22 +88,22 @@ impl Record {
         !matches!(self.kind, CollectionKind::Set | CollectionKind::Hash)
     }
 
-    pub(super) fn place(&self, section: u8, rest: &[u8]) -> Slice {
+    pub(super) fn place(&self, section: u8, rest: &[u8]) -> RawKey {
         Key::Element(self.id, section, rest).encode()
     }
 
-    pub(super) fn named(&self, name: &[u8]) -> Slice {
+    pub(super) fn named(&self, name: &[u8]) -> RawKey {
         self.place(NAMED, &hash(name))
     }
 
     /// Returns the key of a rank in a list.
-    pub(super) fn ranked(&self, rank: u64) -> Slice {
+    pub(super) fn ranked(&self, rank: u64) -> RawKey {
         let position = (self.low as u64).wrapping_add(rank);
         self.place(ORDERED, &position.to_be_bytes())
     }
 
     /// Returns the ordered record of a member of a sorted set, or of an item.
-    pub(super) fn ordered(&self, element: &Element) -> Option<(Slice, bool)> {
+    pub(super) fn ordered(&self, element: &Element) -> Option<(RawKey, bool)> {
         if let Element::Item(id, _) = element {
             return Some((self.place(ORDERED, &u128::from(*id).to_be_bytes()), true));
         }

@@ -8,7 +8,7 @@ use common::{
 
 use super::{Meter, State, format, reader::Elements};
 use crate::{
-    engine::{Reader, Slice},
+    engine::{RawKey, Reader},
     limits::{MAX_PAGE, MAX_SCAN, PAGE_BYTES, SCAN_BYTES},
     state_machine::{StoreError, clock, commands::namespace},
 };
@@ -80,7 +80,7 @@ pub fn read_elements(
         if !token.starts_with(section) {
             return Err(Rejection::InvalidPage.into());
         }
-        start = start.max(Slice::from(&token[..]));
+        start = start.max(RawKey::from(&token[..]));
     }
     let limit = match u64::from(read.limit) {
         0 => MAX_PAGE as u64,

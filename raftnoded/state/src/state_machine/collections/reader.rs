@@ -13,7 +13,7 @@ use super::{
     format::{self, NAMED, ORDERED, Record},
 };
 use crate::{
-    engine::{self, Reader, Slice},
+    engine::{self, RawKey, Reader, Slice},
     state_machine::{
         StoreError,
         apply::Applier,
@@ -140,7 +140,7 @@ impl<'a> Elements<'a> {
     }
 
     /// Returns the records from one key to just before another.
-    pub(super) fn between(&self, start: Slice, end: Slice, from: End) -> Records<'a> {
+    pub(super) fn between(&self, start: RawKey, end: RawKey, from: End) -> Records<'a> {
         if self.len() == 0 {
             return Box::new(std::iter::empty());
         }
@@ -167,7 +167,7 @@ impl<'a> Elements<'a> {
     }
 
     /// Returns the keys around all ordered records.
-    pub(super) fn edges(&self) -> (Slice, Slice) {
+    pub(super) fn edges(&self) -> (RawKey, RawKey) {
         let record = &self.record;
         if record.kind == CollectionKind::List {
             return (record.ranked(0), record.ranked(record.length));
@@ -179,7 +179,7 @@ impl<'a> Elements<'a> {
     }
 
     /// Returns the first key whose [`edge`](format::edge) is higher.
-    fn above(&self, edge: u128) -> Slice {
+    fn above(&self, edge: u128) -> RawKey {
         match edge.checked_add(1) {
             Some(next) => self.record.place(ORDERED, &next.to_be_bytes()),
             None => self.record.place(ORDERED + 1, &[]),
@@ -215,7 +215,7 @@ impl<'a> Elements<'a> {
     }
 
     /// Returns the keys around the ordered records of a span. For names, they include more.
-    fn bounds(&self, span: &Span) -> (Slice, Slice) {
+    fn bounds(&self, span: &Span) -> (RawKey, RawKey) {
         let (record, (first, end)) = (&self.record, self.edges());
         let at = |rest: &[u8]| record.place(ORDERED, rest);
         // No score is the highest number.
@@ -245,8 +245,8 @@ impl<'a> Elements<'a> {
             ),
         };
         (
-            start.into_iter().fold(first, Slice::max),
-            stop.into_iter().fold(end, Slice::min),
+            start.into_iter().fold(first, RawKey::max),
+            stop.into_iter().fold(end, RawKey::min),
         )
     }
 

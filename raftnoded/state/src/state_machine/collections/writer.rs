@@ -14,7 +14,7 @@ use super::{
     reader::Elements,
 };
 use crate::{
-    engine::Slice,
+    engine::{RawKey, Slice},
     state_machine::{
         StoreError,
         apply::Applier,
@@ -166,13 +166,13 @@ impl<'a, 'b> Writer<'a, 'b> {
         }
     }
 
-    fn put(&mut self, place: Slice, stored: Slice) -> Result<(), StoreError> {
+    fn put(&mut self, place: RawKey, stored: Slice) -> Result<(), StoreError> {
         self.target.meter.write(place.len() + stored.len())?;
         self.applier.batch.put(place, stored);
         Ok(())
     }
 
-    fn delete(&mut self, place: Slice) -> Result<(), StoreError> {
+    fn delete(&mut self, place: RawKey) -> Result<(), StoreError> {
         self.target.meter.write(0)?;
         self.applier.batch.delete(place);
         Ok(())

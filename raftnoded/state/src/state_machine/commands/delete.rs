@@ -33,6 +33,10 @@ use crate::{
 /// the default history of watches.
 pub(crate) const MANY_KEYS: u64 = 200_000;
 
+/// What a record counts in a piece, without its bytes. It decides where a piece ends, so a change needs a new feature
+/// level.
+const RECORD_BYTES: usize = 32;
+
 pub(crate) fn delete(
     applier: &mut Applier<'_>,
     delete: &Delete,
@@ -71,7 +75,7 @@ pub(crate) fn delete(
         remove(applier, name, &mut space, key, &found)?;
     }
     if !doomed.is_empty() {
-        namespace::store(&mut applier.batch, name, &space);
+        applier.store_namespace(name, &space);
     }
     Ok(DeleteReply {
         deleted: doomed.len() as u64,
@@ -170,7 +174,7 @@ pub(crate) fn first_keys(
         deleted += u64::from(found.is_live(applier.clock));
         remove(applier, name, &mut space, key, &found)?;
     }
-    namespace::store(&mut applier.batch, name, &space);
+    applier.store_namespace(name, &space);
     Ok((deleted, (!is_last).then_some(last)))
 }
 
@@ -194,7 +198,7 @@ fn first_records(
     let mut bytes = 0;
     for found in scan(&applier.batch, range, false) {
         let (place, stored) = found?;
-        bytes += size_of::<Record>() + place.len() + stored.len();
+        bytes += RECORD_BYTES + place.len() + stored.len();
         records.push((place, stored));
         if bytes as u64 > PIECE_BYTES || records.len() >= limit {
             return Ok((records, false));
@@ -223,7 +227,7 @@ pub(crate) fn without_parts(
             parts::abandon(applier, &found)?;
         }
         unlink(applier, name, &mut space, key, &found)?;
-        namespace::store(&mut applier.batch, name, &space);
+        applier.store_namespace(name, &space);
     }
     Ok(())
 }
@@ -250,7 +254,7 @@ fn unlink(
     entry::subtract_usage(space, key, found)?;
     expiry::untrack(applier, space.id, key, found.head.life)?;
     let place = Key::Entry(space.id, key).encode();
-    applier.batch.delete(Slice::clone(&place));
+    applier.batch.delete(place.clone());
     let kind = match found.is_live(applier.clock) {
         true => EventKind::Delete,
         false => EventKind::Expire,

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use super::{access, delete, lease, namespace, parts};
 use crate::{
-    engine::{EngineError, Reader, Record, Scan, Slice},
+    engine::{EngineError, RawKey, Reader, Record, Scan},
     state_machine::{
         apply::Applier,
         clock,
@@ -178,7 +178,7 @@ pub(crate) fn untrack(
     }
 }
 
-fn place(id: NamespaceId, key: &[u8], life: Life) -> Option<Slice> {
+fn place(id: NamespaceId, key: &[u8], life: Life) -> Option<RawKey> {
     match life {
         Life::Forever => None,
         Life::Until(end) => Some(Key::Deadline(end, Due::Entry(id, key)).encode()),
@@ -255,7 +255,7 @@ fn remove(applier: &mut Applier<'_>, id: NamespaceId, key: &[u8]) -> Result<(), 
     match namespace::by_id(&applier.batch, id)? {
         Some((name, mut space)) => {
             delete::remove(applier, &name, &mut space, key, &found)?;
-            namespace::store(&mut applier.batch, &name, &space);
+            applier.store_namespace(&name, &space);
         }
         // Entries of a deleted namespace have no counts and no events.
         None => {

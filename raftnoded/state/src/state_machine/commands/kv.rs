@@ -10,7 +10,7 @@ use common::{
 
 use super::namespace;
 use crate::{
-    engine::{Engine, EngineError, Reader, Record},
+    engine::{Batch, Engine, EngineError, Reader, Record},
     limits::MAX_PAGE,
     state_machine::{
         KeyRange, StoreError, applied, clock,
@@ -19,7 +19,7 @@ use crate::{
             entry::Found,
             keys::{self, Key, NamespaceId},
         },
-        require_unlocked, respecting_locks, scan,
+        ordered, require_unlocked, respecting_locks, scan,
     },
 };
 
@@ -75,7 +75,11 @@ pub fn get_many(
 ) -> Result<Vec<Option<Entry>>, EngineError> {
     let clock = clock(reader)?;
     let keys = &keys[..keys.len().min(MAX_GET_KEYS)];
-    let mut entries = Vec::new();
+    let mut batch = Batch::new(reader);
+    let names = keys.iter().map(|get| Some((&*get.namespace, &*get.key)));
+    ordered::probe(&mut batch, names);
+    let reader = &batch;
+    let mut entries = Vec::with_capacity(keys.len().min(MAX_PAGE));
     let mut bytes = 0;
     let mut space: Option<(&str, Option<NamespaceId>)> = None;
     for get in keys {

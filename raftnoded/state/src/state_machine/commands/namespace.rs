@@ -14,7 +14,7 @@ use common::types::{
 
 use super::{expiry, parts};
 use crate::{
-    engine::{Batch, EngineError, Reader, Slice},
+    engine::{Batch, EngineError, RawKey, Reader},
     state_machine::{
         DEFAULT_NAMESPACE, KeyRange, StoreError,
         apply::Applier,
@@ -167,6 +167,30 @@ pub(crate) fn by_id(
     Ok(Some((name, record)))
 }
 
+impl Applier<'_> {
+    /// Like [`find`], but decodes the record once for consecutive writes to a namespace.
+    pub(crate) fn namespace(&mut self, name: &str) -> Result<Option<NamespaceRecord>, EngineError> {
+        if let Some((known, record)) = &self.decoded.namespace
+            && known == name
+        {
+            return Ok(Some(record.clone()));
+        }
+        let found = find(&self.batch, name)?;
+        self.decoded.namespace = found.clone().map(|record| (name.to_owned(), record));
+        Ok(found)
+    }
+
+    pub(crate) fn store_namespace(&mut self, name: &str, record: &NamespaceRecord) {
+        store(&mut self.batch, name, record);
+        if let Some((known, decoded)) = &mut self.decoded.namespace
+            && known == name
+        {
+            decoded.clone_from(record);
+        }
+    }
+}
+
+/// Writes a record to a batch that has no [`Applier`].
 pub(crate) fn store(batch: &mut Batch<'_>, name: &str, record: &NamespaceRecord) {
     batch.put(Key::Namespace(name).encode(), record::encode(record));
 }
@@ -214,7 +238,7 @@ pub(crate) fn create(
     }
     let space = draft(applier, create.settings)?;
     start(applier, name, &space);
-    store(&mut applier.batch, name, &space);
+    applier.store_namespace(name, &space);
     Ok(info(name, &space, Hidden::default(), &[]))
 }
 
@@ -228,7 +252,7 @@ pub(crate) fn set(
     set.max_bytes.apply(&mut settings.max_bytes);
     set.max_value_bytes.apply(&mut settings.max_value_bytes);
     set.default_ttl.apply(&mut settings.default_ttl);
-    store(&mut applier.batch, &set.name, &space);
+    applier.store_namespace(&set.name, &space);
     let hidden = quota::hidden(&applier.batch, space.id, applier.clock, usize::MAX)?;
     Ok(info(&set.name, &space, hidden, &applier.jobs))
 }
@@ -247,10 +271,11 @@ pub(crate) fn delete(
         return Err(Rejection::NamespaceNotEmpty { namespace, keys }.into());
     }
     applier.batch.delete(Key::Namespace(name).encode());
+    applier.decoded.namespace = None;
     applier.batch.delete(Key::Name(space.id).encode());
     hash::forget_setting(applier, name)?;
     erase::note(applier, name, None)?;
-    let nothing = Slice::from([]);
+    let nothing = RawKey::default();
     applier.emit(EventKind::NamespaceDeleted, name, nothing, None, None);
     applier.recorder.skip(space.id);
     if space.keys > 0 {
@@ -279,7 +304,7 @@ pub(crate) fn replace(
     applier.batch.delete(Key::Name(old.id).encode());
     store_dropped(&mut applier.batch, old.id, None);
     reserve_id(applier, name, &new);
-    store(&mut applier.batch, name, &new);
+    applier.store_namespace(name, &new);
     history::limits::restart(applier, old.id, new.id)?;
     applier.skip_events();
     Ok(old.keys.saturating_sub(hidden.keys))

@@ -97,7 +97,7 @@ pub(crate) fn store(
     life: Option<Life>,
 ) -> Result<PutReply, StoreError> {
     let (name, key) = (&put.namespace, &put.key);
-    let existing = namespace::find(&applier.batch, name)?;
+    let existing = applier.namespace(name)?;
     let namespace_created = existing.is_none();
     let mut space = match existing {
         Some(space) => space,
@@ -109,7 +109,7 @@ pub(crate) fn store(
     let usage = (space.keys, space.bytes);
     let place = Key::Entry(space.id, key);
     let encoded = place.encode();
-    let found = entry::find(applier, place)?;
+    let found = entry::find_at(applier, place, &encoded)?;
     let clock = applier.clock;
     let live = found.as_ref().filter(|found| found.is_live(clock));
     entry::check(put.condition, name, key, live)?;
@@ -156,17 +156,17 @@ pub(crate) fn store(
     {
         parts::abandon(applier, found)?;
     }
-    applier.put_value(Slice::clone(&encoded), Slice::clone(&stored));
+    applier.put_value(encoded.clone(), Slice::clone(&stored));
     if usage != (space.keys, space.bytes) {
         if space.bytes > usage.1 {
             applier.tally.add(quota::Share::of(put));
         }
-        namespace::store(&mut applier.batch, name, &space);
+        applier.store_namespace(name, &space);
     }
     let replaced = match found {
         Some(found) if found.is_live(clock) => Some(found.stored),
         Some(expired) => {
-            let place = Slice::clone(&encoded);
+            let place = encoded.clone();
             applier.record(space.id, EventKind::Expire, &place, Some(&expired.stored))?;
             applier.emit(EventKind::Expire, name, place, None, Some(expired.stored));
             None

@@ -3,7 +3,7 @@
 use common::{
     protocol::{
         Command, ExpiringWrite, Fault, Feature, Outcome, Run, RunReply, Step, StepResult,
-        StepsReply,
+        StepsReply, TypedPut,
     },
     types::{Rejection, Touch},
 };
@@ -19,6 +19,7 @@ use crate::{
         collections::{self, Meter, State},
         executor::{Mode, execute},
         layout::{entry, record::Life},
+        ordered,
     },
 };
 
@@ -26,6 +27,13 @@ use crate::{
 const MAX_KEPT: u64 = 4096;
 
 pub fn run(applier: &mut Applier<'_>, run: &Run) -> Result<RunReply, StoreError> {
+    let puts = run.steps.iter().map(|step| {
+        let (Step::Put(put) | Step::PutTyped(TypedPut { put, .. })) = step else {
+            return None;
+        };
+        Some((&*put.namespace, &*put.key))
+    });
+    ordered::probe(&mut applier.batch, puts);
     let mut joiner = Joiner::default();
     let is_whole = run.all_or_none && applier.has(Feature::NetEffects);
     let results = take_all(applier, run, |applier, steps, results| {

@@ -10,9 +10,15 @@ use crate::state_machine::{
     apply::Applier,
     executor::{Mode, execute},
     layout::{entry, record::EntryHead},
+    ordered,
 };
 
 pub fn run(applier: &mut Applier<'_>, txn: &Txn) -> Result<TxnReply, StoreError> {
+    let puts = txn.then.iter().map(|operation| match operation {
+        Operation::Put(put) => Some((&*put.namespace, &*put.key)),
+        Operation::Get(_) | Operation::Delete(_) | Operation::DeletePrefix(_) => None,
+    });
+    ordered::probe(&mut applier.batch, puts);
     let succeeded = all_hold(applier, &txn.compare)?;
     let operations = match succeeded {
         true => &txn.then,

@@ -19,7 +19,7 @@ use common::{protocol::Feature, types::Rejection};
 
 use super::apply::Applier;
 use crate::{
-    engine::{EngineError, Slice},
+    engine::{EngineError, RawKey, Slice},
     limits::{MAX_CHANGED, MAX_REPLY, MAX_WORK, RUN_WORK},
 };
 
@@ -37,7 +37,7 @@ pub(super) const INDEX_WORK: u64 = 128;
 pub(super) struct Spent {
     work: Cell<u64>,
     /// The latest size of each changed value, if the command can change more than it contains.
-    sizes: Option<BTreeMap<Slice, u64>>,
+    sizes: Option<BTreeMap<RawKey, u64>>,
     changed: u64,
 }
 
@@ -94,12 +94,12 @@ impl Applier<'_> {
     }
 
     /// Writes a record with data of a user, and counts it.
-    pub(super) fn put_value(&mut self, place: Slice, stored: Slice) {
+    pub(super) fn put_value(&mut self, place: RawKey, stored: Slice) {
         let (cost, size) = (&mut self.cost, stored.len() as u64);
         cost.work.set(cost.work() + size);
         if let Some(sizes) = &mut cost.sizes {
             cost.changed += size;
-            cost.changed -= sizes.insert(Slice::clone(&place), size).unwrap_or(0);
+            cost.changed -= sizes.insert(place.clone(), size).unwrap_or(0);
         }
         self.batch.put(place, stored);
     }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use common::protocol::Feature;
 
 use crate::{
-    engine::{EngineError, Reader, Slice},
+    engine::{EngineError, RawKey, Reader, Slice},
     state_machine::{
         layout::{
             entry::Found,
@@ -29,7 +29,7 @@ pub(crate) struct Filter {
     namespaces: BTreeSet<NamespaceId>,
     parts: BTreeSet<u64>,
     /// The next pieces of a blank reply.
-    pieces: BTreeMap<Slice, Slice>,
+    pieces: BTreeMap<RawKey, Slice>,
 }
 
 impl Filter {

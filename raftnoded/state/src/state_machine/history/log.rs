@@ -14,6 +14,7 @@ use std::ops::{ControlFlow, Range};
 
 use common::{
     Error,
+    transport::Appender,
     types::{EventKind, Moment},
 };
 use serde::{Deserialize, Serialize};
@@ -63,7 +64,7 @@ impl Head {
 
     /// Appends a change to the first record of a chunk.
     pub(super) fn append(&self, key: &[u8], changes: &mut Vec<u8>) {
-        *changes = postcard::to_extend(self, std::mem::take(changes))
+        postcard::serialize_with_flavor(self, Appender(changes))
             .expect("numbers always fit in a vector");
         changes.extend_from_slice(key);
     }

@@ -13,7 +13,7 @@ use super::{
     log::{self, CHUNK_OVERHEAD, Head},
 };
 use crate::{
-    engine::{Batch, EngineError, Slice},
+    engine::{Batch, EngineError, RawKey, Slice},
     limits::MAX_REVISION_BYTES,
     state_machine::{
         apply::Applier,
@@ -46,7 +46,7 @@ const DEFAULT_ROOM: u64 = 32 << 20;
 pub(super) struct Waiting {
     pub id: NamespaceId,
     kind: EventKind,
-    place: Slice,
+    place: RawKey,
     pub old: Option<Slice>,
 }
 
@@ -219,6 +219,11 @@ impl Open {
         head: Head,
     ) -> Result<(), EngineError> {
         let (id, before) = (change.id, self.history.bytes);
+        if self.replaced.capacity() == 0 {
+            // Growing would copy them several times.
+            self.replaced.reserve(CHUNK_BYTES + CHUNK_BYTES / 4);
+            self.changes.reserve(CHUNK_BYTES / 4);
+        }
         let span = (self.history.max_age / CHUNKS_PER_AGE).as_millis();
         let is_recent = |first: u64| u128::from(head.date.abs_diff(first)) <= span;
         if !self.history.open_ms.is_some_and(is_recent) {
@@ -291,7 +296,7 @@ impl Applier<'_> {
         &mut self,
         id: NamespaceId,
         kind: EventKind,
-        place: &Slice,
+        place: &RawKey,
         old: Option<&Slice>,
     ) -> Result<(), EngineError> {
         if !self.has(Feature::Histories) || self.recorder.open(&self.batch, id)?.is_none() {
@@ -301,7 +306,7 @@ impl Applier<'_> {
         let change = Waiting {
             id,
             kind,
-            place: Slice::clone(place),
+            place: place.clone(),
             old: old.cloned(),
         };
         if self.job_at(place).is_some() {

@@ -178,7 +178,16 @@ pub(crate) fn not_a_filter(namespace: &str, key: &Bytes) -> Rejection {
 
 /// Returns an entry, even if it has expired.
 pub fn find(applier: &Applier<'_>, key: Key<'_>) -> Result<Option<Found>, EngineError> {
-    let Some(stored) = applier.batch.get(&key.encode())? else {
+    find_at(applier, key, &key.encode())
+}
+
+/// The same, for a key that is already encoded.
+pub(crate) fn find_at(
+    applier: &Applier<'_>,
+    key: Key<'_>,
+    place: &[u8],
+) -> Result<Option<Found>, EngineError> {
+    let Some(stored) = applier.batch.get(place)? else {
         return Ok(None);
     };
     applier.charge(stored.len() as u64)?;

@@ -3,8 +3,8 @@
 //! RocksDB copies a record whole at each flush and compaction, and caches no large block. Records of 8 MiB
 //! took hundreds of MiB there.
 
-use super::keys::{self, Key};
-use crate::engine::{Batch, EngineError, Reader, Record, Slice};
+use super::keys::Key;
+use crate::engine::{Batch, EngineError, Reader, Record, Slice, join};
 
 /// The size of each piece except the last one, which is shorter and may be empty.
 const PIECE: usize = 256 << 10;
@@ -36,7 +36,7 @@ pub fn get(
         }
     }
     let pieces: Vec<&[u8]> = pieces.iter().map(AsRef::as_ref).collect();
-    Ok(Some(keys::join(&pieces)))
+    Ok(Some(join(&pieces)))
 }
 
 /// Deletes the pieces of `size` bytes.

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
 
 use crate::{
-    engine::{EngineError, Reader, Scan, Slice},
+    engine::{EngineError, Reader, Scan, Slice, join},
     limits::{MAX_KEPT_BY_ALL, MAX_KEPT_PER_USER, MIN_KEPT_PER_USER},
     state_machine::{
         apply::Applier,
@@ -166,7 +166,7 @@ pub(crate) fn store(applier: &mut Applier<'_>, id: u128, reply: &[u8]) -> Result
     if !is_full {
         let inside = if is_small { reply } else { &[] };
         let length = (inside.len() as u16).to_be_bytes();
-        let longer = keys::join(&[bucket, &id.to_be_bytes(), &length, inside]);
+        let longer = join(&[bucket, &id.to_be_bytes(), &length, inside]);
         size += (longer.len() - bucket.len()) as u64;
         applier.batch.put(place, longer);
     }
@@ -190,7 +190,7 @@ fn expired(reader: &dyn Reader, clock: u64) -> Result<Scan<'_>, EngineError> {
     let (mut start, end) = keys::recent_before(oldest);
     // An LSM tree would otherwise walk over its own tombstones.
     if let Some(last) = reader.get(&Key::RecentReclaimed.encode())? {
-        start = Bound::Excluded(last);
+        start = Bound::Excluded(last[..].into());
     }
     Ok(scan(reader, (start, end), false))
 }
@@ -207,8 +207,8 @@ pub(crate) fn reclaim(applier: &mut Applier<'_>, limit: usize) -> Result<(), Eng
         .take(limit)
         .map(|found| found.map(|(place, _)| place))
         .collect::<Result<Vec<_>, _>>()?;
-    if let Some(last) = doomed.last().cloned() {
-        applier.batch.put(Key::RecentReclaimed.encode(), last);
+    if let Some(last) = doomed.last() {
+        applier.batch.put(Key::RecentReclaimed.encode(), &last[..]);
     }
     for place in doomed {
         applier.batch.delete(place);

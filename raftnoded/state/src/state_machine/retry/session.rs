@@ -15,16 +15,20 @@
 //!   four writes to the engine instead of two.
 //! - The large replies in the sessions of a user take at most [`MAX_SESSION_BYTES`].
 
-use std::{iter, time::Duration};
+use std::{
+    collections::{BTreeMap, btree_map},
+    iter, mem,
+    time::Duration,
+};
 
 use common::{
     protocol::{Command, Feature},
     types::{Rejection, SESSION_WINDOW},
 };
 
-use super::{decode_reply, encode_reply, kept_reply};
+use super::{decode_reply, kept_reply};
 use crate::{
-    engine::{EngineError, Reader},
+    engine::{Batch, EngineError, Reader},
     limits::MAX_SESSION_BYTES,
     state_machine::{
         Reply,
@@ -79,11 +83,101 @@ impl<'a> SmallReplies<'a> {
                 Some((*end, reply))
             })
     }
+}
 
-    fn push(bytes: &mut Vec<u8>, seq: u64, reply: &[u8]) {
-        debug_assert!(reply.len() <= usize::from(u8::MAX));
-        bytes.extend([seq as u8, reply.len() as u8]);
-        bytes.extend_from_slice(reply);
+/// A session that the batch uses.
+struct Open {
+    record: SessionRecord,
+    /// See [`SmallReplies`].
+    small: Vec<u8>,
+    present: u64,
+    is_changed: bool,
+}
+
+impl Open {
+    fn small(&self) -> SmallReplies<'_> {
+        SmallReplies {
+            bytes: &self.small,
+            low: self.record.low,
+            present: self.present,
+        }
+    }
+
+    /// Moves the start of the window, and drops the small replies before it.
+    fn advance(&mut self, low: u64) {
+        let count = low - self.record.low;
+        if count == 0 {
+            return;
+        }
+        let count = u32::try_from(count).unwrap_or(u32::MAX);
+        let mut doomed = (self.present & !u64::MAX.unbounded_shl(count)).count_ones();
+        let (mut read, mut kept) = (0, 0);
+        // They are usually the first ones.
+        while doomed > 0
+            && let Some(&[low_byte, length]) = self.small.get(read..read + 2)
+        {
+            let reply = read..read + 2 + usize::from(length);
+            read = reply.end;
+            if u32::from(low_byte.wrapping_sub(self.record.low as u8)) < count {
+                doomed -= 1;
+            } else {
+                self.small.copy_within(reply.clone(), kept);
+                kept += reply.len();
+            }
+        }
+        self.small.drain(kept..read);
+        for numbers in [&mut self.record.saved, &mut self.present] {
+            *numbers = numbers.unbounded_shr(count);
+        }
+        self.record.low = low;
+    }
+
+    /// Notes that a number has a reply, and keeps that if it is small.
+    fn save(&mut self, seq: u64, small: Option<&[u8]>) {
+        let bit = 1 << seq.wrapping_sub(self.record.low);
+        self.record.saved |= bit;
+        if let Some(reply) = small {
+            self.present |= bit;
+            self.small.extend([seq as u8, reply.len() as u8]);
+            self.small.extend_from_slice(reply);
+        }
+    }
+}
+
+/// The sessions of a batch. Each is decoded and written once, however many commands it has.
+///
+/// A session changes only after its command has run, so no rollback concerns it.
+#[derive(Default)]
+pub(crate) struct Sessions(BTreeMap<u64, Open>);
+
+impl Sessions {
+    fn open(&mut self, batch: &Batch<'_>, id: u64) -> Result<Option<&mut Open>, EngineError> {
+        let new = match self.0.entry(id) {
+            btree_map::Entry::Occupied(known) => return Ok(Some(known.into_mut())),
+            btree_map::Entry::Vacant(new) => new,
+        };
+        let Some(stored) = batch.get(&Key::Session(id).encode())? else {
+            return Ok(None);
+        };
+        let (record, small) = decode(id, &stored)?;
+        let mut bytes = Vec::with_capacity(small.bytes.len() + 2 + SMALL_REPLY);
+        bytes.extend_from_slice(small.bytes);
+        Ok(Some(new.insert(Open {
+            record,
+            small: bytes,
+            present: small.present,
+            is_changed: false,
+        })))
+    }
+
+    /// Writes all sessions to the batch, so that they can be read or changed there. No savepoint may be set.
+    pub(crate) fn flush(&mut self, batch: &mut Batch<'_>) {
+        debug_assert!(!batch.has_savepoint());
+        for (id, open) in mem::take(&mut self.0) {
+            if open.is_changed {
+                store(batch, id, &open.record, &open.small);
+            }
+        }
     }
 }
 
@@ -125,25 +219,27 @@ pub(crate) fn open(applier: &mut Applier<'_>, ttl: Duration) -> u64 {
     };
     let due = Key::Deadline(session.due, Due::Session(id)).encode();
     applier.batch.put(due, &[][..]);
-    store(applier, id, &session, &[]);
+    store(&mut applier.batch, id, &session, &[]);
     id
 }
 
-fn store(applier: &mut Applier<'_>, id: u64, session: &SessionRecord, small: &[u8]) {
+fn store(batch: &mut Batch<'_>, id: u64, session: &SessionRecord, small: &[u8]) {
     let stored = record::encode_with_tail(session, small);
-    applier.batch.put(Key::Session(id).encode(), stored);
+    batch.put(Key::Session(id).encode(), stored);
 }
 
 /// Returns the size of the large replies in the sessions of a user. It is 0 at level 0.
-fn session_bytes(applier: &Applier<'_>, user: u64) -> Result<u64, EngineError> {
-    let key = Key::SessionBytes(user);
-    match applier.batch.get(&key.encode())? {
-        Some(stored) => record::decode(key, &stored),
-        None => Ok(0),
-    }
+fn session_bytes(applier: &mut Applier<'_>, user: u64) -> Result<u64, EngineError> {
+    let bytes = match applier.decoded.session_bytes {
+        Some((known, bytes)) if known == user => bytes,
+        _ => record::find(&applier.batch, Key::SessionBytes(user))?.unwrap_or(0),
+    };
+    applier.decoded.session_bytes = Some((user, bytes));
+    Ok(bytes)
 }
 
 fn set_session_bytes(applier: &mut Applier<'_>, user: u64, bytes: u64) {
+    applier.decoded.session_bytes = Some((user, bytes));
     let place = Key::SessionBytes(user).encode();
     match bytes {
         0 => applier.batch.delete(place),
@@ -151,18 +247,19 @@ fn set_session_bytes(applier: &mut Applier<'_>, user: u64, bytes: u64) {
     }
 }
 
-/// Removes the records of the replies to the first `count` numbers of the window. Returns the new [`session_bytes`].
+/// Removes the records of the replies to the first `count` numbers of the window, except for the `small` ones.
+/// Returns the new [`session_bytes`].
 fn remove_replies(
     applier: &mut Applier<'_>,
     id: u64,
     session: &SessionRecord,
-    small: SmallReplies<'_>,
+    small: u64,
     count: u64,
 ) -> Result<u64, EngineError> {
     let before = session_bytes(applier, session.owner)?;
     let mut bytes = before;
     for ahead in 0..count.min(SESSION_WINDOW) {
-        if session.saved & !small.present & 1 << ahead != 0 {
+        if session.saved & !small & 1 << ahead != 0 {
             let seq = session.low.wrapping_add(ahead);
             let key = Key::LargeReply(id, seq);
             if bytes > 0
@@ -196,11 +293,11 @@ pub(crate) fn expire(applier: &mut Applier<'_>, id: u64) -> Result<(), EngineErr
     applier.batch.delete(due(session.due));
     session.due = expiry::after(session.used, session.ttl);
     if session.due <= applier.clock {
-        remove_replies(applier, id, &session, small, SESSION_WINDOW)?;
+        remove_replies(applier, id, &session, small.present, SESSION_WINDOW)?;
         applier.batch.delete(key.encode());
     } else {
         applier.batch.put(due(session.due), &[][..]);
-        store(applier, id, &session, small.bytes);
+        store(&mut applier.batch, id, &session, small.bytes);
     }
     Ok(())
 }
@@ -213,15 +310,14 @@ pub fn apply(
     fingerprint: u64,
     command: &Command,
 ) -> Result<Reply, EngineError> {
-    let key = Key::Session(id);
-    let expired = Ok(Err(Rejection::SessionExpired { session: id }.into()));
-    let Some(stored) = applier.batch.get(&key.encode())? else {
-        return expired;
+    let expired = || Ok(Err(Rejection::SessionExpired { session: id }.into()));
+    let Some(open) = applier.sessions.open(&applier.batch, id)? else {
+        return expired();
     };
-    let (mut session, small) = decode(id, &stored)?;
+    let (session, small) = (open.record, open.present);
     let has_expired = expiry::after(session.used, session.ttl) <= applier.clock;
     if has_expired || session.owner != applier.author.user {
-        return expired;
+        return expired();
     }
     let low = session.low.max(first_unacked);
     if seq.wrapping_sub(low) >= SESSION_WINDOW {
@@ -229,8 +325,9 @@ pub fn apply(
     }
     let key = Key::Reply(id, seq);
     if is_saved(&session, seq) {
-        if let Some((_, saved)) = small.iter().find(|(other, _)| *other == seq) {
-            return decode_reply(applier, key, saved, fingerprint, command);
+        let found = open.small().iter().find(|(other, _)| *other == seq);
+        if let Some(saved) = found.map(|(_, saved)| saved.to_vec()) {
+            return decode_reply(applier, key, &saved, fingerprint, command);
         }
         let saved = match applier.batch.get(&key.encode())? {
             None => pieces::get(&applier.batch, |piece| Key::ReplyPiece(id, seq, piece))?,
@@ -239,41 +336,40 @@ pub fn apply(
         let saved = saved.ok_or_else(|| record::corrupt(key, "it is missing"))?;
         return decode_reply(applier, key, &saved, fingerprint, command);
     }
-    let acknowledged = low - session.low;
-    let bytes = remove_replies(applier, id, &session, small, acknowledged)?;
-    let mut kept = Vec::with_capacity(small.bytes.len() + 2 + SMALL_REPLY);
-    let is_unacked = |seq: u64| seq.wrapping_sub(session.low) >= acknowledged;
-    for (seq, saved) in small.iter().filter(|(seq, _)| is_unacked(*seq)) {
-        SmallReplies::push(&mut kept, seq, saved);
-    }
-    let shift = u32::try_from(acknowledged).unwrap_or(u32::MAX);
-    session.saved = session.saved.checked_shr(shift).unwrap_or(0);
-    session.low = low;
-    session.used = applier.clock;
-    let reply = match bytes < MAX_SESSION_BYTES || command.only_reads() {
-        true => Some(applier.execute(command)?),
-        false => execute_if_small(applier, fingerprint, command)?,
+    let bytes = remove_replies(applier, id, &session, small, low - session.low)?;
+    let (reply, is_applied) = match bytes < MAX_SESSION_BYTES || command.only_reads() {
+        true => (applier.execute(command)?, true),
+        false => match execute_if_small(applier, fingerprint, command)? {
+            Some(reply) => (reply, true),
+            None => (Err(Rejection::SessionRequired.into()), false),
+        },
     };
     let is_compact = applier.has(Feature::CompactReplies);
-    if let Some(reply) = &reply
-        && (!is_compact || !command.only_reads())
-    {
-        let saved = encode_reply(fingerprint, command, reply);
-        if is_compact && saved.len() <= SMALL_REPLY {
-            SmallReplies::push(&mut kept, seq, &saved);
-        } else if is_compact && saved.len() > LARGE_REPLY {
-            let (batch, size) = (&mut applier.batch, saved.len() as u64);
-            batch.put(Key::LargeReply(id, seq).encode(), record::encode(&size));
-            pieces::put(batch, |piece| Key::ReplyPiece(id, seq, piece), &saved);
-            set_session_bytes(applier, session.owner, bytes + size);
-        } else {
-            applier.batch.put(key.encode(), saved);
+    let is_kept = is_applied && (!is_compact || !command.only_reads());
+    let (mut buffer, mut small) = ([0; SMALL_REPLY], None);
+    if is_kept {
+        let kept = kept_reply(fingerprint, command, &reply);
+        small = record::encode_into(&kept, &mut buffer).filter(|_| is_compact);
+        if small.is_none() {
+            let saved = record::encode(&kept);
+            if is_compact && saved.len() > LARGE_REPLY {
+                let (batch, size) = (&mut applier.batch, saved.len() as u64);
+                batch.put(Key::LargeReply(id, seq).encode(), record::encode(&size));
+                pieces::put(batch, |piece| Key::ReplyPiece(id, seq, piece), &saved);
+                set_session_bytes(applier, session.owner, bytes + size);
+            } else {
+                applier.batch.put(key.encode(), saved);
+            }
         }
-        session.saved |= 1 << seq.wrapping_sub(low);
-        debug_assert!(is_saved(&session, seq));
     }
-    store(applier, id, &session, &kept);
-    Ok(reply.unwrap_or_else(|| Err(Rejection::SessionRequired.into())))
+    let open = applier.sessions.open(&applier.batch, id)?;
+    let open = open.ok_or_else(|| record::corrupt(Key::Session(id), "it is missing"))?;
+    open.advance(low);
+    (open.record.used, open.is_changed) = (applier.clock, true);
+    if is_kept {
+        open.save(seq, small);
+    }
+    Ok(reply)
 }
 
 pub(super) fn is_saved(session: &SessionRecord, seq: u64) -> bool {

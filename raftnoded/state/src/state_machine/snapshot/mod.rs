@@ -157,7 +157,8 @@ fn fill(
         .into_iter()
         .map(Ok)
         .chain((&mut reader).map(|record| {
-            record.map(&change).map_err(|error| {
+            let record = record.map(|(key, value)| change((key[..].into(), value)));
+            record.map_err(|error| {
                 invalid = Some(error);
                 Aborted
             })
@@ -202,7 +203,8 @@ pub fn copy_as(
     let (mut encoder, first) = SnapshotEncoder::new(header).map_err(format)?;
     output.write_all(&first)?;
     for record in &mut reader {
-        let (key, value) = for_new_cluster(record.map_err(format)?, header, date);
+        let (key, value) = record.map_err(format)?;
+        let (key, value) = for_new_cluster((key[..].into(), value), header, date);
         if let Some(block) = encoder.push(&key, &value).map_err(format)? {
             output.write_all(&block)?;
         }

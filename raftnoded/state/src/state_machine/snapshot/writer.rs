@@ -8,7 +8,7 @@ use super::{
     super::{erase::backup::Filter, history, layout::keys, scan},
     SnapshotError, header_of,
 };
-use crate::engine::{Slice, View};
+use crate::engine::{RawKey, View};
 
 /// Encodes a view as a snapshot stream. It works only as fast as the receiver reads, and needs the
 /// memory of one block.
@@ -24,7 +24,7 @@ pub struct SnapshotWriter {
 enum Next {
     Header,
     /// The block after this key.
-    Block(SnapshotEncoder, Option<Slice>),
+    Block(SnapshotEncoder, Option<RawKey>),
     Trailer(Vec<u8>),
     Nothing,
 }
@@ -73,7 +73,7 @@ impl SnapshotWriter {
     fn block(
         &mut self,
         mut encoder: SnapshotEncoder,
-        after: Option<Slice>,
+        after: Option<RawKey>,
     ) -> Result<Vec<u8>, SnapshotError> {
         let (mut start, end) = keys::data();
         if let Some(after) = after {

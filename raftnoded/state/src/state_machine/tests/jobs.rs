@@ -437,3 +437,17 @@ fn the_undo_of_a_key_reverts_one_change_and_keeps_a_renamed_list() {
     assert_eq!(color.unwrap().value, "green");
     assert_eq!(collections::elements(&store, "new").len(), 1);
 }
+
+/// Members of all releases must end a piece at the same key.
+#[test]
+fn a_piece_of_a_delete_ends_at_a_fixed_size() {
+    let mut store = Store::new(TestEngine::memory());
+    store.apply(&[raise(2)]);
+    // Each record has 10 bytes of key and 1,004 of entry, and counts 1,046.
+    let puts = (0..KEYS).map(|it| Step::Put(Put::new(SPACE, format!("k{it:04}"), vec![0; 1000])));
+    store.submit(pipeline(puts)).unwrap();
+    let job = store.start_job(delete_prefix("k"));
+    store.step_job(job, 1000);
+    let space = crate::state_machine::commands::namespace::find(&**store.engine(), SPACE);
+    assert_eq!(KEYS - space.unwrap().unwrap().keys, 502);
+}

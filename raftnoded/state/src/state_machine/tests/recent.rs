@@ -5,7 +5,10 @@ use std::ops::Bound;
 use proptest::{collection::vec, prelude::*};
 
 use super::*;
-use crate::state_machine::layout::keys::{Key, Slot};
+use crate::{
+    engine::{Record, join},
+    state_machine::layout::keys::{Key, Slot},
+};
 
 const MINUTE: u64 = 60_000;
 
@@ -45,11 +48,11 @@ fn send(store: &mut Store, request: &Request) -> Reply {
     store.run(std::slice::from_ref(request)).remove(0)
 }
 
-fn records(store: &Store) -> Vec<(Slice, Slice)> {
+fn records(store: &Store) -> Vec<Record> {
     let all = store
         .engine()
         .scan(Bound::Unbounded, Bound::Unbounded, false);
-    let is_recent = |(key, _): &(Slice, Slice)| matches!(Key::decode(key), Ok(Key::Recent(..)));
+    let is_recent = |(key, _): &Record| matches!(Key::decode(key), Ok(Key::Recent(..)));
     all.map(Result::unwrap).filter(is_recent).collect()
 }
 
@@ -102,13 +105,13 @@ fn ids_in_one_bucket_are_all_kept() {
     let mut store = upgraded(TestEngine::memory());
     // Another reply of 4 KiB fills the bucket of the id.
     send(&mut store, &once(0, 0, 1, increment())).unwrap();
-    let is_bucket = |key: &Slice| matches!(Key::decode(key), Ok(Key::Recent(.., Slot::Bucket(_))));
+    let is_bucket = |key: &[u8]| matches!(Key::decode(key), Ok(Key::Recent(.., Slot::Bucket(_))));
     let (bucket, _) = records(&store)
         .into_iter()
         .find(|it| is_bucket(&it.0))
         .unwrap();
     let mut writes = Writes::default();
-    writes.set(bucket, Some(keys::join(&[&[9; 16], &[16, 0], &[0; 4096]])));
+    writes.set(bucket, Some(join(&[&[9; 16], &[16, 0], &[0; 4096]])));
     store.engine().write(writes).unwrap();
 
     let request = once(0, 0, 1, increment());

@@ -4,7 +4,7 @@ use std::io::{self, Read};
 use std::ops::Bound;
 
 use super::*;
-use crate::engine::Scan;
+use crate::engine::{RawKey, Scan};
 
 /// Creates a store whose snapshot has several blocks, one of them with a very large value.
 fn large(mut store: Store) -> Store {
@@ -368,7 +368,7 @@ fn the_format_is_fixed() {
 }
 
 /// A reader with invalid records, to write streams with correct checksums.
-struct Forged(Vec<(Slice, Slice)>);
+struct Forged(Vec<(RawKey, Slice)>);
 
 impl Reader for Forged {
     fn get(&self, _: &[u8]) -> Result<Option<Slice>, EngineError> {
@@ -383,7 +383,7 @@ impl Reader for Forged {
 #[test]
 fn records_that_no_engine_holds_are_refused() {
     let (a, b) = (keys::Key::Entry(1, b"a"), keys::Key::Entry(1, b"b"));
-    let cases: [(&str, Vec<Slice>, &str); 5] = [
+    let cases: [(&str, Vec<RawKey>, &str); 5] = [
         ("descending", vec![b.encode(), a.encode()], "not in order"),
         ("twice", vec![a.encode(), a.encode()], "not in order"),
         (
@@ -393,12 +393,12 @@ fn records_that_no_engine_holds_are_refused() {
         ),
         (
             "unknown tag",
-            vec![Slice::from([0x7f, 1])],
+            vec![RawKey::from([0x7f, 1])],
             "not belong to the layout",
         ),
         (
             "empty key",
-            vec![Slice::from([])],
+            vec![RawKey::default()],
             "not belong to the layout",
         ),
     ];

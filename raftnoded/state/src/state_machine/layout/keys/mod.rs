@@ -62,10 +62,10 @@
 //! The encoding preserves the order: `a < b` exactly if `a.encode() < b.encode()`. Numbers are
 //! big-endian, and a part of variable length comes last.
 
-use std::{iter, ops::Bound, sync::Arc};
+use std::ops::Bound;
 
 use crate::{
-    engine::{EngineError, Slice},
+    engine::{EngineError, RawKey},
     state_machine::KeyRange,
 };
 
@@ -268,45 +268,50 @@ impl<'a> Key<'a> {
     pub const ELEMENT_PREFIX: usize = 10;
 
     /// Encodes the key.
-    pub fn encode(&self) -> Slice {
+    #[inline]
+    pub fn encode(&self) -> RawKey {
         match *self {
-            Key::Applied => Slice::from([META, APPLIED]),
-            Key::Membership => Slice::from([META, MEMBERSHIP]),
-            Key::Layout => Slice::from([META, LAYOUT]),
-            Key::NextNamespaceId => Slice::from([META, NEXT_NAMESPACE_ID]),
-            Key::Clock => Slice::from([META, CLOCK]),
-            Key::Swept => Slice::from([META, SWEPT]),
-            Key::Outcomes => Slice::from([META, OUTCOMES]),
-            Key::NextPartsId => Slice::from([META, NEXT_PARTS_ID]),
-            Key::Access => Slice::from([META, ACCESS]),
-            Key::Level => Slice::from([META, LEVEL]),
-            Key::RecentReclaimed => Slice::from([META, RECENT_RECLAIMED]),
-            Key::ScriptBytes => Slice::from([META, SCRIPT_BYTES]),
-            Key::Epoch => Slice::from([META, EPOCH]),
-            Key::SweptDates => Slice::from([META, SWEPT_DATES]),
-            Key::Jumps => Slice::from([META, JUMPS]),
-            Key::Erasure => Slice::from([META, ERASURE]),
-            Key::Erased(hash) => join(&[&[ERASED], &hash.to_be_bytes()]),
-            Key::Jobs => Slice::from([META, JOBS]),
-            Key::JobOutcome(job) => join(&[&[JOB_OUTCOME], &job.to_be_bytes()]),
+            Key::Applied => RawKey::from([META, APPLIED]),
+            Key::Membership => RawKey::from([META, MEMBERSHIP]),
+            Key::Layout => RawKey::from([META, LAYOUT]),
+            Key::NextNamespaceId => RawKey::from([META, NEXT_NAMESPACE_ID]),
+            Key::Clock => RawKey::from([META, CLOCK]),
+            Key::Swept => RawKey::from([META, SWEPT]),
+            Key::Outcomes => RawKey::from([META, OUTCOMES]),
+            Key::NextPartsId => RawKey::from([META, NEXT_PARTS_ID]),
+            Key::Access => RawKey::from([META, ACCESS]),
+            Key::Level => RawKey::from([META, LEVEL]),
+            Key::RecentReclaimed => RawKey::from([META, RECENT_RECLAIMED]),
+            Key::ScriptBytes => RawKey::from([META, SCRIPT_BYTES]),
+            Key::Epoch => RawKey::from([META, EPOCH]),
+            Key::SweptDates => RawKey::from([META, SWEPT_DATES]),
+            Key::Jumps => RawKey::from([META, JUMPS]),
+            Key::Erasure => RawKey::from([META, ERASURE]),
+            Key::Erased(hash) => RawKey::join(&[&[ERASED], &hash.to_be_bytes()]),
+            Key::Jobs => RawKey::from([META, JOBS]),
+            Key::JobOutcome(job) => RawKey::join(&[&[JOB_OUTCOME], &job.to_be_bytes()]),
             Key::JobPiece(job, piece) => {
-                join(&[&[JOB_PIECE], &job.to_be_bytes(), &piece.to_be_bytes()])
+                RawKey::join(&[&[JOB_PIECE], &job.to_be_bytes(), &piece.to_be_bytes()])
             }
-            Key::LargeHashes(name) => join(&[&[LARGE_HASHES], name.as_bytes()]),
+            Key::LargeHashes(name) => RawKey::join(&[&[LARGE_HASHES], name.as_bytes()]),
             Key::Element(id, section, rest) => {
-                join(&[&[ELEMENT], &id.to_be_bytes(), &[section], rest])
+                RawKey::join(&[&[ELEMENT], &id.to_be_bytes(), &[section], rest])
             }
-            Key::Script(id) => join(&[&[SCRIPT], &id]),
-            Key::Namespace(name) => join(&[&[NAMESPACE], name.as_bytes()]),
-            Key::Dropped(id) => Slice::from(numbered(DROPPED, id)),
-            Key::Name(id) => Slice::from(numbered(NAME, id)),
-            Key::DroppedParts(id) => join(&[&[DROPPED_PARTS], &id.to_be_bytes()]),
-            Key::History(id) => Slice::from(numbered(HISTORY, id)),
-            Key::Changes(id, chunk) => join(&[&numbered(CHANGES, id), &chunk.to_be_bytes()]),
-            Key::Replaced(id, chunk) => join(&[&numbered(REPLACED, id), &chunk.to_be_bytes()]),
-            Key::Entry(id, key) => join(&[&numbered(ENTRY, id), key]),
+            Key::Script(id) => RawKey::join(&[&[SCRIPT], &id]),
+            Key::Namespace(name) => RawKey::join(&[&[NAMESPACE], name.as_bytes()]),
+            Key::Dropped(id) => RawKey::from(numbered(DROPPED, id)),
+            Key::Name(id) => RawKey::from(numbered(NAME, id)),
+            Key::DroppedParts(id) => RawKey::join(&[&[DROPPED_PARTS], &id.to_be_bytes()]),
+            Key::History(id) => RawKey::from(numbered(HISTORY, id)),
+            Key::Changes(id, chunk) => {
+                RawKey::join(&[&numbered(CHANGES, id), &chunk.to_be_bytes()])
+            }
+            Key::Replaced(id, chunk) => {
+                RawKey::join(&[&numbered(REPLACED, id), &chunk.to_be_bytes()])
+            }
+            Key::Entry(id, key) => RawKey::join(&[&numbered(ENTRY, id), key]),
             Key::Block(id, layer, block) => {
-                join(&[&[BLOCK], &id.to_be_bytes(), &[layer], &block.to_be_bytes()])
+                RawKey::join(&[&[BLOCK], &id.to_be_bytes(), &[layer], &block.to_be_bytes()])
             }
             Key::Deadline(at, due) => {
                 let at = at.to_be_bytes();
@@ -316,20 +321,20 @@ impl<'a> Key<'a> {
                     Due::Session(id) => (DEADLINE_SESSION, &id.to_be_bytes()[..], &[][..]),
                     Due::Token(id) => (DEADLINE_TOKEN, &id.to_be_bytes()[..], &[][..]),
                 };
-                join(&[&[DEADLINE], &at, &[kind], id, key])
+                RawKey::join(&[&[DEADLINE], &at, &[kind], id, key])
             }
             Key::Date(date, id, key) => {
-                join(&[&[DATE], &date.to_be_bytes(), &id.to_be_bytes(), key])
+                RawKey::join(&[&[DATE], &date.to_be_bytes(), &id.to_be_bytes(), key])
             }
-            Key::Lease(id) => join(&[&[LEASE], &id.to_be_bytes()]),
+            Key::Lease(id) => RawKey::join(&[&[LEASE], &id.to_be_bytes()]),
             Key::Leased(lease, id, key) => {
-                join(&[&[LEASED], &lease.to_be_bytes(), &id.to_be_bytes(), key])
+                RawKey::join(&[&[LEASED], &lease.to_be_bytes(), &id.to_be_bytes(), key])
             }
-            Key::Session(id) => join(&[&[SESSION], &id.to_be_bytes()]),
-            Key::Reply(id, seq) => join(&[&[REPLY], &id.to_be_bytes(), &seq.to_be_bytes()]),
-            Key::Outcome(id) => join(&[&[OUTCOME], &id.to_be_bytes()]),
+            Key::Session(id) => RawKey::join(&[&[SESSION], &id.to_be_bytes()]),
+            Key::Reply(id, seq) => RawKey::join(&[&[REPLY], &id.to_be_bytes(), &seq.to_be_bytes()]),
+            Key::Outcome(id) => RawKey::join(&[&[OUTCOME], &id.to_be_bytes()]),
             Key::OutcomeEnd(at, id) => {
-                join(&[&[OUTCOME_END], &at.to_be_bytes(), &id.to_be_bytes()])
+                RawKey::join(&[&[OUTCOME_END], &at.to_be_bytes(), &id.to_be_bytes()])
             }
             Key::Recent(minute, user, slot) => {
                 let (kind, id, piece) = match slot {
@@ -340,20 +345,20 @@ impl<'a> Key<'a> {
                     }
                 };
                 let (minute, user) = (minute.to_be_bytes(), user.to_be_bytes());
-                join(&[&[RECENT], &minute, &user, &[kind], id, piece])
+                RawKey::join(&[&[RECENT], &minute, &user, &[kind], id, piece])
             }
-            Key::SessionBytes(user) => join(&[&[SESSION_BYTES], &user.to_be_bytes()]),
+            Key::SessionBytes(user) => RawKey::join(&[&[SESSION_BYTES], &user.to_be_bytes()]),
             Key::LargeReply(id, seq) => {
-                join(&[&[LARGE_REPLY], &id.to_be_bytes(), &seq.to_be_bytes()])
+                RawKey::join(&[&[LARGE_REPLY], &id.to_be_bytes(), &seq.to_be_bytes()])
             }
             Key::ReplyPiece(id, seq, piece) => {
                 let (id, seq) = (id.to_be_bytes(), seq.to_be_bytes());
-                join(&[&[REPLY_PIECE], &id, &seq, &piece.to_be_bytes()])
+                RawKey::join(&[&[REPLY_PIECE], &id, &seq, &piece.to_be_bytes()])
             }
-            Key::Schedule(name) => join(&[&[SCHEDULE], name.as_bytes()]),
-            Key::User(name) => join(&[&[USER], name.as_bytes()]),
-            Key::Role(name) => join(&[&[ROLE], name.as_bytes()]),
-            Key::Token(id) => join(&[&[TOKEN], &id.to_be_bytes()]),
+            Key::Schedule(name) => RawKey::join(&[&[SCHEDULE], name.as_bytes()]),
+            Key::User(name) => RawKey::join(&[&[USER], name.as_bytes()]),
+            Key::Role(name) => RawKey::join(&[&[ROLE], name.as_bytes()]),
+            Key::Token(id) => RawKey::join(&[&[TOKEN], &id.to_be_bytes()]),
         }
     }
 
@@ -566,7 +571,7 @@ impl std::fmt::Display for Key<'_> {
 }
 
 /// Bounds of a range of engine keys.
-pub type Range = (Bound<Slice>, Bound<Slice>);
+pub type Range = (Bound<RawKey>, Bound<RawKey>);
 
 /// Returns the range of all namespaces.
 pub fn namespaces() -> Range {
@@ -603,8 +608,8 @@ pub fn changes(id: NamespaceId, chunks: std::ops::Range<u64>) -> Range {
 }
 
 /// Returns the first key after the chunks of all histories, if `key` is one of them.
-pub fn after_chunks(key: &[u8]) -> Option<Slice> {
-    matches!(key, [CHANGES | REPLACED, ..]).then(|| Slice::from([REPLACED + 1]))
+pub fn after_chunks(key: &[u8]) -> Option<RawKey> {
+    matches!(key, [CHANGES | REPLACED, ..]).then(|| RawKey::from([REPLACED + 1]))
 }
 
 /// Returns the range of the blocks of a Bloom filter after a layer and block.
@@ -655,7 +660,7 @@ pub fn entries(id: NamespaceId, keys: KeyRange<'_>) -> Range {
 /// Returns the range of the deadlines at a time and later.
 pub fn deadlines(from: u64) -> Range {
     let (_, end) = tagged(DEADLINE);
-    let first = join(&[&[DEADLINE], &from.to_be_bytes()]);
+    let first = RawKey::join(&[&[DEADLINE], &from.to_be_bytes()]);
     (Bound::Included(first), end)
 }
 
@@ -668,13 +673,13 @@ pub fn dates(from: u64) -> Range {
 /// Returns the range of the deadlines of replies to single writes at a time and later.
 pub fn outcome_ends(from: u64) -> Range {
     let (_, end) = tagged(OUTCOME_END);
-    let first = join(&[&[OUTCOME_END], &from.to_be_bytes()]);
+    let first = RawKey::join(&[&[OUTCOME_END], &from.to_be_bytes()]);
     (Bound::Included(first), end)
 }
 
 /// Returns the range of the replies to single writes before a minute.
 pub fn recent_before(minute: u64) -> Range {
-    let end = join(&[&[RECENT], &minute.to_be_bytes()]);
+    let end = RawKey::join(&[&[RECENT], &minute.to_be_bytes()]);
     (tagged(RECENT).0, Bound::Excluded(end))
 }
 
@@ -699,7 +704,7 @@ pub fn sessions() -> Range {
 
 /// Returns the range of the entries of a lease, from a namespace on.
 pub fn leased(lease: u64, from: NamespaceId) -> Range {
-    let end = after_prefix(&join(&[&[LEASED], &lease.to_be_bytes()]));
+    let end = after_prefix(&RawKey::join(&[&[LEASED], &lease.to_be_bytes()]));
     (Bound::Included(Key::Leased(lease, from, &[]).encode()), end)
 }
 
@@ -732,29 +737,15 @@ pub fn data() -> Range {
     )
 }
 
-/// Concatenates byte strings, with one allocation.
-pub fn join(parts: &[&[u8]]) -> Slice {
-    let length = parts.iter().map(|part| part.len()).sum();
-    let mut joined: Slice = iter::repeat_n(0, length).collect();
-    if let Some(mut place) = Arc::get_mut(&mut joined) {
-        for part in parts {
-            let (start, rest) = place.split_at_mut(part.len());
-            start.copy_from_slice(part);
-            place = rest;
-        }
-    }
-    joined
-}
-
 fn tagged(tag: u8) -> Range {
     (
-        Bound::Included(Slice::from([tag])),
-        Bound::Excluded(Slice::from([tag + 1])),
+        Bound::Included(RawKey::from([tag])),
+        Bound::Excluded(RawKey::from([tag + 1])),
     )
 }
 
 /// Returns the end of all byte strings with a prefix. They have none if the prefix is empty or all `0xff`.
-fn after_prefix(prefix: &[u8]) -> Bound<Slice> {
+fn after_prefix(prefix: &[u8]) -> Bound<RawKey> {
     let Some(last) = prefix.iter().rposition(|byte| *byte != u8::MAX) else {
         return Bound::Unbounded;
     };

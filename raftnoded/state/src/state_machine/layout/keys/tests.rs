@@ -108,7 +108,7 @@ proptest! {
         parts in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..100), 0..6),
     ) {
         let parts: Vec<&[u8]> = parts.iter().map(Vec::as_slice).collect();
-        prop_assert_eq!(&join(&parts)[..], parts.concat());
+        prop_assert_eq!(&RawKey::join(&parts)[..], parts.concat());
     }
 
     #[test]
@@ -226,9 +226,9 @@ fn layout_is_fixed() {
 #[test]
 fn the_last_of_its_kind_has_an_end() {
     let (_, end) = entries(u32::MAX, KeyRange::with_prefix(b"\xff"));
-    assert_eq!(end, Bound::Excluded(Slice::from([0x21])));
+    assert_eq!(end, Bound::Excluded(RawKey::from([0x21])));
     let (_, end) = leased(u64::MAX, u32::MAX);
-    assert_eq!(end, Bound::Excluded(Slice::from([0x42])));
+    assert_eq!(end, Bound::Excluded(RawKey::from([0x42])));
 }
 
 #[test]

@@ -10,8 +10,8 @@ use common::{
 use postcard::ser_flavors::Size;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::keys::{self, Key, NamespaceId};
-use crate::engine::{EngineError, Reader, Slice};
+use super::keys::{Key, NamespaceId};
+use crate::engine::{EngineError, Reader, Slice, join};
 
 const FORM: u8 = 0;
 
@@ -149,6 +149,14 @@ pub fn encode_with_tail<T: Serialize>(record: &T, tail: &[u8]) -> Slice {
     with_tail(FORM, record, tail)
 }
 
+/// Encodes a record into a buffer, if it fits.
+pub fn encode_into<'a, T: Serialize>(record: &T, buffer: &'a mut [u8]) -> Option<&'a [u8]> {
+    let (form, rest) = buffer.split_first_mut()?;
+    *form = FORM;
+    let length = postcard::to_slice(record, rest).ok()?.len();
+    Some(&buffer[..=length])
+}
+
 /// Returns the length of an encoded record.
 pub fn size<T: Serialize>(record: &T) -> usize {
     1 + postcard::serialize_with_flavor(record, Size::default()).unwrap_or_default()
@@ -272,7 +280,7 @@ fn with_tail<T: Serialize>(form: u8, record: &T, tail: &[u8]) -> Slice {
     // Enough for all records without keys and replies.
     let mut short = [0; 96];
     if let Ok(record) = postcard::to_slice(record, &mut short) {
-        return keys::join(&[&[form], record, tail]);
+        return join(&[&[form], record, tail]);
     }
     // A reply can have megabytes, so the vector must not grow.
     let mut long = Vec::with_capacity(size(record) + tail.len());

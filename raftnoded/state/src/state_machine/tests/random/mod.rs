@@ -71,8 +71,15 @@ struct Play {
 }
 
 impl Play {
+    /// Returns empty stores. The last one applies each entry as a batch of its own, and must get the same bytes.
+    fn stores(make: fn() -> Vec<Store>) -> Vec<Store> {
+        let mut stores = make();
+        stores.push(Store::new(TestEngine::memory()));
+        stores
+    }
+
     fn new(make: fn() -> Vec<Store>) -> Self {
-        let stores = make();
+        let stores = Self::stores(make);
         let saved = (stores[0].save(), Model::new(), Watcher::default());
         Self {
             make,
@@ -151,8 +158,10 @@ impl Play {
             requests.push(request);
         }
         let told = &self.model.told[told..];
-        for store in &mut self.stores {
-            assert_eq!(store.run(&requests), expected);
+        for (from_end, store) in self.stores.iter_mut().rev().enumerate() {
+            let batches = requests.chunks(if from_end == 0 { 1 } else { usize::MAX });
+            let replies: Vec<_> = batches.flat_map(|batch| store.run(batch)).collect();
+            assert_eq!(replies, expected);
             let events = std::mem::take(&mut store.events);
             let read = |event: &Event| {
                 let name = event.namespace.to_string();
@@ -181,7 +190,7 @@ impl Play {
             }
             Move::Migrate => {
                 let stream = self.stores[0].save();
-                self.stores = (self.make)();
+                self.stores = Self::stores(self.make);
                 for store in &mut self.stores {
                     store.restore(&stream).unwrap();
                 }
