@@ -104,6 +104,8 @@ pub(super) struct Invariants {
     entries: HashMap<(u64, u64), (u64, Option<u64>)>,
     /// Committed entries, by index.
     committed: BTreeMap<u64, Entry>,
+    /// The term in which each entry was committed, by index.
+    committed_in: HashMap<u64, u64>,
     /// Committed memberships, by index.
     memberships: BTreeMap<u64, Voters>,
     /// The digest of the state, by applied index.
@@ -316,9 +318,11 @@ impl Invariants {
             return;
         };
         let log = &replica.written;
+        // A member that was paused may learn of its election after a later leader has committed entries.
         let missing = self
             .committed
             .range(log.first()..)
+            .filter(|(index, _)| self.committed_in.get(index) <= Some(&term))
             .find(|(index, entry)| !log.holds(**index, **entry))
             .map(|(index, entry)| (*index, entry.term));
         self.check(missing.is_none(), Property::LeaderCompleteness, || {
@@ -371,6 +375,8 @@ impl Invariants {
     fn commits_first(&mut self, node: u64, index: u64, entry: Entry) {
         let mut short = None;
         if let Some(replica) = self.replicas.get(&node) {
+            let term = replica.written.vote.map(|vote| vote.leader_id.term);
+            self.committed_in.extend(term.map(|term| (index, term)));
             if let Some((at, voters)) = replica.written.voters_at(index)
                 && *at == index
             {

@@ -181,6 +181,18 @@ fn a_leader_without_a_committed_entry() {
 }
 
 #[test]
+fn a_late_leader_may_lack_what_a_later_one_has_committed() {
+    let found = violated(|all| {
+        all.recorded(3, &written(record::TRUNCATE, 1, 0, &[]));
+        votes(all, 3, &vote(2, 3, false));
+        votes(all, 1, &vote(3, 1, true));
+        commit(all, 1, 1);
+        all.leads(3, 2);
+    });
+    assert_eq!(found, None);
+}
+
+#[test]
 fn a_commit_without_a_majority_on_disk() {
     let found = violated(|all| {
         let next = command(1, 2, 10, "b");
