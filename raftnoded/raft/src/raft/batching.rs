@@ -1,37 +1,32 @@
-//! Batches the requests of clients in front of openraft.
+//! Batches the writes of clients in front of openraft.
 //!
 //! One batch of writes is in progress at a time. While it is replicated and synced, the next one
 //! fills: the higher the load, the larger the batches, and all writes in a batch share the cost of
 //! one sync. A second batch in progress halved the throughput and doubled the p99.
-//!
-//! Reads wait in the same way for the read index (Ongaro's dissertation, section 6.4): one round of
-//! the quorum confirms all reads that were waiting when it began.
 //!
 //! A write can be withdrawn until it is part of a batch. Then it certainly has no effect. This
 //! matters for a leader without a majority: its current batch never ends, and what waits behind it
 //! must not be written long after the client has given up.
 
 use std::{
+    collections::VecDeque,
     mem,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicUsize, Ordering::Relaxed},
     },
     time::Instant,
 };
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
-use openraft::{
-    errors::{ClientWriteError, LinearizableReadError, RaftError},
-    raft::{ReadPolicy, WriteResult},
-};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use openraft::{errors::ClientWriteError, raft::WriteResult};
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
 
 use super::{
-    Date, ProposeError, RaftHandle, ReadError,
+    Date, ProposeError, RaftHandle,
     clock::Clock,
-    election::leader::Leadership,
     scripted::Rehearsals,
     space::{Claim, free::FreeSpace},
     types::{Proposal, TypeConfig},
@@ -39,7 +34,7 @@ use super::{
 use crate::{
     engine::Engine,
     limits::BATCH_BYTES,
-    process::tasks,
+    process::{gather::gather, tasks},
     state_machine::{self, Interpreter, Refusal, Reply},
 };
 
@@ -52,17 +47,16 @@ const OVERHEAD: usize = 256;
 /// A waiting command is in memory twice: as it was received, and encoded for the log.
 const COPIES: usize = 2;
 
+/// Smaller commands of a batch share one allocation in the log. Larger ones are not copied.
+const SHARED_BYTES: usize = 4 << 10;
+
 pub(super) type Answer = Result<Reply, ProposeError>;
 
 struct Waiting {
     command: Vec<u8>,
     /// Present if the command needs a rehearsal.
     interpreter: Option<Box<dyn Interpreter>>,
-    answer: oneshot::Sender<Answer>,
-    /// Set by the batch that takes the write, or by the caller that withdraws it: the first one
-    /// wins.
-    claimed: Arc<AtomicBool>,
-    permit: Option<OwnedSemaphorePermit>,
+    caller: Caller,
 }
 
 impl Waiting {
@@ -71,35 +65,110 @@ impl Waiting {
         Self {
             command,
             interpreter: None,
-            answer: oneshot::channel().0,
-            claimed: Arc::default(),
-            permit: None,
+            caller: Caller {
+                answer: oneshot::channel().0,
+                room: 0,
+            },
         }
     }
 }
 
-/// Sets a flag, and returns whether it was unset.
-fn claim(claimed: &AtomicBool) -> bool {
-    !claimed.swap(true, Ordering::AcqRel)
+struct Caller {
+    answer: oneshot::Sender<Answer>,
+    /// Its part of [`Queue::bytes`].
+    room: usize,
+}
+
+/// The writes that are not part of a batch yet.
+#[derive(Default)]
+struct Writes {
+    /// Each after its number. One that was withdrawn leaves a gap, because a removal would move the others.
+    places: VecDeque<(u64, Option<Waiting>)>,
+    gaps: usize,
+    last_number: u64,
+}
+
+/// The waiting writes, and the memory of all writes without an answer.
+#[derive(Default)]
+struct Queue {
+    writes: Mutex<Writes>,
+    bytes: AtomicUsize,
+}
+
+impl Queue {
+    /// Returns the number of the write, and whether the queue was empty.
+    fn push(&self, write: Waiting) -> (u64, bool) {
+        let writes = &mut *self.writes.lock();
+        writes.last_number += 1;
+        writes.places.push_back((writes.last_number, Some(write)));
+        (writes.last_number, writes.places.len() == 1)
+    }
+
+    /// Removes a write, unless it is part of a batch.
+    fn withdraw(&self, number: u64) -> bool {
+        let Writes { places, gaps, .. } = &mut *self.writes.lock();
+        let index = places.binary_search_by_key(&number, |(number, _)| *number);
+        let Some(write) = index.ok().and_then(|index| places[index].1.take()) else {
+            return false;
+        };
+        self.bytes.fetch_sub(write.caller.room, Relaxed);
+        *gaps += 1;
+        if *gaps > places.len() / 2 {
+            places.retain(|(_, write)| write.is_some());
+            *gaps = 0;
+        }
+        true
+    }
+
+    fn len(&self) -> usize {
+        let writes = self.writes.lock();
+        writes.places.len() - writes.gaps
+    }
+
+    /// Takes the next batch. It is empty only if the queue is.
+    fn take(&self) -> Vec<Waiting> {
+        let Writes { places, gaps, .. } = &mut *self.writes.lock();
+        let (mut batch, mut bytes) = (Vec::with_capacity(places.len().min(MAX_BATCH)), 0);
+        while batch.len() < MAX_BATCH
+            && bytes < BATCH_BYTES
+            && let Some((_, write)) = places.pop_front()
+        {
+            match write {
+                Some(write) => {
+                    bytes += write.command.len();
+                    batch.push(write);
+                }
+                None => *gaps -= 1,
+            }
+        }
+        places.shrink_to(MAX_BATCH.max(2 * places.len()));
+        batch
+    }
+
+    fn answer(&self, caller: Caller, answer: Answer) {
+        self.bytes.fetch_sub(caller.room, Relaxed);
+        let _ = caller.answer.send(answer);
+    }
 }
 
 /// The answer to a write whose caller no longer waits.
 pub type LateAnswer = oneshot::Receiver<Answer>;
 
 /// A write whose caller waits. Dropping it withdraws the write, or else passes its answer on.
-struct Queued<F: FnOnce(LateAnswer)> {
+struct Queued<'a, F: FnOnce(LateAnswer)> {
     /// The answer and who gets it, until it has arrived.
     awaited: Option<(LateAnswer, F)>,
-    claimed: Arc<AtomicBool>,
+    queue: &'a Queue,
+    number: u64,
 }
 
-impl<F: FnOnce(LateAnswer)> Queued<F> {
+impl<F: FnOnce(LateAnswer)> Queued<'_, F> {
     /// Ends the wait. Returns whether the write was withdrawn.
     fn give_up(&mut self) -> bool {
         let Some((answer, late)) = self.awaited.take() else {
             return false;
         };
-        let is_withdrawn = claim(&self.claimed);
+        let is_withdrawn = self.queue.withdraw(self.number);
         if !is_withdrawn {
             late(answer);
         }
@@ -107,17 +176,18 @@ impl<F: FnOnce(LateAnswer)> Queued<F> {
     }
 }
 
-impl<F: FnOnce(LateAnswer)> Drop for Queued<F> {
+impl<F: FnOnce(LateAnswer)> Drop for Queued<'_, F> {
     fn drop(&mut self) {
         self.give_up();
     }
 }
 
-/// The queue of writes.
+/// Takes writes, and proposes them in batches.
 #[derive(Clone)]
 pub(super) struct Batcher {
-    queue: mpsc::UnboundedSender<Waiting>,
-    room: Arc<Semaphore>,
+    queue: Arc<Queue>,
+    /// Tells the task that the queue is no longer empty.
+    bell: mpsc::Sender<()>,
     /// The most bytes of waiting writes. Further writes are rejected.
     max_bytes: usize,
 }
@@ -131,21 +201,22 @@ impl Batcher {
         space: Arc<FreeSpace>,
         engine: Arc<dyn Engine>,
     ) -> Self {
-        let (queue, waiting) = mpsc::unbounded_channel();
+        let (queue, (bell, rung)) = (Arc::<Queue>::default(), mpsc::channel(1));
         let max_bytes = space.memory().pools().writes;
+        let (rehearsals, waiting) = (Rehearsals::new(engine), Arc::clone(&queue));
         tasks::essential(
             "writes",
-            propose_batches(raft, clock, date, space, Rehearsals::new(engine), waiting),
+            propose_batches(raft, clock, date, space, rehearsals, waiting, rung),
         );
         Self {
             queue,
-            room: Arc::new(Semaphore::new(max_bytes)),
+            bell,
             max_bytes,
         }
     }
 
     pub(super) fn waiting_bytes(&self) -> usize {
-        self.max_bytes - self.room.available_permits()
+        self.queue.bytes.load(Relaxed)
     }
 
     /// Proposes a command and returns the result of applying it.
@@ -166,27 +237,27 @@ impl Batcher {
         until: Instant,
         late: impl FnOnce(LateAnswer),
     ) -> Answer {
+        if self.bell.is_closed() {
+            return Err(ProposeError::Stopped);
+        }
         // A large value must not be rejected forever, although a busy queue is never empty.
-        let size = (command.len() * COPIES + OVERHEAD).min(self.max_bytes / 4 * 3);
-        let size = u32::try_from(size).unwrap_or(u32::MAX);
-        let Ok(permit) = Arc::clone(&self.room).try_acquire_many_owned(size) else {
-            return Err(ProposeError::Overloaded);
-        };
+        let room = (command.len() * COPIES + OVERHEAD).min(self.max_bytes / 4 * 3);
+        let add = |bytes| Some(bytes + room).filter(|sum| *sum <= self.max_bytes);
+        let reserved = self.queue.bytes.fetch_update(Relaxed, Relaxed, add);
+        reserved.map_err(|_| ProposeError::Overloaded)?;
         let (answer, reply) = oneshot::channel();
-        let claimed = Arc::new(AtomicBool::new(false));
-        let waiting = Waiting {
+        let (number, is_first) = self.queue.push(Waiting {
             command,
             interpreter,
-            answer,
-            claimed: Arc::clone(&claimed),
-            permit: Some(permit),
-        };
-        if self.queue.send(waiting).is_err() {
-            return Err(ProposeError::Stopped);
+            caller: Caller { answer, room },
+        });
+        if is_first {
+            let _ = self.bell.try_send(());
         }
         let mut queued = Queued {
             awaited: None,
-            claimed,
+            queue: &self.queue,
+            number,
         };
         let (reply, _) = queued.awaited.insert((reply, late));
         match tokio::time::timeout_at(until.into(), reply).await {
@@ -214,50 +285,42 @@ async fn propose_batches(
     date: Date,
     space: Arc<FreeSpace>,
     rehearsals: Rehearsals,
-    mut waiting: mpsc::UnboundedReceiver<Waiting>,
+    queue: Arc<Queue>,
+    mut rung: mpsc::Receiver<()>,
 ) {
-    let mut batch = Vec::new();
-    while let Some(first) = waiting.recv().await {
-        date.known().await;
-        let mut bytes = 0;
-        let mut next = Some(first);
-        while let Some(write) = next {
-            if claim(&write.claimed) {
-                bytes += write.command.len();
-                batch.push(write);
-            }
-            next = if batch.len() < MAX_BATCH && bytes < BATCH_BYTES {
-                waiting.try_recv().ok()
-            } else {
-                None
-            };
+    let refuse = |batch: Vec<Waiting>, error: ProposeError| {
+        for write in batch {
+            queue.answer(write.caller, Err(error.clone()));
         }
-        // The disk may have filled up while the writes waited.
-        if let Err(rejection) = space.accepts(Claim::Control) {
-            for write in batch.drain(..) {
-                let _ = write
-                    .answer
-                    .send(Err(ProposeError::Rejected(rejection.clone())));
+    };
+    let mut last = 0;
+    while rung.recv().await.is_some() {
+        loop {
+            date.known().await;
+            gather(last, || queue.len(), MAX_BATCH).await;
+            let mut batch = queue.take();
+            if batch.is_empty() {
+                break;
             }
-        } else if !batch.is_empty() {
-            match clock.stamp(&raft).await {
-                Some(now) => {
-                    let today = date.millis();
-                    if date.has_jumped()
-                        && let Some(jump) = clock.due_jump(now, today)
-                    {
-                        batch.insert(0, Waiting::unanswered(jump.encode()));
-                    }
-                    stamp(&mut batch, now, today);
-                    rehearse(&rehearsals, &mut batch).await;
-                    propose_batch(&raft, mem::take(&mut batch)).await;
-                }
-                None => {
-                    for write in batch.drain(..) {
-                        let _ = write.answer.send(Err(ProposeError::NotLeader));
-                    }
-                }
+            last = batch.len();
+            // The disk may have filled up while the writes waited.
+            if let Err(rejection) = space.accepts(Claim::Control) {
+                refuse(batch, ProposeError::Rejected(rejection));
+                continue;
             }
+            let Some(now) = clock.stamp(&raft).await else {
+                refuse(batch, ProposeError::NotLeader);
+                continue;
+            };
+            let today = date.millis();
+            if date.has_jumped()
+                && let Some(jump) = clock.due_jump(now, today)
+            {
+                batch.insert(0, Waiting::unanswered(jump.encode()));
+            }
+            stamp(&mut batch, now, today);
+            rehearse(&rehearsals, &queue, &mut batch).await;
+            propose_batch(&raft, &queue, batch).await;
         }
     }
 }
@@ -269,7 +332,7 @@ fn stamp(batch: &mut [Waiting], now: u64, date: u64) {
 }
 
 /// Replaces scripts by their effects. A write that is refused or left out gets its answer, and leaves the batch.
-async fn rehearse(rehearsals: &Rehearsals, batch: &mut Vec<Waiting>) {
+async fn rehearse(rehearsals: &Rehearsals, queue: &Queue, batch: &mut Vec<Waiting>) {
     let Some(last) = batch.iter().rposition(|it| it.interpreter.is_some()) else {
         return;
     };
@@ -284,11 +347,11 @@ async fn rehearse(rehearsals: &Rehearsals, batch: &mut Vec<Waiting>) {
             match next.map(|entries| entries.next().unwrap_or(Err(Refusal::Misplaced))) {
                 Ok(Ok(entry)) => write.command = entry,
                 Ok(Err(refusal)) => {
-                    let _ = write.answer.send(Ok(Err(refusal)));
+                    queue.answer(write.caller, Ok(Err(refusal)));
                     continue;
                 }
                 Err(error) => {
-                    let _ = write.answer.send(Err(error));
+                    queue.answer(write.caller, Err(error));
                     continue;
                 }
             }
@@ -297,22 +360,28 @@ async fn rehearse(rehearsals: &Rehearsals, batch: &mut Vec<Waiting>) {
     }
 }
 
-async fn propose_batch(raft: &RaftHandle, batch: Vec<Waiting>) {
+async fn propose_batch(raft: &RaftHandle, queue: &Queue, batch: Vec<Waiting>) {
     if batch.is_empty() {
         return;
     }
-    let (commands, answers): (Vec<_>, Vec<_>) = batch
+    let commands = batch.iter().map(|write| &write.command[..]);
+    let small: Vec<_> = commands.filter(|it| it.len() < SHARED_BYTES).collect();
+    let mut small = Bytes::from(small.concat());
+    let (commands, callers): (Vec<_>, Vec<_>) = batch
         .into_iter()
-        .map(|waiting| {
-            let command = Bytes::from(waiting.command);
-            (Proposal(command), (waiting.answer, waiting.permit))
+        .map(|write| {
+            let command = match write.command.len() {
+                length @ ..SHARED_BYTES => small.split_to(length),
+                _ => write.command.into(),
+            };
+            (Proposal(command), write.caller)
         })
         .unzip();
     match raft.client_write_many(commands).await {
-        Ok(results) => deliver(results, answers).await,
+        Ok(results) => deliver(results, queue, callers).await,
         Err(_) => {
-            for (answer, _) in answers {
-                let _ = answer.send(Err(ProposeError::Stopped));
+            for caller in callers {
+                queue.answer(caller, Err(ProposeError::Stopped));
             }
         }
     }
@@ -321,11 +390,12 @@ async fn propose_batch(raft: &RaftHandle, batch: Vec<Waiting>) {
 /// Sends each write its result. There are fewer results than writes if the member stops.
 async fn deliver<Fatal>(
     results: impl Stream<Item = Result<WriteResult<TypeConfig>, Fatal>> + Unpin,
-    answers: Vec<(oneshot::Sender<Answer>, Option<OwnedSemaphorePermit>)>,
+    queue: &Queue,
+    callers: Vec<Caller>,
 ) {
     // openraft's stream panics when it is polled after its end.
     let mut results = results.fuse();
-    for (answer, _permit) in answers {
+    for caller in callers {
         let result = match results.next().await {
             Some(Ok(Ok(written))) => written.response.ok_or_else(|| ProposeError::Unknown {
                 reason: "the entry was applied without a reply".to_owned(),
@@ -337,59 +407,7 @@ async fn deliver<Fatal>(
             }),
             Some(Err(_)) | None => Err(stopped()),
         };
-        let _ = answer.send(result);
-    }
-}
-
-type WaitingRead = oneshot::Sender<Result<(), ReadError>>;
-
-/// The queue of linearizable reads.
-#[derive(Clone)]
-pub(super) struct ReadIndex(mpsc::UnboundedSender<WaitingRead>);
-
-impl ReadIndex {
-    /// Starts the task that asks the quorum. It ends when the last handle is dropped.
-    pub(super) fn start(raft: RaftHandle, leadership: Arc<Leadership>) -> Self {
-        let (queue, waiting) = mpsc::unbounded_channel();
-        tasks::essential("reads", confirm_reads(raft, leadership, waiting));
-        Self(queue)
-    }
-
-    /// Waits until the state contains everything that was acknowledged before this call.
-    pub(super) async fn wait(&self) -> Result<(), ReadError> {
-        let (confirmed, wait) = oneshot::channel();
-        if self.0.send(confirmed).is_err() {
-            return Err(ReadError::Stopped);
-        }
-        wait.await.unwrap_or(Err(ReadError::Stopped))
-    }
-}
-
-async fn confirm_reads(
-    raft: RaftHandle,
-    leadership: Arc<Leadership>,
-    mut waiting: mpsc::UnboundedReceiver<WaitingRead>,
-) {
-    let mut round = Vec::new();
-    while waiting.recv_many(&mut round, usize::MAX).await > 0 {
-        let result = tokio::select! {
-            biased;
-            confirmed = raft.ensure_linearizable(ReadPolicy::ReadIndex) => match confirmed {
-                Ok(_) => Ok(()),
-                Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_))) => {
-                    Err(ReadError::NotLeader)
-                }
-                Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
-                    Err(ReadError::NoQuorum)
-                }
-                Err(RaftError::Fatal(_)) => Err(ReadError::Stopped),
-            },
-            // openraft does not reply while its disk hangs.
-            () = leadership.quorum_lost() => Err(ReadError::NoQuorum),
-        };
-        for confirmed in round.drain(..) {
-            let _ = confirmed.send(result.clone());
-        }
+        queue.answer(caller, result);
     }
 }
 
@@ -401,21 +419,33 @@ mod tests {
 
     #[tokio::test]
     async fn writes_without_a_result_learn_that_the_member_stopped() {
-        let room = Arc::new(Semaphore::new(3));
-        let (answers, replies): (Vec<_>, Vec<_>) = (0..3)
+        let queue = Queue::default();
+        queue.bytes.store(3, Relaxed);
+        let (callers, replies): (Vec<_>, Vec<_>) = (0..3)
             .map(|_| {
                 let (answer, reply) = oneshot::channel();
-                let permit = Arc::clone(&room).try_acquire_owned().unwrap();
-                ((answer, Some(permit)), reply)
+                (Caller { answer, room: 1 }, reply)
             })
             .unzip();
         // Like openraft's stream, this one panics when it is polled after its end.
         let results = stream::unfold(false, async |over| (!over).then_some((Err(()), true)));
-        deliver(Box::pin(results), answers).await;
+        deliver(Box::pin(results), &queue, callers).await;
         for reply in replies {
             let answer = reply.await.unwrap();
             assert!(matches!(answer, Err(ProposeError::Unknown { .. })));
         }
-        assert_eq!(room.available_permits(), 3);
+        assert_eq!(queue.bytes.load(Relaxed), 0);
+    }
+
+    #[test]
+    fn a_write_can_be_withdrawn_until_it_is_part_of_a_batch() {
+        let queue = Queue::default();
+        let push = |bytes| queue.push(Waiting::unanswered(vec![0; bytes]));
+        let pushed = [BATCH_BYTES, 1, 2, 3].map(push);
+        assert_eq!(pushed, [(1, true), (2, false), (3, false), (4, false)]);
+        let take = || Vec::from_iter(queue.take().iter().map(|it| it.command.len()));
+        assert_eq!(take(), [BATCH_BYTES]);
+        assert_eq!([1, 3].map(|it| queue.withdraw(it)), [false, true]);
+        assert_eq!((queue.len(), take()), (2, vec![1, 3]));
     }
 }

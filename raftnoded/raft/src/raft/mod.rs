@@ -12,7 +12,7 @@
 //!
 //! [`Consensus::read_barrier`] returns when a majority has confirmed that this member leads, and
 //! when the state contains everything acknowledged before the call. Then the caller reads the
-//! engine. A stale read skips this. A follower gets its read index as a [`witness`].
+//! engine. [`reads`] has that queue. A stale read skips it. A follower gets its read index as a [`witness`].
 //!
 //! # Invariants
 //!
@@ -44,6 +44,7 @@ pub mod log;
 pub mod machine;
 pub mod membership;
 pub mod peer;
+mod reads;
 #[cfg(test)]
 mod released;
 #[cfg(not(test))]
@@ -87,7 +88,7 @@ use crate::{
     state_machine::{self, Interpreter, Reply},
     tls::Keys,
 };
-use batching::{Batcher, ReadIndex};
+use batching::Batcher;
 use clock::Clock;
 use election::{failover::VoteRequests, leader::Leadership};
 use log::LogStore;
@@ -100,8 +101,10 @@ use peer::{
     standby::Standby,
     table::{LogSamples, Peers},
 };
+use reads::ReadIndex;
 use types::{MemberId, MemberInfo, TypeConfig};
 use upgrade::Levels;
+use witness::Witnesses;
 
 pub use batching::LateAnswer;
 pub use codec::is_closed;
@@ -256,7 +259,7 @@ impl Consensus {
         let standby = Arc::default();
         let leadership = Arc::new(Leadership::new(id.node, settings.election_timeout));
         let stop = watch::Sender::new(None);
-        let factory = Factory::new(Context {
+        let context = Arc::new(Context {
             id,
             keys: settings.keys.clone(),
             in_flight: settings.append_in_flight.max(1),
@@ -267,14 +270,18 @@ impl Consensus {
             stop: stop.clone(),
             snapshot_slot: Semaphore::new(1),
         });
+        let factory = Factory::new(Arc::clone(&context));
         let config = Arc::new(settings.to_config()?);
         let engine = machine.engine();
         let replayed = machine::replay::replay(log.clone(), &mut machine).await;
         replayed.map_err(start_failure)?;
         let raft = Raft::new(id.node, config, factory, log.clone(), machine).await;
         let raft = raft.map_err(start_failure)?;
+        // With a disk that hangs, the member must still start, and say so.
+        let _ = tokio::time::timeout(settings.silence(), published(&raft, &log)).await;
         let new_keys = settings.member_keys.iter().copied().collect();
         let date = Date::default();
+        let witnesses = Witnesses::new(context, log.clone(), Arc::clone(&engine));
         let consensus = Self {
             id,
             batcher: Batcher::start(
@@ -284,7 +291,7 @@ impl Consensus {
                 Arc::clone(&space),
                 Arc::clone(&engine),
             ),
-            read_index: ReadIndex::start(raft.clone(), Arc::clone(&leadership)),
+            read_index: ReadIndex::start(raft.clone(), Arc::clone(&leadership), Some(witnesses)),
             settings: Arc::new(settings),
             raft,
             log,
@@ -491,6 +498,18 @@ impl Consensus {
         let _ = self.raft.shutdown().await;
         let log = self.log.clone();
         run_blocking(move || log.close()).await?
+    }
+}
+
+/// Waits until the metrics of openraft show the stored state. Until its task has run, they name term 0 and no members.
+async fn published(raft: &RaftHandle, log: &LogStore) {
+    let term = log.vote().map_or(0, |vote| vote.leader_id.term);
+    let mut metrics = raft.metrics();
+    while metrics.borrow_and_update().current_term < term {
+        // A fault is reported by `Consensus::stopped`.
+        if metrics.changed().await.is_err() {
+            return;
+        }
     }
 }
 

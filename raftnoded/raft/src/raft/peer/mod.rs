@@ -8,3 +8,4 @@ pub(super) mod protocol;
 pub(super) mod server;
 pub(super) mod standby;
 pub(super) mod table;
+pub(super) mod terms;

@@ -96,9 +96,9 @@ pub(crate) struct Factory {
 }
 
 impl Factory {
-    pub fn new(context: Context) -> Self {
+    pub fn new(context: Arc<Context>) -> Self {
         Self {
-            context: Arc::new(context),
+            context,
             links: HashMap::new(),
         }
     }
@@ -109,14 +109,9 @@ impl RaftNetworkFactory<TypeConfig> for Factory {
 
     async fn new_client(&mut self, target: u64, info: &MemberInfo) -> Network {
         let known = self.links.get(&target).filter(|link| link.info == *info);
-        let link = known.cloned().unwrap_or_else(|| {
-            Arc::new(Link {
-                context: Arc::clone(&self.context),
-                id: target,
-                info: info.clone(),
-                control: Mutex::new(None),
-            })
-        });
+        let link = known
+            .cloned()
+            .unwrap_or_else(|| Link::new(&self.context, target, info));
         self.links.insert(target, Arc::clone(&link));
         Network {
             link,
@@ -127,21 +122,30 @@ impl RaftNetworkFactory<TypeConfig> for Factory {
 }
 
 /// The shared state of the clients of one member.
-struct Link {
+pub(super) struct Link {
     context: Arc<Context>,
-    id: u64,
+    pub(super) id: u64,
     info: MemberInfo,
     control: Mutex<Option<ControlConnection>>,
 }
 
 impl Link {
+    pub(super) fn new(context: &Arc<Context>, id: u64, info: &MemberInfo) -> Arc<Self> {
+        Arc::new(Self {
+            context: Arc::clone(context),
+            id,
+            info: info.clone(),
+            control: Mutex::new(None),
+        })
+    }
+
     /// Looks the address up at every call: openraft keeps a client when the member has moved.
     fn address(&self) -> String {
         let known = self.context.peers.address(self.id);
         known.unwrap_or_else(|| self.info.peer_address.clone())
     }
 
-    async fn connect<In: Wire, Out: Wire>(
+    pub(super) async fn connect<In: Wire, Out: Wire>(
         &self,
         channel: Channel,
     ) -> io::Result<Connection<In, Out>> {
@@ -657,6 +661,10 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
             // Another leader may have committed more, so the follower must not count as fresh.
             if request.entries.is_empty() && self.link.context.leadership.has_lost_quorum() {
                 request.leader_commit = None;
+            }
+            if let Some(committed) = request.leader_commit {
+                let announced = &self.link.context.progress.announced;
+                announced.fetch_max(committed.index(), Ordering::SeqCst);
             }
             connection.feed(Append(request)).await?;
             self.unanswered += 1;

@@ -560,6 +560,10 @@ impl Consensus {
                         granted: response.vote_granted,
                     })
                 }
+                ControlRequest::Term => match self.witness() {
+                    Some(witness) => ControlReply::Term(witness.term),
+                    None => ControlReply::Failed,
+                },
                 ControlRequest::Transfer { from, to, last } => {
                     let vote: Vote = from.into();
                     // Every member gets this request, and the named one runs for leader.

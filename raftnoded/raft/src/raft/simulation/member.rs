@@ -27,10 +27,11 @@ use crate::{
     process::disk,
     raft::{
         Compaction, Date, FreeSpace, RaftHandle, Settings,
-        batching::{Batcher, ReadIndex},
+        batching::Batcher,
         clock::{self, Clock},
         election::leader::Leadership,
         machine::{Machine, Progress, files::SnapshotFiles},
+        reads::ReadIndex,
         types::{MemberId, MemberInfo, TypeConfig},
     },
     state_machine::{self, Upkeep},
@@ -145,7 +146,11 @@ impl Member {
         }
         Ok(Self {
             batcher: Batcher::start(raft.clone(), clock.clone(), date, space, engine.clone()),
-            read_index: ReadIndex::start(raft.clone(), Arc::new(Leadership::new(node, ELECTION))),
+            read_index: ReadIndex::start(
+                raft.clone(),
+                Arc::new(Leadership::new(node, ELECTION)),
+                None,
+            ),
             metrics: raft.metrics(),
             raft,
             engine,

@@ -20,6 +20,8 @@ pub enum ControlRequest {
         to: u64,
         last: Option<WireLogId>,
     },
+    /// Asks for the term of the receiver's vote. It needs [`Feature::Witnesses`](common::protocol::Feature).
+    Term,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -36,6 +38,7 @@ pub(crate) enum ControlReply {
     Removed {
         by: String,
     },
+    Term(u64),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -1,0 +1,110 @@
+//! Asks another member for its term.
+
+use std::{io, sync::Arc};
+
+use futures::{SinkExt, StreamExt};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{
+    network::{Context, Link},
+    protocol::{Channel, ControlConnection, ControlReply, ControlRequest},
+};
+use crate::raft::types::MemberInfo;
+
+/// A connection with this many questions without an answer is replaced.
+const MAX_UNANSWERED: usize = 16;
+
+/// Asks one member, on a connection of its own.
+pub(crate) struct TermClient {
+    link: Arc<Link>,
+    connection: Option<ControlConnection>,
+    connecting: Option<AbortOnDropHandle<io::Result<ControlConnection>>>,
+    unanswered: usize,
+    /// Whether the last question failed, or was cancelled.
+    pub(crate) has_failed: bool,
+}
+
+impl TermClient {
+    pub(crate) fn new(context: &Arc<Context>, id: u64, info: &MemberInfo) -> Self {
+        Self {
+            link: Link::new(context, id, info),
+            connection: None,
+            connecting: None,
+            unanswered: 0,
+            has_failed: false,
+        }
+    }
+
+    pub(crate) fn id(&self) -> u64 {
+        self.link.id
+    }
+
+    /// Returns the term of the member at a moment after this call. It is safe to cancel, and has no timeout.
+    pub(crate) async fn term(&mut self) -> io::Result<u64> {
+        self.has_failed = true;
+        if self.connection.is_none() || self.unanswered >= MAX_UNANSWERED {
+            self.connection = None;
+            let connecting = self.connecting.get_or_insert_with(|| {
+                let link = Arc::clone(&self.link);
+                AbortOnDropHandle::new(tokio::spawn(
+                    async move { link.connect(Channel::Control).await },
+                ))
+            });
+            let connected = connecting.await;
+            (self.connecting, self.unanswered) = (None, 0);
+            self.connection = Some(connected.map_err(io::Error::other)??);
+        }
+        let connection = self.connection.as_mut().ok_or(io::ErrorKind::NotConnected);
+        let term = ask(connection?, &mut self.unanswered).await;
+        self.has_failed = term.is_err();
+        if self.has_failed {
+            self.connection = None;
+        }
+        term
+    }
+}
+
+/// Sends a question, and returns its answer. It skips the answers to cancelled questions, which may be outdated.
+async fn ask(connection: &mut ControlConnection, unanswered: &mut usize) -> io::Result<u64> {
+    connection.feed(ControlRequest::Term).await?;
+    *unanswered += 1;
+    connection.flush().await?;
+    loop {
+        let reply = connection.next().await;
+        let ControlReply::Term(term) = reply.ok_or(io::ErrorKind::UnexpectedEof)?? else {
+            return Err(io::ErrorKind::InvalidData.into());
+        };
+        *unanswered -= 1;
+        if *unanswered == 0 {
+            return Ok(term);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use common::transport::{Connection, framed};
+    use futures::FutureExt;
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_answer_to_an_earlier_question_does_not_count() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let near = TcpStream::connect(listener.local_addr().unwrap());
+        let mut near: ControlConnection = framed(near.await.unwrap().into(), 100);
+        let (far, _) = listener.accept().await.unwrap();
+        let mut far: Connection<ControlRequest, ControlReply> = framed(far.into(), 100);
+        let mut unanswered = 0;
+        assert!(ask(&mut near, &mut unanswered).now_or_never().is_none());
+        let answer = async {
+            for term in [1, 2] {
+                far.next().await.unwrap().unwrap();
+                far.send(ControlReply::Term(term)).await.unwrap();
+            }
+        };
+        let (term, ()) = tokio::join!(ask(&mut near, &mut unanswered), answer);
+        assert_eq!(term.unwrap(), 2);
+    }
+}
