@@ -131,9 +131,11 @@ impl Parser {
     }
 
     /// Returns the next line without its end, and moves behind it.
+    #[inline]
     fn line(&mut self, input: &[u8], too_long: &str) -> Result<Option<Range<usize>>, Malformed> {
         let rest = &input[self.position..];
-        let Some(length) = rest.iter().take(MAX_LINE).position(|byte| *byte == b'\n') else {
+        let start = &rest[..rest.len().min(MAX_LINE)];
+        let Some(length) = start.iter().position(|byte| *byte == b'\n') else {
             return match rest.len() >= MAX_LINE {
                 true => Err(malformed(too_long)),
                 false => Ok(None),
@@ -148,6 +150,12 @@ impl Parser {
 }
 
 fn number(digits: &[u8]) -> Option<i64> {
+    if let 1..=9 = digits.len()
+        && digits.iter().all(u8::is_ascii_digit)
+    {
+        let add = |sum: i64, digit: &u8| sum * 10 + i64::from(digit - b'0');
+        return Some(digits.iter().fold(0, add));
+    }
     // `parse` would accept a plus sign.
     let text = str::from_utf8(digits)
         .ok()

@@ -8,10 +8,7 @@ use common::{
     protocol::{Command, DataRequest, DataResponse, Feature, Outcome, Query, QueryReply},
     transport::{AwaitLeader, Welcome},
 };
-use futures::{
-    TryFutureExt,
-    future::{Either, ready},
-};
+use futures::TryFutureExt;
 use tarpc::context::Context;
 
 use super::{
@@ -38,18 +35,23 @@ struct Admitted {
 
 impl RpcConnection {
     /// Runs a request. Returns the response, and the memory to keep until it is sent.
-    ///
-    /// A request without memory is dropped before this returns.
+    #[expect(
+        clippy::manual_async_fn,
+        reason = "an async function stores its arguments twice, and the future must be small"
+    )]
     pub(crate) fn answer(
-        self,
+        &self,
         context: Context,
         request: DataRequest,
     ) -> impl Future<Output = (DataResponse, Reserved)> + Send {
-        let admitted = match self.admit(&request) {
-            Ok(admitted) => admitted,
-            Err(error) => return Either::Left(ready((request.reject(error), Reserved::default()))),
-        };
-        Either::Right(async move {
+        async move {
+            let admitted = match self.admit(&request) {
+                Ok(admitted) => admitted,
+                Err(error) => {
+                    let response = request.reject(error).downgrade(self.protocol);
+                    return (response, Reserved::default());
+                }
+            };
             let service = &self.service;
             let mut reserved = Reserved::default();
             let response = match &request {
@@ -74,7 +76,7 @@ impl RpcConnection {
                     let call = self.call(*on_behalf_of, &context);
                     let read = || service.read(&call, *consistency, query);
                     if let Err(error) = self.check_view(query) {
-                        return (DataResponse::Read(Err(error)), reserved);
+                        return (request.reject(error).downgrade(self.protocol), reserved);
                     }
                     let result = self.read(&call, read, size::of_reply, &mut reserved).await;
                     let result = result.and_then(|reply| self.check_export(query, reply));
@@ -118,8 +120,11 @@ impl RpcConnection {
                 }
             };
             drop(admitted);
-            (response, reserved)
-        })
+            match response.error() {
+                Some(_) => (response.downgrade(self.protocol), reserved),
+                None => (response, reserved),
+            }
+        }
     }
 
     /// Makes a client that predates jobs retry until they are complete. Its view could not read their keys.
@@ -267,11 +272,11 @@ impl RpcConnection {
 mod tests {
     use super::*;
 
-    /// The future of a request is copied several times until its task runs. At 5 KiB, that was a
+    /// The future of a request is copied several times until it runs. At 5 KiB, that was a
     /// quarter of the work of a busy member.
     #[test]
     fn the_future_of_a_request_is_small() {
-        fn size<F: Future>(_: fn(RpcConnection, Context, DataRequest) -> F) -> usize {
+        fn size<F: Future>(_: fn(&'static RpcConnection, Context, DataRequest) -> F) -> usize {
             std::mem::size_of::<F>()
         }
         let size = size(RpcConnection::answer);

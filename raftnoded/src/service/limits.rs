@@ -62,21 +62,30 @@ pub(super) fn check_size(what: &str, bytes: usize, limit: usize) -> Result<(), E
 /// Checks the name of a namespace. A name that starts with punctuation or ends with a space would be
 /// easy to confuse with another.
 pub fn check_name(name: &str) -> Result<(), Error> {
-    let is_allowed = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'.' | b'_' | b'-' | b' ');
-    if name.len() <= MAX_NAMESPACE_NAME_BYTES
-        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+    let is_allowed =
+        |c: u8| matches!(c, b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'.' | b'_' | b'-' | b' ');
+    let is_valid = name.len() <= MAX_NAMESPACE_NAME_BYTES
+        && name
+            .as_bytes()
+            .first()
+            .is_some_and(u8::is_ascii_alphanumeric)
         && name.bytes().all(is_allowed)
-        && !name.ends_with(' ')
-    {
-        return Ok(());
+        && !name.ends_with(' ');
+    match is_valid {
+        true => Ok(()),
+        false => Err(invalid_name(name)),
     }
+}
+
+#[cold]
+fn invalid_name(name: &str) -> Error {
     let start: String = name.chars().take(MAX_NAMESPACE_NAME_BYTES + 1).collect();
-    Err(Error::Invalid {
+    Error::Invalid {
         message: format!(
             "{start:?} is not a valid namespace name: use 1 to {MAX_NAMESPACE_NAME_BYTES} of A-Z a-z 0-9 \
              . _ - and spaces, starting with a letter or digit, and not ending with a space"
         ),
-    })
+    }
 }
 
 pub(super) fn check_key(namespace: &str, key: &[u8]) -> Result<(), Error> {

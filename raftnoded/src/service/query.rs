@@ -238,13 +238,30 @@ async fn read_keys(reading: &Reading<'_>, query: &Query) -> Result<QueryReply, E
             }
         }
     } else if plan == Plan::Keys
-        && !reading.replica.engine.may_block()
         && let parts @ ..=FEW_KEYS = query.rules().parts()
     {
         budget.take_turn().await;
         // A lookup takes as long as copying about this many bytes.
         budget.spend(parts * 1024);
-        return reading.view()?.answer(query, &reading.permit);
+        let engine = &reading.replica.engine;
+        let view = reading.view_of(engine.quick_snapshot());
+        match view.and_then(|view| view.answer(query, &reading.permit)) {
+            // Too many keys are not in the cache.
+            Err(Error::Internal { .. }) if engine.may_block() => {}
+            // It has copied the values that were not in the cache.
+            Ok(QueryReply::Found(found)) if engine.may_block() => {
+                budget.spend(
+                    found
+                        .entries
+                        .iter()
+                        .flatten()
+                        .map(|it| it.value.len())
+                        .sum(),
+                );
+                return Ok(QueryReply::Found(found));
+            }
+            result => return result,
+        }
     }
     // Boxed to keep the request's future small.
     Box::pin(reading.on_thread(query, || reading.view())).await

@@ -277,10 +277,14 @@ impl Reading<'_> {
 
     /// Returns a view of the current state.
     pub(super) fn view(&self) -> Result<ReadView, Error> {
-        let state = match self.is_scan {
+        self.view_of(match self.is_scan {
             true => self.replica.engine.bulk_snapshot(),
             false => self.replica.engine.snapshot(),
-        };
+        })
+    }
+
+    /// The same, for a state that was just taken from the engine.
+    pub(super) fn view_of(&self, state: View) -> Result<ReadView, Error> {
         let revision = applied(&*state)?;
         Ok(ReadView {
             state,

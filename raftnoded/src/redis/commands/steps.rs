@@ -53,6 +53,14 @@ pub(crate) struct Steps {
 }
 
 impl Steps {
+    pub(crate) fn with_capacity(steps: usize) -> Self {
+        Self {
+            steps: Vec::with_capacity(steps),
+            sums: Vec::with_capacity(steps),
+            refusal: None,
+        }
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.steps.len()
     }

@@ -8,13 +8,7 @@
 //! A client that has only closed its sending side looks the same, and expects its commands to run. So they are withdrawn
 //! only if the cluster is stalled, or takes longer than [`TIMEOUT`].
 
-use std::{
-    future::poll_fn,
-    io,
-    pin::pin,
-    task::{Poll, ready},
-    time::Duration,
-};
+use std::{io, pin::pin, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
@@ -31,21 +25,8 @@ pub(super) fn aborted(reason: &'static str) -> io::Error {
 impl Connection<'_> {
     /// Waits for a request. Fails and drops it if the client has left, or the member stops.
     pub(super) async fn attend<T>(&mut self, request: impl Future<Output = T>) -> io::Result<T> {
-        let (mut request, mut is_late) = (pin!(request), false);
-        // A timer for each command would add a twentieth to its work. So the connection's timer keeps running.
-        let soon = poll_fn(|context| {
-            if let Poll::Ready(result) = request.as_mut().poll(context) {
-                return Poll::Ready(Some(result));
-            }
-            loop {
-                ready!(self.timer.as_mut().poll(context));
-                if std::mem::replace(&mut is_late, true) {
-                    return Poll::Ready(None);
-                }
-                self.timer.as_mut().reset(Instant::now() + CHECK_EVERY);
-            }
-        });
-        if let Some(result) = soon.await {
+        let mut request = pin!(request);
+        if let Some(result) = self.patience.wait(request.as_mut()).await {
             return Ok(result);
         }
         tokio::select! {

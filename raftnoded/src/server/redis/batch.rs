@@ -80,6 +80,16 @@ pub(super) enum Pending {
 }
 
 impl Batch {
+    /// Creates a batch with room for commands of one step each.
+    pub(super) fn with_capacity(commands: usize) -> Self {
+        Self {
+            steps: Steps::with_capacity(commands),
+            replies: Vec::with_capacity(commands),
+            ends: Vec::with_capacity(commands),
+            ..Self::default()
+        }
+    }
+
     /// Adds a command after its steps were added.
     pub(super) fn push(&mut self, version: Version, pending: Pending) {
         match &pending {
@@ -394,7 +404,10 @@ impl Connection<'_> {
         }
         self.link.usage.resume();
         self.link.usage.hold(Use::Results, held + size);
-        work.results.0.extend(more);
+        match work.results.0.capacity() == 0 {
+            true => work.results.0 = more.into(),
+            false => work.results.0.extend(more),
+        }
         Ok(())
     }
 }

@@ -1,11 +1,6 @@
 //! One connection: it reads commands, checks its client, and runs the commands in batches.
 
-use std::{
-    future::pending,
-    io,
-    pin::{Pin, pin},
-    sync::Arc,
-};
+use std::{future::pending, io, pin::pin, sync::Arc};
 
 use bytes::Bytes;
 use common::{
@@ -14,11 +9,12 @@ use common::{
     transport::{MAX_HANDSHAKE_BYTES, Socket},
     types::MAX_LISTED_CLIENTS,
 };
-use tokio::time::{Instant, Sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::{
     ARGUMENT_BYTES, Backend, Failed, Outcome, Server,
+    attend::CHECK_EVERY,
     batch::{Batch, Pending},
     commands::{self, Planned, Unbatched},
     link::Link,
@@ -26,7 +22,7 @@ use super::{
     session::Session,
 };
 use crate::{
-    process::connections::PendingLogin,
+    process::{connections::PendingLogin, patience::Patience},
     redis::{
         commands::{Draft, Steps, downgrade},
         reply::Reply,
@@ -53,7 +49,7 @@ pub(super) struct Connection<'a> {
     /// Cancelled when the member stops.
     pub(super) stopping: CancellationToken,
     /// Tells [`attend`](Self::attend) that a request takes long.
-    pub(super) timer: Pin<Box<Sleep>>,
+    pub(super) patience: Patience,
     caller: Caller,
     visit: &'a Visit,
     is_closed: bool,
@@ -111,7 +107,7 @@ impl<'a> Connection<'a> {
             session,
             credit: 0,
             stopping,
-            timer: Box::pin(sleep_until(Instant::now())),
+            patience: Patience::new(CHECK_EVERY),
             caller,
             visit,
             is_closed,
@@ -197,7 +193,7 @@ impl<'a> Connection<'a> {
         }
         let planned = bytes + (arguments - requests.len()) * ARGUMENT_BYTES;
         self.link.usage.hold(Use::Commands, planned);
-        let mut batch = Batch::default();
+        let mut batch = Batch::with_capacity(requests.len());
         for request in requests {
             if self.session.closing {
                 break;

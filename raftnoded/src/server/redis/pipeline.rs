@@ -32,7 +32,7 @@ use tokio::{
 
 use super::{TIMEOUT, attend::CHECK_EVERY};
 use crate::{
-    process::tasks,
+    process::{gather::gather, tasks},
     service::{Service, budget::Budget, is_locked_by},
 };
 
@@ -41,9 +41,6 @@ pub(super) const MAX_STEPS: usize = 1000;
 
 /// The maximum size of the steps in a request, unless those of one command are larger.
 pub(super) const MAX_BYTES: usize = 256 * 1024;
-
-/// The maximum number of turns of the event loop that a request waits for more commands.
-const MAX_TURNS: usize = 8;
 
 /// How long a read may take at least, although its commands have waited.
 const MIN_TIMEOUT: Duration = Duration::from_millis(100);
@@ -255,21 +252,6 @@ async fn perform(client: &Client, steps: Vec<Step>, is_atomic: bool) -> (Ran, Ve
     }
 }
 
-/// Lets the connections run while their commands keep arriving. Otherwise the clients that just got their replies
-/// miss this request, and two groups take turns with half the batch size.
-async fn gather(submissions: &mpsc::UnboundedReceiver<Submission>) {
-    let mut idle_turns = 0;
-    for _ in 0..MAX_TURNS {
-        let before = submissions.len();
-        tokio::task::yield_now().await;
-        idle_turns += usize::from(submissions.len() == before);
-        // The first turn may only send replies.
-        if idle_turns == 2 || submissions.len() >= MAX_STEPS {
-            return;
-        }
-    }
-}
-
 async fn run_all(
     client: Client,
     service: Weak<Service>,
@@ -281,6 +263,7 @@ async fn run_all(
     // While requests succeed, the commands behind them do not time out.
     let mut earliest_deadline = Instant::now();
     let mut jobs = JoinSet::new();
+    let mut last = 0;
     loop {
         while let Some(Ok(job)) = jobs.try_join_next() {
             waiting.resume(job);
@@ -295,11 +278,13 @@ async fn run_all(
                 Some(Ok(job)) = jobs.join_next() => waiting.resume(job),
             }
         }
-        gather(&submissions).await;
+        let count = || waiting.submissions.len() + submissions.len();
+        gather(last, count, MAX_STEPS).await;
         while let Ok(more) = submissions.try_recv() {
             waiting.submissions.push_back(more);
         }
         let (together, steps) = waiting.take();
+        last = together.len();
         let Some((_, first)) = together.first() else {
             continue;
         };

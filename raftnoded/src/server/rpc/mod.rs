@@ -3,8 +3,9 @@
 mod conversation;
 mod frames;
 pub(super) mod relay;
+mod running;
 
-use std::{sync::Arc, time::Duration};
+use std::{convert::identity, sync::Arc, time::Duration};
 
 use common::{
     Error,
@@ -184,10 +185,9 @@ pub(super) async fn serve(
         Wanted::Data => {
             let answer = |context, request| {
                 visit.count(1);
-                let reply = rpc.clone().answer(context, request);
-                reply.map(move |(response, reserved)| (Ok(response.downgrade(protocol)), reserved))
+                rpc.answer(context, request)
             };
-            serve_requests(reframe(connection, frame), limits, stopping, answer).await
+            serve_requests(reframe(connection, frame), limits, stopping, answer, Ok).await
         }
         Wanted::Control => {
             let answer = |context, request| {
@@ -196,7 +196,14 @@ pub(super) async fn serve(
                 reply.map(move |it| (it.map(|it| it.downgrade(protocol)), Reserved::default()))
             };
             limits.requests = limits.requests.min(MAX_CONTROL_REQUESTS);
-            serve_requests(reframe(connection, frame), limits, stopping, answer).await
+            serve_requests(
+                reframe(connection, frame),
+                limits,
+                stopping,
+                answer,
+                identity,
+            )
+            .await
         }
     }
 }
@@ -226,7 +233,6 @@ impl EmbeddedMember for Local {
             follow_leader,
             protocol: LATEST_PROTOCOL,
         };
-        let reply = rpc.answer(context, request);
-        Box::pin(reply.map(|(response, _)| Ok(response)))
+        Box::pin(async move { Ok(rpc.answer(context, request).await.0) })
     }
 }

@@ -7,7 +7,6 @@
 //! looks up its namespace under a shared lock.
 
 use std::{
-    collections::HashMap,
     sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
@@ -20,6 +19,7 @@ use common::{
         OperationActivity, OperationKind,
     },
 };
+use foldhash::HashMap;
 use parking_lot::RwLock;
 
 use crate::{

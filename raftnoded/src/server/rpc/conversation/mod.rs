@@ -8,24 +8,26 @@
 //! cancels it. A client that closes its connection cancels all its requests, so a write that still waits for a
 //! leader is withdrawn. At the limit, neither is noticed.
 //!
-//! The task of a write checks whether there is memory for it. So the conversation lets these tasks run
-//! after each [`YIELD_AFTER_BYTES`]. Otherwise it would hold many requests that are then rejected.
+//! A request starts as soon as it is read, so one without memory is rejected before the next one is decoded. All
+//! requests from one read of the socket join the same batch, and their replies share one write.
 //!
 //! Large frames and replies take memory from the [`Account`] of the connection.
 
-use std::{collections::HashMap, future::poll_fn, io};
+use std::{future::poll_fn, io, pin::pin, task::Poll};
 
 use bytes::BytesMut;
 use common::transport::{Connection, Socket, Wire};
 use futures::{FutureExt, SinkExt, StreamExt, future::BoxFuture};
 use tarpc::{ClientMessage, Response, ServerError, context::Context};
-use tokio::sync::mpsc;
-use tokio_util::{codec::Framed, sync::CancellationToken, task::AbortOnDropHandle};
+use tokio_util::{codec::Framed, sync::CancellationToken};
 
-use super::frames::{Frames, Received};
+use super::{
+    frames::{Frames, Received},
+    running::Running,
+};
 use crate::service::budget::{Account, Purpose, Reserved, Transfer};
 
-/// How many bytes of requests to read before their tasks run.
+/// How many bytes of requests to read before other tasks run.
 const YIELD_AFTER_BYTES: u64 = 64 << 10;
 
 /// The limits of a conversation.
@@ -48,16 +50,16 @@ enum Incoming<'a> {
 }
 
 impl Incoming<'_> {
-    /// Waits until a frame gets its memory. It is safe to cancel.
-    async fn advance(&mut self) {
-        let Self::Waiting(reserving) = self else {
-            return std::future::pending().await;
-        };
-        let memory = reserving.await;
-        *self = Self::Receiving {
-            _transfer: memory.transfer(),
-            memory,
-        };
+    /// Takes the memory for a frame, if it is free.
+    fn advance(&mut self, context: &mut std::task::Context<'_>) {
+        if let Self::Waiting(reserving) = self
+            && let Poll::Ready(memory) = reserving.poll_unpin(context)
+        {
+            *self = Self::Receiving {
+                _transfer: memory.transfer(),
+                memory,
+            };
+        }
     }
 
     /// Notes that the client has sent the frame. Returns its memory.
@@ -77,112 +79,140 @@ async fn flush<In, Out: Wire>(
 ) -> io::Result<()> {
     let is_large = connection.write_buffer().len() > 2 * connection.backpressure_boundary();
     let _transfer = account.transfer();
-    loop {
-        let flushing = poll_fn(|context| {
-            let before = connection.write_buffer().len();
-            let flushed = connection.poll_flush_unpin(context);
-            account.count(before - connection.write_buffer().len());
-            flushed
-        });
-        tokio::select! {
-            biased;
-            flushed = flushing => break flushed?,
-            // Other connections wait behind this one.
-            () = incoming.advance() => {}
-        }
-    }
+    poll_fn(|context| {
+        // Other connections wait behind this one.
+        incoming.advance(context);
+        let before = connection.write_buffer().len();
+        let flushed = connection.poll_flush_unpin(context);
+        account.count(before - connection.write_buffer().len());
+        flushed
+    })
+    .await?;
     if is_large {
         *connection.write_buffer_mut() = BytesMut::new();
     }
     Ok(())
 }
 
+/// What a conversation does next, besides starting small requests.
+enum Next {
+    Reply,
+    /// Lets other tasks run.
+    Pause,
+    /// Reserves this much memory for a large frame.
+    Reserve(usize),
+    Decode(BytesMut),
+    /// Ends, because the client has closed the connection, or has all replies of a member that stops.
+    End,
+}
+
 /// Answers the requests of a connection until it closes. After `stopping` is cancelled, reads no more
 /// requests, and closes the connection when the client has all replies.
-pub(super) async fn serve_requests<Req, Resp, F>(
+///
+/// `to_message` converts the result of `answer`.
+pub(super) async fn serve_requests<Req, Resp, T, F>(
     connection: Connection<ClientMessage<Req>, Response<Resp>>,
     limits: Limits<'_>,
     stopping: CancellationToken,
     answer: impl Fn(Context, Req) -> F,
+    to_message: impl Fn(T) -> Result<Resp, ServerError>,
 ) -> io::Result<()>
 where
     ClientMessage<Req>: Wire,
     Response<Resp>: Wire,
     Req: Send + 'static,
-    Resp: Send + 'static,
-    F: Future<Output = (Result<Resp, ServerError>, Reserved)> + Send + 'static,
+    F: Future<Output = (T, Reserved)>,
 {
     let account = limits.account;
     let mut connection =
         connection.map_codec(|codec| Frames::new(codec, limits.frame, account.clone()));
-    let mut stopped = Box::pin(stopping.cancelled_owned());
-    let mut running = HashMap::new();
-    let (done, mut finished) = mpsc::unbounded_channel();
+    let mut stopped = pin!(stopping.cancelled());
+    let mut running = Running::new();
+    let take = |running: &mut Running<F>, message| match message {
+        ClientMessage::Request(it) => {
+            running.start(it.id, it.context.deadline, || {
+                answer(it.context, it.message)
+            });
+        }
+        ClientMessage::Cancel { request_id, .. } => running.cancel(request_id),
+        _ => {}
+    };
     let mut reads = true;
     let mut paused_at = 0;
     // The memory of the replies in the buffer.
     let mut buffered: Vec<Reserved> = Vec::new();
     let mut incoming = Incoming::None;
-    while reads || !running.is_empty() {
-        let may_read =
-            reads && running.len() < limits.requests && !matches!(incoming, Incoming::Waiting(_));
-        let received = tokio::select! {
-            biased;
-            mut next = finished.recv() => {
-                // One write to the socket for all replies that are ready.
-                while let Some((request_id, reply)) = next {
-                    // A cancelled request is not running, and one whose deadline has passed has no reply.
-                    if let (Some(_), Some((message, reserved))) = (running.remove(&request_id), reply) {
-                        connection.feed(Response { request_id, message }).await?;
-                        buffered.push(reserved);
+    loop {
+        let next = poll_fn(|context| {
+            running.poll(context);
+            incoming.advance(context);
+            while reads
+                && running.len() < limits.requests
+                && !matches!(incoming, Incoming::Waiting(_))
+                && let Poll::Ready(received) = connection.poll_next_unpin(context)
+            {
+                let next = match received {
+                    Some(Ok(Received::Message(message))) => {
+                        take(&mut running, message);
+                        if connection.codec().codec.received() - paused_at < YIELD_AFTER_BYTES {
+                            continue;
+                        }
+                        Next::Pause
                     }
-                    next = finished.try_recv().ok();
-                    if next.is_none() || connection.write_buffer().len() >= connection.backpressure_boundary() {
-                        flush(&mut connection, account, &mut incoming).await?;
-                        buffered.clear();
+                    Some(Ok(Received::Start(bytes))) => Next::Reserve(bytes),
+                    Some(Ok(Received::Frame(frame))) => Next::Decode(frame),
+                    Some(Err(error)) => return Poll::Ready(Err(error)),
+                    None => {
+                        running = Running::new();
+                        Next::End
                     }
-                }
-                continue;
+                };
+                return Poll::Ready(Ok(next));
             }
-            () = incoming.advance() => continue,
-            received = connection.next(), if may_read => received.transpose()?,
-            () = &mut stopped, if reads => {
+            if reads && stopped.as_mut().poll(context).is_ready() {
                 (reads, incoming) = (false, Incoming::None);
-                continue;
             }
-        };
-        let message = match received {
-            Some(Received::Message(message)) => message,
-            Some(Received::Start(bytes)) => {
+            if running.has_replies() {
+                return Poll::Ready(Ok(Next::Reply));
+            }
+            match reads || running.len() > 0 {
+                true => Poll::Pending,
+                false => Poll::Ready(Ok(Next::End)),
+            }
+        });
+        let next = next.await?;
+        // One write to the socket for all replies that are ready.
+        while let Some((request_id, (reply, reserved))) = running.take_reply() {
+            let message = to_message(reply);
+            connection.start_send_unpin(Response {
+                request_id,
+                message,
+            })?;
+            buffered.push(reserved);
+            let is_full = connection.write_buffer().len() >= connection.backpressure_boundary();
+            if is_full || !running.has_replies() {
+                let flushing = flush(&mut connection, account, &mut incoming);
+                running.during(flushing).await?;
+                buffered.clear();
+            }
+        }
+        match next {
+            Next::Reply => {}
+            Next::Pause => {
+                paused_at = connection.codec().codec.received();
+                tokio::task::yield_now().await;
+            }
+            Next::Reserve(bytes) => {
                 incoming = Incoming::Waiting(account.reserve(Purpose::Uploads, bytes).boxed());
-                continue;
             }
-            Some(Received::Frame(frame)) => {
-                let _memory = incoming.finish();
-                let decoded = account.decode(move || ClientMessage::read(&frame)).await;
-                decoded.map_err(io::Error::other)??
+            Next::Decode(frame) => {
+                let memory = incoming.finish();
+                let decoding = account.decode(move || ClientMessage::read(&frame));
+                let decoded = running.during(decoding).await;
+                drop(memory);
+                take(&mut running, decoded.map_err(io::Error::other)??);
             }
-            None => {
-                running.clear();
-                break;
-            }
-        };
-        match message {
-            ClientMessage::Request(request) if !running.contains_key(&request.id) => {
-                let (id, until, done) = (request.id, request.context.deadline, done.clone());
-                // Boxed, because each wrapper would copy it.
-                let reply = Box::pin(answer(request.context, request.message));
-                let task = tokio::time::timeout_at(until.into(), reply)
-                    .map(move |reply| drop(done.send((id, reply.ok()))));
-                running.insert(id, AbortOnDropHandle::new(tokio::spawn(task)));
-                let received = connection.codec().codec.received();
-                if received - paused_at >= YIELD_AFTER_BYTES {
-                    paused_at = received;
-                    tokio::task::yield_now().await;
-                }
-            }
-            ClientMessage::Cancel { request_id, .. } => drop(running.remove(&request_id)),
-            _ => {}
+            Next::End => break,
         }
     }
     // Closing a socket with unread bytes would discard replies, so read them first.

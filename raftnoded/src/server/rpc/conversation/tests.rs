@@ -80,8 +80,9 @@ async fn start(limit: usize, reply: usize) -> Server {
             else {
                 unreachable!("only gets are sent");
             };
+            assert_ne!(get.key, "bug", "this request is meant to panic");
             let reply = QueryReply::Entry(entry(get.key, reply));
-            (Ok(DataResponse::Read(Ok(reply))), Reserved::default())
+            (DataResponse::Read(Ok(reply)), Reserved::default())
         }
     };
     let near = framed(near.into(), 1 << 20);
@@ -93,7 +94,7 @@ async fn start(limit: usize, reply: usize) -> Server {
             account: &Account::new(&Arc::new(Budget::new(Pools::SMALL)), Protocol::Rpc),
         };
         // The client may have closed the connection first.
-        let _ = serve_requests(near, limits, stopped, answer).await;
+        let _ = serve_requests(near, limits, stopped, answer, Ok).await;
     });
     let far: Far = framed(far.into(), 1 << 20);
     Server {
@@ -192,7 +193,7 @@ async fn requests_beyond_the_bound_wait_and_each_is_answered_once() {
 }
 
 #[tokio::test]
-async fn large_requests_are_taken_no_faster_than_their_tasks_start() {
+async fn each_request_starts_before_the_next_one_is_taken() {
     const KEY: usize = 16 << 10;
     let mut server = start(100, 10).await;
     server.finish.add_permits(100);
@@ -204,11 +205,7 @@ async fn large_requests_are_taken_no_faster_than_their_tasks_start() {
     for _ in 0..100 {
         receive(&mut server.far).await.expect("a reply");
     }
-    let ahead = server.seen.ahead.load(Ordering::SeqCst);
-    assert!(
-        ahead * KEY <= YIELD_AFTER_BYTES as usize,
-        "{ahead} requests"
-    );
+    assert_eq!(server.seen.ahead.load(Ordering::SeqCst), 1);
 }
 
 #[tokio::test]
@@ -254,6 +251,32 @@ async fn a_cancelled_request_frees_its_place() {
         assert!(receive(&mut server.far).await.expect("a reply") >= 10);
     }
     assert!(server.seen.most.load(Ordering::SeqCst) <= 4);
+}
+
+#[tokio::test]
+async fn a_request_that_panics_frees_its_place_and_spares_the_others() {
+    let mut server = start(1, 10).await;
+    server.finish.add_permits(2);
+    let bug = get_key(0, "bug", TEST_TIMEOUT * 2);
+    server.far.feed(bug).await.unwrap();
+    server.far.send(get(1, TEST_TIMEOUT)).await.unwrap();
+    assert_eq!(receive(&mut server.far).await, Some(1));
+}
+
+/// They may hold a lock or a thread that other connections wait for.
+#[tokio::test]
+async fn requests_continue_while_the_client_reads_no_replies() {
+    let mut server = start(4, 32 << 20).await;
+    for id in 0..2 {
+        server.far.send(get(id, TEST_TIMEOUT * 2)).await.unwrap();
+    }
+    let seen = Arc::clone(&server.seen);
+    let running = || seen.running.load(Ordering::SeqCst);
+    until("both run", || running() == 2).await;
+    server.finish.add_permits(1);
+    server.far.get_ref().tcp().readable().await.unwrap();
+    server.finish.add_permits(1);
+    until("both have ended", || running() == 0).await;
 }
 
 #[tokio::test]
