@@ -264,14 +264,29 @@ BENCHMARK := cargo test --locked --release -p tests -- --ignored --nocapture --t
 optimized: setup
 	@cargo build --locked --release --no-default-features $(PROGRAMS)
 
-bench: setup-all ## Compare the throughput with etcd and Redis (BENCH_SUBJECTS, BENCH_LOADS; see docs/performance.md)
+# Puts a recent etcd first in PATH, if Debian has one.
+define recent-etcd
+	[ -d $(CACHE)/etcd ] || tests/benchmarks/etcd.sh $(CACHE)/etcd || echo "using the etcd in PATH" >&2
+	export PATH=$(CACHE)/etcd/usr/bin:$$PATH
+endef
+
+bench: setup-all ## Compare the throughput with the floor, Redis and etcd (BENCH_SUBJECTS, BENCH_LOADS; see docs/performance.md)
 	@$(call install,command -v wrk,wrk)
 	$(prebuilt-rocksdb)
+	$(recent-etcd)
 	cargo build --locked --release $(PROGRAMS)
+	cargo build --locked --release -p floor
 	BENCH_CHART=$(abspath $(BENCH_CHART)) $(BENCHMARK) benchmarks::throughput::
 
-bench-failover: optimized ## Measure how long writes pause when the leader changes, compared with etcd if it is installed
-	@$(BENCHMARK) benchmarks::leader::
+bench-instructions: setup-all ## Count the instructions and allocations of a request (BENCH_SUBJECTS, BENCH_LOADS, BENCH_PROFILES=FOLDER)
+	@$(call install,command -v valgrind,valgrind)
+	$(prebuilt-rocksdb)
+	cargo build --locked --release $(PROGRAMS)
+	BENCH_PROFILES=$(abspath $(BENCH_PROFILES)) $(BENCHMARK) benchmarks::instructions::
+
+bench-failover: optimized ## Measure how long writes pause when the leader changes, compared with etcd
+	@$(recent-etcd)
+	$(BENCHMARK) benchmarks::leader::
 
 bench-dashboard: setup-rocksdb ## Measure what a dashboard costs, and how it copes with a million keys (BENCH_KEYS, BENCH_SUBJECTS)
 	@$(prebuilt-rocksdb)

@@ -4,6 +4,7 @@
 mod collections;
 mod dashboard;
 mod history;
+mod instructions;
 mod large;
 mod leader;
 mod setup;

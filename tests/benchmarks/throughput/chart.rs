@@ -2,8 +2,8 @@
 
 use super::{Load, Row};
 
-const COLORS: [&str; 6] = [
-    "#8c8c8c", "#0072b2", "#56b4e9", "#e69f00", "#009e73", "#cc79a7",
+const COLORS: [&str; 7] = [
+    "#8c8c8c", "#e69f00", "#0072b2", "#56b4e9", "#009e73", "#7fcfb9", "#cc79a7",
 ];
 
 /// The left edge of the bars, and the length of the longest one.
@@ -30,7 +30,7 @@ pub(super) fn draw(groups: &[(Load, Vec<Row>)]) -> String {
             body += &format!(
                 "<text x='{}' y='{y}' text-anchor='end'>{}</text>\
                  <rect x='{LEFT}' y='{}' width='{width:.0}' height='15' fill='{color}'/>\
-                 <text x='{:.0}' y='{y}'>{:.1}k/s, {:.1}\u{d7}</text>\n",
+                 <text x='{:.0}' y='{y}'>{:.1}k/s, {:.2}\u{d7}</text>\n",
                 LEFT - 8.0,
                 row.subject,
                 y - 12,

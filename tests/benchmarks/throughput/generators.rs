@@ -40,7 +40,7 @@ fn bench(raftctl: &Raftctl, load: Load, arguments: &str) -> Sent {
     }
 }
 
-pub(super) fn fill(raftctl: &Raftctl, load: Load) {
+pub(in crate::benchmarks) fn fill(raftctl: &Raftctl, load: Load) {
     let load = Load {
         clients: 16,
         connections: 16,
@@ -50,14 +50,14 @@ pub(super) fn fill(raftctl: &Raftctl, load: Load) {
 }
 
 /// Writes apply once, as they do for every client with default settings.
-pub(super) fn raftctl(raftctl: &Raftctl, load: Load) -> Sent {
+pub(in crate::benchmarks) fn raftctl(raftctl: &Raftctl, load: Load) -> Sent {
     match load.is_put {
         true => bench(raftctl, load, "put --exactly-once"),
         false => bench(raftctl, load, "get --fill never"),
     }
 }
 
-pub(super) fn fill_redis(address: &str, load: Load) {
+pub(in crate::benchmarks) fn fill_redis(address: &str, load: Load) {
     let client = redis::Client::open(format!("redis://{address}")).expect("URL");
     let mut connection = client.get_connection().expect("connection");
     let mut value = vec![0; load.value_bytes];
@@ -76,6 +76,19 @@ pub(super) fn redis_benchmark(address: &str, load: Load) -> Sent {
     /// The program takes a number of requests, not a duration. So each turn learns from the one before.
     static RATES: Mutex<BTreeMap<String, f64>> = Mutex::new(BTreeMap::new());
 
+    let mut rates = RATES.lock();
+    let rate = rates.entry(format!("{address} {load}"));
+    let rate = rate.or_insert(1000.0 * load.clients as f64);
+    let requests = (*rate * load.duration.as_secs_f64()).round();
+    *rate = send_to_redis(address, load, requests as usize);
+    Sent {
+        requests,
+        per_second: *rate,
+    }
+}
+
+/// Sends a number of requests with `redis-benchmark`, and returns their rate.
+pub(in crate::benchmarks) fn send_to_redis(address: &str, load: Load, requests: usize) -> f64 {
     let Load {
         clients,
         connections,
@@ -86,23 +99,13 @@ pub(super) fn redis_benchmark(address: &str, load: Load) -> Sent {
     let (host, port) = address.split_once(':').expect("port");
     let command = if load.is_put { "set" } else { "get" };
     let line = format!(
-        "-h {host} -p {port} -t {command} -d {value_bytes} -r {keys} -c {connections} -P {} --csv",
+        "-h {host} -p {port} -t {command} -d {value_bytes} -r {keys} -c {connections} -P {} -n {requests} --csv",
         clients / connections
     );
-    let mut rates = RATES.lock();
-    let rate = rates.entry(line.clone()).or_insert(1000.0 * clients as f64);
-    let requests = (*rate * load.duration.as_secs_f64()).round();
     let mut program = Command::new("redis-benchmark");
-    program
-        .args(line.split(' '))
-        .args(["-n", &requests.to_string()]);
-    let text = output(&finish(&mut program, None));
+    let text = output(&finish(program.args(line.split(' ')), None));
     let field = text.lines().last().and_then(|line| line.split('"').nth(3));
-    *rate = field.and_then(|it| it.parse().ok()).expect("rate");
-    Sent {
-        requests,
-        per_second: *rate,
-    }
+    field.and_then(|it| it.parse().ok()).expect("rate")
 }
 
 /// Each client has a connection, because HTTP/1.1 cannot share one.

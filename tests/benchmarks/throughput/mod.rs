@@ -3,8 +3,8 @@
 //! The speed of a shared machine changes within seconds, so the subjects take short turns.
 //!
 //! ```text
-//! BENCH_SUBJECTS      the servers; see `Subject::start` ("etcd memory rocksdb redis")
-//! BENCH_LOADS         requests, as OPERATION/CLIENTS/CONNECTIONS ("put/1/1 put/64/64 put/256/16 get/64/64 get/256/16")
+//! BENCH_SUBJECTS      the servers; see `Subject::start`
+//! BENCH_LOADS         requests, as OPERATION/CLIENTS/CONNECTIONS
 //! BENCH_LIVE_KEYS     the number of keys (100000)
 //! BENCH_VALUE_BYTES   the size of a value (256)
 //! BENCH_ROUNDS        the number of turns of each subject (7)
@@ -13,7 +13,8 @@
 //! ```
 
 mod chart;
-mod generators;
+mod floor;
+pub(super) mod generators;
 mod grpc;
 mod subject;
 
@@ -23,19 +24,24 @@ use super::{list, quartiles};
 use crate::harness::variable;
 use subject::Subject;
 
+/// The first four speak the protocol of Redis. The others speak their own, with one request for each operation.
+const SUBJECTS: &str = "floor redis memory,resp rocksdb,resp memory rocksdb etcd";
+
+const LOADS: &str = "put/1/1 put/64/64 put/256/16 get/1/1 get/64/64 get/256/16";
+
 /// Each client sends a request, waits for its reply, and sends the next one.
 #[derive(Clone, Copy)]
-struct Load {
-    is_put: bool,
-    clients: usize,
-    connections: usize,
-    keys: u64,
-    value_bytes: usize,
-    duration: Duration,
+pub(super) struct Load {
+    pub(super) is_put: bool,
+    pub(super) clients: usize,
+    pub(super) connections: usize,
+    pub(super) keys: u64,
+    pub(super) value_bytes: usize,
+    pub(super) duration: Duration,
 }
 
 impl Load {
-    fn parse(text: &str) -> Self {
+    pub(super) fn parse(text: &str) -> Self {
         let [operation @ ("put" | "get"), clients, connections] =
             Vec::from_iter(text.split('/'))[..]
         else {
@@ -65,8 +71,8 @@ impl fmt::Display for Load {
 
 /// The result of a generator.
 #[derive(Clone, Copy)]
-struct Sent {
-    requests: f64,
+pub(super) struct Sent {
+    pub(super) requests: f64,
     per_second: f64,
 }
 
@@ -138,13 +144,10 @@ async fn compare(subjects: &[Subject], load: Load) -> Vec<Row> {
 #[tokio::test]
 #[ignore = "a benchmark: run `make bench`"]
 async fn subjects_take_turns() {
-    let loads = list(
-        "BENCH_LOADS",
-        "put/1/1 put/64/64 put/256/16 get/64/64 get/256/16",
-    );
+    let loads = list("BENCH_LOADS", LOADS);
     let loads: Vec<_> = loads.iter().map(|it| Load::parse(it)).collect();
     let mut subjects = Vec::new();
-    for name in list("BENCH_SUBJECTS", "etcd memory rocksdb redis") {
+    for name in list("BENCH_SUBJECTS", SUBJECTS) {
         subjects.push(Subject::start(&name, loads[0]).await);
     }
     let first = &subjects[0].name;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::{Load, Turn, generators, grpc};
+use super::{Load, Turn, floor::Floor, generators, grpc};
 use crate::{
     benchmarks::{
         own_processor_time, processor_time, resident_mib,
@@ -24,12 +24,13 @@ pub(super) struct Subject {
 
 enum Server {
     Etcd(Etcd),
+    Floor(Floor),
     Redis { redis: Redis, _directory: TempDir },
     Raftnode(Box<Raftnode>),
 }
 
 impl Subject {
-    /// Starts `etcd`, `redis`, or a [`Raftnode`].
+    /// Starts `etcd`, `floor`, `redis`, or a [`Raftnode`].
     pub(super) async fn start(name: &str, load: Load) -> Self {
         let mut name = name.to_owned();
         let server = match name.as_str() {
@@ -37,6 +38,7 @@ impl Subject {
                 name += &format!(" {}", Etcd::version().expect("etcd is installed"));
                 Server::Etcd(Etcd::start(3).await)
             }
+            "floor" => Server::Floor(Floor::start().await),
             "redis" => {
                 let directory = tempfile::tempdir().expect("temporary directory");
                 let durable = ["--appendonly", "yes", "--appendfsync", "always"];
@@ -59,7 +61,7 @@ impl Subject {
         let address = self.addresses().await.1;
         match &self.server {
             Server::Etcd(_) => grpc::fill(&address, load).await,
-            Server::Redis { .. } => generators::fill_redis(&address, load),
+            Server::Floor(_) | Server::Redis { .. } => generators::fill_redis(&address, load),
             Server::Raftnode(it) => match it.options.protocol {
                 Protocol::Redis => generators::fill_redis(&address, load),
                 Protocol::Native | Protocol::Http => generators::fill(&it.raftctl(&address), load),
@@ -74,6 +76,7 @@ impl Subject {
                 let leader = etcd.leader().await;
                 (leader, etcd.addresses[leader].clone())
             }
+            Server::Floor(floor) => (0, floor.address.clone()),
             Server::Redis { redis, .. } => (0, format!("127.0.0.1:{}", redis.port)),
             Server::Raftnode(it) => {
                 let leader = it.cluster.leader().await;
@@ -87,6 +90,7 @@ impl Subject {
     fn processes(&self) -> Vec<u32> {
         match &self.server {
             Server::Etcd(etcd) => etcd.processes(),
+            Server::Floor(floor) => floor.processes(),
             Server::Redis { redis, .. } => vec![redis.process_id()],
             Server::Raftnode(it) => {
                 let members = it.cluster.members().iter();
@@ -128,7 +132,7 @@ impl Subject {
         let (before, own) = (times(), own_processor_time());
         let sent = match &self.server {
             Server::Etcd(_) => grpc::run(&address, load).await,
-            Server::Redis { .. } => generators::redis_benchmark(&address, load),
+            Server::Floor(_) | Server::Redis { .. } => generators::redis_benchmark(&address, load),
             Server::Raftnode(it) => match it.options.protocol {
                 Protocol::Native => generators::raftctl(&it.raftctl(&address), load),
                 Protocol::Redis => generators::redis_benchmark(&address, load),
