@@ -4,8 +4,8 @@
 //! term of its vote after the read began. If the leader and its witnesses are a majority, and none of them had voted in
 //! a later term, that is the proof. It needs no clock.
 //!
-//! A follower that asks for the read index is the witness of its own reads, which suffices with up to three voters. For
-//! its own reads, the leader asks as few [`Witnesses`] as it needs. They answer without openraft, whose heartbeats
+//! A follower that asks for the read index is itself a witness, which suffices with up to three voters. For reads that
+//! the leader serves, it asks as few [`Witnesses`] as it needs. They answer without openraft, whose heartbeats
 //! are most of the work of a single read.
 
 use std::sync::{Arc, atomic::Ordering::SeqCst};
@@ -96,7 +96,7 @@ impl Witnesses {
             self.choose(membership);
         }
         let progress = Arc::clone(&self.context.progress);
-        // A follower may learn of a commit before the own log does.
+        // A follower may learn of a commit before the local log does.
         let committed = self.log.committed().map_or(0, |it| it.index);
         let index = committed.max(progress.announced.load(SeqCst));
         let asked = self.voters[..self.needed].iter_mut().map(TermClient::term);

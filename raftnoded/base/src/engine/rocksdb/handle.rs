@@ -128,7 +128,7 @@ impl Handle {
     }
 }
 
-/// What a view is for.
+/// The purpose of a view.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Usage {
     Ordinary,

@@ -1,7 +1,7 @@
 //! A B+ tree of byte strings whose clones share their nodes.
 //!
 //! A clone takes constant time. A write then copies the nodes on its path. The maps of `std` and `imbl` store whole
-//! keys in their nodes, which takes twice the memory of [`keys`], and more cache misses.
+//! keys in their nodes, while [`keys`] packs them.
 //!
 //! # Invariants
 //!

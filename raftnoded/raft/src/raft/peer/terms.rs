@@ -14,7 +14,7 @@ use crate::raft::types::MemberInfo;
 /// A connection with this many questions without an answer is replaced.
 const MAX_UNANSWERED: usize = 16;
 
-/// Asks one member, on a connection of its own.
+/// Asks one member over a dedicated connection.
 pub(crate) struct TermClient {
     link: Arc<Link>,
     connection: Option<ControlConnection>,

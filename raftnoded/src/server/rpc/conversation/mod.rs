@@ -94,7 +94,7 @@ async fn flush<In, Out: Wire>(
     Ok(())
 }
 
-/// What a conversation does next, besides starting small requests.
+/// The next step of a conversation, besides starting small requests.
 enum Next {
     Reply,
     /// Lets other tasks run.

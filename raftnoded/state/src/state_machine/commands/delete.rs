@@ -33,8 +33,7 @@ use crate::{
 /// the default history of watches.
 pub(crate) const MANY_KEYS: u64 = 200_000;
 
-/// What a record counts in a piece, without its bytes. It decides where a piece ends, so a change needs a new feature
-/// level.
+/// The overhead of a record in a piece. It decides where a piece ends, so a change needs a new feature level.
 const RECORD_BYTES: usize = 32;
 
 pub(crate) fn delete(

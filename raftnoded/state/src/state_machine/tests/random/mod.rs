@@ -71,7 +71,7 @@ struct Play {
 }
 
 impl Play {
-    /// Returns empty stores. The last one applies each entry as a batch of its own, and must get the same bytes.
+    /// Returns empty stores. The last one applies each entry in a separate batch, and must get the same bytes.
     fn stores(make: fn() -> Vec<Store>) -> Vec<Store> {
         let mut stores = make();
         stores.push(Store::new(TestEngine::memory()));
