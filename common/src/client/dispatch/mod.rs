@@ -293,3 +293,6 @@ impl Drop for Task {
         self.close(None);
     }
 }
+
+#[cfg(test)]
+mod tests;
