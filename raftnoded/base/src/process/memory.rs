@@ -168,10 +168,13 @@ pub fn fit_allocator() {
     // Only RocksDB allocates much from glibc, which would keep old memtables and cache blocks for each thread.
     #[cfg(target_env = "gnu")]
     {
+        const M_TRIM_THRESHOLD: c_int = -1;
         const M_MMAP_THRESHOLD: c_int = -3;
         const M_ARENA_MAX: c_int = -8;
         mallopt(M_MMAP_THRESHOLD, 256 << 10);
         mallopt(M_ARENA_MAX, 1);
+        // Otherwise each write batch returns its pages to the kernel, and the next one faults them in again.
+        mallopt(M_TRIM_THRESHOLD, 2 << 20);
     }
     let is_limited = |resource| getrlimit(resource).current.is_some();
     if is_limited(Resource::As) {

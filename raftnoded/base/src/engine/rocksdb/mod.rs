@@ -75,6 +75,8 @@ const LEVEL_0_TABLES: i32 = 8;
 const LEVEL_1_BYTES: u64 = 64 << 20;
 /// The size of a table. A sync of the Raft log may wait while one is synced or deleted.
 const TABLE_BYTES: u64 = 16 << 20;
+/// The most bytes of the header of a batch, and of each record in it.
+const BATCH_OVERHEAD: usize = 12;
 /// The size of a batch when a snapshot is loaded.
 const LOAD_BATCH_BYTES: usize = 4 << 20;
 
@@ -235,7 +237,12 @@ impl Engine for RocksDb {
     fn write(&self, writes: Writes) -> Result<(), EngineError> {
         let _writer = self.writer.lock();
         self.check()?;
-        let mut batch = rdb::WriteBatch::default();
+        // A batch that grows would be copied into fresh pages several times.
+        let size = |(key, value): (&[u8], Option<&Slice>)| {
+            BATCH_OVERHEAD + key.len() + value.map_or(0, |value| value.len())
+        };
+        let bytes = BATCH_OVERHEAD + writes.iter().map(size).sum::<usize>();
+        let mut batch = rdb::WriteBatch::with_capacity_bytes(bytes);
         for (key, value) in writes.iter() {
             match value {
                 Some(value) => batch.put(key, value),
