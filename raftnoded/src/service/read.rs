@@ -37,6 +37,7 @@ use super::{
 use crate::process::failpoint::{self, Switch};
 use crate::{
     engine::{Reader, View},
+    process::deadline,
     raft::{Date, FreeSpace, ReadError},
     state_machine::{self, Upkeep},
 };
@@ -387,13 +388,13 @@ pub(super) async fn confirmed<T>(
     call: &Call,
     confirming: impl Future<Output = Result<T, ReadError>>,
 ) -> Result<T, Error> {
-    match tokio::time::timeout_at(call.reply_deadline().into(), confirming).await {
-        Ok(Ok(result)) => Ok(result),
-        Ok(Err(ReadError::NotLeader | ReadError::NoQuorum)) => {
-            Err(Error::NotLeader { leader: None })
-        }
-        Ok(Err(ReadError::Stopped)) => Err(Error::ShuttingDown),
-        Err(_) => Err(Error::NoLeader {
+    tokio::select! {
+        biased;
+        confirmed = confirming => confirmed.map_err(|error| match error {
+            ReadError::NotLeader | ReadError::NoQuorum => Error::NotLeader { leader: None },
+            ReadError::Stopped => Error::ShuttingDown,
+        }),
+        () = deadline::passed(call.reply_deadline()) => Err(Error::NoLeader {
             reason: "no majority confirmed the leader".to_owned(),
         }),
     }

@@ -4,6 +4,7 @@
 pub mod failpoint;
 
 pub mod connections;
+pub mod deadline;
 pub mod disk;
 pub mod failure;
 pub mod gather;

@@ -34,7 +34,7 @@ use super::{
 use crate::{
     engine::Engine,
     limits::BATCH_BYTES,
-    process::{gather::gather, tasks},
+    process::{deadline, gather::gather, tasks},
     state_machine::{self, Interpreter, Refusal, Reply},
 };
 
@@ -82,7 +82,8 @@ struct Caller {
 /// The writes that are not part of a batch yet.
 #[derive(Default)]
 struct Writes {
-    /// Each after its number. One that was withdrawn leaves a gap, because a removal would move the others.
+    /// The writes with their numbers, in ascending order. A withdrawn write leaves a gap, because a removal would move
+    /// the others.
     places: VecDeque<(u64, Option<Waiting>)>,
     gaps: usize,
     last_number: u64,
@@ -260,14 +261,17 @@ impl Batcher {
             number,
         };
         let (reply, _) = queued.awaited.insert((reply, late));
-        match tokio::time::timeout_at(until.into(), reply).await {
-            Ok(answer) => {
+        tokio::select! {
+            biased;
+            answer = reply => {
                 queued.awaited = None;
                 answer.unwrap_or_else(|_| Err(stopped()))
             }
-            Err(_) if queued.give_up() => Err(ProposeError::NoQuorum),
-            Err(_) => Err(ProposeError::Unknown {
-                reason: "no majority has confirmed it in time".to_owned(),
+            () = deadline::passed(until) => Err(match queued.give_up() {
+                true => ProposeError::NoQuorum,
+                false => ProposeError::Unknown {
+                    reason: "no majority has confirmed it in time".to_owned(),
+                },
             }),
         }
     }

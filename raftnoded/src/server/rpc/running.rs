@@ -21,6 +21,8 @@ use tokio::{
     time::{Sleep, sleep_until},
 };
 
+use crate::process::deadline;
+
 /// This many places keep the memory of their futures for the next requests, until the timer is due.
 const REUSED: usize = 32;
 
@@ -52,6 +54,8 @@ impl Wake for Bell {
 struct Slot<F> {
     /// The id and the deadline of its request.
     request: Option<(u64, Instant)>,
+    /// When the request wants to stop waiting, so that it can still reply with a reason.
+    alarm: Option<Instant>,
     future: Option<Pin<Box<Option<F>>>>,
     waker: Waker,
 }
@@ -64,7 +68,7 @@ pub(super) struct Running<F: Future> {
     woken: Arc<Woken>,
     /// The places that were taken from `woken`, last one first.
     due: Vec<usize>,
-    /// No deadline is earlier.
+    /// No deadline or alarm is earlier.
     timer: Option<Pin<Box<Sleep>>>,
     replies: VecDeque<(u64, F::Output)>,
 }
@@ -118,18 +122,23 @@ impl<F: Future> Running<F> {
             let woken = Arc::clone(&self.woken);
             self.slots.push(Slot {
                 request: None,
+                alarm: None,
                 future: None,
                 waker: Arc::new(Bell { place, woken }).into(),
             });
         }
         self.slots[place].request = Some((id, deadline));
+        Some(place)
+    }
+
+    /// Makes the timer due no later than `at`.
+    fn wake_by(&mut self, at: Instant) {
         let timer = self.timer.as_ref();
-        if timer.is_none_or(|timer| deadline < timer.deadline().into_std()) {
-            self.timer = Some(Box::pin(sleep_until(deadline.into())));
+        if timer.is_none_or(|timer| at < timer.deadline().into_std()) {
+            self.timer = Some(Box::pin(sleep_until(at.into())));
             // The timer starts when it is polled.
             self.woken.task.wake();
         }
-        Some(place)
     }
 
     /// Drops a request, if it runs.
@@ -138,7 +147,7 @@ impl<F: Future> Running<F> {
             return;
         };
         let slot = &mut self.slots[place];
-        slot.request = None;
+        (slot.request, slot.alarm) = (None, None);
         match &mut slot.future {
             Some(future) if place < REUSED => future.set(None),
             future => *future = None,
@@ -148,14 +157,15 @@ impl<F: Future> Running<F> {
 
     fn resume(&mut self, place: usize) {
         let Some(Slot {
-            request: Some((id, _)),
+            request: Some((id, end)),
+            alarm,
             future: Some(future),
             waker,
         }) = self.slots.get_mut(place)
         else {
             return;
         };
-        let (id, replies) = (*id, &mut self.replies);
+        let (id, end, replies) = (*id, *end, &mut self.replies);
         let mut poll = || {
             let future = future.as_mut().as_pin_mut()?;
             match future.poll(&mut Context::from_waker(waker)) {
@@ -165,8 +175,11 @@ impl<F: Future> Running<F> {
             None
         };
         // A bug in one request must not end the others.
-        if !matches!(catch_unwind(AssertUnwindSafe(&mut poll)), Ok(Some(()))) {
-            self.cancel(id);
+        let (polled, due) = deadline::hosting(waker, || catch_unwind(AssertUnwindSafe(&mut poll)));
+        *alarm = due;
+        match polled {
+            Ok(Some(())) => self.wake_by(due.map_or(end, |due| due.min(end))),
+            Ok(None) | Err(_) => self.cancel(id),
         }
     }
 
@@ -197,9 +210,13 @@ impl<F: Future> Running<F> {
         }
     }
 
-    /// Drops the requests whose deadline has passed, and frees the memory that the others do not need.
+    /// Continues the requests whose alarm is due, and drops those whose deadline has passed. Frees the memory that the
+    /// others do not need.
     fn expire(&mut self, now: Instant) {
         for place in 0..self.slots.len() {
+            if self.slots[place].alarm.is_some_and(|alarm| alarm <= now) {
+                self.resume(place);
+            }
             match self.slots[place].request {
                 Some((_, deadline)) if deadline > now => continue,
                 Some((id, _)) => self.cancel(id),
@@ -208,7 +225,9 @@ impl<F: Future> Running<F> {
             self.slots[place].future = None;
         }
         let deadlines = self.slots.iter().filter_map(|it| Some(it.request?.1));
-        self.timer = deadlines.min().map(|it| Box::pin(sleep_until(it.into())));
+        let alarms = self.slots.iter().filter_map(|it| it.alarm);
+        let next = deadlines.chain(alarms).min();
+        self.timer = next.map(|it| Box::pin(sleep_until(it.into())));
         self.replies.shrink_to_fit();
         if self.places.is_empty() {
             (self.slots, self.free, self.places) = Default::default();

@@ -20,7 +20,7 @@ use tokio::{
 
 use super::*;
 use crate::{
-    process::memory::Pools,
+    process::{deadline, memory::Pools},
     service::{Protocol, budget::Budget},
 };
 
@@ -72,7 +72,6 @@ async fn start(limit: usize, reply: usize) -> Server {
             seen.most.fetch_max(running, Ordering::SeqCst);
             // This also runs when the request is cancelled or expires.
             let _running = Running(&seen);
-            gate.acquire().await.unwrap().forget();
             let DataRequest::Read {
                 query: Query::Get(get),
                 ..
@@ -80,6 +79,11 @@ async fn start(limit: usize, reply: usize) -> Server {
             else {
                 unreachable!("only gets are sent");
             };
+            if get.key == "alarm" {
+                deadline::passed(Instant::now() + Duration::from_millis(20)).await;
+            } else {
+                gate.acquire().await.unwrap().forget();
+            }
             assert_ne!(get.key, "bug", "this request is meant to panic");
             let reply = QueryReply::Entry(entry(get.key, reply));
             (DataResponse::Read(Ok(reply)), Reserved::default())
@@ -277,6 +281,17 @@ async fn requests_continue_while_the_client_reads_no_replies() {
     server.far.get_ref().tcp().readable().await.unwrap();
     server.finish.add_permits(1);
     until("both have ended", || running() == 0).await;
+}
+
+#[tokio::test]
+async fn the_timer_of_the_connection_wakes_a_request_before_its_deadline() {
+    let mut server = start(4, 10).await;
+    server.far.send(get(0, 2 * TEST_TIMEOUT)).await.unwrap();
+    for id in 1..3 {
+        let message = get_key(id, "alarm", 2 * TEST_TIMEOUT);
+        server.far.send(message).await.unwrap();
+        assert_eq!(receive(&mut server.far).await, Some(id));
+    }
 }
 
 #[tokio::test]
