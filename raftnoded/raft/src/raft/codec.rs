@@ -8,6 +8,7 @@
 //! ```
 
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     io,
 };
@@ -170,11 +171,13 @@ pub fn is_closed(membership: &[u8]) -> bool {
 }
 
 /// Returns an entry's kind and payload.
-pub(super) fn payload_of(entry: &Entry) -> (u8, Bytes) {
+pub(super) fn payload_of(entry: &Entry) -> (u8, Cow<'_, Bytes>) {
     match &entry.payload {
-        EntryPayload::Blank => (kind::BLANK, Bytes::new()),
-        EntryPayload::Normal(proposal) => (kind::COMMAND, proposal.0.clone()),
-        EntryPayload::Membership(membership) => (kind::MEMBERSHIP, encode_membership(membership)),
+        EntryPayload::Blank => (kind::BLANK, Cow::default()),
+        EntryPayload::Normal(proposal) => (kind::COMMAND, Cow::Borrowed(&proposal.0)),
+        EntryPayload::Membership(membership) => {
+            (kind::MEMBERSHIP, Cow::Owned(encode_membership(membership)))
+        }
     }
 }
 
@@ -212,10 +215,10 @@ impl Wire for Append {
             entries: u32::try_from(request.entries.len()).map_err(io::Error::other)?,
         };
         write_postcard(&head, buffer)?;
+        buffer.reserve(request.entries.iter().map(super::log::size_of).sum());
         for entry in &request.entries {
             let (kind, payload) = payload_of(entry);
             let length = u32::try_from(payload.len()).map_err(io::Error::other)?;
-            buffer.reserve(ENTRY_HEAD + payload.len());
             buffer.put_u8(kind);
             buffer.put_u64_le(entry.log_id.committed_leader_id().term);
             buffer.put_u64_le(entry.log_id.index());

@@ -10,6 +10,7 @@
 //! - If only a bare majority has been read, the clock that is furthest behind decides. Dates then pass late, not early.
 
 use std::{
+    cmp::Reverse,
     collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
@@ -101,8 +102,10 @@ impl Clocks {
 
     fn date(&self, now: Local) -> Duration {
         let needed = quorum(self.voters).min(self.readings.len());
-        let is_reached = |date: &_| self.dates(now).filter(|it| it >= date).count() >= needed;
-        self.dates(now).filter(is_reached).max().unwrap_or(now.wall)
+        let mut dates = Vec::from_iter(self.dates(now));
+        dates.sort_unstable_by_key(|date| Reverse(*date));
+        let reached = dates.get(needed.saturating_sub(1));
+        reached.copied().unwrap_or(now.wall)
     }
 
     /// Advances the readings. In short steps, a jump of this machine's clock takes at most one step from them.

@@ -30,7 +30,6 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use common::types::Latencies;
 use openraft::{
     EntryPayload, LogState, OptionalSend,
@@ -421,7 +420,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     {
         failpoint!(LogAppendBefore);
         let entries: Vec<Entry> = entries.into_iter().collect();
-        let payloads: Vec<(u8, Bytes)> = entries.iter().map(codec::payload_of).collect();
+        let payloads: Vec<_> = entries.iter().map(codec::payload_of).collect();
         let records: Vec<RecordRef<'_>> = entries
             .iter()
             .zip(&payloads)
