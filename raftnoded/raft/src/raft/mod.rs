@@ -60,6 +60,7 @@ mod status;
 mod tests;
 pub mod types;
 mod upgrade;
+mod watch_channel;
 mod witness;
 
 use std::{
@@ -71,6 +72,7 @@ use std::{
 
 use common::{
     Error,
+    protocol::Feature,
     token::{KeyHash, Token, TokenKind},
 };
 use openraft::{
@@ -100,6 +102,7 @@ use peer::{
     server::Phase,
     standby::Standby,
     table::{LogSamples, Peers},
+    terms::TermClient,
 };
 use reads::ReadIndex;
 use types::{MemberId, MemberInfo, TypeConfig};
@@ -281,7 +284,14 @@ impl Consensus {
         let _ = tokio::time::timeout(settings.silence(), published(&raft, &log)).await;
         let new_keys = settings.member_keys.iter().copied().collect();
         let date = Date::default();
-        let witnesses = Witnesses::new(context, log.clone(), Arc::clone(&engine));
+        let state = Arc::clone(&engine);
+        let witnesses = Witnesses::new(
+            id.node,
+            log.clone(),
+            Arc::clone(&context.progress),
+            move || state_machine::level(&*state).is_ok_and(|it| Feature::Witnesses.at_level(it)),
+            move |id, info| TermClient::new(&context, id, info),
+        );
         let consensus = Self {
             id,
             batcher: Batcher::start(
@@ -291,7 +301,7 @@ impl Consensus {
                 Arc::clone(&space),
                 Arc::clone(&engine),
             ),
-            read_index: ReadIndex::start(raft.clone(), Arc::clone(&leadership), Some(witnesses)),
+            read_index: ReadIndex::start(raft.clone(), Arc::clone(&leadership), witnesses),
             settings: Arc::new(settings),
             raft,
             log,

@@ -11,7 +11,11 @@ use openraft::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-use super::{RaftHandle, ReadError, election::leader::Leadership, witness::Witnesses};
+use super::{
+    RaftHandle, ReadError,
+    election::leader::Leadership,
+    witness::{AskTerm, Witnesses},
+};
 use crate::process::{patience::Patience, tasks};
 
 /// The minimum time that the witnesses get before all members are asked.
@@ -28,7 +32,7 @@ impl ReadIndex {
     pub(super) fn start(
         raft: RaftHandle,
         leadership: Arc<Leadership>,
-        witnesses: Option<Witnesses>,
+        witnesses: Witnesses<impl AskTerm>,
     ) -> Self {
         let (queue, waiting) = mpsc::unbounded_channel();
         tasks::essential("reads", confirm_reads(raft, leadership, witnesses, waiting));
@@ -48,33 +52,28 @@ impl ReadIndex {
 async fn confirm_reads(
     raft: RaftHandle,
     leadership: Arc<Leadership>,
-    mut witnesses: Option<Witnesses>,
+    mut witnesses: Witnesses<impl AskTerm>,
     mut waiting: mpsc::UnboundedReceiver<oneshot::Sender<Confirmed>>,
 ) {
     let (mut round, mut patience) = (Vec::new(), Patience::new(HEAD_START));
     while waiting.recv_many(&mut round, usize::MAX).await > 0 {
         let mut by_all = pin!(ask_all(&raft, &leadership));
-        let result = match &mut witnesses {
-            None => by_all.await,
-            Some(witnesses) => {
-                let result = {
-                    let mut by_few = pin!(witnesses.confirm(&raft));
-                    match patience.wait(by_few.as_mut()).await {
-                        Some(true) => None,
-                        Some(false) => Some(by_all.await),
-                        // All members may be far away, so the witnesses can still be first.
-                        None => tokio::select! {
-                            biased;
-                            true = by_few => None,
-                            result = &mut by_all => Some(result),
-                        },
-                    }
-                };
-                result
-                    .inspect(|_| witnesses.replace_failed())
-                    .unwrap_or(Ok(()))
+        let result = {
+            let mut by_few = pin!(witnesses.confirm(&raft));
+            match patience.wait(by_few.as_mut()).await {
+                Some(true) => None,
+                Some(false) => Some(by_all.await),
+                // All members may be far away, so the witnesses can still be first.
+                None => tokio::select! {
+                    biased;
+                    true = by_few => None,
+                    result = &mut by_all => Some(result),
+                },
             }
         };
+        let result = result
+            .inspect(|_| witnesses.replace_failed())
+            .unwrap_or(Ok(()));
         for confirmed in round.drain(..) {
             let _ = confirmed.send(result.clone());
         }

@@ -1,4 +1,4 @@
-//! The runtime of openraft: tokio, with supervised tasks.
+//! The runtime of openraft: tokio, with supervised tasks and a cheaper [watch channel](super::watch_channel).
 //!
 //! openraft notices the panic of its main task, but not that of a replication task. The follower
 //! would get no more entries.
@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use openraft::{AsyncRuntime, OptionalSend, impls::TokioRuntime as Tokio};
 
+use super::watch_channel::Ordered;
 use crate::process::tasks;
 
 #[derive(Debug)]
@@ -21,7 +22,7 @@ impl AsyncRuntime for Runtime {
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <Tokio as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = <Tokio as AsyncRuntime>::ThreadLocalRng;
     type Mpsc = <Tokio as AsyncRuntime>::Mpsc;
-    type Watch = <Tokio as AsyncRuntime>::Watch;
+    type Watch = Ordered;
     type Oneshot = <Tokio as AsyncRuntime>::Oneshot;
     type Mutex<T: OptionalSend + 'static> = <Tokio as AsyncRuntime>::Mutex<T>;
 

@@ -8,19 +8,18 @@
 //! the leader serves, it asks as few [`Witnesses`] as it needs. They answer without openraft, whose heartbeats
 //! are most of the work of a single read.
 
-use std::sync::{Arc, atomic::Ordering::SeqCst};
+use std::{io, sync::Arc};
 
-use common::protocol::{Feature, Witness};
+use common::protocol::Witness;
 use futures::future::join_all;
 use openraft::{async_runtime::WatchReceiver, raft::ReadPolicy};
 
 use super::{
     Consensus, RaftHandle, ReadError,
     log::LogStore,
-    peer::{network::Context, terms::TermClient},
-    types::StoredMembership,
+    machine::Progress,
+    types::{MemberInfo, StoredMembership},
 };
-use crate::{engine::Engine, state_machine};
 
 impl Consensus {
     /// Returns this member with its latest term. The log has each vote before another member learns of it.
@@ -56,26 +55,65 @@ impl Consensus {
     }
 }
 
+/// A client that asks one member for its term.
+pub(super) trait AskTerm: Send + 'static {
+    /// Returns the term of the member at a moment after this call. It is safe to cancel, and needs no timeout.
+    fn term(&mut self) -> impl Future<Output = io::Result<u64>> + Send;
+}
+
+/// Creates the client for a member.
+type NewClient<C> = Box<dyn Fn(u64, &MemberInfo) -> C + Send>;
+
+struct Voter<C> {
+    id: u64,
+    client: C,
+    /// Whether the last question failed, or was cancelled.
+    has_failed: bool,
+}
+
+impl<C: AskTerm> Voter<C> {
+    /// Returns whether it answers, and has not voted after a term.
+    async fn confirms(&mut self, term: u64) -> bool {
+        self.has_failed = true;
+        let answer = self.client.term().await;
+        self.has_failed = answer.is_err();
+        answer.is_ok_and(|own| own <= term)
+    }
+}
+
 /// The voters that the leader asks for their term.
-pub(super) struct Witnesses {
-    context: Arc<Context>,
+pub(super) struct Witnesses<C> {
+    own_id: u64,
     log: LogStore,
-    engine: Arc<dyn Engine>,
-    /// Whether all members understand the question.
-    is_supported: bool,
+    progress: Arc<Progress>,
+    /// Returns whether all members understand the question.
+    is_supported: Box<dyn FnMut() -> bool + Send>,
+    new_client: NewClient<C>,
     membership: Arc<StoredMembership>,
     /// The other voters. The first `needed` ones are a majority with this member.
-    voters: Vec<TermClient>,
+    voters: Vec<Voter<C>>,
     needed: usize,
 }
 
-impl Witnesses {
-    pub(super) fn new(context: Arc<Context>, log: LogStore, engine: Arc<dyn Engine>) -> Self {
+impl<C: AskTerm> Witnesses<C> {
+    /// Once `is_supported` has returned true, it is not called again.
+    pub(super) fn new(
+        own_id: u64,
+        log: LogStore,
+        progress: Arc<Progress>,
+        is_supported: impl Fn() -> bool + Send + 'static,
+        new_client: impl Fn(u64, &MemberInfo) -> C + Send + 'static,
+    ) -> Self {
+        let mut was_supported = false;
         Self {
-            context,
+            own_id,
             log,
-            engine,
-            is_supported: false,
+            progress,
+            is_supported: Box::new(move || {
+                was_supported = was_supported || is_supported();
+                was_supported
+            }),
+            new_client: Box::new(new_client),
             membership: Arc::default(),
             voters: Vec::new(),
             needed: 0,
@@ -85,37 +123,31 @@ impl Witnesses {
     /// Waits until the state contains everything that was acknowledged or read before this call. Returns false if the
     /// witnesses cannot prove that. It is safe to cancel, and has no timeout.
     pub(super) async fn confirm(&mut self, raft: &RaftHandle) -> bool {
-        let level = || state_machine::level(&*self.engine);
-        self.is_supported =
-            self.is_supported || level().is_ok_and(|it| Feature::Witnesses.at_level(it));
-        let Some((term, membership)) = leading(raft).filter(|_| self.is_supported) else {
+        let Some((term, membership)) = leading(raft).filter(|_| (self.is_supported)()) else {
             self.choose(Arc::default());
             return false;
         };
         if membership.log_id() != self.membership.log_id() {
             self.choose(membership);
         }
-        let progress = Arc::clone(&self.context.progress);
         // A follower may learn of a commit before the local log does.
         let committed = self.log.committed().map_or(0, |it| it.index);
-        let index = committed.max(progress.announced.load(SeqCst));
-        let asked = self.voters[..self.needed].iter_mut().map(TermClient::term);
-        let terms = join_all(asked).await;
+        let index = committed.max(self.progress.announced());
+        let asked = self.voters[..self.needed].iter_mut();
+        let answers = join_all(asked.map(|voter| voter.confirms(term))).await;
         let is_same = |(now, membership): (u64, Arc<StoredMembership>)| {
             now == term && membership.log_id() == self.membership.log_id()
         };
-        let is_proven = terms
-            .into_iter()
-            .all(|other| other.is_ok_and(|other| other <= term))
+        let is_proven = answers.into_iter().all(|confirms| confirms)
             && self
                 .log
                 .vote()
                 .is_some_and(|own| own.leader_id.term == term)
             && leading(raft).is_some_and(is_same);
-        if !is_proven || *progress.applied.borrow() >= index {
+        if !is_proven || *self.progress.applied.borrow() >= index {
             return is_proven;
         }
-        let mut applied = progress.applied.subscribe();
+        let mut applied = self.progress.applied.subscribe();
         applied.wait_for(|it| *it >= index).await.is_ok()
     }
 
@@ -129,15 +161,13 @@ impl Witnesses {
     }
 
     fn choose(&mut self, membership: Arc<StoredMembership>) {
-        let others = membership
-            .voter_ids()
-            .filter(|id| *id != self.context.id.node);
+        let others = membership.voter_ids().filter(|id| *id != self.own_id);
         let asked = |id| {
-            Some(TermClient::new(
-                &self.context,
+            Some(Voter {
                 id,
-                membership.get_node(&id)?,
-            ))
+                client: (self.new_client)(id, membership.get_node(&id)?),
+                has_failed: false,
+            })
         };
         self.voters = others.filter_map(asked).collect();
         self.membership = membership;
@@ -145,10 +175,10 @@ impl Witnesses {
     }
 
     fn count_needed(&mut self) {
-        let mut members = vec![self.context.id.node];
+        let mut members = vec![self.own_id];
         for voter in &self.voters {
             if !is_majority(&self.membership, &members) {
-                members.push(voter.id());
+                members.push(voter.id);
             }
         }
         self.needed = members.len() - 1;

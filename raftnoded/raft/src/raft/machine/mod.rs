@@ -101,10 +101,22 @@ pub struct Progress {
     /// The access revision of the state. While it changes, this is ahead of the state, so that nobody reads new
     /// data with old rights.
     pub access: AtomicU64,
-    /// The highest commit index that this member has sent to another one.
-    pub announced: AtomicU64,
+    announced: AtomicU64,
     pub members: Mutex<AppliedMembers>,
     pub apply_durations: Durations,
+}
+
+impl Progress {
+    /// Notes a commit index before it is sent to another member.
+    pub(super) fn announce(&self, committed: Option<LogId>) {
+        let index = committed.map_or(0, |id| id.index());
+        self.announced.fetch_max(index, Ordering::SeqCst);
+    }
+
+    /// Returns the highest commit index that this member has sent to another one.
+    pub(super) fn announced(&self) -> u64 {
+        self.announced.load(Ordering::SeqCst)
+    }
 }
 
 /// The state machine, as openraft needs it.

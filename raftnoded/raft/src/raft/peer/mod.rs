@@ -1,5 +1,6 @@
 //! Communication between members: the protocol, both of its sides, and the state of each peer.
 
+mod dialer;
 pub mod discovery;
 mod links;
 pub(super) mod network;

@@ -33,9 +33,9 @@ use tokio::{
     sync::{Mutex, Semaphore},
     time::{Instant, Sleep},
 };
-use tokio_util::task::AbortOnDropHandle;
 
 use super::{
+    dialer::Dialer,
     pace::Pace,
     protocol::{
         self, AppendConnection, Channel, ControlConnection, ControlReply, ControlRequest, Expected,
@@ -114,9 +114,9 @@ impl RaftNetworkFactory<TypeConfig> for Factory {
             .unwrap_or_else(|| Link::new(&self.context, target, info));
         self.links.insert(target, Arc::clone(&link));
         Network {
+            dialer: Dialer::new(Arc::clone(&link), Channel::Append),
             link,
             connection: None,
-            connecting: None,
         }
     }
 }
@@ -124,7 +124,7 @@ impl RaftNetworkFactory<TypeConfig> for Factory {
 /// The shared state of the clients of one member.
 pub(super) struct Link {
     context: Arc<Context>,
-    pub(super) id: u64,
+    id: u64,
     info: MemberInfo,
     control: Mutex<Option<ControlConnection>>,
 }
@@ -406,26 +406,7 @@ fn broken(error: &io::Error) -> RpcError {
 pub(crate) struct Network {
     link: Arc<Link>,
     connection: Option<AppendConnection>,
-    /// A connection that is being opened. openraft drops a heartbeat after one interval, and on a
-    /// slow network opening takes longer.
-    connecting: Option<AbortOnDropHandle<io::Result<AppendConnection>>>,
-}
-
-impl Network {
-    async fn take_connection(&mut self) -> io::Result<AppendConnection> {
-        if let Some(connection) = self.connection.take() {
-            return Ok(connection);
-        }
-        let connecting = self.connecting.get_or_insert_with(|| {
-            let link = Arc::clone(&self.link);
-            AbortOnDropHandle::new(tokio::spawn(
-                async move { link.connect(Channel::Append).await },
-            ))
-        });
-        let connected = connecting.await;
-        self.connecting = None;
-        connected.map_err(io::Error::other)?
-    }
+    dialer: Dialer<AppendReply, Append>,
 }
 
 impl RaftNetworkV2<TypeConfig> for Network {
@@ -468,7 +449,10 @@ impl RaftNetworkV2<TypeConfig> for Network {
                 let nothing: BoxStream<'s, _> = Box::pin(stream::empty());
                 return Ok(nothing);
             };
-            let connection = self.take_connection().await;
+            let connection = match self.connection.take() {
+                Some(connection) => Ok(connection),
+                None => self.dialer.connect().await,
+            };
             let pipeline = Pipeline {
                 connection: Some(connection.map_err(|error| unreachable(&error))?),
                 home: &mut self.connection,
@@ -662,10 +646,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
             if request.entries.is_empty() && self.link.context.leadership.has_lost_quorum() {
                 request.leader_commit = None;
             }
-            if let Some(committed) = request.leader_commit {
-                let announced = &self.link.context.progress.announced;
-                announced.fetch_max(committed.index(), Ordering::SeqCst);
-            }
+            self.link.context.progress.announce(request.leader_commit);
             connection.feed(Append(request)).await?;
             self.unanswered += 1;
             next = if self.unanswered < self.link.context.in_flight {

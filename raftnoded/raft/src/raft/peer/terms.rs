@@ -3,61 +3,45 @@
 use std::{io, sync::Arc};
 
 use futures::{SinkExt, StreamExt};
-use tokio_util::task::AbortOnDropHandle;
 
 use super::{
+    dialer::Dialer,
     network::{Context, Link},
     protocol::{Channel, ControlConnection, ControlReply, ControlRequest},
 };
-use crate::raft::types::MemberInfo;
+use crate::raft::{types::MemberInfo, witness::AskTerm};
 
 /// A connection with this many questions without an answer is replaced.
 const MAX_UNANSWERED: usize = 16;
 
 /// Asks one member over a dedicated connection.
 pub(crate) struct TermClient {
-    link: Arc<Link>,
+    dialer: Dialer<ControlReply, ControlRequest>,
     connection: Option<ControlConnection>,
-    connecting: Option<AbortOnDropHandle<io::Result<ControlConnection>>>,
     unanswered: usize,
-    /// Whether the last question failed, or was cancelled.
-    pub(crate) has_failed: bool,
 }
 
 impl TermClient {
     pub(crate) fn new(context: &Arc<Context>, id: u64, info: &MemberInfo) -> Self {
         Self {
-            link: Link::new(context, id, info),
+            dialer: Dialer::new(Link::new(context, id, info), Channel::Control),
             connection: None,
-            connecting: None,
             unanswered: 0,
-            has_failed: false,
         }
     }
+}
 
-    pub(crate) fn id(&self) -> u64 {
-        self.link.id
-    }
-
-    /// Returns the term of the member at a moment after this call. It is safe to cancel, and has no timeout.
-    pub(crate) async fn term(&mut self) -> io::Result<u64> {
-        self.has_failed = true;
-        if self.connection.is_none() || self.unanswered >= MAX_UNANSWERED {
-            self.connection = None;
-            let connecting = self.connecting.get_or_insert_with(|| {
-                let link = Arc::clone(&self.link);
-                AbortOnDropHandle::new(tokio::spawn(
-                    async move { link.connect(Channel::Control).await },
-                ))
-            });
-            let connected = connecting.await;
-            (self.connecting, self.unanswered) = (None, 0);
-            self.connection = Some(connected.map_err(io::Error::other)??);
-        }
-        let connection = self.connection.as_mut().ok_or(io::ErrorKind::NotConnected);
-        let term = ask(connection?, &mut self.unanswered).await;
-        self.has_failed = term.is_err();
-        if self.has_failed {
+impl AskTerm for TermClient {
+    async fn term(&mut self) -> io::Result<u64> {
+        let connection = match &mut self.connection {
+            Some(connection) if self.unanswered < MAX_UNANSWERED => connection,
+            unusable => {
+                (*unusable, self.unanswered) = (None, 0);
+                unusable.insert(self.dialer.connect().await?)
+            }
+        };
+        let term = ask(connection, &mut self.unanswered).await;
+        if term.is_err() {
             self.connection = None;
         }
         term

@@ -30,9 +30,11 @@ use crate::{
         batching::Batcher,
         clock::{self, Clock},
         election::leader::Leadership,
+        log::LogStore,
         machine::{Machine, Progress, files::SnapshotFiles},
         reads::ReadIndex,
         types::{MemberId, MemberInfo, TypeConfig},
+        witness::Witnesses,
     },
     state_machine::{self, Upkeep},
     watch::Hub,
@@ -71,6 +73,7 @@ pub(super) struct Member {
     pub(super) progress: Arc<Progress>,
     pub(super) metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
     clock: Clock,
+    log: LogStore,
 }
 
 pub(super) fn info(node: u64) -> MemberInfo {
@@ -130,11 +133,17 @@ impl Member {
             |_| true,
         );
         let pristine = log.is_pristine();
+        let has_witnesses = world.with(|inner| inner.plan.witnesses);
+        let factory = Factory {
+            node,
+            world,
+            progress: Arc::clone(&progress),
+        };
         let raft = RaftHandle::new(
             node,
             Arc::new(settings(node).to_config().map_err(words)?),
-            Factory { node, world },
-            log,
+            factory.clone(),
+            log.clone(),
             machine,
         )
         .await
@@ -149,13 +158,20 @@ impl Member {
             read_index: ReadIndex::start(
                 raft.clone(),
                 Arc::new(Leadership::new(node, ELECTION)),
-                None,
+                Witnesses::new(
+                    node,
+                    log.clone(),
+                    Arc::clone(&progress),
+                    move || has_witnesses,
+                    move |id, _| factory.connect(id),
+                ),
             ),
             metrics: raft.metrics(),
             raft,
             engine,
             progress,
             clock,
+            log,
         })
     }
 
@@ -184,9 +200,9 @@ impl Member {
             request,
             answer,
         } = message;
-        let (raft, world) = (self.raft.clone(), Arc::clone(world));
+        let (raft, log, world) = (self.raft.clone(), self.log.clone(), Arc::clone(world));
         process.spawn(async move {
-            let reply = handle(to, &raft, &world, request).await;
+            let reply = handle(to, &raft, &log, &world, request).await;
             world.with(|inner| inner.reply(to, from, reply, answer));
         });
     }
@@ -195,6 +211,7 @@ impl Member {
 async fn handle(
     node: u64,
     raft: &RaftHandle,
+    log: &LogStore,
     world: &World,
     request: Request,
 ) -> std::io::Result<Reply> {
@@ -225,6 +242,10 @@ async fn handle(
         Request::Snapshot(vote, snapshot) => {
             let installed = raft.install_full_snapshot(vote, snapshot).await;
             Reply::Snapshot(installed.map_err(std::io::Error::other)?)
+        }
+        Request::Term => {
+            let vote = log.vote().ok_or(std::io::ErrorKind::NotFound)?;
+            Reply::Term(vote.leader_id.term)
         }
     })
 }

@@ -8,8 +8,7 @@
 //! - **The network** ([`network`]): it delays and loses messages, and has partitions.
 //! - **The disks** ([`disk`]): a crash removes what was not synced.
 //! - **Processes** ([`runtime`]): they are suspended, resumed and killed with all their tasks.
-//! - **Random numbers**: openraft's election timeouts come from the seed ([`runtime`]), and its
-//!   channels wake their receivers in order ([`watch`]).
+//! - **Random numbers**: openraft's election timeouts come from the seed ([`runtime`]).
 //!
 //! One event happens at a time ([`world`]): a message arrives, a sync ends, a client takes a step
 //! ([`clients`], [`timers`]), or a fault begins or ends ([`faults`]). After each event, all tasks
@@ -45,7 +44,6 @@ pub(super) mod runtime;
 mod tests;
 mod timers;
 mod trace;
-mod watch;
 mod world;
 
 use std::{

@@ -34,8 +34,9 @@ use super::{
     world::{Event, Inner, World},
 };
 use crate::raft::{
-    machine::SnapshotData,
+    machine::{Progress, SnapshotData},
     types::{MemberInfo, Payload, Proposal, TypeConfig, Vote},
+    witness::AskTerm,
 };
 
 type RaftSnapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
@@ -55,6 +56,7 @@ pub(super) enum Request {
     Vote(VoteRequest<TypeConfig>),
     Transfer(TransferLeaderRequest<TypeConfig>),
     Snapshot(Vote, RaftSnapshot),
+    Term,
 }
 
 impl fmt::Display for Request {
@@ -77,6 +79,7 @@ impl fmt::Display for Request {
             Self::Snapshot(vote, snapshot) => {
                 write!(f, "snapshot of {vote} at {:?}", snapshot.meta.last_log_id)
             }
+            Self::Term => write!(f, "term"),
         }
     }
 }
@@ -87,6 +90,7 @@ pub(super) enum Reply {
     Vote(VoteResponse<TypeConfig>),
     Transfer(TransferLeaderResponse<TypeConfig>),
     Snapshot(SnapshotResponse<TypeConfig>),
+    Term(u64),
 }
 
 type Waiting = oneshot::Sender<io::Result<Reply>>;
@@ -200,16 +204,16 @@ impl Inner {
     }
 }
 
-/// Creates the clients of openraft.
+/// Creates the clients of a member.
+#[derive(Clone)]
 pub(super) struct Factory {
     pub(super) node: u64,
     pub(super) world: Arc<World>,
+    pub(super) progress: Arc<Progress>,
 }
 
-impl RaftNetworkFactory<TypeConfig> for Factory {
-    type Network = Network;
-
-    async fn new_client(&mut self, target: u64, _: &MemberInfo) -> Network {
+impl Factory {
+    pub(super) fn connect(&self, target: u64) -> Network {
         let connection = self.world.with(|inner| {
             inner.links.opened += 1;
             inner.links.opened
@@ -219,7 +223,16 @@ impl RaftNetworkFactory<TypeConfig> for Factory {
             to: target,
             connection,
             world: Arc::clone(&self.world),
+            progress: Arc::clone(&self.progress),
         }
+    }
+}
+
+impl RaftNetworkFactory<TypeConfig> for Factory {
+    type Network = Network;
+
+    async fn new_client(&mut self, target: u64, _: &MemberInfo) -> Network {
+        self.connect(target)
     }
 }
 
@@ -230,6 +243,7 @@ pub(super) struct Network {
     to: u64,
     connection: u64,
     world: Arc<World>,
+    progress: Arc<Progress>,
 }
 
 impl Network {
@@ -261,6 +275,7 @@ impl Network {
         request: AppendEntriesRequest<TypeConfig>,
         option: &RPCOption,
     ) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        self.progress.announce(request.leader_commit);
         let request = Request::Append(request);
         match self.call(request, option.soft_ttl()).await {
             Ok(Reply::Append(result)) => Ok(result),
@@ -278,6 +293,19 @@ impl Network {
             Ok(Reply::Vote(response)) => Ok(response),
             Ok(_) => Err(broken(&io::ErrorKind::InvalidData.into())),
             Err(error) => Err(failed(&error)),
+        }
+    }
+}
+
+impl AskTerm for Network {
+    async fn term(&mut self) -> io::Result<u64> {
+        let patience = Duration::from_millis(GIVEN_UP);
+        let sabotage = self.world.with(|inner| inner.plan.sabotage);
+        match self.call(Request::Term, patience).await {
+            Ok(Reply::Term(term)) => Ok(term),
+            Ok(_) => Err(io::ErrorKind::InvalidData.into()),
+            Err(_) if sabotage == Some(Sabotage::SilentWitnessesAgree) => Ok(0),
+            Err(error) => Err(error),
         }
     }
 }

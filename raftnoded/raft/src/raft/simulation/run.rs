@@ -173,6 +173,7 @@ impl Run {
             Some(event) => {
                 self.steps += 1;
                 self.happens(event);
+                self.read_at_replaced_leader();
                 // Returns when all other tasks wait.
                 tokio::task::yield_now().await;
             }
@@ -185,6 +186,25 @@ impl Run {
             }
         }
         self.observe();
+    }
+
+    /// Checks that a leader confirms no read after another one was elected. Clients rarely return to it in time.
+    fn read_at_replaced_leader(&self) {
+        if let (Some((old, node)), Some((new, _))) = (self.leaders().min(), self.leaders().max())
+            && old < new
+            && let Some((member, process)) = self.running_member(node)
+        {
+            let (member, world) = (member.clone(), Arc::clone(&self.world));
+            process.spawn(async move {
+                // It may be elected again while the read waits.
+                if member.read_index.wait().await.is_ok()
+                    && member.metrics.borrow_watched().current_term < new
+                {
+                    let detail = format!("{node} confirms a read after the election of term {new}");
+                    world.with(|inner| inner.invariants.violated(Property::Linearizable, detail));
+                }
+            });
+        }
     }
 
     fn happens(&mut self, event: Event) {
@@ -287,13 +307,17 @@ impl Run {
         Some((slot.member.as_ref()?, slot.process.as_ref()?))
     }
 
-    /// Returns the leader of the highest term.
-    pub(super) fn leader(&self) -> Option<u64> {
-        let leaders = self.running().filter_map(|(id, member)| {
+    /// Returns the members that believe that they lead, each after its term.
+    fn leaders(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.running().filter_map(|(id, member)| {
             let metrics = member.metrics.borrow_watched();
             (metrics.state == ServerState::Leader).then_some((metrics.current_term, id))
-        });
-        leaders.max().map(|(_, id)| id)
+        })
+    }
+
+    /// Returns the leader of the highest term.
+    pub(super) fn leader(&self) -> Option<u64> {
+        self.leaders().max().map(|(_, id)| id)
     }
 
     /// Starts a member if it does not run.

@@ -1,8 +1,7 @@
 //! Simulated processes. The tasks of a member can be stopped, resumed and killed together, and
 //! openraft's random numbers come from the seed.
 //!
-//! In all other tests this is tokio, except for the order in which a watch channel wakes its
-//! receivers ([`Ordered`]).
+//! In all other tests, it behaves like the runtime of the daemon.
 
 use std::{
     cell::RefCell,
@@ -23,8 +22,7 @@ use parking_lot::Mutex;
 use rand::{Rng, SeedableRng, TryRng, rngs::StdRng};
 use tokio::task::AbortHandle;
 
-use super::watch::Ordered;
-use crate::process::tasks;
+use crate::{process::tasks, raft::watch_channel::Ordered};
 
 /// Ended tasks are removed from the list when it has this many.
 const MANY_TASKS: usize = 256;

@@ -199,6 +199,11 @@ fn detects_reads_without_the_barrier() {
 }
 
 #[test]
+fn detects_reads_without_a_witness() {
+    is_caught(Sabotage::SilentWitnessesAgree, &[Property::Linearizable]);
+}
+
+#[test]
 fn detects_an_early_expiry() {
     let plan = |seed| Plan::timed(seed, Timed::Keys);
     is_caught_in(plan, Sabotage::ClocksAreFast, &[Property::NeverEarly]);

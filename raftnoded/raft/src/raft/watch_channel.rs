@@ -1,5 +1,7 @@
-//! A watch channel that wakes its receivers in the order in which they began to wait. tokio's own
-//! channel wakes them in a random order that the seed does not determine.
+//! The watch channel of openraft, which wakes its receivers in the order in which they began to wait.
+//!
+//! tokio's channel spreads them at random over eight lists, and wakes all lists at each change. openraft makes twenty
+//! changes for a single write. A simulation also needs an order that its seed determines.
 
 use std::sync::{
     Arc,
@@ -132,12 +134,14 @@ impl<T: OptionalSend + OptionalSync> WatchReceiver<Ordered, T> for Receiver<T> {
         loop {
             // Before the check, so that it notices a change in between.
             let notified = self.shared.changed.notified();
+            // Before the version, so that the last change is not missed.
+            let is_closed = self.shared.senders.load(Acquire) == 0;
             let version = self.shared.version.load(Acquire);
             if version != self.seen {
                 self.seen = version;
                 return Ok(());
             }
-            if self.shared.senders.load(Acquire) == 0 {
+            if is_closed {
                 return Err(watch::RecvError(()));
             }
             notified.await;
@@ -151,5 +155,38 @@ impl<T: OptionalSend + OptionalSync> WatchReceiver<Ordered, T> for Receiver<T> {
     fn borrow_and_update(&mut self) -> RwLockReadGuard<'_, T> {
         self.seen = self.shared.version.load(Acquire);
         self.shared.value.read()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{pin::pin, thread};
+
+    use futures::poll;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_receiver_waits_for_a_real_change() {
+        let (sender, mut receiver) = Ordered::channel(0);
+        let mut changed = pin!(receiver.changed());
+        sender.send_if_modified(|_| false);
+        assert!(poll!(&mut changed).is_pending());
+        sender.send(1).unwrap();
+        changed.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn the_last_value_arrives_before_the_end() {
+        for _ in 0..200 {
+            let (sender, mut receiver) = Ordered::channel(0);
+            let sending = thread::spawn(move || (1..=3).try_for_each(|it| sender.send(it)));
+            let mut last = 0;
+            while receiver.changed().await.is_ok() {
+                last = *receiver.borrow_and_update();
+            }
+            assert_eq!(last, 3);
+            sending.join().unwrap().unwrap();
+        }
     }
 }
