@@ -280,6 +280,13 @@ async fn an_import_prints_the_command_that_reverts_it() {
 }
 
 #[tokio::test]
+async fn a_large_import_offers_its_undo_without_a_dry_run() {
+    let (_cluster, raftctl, _) = single().await;
+    let said = import(&raftctl, "default", &lines("k", 100_001, "v")).stderr;
+    has(&said, "try: raftctl undo default --prefix k --to ");
+}
+
+#[tokio::test]
 async fn an_import_counts_the_changes_of_other_clients() {
     let (_cluster, raftctl, direct) = single().await;
     let mut command = raftctl.command();

@@ -1,6 +1,7 @@
 //! Tells the user how to revert a change that a command has just made.
 //!
-//! A dry run checks each command before it is offered. The change is complete, so nothing here fails.
+//! A dry run checks each command before it is offered, unless that would take long. The change is complete, so nothing
+//! here fails.
 
 use std::{str, time::Duration};
 
@@ -19,6 +20,9 @@ use crate::output::{
 
 /// The leader trims a history that exceeds its size within this time.
 const TRIM_TIME: Duration = Duration::from_secs(3);
+
+/// A dry run of more changes takes seconds. On RocksDB, it takes as long as their import.
+const MAX_CHECKED: u64 = 100_000;
 
 /// The command that reverts a change, or why there is none.
 pub(crate) enum Offer {
@@ -84,6 +88,16 @@ impl Written<'_> {
             }
         };
         let command = scope.command(&invocation.program, "undo", &options);
+        if let Extent::Several(Some(changes)) = self.extent
+            && changes > MAX_CHECKED
+            // Otherwise the dry run fails at once, and tells why.
+            && let Ok(Some(history)) = client.namespace(self.namespace).describe_history().await
+            && history.oldest < first
+        {
+            return Some(Offer::Command(format!(
+                "to revert this and any changes of other clients since it began, try: {command}"
+            )));
+        }
         let undo = Undo {
             scope,
             revision,
