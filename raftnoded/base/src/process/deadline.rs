@@ -1,6 +1,6 @@
 //! Lets many requests of one task share a timer.
 //!
-//! Nearly every request ends long before its deadline, so a timer of its own is started and stopped for nothing. A task
+//! Nearly every request ends long before its deadline, so a dedicated timer is started and stopped for nothing. A task
 //! that runs many requests polls each through [`hosting`], which tells it when to poll that request again.
 
 use std::{

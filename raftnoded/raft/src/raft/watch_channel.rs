@@ -1,6 +1,6 @@
 //! The watch channel of openraft, which wakes its receivers in the order in which they began to wait.
 //!
-//! tokio's channel spreads them at random over eight lists, and wakes all lists at each change. openraft makes twenty
+//! tokio's channel spreads them at random over eight lists, and wakes all lists at each change. openraft makes many
 //! changes for a single write. A simulation also needs an order that its seed determines.
 
 use std::sync::{

@@ -75,7 +75,7 @@ const LEVEL_0_TABLES: i32 = 8;
 const LEVEL_1_BYTES: u64 = 64 << 20;
 /// The size of a table. A sync of the Raft log may wait while one is synced or deleted.
 const TABLE_BYTES: u64 = 16 << 20;
-/// The most bytes of the header of a batch, and of each record in it.
+/// The maximum size of the header of a batch, and of the header of each record.
 const BATCH_OVERHEAD: usize = 12;
 /// The size of a batch when a snapshot is loaded.
 const LOAD_BATCH_BYTES: usize = 4 << 20;

@@ -7,7 +7,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{network::Link, protocol::Channel};
 
-/// Connects in a task of its own. A caller may give up after one heartbeat interval, and on a slow network connecting
+/// Connects in a separate task. A caller may give up after one heartbeat interval, and on a slow network connecting
 /// takes longer.
 pub(super) struct Dialer<In, Out> {
     link: Arc<Link>,
