@@ -20,6 +20,7 @@ mod collection;
 mod coordination;
 mod diff;
 mod dispatch;
+mod etcd;
 mod history;
 mod link;
 mod local;

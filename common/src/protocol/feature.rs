@@ -89,6 +89,8 @@ features! {
         Witnesses,
         /// An entry stores the type of its value.
         ValueTypes,
+        /// Namespaces for the clients of etcd, with their transactions, leases and tokens.
+        Etcd,
     }
 }
 

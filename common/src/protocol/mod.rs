@@ -26,6 +26,7 @@
 
 mod browse;
 mod collection;
+pub mod etcd;
 mod feature;
 mod generate;
 mod history;

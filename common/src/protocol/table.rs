@@ -24,7 +24,7 @@ use super::{
     HasLargeHashes, Lookup, Message, Mutation, OnCollection, PurgeHistory, ReadSteps, Requeue,
     Retry::{Idempotent, NeedsTag, OnlyReads},
     Revert, Run, RunReply, Script, Scrub, SetHistory, SetLargeHashes, Since, StepsReply, TypedList,
-    TypedPage, TypedPut, Undo,
+    TypedPage, TypedPut, Undo, etcd,
     generate::{
         FromPayload, Payload, Request, Retry, mismatch, payload, replies, requests, second,
     },
@@ -70,6 +70,10 @@ requests! {
         Revert(Revert)                   -> Undone(Box<UndoReply>),       SafeUndo, NeedsTag;
         Scrub(Scrub)                     -> Purged(Revision),             Erasure, Idempotent;
         PutTyped(TypedPut)               -> Put(PutReply),                ValueTypes, NeedsTag;
+        CreateEtcdNamespace(etcd::CreateNamespace) -> Namespace(NamespaceInfo), Etcd, NeedsTag;
+        CreateEtcdToken(etcd::CreateToken)         -> Access(Revision),         Etcd, NeedsTag;
+        /// Returns `Etcd`, or `Deleted` for a delete by prefix.
+        Etcd(etcd::Write),                                                      Etcd, retry_of_etcd(it);
     }
 }
 
@@ -107,6 +111,7 @@ replies! {
         /// The command runs in pieces, under this revision. The leader waits for its real outcome, so clients never
         /// see this.
         Started(Revision),
+        Etcd(etcd::Reply),
     }
 }
 
@@ -205,6 +210,7 @@ requests! {
         LargeHashes(HasLargeHashes)          -> LargeHashes(bool),              Collections, OnlyReads;
         Browse(Browse)                       -> Browsed(BrowsePage),            Folders, OnlyReads;
         ListTyped(TypedList)                 -> Typed(TypedPage),               ValueTypes, OnlyReads;
+        EtcdTenants(etcd::ListTenants)       -> EtcdTenants(etcd::Tenants),     Etcd, OnlyReads;
     }
 }
 
@@ -234,6 +240,7 @@ replies! {
         LargeHashes(bool),
         Browsed(BrowsePage),
         Typed(TypedPage),
+        EtcdTenants(etcd::Tenants),
     }
 }
 
@@ -265,6 +272,13 @@ fn retry_of_txn(txn: &Txn) -> Retry {
 fn retry_of_run(run: &Run) -> Retry {
     match run.steps.iter().all(Step::only_reads) {
         true => OnlyReads,
+        false => NeedsTag,
+    }
+}
+
+fn retry_of_etcd(write: &etcd::Write) -> Retry {
+    match matches!(write.action, etcd::Action::KeepAlive(_)) {
+        true => Idempotent,
         false => NeedsTag,
     }
 }

@@ -45,6 +45,11 @@ impl Scope {
         is_inside && prefix.starts_with(self.prefix.as_bytes())
     }
 
+    /// Returns whether the scope has any key of a namespace.
+    pub fn reaches(&self, namespace: &str) -> bool {
+        self.covers(namespace, self.prefix.as_bytes())
+    }
+
     /// Returns the name of the namespace, if there is only one.
     pub fn namespace(&self) -> Option<&str> {
         let is_one = !self.namespace.ends_with('*') && !self.namespace.starts_with('.');

@@ -9,7 +9,7 @@ use crate::output::{Exit, Failure, Format, Record};
 /// The subcommands of `raftctl ca`.
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Print the CA certificate, which HTTP and Redis clients need
+    /// Print the CA certificate, which HTTP, Redis and etcd clients need
     ///
     /// Your token identifies the CA, so no other server can supply the certificate. The output is PEM and
     /// contains no secret. redis-cli takes it with --tls --cacert FILE.
@@ -17,6 +17,17 @@ pub(crate) enum Command {
 }
 
 pub(crate) async fn show(invocation: &Invocation) -> Result<(), Failure> {
+    let pem = certificate(invocation).await?;
+    match invocation.output.format() {
+        Format::Json => invocation
+            .output
+            .print(&Record::new().field("certificate", &pem)),
+        _ => invocation.output.raw(pem),
+    }
+}
+
+/// Returns the CA certificate as PEM.
+pub(super) async fn certificate(invocation: &Invocation) -> Result<String, Failure> {
     let ca = authority(TokenKind::Client, invocation).await?;
     let config = invocation.config();
     for address in &config.endpoints {
@@ -24,11 +35,7 @@ pub(crate) async fn show(invocation: &Invocation) -> Result<(), Failure> {
         if let Ok(Ok(socket)) = timeout(config.connect_timeout, connecting).await
             && let Some(pem) = socket.peer().and_then(|peer| peer.ca_certificate(ca))
         {
-            let record = Record::new().field("certificate", &pem);
-            return match invocation.output.format() {
-                Format::Json => invocation.output.print(&record),
-                _ => invocation.output.raw(pem),
-            };
+            return Ok(pem);
         }
     }
     let failure = Failure::new(

@@ -18,7 +18,10 @@ use common::json::time::date_in_seconds;
 use tokio::runtime::Builder;
 
 use super::{
-    offline::{Bump, Choice, Folder, Recovery, Source, extract, init, restore, resume_recovery},
+    offline::{
+        Bump, Choice, Folder, Recovery, Source, extract, init, init_beyond, restore,
+        resume_recovery,
+    },
     print,
 };
 use crate::{
@@ -130,6 +133,13 @@ pub(super) struct RestoreArguments {
 }
 
 #[derive(Args)]
+pub(super) struct InitArguments {
+    /// Start beyond this revision, to replace an etcd that has reached it
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    bump_revision: Option<u64>,
+}
+
+#[derive(Args)]
 #[command(after_help = RECOVER_DETAILS)]
 pub(super) struct RecoverArguments {
     /// Create the new cluster. NAME is the name of the survivor
@@ -235,9 +245,16 @@ fn own_host() -> String {
     name.unwrap_or_else(|| "127.0.0.1".to_owned())
 }
 
-pub(super) fn run_init(given: &Options, config: &Config) -> Result<(), Failure> {
+pub(super) fn run_init(
+    arguments: &InitArguments,
+    given: &Options,
+    config: &Config,
+) -> Result<(), Failure> {
     let name = config.name.as_ref().unwrap_or(&config.default_name);
-    let (identity, cluster_id) = init(&config.data_dir, name, config.store)?;
+    let (identity, cluster_id) = match arguments.bump_revision {
+        None => init(&config.data_dir, name, config.store)?,
+        bump => init_beyond(&config.data_dir, name, config.store, Bump::now(bump))?,
+    };
     let advised = reachable(given, own_host);
     print(&format!(
         "created the cluster {cluster_id:032x} with one member, {}, in {}\nstart it: raftnoded {}\n",

@@ -91,7 +91,7 @@ impl Arguments {
 enum Command {
     /// Create a new cluster of one in a new data directory
     #[command(after_help = maintenance::INIT_DETAILS)]
-    Init,
+    Init(maintenance::InitArguments),
     /// Create a certificate authority, for closed clusters with --peers
     #[command(subcommand)]
     Ca(CaCommand),
@@ -197,7 +197,7 @@ fn execute(arguments: Arguments, failpoints: Option<&str>) -> Result<(), Failure
             print(&config.to_toml().map_err(|error| Failure::new(1, error))?);
         }
         Some(Command::Ca(_) | Command::Extract(_) | Command::Man { .. }) => {}
-        Some(Command::Init) => maintenance::run_init(&given, &config)?,
+        Some(Command::Init(init)) => maintenance::run_init(&init, &given, &config)?,
         Some(Command::Restore(restore)) => maintenance::run_restore(&restore, &given, &config)?,
         Some(Command::Recover(recover)) => maintenance::run_recover(&recover, &given, &config)?,
         None => return run(config),

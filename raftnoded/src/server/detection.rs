@@ -15,6 +15,9 @@ use crate::service::Protocol;
 /// The longest first line. Neither HTTP nor Redis accepts a longer one.
 const MAX_LINE: usize = 64 * 1024;
 
+/// The start of a connection with HTTP/2 (RFC 9113, section 3.4).
+const HTTP2: &[u8] = b"PRI * HTTP/2.0";
+
 /// How many bytes to look at first.
 const FIRST_PEEK: usize = 256;
 
@@ -72,6 +75,8 @@ fn protocol_of(start: &[u8]) -> Result<Option<Protocol>, u8> {
         (Some(0), _) => Ok(Some(Protocol::Rpc)),
         (Some(b'{'), _) => Ok(Some(Protocol::Classic)),
         (_, None) => Ok(None),
+        _ if start.starts_with(HTTP2) => Ok(Some(Protocol::Etcd)),
+        _ if HTTP2.starts_with(start) => Ok(None),
         // If a number does not follow, Redis closes the connection.
         (_, Some(b'*')) => Ok(Some(Protocol::Redis)),
         (_, Some(first)) if first.is_ascii_graphic() => Ok(protocol_of_text(text)),
@@ -111,7 +116,7 @@ mod tests {
             "PUT http://localhost:7420/v1/kv/default/k HTTP/1.1",
             "OPTIONS * HTTP/1.0",
             "CONNECT localhost:7420 HTTP/1.1",
-            "PRI * HTTP/2.0",
+            "PRI * HTTP/1.1",
             "BASELINE-CONTROL / HTTP/1.1",
             "put / HTTP/1.1",
             "_2 / HTTP/1.1",
@@ -135,6 +140,7 @@ mod tests {
             ("get /app/config\r\n", Ok(Protocol::Redis)),
             ("SET url http://a/\r\nSET v HTTP/2\r\n", Ok(Protocol::Redis)),
             ("\0", Ok(Protocol::Rpc)),
+            ("PRI * HTTP/2.0\r\n\r\nFLUSHALL\r\n", Ok(Protocol::Etcd)),
             ("{", Ok(Protocol::Classic)),
             (" PUT / HTTP/1.1\r\n", Err(b' ')),
         ] {

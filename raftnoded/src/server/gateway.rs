@@ -1,4 +1,4 @@
-//! Gives embedded clients to HTTP, Redis and the classic protocol.
+//! Gives embedded clients to HTTP, Redis, etcd and the classic protocol.
 //!
 //! A session belongs to one user, so each token has its own client. The gateway keeps the clients of
 //! the latest tokens, because an open session makes writes cheaper. When it is full, it drops the least

@@ -14,7 +14,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Gateway, classic, detection::recognize, http, redis, rpc};
+use super::{Gateway, classic, detection::recognize, etcd, http, redis, rpc};
 use crate::{
     config::{Config, TlsVersion},
     process::{
@@ -178,7 +178,13 @@ impl Server {
         let visit = &listed.visit;
         let account = &Account::new(self.gateway.service.budget(), found);
         let serving = async {
-            match Some(found).filter(|found| only.is_none_or(|only| only == *found)) {
+            // The port for HTTP has both versions of it.
+            let is_served = |found: &Protocol| {
+                only.is_none_or(|it| {
+                    it == *found || (it, *found) == (Protocol::Http, Protocol::Etcd)
+                })
+            };
+            match Some(found).filter(is_served) {
                 Some(Protocol::Rpc) => {
                     let service = Arc::clone(&self.gateway.service);
                     // Boxed, because each connection needs memory for the largest future.
@@ -208,6 +214,17 @@ impl Server {
                         socket,
                         capacity,
                         pending_login,
+                        (visit, account),
+                        stopping,
+                    ))
+                    .await
+                }
+                Some(Protocol::Etcd) => {
+                    let admission = (capacity, pending_login);
+                    Box::pin(etcd::serve(
+                        socket,
+                        admission,
+                        &self.gateway,
                         (visit, account),
                         stopping,
                     ))

@@ -4,17 +4,20 @@
 //! - [`rpc`]: raftnode's own protocol, for the Rust client and `raftctl`.
 //! - [`http`]: HTTP with JSON.
 //! - [`redis`]: the Redis protocol.
+//! - [`etcd`]: etcd's v3 API, as gRPC and as JSON.
 //! - [`classic`]: the messages of the original raftnode.
 //!
-//! The last three are translated to requests of a [`common::Client`] from the [`gateway`], which calls this
+//! The last four are translated to requests of a [`common::Client`] from the [`gateway`], which calls this
 //! member directly. The client follows the leader and retries safely, so a request survives a
 //! failover without the help of the program that sent it.
 
 mod classic;
 mod detection;
+mod etcd;
 mod gateway;
 mod http;
 mod listener;
+mod peer;
 mod redis;
 mod rpc;
 

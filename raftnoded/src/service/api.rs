@@ -196,8 +196,7 @@ impl Control for Allowed {
                 .wait_for_applied(revision, call.reply_deadline())
                 .await
             {
-                let timeout = call.began.elapsed();
-                return Err(Error::DeadlineExceeded { timeout });
+                return Err(call.timed_out());
             }
         }
         let audit = Audit::after("read backup", "");

@@ -12,7 +12,7 @@ use futures::TryFutureExt;
 use tarpc::context::Context;
 
 use super::{
-    Call, RpcConnection,
+    Call, RpcConnection, Service,
     access::Need,
     budget::{Account, Purpose, Reserved, size},
     commands::{self, QueryRules},
@@ -31,6 +31,47 @@ struct Admitted {
     results: usize,
     /// The maximum number of values in that reply.
     values: usize,
+}
+
+impl Service {
+    /// Reserves memory for the values that a command would return now. A protocol with concurrent requests keeps it
+    /// until the reply has its own, so that no outcomes pile up for a slow client.
+    pub(crate) async fn reserve_results(
+        &self,
+        account: &Account,
+        command: &Command,
+        deadline: tokio::time::Instant,
+    ) -> Result<Reserved, Error> {
+        let values = commands::cost_of(command).1.returned;
+        if values == 0 {
+            return Ok(Reserved::default());
+        }
+        let reserving = async {
+            let most = estimate::largest_reply(values, self.bounds().max_value_bytes);
+            let bytes = self.value_bytes(command, values).await.unwrap_or(most);
+            account
+                .reserve_until(Purpose::Results, bytes, deadline)
+                .await
+        };
+        // Boxed to keep the request's future small.
+        Box::pin(reserving).await
+    }
+
+    /// Returns the size of the `values` that a command would return now.
+    async fn value_bytes(&self, command: &Command, values: usize) -> Result<usize, Error> {
+        let (budget, engine) = (&self.budget, &self.replica()?.engine);
+        if values <= FEW_VALUES {
+            budget.take_turn().await;
+            let bytes = estimate::reply_bytes(&**engine, &commands::uses_of(command))?;
+            budget.spend(bytes);
+            return Ok(bytes);
+        }
+        let estimating = budget.lookups.run(|| {
+            let (view, command) = (engine.snapshot(), command.clone());
+            move || estimate::reply_bytes(&*view, &commands::uses_of(&command))
+        });
+        Ok(estimating.await??)
+    }
 }
 
 impl RpcConnection {
@@ -206,7 +247,7 @@ impl RpcConnection {
             None => {
                 let reserving = async {
                     // A follower that cannot read its state can still forward the write.
-                    let bytes = self.value_bytes(command, values).await.unwrap_or(most);
+                    let bytes = service.value_bytes(command, values).await.unwrap_or(most);
                     let deadline = call.reply_deadline().into();
                     account
                         .reserve_until(purpose, results + bytes, deadline)
@@ -217,22 +258,6 @@ impl RpcConnection {
             }
         };
         service.write(call, command).await
-    }
-
-    /// Returns the size of the `values` that a command would return now.
-    async fn value_bytes(&self, command: &Command, values: usize) -> Result<usize, Error> {
-        let (budget, engine) = (&self.service.budget, &self.service.replica()?.engine);
-        if values <= FEW_VALUES {
-            budget.take_turn().await;
-            let bytes = estimate::reply_bytes(&**engine, &commands::uses_of(command))?;
-            budget.spend(bytes);
-            return Ok(bytes);
-        }
-        let estimating = budget.lookups.run(|| {
-            let (view, command) = (engine.snapshot(), command.clone());
-            move || estimate::reply_bytes(&*view, &commands::uses_of(&command))
-        });
-        Ok(estimating.await??)
     }
 
     /// Runs a read, and reserves memory for its reply.

@@ -12,7 +12,7 @@ use super::{
     access::Permit,
     commands::{QueryRules, past_namespace},
     internal,
-    read::{Members, Read, ReadView, Reading},
+    read::{Members, Read, ReadView, Reading, Routed},
 };
 use crate::{
     engine::Reader,
@@ -20,13 +20,7 @@ use crate::{
     state_machine::{self, KeyRange, Past},
 };
 
-impl Read for HistoryQuery {
-    type Reply = HistoryReply;
-
-    fn rules(&self) -> &dyn QueryRules {
-        self
-    }
-
+impl Routed for HistoryQuery {
     fn members(&self) -> Members {
         Members::AnyIfStale
     }
@@ -37,6 +31,14 @@ impl Read for HistoryQuery {
         consistency: Consistency,
     ) -> Result<HistoryReply, Error> {
         leader.run_history(self, consistency).await
+    }
+}
+
+impl Read for HistoryQuery {
+    type Reply = HistoryReply;
+
+    fn rules(&self) -> &dyn QueryRules {
+        self
     }
 
     async fn run(&self, reading: &Reading<'_>) -> Result<HistoryReply, Error> {

@@ -18,6 +18,7 @@ mod backup;
 pub mod budget;
 mod commands;
 mod data;
+pub(crate) mod etcd;
 mod follower;
 mod history;
 mod job;
@@ -167,6 +168,17 @@ impl Call {
             .unwrap_or(self.deadline)
     }
 
+    /// Returns the call for another attempt. It may wait as long as the first one, but only up to `limit`.
+    fn renewed(&self, limit: Instant) -> Self {
+        let deadline = limit.min(self.deadline + self.began.elapsed());
+        Self { deadline, ..*self }
+    }
+
+    fn timed_out(&self) -> Error {
+        let timeout = self.began.elapsed();
+        Error::DeadlineExceeded { timeout }
+    }
+
     /// Whether there is time for another attempt.
     fn has_time(&self) -> bool {
         Instant::now() < self.reply_deadline()
@@ -181,6 +193,7 @@ pub struct Service {
     forwarder: Forwarder,
     follower_reads: OnceLock<FollowerReads>,
     accounts: Accounts,
+    etcd: etcd::Shared,
     scripts: Arc<Scripts>,
     /// For scripts, which run on another thread and check their calls here.
     own: Weak<Self>,
@@ -221,6 +234,7 @@ impl Service {
             forwarder: Forwarder::new(node.keys.as_deref()),
             follower_reads: OnceLock::new(),
             accounts: Accounts::default(),
+            etcd: etcd::Shared::default(),
             scripts: Scripts::new(&node.config.redis_databases.0),
             own: own.clone(),
             census: Census::default(),
@@ -300,6 +314,11 @@ impl Service {
         self.requests.close();
         self.stopping.cancel();
         let _ = tokio::time::timeout(timeout, self.requests.wait()).await;
+    }
+
+    /// Waits until the member starts to drain.
+    pub(crate) async fn stopping(&self) {
+        self.stopping.cancelled().await;
     }
 
     /// Returns the greeting for a client.

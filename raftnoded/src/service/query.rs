@@ -4,7 +4,7 @@
 
 use common::{
     Client, Error,
-    protocol::{Query, QueryReply},
+    protocol::{Query, QueryReply, etcd::Tenants},
     types::{
         Consistency, CountReply, Entry, Get, GetManyReply, GetReply, OpenViewReply, Rejection,
         VIEW_IDLE,
@@ -16,7 +16,7 @@ use super::{
     budget::pool::Pool,
     commands::{Plan, QueryRules, of_query},
     limits::{check_access, check_namespaces},
-    read::{ASK_LEADER, Members, Read, ReadView, Reading, Source},
+    read::{ASK_LEADER, Members, Read, ReadView, Reading, Routed, Source},
 };
 use crate::{
     backup,
@@ -39,13 +39,7 @@ pub(super) fn views() -> Pool<ReadView> {
     Pool::new(MAX_VIEWS, VIEW_IDLE, "listings of one revision")
 }
 
-impl Read for Query {
-    type Reply = QueryReply;
-
-    fn rules(&self) -> &dyn QueryRules {
-        of_query(self)
-    }
-
+impl Routed for Query {
     fn members(&self) -> Members {
         match self.rules().plan() {
             Plan::Key(_) | Plan::Keys | Plan::Elements | Plan::Lookup | Plan::Scan => Members::Any,
@@ -58,6 +52,14 @@ impl Read for Query {
 
     async fn forward(&self, leader: Client, consistency: Consistency) -> Result<QueryReply, Error> {
         leader.query(self, consistency).await
+    }
+}
+
+impl Read for Query {
+    type Reply = QueryReply;
+
+    fn rules(&self) -> &dyn QueryRules {
+        of_query(self)
     }
 
     async fn run(&self, reading: &Reading<'_>) -> Result<QueryReply, Error> {
@@ -165,6 +167,17 @@ impl Read for Query {
                 let list = state_machine::access_list(state, now)?;
                 check_access(&list)?;
                 QueryReply::Access(list)
+            }
+            Query::EtcdTenants(_) => {
+                let mut tenants = Tenants {
+                    namespaces: state_machine::etcd::namespaces(state)?,
+                    tokens: Vec::new(),
+                };
+                tenants.namespaces.retain(|name| permit.shows(name));
+                if permit.is_admin() {
+                    tenants.tokens = state_machine::etcd_tokens(state)?;
+                }
+                QueryReply::EtcdTenants(tenants)
             }
             Query::WhoAmI(_) => QueryReply::Sender(permit.sender()),
             // They change what the member keeps, not what it reads.
@@ -309,6 +322,7 @@ fn may_show_expired(reading: &Reading<'_>, reply: &QueryReply) -> Result<bool, E
         | QueryReply::Schedules(_)
         | QueryReply::Blocks(_)
         | QueryReply::Access(_)
+        | QueryReply::EtcdTenants(_)
         | QueryReply::Sender(_) => Ok(false),
     }
 }

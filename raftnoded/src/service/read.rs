@@ -1,5 +1,5 @@
 //! The path of all reads: of the current state ([`query`](super::query)) and of the past
-//! ([`history`](super::history)).
+//! ([`history`](super::history)), also for [`etcd`](super::etcd) clients.
 //!
 //! 1. The member chooses a [`Source`], or forwards the read to the leader.
 //! 2. It takes a permit.
@@ -31,6 +31,7 @@ use super::{
     Call, Replica, Service,
     access::{Need, Permit},
     commands::{Plan, QueryRules},
+    job::POLL_EVERY,
     observe::activity::Work,
 };
 #[cfg(feature = "failpoints")]
@@ -50,16 +51,6 @@ pub(super) trait Read: Clone + Send + Sync + 'static {
     /// Returns its limits, rights and plan.
     fn rules(&self) -> &dyn QueryRules;
 
-    /// Returns the members that can answer it.
-    fn members(&self) -> Members;
-
-    /// Sends it to the leader.
-    fn forward(
-        &self,
-        leader: Client,
-        consistency: Consistency,
-    ) -> impl Future<Output = Result<Self::Reply, Error>> + Send;
-
     /// Gets a view of a state that is recent enough, and returns the [`reply`](Self::reply) from it.
     fn run(&self, reading: &Reading<'_>)
     -> impl Future<Output = Result<Self::Reply, Error>> + Send;
@@ -71,6 +62,19 @@ pub(super) trait Read: Clone + Send + Sync + 'static {
         view: &ReadView,
         permit: &Permit,
     ) -> Result<Self::Reply, Error>;
+}
+
+/// A read that can go to another member.
+pub(super) trait Routed: Read {
+    /// Returns the members that can answer it.
+    fn members(&self) -> Members;
+
+    /// Sends it to the leader.
+    fn forward(
+        &self,
+        leader: Client,
+        consistency: Consistency,
+    ) -> impl Future<Output = Result<Self::Reply, Error>> + Send;
 }
 
 /// The members that can answer a read.
@@ -148,7 +152,7 @@ pub(super) struct Reading<'a> {
 
 impl Service {
     /// Runs a read on this member, or at the leader. See [`Data::read`](common::api::Data::read).
-    pub(super) async fn read<R: Read>(
+    pub(super) async fn read<R: Routed>(
         &self,
         call: &Call,
         consistency: Consistency,
@@ -173,13 +177,54 @@ impl Service {
         .await
     }
 
+    /// Runs a read on this member, however long it takes to catch up. A reply that no frame could hold needs that.
+    ///
+    /// It retries until the deadline, as a client would.
+    pub(super) async fn read_locally<R: Read>(
+        &self,
+        call: &Call,
+        consistency: Consistency,
+        request: &R,
+    ) -> Result<R::Reply, Error> {
+        let _admitted = self.admit()?;
+        request.rules().limits()?;
+        let replica = self.replica()?;
+        loop {
+            let attempt = async {
+                let consensus = &replica.consensus;
+                let source = match consistency {
+                    Consistency::Stale { max_age } => Source::Stale { max_age },
+                    _ if consensus.leads() && !consensus.has_lost_quorum() => Source::Leader,
+                    Consistency::Linearizable => match self.as_follower(call).await {
+                        Some(source) => source,
+                        None => {
+                            // Boxed to keep the request's future small.
+                            Box::pin(self.catch_up_until(call.deadline)).await?;
+                            Source::Follower { clock: 0 }
+                        }
+                    },
+                };
+                self.read_here(replica, call, request, source).await
+            };
+            match attempt.await {
+                Err(error) if error.is_retryable() && call.has_time() && self.admit().is_ok() => {}
+                result => {
+                    self.count(replica, call, Work::Read(request.rules()));
+                    return result;
+                }
+            }
+            // Boxed to keep the request's future small.
+            Box::pin(tokio::time::sleep(POLL_EVERY)).await;
+        }
+    }
+
     /// Returns how this member can answer a read without being the leader.
     async fn local_source(
         &self,
         replica: &Replica,
         call: &Call,
         consistency: Consistency,
-        request: &impl Read,
+        request: &impl Routed,
     ) -> Option<Source> {
         if let Consistency::Stale { max_age } = consistency {
             return (request.members() != Members::Leader).then_some(Source::Stale { max_age });
@@ -191,6 +236,11 @@ impl Service {
         if !call.may_read_here || replica.consensus.leads() || request.members() != Members::Any {
             return None;
         }
+        self.as_follower(call).await
+    }
+
+    /// Waits until this follower has applied the read index, unless anything is in the way.
+    async fn as_follower(&self, call: &Call) -> Option<Source> {
         // This comes before the permit, because a member that lags may not know the latest rights.
         let waiting = self.follower_reads.get()?.wait();
         let clock = tokio::time::timeout_at(call.reply_deadline().into(), waiting);

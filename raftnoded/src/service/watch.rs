@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// The limits of a reply.
-const BOUNDS: Bounds = Bounds {
+pub(super) const BOUNDS: Bounds = Bounds {
     events: 1000,
     bytes: 1 << 20,
 };
@@ -28,6 +28,43 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often a watch that reads a history checks whether a job is complete.
 const LOCKED_PAUSE: Duration = Duration::from_millis(20);
+
+/// What a watcher asks for.
+pub(super) trait Watched: Clone + Send + Sync + 'static {
+    /// The size of the events that it reads from a history at a time.
+    const HISTORY_PAGE: usize;
+
+    fn selection(&self) -> Selection<'_>;
+
+    /// Whether an event no longer has a value that the watcher wants.
+    fn lacks_values(&self, event: &Event) -> bool;
+
+    /// Returns the events of the hub without erased values, unless the watcher needs those.
+    fn usable(&self, hub: &Hub, found: Result<Found, Compacted>) -> Result<Found, Compacted> {
+        let found = hub.erasures().hide(self.selection().namespace, found?);
+        match found.events.iter().rfind(|it| self.lacks_values(it)) {
+            Some(last) => Err(Compacted {
+                oldest: last.revision + 1,
+            }),
+            None => Ok(found),
+        }
+    }
+}
+
+impl Watched for WatchRequest {
+    const HISTORY_PAGE: usize = BOUNDS.bytes;
+
+    fn selection(&self) -> Selection<'_> {
+        Selection {
+            namespace: &self.namespace,
+            keys: KeyRange::from(&self.target),
+        }
+    }
+
+    fn lacks_values(&self, event: &Event) -> bool {
+        !self.keys_only && (event.lacks_value() || (self.previous && event.lacks_previous()))
+    }
+}
 
 impl Service {
     /// Returns the hub once it has every change that was acknowledged before the call.
@@ -63,10 +100,9 @@ impl Service {
     pub async fn watch(&self, call: &Call, request: WatchRequest) -> Result<WatchReply, Error> {
         // A member that stops ends the watch, and does not wait for it.
         drop(self.admit()?);
-        let (namespace, keys) = (&*request.namespace, KeyRange::from(&request.target));
-        check_range(namespace, keys)?;
-        let selection = Selection { namespace, keys };
-        let need = || Need::Keys(namespace, &selection.keys);
+        let selection = request.selection();
+        check_range(selection.namespace, selection.keys)?;
+        let need = || Need::Keys(selection.namespace, &selection.keys);
         let mut permit = self.permit(call.sender, need()).await?;
         let wait = request.max_wait.min(MAX_WATCH_WAIT);
         let until = call.reply_deadline().min(Instant::now() + wait);
@@ -79,21 +115,9 @@ impl Service {
                 found = replica.hub.poll(&selection, from, BOUNDS, slice) => found,
                 () = self.stopping.cancelled() => return Err(Error::ShuttingDown),
             };
-            let found = found.map(|it| replica.hub.erasures().hide(namespace, it));
-            let lacks = |event: &Event| lacks_values(&request, event);
-            let found = match found {
-                Ok(found) if !found.events.iter().any(lacks) => found,
-                unusable => {
-                    let oldest = match unusable {
-                        Ok(found) => found
-                            .events
-                            .into_iter()
-                            .rfind(lacks)
-                            .map_or(0, |it| it.revision + 1),
-                        Err(Compacted { oldest }) => oldest,
-                    };
-                    self.read_events(replica, &request, from, oldest).await?
-                }
+            let found = match request.usable(&replica.hub, found) {
+                Ok(found) => found,
+                Err(compacted) => self.read_events(replica, &request, from, compacted).await?,
             };
             from = found.next;
             while !permit.is_current(replica).await {
@@ -116,23 +140,18 @@ impl Service {
     }
 
     /// Reads events from the history of the namespace, because the hub has only those from `oldest` on.
-    async fn read_events(
+    pub(super) async fn read_events<W: Watched>(
         &self,
         replica: &Replica,
-        request: &WatchRequest,
+        request: &W,
         from: Cursor,
-        oldest: u64,
+        Compacted { oldest }: Compacted,
     ) -> Result<Found, Error> {
         let reading = self.budget.scans.run(|| {
             let (view, request) = (replica.engine.snapshot(), request.clone());
             move || {
-                state_machine::events(
-                    &*view,
-                    &request.namespace,
-                    KeyRange::from(&request.target),
-                    from,
-                    BOUNDS.bytes,
-                )
+                let Selection { namespace, keys } = request.selection();
+                state_machine::events(&*view, namespace, keys, from, W::HISTORY_PAGE)
             }
         });
         let compacted = |other: u64| Error::Compacted {
@@ -150,7 +169,7 @@ impl Service {
         };
         if let Some(gap) = events
             .iter()
-            .position(|(event, _)| lacks_values(request, event))
+            .position(|(event, _)| request.lacks_values(event))
         {
             let Some((_, before)) = events[..gap].last() else {
                 let oldest = events[gap].0.revision + 1;
@@ -162,9 +181,4 @@ impl Service {
         let events = events.into_iter().map(|(event, _)| event).collect();
         Ok(Found { events, next })
     }
-}
-
-/// Whether an event no longer has a value that a watcher wants.
-fn lacks_values(request: &WatchRequest, event: &Event) -> bool {
-    !request.keys_only && (event.lacks_value() || (request.previous && event.lacks_previous()))
 }

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use common::{
     Error,
-    protocol::{Command, Feature, Outcome, Undo},
+    protocol::{Command, Feature, Outcome, Undo, etcd},
     types::{FeatureLevel, Tag},
 };
 use sha2::{Digest, Sha256};
@@ -256,7 +256,9 @@ fn reserve<'a>(
     let is_whole = matches!(
         command,
         Command::Put(_) | Command::PutTyped(_) | Command::Edit(_) | Command::Txn(_)
-    ) || matches!(command, Command::Run(run) if run.all_or_none || run.steps.len() == 1);
+    ) || matches!(command, Command::Run(run) if run.all_or_none || run.steps.len() == 1)
+        // A rehearsal does not have the latest changes in a history.
+        || matches!(command, Command::Etcd(etcd::Write { action: etcd::Action::Txn(txn), .. }) if !txn.reads_past());
     match is_whole && replica.consensus.has(Feature::Scripts) {
         true => Ok(Err(cost)),
         false => Err(full),

@@ -9,7 +9,10 @@ mod write;
 use std::{path::PathBuf, time::Duration};
 
 use clap::ValueEnum;
-use common::ErrorCode;
+use common::{
+    Client, Error, ErrorCode,
+    types::{Consistency, DescribeNamespace, Revision},
+};
 
 use self::{source::Source, write::Import};
 use super::Invocation;
@@ -31,7 +34,8 @@ with /, and values stay as typed. For etcd, pipe in `etcdctl get --prefix / -w j
 
 JSON lines, JSON arrays and tables have the fields key and value, and optionally ttl (30s) or \
 ttl_ms. In JSON, key_b64 and value_b64 hold any bytes. Without a TTL, keys of an export or of \
-Redis never expire, and other keys get the default TTL of the namespace.
+Redis never expire, and other keys get the default TTL of the namespace. An etcd namespace gets \
+no keys that have a TTL or a lease.
 
 A file or a folder is checked before the first write, so a refused one stores nothing. JSON and \
 tables from a pipe are written as they arrive. Then an error names the last line that is stored.
@@ -83,6 +87,24 @@ enum OnConflict {
     Fail,
 }
 
+/// Returns the revision that created a namespace, if it is for etcd clients.
+async fn etcd_since(namespace: &str, client: &Client) -> Result<Option<Revision>, Error> {
+    let mut consistency = Consistency::Linearizable;
+    let tenants = match client.etcd_tenants(consistency).await {
+        // The import itself waits for a leader.
+        Err(error) if error.is_retryable() => {
+            consistency = Consistency::Stale { max_age: None };
+            client.etcd_tenants(consistency).await?
+        }
+        tenants => tenants?,
+    };
+    let Some(name) = tenants.namespaces.into_iter().find(|it| it == namespace) else {
+        return Ok(None);
+    };
+    let info = client.read(DescribeNamespace { name }, consistency).await?;
+    Ok(Some(info.create_revision))
+}
+
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let source = Source::open(args)?;
@@ -94,7 +116,8 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             }
         })
         .await?;
-    let mut reader = source.start(args, output);
+    let etcd = etcd_since(&args.namespace, &client.with_timeout(invocation.timeout)).await?;
+    let mut reader = source.start(args, etcd, output);
     if args.dry_run {
         let shown = preview::run(&mut reader, &client, args, output).await;
         reader.bar.finish_and_clear();

@@ -11,6 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use common::types::Revision;
 use indicatif::ProgressBar;
 use tokio::{
     sync::mpsc::{self, Receiver},
@@ -132,11 +133,12 @@ impl Source {
         }
     }
 
-    pub(super) fn start(self, args: &Args, output: &Output) -> Reader {
-        self.read(args, true, output)
+    /// See [`Sink::set_etcd`] for `etcd`.
+    pub(super) fn start(self, args: &Args, etcd: Option<Revision>, output: &Output) -> Reader {
+        self.read(args, etcd, true, output)
     }
 
-    fn read(self, args: &Args, is_first: bool, output: &Output) -> Reader {
+    fn read(self, args: &Args, etcd: Option<Revision>, is_first: bool, output: &Output) -> Reader {
         let (unit, again) = match &self {
             Self::Stream(stream) => (
                 Unit::Line,
@@ -180,18 +182,22 @@ impl Source {
                 }
                 sender.blocking_send(event).is_ok()
             };
-            Sink::run(limit, &mut send, |sink| match self {
-                Self::Stream(stream) => {
-                    read::stream(progress.wrap_read(stream.reader), &options, sink)
+            Sink::run(limit, &mut send, |sink| {
+                sink.set_etcd(etcd);
+                match self {
+                    Self::Stream(stream) => {
+                        read::stream(progress.wrap_read(stream.reader), &options, sink)
+                    }
+                    Self::Folder(path) => folder::read(&path, sink),
+                    Self::Redis(server) => server.read(sink),
                 }
-                Self::Folder(path) => folder::read(&path, sink),
-                Self::Redis(server) => server.read(sink),
             })
         });
         Reader {
             bar,
             unit,
             name,
+            etcd,
             again,
             events,
             thread,
@@ -205,6 +211,7 @@ pub(super) struct Reader {
     pub(super) bar: ProgressBar,
     pub(super) unit: Unit,
     name: String,
+    etcd: Option<Revision>,
     again: Option<Again>,
     events: Receiver<Event>,
     thread: JoinHandle<Result<(), Failure>>,
@@ -242,7 +249,9 @@ impl Reader {
     pub(super) fn restart(&mut self, args: &Args, output: &Output) -> Result<(), Failure> {
         if let Some(again) = self.again.take() {
             self.bar.finish_and_clear();
-            *self = again.open(self.name.clone())?.read(args, false, output);
+            *self = again
+                .open(self.name.clone())?
+                .read(args, self.etcd, false, output);
         }
         Ok(())
     }

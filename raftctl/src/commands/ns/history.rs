@@ -75,7 +75,7 @@ impl HistoryArgs {
         client: &Client,
         prompt: Prompt,
     ) -> Result<(), Failure> {
-        if self.history != Some(Change::Clear) || prompt.assumes_yes() {
+        if !self.turns_off() || prompt.assumes_yes() {
             return Ok(());
         }
         match client.namespace(namespace).describe_history().await {
@@ -87,6 +87,10 @@ impl HistoryArgs {
             Ok(_) | Err(Error::UpgradeRequired { .. }) => Ok(()),
             Err(error) => Err(error.into()),
         }
+    }
+
+    pub(super) fn turns_off(self) -> bool {
+        self.history == Some(Change::Clear)
     }
 
     /// Returns whether an option changes the history.

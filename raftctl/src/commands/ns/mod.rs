@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use common::{
-    Error,
+    Client, Error, ErrorCode,
     json::time::parse_ttl,
     types::{
         Change, Consistency, CreateNamespace, DeleteNamespace, DescribeNamespace, ListNamespaces,
@@ -22,7 +22,7 @@ use crate::{
     cli::args::ReadArgs,
     cluster::quota,
     output::{
-        Failure, Record, Tone, Value,
+        Exit, Failure, Record, Tone, Value,
         shell::word,
         text::{counted, escape, exact, grouped, size},
     },
@@ -33,7 +33,10 @@ use history::{Histories, HistoryArgs};
 const NEARLY_FULL: u64 = 80;
 
 const CREATE: &str = "\
-A new namespace keeps a history of 24 hours and at most 64 MiB, unless it has a default TTL.";
+A new namespace keeps a history of 24 hours and at most 64 MiB, unless it has a default TTL.
+
+Programs for etcd use the namespace `etcd`, or the one that their token names. It must be created \
+with --etcd. It then has only plain values, and a history of 1 GiB that cannot be turned off.";
 
 const SET: &str = "\
 Settings that are not named stay as they are. Existing keys stay, even beyond a new limit. A new \
@@ -53,6 +56,9 @@ pub(crate) enum Command {
         name: String,
         #[command(flatten)]
         settings: SettingsArgs,
+        /// Serve etcd's API from this namespace; this cannot be changed later
+        #[arg(long, conflicts_with_all = ["default_ttl", "large_hashes"])]
+        etcd: bool,
         #[command(flatten)]
         existing: IfNotExists,
     },
@@ -186,6 +192,7 @@ async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failu
         Command::Create {
             name,
             settings: args,
+            etcd,
             ..
         } => {
             let mut settings = NamespaceSettings::default();
@@ -202,7 +209,10 @@ async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failu
                 .unwrap_or_default()
                 .apply(&mut settings.default_ttl);
             let name = name.clone();
-            let info = client.write(CreateNamespace { name, settings }).await?;
+            let info = match (CreateNamespace { name, settings }, etcd) {
+                (create, true) => create_for_etcd(create, args.history, &client).await?,
+                (create, false) => client.write(create).await?,
+            };
             let partly = |missing: &str, error: Error| {
                 let done = format!("namespace {:?} was created without {missing}", info.name);
                 Failure::from(error).after(&done, "add that with `raftctl ns set`")
@@ -217,7 +227,9 @@ async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failu
             let histories = histories(Some(&info.name), Default::default()).await;
             let (name, id, revision) = (escape(&info.name), info.id, info.create_revision);
             output.done_as(
-                &namespace(&info, &histories).extend(large_hashes(is_large)),
+                &namespace(&info, &histories)
+                    .extend(switch("large_hashes", is_large))
+                    .extend(switch("etcd", *etcd)),
                 format!("created {name}  id {id}  revision {revision}"),
             )?;
             output.flush()?;
@@ -240,7 +252,9 @@ async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failu
             // This read needs a leader, and a stale read must work without one.
             let is_large = read.consistency()? == Consistency::Linearizable
                 && client.has_large_hashes(&info.name).await?;
-            output.print(&namespace(&info, &histories).extend(large_hashes(is_large)))
+            let tenants = client.etcd_tenants(read.consistency()?).await?;
+            let record = namespace(&info, &histories).extend(switch("large_hashes", is_large));
+            output.print(&record.extend(switch("etcd", tenants.namespaces.contains(&info.name))))
         }
         Command::Set {
             name,
@@ -292,7 +306,7 @@ async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failu
                 ));
             }
             output.done_as(
-                &namespace(&info, &histories).extend(large_hashes(is_large)),
+                &namespace(&info, &histories).extend(switch("large_hashes", is_large)),
                 format!(
                     "{}  {}{}{hashes}",
                     escape(name),
@@ -344,6 +358,42 @@ async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failu
     }
 }
 
+/// Creates an etcd namespace. Another kind of namespace with its name is an error, even with `--if-not-exists`.
+async fn create_for_etcd(
+    create: CreateNamespace,
+    history: HistoryArgs,
+    client: &Client,
+) -> Result<NamespaceInfo, Failure> {
+    if history.turns_off() {
+        return Err(Failure::usage(
+            "etcd clients need a history",
+            "omit --history off",
+        ));
+    }
+    let name = create.name.clone();
+    let created = client.create_etcd_namespace(create).await;
+    if created
+        .as_ref()
+        .is_err_and(|it| it.code() == ErrorCode::NamespaceExists)
+        && !client
+            .etcd_tenants(Default::default())
+            .await?
+            .namespaces
+            .contains(&name)
+    {
+        let message = format!("namespace {name:?} exists, and was created without --etcd");
+        let failure = Failure::new(
+            Exit::PRECONDITION,
+            ErrorCode::NamespaceExists.as_str(),
+            message,
+        );
+        return Err(
+            failure.with_hint("export its keys, delete it, and import them into the new one")
+        );
+    }
+    Ok(created?)
+}
+
 /// Returns the note for a new namespace that has no history.
 fn without_history(info: &NamespaceInfo, args: HistoryArgs, program: &str) -> String {
     let off = "keeps no history, so its changes cannot be undone";
@@ -356,14 +406,11 @@ fn without_history(info: &NamespaceInfo, args: HistoryArgs, program: &str) -> St
     }
 }
 
-/// Returns the setting for large hashes if it is on. Plain output keeps its columns.
-fn large_hashes(is_on: bool) -> Record {
+/// Returns a setting if it is on. Plain output keeps its columns.
+fn switch(name: &'static str, is_on: bool) -> Record {
     Record::new()
-        .table("large_hashes", is_on.then_some("on"))
-        .json(
-            "large_hashes",
-            is_on.then_some(serde_json::Value::Bool(true)),
-        )
+        .table(name, is_on.then_some("on"))
+        .json(name, is_on.then_some(serde_json::Value::Bool(true)))
 }
 
 /// Returns the settings as they are typed.

@@ -43,6 +43,14 @@ pub(super) fn read(
         .map_err(|error| reader.failure(meter.line(), &error))
 }
 
+/// Returns the revision in the header of a reply of etcd, or 0. The gateway sends it as a string.
+fn revision(header: &RawValue) -> u64 {
+    let header: serde_json::Value = serde_json::from_str(header.get()).unwrap_or_default();
+    let revision = &header["revision"];
+    let parsed = || revision.as_str()?.parse().ok();
+    revision.as_u64().or_else(parsed).unwrap_or(0)
+}
+
 struct Reader<'a, 'b> {
     meter: &'a Meter,
     dialect: Option<Dialect>,
@@ -216,7 +224,8 @@ impl<'de> Visitor<'de> for &mut Reader<'_, '_> {
                     let checked = self.check_name(0, &name, &value, line);
                     checked.and_then(|()| self.flatten(name, &value, line, 1))
                 }
-                (Some(Dialect::Etcd), "header" | "count" | "more") => {
+                (Some(Dialect::Etcd), "header") => self.sink.check_etcd_revision(revision(&value)),
+                (Some(Dialect::Etcd), "count" | "more") => {
                     if name == "more" && value.get() == "true" {
                         let text = "etcd has more keys than this export; repeat it without --limit";
                         self.sink.warn(text.to_owned());

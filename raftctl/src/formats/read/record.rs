@@ -138,6 +138,9 @@ impl Object<'_> {
         }
         let is_set = |name| self.get(name).is_some_and(|value| value.get() != "0");
         if is_set("lease") && dialect == Dialect::Etcd {
+            if sink.skips_expiring() {
+                return Ok(());
+            }
             let key = excerpt(&item.key);
             sink.warn(format!("key {key} loses its lease: etcd exports no TTL"));
         }

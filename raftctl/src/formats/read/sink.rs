@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
+use common::types::{Lifetime, Revision};
 
 use super::repeats::{Repeats, Rule};
 use crate::{
@@ -31,6 +32,7 @@ pub(crate) struct Sink<'a> {
     batches: Batches,
     repeats: Option<Repeats>,
     remarks: HashSet<String>,
+    etcd: Option<Revision>,
     /// Returns false if the import has ended.
     send: &'a mut dyn FnMut(Event) -> bool,
 }
@@ -49,6 +51,7 @@ impl<'a> Sink<'a> {
             batches: Batches::new(limit),
             repeats: None,
             remarks: HashSet::new(),
+            etcd: None,
             send,
         };
         read(&mut sink)?;
@@ -60,7 +63,39 @@ impl<'a> Sink<'a> {
         self.repeats = rule.map(Repeats::new);
     }
 
+    /// Notes that the keys go to an etcd namespace, if there is a revision that has created it.
+    pub(crate) fn set_etcd(&mut self, created: Option<Revision>) {
+        self.etcd = created;
+    }
+
+    /// Returns whether a key that expires is left out. An etcd namespace could only keep it forever.
+    pub(super) fn skips_expiring(&mut self) -> bool {
+        if self.etcd.is_some() {
+            let text = "keys with a lease or a TTL are skipped; their owners must write them again";
+            self.warn(text.to_owned());
+        }
+        self.etcd.is_some()
+    }
+
+    /// Fails if the clients of an etcd with this revision would see the revision go back. Their watches would silently
+    /// get nothing.
+    pub(super) fn check_etcd_revision(&self, theirs: Revision) -> Result<(), Failure> {
+        let Some(ours) = self.etcd.filter(|ours| *ours <= theirs) else {
+            return Ok(());
+        };
+        let message = format!(
+            "etcd has reached revision {theirs}, but the namespace starts at {ours}, so running clients would miss changes"
+        );
+        Err(Failure::new(Exit::PRECONDITION, "revision_too_low", message).with_hint(format!(
+            "create the cluster with `raftnoded init --bump-revision {theirs}`; if no client of that etcd will connect, \
+             import only its keys: jq .kvs"
+        )))
+    }
+
     pub(in crate::formats) fn item(&mut self, mut item: Item) -> Result<(), Failure> {
+        if matches!(item.lifetime, Lifetime::Ttl(_)) && self.skips_expiring() {
+            return Ok(());
+        }
         if let Some(repeats) = &mut self.repeats
             && let Some(warning) = repeats.check(&mut item)?
         {

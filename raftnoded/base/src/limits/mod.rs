@@ -134,6 +134,9 @@ pub const PIECE_KEYS: u32 = 1000;
 /// The size of the records at which such a piece is complete.
 pub const PIECE_BYTES: u64 = 512 << 10;
 
+/// The maximum number of keys of an etcd lease that one revision removes.
+pub const ETCD_LEASE_KEYS: usize = 10_000;
+
 /// The maximum number of changes that run in pieces at the same time.
 pub const MAX_JOBS: usize = 16;
 
@@ -199,6 +202,44 @@ pub const MAX_COUNTED: usize = 10_000;
 
 // A URL may have two keys, and takes three bytes for each of their bytes.
 const _: () = assert!(2 * 3 * MAX_KEY_BYTES < MAX_HEAD_BYTES);
+
+// etcd
+
+/// The maximum number of operations, comparisons and filters in a transaction.
+pub const MAX_ETCD_PARTS: usize = 10_000;
+
+/// The longest TTL of a lease, as in etcd.
+pub const MAX_ETCD_LEASE_TTL: Duration = Duration::from_secs(9_000_000_000);
+
+/// The largest reply to a read. Clients count its length in 31 bits.
+pub const MAX_ETCD_REPLY: u64 = i32::MAX as u64;
+
+/// The maximum size of the events that one revision has for a watch.
+pub const MAX_ETCD_EVENTS: usize = 64 * MIB;
+
+/// The longest request on a stream of watches or keep-alives.
+pub const MAX_ETCD_STREAM_REQUEST: usize = 32 * KIB;
+
+/// Returns the maximum size of a value for this `--max-value-bytes`. By default, that is the 1.5 MiB of etcd, because
+/// Kubernetes adds metadata to objects of up to 1 MiB.
+pub const fn max_etcd_value(max_value_bytes: usize) -> usize {
+    match max_value_bytes / 2 * 3 {
+        LARGEST_VALUE.. => LARGEST_VALUE,
+        bytes => bytes,
+    }
+}
+
+/// Returns the maximum size of a request for this `--max-value-bytes`.
+pub const fn max_etcd_request(max_value_bytes: usize) -> usize {
+    match max_value_bytes > DEFAULT_MAX_VALUE_BYTES {
+        true => max_etcd_value(max_value_bytes),
+        false => max_etcd_value(DEFAULT_MAX_VALUE_BYTES),
+    }
+}
+
+// A follower can forward each request, although its operations are a little larger in our encoding.
+const _: () = assert!(max_etcd_request(0) + 32 * MAX_ETCD_PARTS < max_request(0));
+const _: () = assert!(2 * 3 * MAX_KEY_BYTES < MAX_ETCD_STREAM_REQUEST);
 
 // Redis
 

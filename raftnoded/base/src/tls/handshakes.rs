@@ -5,7 +5,7 @@ use std::{io, sync::Arc};
 use common::transport::{MEMBER_NAME, Socket, refuse_tls, server_config};
 use rustls::{
     ServerConfig,
-    server::{Acceptor, NoServerSessionStorage, ResolvesServerCert},
+    server::{Acceptor, ClientHello, NoServerSessionStorage, ResolvesServerCert},
     version::{TLS12, TLS13},
 };
 use tokio::{net::TcpStream, runtime};
@@ -18,6 +18,9 @@ use crate::process::{failure::Failure, tasks};
 /// The first byte of a TLS connection.
 const TLS: u8 = 0x16;
 
+/// The name of HTTP/2 in a handshake.
+const HTTP2: &[u8] = b"h2";
+
 /// Accepts the TLS connections of one port.
 ///
 /// It computes one handshake at a time, on its own thread. So a flood of them delays a heartbeat by one
@@ -27,6 +30,10 @@ pub struct Handshakes {
     /// one.
     ours: Arc<ServerConfig>,
     others: Arc<ServerConfig>,
+    /// For gRPC clients. In a closed cluster, they may have a certificate, too.
+    grpc: Arc<ServerConfig>,
+    /// For those of them that lack TLS 1.3.
+    old_grpc: Arc<ServerConfig>,
     runtime: Option<runtime::Runtime>,
 }
 
@@ -40,6 +47,7 @@ impl Handshakes {
         let Some(public) = given.map(|given| Arc::clone(given) as _).or(own.clone()) else {
             return Ok(None);
         };
+        let grpc = with_http2(&server_config(Arc::clone(&public), keys.is_some()));
         let others = server_config(public, false);
         let mut builder = runtime::Builder::new_multi_thread();
         builder.worker_threads(1).thread_name("raftnoded-tls");
@@ -47,6 +55,8 @@ impl Handshakes {
         Ok(Some(Self {
             ours: own.map_or(Arc::clone(&others), |own| server_config(own, true)),
             others,
+            old_grpc: Arc::clone(&grpc),
+            grpc,
             runtime: Some(runtime),
         }))
     }
@@ -61,6 +71,7 @@ impl Handshakes {
             .with_cert_resolver(Arc::clone(&self.others.cert_resolver));
         config.send_tls13_tickets = 0;
         config.session_storage = Arc::new(NoServerSessionStorage {});
+        self.old_grpc = with_http2(&config);
         self.others = Arc::new(config);
         Ok(self)
     }
@@ -90,11 +101,18 @@ impl Handshakes {
         let Socket::Plain(socket) = socket else {
             return Err(io::Error::other("TLS inside TLS"));
         };
-        let (ours, others) = (Arc::clone(&self.ours), Arc::clone(&self.others));
+        let [ours, others, grpc, old_grpc] =
+            [&self.ours, &self.others, &self.grpc, &self.old_grpc].map(Arc::clone);
         let handshake = async move {
             let begun = LazyConfigAcceptor::new(Acceptor::default(), socket.into()).await?;
-            let is_ours = begun.client_hello().server_name() == Some(MEMBER_NAME);
-            begun.into_stream(if is_ours { ours } else { others }).await
+            let hello = begun.client_hello();
+            let config = match is_grpc(&hello) {
+                true if has_tls13(&hello) => grpc,
+                true => old_grpc,
+                false if hello.server_name() == Some(MEMBER_NAME) => ours,
+                false => others,
+            };
+            begun.into_stream(config).await
         };
         let runtime = match &self.runtime {
             _ if tasks::is_simulated() => &runtime::Handle::current(),
@@ -104,6 +122,24 @@ impl Handshakes {
         let stream = AbortOnDropHandle::new(runtime.spawn(handshake)).await??;
         Ok(Socket::Tls(Box::new(TlsStream::from(stream))))
     }
+}
+
+fn with_http2(config: &ServerConfig) -> Arc<ServerConfig> {
+    let mut config = config.clone();
+    config.alpn_protocols = vec![HTTP2.to_vec()];
+    Arc::new(config)
+}
+
+/// Returns whether a client offers HTTP/2, but no HTTP/1. Browsers and curl offer both, and stay with HTTP/1.
+fn is_grpc(hello: &ClientHello<'_>) -> bool {
+    let offered = || hello.alpn().into_iter().flatten();
+    offered().any(|it| it == HTTP2) && !offered().any(|it| it.starts_with(b"http/1"))
+}
+
+fn has_tls13(hello: &ClientHello<'_>) -> bool {
+    // Its cipher suites start with this byte (RFC 8446, appendix B.4).
+    let mut suites = hello.cipher_suites().iter();
+    suites.any(|suite| u16::from(*suite) >> 8 == 0x13)
 }
 
 impl Drop for Handshakes {

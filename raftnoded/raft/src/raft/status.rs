@@ -253,6 +253,11 @@ impl Consensus {
         std::future::pending().await
     }
 
+    /// Returns the current term.
+    pub fn term(&self) -> u64 {
+        self.raft.metrics().borrow_watched().current_term
+    }
+
     /// Returns the highest index that reads are certain to show.
     pub fn applied(&self) -> u64 {
         *self.progress.applied.borrow()

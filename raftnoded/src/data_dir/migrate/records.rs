@@ -81,6 +81,7 @@ pub(super) fn convert(key: Key<'_>, old: &Slice) -> Result<Slice> {
         Key::Lease(_) => {
             let (ttl, ends, keys, removed_to) = record::decode(key, old)?;
             record::encode(&LeaseRecord {
+                etcd: None,
                 owner: NO_USER,
                 ttl: Duration::from_millis(ttl),
                 ends,

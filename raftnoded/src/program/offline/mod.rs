@@ -62,9 +62,12 @@ use crate::{
         identity::{DataDirectory, Identity, LOST_AND_FOUND, Membership, is_vacant},
         migrate, open,
     },
+    engine::{Batch, Engine, Memory},
     process::failure::{DATA, Failure},
     raft::{Date, RequiredLevel, is_closed, machine::files::SnapshotFiles},
-    state_machine::{self, CopyError, Header, LAYOUT_VERSION, Position, SUPPORTED_LEVEL, Summary},
+    state_machine::{
+        self, CopyError, Header, LAYOUT_VERSION, Position, SUPPORTED_LEVEL, SnapshotWriter, Summary,
+    },
 };
 
 const BUFFER: usize = 1 << 20;
@@ -79,15 +82,7 @@ pub(crate) fn init(
     store: Option<Store>,
 ) -> Result<(Identity, u128), Failure> {
     let directory = DataDirectory::open(data_dir)?;
-    if let Some(known) = migrate::read_identity(data_dir)?.and_then(|found| found.membership) {
-        let message = format!(
-            "{} belongs to the cluster {:032x} already; start it without `init`, or give a new \
-             --data-dir",
-            data_dir.display(),
-            known.cluster_id
-        );
-        return Err(Failure::new(DATA, message));
-    }
+    require_no_cluster(data_dir)?;
     migrate::convert_in_place(&directory, segment_bytes(&data_dir.join("wal")))?;
     let mut identity = directory.identity(Some(name), name, store)?;
     let cluster_id = rand::random();
@@ -96,6 +91,51 @@ pub(crate) fn init(
     directory.write(&identity)?;
     give_to_owner(data_dir)?;
     Ok((identity, cluster_id))
+}
+
+fn require_no_cluster(data_dir: &Path) -> Result<(), Failure> {
+    let Some(known) = migrate::read_identity(data_dir)?.and_then(|found| found.membership) else {
+        return Ok(());
+    };
+    let message = format!(
+        "{} belongs to the cluster {:032x} already; start it without `init`, or give a new --data-dir",
+        data_dir.display(),
+        known.cluster_id
+    );
+    Err(Failure::new(DATA, message))
+}
+
+/// Like [`init`], but the revisions start high. It restores an empty state.
+pub(crate) fn init_beyond(
+    data_dir: &Path,
+    name: &str,
+    store: Option<Store>,
+    bump: Bump,
+) -> Result<(Identity, u128), Failure> {
+    fs::create_dir_all(data_dir).map_err(Failure::io("create", data_dir))?;
+    require_no_cluster(data_dir)?;
+    let write = || -> Result<_, Box<dyn std::error::Error>> {
+        let engine = Memory::new();
+        let mut batch = Batch::new(&engine);
+        state_machine::initialize(&mut batch)?;
+        engine.write(batch.into_writes())?;
+        let mut writer = SnapshotWriter::new(engine.snapshot(), rand::random())?;
+        let mut file = tempfile::NamedTempFile::new_in(data_dir)?;
+        while let Some(chunk) = writer.next_chunk()? {
+            file.write_all(&chunk)?;
+        }
+        Ok(file)
+    };
+    let empty = write().map_err(|error| {
+        Failure::new(
+            DATA,
+            format!("cannot write to {}: {error}", data_dir.display()),
+        )
+    })?;
+    let source = Source::from(empty.path());
+    let restored = restore(&source, data_dir, name, store.unwrap_or_default(), bump)?;
+    let identity = DataDirectory::open(data_dir)?.identity(Some(name), name, store)?;
+    Ok((identity, restored.cluster_id))
 }
 
 /// The first state of a new cluster.

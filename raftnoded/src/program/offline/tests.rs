@@ -1,10 +1,7 @@
 //! Restoring backups, with every store of this build.
 
 use super::*;
-use crate::{
-    engine::{Batch, Engine, Memory},
-    state_machine::{Applier, Author, Policy, Proposal, SnapshotWriter},
-};
+use crate::state_machine::{Applier, Author, Policy, Proposal};
 
 /// Returns a bump by exactly this number.
 fn by(revisions: u64) -> Bump {

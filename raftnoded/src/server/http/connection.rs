@@ -24,7 +24,6 @@ use axum::{
 use common::transport::Socket;
 use hyper::{body::Incoming, rt::Sleep, rt::Timer, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
-use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::{
     io::{InspectReader, InspectWriter},
@@ -40,6 +39,7 @@ use crate::{
     config::{Config, host_name},
     limits::MAX_HEAD_BYTES,
     process::connections::{Capacity, PendingLogin},
+    server::{etcd, peer::Peer},
     service::{Caller, Identity, Protocol, Visit, budget::Account},
 };
 
@@ -54,6 +54,9 @@ const ALWAYS_SERVED: [&str; 4] = ["/livez", "/readyz", "/metrics", "/v1/status"]
 
 /// Paths that need no token.
 const HEALTH: [&str; 2] = ["/livez", "/readyz"];
+
+/// Boxed, because hyper needs a future that can be moved.
+type Responding = Pin<Box<dyn Future<Output = Result<Response, std::convert::Infallible>> + Send>>;
 
 /// Serves HTTP connections.
 pub(in crate::server) struct Server {
@@ -101,17 +104,10 @@ impl Server {
         let caller = Caller::new(&socket, Protocol::Http);
         // With TLS, the certificate prevents DNS rebinding.
         let is_local = !caller.is_encrypted() && socket.tcp().local_addr()?.ip().is_loopback();
-        let pending_login = Arc::new(Mutex::new(Some(pending_login)));
+        let peer = Peer::new(caller, (capacity, pending_login), (visit, account));
         let service = service_fn(|mut request: Request<Incoming>| {
             request.extensions_mut().insert(account.clone());
-            self.respond(
-                request,
-                is_local,
-                capacity,
-                caller,
-                Arc::clone(&pending_login),
-                Arc::clone(visit),
-            )
+            self.respond(request, is_local, &peer)
         });
         let received = Arc::new(AtomicBool::new(true));
         let socket = {
@@ -154,16 +150,22 @@ impl Server {
         Ok(())
     }
 
-    /// Boxed: hyper needs a future that can be moved.
-    fn respond(
-        &self,
-        mut request: Request<Incoming>,
-        is_local: bool,
-        capacity: Capacity,
-        caller: Caller,
-        pending_login: Arc<Mutex<Option<PendingLogin>>>,
-        visit: Arc<Visit>,
-    ) -> Pin<Box<dyn Future<Output = Result<Response, std::convert::Infallible>> + Send>> {
+    fn respond_as_etcd(&self, request: Request<Incoming>, peer: Peer) -> Responding {
+        let is_refused = peer.capacity == Capacity::Exceeded;
+        let connection = etcd::Connection::new(&self.gateway, peer);
+        Box::pin(async move {
+            let mut response = etcd::respond(connection, request).await;
+            if is_refused {
+                let close = HeaderValue::from_static("close");
+                response.headers_mut().insert(header::CONNECTION, close);
+            }
+            Ok(response)
+        })
+    }
+
+    fn respond(&self, mut request: Request<Incoming>, is_local: bool, peer: &Peer) -> Responding {
+        let (capacity, caller) = (peer.capacity, peer.caller);
+        let (pending_login, visit) = (Arc::clone(&peer.pending_login), Arc::clone(&peer.visit));
         let agent = request.headers().get(axum::http::header::USER_AGENT);
         visit.set_names(
             agent.and_then(|it| it.to_str().ok()).unwrap_or_default(),
@@ -171,6 +173,10 @@ impl Server {
         );
         visit.count(1);
         let allowed = self.guard.check(&request, is_local);
+        // That API has its own login and its own errors.
+        if allowed.is_ok() && !self.is_public && etcd::has_path(request.uri().path()) {
+            return self.respond_as_etcd(request, peer.clone());
+        }
         // Browsers ask without credentials what a website may do, and so do health checks.
         let is_options = request.method() == Method::OPTIONS;
         let is_probe = health::translate_probe(&mut request);

@@ -45,6 +45,8 @@ use super::Gateway;
 use error::Problem;
 
 pub(super) use connection::Server;
+pub(super) use request::token;
+pub(super) use response::attach;
 
 /// How long a preflight request stays valid.
 const PREFLIGHT: std::time::Duration = std::time::Duration::from_secs(600);

@@ -34,7 +34,7 @@ pub(super) async fn encode<T: Send + 'static>(
 }
 
 /// Keeps memory until a response is sent.
-pub(super) fn attach(mut reserved: Reserved, response: Response) -> Response {
+pub(in crate::server) fn attach(mut reserved: Reserved, response: Response) -> Response {
     if let Some(size) = response.body().size_hint().exact() {
         match usize::try_from(size).unwrap_or(usize::MAX) {
             ..=ALLOWANCE => return response,

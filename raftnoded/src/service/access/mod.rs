@@ -17,11 +17,16 @@
 pub(super) mod audit;
 pub(super) mod rights;
 
-use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    net::SocketAddr,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use common::{
     Error,
-    protocol::{Command, Query, QueryReply, Step},
+    protocol::{Command, Query, QueryReply, Step, etcd::certificate_hash},
     token::{InvalidToken, KeyHash, Token, TokenId, TokenKind},
     transport::Socket,
     types::{Consistency, GetRevision, Grant, Sender},
@@ -62,6 +67,8 @@ pub(crate) enum Protocol {
     Redis,
     /// JSON objects, as in the original raftnode.
     Classic,
+    /// HTTP/2, for the gRPC of etcd clients.
+    Etcd,
 }
 
 /// The client of a connection, before authentication.
@@ -70,20 +77,25 @@ pub(crate) struct Caller {
     pub(super) address: Option<SocketAddr>,
     pub(super) protocol: Protocol,
     is_encrypted: bool,
-    /// The key of its certificate. Members have one.
+    /// The key of its certificate. Members have one, and etcd clients may.
     key: Option<KeyHash>,
 }
 
 impl Caller {
     pub(crate) fn new(socket: &Socket, protocol: Protocol) -> Self {
-        // Members use no other protocol.
-        let peer = socket.peer().filter(|_| protocol == Protocol::Rpc);
+        let peer = socket.peer();
+        let peer = peer.filter(|_| matches!(protocol, Protocol::Rpc | Protocol::Etcd));
         Self {
             address: socket.tcp().peer_addr().ok(),
             protocol,
             is_encrypted: matches!(socket, Socket::Tls(_)),
             key: peer.map(|peer| peer.key()),
         }
+    }
+
+    /// Returns whether it has sent a certificate.
+    pub(crate) fn has_key(self) -> bool {
+        self.key.is_some()
     }
 
     /// Returns whether the connection uses TLS.
@@ -163,6 +175,21 @@ impl Permit {
         account.is_none_or(|account| Rights(&account.grants).describe(namespace).is_ok())
     }
 
+    /// Returns whether the user may read all keys of a namespace.
+    pub(super) fn reads_all(&self, namespace: &str) -> bool {
+        let account = self.0.as_ref();
+        account.is_none_or(|it| Rights(&it.grants).read(namespace, KeyRange::ALL).is_ok())
+    }
+
+    pub(super) fn is_admin(&self) -> bool {
+        self.0.is_none() || self.author().is_admin
+    }
+
+    /// Returns the etcd namespace that the token names.
+    pub(super) fn etcd(&self) -> Option<&str> {
+        self.0.as_ref()?.etcd.as_deref()
+    }
+
     /// Returns whether the rights of the user are still the same. If not, waits for a moment.
     pub(super) async fn is_current(&self, replica: &Replica) -> bool {
         let current = match &self.0 {
@@ -228,7 +255,8 @@ fn unauthenticated(message: &str) -> Error {
 }
 
 impl Service {
-    /// Finds out who sends a request. A client of a closed cluster needs TLS and a token.
+    /// Finds out who sends a request. A client of a closed cluster needs TLS and a token. An etcd client may have a
+    /// certificate instead.
     ///
     /// # Errors
     /// [`Error::Unauthenticated`], or why the token cannot be checked now.
@@ -251,6 +279,22 @@ impl Service {
         }
         // A member that relays a connection sends the token of the client.
         let Some(token) = token else {
+            if let (Some(key), Protocol::Etcd) = (caller.key, caller.protocol) {
+                let hash = certificate_hash(keys.ca(), key);
+                let replica = self.replica()?;
+                let now = || replica.consensus.clock();
+                let is_known = || state_machine::has_token(&*replica.engine, &hash, false, now());
+                // It may be new.
+                if !is_known()? {
+                    self.catch_up().await?;
+                }
+                if !is_known()? {
+                    return rejected("no token has the key of this certificate");
+                }
+                let id = TokenId::from(&hash);
+                self.audit_login(caller, id);
+                return Ok(Identity::Token(id));
+            }
             if let Some(key) = caller.key {
                 let consensus = &self.replica()?.consensus;
                 if consensus.is_member_key(key) {
@@ -405,7 +449,13 @@ impl Service {
 
     /// Waits until this member has applied everything that is committed now.
     pub(super) async fn catch_up(&self) -> Result<(), Error> {
-        let call = Call::new(Identity::Cluster, CATCH_UP_TIMEOUT);
+        self.catch_up_until(Instant::now() + CATCH_UP_TIMEOUT).await
+    }
+
+    /// The same, with another deadline.
+    pub(super) async fn catch_up_until(&self, deadline: Instant) -> Result<(), Error> {
+        let timeout = deadline.saturating_duration_since(Instant::now());
+        let call = Call::new(Identity::Cluster, timeout);
         let query = Query::from(GetRevision);
         let latest = self.read(&call, Consistency::Linearizable, &query);
         let QueryReply::Revision(revision) = latest.await? else {
@@ -418,9 +468,7 @@ impl Service {
             .await
         {
             true => Ok(()),
-            false => Err(Error::DeadlineExceeded {
-                timeout: CATCH_UP_TIMEOUT,
-            }),
+            false => Err(Error::DeadlineExceeded { timeout }),
         }
     }
 }

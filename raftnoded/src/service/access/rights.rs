@@ -52,6 +52,14 @@ impl Rights<'_> {
         )
     }
 
+    /// Checks that the user may write some key in a namespace.
+    pub(crate) fn write_in(&self, namespace: &str) -> Checked {
+        self.any(
+            |grant| matches!(grant, Grant::Write(scope) if scope.reaches(namespace)),
+            || Grant::Write(namespace.into()),
+        )
+    }
+
     pub(crate) fn manage(&self, namespace: &str) -> Checked {
         self.any(
             |grant| matches!(grant, Grant::Manage(scope) if scope.covers(namespace, b"")),

@@ -72,7 +72,8 @@ struct State {
 impl Account {
     /// Opens an account for a connection.
     pub fn new(budget: &Arc<Budget>, protocol: Protocol) -> Self {
-        let share = (protocol == Protocol::Rpc).then(|| Arc::new(Semaphore::new(SHARE_BYTES)));
+        let is_concurrent = matches!(protocol, Protocol::Rpc | Protocol::Etcd);
+        let share = is_concurrent.then(|| Arc::new(Semaphore::new(SHARE_BYTES)));
         Self::open(budget, protocol as usize, share)
     }
 

@@ -32,13 +32,14 @@
 //! another by one request at a time. Connections that hold an earlier pool have one more queue. Otherwise they would
 //! keep that pool from all protocols while they wait behind the flood in their own.
 //!
-//! Only Redis has buffers, so its overdraft takes nothing from another protocol. Messages have a pool in
+//! Only Redis overdraws the buffers. The streams of etcd count there, too, but a new one is refused and never waits. Messages have a pool in
 //! [`watch`](crate::watch), and writes one in [`raft`](crate::raft). Nothing waits for these two.
 //!
 //! # Caveats
 //!
 //! - By rule 4, one request at a time can exceed each pool.
 //! - What is too small to count adds up with the number of connections.
+//! - With HTTP/2, a client that reads no responses can leave up to 2 MiB of its requests unread in the member.
 //! - The heap of a script is in no pool. It is limited by the memory that the process has left.
 
 mod account;

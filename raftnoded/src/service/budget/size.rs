@@ -54,6 +54,7 @@ pub(crate) fn of_reply(reply: &QueryReply) -> usize {
         QueryReply::Steps(reply) => reply.results.len(),
         QueryReply::Elements(page) => page.elements.len(),
         QueryReply::Browsed(page) => page.items.len(),
+        QueryReply::EtcdTenants(all) => all.namespaces.len() + all.tokens.len(),
         QueryReply::Entry(_)
         | QueryReply::LargeHashes(_)
         | QueryReply::Count(_)

@@ -49,7 +49,7 @@ impl<'a> Label<'a> {
     }
 
     /// Returns the label of a query. It is named after its kind.
-    pub(super) fn query(kind: OperationKind, place: Place<'a>) -> Self {
+    pub(crate) fn query(kind: OperationKind, place: Place<'a>) -> Self {
         Self::new(kind.as_str(), kind, place)
     }
 }

@@ -19,6 +19,7 @@ pub(super) mod control;
 mod cost;
 mod delete;
 mod edit;
+pub(super) mod etcd;
 mod history;
 mod kv;
 mod label;

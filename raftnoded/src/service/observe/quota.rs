@@ -1,5 +1,5 @@
 //! The size of all namespaces, notices about those that are almost full, and alarms for tokens that expire
-//! soon.
+//! soon and for etcd namespaces whose history is too short.
 //!
 //! The check reads all namespaces, tokens, leases and sessions, so it runs in the background.
 
@@ -10,14 +10,16 @@ use std::{
 
 use common::{
     json::time::rounded,
-    types::{NamespaceInfo, TokenInfo},
+    types::{DEFAULT_HISTORY_BYTES, HistoryInfo, NamespaceInfo, TokenInfo},
 };
 use parking_lot::Mutex;
 
 use crate::{
-    engine::{EngineError, Reader},
+    engine::Reader,
     service::Service,
-    state_machine::{access_list, count_leases_and_sessions, namespaces},
+    state_machine::{
+        StoreError, access_list, count_leases_and_sessions, describe_histories, etcd, namespaces,
+    },
 };
 
 /// The interval between two checks.
@@ -31,6 +33,9 @@ const THRESHOLD: u128 = 80;
 
 /// A token causes an alarm for this time before it expires, unless it was created for a shorter time.
 const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 3600);
+
+/// etcd clients need this much of their history. Kubernetes pages through a listing, and resumes its watches in it.
+const NEEDED_HISTORY: Duration = Duration::from_secs(10 * 60);
 
 /// The maximum number of notices, and of alarms. Each status and each readiness check copies them.
 const MAX_MESSAGES: usize = 100;
@@ -48,7 +53,7 @@ pub(crate) struct Usage {
     pub(crate) near_limit: usize,
     /// The notices about namespaces that are almost full.
     pub(crate) notices: Vec<String>,
-    /// The alarms for tokens that expire soon.
+    /// The alarms for tokens and histories.
     pub(crate) alarms: Vec<String>,
 }
 
@@ -69,7 +74,8 @@ impl Service {
             let began = Instant::now();
             if let Some(replica) = self.replica.get() {
                 let (view, now) = (replica.engine.snapshot(), replica.consensus.clock());
-                let checked = tokio::task::spawn_blocking(move || measure(&*view, now));
+                let date = replica.consensus.date().millis();
+                let checked = tokio::task::spawn_blocking(move || measure(&*view, now, date));
                 // If the state cannot be read, the member stops elsewhere.
                 if let Ok(Ok(usage)) = checked.await {
                     *self.usage.0.lock() = usage;
@@ -80,11 +86,17 @@ impl Service {
     }
 }
 
-fn measure(view: &dyn Reader, now: u64) -> Result<Usage, EngineError> {
+fn measure(view: &dyn Reader, now: u64, date: u64) -> Result<Usage, StoreError> {
     let (all, access) = (namespaces(view)?, access_list(view, now)?);
     let [leases, sessions] = count_leases_and_sessions(view);
     let (notices, near_limit) = first(all.iter().flat_map(notices), "quotas are almost used up");
-    let (alarms, _) = first(access.tokens.iter().filter_map(alarm), "tokens expire soon");
+    let (mut alarms, _) = first(access.tokens.iter().filter_map(alarm), "tokens expire soon");
+    let mut short = Vec::new();
+    for name in etcd::namespaces(view)? {
+        let histories = describe_histories(view, Some(&name))?;
+        short.extend(histories.iter().filter_map(|it| short_history(it, date)));
+    }
+    alarms.extend(first(short.into_iter(), "histories are too short").0);
     Ok(Usage {
         namespaces: all.len(),
         leases,
@@ -126,6 +138,20 @@ fn notices(namespace: &NamespaceInfo) -> Vec<String> {
     .collect()
 }
 
+/// Returns an alarm if the history of an etcd namespace is full, and is too short at a date.
+fn short_history(history: &HistoryInfo, date: u64) -> Option<String> {
+    let limit = history.max_bytes.unwrap_or(DEFAULT_HISTORY_BYTES);
+    let reach = Duration::from_millis(date.saturating_sub(history.since_ms));
+    (history.bytes >= limit / 8 * 7 && reach < NEEDED_HISTORY.min(history.max_age)).then(|| {
+        format!(
+            "the history of the etcd namespace {} is full and reaches back only {}, so listings and watches may fail; \
+             raise its limit with `raftctl ns set NS --history-bytes SIZE`",
+            history.namespace,
+            rounded(reach)
+        )
+    })
+}
+
 fn alarm(token: &TokenInfo) -> Option<String> {
     let (user, left) = (token.user.as_ref()?, token.remaining?);
     (left <= EXPIRES_SOON && token.ttl > Some(EXPIRES_SOON)).then(|| {
@@ -151,6 +177,18 @@ mod tests {
         let (shown, all) = messages(MAX_MESSAGES + 7);
         assert_eq!(all, MAX_MESSAGES + 7);
         assert_eq!(shown[MAX_MESSAGES..], ["7 more are left"]);
+    }
+
+    #[test]
+    fn only_a_history_that_is_full_and_short_causes_an_alarm() {
+        let has_alarm = |bytes, seconds: u64| {
+            let mut history = HistoryInfo::default();
+            (history.max_age, history.max_bytes) = (Duration::from_secs(3600), Some(1000));
+            history.bytes = bytes;
+            short_history(&history, seconds * 1000).is_some()
+        };
+        assert!(has_alarm(990, 599));
+        assert!(!has_alarm(990, 600) && !has_alarm(500, 1));
     }
 
     #[test]

@@ -17,11 +17,12 @@ use super::{
     cost::Spent,
     date::Epoch,
     erase::{self, Erased},
+    etcd,
     event::{Event, Names},
     history::{self, limits::Purge, recorder::Recorder},
     job::{self, Job, JobEvents},
     layout::{
-        keys::Key,
+        keys::{Key, NamespaceId},
         record::{self, NamespaceRecord},
     },
     level,
@@ -81,6 +82,8 @@ pub struct Applier<'a> {
 pub(super) struct Decoded {
     /// The namespace of the last put.
     pub(super) namespace: Option<(String, NamespaceRecord)>,
+    /// A namespace, and whether it is for etcd.
+    pub(super) etcd: Option<(NamespaceId, bool)>,
     /// The last user, and the size of the large replies in its sessions.
     pub(super) session_bytes: Option<(u64, u64)>,
 }
@@ -234,11 +237,15 @@ impl<'a> Applier<'a> {
             }
         };
         // They read histories from the batch. This precedes each savepoint, because it writes earlier changes.
-        if let Command::Undo(_)
-        | Command::Revert(_)
-        | Command::DeletePrefix(_)
-        | Command::SetHistory(_)
-        | Command::PurgeHistory(_) = command
+        if matches!(
+            command,
+            Command::Undo(_)
+                | Command::Revert(_)
+                | Command::DeletePrefix(_)
+                | Command::SetHistory(_)
+                | Command::PurgeHistory(_)
+                | Command::CreateEtcdNamespace(_)
+        ) || matches!(command, Command::Etcd(write) if etcd::needs_history(write))
         {
             self.recorder.flush(&mut self.batch);
         }

@@ -17,10 +17,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use common::types::{self, EventKind, PreviousValue};
+use common::{
+    protocol::etcd::Pair,
+    types::{self, EventKind, PreviousValue},
+};
 
 use super::{
     apply::Applier,
+    etcd,
     history::limits::Purge,
     layout::{
         keys::Key,
@@ -83,6 +87,24 @@ impl Event {
                 |stored: Slice| record::brief(Key::Entry(0, &[]), &stored).unwrap_or(stored);
             (self.new, self.old) = (self.new.take().map(brief), self.old.take().map(brief));
         }
+    }
+
+    /// Returns the key after the event as etcd clients see it, and with `previous` also before it. A key that is gone has
+    /// only the revision.
+    ///
+    /// # Errors
+    /// If a record is damaged.
+    pub fn read_pairs(&self, previous: bool) -> Result<(Pair, Option<Pair>), EngineError> {
+        let key = Bytes::copy_from_slice(self.key());
+        let read = |stored| etcd::pair(key.clone(), stored, true);
+        let old = self.old.as_ref().filter(|_| previous).map(read);
+        let new = self.new.as_ref().map(read).transpose()?;
+        let gone = || Pair {
+            key: key.clone(),
+            revision: self.revision,
+            ..Pair::default()
+        };
+        Ok((new.unwrap_or_else(gone), old.transpose()?))
     }
 
     /// Returns the event as a watcher sees it.

@@ -10,7 +10,9 @@
 //! | the size of changes is limited | no | if atomic | for the whole script |
 //! | steps on one collection are joined | | yes | no |
 
-use super::{Applier, StoreError, cost::check_reply};
+use common::protocol::Feature;
+
+use super::{Applier, Refusal, StoreError, cost::check_reply};
 use crate::limits::MAX_REPLY;
 
 /// The behaviour when operations exceed the limit of the reply size or of the work.
@@ -48,7 +50,15 @@ pub(super) fn execute<O, R>(
         let (mut size, start) = (0, applier.cost.work());
         while results.len() < operations.len() {
             let done = results.len();
-            take(applier, &operations[done..], &mut results)?;
+            match take(applier, &operations[done..], &mut results) {
+                // No result can carry this refusal. It must not hide the effects of the earlier operations.
+                Err(StoreError::Refused(Refusal::Other(_)))
+                    if mode == Mode::Partial && done > 0 && applier.has(Feature::Etcd) =>
+                {
+                    break;
+                }
+                taken => taken?,
+            }
             debug_assert!((done..=operations.len()).contains(&results.len()));
             if results.len() == done {
                 break;

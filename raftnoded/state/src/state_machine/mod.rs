@@ -42,6 +42,7 @@ mod commands;
 pub mod cost;
 mod date;
 mod erase;
+pub mod etcd;
 mod event;
 mod executor;
 #[cfg(test)]
@@ -65,7 +66,7 @@ mod tests;
 pub use apply::{Applied, Applier};
 pub use collections::{hash::has_large_hashes, length, page::read_elements, sample_positions};
 pub use commands::{
-    access::{Account, Author, access_list, access_revision, account, has_token},
+    access::{Account, Author, access_list, access_revision, account, etcd_tokens, has_token},
     bloom::read_blocks,
     browse::browse,
     expiry::{next_deadline, next_end},
@@ -128,6 +129,13 @@ pub enum StoreError {
     /// The engine failed. The node must stop.
     #[error(transparent)]
     Engine(#[from] EngineError),
+}
+
+impl StoreError {
+    /// Returns whether this is a reply for the client.
+    pub fn is_refusal(&self) -> bool {
+        matches!(self, Self::Refused(_))
+    }
 }
 
 impl<R: Into<Refusal>> From<R> for StoreError {

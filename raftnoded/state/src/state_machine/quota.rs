@@ -243,6 +243,8 @@ fn walk(
         match due {
             Due::Entry(id, key) => visit(id, bytes(Key::Deadline(at, due), key, &length)?),
             Due::Session(_) | Due::Token(_) => {}
+            // Its keys are visible until they are removed.
+            Due::Lease(lease) if lease::require(reader, lease)?.etcd.is_some() => {}
             Due::Lease(lease) => {
                 for found in lease::entries(reader, lease)?.take(lookups) {
                     let (place, length) = found?;

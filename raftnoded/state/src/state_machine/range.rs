@@ -1,6 +1,6 @@
 //! Ranges of keys.
 //!
-//! Requests select keys in several ways: one key, a prefix, or a prefix with bounds. Reads, watches, deletes and
+//! Requests select keys in several ways: one key, a prefix, a prefix with bounds, or two bounds. Reads, watches, deletes and
 //! rights convert them all to a [`KeyRange`].
 
 use std::ops::{
@@ -9,7 +9,10 @@ use std::ops::{
 };
 
 use bytes::Bytes;
-use common::types::{Count, DeletePrefix, List, WatchTarget};
+use common::{
+    protocol::etcd,
+    types::{Count, DeletePrefix, List, WatchTarget},
+};
 
 /// The keys of a namespace that have a prefix, and are between two bounds.
 ///
@@ -133,6 +136,34 @@ impl<'a> From<&'a DeletePrefix> for KeyRange<'a> {
     }
 }
 
+/// Its prefix is the longest one that contains the range.
+impl<'a> From<&'a etcd::Keys> for KeyRange<'a> {
+    fn from(keys: &'a etcd::Keys) -> Self {
+        let (start, end) = (&keys.key[..], &keys.end[..]);
+        if keys.is_one() {
+            return Self::of_key(start);
+        }
+        // No key is empty, so this is the first one.
+        let start = if start == [0] { &[] } else { start };
+        let past_highest = |from: usize| {
+            from + start[from..]
+                .iter()
+                .take_while(|it| **it == u8::MAX)
+                .count()
+        };
+        let common = start.iter().zip(end).take_while(|(a, b)| a == b).count();
+        let (length, end) = match (start.get(common), &end[common..]) {
+            _ if keys.is_open() => (past_highest(0), Unbounded),
+            // The range ends where the keys with one more byte of the start end.
+            (Some(own), [next]) if own.checked_add(1) == Some(*next) => {
+                (past_highest(common + 1), Unbounded)
+            }
+            _ => (common, Excluded(end)),
+        };
+        Self::with_prefix(&start[..length]).within(Included(start), end)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -165,6 +196,26 @@ mod tests {
             assert_keys(longer, |other| other.starts_with(key));
             assert_eq!((one.as_key(), longer.as_key()), (Some(key), None));
         }
+    }
+
+    #[test]
+    fn a_range_of_etcd_has_the_longest_prefix_that_contains_it() {
+        let keys = |key: &'static [u8], end: &'static [u8]| etcd::Keys {
+            key: key.into(),
+            end: end.into(),
+        };
+        for (start, end) in KEYS.into_iter().flat_map(|a| KEYS.map(|b| (a, b))) {
+            assert_keys((&keys(start, b"\0")).into(), |key| start <= key);
+            if !end.is_empty() {
+                assert_keys((&keys(start, end)).into(), |key| start <= key && key < end);
+            }
+            let prefixed = etcd::Keys::with_prefix(start);
+            assert_eq!(KeyRange::from(&prefixed), KeyRange::with_prefix(start));
+        }
+        assert_eq!(
+            KeyRange::from(&keys(b"pods/web\0", b"pods0")).prefix(),
+            b"pods/"
+        );
     }
 
     #[test]

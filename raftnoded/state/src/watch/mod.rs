@@ -2,7 +2,8 @@
 //! [`loans`] what is left of recent pops.
 //!
 //! The state machine publishes events after each write. [`Hub::poll`] returns matching events, or
-//! waits for one. Nothing is kept for a watcher between two polls.
+//! waits for one. Nothing is kept for a watcher between two polls. A task with many watchers uses
+//! [`Hub::search_or_park`] instead.
 //!
 //! # Invariants
 //!
@@ -36,7 +37,7 @@ use std::{sync::Arc, time::Instant};
 
 use common::types::Cursor;
 use parking_lot::{Mutex, MutexGuard};
-use tokio::time::timeout_at;
+use tokio::{sync::mpsc, time::timeout_at};
 
 use crate::state_machine::{Event, EventKind, JobEvents, KeyRange, Purge};
 pub use channels::{Channels, Lost, Subscriber, Topic, kind_of};
@@ -44,6 +45,7 @@ pub use erased::Erasures;
 pub use guard::Guard;
 use history::{History, Progress, Search};
 pub use loans::Loans;
+pub use waiters::Woken;
 use waiters::{Ticket, Waiters};
 
 /// Events to search under the lock, for which writers wait.
@@ -84,6 +86,15 @@ pub struct Found {
     pub events: Vec<Event>,
     /// Where the next poll continues.
     pub next: Cursor,
+}
+
+/// The place of a watcher that waits for a [`Woken`]. Its owner must [unpark](Hub::unpark) it to stop earlier.
+#[derive(Clone, Copy, Debug)]
+pub struct Parked {
+    /// See [`Woken::ticket`].
+    pub ticket: u64,
+    /// Whether it waits for a job. If not, it has seen all published events.
+    pub is_blocked: bool,
 }
 
 /// The history and the watchers.
@@ -154,7 +165,8 @@ impl Hub {
         let mut state = self.state();
         // This comes first, because a watcher that an event wakes skips all earlier revisions.
         if !jobs.started.is_empty() || !jobs.completed.is_empty() {
-            state.waiters.wake_all();
+            let next = state.published + 1;
+            state.waiters.wake_all(next);
         }
         for (revision, namespace, target) in jobs.started {
             state.history.jobs.start(revision, namespace, target);
@@ -181,10 +193,10 @@ impl Hub {
     /// Continues after the index `applied`, when the events up to it are unknown or too many.
     pub fn skip_to(&self, applied: u64) {
         let mut state = self.state();
+        let next = std::mem::replace(&mut state.published, applied) + 1;
         state.history.forget(applied);
-        state.published = applied;
-        state.waiters.wake_all();
-        state.guards.wake_all();
+        state.waiters.wake_all(next);
+        state.guards.wake_all(next);
     }
 
     /// Returns the oldest revision from which a watch can resume, and the bytes of the events.
@@ -204,37 +216,72 @@ impl Hub {
     ) -> Result<Found, Compacted> {
         let mut search = Search::new(selection, from, bounds);
         loop {
-            let waiting = {
+            let wait = |search: &Search<'_>, waiters: &mut Waiters, is_blocked| {
+                (!search.has_events() && Instant::now() < until).then(|| Waiting {
+                    hub: self,
+                    selection,
+                    ticket: waiters.enter(selection),
+                    is_blocked,
+                })
+            };
+            let Some(mut waiting) = self.search(&mut search, wait).await?.flatten() else {
+                return Ok(search.found());
+            };
+            match timeout_at(until.into(), waiting.woken()).await {
+                Ok(revision) => search.skip_to(revision),
+                Err(_) => return Ok(search.found()),
+            }
+        }
+    }
+
+    /// Returns the events of a selection from a position on. If no others follow yet, it parks the watcher: the next one
+    /// sends its name to the queue.
+    ///
+    /// That happens before its revision counts as [published](Self::published). So a task that reads that number, and
+    /// then empties the queue, knows each watcher that lags behind it.
+    pub async fn search_or_park(
+        &self,
+        selection: &Selection<'_>,
+        from: Cursor,
+        bounds: Bounds,
+        (queue, name): (&mpsc::UnboundedSender<Woken>, i64),
+    ) -> Result<(Found, Option<Parked>), Compacted> {
+        let mut search = Search::new(selection, from, bounds);
+        let park = |_: &Search<'_>, waiters: &mut Waiters, is_blocked| Parked {
+            ticket: waiters.enter_queued(selection, queue.clone(), name),
+            is_blocked,
+        };
+        let parked = self.search(&mut search, park).await?;
+        Ok((search.found(), parked))
+    }
+
+    /// Removes a parked watcher.
+    pub fn unpark(&self, selection: &Selection<'_>, parked: Parked) {
+        self.state().waiters.leave(selection, parked.ticket);
+    }
+
+    /// Searches until the limits are reached, or until the last event. It then calls `at_end` before any other event is
+    /// published, and tells it whether a job blocks the search.
+    async fn search<'s, T>(
+        &self,
+        search: &mut Search<'s>,
+        at_end: impl FnOnce(&Search<'s>, &mut Waiters, bool) -> T,
+    ) -> Result<Option<T>, Compacted> {
+        loop {
+            {
                 let mut state = self.state();
-                match state.history.look(&mut search, PIECE)? {
-                    Progress::More => None,
-                    Progress::Full => return Ok(search.found()),
-                    progress @ (Progress::End | Progress::Blocked) => {
-                        let is_blocked = matches!(progress, Progress::Blocked);
-                        if !is_blocked {
-                            search.pass(state.published);
-                        }
-                        if search.has_events() || Instant::now() >= until {
-                            return Ok(search.found());
-                        }
-                        let ticket = state.waiters.enter(selection);
-                        Some(Waiting {
-                            hub: self,
-                            selection,
-                            ticket,
-                            is_blocked,
-                        })
+                match state.history.look(search, PIECE)? {
+                    Progress::More => {}
+                    Progress::Full => return Ok(None),
+                    Progress::Blocked => return Ok(Some(at_end(search, &mut state.waiters, true))),
+                    Progress::End => {
+                        search.pass(state.published);
+                        return Ok(Some(at_end(search, &mut state.waiters, false)));
                     }
                 }
-            };
-            match waiting {
-                // Let writers continue.
-                None => tokio::task::yield_now().await,
-                Some(mut waiting) => match timeout_at(until.into(), waiting.woken()).await {
-                    Ok(revision) => search.skip_to(revision),
-                    Err(_) => return Ok(search.found()),
-                },
             }
+            // Let writers continue.
+            tokio::task::yield_now().await;
         }
     }
 }
@@ -249,7 +296,7 @@ struct Waiting<'a> {
 }
 
 impl Waiting<'_> {
-    /// Returns the revision of the first matching event, or 0 to search again.
+    /// Returns a revision before which there is no matching event.
     async fn woken(&mut self) -> u64 {
         let revision = (&mut self.ticket.woken).await.unwrap_or(0);
         if self.is_blocked { 0 } else { revision }

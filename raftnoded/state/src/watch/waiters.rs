@@ -6,13 +6,31 @@
 use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 use super::Selection;
 use crate::state_machine::{Event, EventKind};
 
 /// The watchers of one key or prefix.
-type Watchers = HashMap<u64, oneshot::Sender<u64>>;
+type Watchers = HashMap<u64, Waker>;
+
+/// How a watcher learns the revision from which it must search again.
+enum Waker {
+    Own(oneshot::Sender<u64>),
+    /// A queue that many watchers share, and the name of this one.
+    Shared(mpsc::UnboundedSender<Woken>, i64),
+}
+
+/// Tells that a [parked](super::Hub::search_or_park) watcher must search again.
+#[derive(Clone, Copy, Debug)]
+pub struct Woken {
+    /// The name that its owner gave it.
+    pub name: i64,
+    /// The ticket that has ended.
+    pub ticket: u64,
+    /// It has no events before this revision, unless it waited for a job.
+    pub revision: u64,
+}
 
 /// All waiting watchers, by namespace.
 #[derive(Default)]
@@ -31,7 +49,7 @@ struct Space {
 
 pub(super) struct Ticket {
     pub(super) id: u64,
-    /// Gets the revision of the first matching event, or 0 to search again.
+    /// Gets a revision before which there is no matching event.
     pub(super) woken: oneshot::Receiver<u64>,
 }
 
@@ -42,11 +60,36 @@ impl Waiters {
 
     /// Adds a watcher.
     pub(super) fn enter(&mut self, selection: &Selection<'_>) -> Ticket {
+        let (wake, woken) = oneshot::channel();
+        let id = self.add_range(selection, Waker::Own(wake));
+        Ticket { id, woken }
+    }
+
+    /// Adds a watcher of one key, without copying the key.
+    pub(super) fn enter_key(&mut self, namespace: &str, key: Bytes) -> Ticket {
+        let (wake, woken) = oneshot::channel();
+        let id = self.add(namespace, Waker::Own(wake), |space| {
+            space.keys.entry(key).or_default()
+        });
+        Ticket { id, woken }
+    }
+
+    /// Adds a watcher that is woken through a queue. Returns the id of its ticket.
+    pub(super) fn enter_queued(
+        &mut self,
+        selection: &Selection<'_>,
+        queue: mpsc::UnboundedSender<Woken>,
+        name: i64,
+    ) -> u64 {
+        self.add_range(selection, Waker::Shared(queue, name))
+    }
+
+    fn add_range(&mut self, selection: &Selection<'_>, waker: Waker) -> u64 {
         let prefix = Bytes::copy_from_slice(selection.keys.prefix());
-        if selection.keys.as_key().is_some() {
-            return self.enter_key(selection.namespace, prefix);
-        }
-        self.add(selection.namespace, |space| {
+        self.add(selection.namespace, waker, |space| {
+            if selection.keys.as_key().is_some() {
+                return space.keys.entry(prefix).or_default();
+            }
             if !space.prefixes.contains_key(&prefix) {
                 *space.lengths.entry(prefix.len()).or_default() += 1;
             }
@@ -54,20 +97,16 @@ impl Waiters {
         })
     }
 
-    /// Adds a watcher of one key, without copying the key.
-    pub(super) fn enter_key(&mut self, namespace: &str, key: Bytes) -> Ticket {
-        self.add(namespace, |space| space.keys.entry(key).or_default())
-    }
-
-    fn add(&mut self, namespace: &str, find: impl FnOnce(&mut Space) -> &mut Watchers) -> Ticket {
+    fn add(
+        &mut self,
+        namespace: &str,
+        waker: Waker,
+        find: impl FnOnce(&mut Space) -> &mut Watchers,
+    ) -> u64 {
         self.last += 1;
-        let (wake, woken) = oneshot::channel();
         let space = self.spaces.entry(namespace.to_owned()).or_default();
-        find(space).insert(self.last, wake);
-        Ticket {
-            id: self.last,
-            woken,
-        }
+        find(space).insert(self.last, waker);
+        self.last
     }
 
     /// Removes a watcher, unless it was woken.
@@ -127,10 +166,10 @@ impl Waiters {
         }
     }
 
-    /// Lets all watchers search again.
-    pub(super) fn wake_all(&mut self) {
+    /// Lets all watchers search again, from a revision on.
+    pub(super) fn wake_all(&mut self, revision: u64) {
         for (_, space) in self.spaces.drain() {
-            space.wake_all(0);
+            space.wake_all(revision);
         }
     }
 }
@@ -159,7 +198,15 @@ impl Space {
 }
 
 fn wake(watchers: Watchers, revision: u64) {
-    for waiter in watchers.into_values() {
-        let _ = waiter.send(revision);
+    for (ticket, waker) in watchers {
+        // The watcher may be gone.
+        match waker {
+            Waker::Own(own) => drop(own.send(revision)),
+            Waker::Shared(queue, name) => drop(queue.send(Woken {
+                name,
+                ticket,
+                revision,
+            })),
+        }
     }
 }

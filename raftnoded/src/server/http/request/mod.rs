@@ -66,7 +66,7 @@ pub(super) fn with_age(mut response: Response, staleness: Option<Staleness>) -> 
 }
 
 /// Returns the token in the header `Authorization`: as a bearer, or as the password of any user.
-pub(super) fn token(headers: &HeaderMap) -> Option<Result<Token, InvalidToken>> {
+pub(in crate::server) fn token(headers: &HeaderMap) -> Option<Result<Token, InvalidToken>> {
     let value = headers.get(header::AUTHORIZATION)?;
     let read = || {
         let (scheme, value) = value.to_str().ok()?.split_once(' ')?;

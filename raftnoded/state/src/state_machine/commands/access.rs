@@ -65,6 +65,8 @@ pub struct Account {
     pub grants: Vec<Grant>,
     /// When the token expires, by the clock.
     pub ends: Option<u64>,
+    /// The namespace of its etcd requests, if the token names one.
+    pub etcd: Option<String>,
     /// The access revision.
     pub access: u64,
 }
@@ -79,6 +81,7 @@ pub fn account(reader: &dyn Reader, token: TokenId) -> Result<Option<Account>, E
     let Some(TokenRecord {
         user: Some(name),
         ends,
+        etcd,
         ..
     }) = find(reader, Key::Token(token.0))?
     else {
@@ -102,6 +105,7 @@ pub fn account(reader: &dyn Reader, token: TokenId) -> Result<Option<Account>, E
         name,
         grants,
         ends,
+        etcd,
         access: access_revision(reader)?,
     }))
 }
@@ -175,6 +179,17 @@ pub fn access_list(reader: &dyn Reader, now: u64) -> Result<AccessList, EngineEr
     Ok(list)
 }
 
+/// Returns the tokens that name an etcd namespace, each with that name.
+pub fn etcd_tokens(reader: &dyn Reader) -> Result<Vec<(TokenId, String)>, EngineError> {
+    let mut tokens = Vec::new();
+    for found in scan(reader, keys::tokens(), false) {
+        let (place, bytes) = found?;
+        let token: TokenRecord = record::decode(Key::decode(&place)?, &bytes)?;
+        tokens.extend(token.etcd.map(|name| (TokenId::from(&token.hash), name)));
+    }
+    Ok(tokens)
+}
+
 fn find<T: for<'a> Deserialize<'a>>(
     reader: &dyn Reader,
     key: Key<'_>,
@@ -215,19 +230,24 @@ pub(crate) fn change(
                 remove_tokens_of(applier, name)?;
             }
         }
-        ChangeAccess::CreateToken(create) => create_token(applier, create)?,
+        ChangeAccess::CreateToken(create) => create_token(applier, create, None)?,
         ChangeAccess::RemoveToken(id) => {
             if !remove_token(applier, id.0)? {
                 return Err(not_found(format_args!("token {id}")));
             }
         }
     }
+    Ok(note_change(applier))
+}
+
+/// Makes the current revision the access revision, and returns it.
+pub(crate) fn note_change(applier: &mut Applier<'_>) -> Revision {
     let revision = applier.index;
     applier
         .batch
         .put(Key::Access.encode(), record::encode(&revision));
     applier.access = Some(revision);
-    Ok(revision)
+    revision
 }
 
 fn set_grants(applier: &mut Applier<'_>, set: &SetGrants) -> Result<(), StoreError> {
@@ -264,7 +284,11 @@ fn set_grants(applier: &mut Applier<'_>, set: &SetGrants) -> Result<(), StoreErr
 }
 
 /// Creates a token, or replaces it.
-fn create_token(applier: &mut Applier<'_>, create: &CreateToken) -> Result<(), StoreError> {
+pub(crate) fn create_token(
+    applier: &mut Applier<'_>,
+    create: &CreateToken,
+    etcd: Option<String>,
+) -> Result<(), StoreError> {
     if let Some(name) = &create.user {
         require(&applier.batch, &Grantee::User(name.clone()))?;
     }
@@ -276,6 +300,7 @@ fn create_token(applier: &mut Applier<'_>, create: &CreateToken) -> Result<(), S
         label: create.label.clone(),
         ttl: create.ttl,
         ends: create.ttl.map(|ttl| expiry::after(applier.clock, ttl)),
+        etcd,
     };
     if let Some(ends) = token.ends {
         let due = Key::Deadline(ends, Due::Token(id)).encode();

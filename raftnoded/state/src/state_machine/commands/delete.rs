@@ -134,23 +134,33 @@ pub(crate) fn delete_prefix(
 ) -> Result<DeleteReply, StoreError> {
     let (name, range) = (&delete.namespace, KeyRange::from(delete));
     let space = namespace::require(&applier.batch, name)?;
-    let (mut deleted, mut last) = match replaces_namespace(applier.level, range, &space)
+    let deleted = match replaces_namespace(applier.level, range, &space)
         && !applier.can_record_all(&space)?
     {
-        true => (namespace::replace(applier, name, &space)?, None),
-        false => first_keys(applier, name, range, usize::MAX)?,
+        true => namespace::replace(applier, name, &space)?,
+        false => all_keys(applier, name, range)?,
     };
+    Ok(DeleteReply {
+        deleted,
+        revision: applier.index,
+        previous: Vec::new(),
+    })
+}
+
+/// Deletes the keys of a range, and returns the number of live ones.
+pub(crate) fn all_keys(
+    applier: &mut Applier<'_>,
+    name: &str,
+    range: KeyRange<'_>,
+) -> Result<u64, StoreError> {
+    let (mut deleted, mut last) = first_keys(applier, name, range, usize::MAX)?;
     while let Some(after) = last {
         let rest = range.within(Bound::Excluded(&after), Bound::Unbounded);
         let more;
         (more, last) = first_keys(applier, name, rest, usize::MAX)?;
         deleted += more;
     }
-    Ok(DeleteReply {
-        deleted,
-        revision: applier.index,
-        previous: Vec::new(),
-    })
+    Ok(deleted)
 }
 
 /// Deletes the first keys of a range: at most `limit`, and about [`PIECE_BYTES`]. Returns the number of live ones, and
@@ -254,9 +264,9 @@ fn unlink(
     expiry::untrack(applier, space.id, key, found.head.life)?;
     let place = Key::Entry(space.id, key).encode();
     applier.batch.delete(place.clone());
-    let kind = match found.is_live(applier.clock) {
-        true => EventKind::Delete,
-        false => EventKind::Expire,
+    let kind = match found.has_ended(applier.clock) {
+        true => EventKind::Expire,
+        false => EventKind::Delete,
     };
     applier.record(space.id, kind, &place, Some(&found.stored))?;
     applier.emit(kind, name, place, None, Some(Slice::clone(&found.stored)));

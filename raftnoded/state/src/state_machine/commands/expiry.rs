@@ -5,7 +5,8 @@
 //! - The clock is the latest time in a log entry. It never goes back, and the state machine reads no
 //!   other clock.
 //! - An entry is live while `clock < its end`, or while `clock < the end of its lease`. Reads, writes
-//!   and counts ignore an expired entry at once, even if it is still stored.
+//!   and counts ignore an expired entry at once, even if it is still stored. The entries of an
+//!   [etcd lease](crate::state_machine::etcd::lease) are the exception.
 //! - An [`Index`] has each end, ordered by time, so [`expire`] finds what is due without a search.
 //! - `swept <= every deadline in its index`. Scans start there, because an LSM tree would otherwise
 //!   walk over its own tombstones.
@@ -15,6 +16,7 @@ use std::time::Duration;
 use super::{access, delete, lease, namespace, parts};
 use crate::{
     engine::{EngineError, RawKey, Reader, Record, Scan},
+    limits::{ETCD_LEASE_KEYS, PIECE_BYTES},
     state_machine::{
         apply::Applier,
         clock,
@@ -129,13 +131,15 @@ pub(crate) fn deadline(key: &[u8]) -> Result<(u64, Due<'_>), EngineError> {
     Ok((at, due))
 }
 
-/// Returns when an entry expires, if it does. An entry without its lease has expired.
+/// Returns when the TTL or the lease of an entry ends, if it has one. A missing lease has ended.
 pub(crate) fn end_of(reader: &dyn Reader, life: Life) -> Result<Option<u64>, EngineError> {
     match life {
         Life::Forever => Ok(None),
         Life::Until(end) => Ok(Some(end)),
         Life::Date(date) => Ok(Some(Epoch::of(reader)?.clock(date))),
-        Life::Lease(id) => Ok(Some(lease::find(reader, id)?.map_or(0, |lease| lease.ends))),
+        Life::Lease(lease) | Life::EtcdLease { lease, .. } => {
+            Ok(Some(lease::find(reader, lease)?.map_or(0, |it| it.ends)))
+        }
     }
 }
 
@@ -172,10 +176,8 @@ pub(crate) fn untrack(
     if let Some(place) = place(id, key, life) {
         applier.batch.delete(place);
     }
-    match life {
-        Life::Lease(lease) => lease::recount(applier, lease, -1),
-        Life::Forever | Life::Until(_) | Life::Date(_) => Ok(()),
-    }
+    let lease = life.lease();
+    lease.map_or(Ok(()), |lease| lease::recount(applier, lease, -1))
 }
 
 fn place(id: NamespaceId, key: &[u8], life: Life) -> Option<RawKey> {
@@ -183,16 +185,19 @@ fn place(id: NamespaceId, key: &[u8], life: Life) -> Option<RawKey> {
         Life::Forever => None,
         Life::Until(end) => Some(Key::Deadline(end, Due::Entry(id, key)).encode()),
         Life::Date(date) => Some(Key::Date(date, id, key).encode()),
-        Life::Lease(lease) => Some(Key::Leased(lease, id, key).encode()),
+        Life::Lease(lease) | Life::EtcdLease { lease, .. } => {
+            Some(Key::Leased(lease, id, key).encode())
+        }
     }
 }
 
 /// Removes expired entries, leases, sessions and tokens, at most `limit`, earliest first. It stops early if
-/// histories could not keep more.
+/// histories could not keep more. One etcd lease may exceed the limit.
 pub(crate) fn expire(applier: &mut Applier<'_>, limit: u32) -> Result<(), EngineError> {
     let mut left = limit as usize;
     for (index, epoch) in Index::both(&applier.batch)? {
-        left -= sweep(applier, index, epoch.date(applier.clock), left)?;
+        let used = sweep(applier, index, epoch.date(applier.clock), left)?;
+        left = left.saturating_sub(used);
     }
     Ok(())
 }
@@ -212,7 +217,7 @@ fn sweep(
     let mut left = None;
     for (place, _) in &due {
         let (at, what) = deadline(place)?;
-        if removed == limit || applier.recorder.is_half_full() {
+        if removed >= limit || applier.recorder.is_half_full() {
             left = Some(at);
             break;
         }
@@ -222,7 +227,15 @@ fn sweep(
                 removed += 1;
             }
             Due::Lease(id) => {
-                let (entries, gone) = remove_lease(applier, id, limit - removed)?;
+                let (entries, gone) = match lease::require(&applier.batch, id)?.etcd {
+                    None => remove_lease(applier, id, limit - removed, true)?,
+                    Some(_) if removed == 0 => remove_etcd_lease(applier, id)?,
+                    Some(_) if is_small(applier, id, limit - removed)? => {
+                        remove_lease(applier, id, limit - removed, false)?
+                    }
+                    // Its keys go together, so it gets the next log entry for itself.
+                    Some(_) => (0, false),
+                };
                 removed += entries + usize::from(gone);
                 if !gone {
                     left = Some(at);
@@ -267,12 +280,36 @@ fn remove(applier: &mut Applier<'_>, id: NamespaceId, key: &[u8]) -> Result<(), 
     Ok(())
 }
 
-/// Removes entries of an expired lease, at most `limit`, and the lease itself if that was not reached.
+/// Returns whether a lease has fewer than `limit` entries, and their values fit in a piece.
+fn is_small(applier: &Applier<'_>, id: u64, limit: usize) -> Result<bool, EngineError> {
+    let mut bytes = 0;
+    for (count, found) in (1..).zip(lease::entries(&applier.batch, id)?) {
+        let (place, length) = found?;
+        bytes += record::decode::<u64>(Key::decode(&place)?, &length)?;
+        if count >= limit || bytes > PIECE_BYTES {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Removes an etcd lease that has ended, as far as one revision can. See [`remove_lease`].
+pub(crate) fn remove_etcd_lease(
+    applier: &mut Applier<'_>,
+    id: u64,
+) -> Result<(usize, bool), EngineError> {
+    remove_lease(applier, id, ETCD_LEASE_KEYS + 1, true)
+}
+
+/// Removes entries of an expired lease, at most `limit`, and the lease itself if that was not reached. If it
+/// `may_stop`, it removes no more than histories can keep.
+///
 /// Returns the number of entries, and whether the lease was removed.
 fn remove_lease(
     applier: &mut Applier<'_>,
     id: u64,
     limit: usize,
+    may_stop: bool,
 ) -> Result<(usize, bool), EngineError> {
     let entries = lease::entries(&applier.batch, id)?.take(limit);
     let mut doomed = entries
@@ -280,7 +317,7 @@ fn remove_lease(
         .collect::<Result<Vec<_>, _>>()?;
     let (mut removed, mut is_last) = (0, doomed.len() < limit);
     for place in &doomed {
-        if applier.recorder.is_half_full() {
+        if may_stop && applier.recorder.is_half_full() {
             is_last = false;
             break;
         }

@@ -1,7 +1,8 @@
 //! Leases: one TTL for many keys.
 //!
 //! A keep-alive extends a lease. Its entries expire with it. Ending a lease takes constant time: the
-//! entries are hidden at once, and removed in small steps.
+//! entries are hidden at once, and removed in small steps. The [leases of etcd](crate::state_machine::etcd::lease)
+//! differ in that.
 //!
 //! # Invariants
 //!
@@ -24,7 +25,7 @@ use crate::{
         clock,
         layout::{
             keys::{self, Due, Key, NamespaceId},
-            record::{self, LeaseRecord},
+            record::{self, EtcdLease, LeaseRecord},
         },
         require_unlocked, scan,
     },
@@ -119,7 +120,7 @@ pub(crate) fn find(reader: &dyn Reader, id: u64) -> Result<Option<LeaseRecord>, 
 }
 
 /// Returns a lease that an index refers to.
-fn require(reader: &dyn Reader, id: u64) -> Result<LeaseRecord, EngineError> {
+pub(crate) fn require(reader: &dyn Reader, id: u64) -> Result<LeaseRecord, EngineError> {
     find(reader, id)?.ok_or_else(|| record::corrupt(Key::Lease(id), "it is missing"))
 }
 
@@ -157,7 +158,11 @@ pub(crate) fn attached(place: &[u8]) -> Result<(NamespaceId, &[u8]), EngineError
     Ok((id, key))
 }
 
-pub(crate) fn grant(applier: &mut Applier<'_>, ttl: Duration) -> LeaseInfo {
+pub(crate) fn grant(
+    applier: &mut Applier<'_>,
+    ttl: Duration,
+    etcd: Option<EtcdLease>,
+) -> LeaseInfo {
     let id = applier.index;
     let lease = LeaseRecord {
         owner: applier.author.user,
@@ -165,6 +170,7 @@ pub(crate) fn grant(applier: &mut Applier<'_>, ttl: Duration) -> LeaseInfo {
         ends: expiry::after(applier.clock, ttl),
         keys: 0,
         removed_to: None,
+        etcd,
     };
     store(applier, id, &lease);
     let due = Key::Deadline(lease.ends, Due::Lease(id)).encode();
@@ -180,14 +186,28 @@ pub(crate) fn keep_alive(applier: &mut Applier<'_>, id: u64) -> Result<LeaseInfo
 }
 
 pub(crate) fn revoke(applier: &mut Applier<'_>, id: u64) -> Result<DeleteReply, StoreError> {
-    let mut lease = live(&applier.batch, applier.author, id, applier.clock)?;
-    let now = applier.clock;
-    end_at(applier, id, &mut lease, now);
+    let lease = live(&applier.batch, applier.author, id, applier.clock)?;
+    let deleted = lease.keys;
+    end(applier, id, lease)?;
     Ok(DeleteReply {
-        deleted: lease.keys,
+        deleted,
         revision: applier.index,
         previous: Vec::new(),
     })
+}
+
+/// Ends a lease now. Returns whether no read shows its keys any more.
+pub(crate) fn end(
+    applier: &mut Applier<'_>,
+    id: u64,
+    mut lease: LeaseRecord,
+) -> Result<bool, EngineError> {
+    let now = applier.clock.min(lease.ends);
+    end_at(applier, id, &mut lease, now);
+    match lease.etcd {
+        Some(_) => expiry::remove_etcd_lease(applier, id).map(|(_, is_gone)| is_gone),
+        None => Ok(true),
+    }
 }
 
 fn end_at(applier: &mut Applier<'_>, id: u64, lease: &mut LeaseRecord, ends: u64) {
@@ -239,5 +259,8 @@ pub(crate) fn forget(applier: &mut Applier<'_>, id: u64) -> Result<(), EngineErr
         .batch
         .delete(Key::Deadline(lease.ends, Due::Lease(id)).encode());
     applier.batch.delete(Key::Lease(id).encode());
+    if let Some(etcd) = lease.etcd {
+        applier.batch.delete(etcd.key().encode());
+    }
     Ok(())
 }

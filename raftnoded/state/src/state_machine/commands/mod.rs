@@ -19,7 +19,7 @@ pub(super) mod txn;
 
 use common::protocol::{Command, Outcome};
 
-use super::{Applier, StoreError, collections, erase, history, level, retry};
+use super::{Applier, StoreError, collections, erase, etcd, history, level, retry};
 
 /// Applies a command.
 pub(super) fn run(applier: &mut Applier<'_>, command: &Command) -> Result<Outcome, StoreError> {
@@ -37,7 +37,7 @@ pub(super) fn run(applier: &mut Applier<'_>, command: &Command) -> Result<Outcom
         Command::CreateNamespace(create) => Outcome::Namespace(namespace::create(applier, create)?),
         Command::SetNamespace(set) => Outcome::Namespace(namespace::set(applier, set)?),
         Command::DeleteNamespace(delete) => Outcome::Deleted(namespace::delete(applier, delete)?),
-        Command::GrantLease(grant) => Outcome::Lease(lease::grant(applier, grant.ttl)),
+        Command::GrantLease(grant) => Outcome::Lease(lease::grant(applier, grant.ttl, None)),
         Command::KeepAliveLease(lease) => Outcome::Lease(lease::keep_alive(applier, lease.id)?),
         Command::RevokeLease(lease) => Outcome::Deleted(lease::revoke(applier, lease.id)?),
         Command::OpenSession(open) => Outcome::Session(retry::session::open(applier, open.ttl)),
@@ -54,5 +54,8 @@ pub(super) fn run(applier: &mut Applier<'_>, command: &Command) -> Result<Outcom
         Command::SetLargeHashes(set) => {
             collections::hash::set_large(applier, set).map(|()| Outcome::Done)?
         }
+        Command::CreateEtcdNamespace(create) => Outcome::Namespace(etcd::create(applier, create)?),
+        Command::CreateEtcdToken(create) => Outcome::Access(etcd::create_token(applier, create)?),
+        Command::Etcd(write) => etcd::run(applier, write)?,
     })
 }

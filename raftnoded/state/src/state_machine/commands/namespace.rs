@@ -8,8 +8,8 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use common::types::{
-    CreateNamespace, DeleteNamespace, DeleteReply, EventKind, NamespaceInfo, NamespaceSettings,
-    Rejection, SetNamespace,
+    Change, CreateNamespace, DeleteNamespace, DeleteReply, EventKind, NamespaceInfo,
+    NamespaceSettings, Rejection, SetNamespace,
 };
 
 use super::{expiry, parts};
@@ -20,7 +20,7 @@ use crate::{
         apply::Applier,
         clock,
         collections::hash,
-        erase, history,
+        erase, etcd, history,
         job::{Job, jobs},
         layout::{
             entry::Found,
@@ -247,6 +247,9 @@ pub(crate) fn set(
     set: &SetNamespace,
 ) -> Result<NamespaceInfo, StoreError> {
     let mut space = require(&applier.batch, &set.name)?;
+    if let Change::Set(_) = set.default_ttl {
+        applier.refuse_in_etcd(&set.name, space.id, "it has no default TTL")?;
+    }
     let settings = &mut space.settings;
     set.max_keys.apply(&mut settings.max_keys);
     set.max_bytes.apply(&mut settings.max_bytes);
@@ -274,6 +277,7 @@ pub(crate) fn delete(
     applier.decoded.namespace = None;
     applier.batch.delete(Key::Name(space.id).encode());
     hash::forget_setting(applier, name)?;
+    etcd::forget(applier, name);
     erase::note(applier, name, None)?;
     let nothing = RawKey::default();
     applier.emit(EventKind::NamespaceDeleted, name, nothing, None, None);

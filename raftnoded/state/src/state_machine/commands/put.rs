@@ -24,6 +24,10 @@ use crate::{
     },
 };
 
+/// Why an etcd namespace refuses other keys. etcd could not describe them.
+const ONLY_PLAIN: &str =
+    "it has no TTLs, native leases, sketches or collections; use another namespace for those";
+
 /// The content of a write.
 #[derive(Clone, Copy)]
 pub enum Content {
@@ -76,6 +80,15 @@ pub(crate) fn moved(
     key: &Bytes,
     from: &Found,
 ) -> Result<PutReply, StoreError> {
+    // The removal of its lease may have passed the new key already.
+    if let Some(id) = from
+        .head
+        .life
+        .lease()
+        .filter(|_| from.has_ended(applier.clock))
+    {
+        return Err(Rejection::LeaseNotFound { id }.into());
+    }
     let value = Bytes::copy_from_slice(from.stored_value());
     let put = Put::new(namespace, key.clone(), value);
     let size = from.size();
@@ -118,6 +131,13 @@ pub(crate) fn store(
         Some(life) => life,
         None => self::life(applier, put.lifetime, before, &space.settings)?,
     };
+    let is_plain = matches!(
+        (content, life),
+        (Content::Value(_), Life::Forever | Life::EtcdLease { .. }) | (Content::Restored(_), _)
+    );
+    if !is_plain && !namespace_created {
+        applier.refuse_in_etcd(name, space.id, ONLY_PLAIN)?;
+    }
     let length = put.value.len() as u64;
     let (sketch, parts_id, largest) = match content {
         Content::Parts { id, size, largest } => (Some(size), Some(id), largest),
@@ -215,7 +235,7 @@ fn track(
     let before = found.map_or(Life::Forever, |found| found.head.life);
     if before != life {
         expiry::untrack(applier, space.id, key, before)?;
-        if let Life::Lease(lease) = life {
+        if let Some(lease) = life.lease() {
             lease::recount(applier, lease, 1)?;
         }
     }
@@ -237,7 +257,10 @@ fn life(
         Lifetime::Ttl(ttl) => until(ttl),
         Lifetime::Initial(ttl) => before.unwrap_or_else(|| until(ttl)),
         Lifetime::Lease(id) => {
-            lease::live(&applier.batch, applier.author, id, applier.clock)?;
+            let lease = lease::live(&applier.batch, applier.author, id, applier.clock)?;
+            if lease.etcd.is_some() {
+                return Err(Rejection::LeaseNotFound { id }.into());
+            }
             Life::Lease(id)
         }
     })
@@ -256,6 +279,7 @@ pub(crate) fn touch_with(
 ) -> Result<TouchReply, StoreError> {
     let (name, key) = (&touch.namespace, &touch.key);
     let mut space = namespace::require(&applier.batch, name)?;
+    applier.refuse_in_etcd(name, space.id, ONLY_PLAIN)?;
     let place = Key::Entry(space.id, key);
     let found = entry::find_live(applier, place)?;
     let mut changed = false;

@@ -105,7 +105,7 @@ fn holds(applier: &Applier<'_>, comparison: &Comparison) -> Result<bool, StoreEr
     })
 }
 
-fn compares(operator: Operator, found: Ordering) -> bool {
+pub(crate) fn compares(operator: Operator, found: Ordering) -> bool {
     match operator {
         Operator::Equal => found.is_eq(),
         Operator::NotEqual => found.is_ne(),

@@ -37,6 +37,10 @@ const VALUE_BYTES: usize = 1 << 20;
 pub enum DataUse<'a> {
     /// The reply may have the value of a key.
     Returns(&'a str, &'a Bytes),
+    /// The reply may have one value, whose key or revision is not known.
+    ReturnsAny,
+    /// The reply may have the values of a range of keys.
+    ReturnsRange,
     /// The reply includes the result of a script.
     RunsScript,
     /// The value of a key is written again, and then has at least this size.
@@ -57,7 +61,8 @@ pub struct UseCounts {
 impl UseCounts {
     pub fn add(&mut self, used: DataUse<'_>) {
         match used {
-            DataUse::Returns(..) => self.returned += 1,
+            DataUse::Returns(..) | DataUse::ReturnsAny => self.returned += 1,
+            DataUse::ReturnsRange => self.returned += MAX_REPLY as usize / VALUE_BYTES,
             DataUse::RunsScript => self.returned += MAX_SCRIPT_REPLY / VALUE_BYTES,
             DataUse::Rewrites(..) => self.rewritten += 1,
             DataUse::DeletesPrefix(_) => self.prefixes += 1,
@@ -117,6 +122,8 @@ pub fn reply_bytes(reader: &dyn Reader, uses: &[DataUse<'_>]) -> Result<usize, E
     for used in uses {
         bytes += match *used {
             DataUse::Returns(namespace, key) => returned_bytes(reader, (namespace, key))?,
+            DataUse::ReturnsAny => VALUE_BYTES as u64,
+            DataUse::ReturnsRange => MAX_REPLY,
             DataUse::RunsScript => MAX_SCRIPT_REPLY as u64,
             DataUse::Rewrites(..) | DataUse::DeletesPrefix(_) => 0,
         };

@@ -34,7 +34,8 @@ pub(crate) fn has_erased(
         let Some((namespace, keys)) = source(command, has_succeeded, value.result) else {
             return Ok(true);
         };
-        for key in iter::once(None).chain(keys.into_iter().map(|key| Some(&key[..]))) {
+        let keys = keys.into_iter().map(|key| &key[..]).chain(value.key);
+        for key in iter::once(None).chain(keys.map(Some)) {
             if Mark::In(namespace, key).is_after(state, revision)? {
                 return Ok(true);
             }
@@ -70,6 +71,8 @@ fn source(command: &Command, has_succeeded: bool, result: usize) -> Source<'_> {
                 Operation::DeletePrefix(_) => None,
             }
         }
+        // Each value names its key.
+        Command::Etcd(write) => named(&write.namespace, []),
         Command::Run(run) => source_of_step(run.steps.get(result)?),
         _ => None,
     }

@@ -149,6 +149,8 @@ pub(crate) fn set(
     let id = namespace::require(&applier.batch, &set.namespace)?.id;
     applier.require_no_job(id)?;
     if set.max_age == Change::Clear {
+        let lack = "its history cannot be turned off; shorten it instead";
+        applier.refuse_in_etcd(&set.namespace, id, lack)?;
         erase::note(applier, &set.namespace, None)?;
         clear(applier, id)?;
         applier.batch.delete(Key::History(id).encode());

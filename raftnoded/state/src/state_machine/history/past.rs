@@ -47,6 +47,31 @@ impl<'a> Past<'a> {
         Ok(Self { log, revision })
     }
 
+    /// Finds the state after a revision, in a batch that has the state at `newest`.
+    pub(crate) fn within(
+        batch: &'a dyn Reader,
+        namespace: &'a str,
+        revision: u64,
+        newest: u64,
+    ) -> Result<Self, StoreError> {
+        let log = Log::open(batch, namespace, newest)?;
+        log.check_state(revision)?;
+        Ok(Self { log, revision })
+    }
+
+    /// Calls `visit` once for each change that a read may scan, until it fails.
+    pub(crate) fn for_each_later_change(
+        &self,
+        visit: impl Fn() -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let mut result = Ok(());
+        self.log.after(self.revision, |_| {
+            result = visit();
+            if result.is_ok() { CONTINUE } else { STOP }
+        })?;
+        result
+    }
+
     /// Returns the revision of the state.
     pub fn revision(&self) -> u64 {
         self.revision
@@ -99,9 +124,22 @@ impl<'a> Past<'a> {
         }
     }
 
+    /// Returns the record of a key.
+    pub(crate) fn record(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
+        Ok(self.find(key)?.map(|(stored, _)| stored))
+    }
+
+    /// Fails with [`Error::ValueNotKept`] if a record of this state lacks its value.
+    pub(crate) fn require_value(&self, key: &[u8], stored: &[u8]) -> Result<(), StoreError> {
+        match record::is_brief(stored) {
+            true => Err(self.not_kept(key, stored)),
+            false => Ok(()),
+        }
+    }
+
     fn read(&self, key: &[u8], stored: Slice, keys_only: bool) -> Result<Found, StoreError> {
-        if !keys_only && record::is_brief(&stored) {
-            return Err(self.not_kept(key, &stored));
+        if !keys_only {
+            self.require_value(key, &stored)?;
         }
         Ok(Found::read(self.log.reader, self.place(key), stored)?)
     }
@@ -152,13 +190,22 @@ impl<'a> Past<'a> {
         let Log { reader, space, .. } = &self.log;
         let range = KeyRange::from(count);
         require_unlocked(*reader, self.log.name, range)?;
-        let mut keys = match range == KeyRange::ALL {
+        let keys = match range == KeyRange::ALL {
             true => space.keys,
             false => {
                 let mut current = scan(*reader, keys::entries(space.id, range), false);
                 current.try_fold(0, |keys, found| found.map(|_| keys + 1))?
             }
         };
+        self.count_given(range, keys)
+    }
+
+    /// Counts the keys of a range that has `keys` now.
+    pub(crate) fn count_given(
+        &self,
+        range: KeyRange<'_>,
+        mut keys: u64,
+    ) -> Result<u64, EngineError> {
         let mut written = 0;
         self.log.after(self.revision, |change| {
             if range.contains(change.key) {
@@ -175,44 +222,56 @@ impl<'a> Past<'a> {
     /// # Errors
     /// [`Error::ValueNotKept`], or the token is from another listing.
     pub fn list(&self, list: &List, max_bytes: usize, now: u64) -> Result<TypedPage, StoreError> {
-        let (reader, id) = (self.log.reader, self.log.space.id);
-        let range = kv::remaining(list)?;
-        let earlier = self.first_replaced(range, list)?;
-        let mut values = Values::new(&self.log, earlier.iter().map(|(key, old)| (&key[..], *old)))?;
-        let mut earlier = earlier.into_iter().peekable();
-        let mut current = scan(reader, keys::entries(id, range), list.reverse).peekable();
-        let mut next = || -> Result<Option<(Bytes, Found)>, StoreError> {
-            loop {
-                let is_first = |(key, _): &(Vec<u8>, Old)| match current.peek() {
-                    Some(Ok((place, _))) => (key[..] < place[Key::ENTRY_PREFIX..]) != list.reverse,
-                    Some(Err(_)) => false,
-                    None => true,
-                };
-                let (key, stored) = if let Some((key, old)) = earlier.next_if(is_first) {
-                    let stored = values.read(&key, old)?;
-                    (Bytes::from(key), stored)
-                } else if let Some((place, stored)) = current.next().transpose()? {
-                    let (_, key) = namespace::entry_key(&place)?;
-                    if !self.has(key, &stored)? {
-                        continue;
-                    }
-                    (Bytes::copy_from_slice(key), stored)
-                } else {
-                    return Ok(None);
-                };
-                let found = self.read(&key, stored, list.keys_only)?;
-                return Ok(Some((key, found)));
-            }
-        };
-        let keys = std::iter::from_fn(|| next().transpose());
+        // One more than fits, to learn whether a page follows.
+        let records = self.records(kv::remaining(list)?, list.reverse, kv::page_limit(list) + 1)?;
+        let keys = records.map(|record| {
+            let (key, stored) = record?;
+            let found = self.read(&key, stored, list.keys_only)?;
+            Ok((key, found))
+        });
         kv::page(list, keys, max_bytes, self.revision, now)
     }
 
-    /// Returns the replaced entries of this state in the order of a listing: one more than fit in a page.
+    /// Returns the first keys of a range with their records, at most `most`.
+    pub(crate) fn records<'s>(
+        &'s self,
+        range: KeyRange<'_>,
+        reverse: bool,
+        most: usize,
+    ) -> Result<impl Iterator<Item = Result<(Bytes, Slice), EngineError>> + use<'s, 'a>, EngineError>
+    {
+        let (reader, id) = (self.log.reader, self.log.space.id);
+        let earlier = self.first_replaced(range, reverse, most)?;
+        let mut values = Values::new(&self.log, earlier.iter().map(|(key, old)| (&key[..], *old)))?;
+        let mut earlier = earlier.into_iter().peekable();
+        let mut current = scan(reader, keys::entries(id, range), reverse).peekable();
+        let mut next = move || loop {
+            let is_first = |(key, _): &(Vec<u8>, Old)| match current.peek() {
+                Some(Ok((place, _))) => (key[..] < place[Key::ENTRY_PREFIX..]) != reverse,
+                Some(Err(_)) => false,
+                None => true,
+            };
+            if let Some((key, old)) = earlier.next_if(is_first) {
+                let stored = values.read(&key, old)?;
+                return Ok(Some((Bytes::from(key), stored)));
+            }
+            let Some((place, stored)) = current.next().transpose()? else {
+                return Ok(None);
+            };
+            let (_, key) = namespace::entry_key(&place)?;
+            if self.has(key, &stored)? {
+                return Ok(Some((Bytes::copy_from_slice(key), stored)));
+            }
+        };
+        Ok(std::iter::from_fn(move || next().transpose()).take(most))
+    }
+
+    /// Returns the first replaced entries of this state in the order of a listing, at most `most`.
     fn first_replaced(
         &self,
         range: KeyRange<'_>,
-        list: &List,
+        reverse: bool,
+        most: usize,
     ) -> Result<Vec<(Vec<u8>, Old)>, EngineError> {
         let mut first = BTreeMap::<Vec<u8>, Old>::new();
         self.log.after(self.revision, |change| {
@@ -222,14 +281,14 @@ impl<'a> Past<'a> {
             if !range.contains(change.key) {
                 return CONTINUE;
             }
-            if first.len() > kv::page_limit(list) {
-                let last = if list.reverse {
+            if first.len() >= most {
+                let last = if reverse {
                     first.first_entry()
                 } else {
                     first.last_entry()
                 };
                 match last {
-                    Some(last) if (change.key < &last.key()[..]) != list.reverse => last.remove(),
+                    Some(last) if (change.key < &last.key()[..]) != reverse => last.remove(),
                     _ => return CONTINUE,
                 };
             }
@@ -237,7 +296,7 @@ impl<'a> Past<'a> {
             CONTINUE
         })?;
         let mut first: Vec<_> = first.into_iter().collect();
-        if list.reverse {
+        if reverse {
             first.reverse();
         }
         Ok(first)

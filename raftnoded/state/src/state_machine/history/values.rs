@@ -15,8 +15,8 @@ use crate::{
     },
 };
 
-/// No reference is longer: it has two bytes and six numbers.
-const MAX_REFERENCE: usize = 62;
+/// No reference is longer: it has two bytes and seven numbers.
+const MAX_REFERENCE: usize = 72;
 
 /// Reads some replaced entries.
 pub(super) struct Values<'a> {

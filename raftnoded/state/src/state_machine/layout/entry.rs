@@ -28,8 +28,8 @@ pub struct Found {
     pub stored: Slice,
     /// Where the value starts in the record.
     value_at: usize,
-    /// When the entry expires, by the clock of the cluster.
-    expires: Option<u64>,
+    /// When its TTL or its lease ends, by the clock of the cluster.
+    end: Option<u64>,
     parts: Option<Box<Parts>>,
 }
 
@@ -52,26 +52,33 @@ impl Found {
         Ok(Self {
             parts,
             value_at: stored.len() - value.len(),
-            expires: expiry::end_of(reader, head.life)?,
+            end: expiry::end_of(reader, head.life)?,
             head,
             stored,
         })
     }
 
+    /// Returns when the entry is hidden. That of an etcd lease is visible until it is removed.
     pub fn expires(&self) -> Option<u64> {
-        self.expires
+        let is_hidden = !matches!(self.head.life, Life::EtcdLease { .. });
+        self.end.filter(|_| is_hidden)
+    }
+
+    /// Returns whether its TTL or its lease has ended.
+    pub(crate) fn has_ended(&self, clock: u64) -> bool {
+        self.end.is_some_and(|end| end <= clock)
     }
 
     /// Returns the date of its expiry, if that was given as a date.
     pub(crate) fn date(&self) -> Option<u64> {
         match self.head.life {
             Life::Date(date) => Some(date),
-            Life::Forever | Life::Until(_) | Life::Lease(_) => None,
+            Life::Forever | Life::Until(_) | Life::Lease(_) | Life::EtcdLease { .. } => None,
         }
     }
 
     pub(crate) fn is_live(&self, clock: u64) -> bool {
-        self.expires.is_none_or(|at| clock < at)
+        self.expires().is_none_or(|at| clock < at)
     }
 
     /// Returns the value, or the record of a Bloom filter or collection.
@@ -149,12 +156,9 @@ impl Found {
             revision: self.head.revision,
             version: self.head.version,
             ttl: self
-                .expires
+                .end
                 .map(|at| Duration::from_millis(at.saturating_sub(now))),
-            lease: match self.head.life {
-                Life::Lease(id) => Some(id),
-                Life::Forever | Life::Until(_) | Life::Date(_) => None,
-            },
+            lease: self.head.life.lease(),
             bloom: self.as_filter().map(|it| Box::new(it.filter.clone())),
         }
     }

@@ -16,7 +16,7 @@ pub(crate) struct Values<'a> {
 
 /// A value that is not empty.
 pub(crate) struct Value<'a> {
-    /// The number of its step or operation.
+    /// The number of its step or operation, or of its pair in a reply to etcd.
     pub result: usize,
     /// Its key. Elements and the replies of scripts name none.
     pub key: Option<&'a [u8]>,
@@ -49,6 +49,13 @@ impl<'a> Values<'a> {
                 values.revision = reply.revision;
                 for (number, result) in reply.results.iter_mut().flatten().enumerate() {
                     values.add_step(number, result);
+                }
+            }
+            Outcome::Etcd(reply) => {
+                values.revision = reply.revision;
+                let pairs = reply.answers.iter_mut().flat_map(|it| it.pairs_mut());
+                for (number, pair) in pairs.enumerate() {
+                    values.add(number, Some(&pair.key), &mut pair.value);
                 }
             }
             Outcome::Touched(_)

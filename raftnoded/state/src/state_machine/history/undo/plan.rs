@@ -263,8 +263,14 @@ impl Planner<'_> {
     ) -> Result<Option<UndoEffect>, EngineError> {
         let is_to_moment = self.is_to_moment();
         // Two clients could hold a lock if its keys went back.
-        let is_lock =
-            |life| is_to_moment && matches!(life, Life::Lease(id) if quota::is_contender(key, id));
+        let is_lock = |life| match life {
+            Life::Lease(id) => is_to_moment && quota::is_contender(key, id),
+            // The libraries of etcd end the key with the id of its lease, too.
+            Life::EtcdLease { id, .. } => {
+                is_to_moment && key.ends_with(format!("/{id:x}").as_bytes())
+            }
+            Life::Forever | Life::Until(_) | Life::Date(_) => false,
+        };
         let effect = match (before, current) {
             (Before::Missing, None) => return Ok(None),
             (Before::Expired, _) if is_to_moment || current.is_none() => UndoEffect::SkipExpired,

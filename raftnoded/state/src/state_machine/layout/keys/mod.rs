@@ -24,6 +24,7 @@
 //! 13 <parts: u64>            dropped parts              DroppedRecord
 //! 14 <id: u32>               history of a namespace     HistoryRecord
 //! 15 <name>                  namespace with large hashes   nothing
+//! 16 <name>                  namespace for etcd         EtcdRecord
 //! 1a <job: u64>              outcome of a job           log index, user, reply
 //! 1b <job: u64> <n: u32>     planned piece of an undo   Piece
 //! 20 <id: u32> <key>         entry of a namespace       EntryHead, value
@@ -38,6 +39,7 @@
 //! 31 <date: u64> <id> <key>  date of an entry           length of its value, u64
 //! 40 <lease: u64>            lease                      LeaseRecord
 //! 41 <lease> <id> <key>      entry of a lease           length of its value, u64
+//! 42 <created: u64> <id: i64>                           native id of a lease of etcd, u64
 //! 50 <session: u64>          session                    SessionRecord, small replies
 //! 51 <session> <seq: u64>    reply in a session         fingerprint, reply
 //! 52 <id: u128>              reply to a single write    fingerprint, reply
@@ -76,6 +78,7 @@ const NAME: u8 = 0x12;
 const DROPPED_PARTS: u8 = 0x13;
 const HISTORY: u8 = 0x14;
 const LARGE_HASHES: u8 = 0x15;
+const ETCD: u8 = 0x16;
 const JOB_OUTCOME: u8 = 0x1a;
 const JOB_PIECE: u8 = 0x1b;
 const ENTRY: u8 = 0x20;
@@ -87,6 +90,7 @@ const DEADLINE: u8 = 0x30;
 const DATE: u8 = 0x31;
 const LEASE: u8 = 0x40;
 const LEASED: u8 = 0x41;
+const ETCD_LEASE: u8 = 0x42;
 const SESSION: u8 = 0x50;
 const REPLY: u8 = 0x51;
 const OUTCOME: u8 = 0x52;
@@ -184,6 +188,8 @@ pub enum Key<'a> {
     History(NamespaceId),
     /// A namespace with large hashes, by name.
     LargeHashes(&'a str),
+    /// A namespace for etcd clients, by name.
+    Etcd(&'a str),
     /// The outcome of a job, by its revision.
     JobOutcome(u64),
     /// A piece that a job has yet to apply.
@@ -206,6 +212,8 @@ pub enum Key<'a> {
     Lease(u64),
     /// An entry of a lease.
     Leased(u64, NamespaceId, &'a [u8]),
+    /// A lease of etcd clients: the revision that created its namespace, and its id there.
+    EtcdLease(u64, u64),
     /// A session.
     Session(u64),
     /// A reply in a session, by its number.
@@ -294,6 +302,10 @@ impl<'a> Key<'a> {
                 RawKey::join(&[&[JOB_PIECE], &job.to_be_bytes(), &piece.to_be_bytes()])
             }
             Key::LargeHashes(name) => RawKey::join(&[&[LARGE_HASHES], name.as_bytes()]),
+            Key::Etcd(name) => RawKey::join(&[&[ETCD], name.as_bytes()]),
+            Key::EtcdLease(created, id) => {
+                RawKey::join(&[&[ETCD_LEASE], &created.to_be_bytes(), &id.to_be_bytes()])
+            }
             Key::Element(id, section, rest) => {
                 RawKey::join(&[&[ELEMENT], &id.to_be_bytes(), &[section], rest])
             }
@@ -394,6 +406,11 @@ impl<'a> Key<'a> {
                 Some(Key::JobPiece(u64::from_be_bytes(job), piece))
             }),
             [LARGE_HASHES, name @ ..] => std::str::from_utf8(name).ok().map(Key::LargeHashes),
+            [ETCD, name @ ..] => std::str::from_utf8(name).ok().map(Key::Etcd),
+            [ETCD_LEASE, rest @ ..] => leading(rest).and_then(|(created, id)| {
+                let id = u64::from_be_bytes(exact(id)?);
+                Some(Key::EtcdLease(u64::from_be_bytes(created), id))
+            }),
             [ELEMENT, rest @ ..] => leading(rest).and_then(|(id, rest)| {
                 let (section, rest) = rest.split_first()?;
                 Some(Key::Element(u64::from_be_bytes(id), *section, rest))
@@ -520,6 +537,13 @@ impl std::fmt::Display for Key<'_> {
             Key::JobOutcome(job) => write!(f, "outcome of job {job}"),
             Key::JobPiece(job, piece) => write!(f, "piece {piece} of job {job}"),
             Key::LargeHashes(name) => write!(f, "large hashes of namespace {name}"),
+            Key::Etcd(name) => write!(f, "etcd namespace {name}"),
+            Key::EtcdLease(created, id) => {
+                write!(
+                    f,
+                    "lease {id:016x} of the etcd namespace from revision {created}"
+                )
+            }
             Key::Element(id, section, rest) => {
                 write!(f, "element {section}/{} of collection {id}", hex(rest))
             }
@@ -576,6 +600,17 @@ pub type Range = (Bound<RawKey>, Bound<RawKey>);
 /// Returns the range of all namespaces.
 pub fn namespaces() -> Range {
     tagged(NAMESPACE)
+}
+
+/// Returns the range of the records that mark etcd namespaces.
+pub fn etcd_namespaces() -> Range {
+    tagged(ETCD)
+}
+
+/// Returns the range of the leases of the etcd namespace that a revision has created.
+pub fn etcd_leases(created: u64) -> Range {
+    let place = |id| Bound::Included(Key::EtcdLease(created, id).encode());
+    (place(0), place(u64::MAX))
 }
 
 /// Returns the range of all dropped namespaces.

@@ -8,7 +8,7 @@ use common::{
     types::{Grant, NamespaceSettings, ValueType},
 };
 use postcard::ser_flavors::Size;
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
 
 use super::keys::{Key, NamespaceId};
 use crate::engine::{EngineError, Reader, Slice, join};
@@ -73,6 +73,21 @@ pub enum Life {
     Lease(u64),
     /// At this [date](crate::state_machine::date), in milliseconds since 1970.
     Date(u64),
+    /// When this [lease of etcd](crate::state_machine::etcd::lease) is removed. The history keeps its second id, too.
+    EtcdLease {
+        lease: u64,
+        id: i64,
+    },
+}
+
+impl Life {
+    /// Returns the native id of the lease, if there is one.
+    pub fn lease(self) -> Option<u64> {
+        match self {
+            Self::Lease(lease) | Self::EtcdLease { lease, .. } => Some(lease),
+            Self::Forever | Self::Until(_) | Self::Date(_) => None,
+        }
+    }
 }
 
 /// A lease.
@@ -87,6 +102,37 @@ pub struct LeaseRecord {
     pub keys: u64,
     /// The last entry that was removed after the lease expired. See [`DroppedRecord`].
     pub removed_to: Option<(NamespaceId, Bytes)>,
+    /// Its id for etcd clients, if one has granted it.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "appended")]
+    pub etcd: Option<EtcdLease>,
+}
+
+/// The id of a lease for etcd clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EtcdLease {
+    /// The revision that created its namespace. Unlike the id of a namespace, that never changes.
+    pub namespace: u64,
+    pub id: i64,
+}
+
+/// Decodes a last field that is stored only if it is set. So the records of earlier levels keep their bytes.
+fn appended<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    field: D,
+) -> Result<Option<T>, D::Error> {
+    /// Tells a damaged field from the end of the record, because both are errors.
+    struct Content<T>(Option<T>);
+
+    impl<'de, T: Deserialize<'de>> Deserialize<'de> for Content<T> {
+        fn deserialize<D: Deserializer<'de>>(content: D) -> Result<Self, D::Error> {
+            Ok(Self(T::deserialize(content).ok()))
+        }
+    }
+
+    match Option::deserialize(field) {
+        Ok(Some(Content(Some(content)))) => Ok(Some(content)),
+        Ok(_) => Err(serde::de::Error::custom("the last field is damaged")),
+        Err(_) => Ok(None),
+    }
 }
 
 /// A session.
@@ -123,6 +169,9 @@ pub struct TokenRecord {
     pub ttl: Option<Duration>,
     /// When it expires, by the clock.
     pub ends: Option<u64>,
+    /// The namespace of its etcd requests, if it names one.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "appended")]
+    pub etcd: Option<String>,
 }
 
 impl TokenRecord {

@@ -1,15 +1,23 @@
 //! `raftctl token`: tokens of a closed cluster.
 
-use std::time::Duration;
+mod certificate;
+
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use common::{
+    Client, Error,
     json::time::parse_ttl,
+    protocol::etcd::{self, certificate_hash},
     token::{KeyHash, Token, TokenId, TokenKind},
     types::{ChangeAccess, CreateToken, ListAccess, TokenInfo},
 };
 
-use super::{Invocation, idempotent::IfExists};
+use super::{Invocation, ca, idempotent::IfExists};
 use crate::output::{Exit, Failure, Output, Record, Tone, Value};
+use certificate::Certificate;
 
 /// The subcommands of `raftctl token`.
 #[derive(clap::Subcommand, Debug)]
@@ -17,7 +25,7 @@ pub(crate) enum Command {
     /// Create another token for a user, and print it
     ///
     /// To replace a token, create a new one, give it to the program, and remove the old one. Plain output:
-    /// TOKEN.
+    /// TOKEN. With --certificate: ID, CA, CERTIFICATE, KEY.
     New {
         /// User
         user: String,
@@ -27,6 +35,12 @@ pub(crate) enum Command {
         /// Note for people, such as the machine that uses the token
         #[arg(long, value_name = "TEXT", default_value = "")]
         label: String,
+        /// Namespace for the etcd clients that use the token [default: etcd]
+        #[arg(long, value_name = "NS")]
+        etcd: Option<String>,
+        /// Instead of a secret, write a client certificate for etcd clients into this folder
+        #[arg(long, value_name = "DIR")]
+        certificate: Option<PathBuf>,
     },
     /// List tokens, without their secrets
     ///
@@ -61,10 +75,27 @@ async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failu
             user,
             expires,
             label,
+            etcd,
+            certificate,
         } => {
             let ca = authority(TokenKind::Client, invocation).await?;
-            let token = create(ca, Some(user), label, *expires, invocation).await?;
-            print(&token, output)
+            let described = |hash| CreateToken {
+                hash,
+                user: Some(user.clone()),
+                label: label.clone(),
+                ttl: *expires,
+            };
+            let Some(folder) = certificate else {
+                let token = Token::generate(TokenKind::Client, ca);
+                register(described(token.hash()), etcd.as_ref(), &client).await?;
+                return print(&token, output);
+            };
+            let files =
+                Certificate::prepare(folder, user, ca::certificate(invocation).await?).await?;
+            let hash = certificate_hash(ca, files.key);
+            register(described(hash), etcd.as_ref(), &client).await?;
+            files.finish().await?;
+            print_files(TokenId::from(&hash), folder, output)
         }
         Command::Ls => {
             let list = client.read(ListAccess, Default::default()).await?;
@@ -73,11 +104,15 @@ async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failu
                 .await
                 .map(|it| it.dead_tokens())
                 .unwrap_or_default();
-            output.table(
-                list.tokens
-                    .iter()
-                    .map(|it| token(it, dead.contains(&it.id.to_string()))),
-            )
+            let tenants = client.etcd_tenants(Default::default()).await?.tokens;
+            output.table(list.tokens.iter().map(|info| {
+                let etcd = tenants.iter().find(|it| it.0 == info.id).map(|it| &it.1);
+                let record = token(info, dead.contains(&info.id.to_string())).json("etcd", etcd);
+                match tenants.is_empty() {
+                    true => record,
+                    false => record.table("etcd", etcd),
+                }
+            }))
         }
         Command::Rm { id, .. } => {
             client.write(ChangeAccess::RemoveToken(*id)).await?;
@@ -101,6 +136,25 @@ fn token(info: &TokenInfo, is_dead: bool) -> Record {
         .field("expires_ms", info.remaining.map(Value::Millis))
         .shown(is_dead.then(|| "dead since a restore".to_owned()))
         .json("dead", serde_json::Value::Bool(is_dead))
+}
+
+/// Tells the cluster a token, and the namespace of its etcd clients if it names one.
+async fn register(token: CreateToken, etcd: Option<&String>, client: &Client) -> Result<(), Error> {
+    match etcd.cloned() {
+        Some(namespace) => client.request(etcd::CreateToken { token, namespace }).await,
+        None => client.write(ChangeAccess::CreateToken(token)).await,
+    }
+    .map(drop)
+}
+
+fn print_files(id: TokenId, folder: &Path, output: &Output) -> Result<(), Failure> {
+    let [ca, certificate, key] = certificate::paths(folder).map(|it| it.display().to_string());
+    let record = Record::new()
+        .field("id", id.to_string())
+        .field("ca", ca)
+        .field("certificate", certificate)
+        .field("key", key);
+    output.print(&record)
 }
 
 /// Prints the secret.

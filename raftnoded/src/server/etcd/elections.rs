@@ -1,0 +1,344 @@
+//! The services `Lock` and `Election`, which the libraries for Java and Rust call.
+//!
+//! They follow the recipe of the Go library, so all of them can compete for one lock. Each contender puts the key
+//! `NAME/LEASE`, and the oldest key wins. Each other one waits until the key before it is gone.
+
+use std::time::Duration;
+
+use axum::response::Response;
+use bytes::Bytes;
+use common::{
+    Error,
+    protocol::etcd::{
+        Answer, Branch, Delete, Field, Keys, LeaseId, Operation, Pair, Put, Range, Test, Txn,
+    },
+    types::{Consistency, Operator, Revision},
+};
+use futures::stream;
+use hyper::body::Incoming;
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    call::{Call, mismatch},
+    connection::Charge,
+    encoding::keeping,
+    keys::test,
+    leases,
+    messages::*,
+    status::{self, Code, Status},
+};
+use crate::service::{
+    budget::Reserved,
+    etcd::{Notice, WatchOptions, Watches},
+};
+
+/// The TTL of the lease for a contender that names none.
+const DEFAULT_TTL: Duration = Duration::from_secs(60);
+
+fn contenders(name: &[u8]) -> Keys {
+    Keys::with_prefix([name, b"/"].concat())
+}
+
+fn put(key: Bytes, value: Bytes, lease: LeaseId) -> Operation {
+    Operation::Put(Put {
+        key,
+        value: Some(value),
+        lease: Some(lease),
+        previous: true,
+    })
+}
+
+fn delete(key: Bytes) -> Operation {
+    let (keys, previous) = (Keys::one(key), false);
+    Operation::Delete(Delete { keys, previous })
+}
+
+/// Runs one operation, or a branch with one. Returns the revision, the first answer, and its memory.
+async fn run(call: &Call, txn: Txn) -> Result<(Revision, Answer, Reserved), Status> {
+    let (reply, memory) = call.run(txn, Consistency::Linearizable).await?;
+    let first = reply.answers.into_iter().next().ok_or_else(mismatch)?;
+    Ok((reply.revision, first, memory))
+}
+
+/// Runs an operation if a field of a key has a number. Returns the revision, and whether it ran.
+async fn run_if(
+    call: &Call,
+    (key, field, number): (Bytes, Field, i64),
+    operation: Operation,
+) -> Result<(Revision, bool), Status> {
+    let branch = Branch {
+        compare: vec![(Keys::one(key), test(field, Operator::Equal, number))],
+        then: 1,
+        otherwise: 0,
+    };
+    let (revision, answer, _) = run(call, Txn(vec![Operation::Branch(branch), operation])).await?;
+    Ok((
+        revision,
+        matches!(answer, Answer::Branch { holds: true, .. }),
+    ))
+}
+
+/// Returns the query for the oldest contender, or for the newest one that passes a filter.
+fn first_of(name: &[u8], newest: Option<Test>) -> Range {
+    Range {
+        keys: contenders(name),
+        limit: 1,
+        sort_by: Field::CreateRevision,
+        is_descending: newest.is_some(),
+        filters: Vec::from_iter(newest),
+        ..Range::default()
+    }
+}
+
+/// Starts to watch keys after a revision.
+async fn watch(
+    call: &Call,
+    keys: Keys,
+    after: Revision,
+    skips_puts: bool,
+) -> Result<Watches, Status> {
+    let options = WatchOptions {
+        keys,
+        start: after + 1,
+        skips_puts,
+        ..WatchOptions::default()
+    };
+    let mut watches = call.watches()?;
+    watches.add(0, options).await?;
+    Ok(watches)
+}
+
+/// Waits for the next events, and returns their revisions. Returns none if they are compacted.
+async fn next_changes(watches: &mut Watches) -> Result<Vec<Revision>, Status> {
+    loop {
+        match watches.next().await? {
+            Some(Notice::Events { events, .. }) => {
+                return Ok(events.iter().map(|it| it.revision).collect());
+            }
+            Some(Notice::Ended {
+                error: Error::Compacted { .. },
+                ..
+            }) => return Ok(Vec::new()),
+            Some(Notice::Ended { error, .. }) => return Err(error.into()),
+            Some(Notice::Progress { .. }) => {}
+            None => watches.wait().await?,
+        }
+    }
+}
+
+/// Waits until a contender is the oldest one, and returns a revision at which it is.
+async fn await_turn(call: &Call, own: &LeaderKey) -> Result<Revision, Status> {
+    loop {
+        let up_to_own = test(Field::CreateRevision, Operator::LessOrEqual, own.rev);
+        let last_two = Range {
+            limit: 2,
+            content: common::protocol::etcd::Content::Keys,
+            ..first_of(&own.name, Some(up_to_own))
+        };
+        let (revision, found, _) = run(call, Operation::Range(last_two).into()).await?;
+        let before = match found.pairs() {
+            [last] if last.key == own.key => return Ok(revision),
+            [last, before] if last.key == own.key => Keys::one(before.key.clone()),
+            _ => return Err(status::SESSION_EXPIRED),
+        };
+        let mut others = watch(call, before, revision, true).await?;
+        let mut itself = watch(call, Keys::one(own.key.clone()), revision, true).await?;
+        tokio::select! {
+            changed = next_changes(&mut others) => changed?,
+            changed = next_changes(&mut itself) => changed?,
+        };
+    }
+}
+
+/// Enters a contender, and waits until it wins. Withdraws it if that fails, or if the client `has_left`.
+async fn contend(
+    call: Call,
+    CampaignRequest {
+        name,
+        mut lease,
+        value,
+    }: CampaignRequest,
+    has_left: CancellationToken,
+    upload: Reserved,
+) -> Result<(LeaderKey, Revision), Status> {
+    let _memory = call.charge_stream(0)?;
+    if lease == 0 {
+        lease = leases::granted(&call, 0, DEFAULT_TTL).await?.ID;
+    }
+    let key = Bytes::from([&name[..], format!("/{lease:x}").as_bytes()].concat());
+    // The same contender keeps its place. Its key gets a new revision, so an earlier attempt cannot withdraw it.
+    let (written, previous, _) = run(&call, put(key.clone(), value, lease).into()).await?;
+    let created = previous
+        .pairs()
+        .first()
+        .map_or(written, |it| it.create_revision);
+    let own = LeaderKey {
+        // The name must not keep the buffer of the request.
+        name: key.slice(..name.len()),
+        key,
+        rev: created.cast_signed(),
+        lease,
+    };
+    drop((name, previous, upload));
+    let failure = match has_left.run_until_cancelled(await_turn(&call, &own)).await {
+        Some(Ok(revision)) => return Ok((own, revision)),
+        Some(Err(failure)) => failure,
+        None => status::TIMEOUT,
+    };
+    // If this fails, the key ends with its lease.
+    let unchanged = (own.key.clone(), Field::Revision, written.cast_signed());
+    let _ = run_if(&call, unchanged, delete(own.key)).await;
+    Err(failure)
+}
+
+/// Runs [`contend`] in a task, because the connection drops the call when the client leaves.
+async fn win(
+    call: &Call,
+    request: CampaignRequest,
+    upload: Reserved,
+) -> Result<(LeaderKey, Revision), Status> {
+    let has_left = CancellationToken::new();
+    let _guard = has_left.clone().drop_guard();
+    let won = tokio::spawn(contend(call.without_deadline(), request, has_left, upload));
+    won.await
+        .map_err(|error| Status::own(Code::Internal, error))?
+}
+
+pub(super) async fn lock(call: Call, body: Incoming) -> Result<Response, Status> {
+    let (LockRequest { name, lease }, upload) = call.receive_plain(body).await?;
+    let value = Bytes::new();
+    let (own, revision) = win(&call, CampaignRequest { name, lease, value }, upload).await?;
+    let (header, key) = (call.header(revision), own.key);
+    Ok(call.reply(&LockResponse { header, key }))
+}
+
+pub(super) async fn unlock(call: Call, body: Incoming) -> Result<Response, Status> {
+    let (UnlockRequest { key }, _upload) = call.receive_plain(body).await?;
+    if key.is_empty() {
+        return Err(status::EMPTY_KEY);
+    }
+    let (revision, ..) = run(&call, delete(key).into()).await?;
+    let header = call.header(revision);
+    Ok(call.reply(&Done { header }))
+}
+
+pub(super) async fn campaign(call: Call, body: Incoming) -> Result<Response, Status> {
+    let (request, upload) = call.receive_plain(body).await?;
+    let (own, revision) = win(&call, request, upload).await?;
+    let (header, leader) = (call.header(revision), Some(own));
+    Ok(call.reply(&CampaignResponse { header, leader }))
+}
+
+pub(super) async fn proclaim(call: Call, body: Incoming) -> Result<Response, Status> {
+    let (ProclaimRequest { leader, value }, _upload) = call.receive_plain(body).await?;
+    let own = leader.ok_or(status::NO_LEADER_KEY)?;
+    let is_own = (own.key.clone(), Field::CreateRevision, own.rev);
+    // A key that does not exist has the revision 0.
+    let ran = match own.rev {
+        0 => None,
+        _ => Some(run_if(&call, is_own, put(own.key, value, own.lease)).await?),
+    };
+    let (revision, _) = ran
+        .filter(|(_, has_run)| *has_run)
+        .ok_or(status::NOT_ELECTED)?;
+    let header = call.header(revision);
+    Ok(call.reply(&Done { header }))
+}
+
+pub(super) async fn resign(call: Call, body: Incoming) -> Result<Response, Status> {
+    let (ResignRequest { leader }, _upload) = call.receive_plain(body).await?;
+    let own = leader.ok_or(status::NO_LEADER_KEY)?;
+    let is_own = (own.key.clone(), Field::CreateRevision, own.rev);
+    let (revision, _) = run_if(&call, is_own, delete(own.key)).await?;
+    let header = call.header(revision);
+    Ok(call.reply(&Done { header }))
+}
+
+/// Returns the winner at a revision, or now for 0. Also returns that revision, and the memory to send the winner.
+async fn winner(
+    call: &Call,
+    name: &[u8],
+    revision: Revision,
+) -> Result<(Revision, Option<Pair>, Reserved), Status> {
+    let oldest = Range {
+        revision,
+        ..first_of(name, None)
+    };
+    let (newest, found, memory) = run(call, Operation::Range(oldest).into()).await?;
+    let revision = if revision == 0 { newest } else { revision };
+    Ok((revision, found.pairs().first().cloned(), memory))
+}
+
+pub(super) async fn leader(call: Call, body: Incoming) -> Result<Response, Status> {
+    let (LeaderRequest { name }, _upload) = call.receive_plain(body).await?;
+    let (revision, found, memory) = winner(&call, &name, 0).await?;
+    let kv = Some(found.ok_or(status::NOBODY_ELECTED)?.into());
+    let header = call.header(revision);
+    call.send(LeaderResponse { header, kv }, memory).await
+}
+
+/// Sends each winner of an election, and each value that it proclaims.
+struct Observer {
+    call: Call,
+    name: Bytes,
+    watches: Option<Watches>,
+    /// The revisions to look at, latest first. 0 stands for the current one.
+    changes: Vec<Revision>,
+    /// The key and the revision of the last winner that was sent.
+    last: Option<(Bytes, Revision)>,
+    _memory: Charge,
+}
+
+impl Observer {
+    async fn next(&mut self) -> Result<Bytes, Status> {
+        loop {
+            if self.changes.is_empty()
+                && let Some(watches) = &mut self.watches
+            {
+                self.changes = next_changes(watches).await?;
+                self.changes.dedup();
+                self.changes.reverse();
+            }
+            let wanted = self.changes.pop().unwrap_or(0);
+            let (revision, found, memory) = match winner(&self.call, &self.name, wanted).await {
+                Err(status) if status == status::COMPACTED => {
+                    (self.changes, self.watches) = (Vec::new(), None);
+                    continue;
+                }
+                found => found?,
+            };
+            if wanted == 0 {
+                self.watches =
+                    Some(watch(&self.call, contenders(&self.name), revision, false).await?);
+            }
+            let is_new = |it: &Pair| self.last != Some((it.key.clone(), it.revision));
+            if let Some(pair) = found.filter(is_new) {
+                self.last = Some((pair.key.clone(), pair.revision));
+                let (header, kv) = (self.call.header(revision), Some(pair.into()));
+                let encoded = self
+                    .call
+                    .encoding
+                    .encode(&LeaderResponse { header, kv }, true);
+                return Ok(keeping(encoded, memory));
+            }
+        }
+    }
+}
+
+pub(super) async fn observe(call: Call, body: Incoming) -> Result<Response, Status> {
+    let (LeaderRequest { name }, _upload) = call.receive_plain(body).await?;
+    let encoding = call.encoding;
+    let observer = Box::new(Observer {
+        _memory: call.charge_stream(2 * name.len())?,
+        name: Bytes::copy_from_slice(&name),
+        watches: None,
+        changes: Vec::new(),
+        last: None,
+        call,
+    });
+    Ok(
+        encoding.stream(stream::try_unfold(observer, |mut observer| async {
+            Ok(Some((observer.next().await?, observer)))
+        })),
+    )
+}

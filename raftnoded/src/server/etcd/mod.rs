@@ -1,0 +1,145 @@
+//! etcd's v3 API, as gRPC over HTTP/2 and as JSON over HTTP/1. Writes go through the [gateway](super::gateway), and this
+//! member [answers](crate::service::etcd) the rest itself.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | [`connection`] | HTTP/2, the login, and the memory of streams. |
+//! | [`authority`] | Removes a header that some clients get wrong. |
+//! | [`routes`] | Finds the call for a path. |
+//! | [`call`] | The deadline of a call, and its ways to the service. |
+//! | [`requests`], [`encoding`] | Read and write bodies in both forms. |
+//! | [`messages`], [`json`] | Define the messages. |
+//! | [`status`] | Has all errors. |
+//! | [`keys`], [`watches`], [`leases`], [`elections`], [`cluster`] | Translate the calls. |
+//!
+//! gRPC adds only a prefix and a status to HTTP/2, so this uses no framework for it. A request must get its memory
+//! between its prefix and its message, and JSON can then share all other code.
+
+mod authority;
+mod call;
+mod cluster;
+mod connection;
+mod elections;
+mod encoding;
+#[cfg(test)]
+mod fuzz;
+mod json;
+mod keys;
+mod leases;
+mod messages;
+mod requests;
+mod routes;
+mod status;
+#[cfg(test)]
+mod tests;
+mod watches;
+
+use std::sync::Arc;
+
+use axum::{
+    http::{Method, Request, StatusCode, Version, header::CONTENT_TYPE},
+    response::{IntoResponse, Response},
+};
+use futures::{FutureExt, future::BoxFuture};
+use hyper::body::Incoming;
+
+use crate::process::connections::Capacity;
+use call::Call;
+use cluster::Anonymous;
+pub(super) use connection::{Connection, serve};
+use encoding::Encoding;
+use routes::Route;
+use status::{Code, Status};
+
+/// Returns whether a path of HTTP/1 belongs to this API.
+pub(super) fn has_path(path: &str) -> bool {
+    routes::of_json(path).is_some()
+}
+
+/// Answers a request with HTTP/2, or one with HTTP/1 whose path [belongs here](has_path).
+pub(super) async fn respond(connection: Arc<Connection>, request: Request<Incoming>) -> Response {
+    let (path, content_type) = (request.uri().path(), request.headers().get(CONTENT_TYPE));
+    let is_grpc = content_type.is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"));
+    let found = match request.version() == Version::HTTP_2 && is_grpc {
+        true => Some(routes::of_grpc(path)),
+        false => routes::of_json(path),
+    };
+    let Some((route, encoding)) = found else {
+        let advice = "only etcd's API has HTTP/2; send this request with HTTP/1.1\n";
+        return (StatusCode::HTTP_VERSION_NOT_SUPPORTED, advice).into_response();
+    };
+    let is_probe = matches!(route, Route::Health | Route::Version);
+    if !is_probe && request.method() != Method::POST {
+        let mut response = encoding.fail(&Status::own(
+            Code::Unimplemented,
+            "send this call with POST",
+        ));
+        *response.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
+        return response;
+    }
+    // The connection of HTTP/1 has counted it.
+    connection
+        .peer
+        .visit
+        .count((request.version() == Version::HTTP_2).into());
+    if !is_probe && connection.peer.capacity == Capacity::Exceeded {
+        let limit = connection.service().bounds().max_connections;
+        let message =
+            format!("this member has its limit of {limit} connections (--max-connections)");
+        return encoding.fail(&Status::own(Code::Unavailable, message));
+    }
+    let answered = answer(connection, request, route, encoding).await;
+    answered.unwrap_or_else(|status| encoding.fail(&status))
+}
+
+async fn answer(
+    connection: Arc<Connection>,
+    request: Request<Incoming>,
+    route: Route,
+    encoding: Encoding,
+) -> Result<Response, Status> {
+    /// A call of a client that has logged in. Boxed, because the future of each request would be as large as the largest.
+    type Handler = fn(Call, Incoming) -> BoxFuture<'static, Result<Response, Status>>;
+
+    let (parts, body) = request.into_parts();
+    let anonymous = Anonymous {
+        connection: &connection,
+        encoding,
+    };
+    let handler: Handler = match route {
+        Route::Range => |call, body| keys::range(call, body).boxed(),
+        Route::Put => |call, body| keys::put(call, body).boxed(),
+        Route::Delete => |call, body| keys::delete(call, body).boxed(),
+        Route::Txn => |call, body| keys::txn(call, body).boxed(),
+        Route::Compact => |call, body| keys::compact(call, body).boxed(),
+        Route::Watch => |call, body| async { watches::watch(call, body) }.boxed(),
+        Route::Grant => |call, body| leases::grant(call, body).boxed(),
+        Route::Revoke => |call, body| leases::revoke(call, body).boxed(),
+        Route::KeepAlive => |call, body| async { leases::keep_alive(call, body) }.boxed(),
+        Route::TimeToLive => |call, body| leases::time_to_live(call, body).boxed(),
+        Route::Leases => |call, body| leases::list(call, body).boxed(),
+        Route::Lock => |call, body| elections::lock(call, body).boxed(),
+        Route::Unlock => |call, body| elections::unlock(call, body).boxed(),
+        Route::Campaign => |call, body| elections::campaign(call, body).boxed(),
+        Route::Proclaim => |call, body| elections::proclaim(call, body).boxed(),
+        Route::Leader => |call, body| elections::leader(call, body).boxed(),
+        Route::Observe => |call, body| elections::observe(call, body).boxed(),
+        Route::Resign => |call, body| elections::resign(call, body).boxed(),
+        Route::Members => |call, body| cluster::members(call, body).boxed(),
+        Route::Status => |call, body| cluster::member_status(call, body).boxed(),
+        Route::Alarm => |call, body| cluster::alarm(call, body).boxed(),
+        Route::Defragment => |call, body| cluster::defragment(call, body).boxed(),
+        Route::Authenticate => return anonymous.authenticate(body).boxed().await,
+        Route::AuthStatus => return anonymous.auth_status(body).boxed().await,
+        Route::CheckHealth => return anonymous.check_health(body).boxed().await,
+        Route::Health => return anonymous.health(parts.uri.query()),
+        Route::Version => return anonymous.version(),
+        Route::Unimplemented(advice) => {
+            let message = format!("this call is not supported: {advice}");
+            return Err(Status::own(Code::Unimplemented, message));
+        }
+    };
+    let call = Call::start(connection, encoding, &parts.headers).await?;
+    drop(parts);
+    handler(call, body).await
+}

@@ -1,0 +1,225 @@
+//! The requests of etcd clients, and the namespaces and tokens for them.
+
+use common::{
+    Error,
+    protocol::etcd::{
+        Action, Content, CreateNamespace, CreateToken, ListTenants, Operation, Txn, Write,
+    },
+    types::{ChangeAccess, Grant, MIN_LEASE_TTL, OperationKind},
+};
+
+use super::{
+    Audit, Bounds, Checked, Claim, CommandRules, Cost, Label, Place, Plan, QueryRules, Rights, Uses,
+};
+use crate::{
+    limits::{MAX_ETCD_LEASE_TTL, MAX_ETCD_PARTS, max_etcd_value},
+    service::limits::{check_key_bytes, check_name, check_size, check_ttl, invalid},
+    state_machine::{KeyRange, cost::estimate::DataUse},
+};
+
+impl CommandRules for CreateNamespace {
+    fn limits(&self, bounds: &Bounds) -> Result<usize, Error> {
+        match self.0.settings.default_ttl {
+            Some(_) => Err(invalid("an etcd namespace has no default TTL")),
+            None => self.0.limits(bounds),
+        }
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        self.0.rights(user)
+    }
+
+    fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
+        self.0.cost(uses)
+    }
+
+    fn audit(&self) -> Option<Audit> {
+        self.0.audit()
+    }
+
+    fn activity(&self) -> Label<'_> {
+        self.0.activity()
+    }
+}
+
+impl CommandRules for CreateToken {
+    fn limits(&self, bounds: &Bounds) -> Result<usize, Error> {
+        check_name(&self.namespace)?;
+        match self.token.user {
+            Some(_) => ChangeAccess::CreateToken(self.token.clone()).limits(bounds),
+            None => Err(invalid("a token for etcd clients needs a user")),
+        }
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        user.has(&Grant::Admin)
+    }
+
+    fn cost(&self, _: Uses<'_, '_>) -> Cost {
+        Cost::adds(0).claiming(Claim::Control)
+    }
+
+    fn audit(&self) -> Option<Audit> {
+        let (user, namespace) = (self.token.user.as_ref()?, &self.namespace);
+        let subject = format!("user {user}, etcd namespace {namespace}");
+        Some(Audit::before("create token", subject))
+    }
+
+    fn activity(&self) -> Label<'_> {
+        Label::write("create token", Place::Cluster)
+    }
+}
+
+impl QueryRules for ListTenants {
+    fn limits(&self) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn rights(&self, _: &Rights<'_>) -> Checked {
+        // The reply has only what the user may see.
+        Ok(())
+    }
+
+    fn parts(&self) -> usize {
+        0
+    }
+
+    fn plan(&self) -> Plan<'_> {
+        Plan::Scan
+    }
+
+    fn activity(&self) -> Label<'_> {
+        Label::query(OperationKind::Read, Place::Cluster)
+    }
+}
+
+impl CommandRules for Write {
+    fn limits(&self, bounds: &Bounds) -> Result<usize, Error> {
+        check_name(&self.namespace)?;
+        match &self.action {
+            Action::Txn(txn) => {
+                check_parts(txn)?;
+                for operation in &txn.0 {
+                    if let Operation::Put(put) = operation {
+                        check_key_bytes(&put.key)?;
+                        let size = put.value.as_ref().map_or(0, |it| it.len());
+                        check_size("value", size, max_etcd_value(bounds.max_value_bytes))?;
+                    }
+                }
+            }
+            Action::Grant { ttl, .. } => check_ttl(*ttl, MIN_LEASE_TTL, MAX_ETCD_LEASE_TTL)?,
+            Action::Compact(_) | Action::KeepAlive(_) | Action::Revoke(_) => {}
+        }
+        Ok(0)
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        match &self.action {
+            Action::Txn(txn) => rights_of(&self.namespace, txn, user),
+            Action::Compact(_) => user.write(&self.namespace, KeyRange::ALL),
+            Action::Grant { .. } => user.write_in(&self.namespace),
+            // The state machine hides a lease from other users.
+            Action::KeepAlive(_) | Action::Revoke(_) => Ok(()),
+        }
+    }
+
+    fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
+        match &self.action {
+            Action::Txn(txn) => {
+                let costs = txn.0.iter().map(|it| cost_of(&self.namespace, it, uses));
+                Cost {
+                    parts: txn.parts(),
+                    ..Cost::of_all(costs)
+                }
+            }
+            // Each lock has a lease.
+            Action::Grant { .. } => Cost::adds(0).claiming(Claim::Work),
+            Action::Compact(_) | Action::KeepAlive(_) | Action::Revoke(_) => Cost::NO_GROWTH,
+        }
+    }
+
+    fn audit(&self) -> Option<Audit> {
+        let Action::Compact(revision) = self.action else {
+            return None;
+        };
+        let subject = format!("{} up to revision {revision}", self.namespace);
+        Some(Audit::after("compact etcd namespace", subject))
+    }
+
+    fn activity(&self) -> Label<'_> {
+        let whole = Place::Namespace(&self.namespace);
+        match &self.action {
+            Action::Txn(txn) => label_of(&self.namespace, txn),
+            Action::Compact(_) => Label::write("compact", whole),
+            Action::Grant { .. } => Label::write("lease grant", whole),
+            Action::KeepAlive(_) => Label::write("lease keep-alive", whole),
+            Action::Revoke(_) => Label::write("lease revoke", whole),
+        }
+    }
+}
+
+pub(in crate::service) fn check_parts(txn: &Txn) -> Result<(), Error> {
+    match txn.parts() > MAX_ETCD_PARTS {
+        true => Err(invalid(format!(
+            "a transaction has at most {MAX_ETCD_PARTS} operations and comparisons; send several"
+        ))),
+        false => Ok(()),
+    }
+}
+
+/// Checks the operations of all branches. A range needs the longest prefix that contains it.
+pub(in crate::service) fn rights_of(namespace: &str, txn: &Txn, user: &Rights<'_>) -> Checked {
+    txn.0.iter().try_for_each(|operation| match operation {
+        Operation::Range(range) => user.read(namespace, &range.keys),
+        Operation::Put(put) => user.write(namespace, &put.key),
+        Operation::Delete(delete) => user.write(namespace, &delete.keys),
+        Operation::Branch(branch) => {
+            let mut compared = branch.compare.iter();
+            compared.try_for_each(|(keys, _)| user.read(namespace, keys))
+        }
+    })
+}
+
+fn cost_of<'a>(namespace: &'a str, operation: &'a Operation, uses: Uses<'_, 'a>) -> Cost {
+    match operation {
+        Operation::Put(put) if put.previous => uses(DataUse::Returns(namespace, &put.key)),
+        Operation::Delete(delete) if delete.previous => uses(match delete.keys.is_one() {
+            true => DataUse::Returns(namespace, &delete.keys.key),
+            false => DataUse::ReturnsRange,
+        }),
+        Operation::Range(range) if range.content != Content::Count => {
+            uses(match (range.keys.is_one(), range.limit, range.revision) {
+                (true, _, 0) => DataUse::Returns(namespace, &range.keys.key),
+                (true, ..) | (_, 1, _) => DataUse::ReturnsAny,
+                _ => DataUse::ReturnsRange,
+            });
+        }
+        Operation::Range(_) | Operation::Put(_) | Operation::Delete(_) | Operation::Branch(_) => {}
+    }
+    match operation {
+        Operation::Put(put) => {
+            Cost::adds(put.key.len() + put.value.as_ref().map_or(0, |it| it.len()))
+        }
+        Operation::Delete(_) => Cost::REMOVES,
+        Operation::Range(_) | Operation::Branch(_) => Cost::NO_GROWTH,
+    }
+}
+
+/// Returns the label of a transaction. Its first key stands for it.
+pub(in crate::service) fn label_of<'a>(namespace: &'a str, txn: &'a Txn) -> Label<'a> {
+    let key = txn.0.iter().find_map(|operation| match operation {
+        Operation::Range(range) => Some(&range.keys.key),
+        Operation::Put(put) => Some(&put.key),
+        Operation::Delete(delete) => Some(&delete.keys.key),
+        Operation::Branch(branch) => branch.compare.first().map(|(keys, _)| &keys.key),
+    });
+    let place = key.map_or(Place::Namespace(namespace), |it| Place::key(namespace, it));
+    match &txn.0[..] {
+        [Operation::Put(_)] => Label::new("put", OperationKind::Put, place),
+        [Operation::Delete(_)] => Label::new("del", OperationKind::Delete, place),
+        [Operation::Range(it)] if it.keys.is_one() => Label::query(OperationKind::Get, place),
+        [Operation::Range(_)] => Label::query(OperationKind::List, place),
+        _ if txn.only_reads() => Label::query(OperationKind::Read, place),
+        _ => Label::new("txn", OperationKind::Txn, place),
+    }
+}

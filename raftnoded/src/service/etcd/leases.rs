@@ -1,0 +1,117 @@
+//! Reads of leases.
+
+use common::{
+    Error,
+    protocol::etcd::LeaseId,
+    types::{Consistency, OperationKind},
+};
+
+use crate::{
+    engine::Reader,
+    service::{
+        Call, Service,
+        access::{
+            Permit,
+            rights::{Checked, Rights},
+        },
+        commands::{Label, Place, Plan, QueryRules},
+        read::{Read, ReadView, Reading},
+    },
+    state_machine::{
+        Author, StoreError,
+        etcd::{self, LeaseState},
+    },
+};
+
+/// A read of the leases in a namespace that a user may see, at a time of the cluster.
+#[derive(Clone)]
+struct ReadLeases<F> {
+    namespace: String,
+    plan: Plan<'static>,
+    read: F,
+}
+
+impl<F: Sync> QueryRules for ReadLeases<F> {
+    fn limits(&self) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn rights(&self, _: &Rights<'_>) -> Checked {
+        // The reply has only what the user may see.
+        Ok(())
+    }
+
+    fn parts(&self) -> usize {
+        0
+    }
+
+    fn plan(&self) -> Plan<'_> {
+        self.plan
+    }
+
+    fn activity(&self) -> Label<'_> {
+        Label::query(OperationKind::Read, Place::Namespace(&self.namespace))
+    }
+}
+
+impl<T, F> Read for ReadLeases<F>
+where
+    T: Send + 'static,
+    F: Fn(&dyn Reader, (&str, Author), u64) -> Result<T, StoreError>,
+    F: Clone + Send + Sync + 'static,
+{
+    type Reply = T;
+
+    fn rules(&self) -> &dyn QueryRules {
+        self
+    }
+
+    async fn run(&self, reading: &Reading<'_>) -> Result<T, Error> {
+        reading.on_thread(self, || reading.view()).await
+    }
+
+    fn reply(&self, state: &dyn Reader, view: &ReadView, permit: &Permit) -> Result<T, Error> {
+        // A user that may read all keys sees their leases anyway. CoreDNS asks for the TTL of each.
+        let user = match permit.reads_all(&self.namespace) {
+            true => Author::default(),
+            false => permit.author(),
+        };
+        Ok((self.read)(state, (&self.namespace, user), view.now)?)
+    }
+}
+
+impl Service {
+    /// Returns a lease, unless the sender may not see it.
+    pub(crate) async fn describe_etcd_lease(
+        &self,
+        call: &Call,
+        namespace: &str,
+        id: LeaseId,
+        with_keys: bool,
+    ) -> Result<Option<LeaseState>, Error> {
+        let request = ReadLeases {
+            namespace: namespace.to_owned(),
+            plan: Plan::Lookup,
+            read: move |state: &dyn Reader, viewer: (&str, Author), now| {
+                etcd::describe_lease(state, viewer, id, with_keys, now)
+            },
+        };
+        self.read_locally(call, Consistency::Linearizable, &request)
+            .await
+    }
+
+    /// Returns the ids of the leases that the sender may see.
+    pub(crate) async fn etcd_leases(
+        &self,
+        call: &Call,
+        namespace: &str,
+    ) -> Result<Vec<LeaseId>, Error> {
+        let request = ReadLeases {
+            namespace: namespace.to_owned(),
+            plan: Plan::Scan,
+            read: |state: &dyn Reader, viewer: (&str, Author), _| etcd::leases(state, viewer),
+        };
+        self.read_locally(call, Consistency::Linearizable, &request)
+            .await
+    }
+}

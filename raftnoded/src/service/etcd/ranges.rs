@@ -1,0 +1,252 @@
+//! Ranges, and transactions that only read.
+//!
+//! A request does not show its cost: the same fields name one key or a million. So it starts on the runtime, and
+//! starts again on a thread if it takes longer. The same holds for its memory. A page is never shortened, because
+//! Kubernetes would take it for the last one.
+
+use std::{cell::Cell, sync::Arc, time::Instant};
+
+use common::{
+    Error, Rejection,
+    protocol::etcd::{self as protocol, Txn},
+    types::Consistency,
+};
+
+use super::may_be_behind;
+use crate::{
+    engine::{EngineError, Reader},
+    limits::MAX_ETCD_REPLY,
+    service::{
+        Call, Service,
+        access::{
+            Permit,
+            rights::{Checked, Rights},
+        },
+        budget::{Account, Purpose, Reserved},
+        commands::{Label, Plan, QueryRules, etcd as rules},
+        read::{Read, ReadView, Reading},
+    },
+    state_machine::etcd::{self, Counts, Limits},
+};
+
+/// The size of a reply that a read may build before it has reserved memory.
+const UNRESERVED_BYTES: u64 = 4 << 20;
+
+/// A read checks its deadline after this much work.
+const CHECK_WORK: u64 = 1 << 20;
+
+/// Where a read runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Effort {
+    Runtime,
+    Lookup,
+    Scan,
+}
+
+impl Effort {
+    /// Returns the work after which the read moves on.
+    fn max_work(self) -> u64 {
+        match self {
+            Self::Runtime => 256 << 10,
+            Self::Lookup => 16 << 20,
+            Self::Scan => u64::MAX,
+        }
+    }
+}
+
+/// The result of a read, with the memory for the form in which it is sent.
+type Reply = (protocol::Reply, Reserved);
+
+#[derive(Clone)]
+struct ReadTxn {
+    /// The namespace and the transaction.
+    request: Arc<(String, Txn)>,
+    effort: Effort,
+    max_bytes: u64,
+    deadline: Instant,
+    counts: Arc<Counts>,
+}
+
+impl QueryRules for ReadTxn {
+    fn limits(&self) -> Result<(), Error> {
+        rules::check_parts(&self.request.1)
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        rules::rights_of(&self.request.0, &self.request.1, user)
+    }
+
+    fn parts(&self) -> usize {
+        self.request.1.parts()
+    }
+
+    fn plan(&self) -> Plan<'_> {
+        match self.effort {
+            Effort::Runtime | Effort::Lookup => Plan::Lookup,
+            Effort::Scan => Plan::Scan,
+        }
+    }
+
+    fn activity(&self) -> Label<'_> {
+        rules::label_of(&self.request.0, &self.request.1)
+    }
+}
+
+impl Read for ReadTxn {
+    type Reply = protocol::Reply;
+
+    fn rules(&self) -> &dyn QueryRules {
+        self
+    }
+
+    async fn run(&self, reading: &Reading<'_>) -> Result<Self::Reply, Error> {
+        // A read that is interrupted fails like this. A real failure happens again on the last thread.
+        let has_ended = |result: &Result<_, Error>| !matches!(result, Err(Error::Internal { .. }));
+        let (budget, engine) = (&reading.service.budget, &reading.replica.engine);
+        // The scans of a history count no work.
+        if !self.request.1.reads_past() {
+            budget.take_turn().await;
+            let view = reading.view_of(engine.quick_snapshot());
+            let result = view.and_then(|view| view.answer(self, &reading.permit));
+            let interrupted = Effort::Runtime.max_work() as usize;
+            budget.spend(result.as_ref().map_or(interrupted, |it| it.size() as usize));
+            if has_ended(&result) {
+                return result;
+            }
+        }
+        // Boxed to keep the request's future small.
+        Box::pin(async {
+            let with = |effort| Self {
+                effort,
+                ..self.clone()
+            };
+            let result = reading
+                .on_thread(&with(Effort::Lookup), || reading.view())
+                .await;
+            if has_ended(&result) {
+                return result;
+            }
+            let view = || reading.view_of(engine.bulk_snapshot());
+            reading.on_thread(&with(Effort::Scan), view).await
+        })
+        .await
+    }
+
+    fn reply(&self, state: &dyn Reader, view: &ReadView, _: &Permit) -> Result<Self::Reply, Error> {
+        let (done, began) = (Cell::new(0u64), Instant::now());
+        let spend = |work| {
+            let before = done.replace(done.get() + work);
+            if before > self.effort.max_work() {
+                return Err(EngineError::Interrupted.into());
+            }
+            if before / CHECK_WORK < done.get() / CHECK_WORK && Instant::now() > self.deadline {
+                let timeout = began.elapsed();
+                return Err(Error::DeadlineExceeded { timeout }.into());
+            }
+            Ok(())
+        };
+        let limits = Limits {
+            spend: &spend,
+            max_bytes: self.max_bytes,
+            counts: Some(&self.counts),
+        };
+        let (revision, (namespace, txn)) = (view.revision, &*self.request);
+        let answers = etcd::read(state, (namespace, revision), txn, limits)?;
+        Ok(protocol::Reply { revision, answers })
+    }
+}
+
+impl Service {
+    /// Runs a transaction that only reads, and reserves `growth` times the size of its reply.
+    ///
+    /// The deadline of the call limits each wait for a leader. The read itself may take until `deadline`.
+    pub(crate) async fn read_etcd(
+        &self,
+        (call, deadline): (&Call, Instant),
+        request: (String, Txn),
+        consistency: Consistency,
+        (account, growth): (&Account, usize),
+    ) -> Result<Reply, Error> {
+        let request = ReadTxn {
+            request: Arc::new(request),
+            effort: Effort::Runtime,
+            max_bytes: UNRESERVED_BYTES,
+            deadline,
+            counts: Arc::clone(&self.etcd.counts),
+        };
+        let read = || self.read_recent(call, consistency, &request);
+        let needed = |reply: &protocol::Reply| reply.size() as usize * growth;
+        match account.read(deadline.into(), read, needed).await {
+            Err(Error::Rejected(Rejection::ReplyTooLarge { size, .. })) => {
+                let memory = (account, growth);
+                // Boxed to keep the request's future small.
+                Box::pin(self.read_large(call, consistency, request, size, memory)).await
+            }
+            result => result,
+        }
+    }
+
+    async fn read_recent(
+        &self,
+        call: &Call,
+        consistency: Consistency,
+        request: &ReadTxn,
+    ) -> Result<protocol::Reply, Error> {
+        // An earlier attempt may have waited long for memory.
+        let call = &call.renewed(request.deadline);
+        if consistency.is_stale() {
+            // Boxed to keep the request's future small.
+            let stale = Box::pin(async {
+                self.await_announced(call).await?;
+                self.read_locally(call, consistency, request).await
+            });
+            match stale.await {
+                Err(error) if may_be_behind(&error) => {}
+                result => return result,
+            }
+        }
+        self.read_locally(call, Consistency::Linearizable, request)
+            .await
+    }
+
+    /// Reserves the memory for a reply of about `size` bytes, and then reads. One that exceeds the pool runs alone.
+    async fn read_large(
+        &self,
+        call: &Call,
+        consistency: Consistency,
+        mut request: ReadTxn,
+        mut size: u64,
+        (account, growth): (&Account, usize),
+    ) -> Result<Reply, Error> {
+        let memory = self.replica()?.consensus.free_space().memory();
+        loop {
+            // Writes may add to it until the next attempt.
+            request.max_bytes = size.saturating_add(size / 8);
+            let needed = (request.max_bytes as usize).saturating_mul(growth);
+            let limit = (memory.current_pools().replies as u64 + memory.free()) / growth as u64;
+            if size > limit.min(MAX_ETCD_REPLY) {
+                return Err(Error::TooLarge {
+                    what: "reply".to_owned(),
+                    size,
+                    limit: limit.min(MAX_ETCD_REPLY),
+                    setting: "the free memory of the member; read the keys in pages".to_owned(),
+                });
+            }
+            let deadline = request.deadline.into();
+            let mut reserved = account
+                .reserve_until(Purpose::Replies, needed, deadline)
+                .await?;
+            match self.read_recent(call, consistency, &request).await {
+                Err(Error::Rejected(Rejection::ReplyTooLarge { size: larger, .. })) => {
+                    // A transaction learns the size of one range at a time.
+                    size = larger.max(size + size / 2);
+                }
+                result => {
+                    let reply = result?;
+                    reserved.shrink(reply.size() as usize * growth);
+                    return Ok((reply, reserved));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,528 @@
+//! The watches of one stream.
+//!
+//! They work in rounds. A round notes the published revision, its *target*. It then gives each watch that has been woken
+//! one page of its events up to the target, and ends with the progress that is due. A watch without events is parked
+//! in the [hub](crate::watch), and costs a round nothing.
+//!
+//! # Invariants
+//!
+//! - A watch has got all its events before `from`, and none after the target.
+//! - A notice never splits a revision, because clients resume at the next one.
+//! - Progress is reported only for watches that have got all events up to the target, and never below their start.
+
+use std::{
+    collections::{HashMap, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
+
+use common::{
+    Error,
+    protocol::etcd::Keys,
+    types::{Cursor, EventKind, Revision},
+};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep_until},
+};
+use tokio_util::{sync::CancellationToken, task::task_tracker::TaskTrackerToken};
+
+use super::may_be_behind;
+use crate::{
+    limits::MAX_ETCD_EVENTS,
+    service::{
+        Identity, Replica, Service,
+        access::Need,
+        budget::{Account, Purpose, Reserved},
+        watch::{BOUNDS, Watched},
+    },
+    state_machine::{Event, KeyRange, etcd},
+    watch::{Found, Parked, Selection, Woken},
+};
+
+/// The size of a page from a history. Each page scans the rest of the history, so it is large.
+const HISTORY_PAGE: usize = 4 << 20;
+
+/// How many times events take their size, until their encoded form is sent.
+const GROWTH: usize = 3;
+
+/// How often the stream checks its token and the leader.
+const TICK: Duration = Duration::from_secs(1);
+
+/// A watch that asks for it gets its progress after this many ticks without an event.
+const PROGRESS_TICKS: u64 = 5;
+
+/// How often a request for progress checks whether the member has published the revision that it needs.
+const PROGRESS_POLL: Duration = Duration::from_millis(2);
+
+/// Names a watch on its stream.
+pub(crate) type WatchId = i64;
+
+/// What a watch asks for.
+#[derive(Debug, Default)]
+pub(crate) struct WatchOptions {
+    pub(crate) keys: Keys,
+    /// The first revision, or 0 for the next one.
+    pub(crate) start: Revision,
+    pub(crate) previous: bool,
+    pub(crate) skips_puts: bool,
+    pub(crate) skips_deletes: bool,
+    pub(crate) wants_progress: bool,
+}
+
+/// A message for the client.
+pub(crate) enum Notice {
+    /// A watch has got all its events up to `revision` with these. The memory is enough to send them.
+    Events {
+        id: WatchId,
+        revision: Revision,
+        events: Vec<Event>,
+        memory: Reserved,
+    },
+    /// One watch, or all of them, have got their events up to `revision`.
+    Progress {
+        id: Option<WatchId>,
+        revision: Revision,
+    },
+    /// A watch has ended, with [`Error::Compacted`] or [`Error::Forbidden`].
+    Ended { id: WatchId, error: Error },
+}
+
+#[derive(Clone)]
+struct Subject {
+    namespace: Arc<str>,
+    options: Arc<WatchOptions>,
+}
+
+impl Watched for Subject {
+    const HISTORY_PAGE: usize = HISTORY_PAGE;
+
+    fn selection(&self) -> Selection<'_> {
+        Selection {
+            namespace: &self.namespace,
+            keys: KeyRange::from(&self.options.keys),
+        }
+    }
+
+    fn lacks_values(&self, event: &Event) -> bool {
+        event.lacks_value() || (self.options.previous && event.lacks_previous())
+    }
+}
+
+struct Watch {
+    subject: Subject,
+    start: Revision,
+    /// The revision of the next event that it may get.
+    from: Revision,
+    /// `None` while it is due.
+    parked: Option<Parked>,
+    /// Whether it has had no event since progress was last due.
+    is_quiet: bool,
+    _counted: TaskTrackerToken,
+}
+
+impl Watch {
+    /// Returns whether it may be told that it has all events up to the target of the round.
+    fn has_reached(&self, target: Revision) -> bool {
+        let is_current = self.from > target || self.parked.is_some_and(|it| !it.is_blocked);
+        is_current && self.start <= target + 1
+    }
+}
+
+/// A request for the progress of all watches.
+#[derive(Clone, Copy)]
+struct Requested {
+    /// The lowest revision that answers it.
+    revision: Revision,
+    at: Instant,
+}
+
+/// The watches of one stream. Call [`next`](Self::next) until it has no notice, and then [`wait`](Self::wait). Add and
+/// remove watches only between the two.
+pub(crate) struct Watches {
+    service: Arc<Service>,
+    replica: Arc<Replica>,
+    sender: Identity,
+    namespace: Arc<str>,
+    account: Account,
+    /// Whether the stream ends when the member is without a leader.
+    needs_leader: bool,
+    stopping: CancellationToken,
+    all: HashMap<WatchId, Watch>,
+    queue: mpsc::UnboundedSender<Woken>,
+    woken: mpsc::UnboundedReceiver<Woken>,
+    target: Revision,
+    /// The watches that the current round has yet to serve, if a round is running.
+    round: Option<VecDeque<WatchId>>,
+    /// The watches for the next round.
+    due: VecDeque<WatchId>,
+    notices: VecDeque<Notice>,
+    requested: Option<Requested>,
+    next_tick: Instant,
+    ticks: u64,
+}
+
+impl Watches {
+    /// Starts a stream without watches.
+    pub(crate) fn new(
+        service: &Arc<Service>,
+        (sender, namespace): (Identity, &str),
+        account: &Account,
+        needs_leader: bool,
+    ) -> Result<Self, Error> {
+        // A member that stops ends the stream, and does not wait for it.
+        drop(service.admit()?);
+        let (queue, woken) = mpsc::unbounded_channel();
+        Ok(Self {
+            replica: Arc::clone(service.replica()?),
+            service: Arc::clone(service),
+            sender,
+            namespace: namespace.into(),
+            account: account.clone(),
+            needs_leader,
+            // A shared token is a contended lock.
+            stopping: service.stopping.child_token(),
+            all: HashMap::new(),
+            queue,
+            woken,
+            target: 0,
+            round: None,
+            due: VecDeque::new(),
+            notices: VecDeque::new(),
+            requested: None,
+            next_tick: Instant::now() + TICK,
+            ticks: 0,
+        })
+    }
+
+    /// Adds a watch under an unused id. Returns the revision after which a watch without a start begins.
+    ///
+    /// # Errors
+    /// If the sender may not read the keys, or there is no such etcd namespace. A compacted start is a later notice.
+    pub(crate) async fn add(
+        &mut self,
+        id: WatchId,
+        options: WatchOptions,
+    ) -> Result<Revision, Error> {
+        debug_assert!(self.round.is_none() && !self.all.contains_key(&id));
+        let subject = Subject {
+            namespace: Arc::clone(&self.namespace),
+            options: Arc::new(options),
+        };
+        self.check_rights(&subject).await?;
+        let find_start = || {
+            let state = self.replica.engine.snapshot();
+            // The state may be a little ahead of the applied index.
+            let revision =
+                crate::service::read::applied(&*state)?.max(self.service.etcd_revision());
+            let wanted = Some(subject.options.start).filter(|it| *it > 0);
+            let start =
+                etcd::start_of_watch(&*state, &self.namespace, wanted.unwrap_or(revision + 1));
+            Ok((revision, start?))
+        };
+        let mut found = find_start();
+        if found.as_ref().is_err_and(may_be_behind) {
+            self.service.catch_up().await?;
+            found = find_start();
+        }
+        let (revision, start) = match found {
+            Err(error @ Error::Compacted { .. }) => {
+                self.notices.push_back(Notice::Ended { id, error });
+                return Ok(self.service.etcd_revision());
+            }
+            found => found?,
+        };
+        let watch = Watch {
+            subject,
+            start,
+            from: start,
+            parked: None,
+            is_quiet: true,
+            _counted: self.service.watches.token(),
+        };
+        self.all.insert(id, watch);
+        self.due.push_back(id);
+        Ok(revision)
+    }
+
+    /// Removes a watch, if it exists.
+    pub(crate) fn remove(&mut self, id: WatchId) {
+        if let Some(mut watch) = self.all.remove(&id) {
+            unpark(&self.replica, &mut watch);
+        }
+    }
+
+    /// Asks for the progress of all watches. There is no answer while one of them starts in the future.
+    pub(crate) fn request_progress(&mut self) {
+        self.requested = Some(Requested {
+            revision: self.service.etcd_revision(),
+            at: Instant::now(),
+        });
+    }
+
+    /// Waits until a round may have something to do, and starts it. Dropping the future loses nothing.
+    ///
+    /// # Errors
+    /// [`Error::ShuttingDown`]
+    pub(crate) async fn wait(&mut self) -> Result<(), Error> {
+        let until = match self.requested {
+            Some(it) if it.at.elapsed() < TICK => {
+                let is_new = self.replica.hub.published() > self.target;
+                Instant::now() + PROGRESS_POLL * u32::from(!is_new && it.revision > self.target)
+            }
+            Some(_) | None => self.next_tick,
+        };
+        let is_answerable = self.requested.is_some() && until <= Instant::now();
+        if self.due.is_empty() && !is_answerable {
+            tokio::select! {
+                biased;
+                Some(woken) = self.woken.recv() => self.wake(woken),
+                () = self.stopping.cancelled() => {}
+                () = sleep_until(until) => {}
+            }
+        } else {
+            tokio::task::coop::consume_budget().await;
+        }
+        if self.stopping.is_cancelled() {
+            return Err(Error::ShuttingDown);
+        }
+        // In this order, the queue has each watch with an event up to the target.
+        self.target = self.replica.hub.published();
+        while let Ok(woken) = self.woken.try_recv() {
+            self.wake(woken);
+        }
+        self.round = Some(std::mem::take(&mut self.due));
+        Ok(())
+    }
+
+    fn wake(&mut self, woken: Woken) {
+        if let Some(watch) = self.all.get_mut(&woken.name)
+            && let Some(parked) = watch.parked.take_if(|it| it.ticket == woken.ticket)
+        {
+            if !parked.is_blocked {
+                watch.from = watch.from.max(woken.revision);
+            }
+            self.due.push_back(woken.name);
+        }
+    }
+
+    /// Returns the next notice of the current round.
+    ///
+    /// # Errors
+    /// If the whole stream must end.
+    pub(crate) async fn next(&mut self) -> Result<Option<Notice>, Error> {
+        while let Some(round) = &mut self.round {
+            let Some(id) = round.pop_front() else {
+                self.round = None;
+                self.end_round().await?;
+                break;
+            };
+            match self.serve(id).await {
+                Ok(None) => {}
+                Err(error @ (Error::Compacted { .. } | Error::Forbidden { .. })) => {
+                    self.remove(id);
+                    return Ok(Some(Notice::Ended { id, error }));
+                }
+                result => return result,
+            }
+        }
+        Ok(self.notices.pop_front())
+    }
+
+    async fn end_round(&mut self) -> Result<(), Error> {
+        let revision = self.target;
+        if let Some(requested) = self.requested.filter(|it| it.revision <= revision) {
+            if self.all.values().all(|it| it.has_reached(revision)) {
+                self.requested = None;
+                self.notices
+                    .push_back(Notice::Progress { id: None, revision });
+            } else {
+                self.requested = self.postponed(requested);
+            }
+        }
+        if Instant::now() < self.next_tick {
+            return Ok(());
+        }
+        (self.next_tick, self.ticks) = (Instant::now() + TICK, self.ticks + 1);
+        if self.needs_leader && self.service.is_leaderless() {
+            let reason = "this member has not heard from one".to_owned();
+            return Err(Error::NoLeader { reason });
+        }
+        self.service.permit(self.sender, Need::Token).await?;
+        if self.ticks.is_multiple_of(PROGRESS_TICKS) {
+            for (id, watch) in &mut self.all {
+                let was_quiet = std::mem::replace(&mut watch.is_quiet, true);
+                if watch.subject.options.wants_progress && was_quiet && watch.has_reached(revision)
+                {
+                    let id = Some(*id);
+                    self.notices.push_back(Notice::Progress { id, revision });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a request for progress that this round could not answer, unless it is given up.
+    fn postponed(&self, requested: Requested) -> Option<Requested> {
+        // A watch that catches up gets there. One that waits for a job or for its start may take any time.
+        let revision = self.target + u64::from(self.due.is_empty());
+        (!self.due.is_empty() || requested.at.elapsed() < TICK).then_some(Requested {
+            revision,
+            ..requested
+        })
+    }
+
+    async fn check_rights(&self, subject: &Subject) -> Result<(), Error> {
+        let Selection { namespace, keys } = subject.selection();
+        let need = Need::Keys(namespace, &keys);
+        self.service.permit(self.sender, need).await.map(drop)
+    }
+
+    /// Gives a watch its next events up to the target.
+    async fn serve(&mut self, id: WatchId) -> Result<Option<Notice>, Error> {
+        let Some(watch) = self.all.get_mut(&id).filter(|it| it.parked.is_none()) else {
+            return Ok(None);
+        };
+        let reader = PageReader {
+            service: &self.service,
+            replica: &self.replica,
+            name: (&self.queue, id),
+        };
+        let (Found { mut events, next }, memory) = reader.page(watch, &self.account).await?;
+        watch.from = next.revision;
+        let due = events.partition_point(|it| it.revision <= self.target);
+        if let Some(later) = events.get(due) {
+            watch.from = later.revision;
+            events.truncate(due);
+            unpark(&self.replica, watch);
+        }
+        if watch.parked.is_none() {
+            self.due.push_back(id);
+        }
+        if let Some(end) = events
+            .iter()
+            .find(|it| it.kind == EventKind::NamespaceDeleted)
+        {
+            let oldest = end.revision + 1;
+            return Err(Error::Compacted { oldest });
+        }
+        let options = &watch.subject.options;
+        events.retain(|event| match event.kind == EventKind::Put {
+            true => !options.skips_puts,
+            false => !options.skips_deletes,
+        });
+        if events.is_empty() {
+            return Ok(None);
+        }
+        watch.is_quiet = false;
+        let (revision, subject) = (self.target.min(watch.from - 1), watch.subject.clone());
+        // After the read, so that no event is newer than the rights.
+        self.check_rights(&subject).await?;
+        let bytes = GROWTH * size_of_all(&events);
+        let mut memory = match memory {
+            Some(memory) => memory,
+            None => self.account.reserve(Purpose::Replies, bytes).await,
+        };
+        memory.shrink(bytes);
+        Ok(Some(Notice::Events {
+            id,
+            revision,
+            events,
+            memory,
+        }))
+    }
+}
+
+impl Drop for Watches {
+    fn drop(&mut self) {
+        let replica = &self.replica;
+        self.all.values_mut().for_each(|it| unpark(replica, it));
+    }
+}
+
+fn unpark(replica: &Replica, watch: &mut Watch) {
+    if let Some(parked) = watch.parked.take() {
+        replica.hub.unpark(&watch.subject.selection(), parked);
+    }
+}
+
+fn size_of_all(events: &[Event]) -> usize {
+    events.iter().map(Event::size).sum()
+}
+
+/// Reads whole revisions for one watch.
+struct PageReader<'a> {
+    service: &'a Service,
+    replica: &'a Replica,
+    /// The queue of the stream, and the id of the watch.
+    name: (&'a mpsc::UnboundedSender<Woken>, WatchId),
+}
+
+impl PageReader<'_> {
+    /// Returns the next events, and parks the watch if they are the last ones.
+    ///
+    /// Those of the hub share its memory. Others are copies, so their memory is reserved first, and is returned, too.
+    async fn page(
+        &self,
+        watch: &mut Watch,
+        account: &Account,
+    ) -> Result<(Found, Option<Reserved>), Error> {
+        if let Some(found) = self.collect(watch, HISTORY_PAGE, false).await? {
+            return Ok((found, None));
+        }
+        for limit in [HISTORY_PAGE, MAX_ETCD_EVENTS] {
+            let memory = account.reserve(Purpose::Replies, GROWTH * limit).await;
+            if let Some(found) = self.collect(watch, limit, true).await? {
+                return Ok((found, Some(memory)));
+            }
+        }
+        let oldest = watch.from + 1;
+        Err(Error::Compacted { oldest })
+    }
+
+    /// Returns `None` if the next revision has more than `limit` bytes, or needs the history without `may_scan`.
+    async fn collect(
+        &self,
+        watch: &mut Watch,
+        limit: usize,
+        may_scan: bool,
+    ) -> Result<Option<Found>, Error> {
+        let (hub, subject) = (&self.replica.hub, watch.subject.clone());
+        let (mut events, mut next, mut bytes) = (Vec::new(), Cursor::at(watch.from), 0);
+        loop {
+            let selection = subject.selection();
+            let found = hub
+                .search_or_park(&selection, next, BOUNDS, self.name)
+                .await;
+            watch.parked = found.as_ref().ok().and_then(|(_, parked)| *parked);
+            let found = match subject.usable(hub, found.map(|(found, _)| found)) {
+                Ok(found) => found,
+                Err(compacted) => {
+                    unpark(self.replica, watch);
+                    if !may_scan {
+                        return Ok(None);
+                    }
+                    let reading = self
+                        .service
+                        .read_events(self.replica, &subject, next, compacted);
+                    // Boxed to keep the future of each stream small.
+                    Box::pin(reading).await?
+                }
+            };
+            bytes += size_of_all(&found.events);
+            next = found.next;
+            events.extend(found.events);
+            let whole = events.partition_point(|it| it.revision < next.revision);
+            if next.seen == 0 || whole > 0 {
+                events.truncate(whole);
+                let next = Cursor::at(next.revision);
+                return Ok(Some(Found { events, next }));
+            }
+            watch.from = next.revision;
+            unpark(self.replica, watch);
+            if bytes >= limit {
+                return Ok(None);
+            }
+        }
+    }
+}

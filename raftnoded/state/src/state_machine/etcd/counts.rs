@@ -1,0 +1,65 @@
+//! Recent counts of the keys at the end of a range.
+//!
+//! Each page of a listing tells how many keys are left. Counting them for each page would take quadratic time. All
+//! pages have the same revision and the same end, so a page only subtracts the keys since an earlier one. That need
+//! not be the last page, because clients send their requests to the members in turn.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use common::types::{MAX_KEY_BYTES, Revision};
+use parking_lot::Mutex;
+
+use crate::state_machine::layout::keys::NamespaceId;
+
+/// The number of counts that are kept.
+const MAX_COUNTS: usize = 256;
+
+/// What the pages of a listing have in common.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Listing<'a> {
+    pub namespace: NamespaceId,
+    pub revision: Revision,
+    pub end: &'a [u8],
+}
+
+struct Known {
+    namespace: NamespaceId,
+    revision: Revision,
+    end: Box<[u8]>,
+    after: Bytes,
+    count: u64,
+}
+
+/// The counts of one member, newest first. A state never changes, so they never become wrong.
+#[derive(Default)]
+pub struct Counts(Mutex<VecDeque<Known>>);
+
+impl Counts {
+    /// Returns the closest key before `start` of which it knows how many keys follow, and that number.
+    pub(super) fn before(&self, listing: Listing<'_>, start: &[u8]) -> Option<(Bytes, u64)> {
+        let is_usable = |it: &&Known| {
+            (it.namespace, it.revision) == (listing.namespace, listing.revision)
+                && *it.end == *listing.end
+                && it.after[..] < *start
+        };
+        let all = self.0.lock();
+        let closest = all.iter().filter(is_usable).max_by_key(|it| &it.after)?;
+        Some((closest.after.clone(), closest.count))
+    }
+
+    /// Notes how many keys of a listing follow a key.
+    pub(super) fn add(&self, listing: Listing<'_>, after: Bytes, count: u64) {
+        if listing.end.len() <= 2 * MAX_KEY_BYTES {
+            let mut all = self.0.lock();
+            all.truncate(MAX_COUNTS - 1);
+            all.push_front(Known {
+                namespace: listing.namespace,
+                revision: listing.revision,
+                end: listing.end.into(),
+                after,
+                count,
+            });
+        }
+    }
+}
