@@ -148,7 +148,7 @@ HAS_ROCKSDB := $(filter test-all,$(MAKECMDGOALS))
 FIRST_TIER := $(if $(HAS_ROCKSDB),$(WITH_ROCKSDB),$(WITHOUT_ROCKSDB))
 
 # These ignored tests have their own commands.
-SKIP_ON_REQUEST := $(addprefix --skip ,benchmarks:: pictures:: soak:: rolling:: ::record the_debian_package)
+SKIP_ON_REQUEST := $(addprefix --skip ,benchmarks:: pictures:: soak:: rolling:: patroni:: ::record the_debian_package)
 
 # Cargo repeats the warnings of a finished build. Denying them here lets `make test-one` use the same build.
 # The tests of the first tier mostly wait. Those of the second keep a core busy.
@@ -199,6 +199,11 @@ test-deb: setup-rocksdb ## Install the Debian package into a new Debian system a
 	@$(call install,PATH=$$PATH:/usr/sbin; command -v debootstrap && command -v lintian,debootstrap lintian)
 	env -u ROCKSDB_LIB_DIR cargo build $(WITH_ROCKSDB) --bins
 	cargo test $(WITH_ROCKSDB) --test tests -- --ignored --nocapture the_debian_package
+
+test-patroni: setup-all ## Run PostgreSQL with Patroni, and kill our leader ten times
+	@$(prebuilt-rocksdb)
+	$(CARGO) build $(WITH_ROCKSDB) --bins
+	$(CARGO) test $(WITH_ROCKSDB) --test tests -- --ignored patroni::
 
 PREVIOUS := cd06c7c
 PREVIOUS_BIN := $(CACHE)/releases/$(PREVIOUS)
@@ -276,7 +281,13 @@ bench: setup-all ## Compare the throughput with the floor, Redis and etcd (BENCH
 	$(recent-etcd)
 	cargo build --locked --release $(PROGRAMS)
 	cargo build --locked --release -p floor
-	BENCH_CHART=$(abspath $(BENCH_CHART)) $(BENCHMARK) benchmarks::throughput::
+	BENCH_CHART=$(abspath $(BENCH_CHART)) $(BENCHMARK) benchmarks::throughput:: $(if $(BENCH_SUBJECTS)$(BENCH_LOADS),,benchmarks::etcd::)
+
+bench-etcd: setup-all ## Compare with etcd under etcd clients (BENCH_ONLY=puts, lists, watches or failover; BENCH_SUBJECTS)
+	@$(prebuilt-rocksdb)
+	$(recent-etcd)
+	cargo build --locked --release $(PROGRAMS)
+	$(BENCHMARK) benchmarks::etcd::$(BENCH_ONLY)
 
 bench-instructions: setup-all ## Count the instructions and allocations of a request (BENCH_SUBJECTS, BENCH_LOADS, BENCH_PROFILES=FOLDER)
 	@$(call install,command -v valgrind,valgrind)
@@ -286,7 +297,7 @@ bench-instructions: setup-all ## Count the instructions and allocations of a req
 
 bench-failover: optimized ## Measure how long writes pause when the leader changes, compared with etcd
 	@$(recent-etcd)
-	$(BENCHMARK) benchmarks::leader::
+	$(BENCHMARK) benchmarks::leader:: $(if $(BENCH_SUBJECTS),,benchmarks::etcd::failover::)
 
 bench-dashboard: setup-rocksdb ## Measure what a dashboard costs, and how it copes with a million keys (BENCH_KEYS, BENCH_SUBJECTS)
 	@$(prebuilt-rocksdb)

@@ -3,6 +3,7 @@
 
 mod collections;
 mod dashboard;
+mod etcd;
 mod history;
 mod instructions;
 mod large;
@@ -11,6 +12,8 @@ mod setup;
 mod throughput;
 
 use std::{env, fs, ops::RangeInclusive, time::Duration};
+
+use crate::harness::cluster::wait_at_most;
 
 /// Returns a list of words from the environment.
 fn list(variable: &str, default: &str) -> Vec<String> {
@@ -51,6 +54,26 @@ fn processor_time(process: u32) -> Duration {
 /// Returns the CPU time of this process and of its children that have ended.
 fn own_processor_time() -> Duration {
     times_of(std::process::id(), 14..=17)
+}
+
+/// Waits for snapshots and compactions, which would slow the next measurement.
+async fn await_idle(processes: &[u32]) {
+    /// They are idle if they take less than a tenth of a core for this long.
+    const IDLE: Duration = Duration::from_millis(300);
+
+    let time = || {
+        processes
+            .iter()
+            .copied()
+            .map(processor_time)
+            .sum::<Duration>()
+    };
+    let is_idle = async || {
+        let before = time();
+        tokio::time::sleep(IDLE).await;
+        (time() - before < IDLE / 10).then_some(())
+    };
+    wait_at_most(Duration::from_secs(600), "the subject is idle", is_idle).await;
 }
 
 /// Returns the resident memory of a process in MiB.

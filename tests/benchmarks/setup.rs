@@ -5,6 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use crate::harness::{
     cluster::{Cluster, FAST_ELECTIONS, Raftctl},
     faults::links::{Delay, Links},
+    grpc,
 };
 
 /// The namespace of the keys. The first database of Redis clients has the same name.
@@ -22,6 +23,7 @@ pub(super) enum Protocol {
     Native,
     Redis,
     Http,
+    Etcd,
 }
 
 #[derive(Default)]
@@ -42,6 +44,7 @@ impl Options {
             match word.split_once('=').unwrap_or((word, "")) {
                 ("resp", "") => options.protocol = Protocol::Redis,
                 ("http", "") => options.protocol = Protocol::Http,
+                ("etcd", "") => options.protocol = Protocol::Etcd,
                 ("closed", "") => options.is_closed = true,
                 ("no-history", "") => options.has_no_history = true,
                 ("follower", "") => options.uses_follower = true,
@@ -60,10 +63,10 @@ impl Options {
 impl Raftnode {
     /// Starts a cluster with the store `memory` or `rocksdb`.
     ///
-    /// Options follow a store, each after a comma. Only `make bench` uses `resp`, `http` and `follower`.
+    /// Options follow a store, each after a comma. Only `make bench` uses `resp`, `http`, `etcd` and `follower`.
     ///
     /// ```text
-    /// resp, http        the protocol of the clients
+    /// resp, http, etcd  the protocol of the clients
     /// closed            TLS and tokens, for the native protocol
     /// no-history        the namespace keeps no history
     /// follower          the clients connect to a follower, and stay there
@@ -94,6 +97,9 @@ impl Raftnode {
             }
         }
         let cluster = cluster.started().await;
+        if let Protocol::Etcd = options.protocol {
+            cluster.create_etcd_namespace(grpc::NAMESPACE).await;
+        }
         if options.has_no_history {
             cluster.turn_off_history(NAMESPACE).await;
         }

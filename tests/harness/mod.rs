@@ -5,6 +5,7 @@ pub(crate) mod cluster;
 pub(crate) mod curl;
 pub(crate) mod etcd;
 pub(crate) mod faults;
+pub(crate) mod grpc;
 pub(crate) mod history;
 pub(crate) mod journal;
 pub(crate) mod packages;

@@ -1,4 +1,4 @@
-//! Installs packages from PyPI, npm and Debian next to the test programs, for this and later runs.
+//! Installs packages from PyPI, npm, Debian and conda-forge next to the test programs, for this and later runs.
 
 use std::{
     fs,
@@ -93,6 +93,21 @@ pub(crate) fn debian(name: &str) -> PathBuf {
             .args(["-c", script, name])
             .current_dir(target));
     })
+}
+
+/// Installs packages from conda-forge. Returns the directory of their programs, unless micromamba is missing.
+pub(crate) fn conda(name: &str, packages: &[&str]) -> Option<PathBuf> {
+    Command::new("micromamba").arg("--version").output().ok()?;
+    let target = install(
+        &format!("conda-{name}"),
+        packages.join(" ").as_bytes(),
+        |target| {
+            let mut create = Command::new("micromamba");
+            create.args(["create", "-q", "-y", "-c", "conda-forge", "-p"]);
+            run(create.arg(target.join("prefix")).args(packages));
+        },
+    );
+    Some(target.join("prefix/bin"))
 }
 
 /// Returns a directory of the tests.

@@ -1,7 +1,8 @@
-//! HTTP, Redis, the protocol of the original raftnode, and malformed input.
+//! HTTP, Redis, etcd, the protocol of the original raftnode, and malformed input.
 
 mod classic;
 mod clients;
+mod etcd;
 mod examples;
 mod hostile;
 mod http;

@@ -15,6 +15,7 @@
 //! history      16 past lists and events through kills, partitions and snapshots
 //! queues       17 numbers move between lists, while members are killed and paused
 //! large_changes   18 kills, restarts and snapshots during a large delete and a large undo
+//! etcd         19 registers and mirrors over gRPC, while members are killed, paused and isolated
 //! ```
 //!
 //! `bad_days` crosses all operations with conditions such as full memory, in a simulation.
@@ -32,6 +33,7 @@ mod broken;
 mod clocks;
 mod damage;
 mod disks;
+mod etcd;
 pub(crate) mod failpoints;
 mod history;
 mod laggard;

@@ -6,7 +6,6 @@
 //! affects them equally.
 
 mod disk;
-mod etcd;
 
 use std::{
     sync::{
@@ -26,19 +25,19 @@ use super::{
 use crate::harness::{cluster::Cluster, variable};
 
 /// Number of clients.
-const WRITERS: usize = 8;
+pub(super) const WRITERS: usize = 8;
 
 /// Ignore gaps that begin later.
 const WINDOW: Duration = Duration::from_millis(500);
 
 /// Time to write before the change. The clients of a closed cluster open their standby connections in it.
-const AROUND: Duration = Duration::from_millis(1200);
+pub(super) const AROUND: Duration = Duration::from_millis(1200);
 
 /// Times of the acknowledgements, by writer.
 type Acknowledged = Vec<Vec<Instant>>;
 
 /// Returns the longest gap of any writer that includes `from` or began soon afterwards.
-fn longest_gap(acknowledged: &Acknowledged, from: Instant) -> Duration {
+pub(super) fn longest_gap(acknowledged: &Acknowledged, from: Instant) -> Duration {
     let gaps = acknowledged.iter().map(|moments| {
         let before = moments.partition_point(|at| *at < from);
         let gaps = moments[before.saturating_sub(1)..].windows(2);
@@ -48,7 +47,7 @@ fn longest_gap(acknowledged: &Acknowledged, from: Instant) -> Duration {
     gaps.max().unwrap_or_default()
 }
 
-fn print(what: &str, mut gaps: Vec<Duration>) {
+pub(super) fn print(what: &str, mut gaps: Vec<Duration>) {
     gaps.sort();
     let millis = |gap: &Duration| format!("{:.1}", gap.as_secs_f64() * 1000.0);
     let (first, last) = (gaps.first(), gaps.last());

@@ -1,80 +1,43 @@
-//! Sends puts and linearizable gets to etcd.
-//!
-//! The two requests are encoded here (`etcdserverpb.PutRequest` and `RangeRequest`), because a client library needs
-//! `protoc`.
+//! Sends puts and linearizable gets as an etcd client.
 
 use std::{cell::Cell, time::Instant};
 
 use bytes::Bytes;
 use futures::future::join_all;
-use http_body_util::{BodyExt, Full};
-use hyper::{Request, client::conn::http2};
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use tokio::net::TcpStream;
 
 use super::{Load, Sent};
+use crate::harness::grpc::{
+    Grpc,
+    messages::{Put, Range},
+};
 
-type Connection = http2::SendRequest<Full<Bytes>>;
-
-async fn connect(address: &str) -> Connection {
-    let socket = TcpStream::connect(address).await.expect("etcd listens");
-    socket.set_nodelay(true).expect("option");
-    let handshake = http2::handshake(TokioExecutor::new(), TokioIo::new(socket));
-    let (connection, driver) = handshake.await.expect("HTTP/2");
-    tokio::spawn(driver);
-    connection
-}
-
-/// Returns a gRPC frame with a message whose fields 1, 2, ... are these bytes.
-fn frame(fields: &[&[u8]]) -> Bytes {
-    let mut frame = vec![0; 5];
-    for (number, field) in (1..).zip(fields) {
-        frame.push(number << 3 | 2);
-        let mut length = field.len();
-        while length >= 0x80 {
-            frame.push(length as u8 | 0x80);
-            length >>= 7;
-        }
-        frame.push(length as u8);
-        frame.extend_from_slice(field);
-    }
-    let length = u32::try_from(frame.len() - 5).expect("small message");
-    frame[1..5].copy_from_slice(&length.to_be_bytes());
-    frame.into()
-}
-
-async fn send(connection: &mut Connection, load: Load, number: u64, value: &[u8]) {
+async fn send(client: &Grpc, load: Load, number: u64, value: &Bytes) {
     let key = format!("k{number:011}");
-    let (uri, body) = match load.is_put {
-        true => (
-            "http://etcd/etcdserverpb.KV/Put",
-            frame(&[key.as_bytes(), value]),
+    match load.is_put {
+        true => drop(
+            client
+                .call(Put::new(key, value.clone()))
+                .await
+                .expect("put"),
         ),
-        false => (
-            "http://etcd/etcdserverpb.KV/Range",
-            frame(&[key.as_bytes()]),
-        ),
-    };
-    let request = Request::post(uri).header("content-type", "application/grpc");
-    let request = request.body(Full::new(body)).expect("request");
-    let response = connection.send_request(request).await.expect("response");
-    let body = response.into_body().collect().await.expect("body");
-    let status = body.trailers().and_then(|it| it.get("grpc-status"));
-    assert!(status.is_some_and(|status| status == "0"), "{body:?}");
-    assert!(
-        load.is_put || body.to_bytes().len() > value.len(),
-        "{key} is missing"
-    );
+        false => assert_eq!(client.call(Range::key(key)).await.expect("get").count, 1),
+    }
 }
 
 /// Sends requests until `next` returns no key.
 async fn send_all(address: &str, load: Load, next: impl Fn() -> Option<u64>) {
-    let connections = join_all((0..load.connections).map(|_| connect(address))).await;
-    let client = async |connection: &Connection| {
-        let (mut connection, mut value) = (connection.clone(), vec![0; load.value_bytes]);
+    let connect = async |_| {
+        let client = Grpc::new(address);
+        client.call(Range::key("connected")).await.expect("get");
+        client
+    };
+    let connections = join_all((0..load.connections).map(connect)).await;
+    let client = async |connection| {
+        let mut value = vec![0; load.value_bytes];
         rand::fill(&mut value[..]);
+        let value = value.into();
         while let Some(number) = next() {
-            send(&mut connection, load, number, &value).await;
+            send(connection, load, number, &value).await;
         }
     };
     join_all(connections.iter().cycle().take(load.clients).map(client)).await;

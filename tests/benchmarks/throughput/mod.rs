@@ -86,7 +86,7 @@ struct Turn {
 }
 
 /// The result of a subject for a load.
-struct Row {
+pub(super) struct Row {
     subject: String,
     per_second: f64,
     ratio: f64,
@@ -141,13 +141,15 @@ async fn compare(subjects: &[Subject], load: Load) -> Vec<Row> {
     subjects.iter().zip(&turns).map(row).collect()
 }
 
-#[tokio::test]
-#[ignore = "a benchmark: run `make bench`"]
-async fn subjects_take_turns() {
-    let loads = list("BENCH_LOADS", LOADS);
+/// Compares subjects under `BENCH_LOADS`, or else under these loads. Prints and returns the results.
+pub(super) async fn take_turns(
+    names: impl Iterator<Item = String>,
+    loads: &str,
+) -> Vec<(Load, Vec<Row>)> {
+    let loads = list("BENCH_LOADS", loads);
     let loads: Vec<_> = loads.iter().map(|it| Load::parse(it)).collect();
     let mut subjects = Vec::new();
-    for name in list("BENCH_SUBJECTS", SUBJECTS) {
+    for name in names {
         subjects.push(Subject::start(&name, loads[0]).await);
     }
     let first = &subjects[0].name;
@@ -163,6 +165,13 @@ async fn subjects_take_turns() {
     for subject in &subjects {
         println!("| {} | {:.0} |", subject.name, subject.resident_mib());
     }
+    groups
+}
+
+#[tokio::test]
+#[ignore = "a benchmark: run `make bench`"]
+async fn subjects_take_turns() {
+    let groups = take_turns(list("BENCH_SUBJECTS", SUBJECTS).into_iter(), LOADS).await;
     if let Some(path) = env::var_os("BENCH_CHART").filter(|path| !path.is_empty()) {
         fs::write(path, chart::draw(&groups)).expect("chart");
     }

@@ -1,20 +1,15 @@
 //! The servers that are compared.
 
-use std::time::Duration;
-
 use tempfile::TempDir;
 
 use super::{Load, Turn, floor::Floor, generators, grpc};
 use crate::{
     benchmarks::{
-        own_processor_time, processor_time, resident_mib,
+        await_idle, own_processor_time, processor_time, resident_mib,
         setup::{Protocol, Raftnode},
     },
-    harness::{cluster::wait_at_most, etcd::Etcd, redis_server::Redis},
+    harness::{etcd::Etcd, redis_server::Redis},
 };
-
-/// A subject is idle if it takes less than a tenth of a core for this long.
-const IDLE: Duration = Duration::from_millis(300);
 
 /// A cluster or a single server, with all keys.
 pub(super) struct Subject {
@@ -52,7 +47,7 @@ impl Subject {
         };
         let subject = Self { name, server };
         subject.fill(load).await;
-        subject.finish_background_work().await;
+        await_idle(&subject.processes()).await;
         subject
     }
 
@@ -64,6 +59,7 @@ impl Subject {
             Server::Floor(_) | Server::Redis { .. } => generators::fill_redis(&address, load),
             Server::Raftnode(it) => match it.options.protocol {
                 Protocol::Redis => generators::fill_redis(&address, load),
+                Protocol::Etcd => grpc::fill(&address, load).await,
                 Protocol::Native | Protocol::Http => generators::fill(&it.raftctl(&address), load),
             },
         }
@@ -105,26 +101,6 @@ impl Subject {
         sizes.fold(0.0, f64::max)
     }
 
-    /// Waits for snapshots and compactions, which would slow the next subject.
-    async fn finish_background_work(&self) {
-        let time = || {
-            self.processes()
-                .into_iter()
-                .map(processor_time)
-                .sum::<Duration>()
-        };
-        wait_at_most(
-            Duration::from_secs(600),
-            "the subject is idle",
-            async || {
-                let before = time();
-                tokio::time::sleep(IDLE).await;
-                (time() - before < IDLE / 10).then_some(())
-            },
-        )
-        .await;
-    }
-
     /// Takes a turn.
     pub(super) async fn run(&self, load: Load) -> Turn {
         let (leader, address) = self.addresses().await;
@@ -137,9 +113,10 @@ impl Subject {
                 Protocol::Native => generators::raftctl(&it.raftctl(&address), load),
                 Protocol::Redis => generators::redis_benchmark(&address, load),
                 Protocol::Http => generators::wrk(&address, load),
+                Protocol::Etcd => grpc::run(&address, load).await,
             },
         };
-        self.finish_background_work().await;
+        await_idle(&self.processes()).await;
         let spent = times().into_iter().zip(before);
         let spent: Vec<_> = spent.map(|(after, before)| after - before).collect();
         Turn {

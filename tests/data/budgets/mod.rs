@@ -3,6 +3,7 @@
 //! Each protocol has a table. A command that is missing from its table fails the test.
 
 mod collections;
+mod etcd;
 mod native;
 mod redis;
 mod together;

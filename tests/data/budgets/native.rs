@@ -10,7 +10,7 @@ use common::{
         End, FindJob, HasLargeHashes, HistoryQuery, JobOutcome, ListChanges, ListTopics, Lookup,
         Message, Mutation, OnCollection, PreviewDelete, PurgeHistory, Query, ReadSteps, Revert,
         Reverted, Run, Script, Scrub, SetHistory, SetLargeHashes, Span, Step, TopicKind, TypedList,
-        TypedPut, Undo, Window, Witness,
+        TypedPut, Undo, Window, Witness, etcd,
     },
     transport::{Connection, Hello, LATEST_PROTOCOL, MAX_REPLY_BYTES, Service, Wire, reframe},
     types::*,
@@ -251,6 +251,7 @@ fn queries(lease: LeaseId) -> Vec<Row<Query>> {
         (browse(Window::Keys(vec!["large".into(); Browse::ITEMS])), 2, OK),
         (browse(Window::Keys(vec!["large".into(); 50_000])), 1, INVALID),
         (Query::LargeHashes(HasLargeHashes { namespace: name() }), FLOOD, OK),
+        (Query::EtcdTenants(etcd::ListTenants), FLOOD, OK),
     ]
 }
 
@@ -303,6 +304,9 @@ fn history_queries(past: Revision) -> Vec<Row<HistoryQuery>> {
 #[rustfmt::skip]
 fn commands(lease: LeaseId, past: Revision) -> Vec<Row<Command>> {
     let name = || DATA.to_owned();
+    let tenant = || "etcd".to_owned();
+    let token = CreateToken { hash: [0; 32], user: Some("user".to_owned()), label: " ".repeat(100_000), ttl: None };
+    let branch = etcd::Operation::Branch(etcd::Branch { compare: Vec::new(), then: u32::MAX, otherwise: u32::MAX });
     let ttl = Duration::from_secs(3600);
     let overwrite = |key: Bytes| edit(key, ValueChange::Overwrite { offset: MIB as u64 - 1, bytes: " ".into() });
     let rewrite = || Step::Edit(overwrite("large".into()));
@@ -354,6 +358,10 @@ fn commands(lease: LeaseId, past: Revision) -> Vec<Row<Command>> {
         (add_items().into(), SOME, OK),
         (load.into(), SOME, OK),
         (CreateNamespace { name: "other".to_owned(), ..CreateNamespace::default() }.into(), SOME, OK),
+        (Command::CreateEtcdNamespace(etcd::CreateNamespace(CreateNamespace { name: tenant(), ..CreateNamespace::default() })), SOME, OK),
+        (Command::CreateEtcdToken(etcd::CreateToken { token, namespace: tenant() }), SOME, INVALID),
+        // The table of etcd's calls has the expensive forms that its API permits.
+        (Command::Etcd(etcd::Write { namespace: tenant(), action: etcd::Action::Txn(etcd::Txn(vec![branch; 100_000])) }), SOME, INVALID),
         (SetNamespace { name: name(), ..SetNamespace::default() }.into(), SOME, OK),
         (GrantLease { ttl }.into(), FLOOD, OK),
         (KeepAliveLease { id: lease }.into(), FLOOD, OK),

@@ -215,6 +215,11 @@ impl Run {
         self.workloads.probe_reads(&self.cluster).await;
     }
 
+    /// Adds etcd clients until the workloads stop.
+    pub(crate) async fn add_etcd_clients(&mut self) {
+        self.workloads.add_etcd_clients(&self.cluster).await;
+    }
+
     /// Stops the workloads, checks their calls, and starts new ones. Long runs call this after
     /// [`Run::recover`] to bound their memory.
     pub(crate) async fn restart_workloads(&mut self) {

@@ -1,7 +1,7 @@
 //! Workloads that run while faults are injected.
 //!
 //! ```text
-//! caller       a client: the client library, a connection to one member, HTTP or Redis
+//! caller       a client: the client library, a connection to one member, HTTP, Redis or etcd
 //! check        converts recorded calls for the checker
 //!
 //! registers    put, get, delete and compare-and-swap; each key is linearizable
@@ -11,6 +11,7 @@
 //! locks        leases and locks; one holder at a time
 //! namespaces   concurrent creation, deletion, writes and lists
 //! watches      every change of the registers, once and in order
+//! mirrors      lists and watches of etcd clients agree
 //! ```
 
 mod appends;
@@ -18,6 +19,7 @@ mod caller;
 mod check;
 mod counters;
 mod locks;
+mod mirrors;
 mod namespaces;
 mod registers;
 mod transfers;
@@ -39,12 +41,14 @@ use tokio::{sync::RwLock, task::JoinHandle};
 
 use crate::harness::{
     cluster::{Cluster, Member, wait_for},
+    grpc,
     history::Recorder,
 };
 use appends::Appends;
 use caller::{Caller, TIMEOUT};
 use counters::Counters;
 use locks::Locks;
+use mirrors::{Groups, Mirrors};
 use namespaces::Namespaces;
 use registers::Registers;
 use transfers::Transfers;
@@ -54,7 +58,7 @@ use watches::Watches;
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The result of a check.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Checked {
     /// Checked keys, or sets of keys that change together.
     pub(crate) keys: usize,
@@ -119,6 +123,12 @@ pub(crate) struct Workloads {
     locks: Arc<Locks>,
     namespaces: Arc<Namespaces>,
     watches: Watches,
+    /// The registers of etcd clients, if there are any.
+    etcd: Option<Arc<Registers>>,
+    mirrors: Option<Mirrors>,
+    /// What the mirrors have found, once they have stopped.
+    mirrored: Checked,
+    callers: Callers,
     /// The next client number that no workload uses.
     others: u32,
 }
@@ -146,6 +156,10 @@ impl Workloads {
             transfers: Arc::new(Transfers::new(number, recorder)),
             locks: Arc::new(Locks::new(number, recorder)),
             namespaces: Arc::new(Namespaces::new(number, recorder)),
+            etcd: None,
+            mirrors: None,
+            mirrored: Checked::default(),
+            callers: Callers::default(),
             others: OTHERS,
         };
         let mut callers = Callers {
@@ -168,7 +182,29 @@ impl Workloads {
         workloads.spawn(&workloads.transfers.clone(), callers.make([1, 2, 0, 2]), 8);
         workloads.spawn(&workloads.locks.clone(), callers.make([1, 2, 0, 0]), 2);
         workloads.spawn(&workloads.namespaces.clone(), callers.make([1, 2, 0, 0]), 8);
+        workloads.callers = callers;
         workloads
+    }
+
+    /// Starts clients in the etcd namespace. Native ones use the same registers.
+    pub(crate) async fn add_etcd_clients(&mut self, cluster: &Cluster) {
+        cluster.create_etcd_namespace(grpc::NAMESPACE).await;
+        let registers = Arc::new(Registers::named(
+            "etcd",
+            grpc::NAMESPACE.to_owned(),
+            &self.recorder,
+        ));
+        let all = cluster.members().len();
+        let (callers, others) = (
+            self.callers.make([0, 1, 0, 0, 2 * all]),
+            self.callers.make([0, 0, 0, 0, all]),
+        );
+        self.spawn(&registers, callers, 12);
+        self.spawn(&Arc::new(Groups::default()), others, 4);
+        (self.etcd, self.mirrors) = (
+            Some(registers),
+            Some(Mirrors::start(&self.callers.addresses)),
+        );
     }
 
     fn spawn<W: Workload>(&mut self, workload: &Arc<W>, callers: Vec<Caller>, per_second: u32) {
@@ -238,6 +274,9 @@ impl Workloads {
             client.await.expect("client");
         }
         self.recorder.progress().ignore_gap();
+        if let Some(mirrors) = self.mirrors.take() {
+            self.mirrored = mirrors.finish().await;
+        }
         self.watches.finish(cluster).await
     }
 
@@ -249,11 +288,14 @@ impl Workloads {
             let id = self.others;
             self.others += 1;
             let mut caller = Caller::pinned(id, cluster.address(index), u64::from(id));
-            let ok = self.registers.read_back(&mut caller).await
+            let mut ok = self.registers.read_back(&mut caller).await
                 & self.appends.read_back(&mut caller).await
                 & self.counters.read_back(&mut caller).await
                 & self.transfers.read_back(&mut caller).await
                 & self.namespaces.read_back(&mut caller).await;
+            if let Some(registers) = &self.etcd {
+                ok &= registers.read_back(&mut caller).await;
+            }
             if !ok {
                 failed.push(format!(
                     "some keys could not be read through n{}",
@@ -265,20 +307,24 @@ impl Workloads {
         failed
     }
 
-    fn recordings(&self) -> [&dyn Recording; 6] {
-        [
+    fn recordings(&self) -> impl Iterator<Item = &dyn Recording> {
+        let always: [&dyn Recording; 6] = [
             &*self.registers,
             &*self.appends,
             &*self.counters,
             &*self.transfers,
             &*self.locks,
             &*self.namespaces,
-        ]
+        ];
+        always
+            .into_iter()
+            .chain(self.etcd.as_deref().map(|it| it as _))
     }
 
     /// Runs all checks.
     pub(crate) fn check(&self) -> Checked {
         let mut checked = self.watches.check();
+        checked.absorb(self.mirrored.clone());
         let mut written = Vec::new();
         for workload in self.recordings() {
             checked.absorb(workload.check());
@@ -350,6 +396,7 @@ async fn work<W: Workload>(
 }
 
 /// Creates clients with unique numbers and seeds.
+#[derive(Default)]
 struct Callers {
     addresses: Vec<String>,
     seed: u64,
@@ -357,9 +404,9 @@ struct Callers {
 }
 
 impl Callers {
-    /// Creates clients: pinned, roaming, HTTP and Redis. Those with a fixed member are spread over all
+    /// Creates clients: pinned, roaming, HTTP, Redis and etcd. Those with a fixed member are spread over all
     /// members.
-    fn make(&mut self, counts: [usize; 4]) -> Vec<Caller> {
+    fn make<const KINDS: usize>(&mut self, counts: [usize; KINDS]) -> Vec<Caller> {
         let mut callers = Vec::new();
         for (kind, count) in counts.into_iter().enumerate() {
             for _ in 0..count {
@@ -371,7 +418,8 @@ impl Callers {
                     0 => Caller::pinned(id, address, seed),
                     1 => Caller::roaming(id, &self.addresses, seed),
                     2 => Caller::http(id, address, seed),
-                    _ => Caller::redis(id, address, seed),
+                    3 => Caller::redis(id, address, seed),
+                    _ => Caller::etcd(id, address, seed),
                 });
             }
         }

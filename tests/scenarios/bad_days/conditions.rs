@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::{
     dates,
-    world::{MAX_VALUE, SHOP, World},
+    world::{MAX_VALUE, World},
 };
 use crate::harness::{cluster::wait_for, simulation::machine};
 
@@ -49,11 +49,45 @@ impl Condition {
     ];
 
     pub(super) async fn begin(self, world: &mut World) {
+        match self {
+            Self::MemoryFull => self.renew(world).await,
+            Self::DiskFull => {
+                set_free_space(world, 200 << 20);
+                wait_for("the disk is full", async || {
+                    add_ballast(world, 0).await.err()
+                })
+                .await;
+            }
+            Self::QuotaOnKeys | Self::QuotaOnBytes | Self::QuotaOnValues => {
+                for name in world.namespaces() {
+                    self.set_quota(world, name).await;
+                }
+            }
+            Self::RestrictedToken => {
+                world
+                    .grant(&["script", "write:shop/a:", "write:etcd/a:"])
+                    .await
+            }
+            Self::WrongClock => {
+                dates::set_one_clock(world).await;
+            }
+            Self::AfterRestore => {
+                super::restore::revisions_grow_and_watches_start_over(world).await;
+            }
+            Self::AfterRestart => {
+                world.cluster.kill_all();
+                world.cluster.start_all();
+                world.cluster.settled().await;
+            }
+        }
+    }
+
+    async fn set_quota(self, world: &mut World, name: &str) {
         let mut set = SetNamespace {
-            name: SHOP.to_owned(),
+            name: name.to_owned(),
             ..SetNamespace::default()
         };
-        let name = SHOP.to_owned();
+        let name = name.to_owned();
         let usage = world
             .admin
             .read(DescribeNamespace { name }, Consistency::Linearizable);
@@ -61,31 +95,9 @@ impl Condition {
         // An operator may also lower a quota below the usage.
         let divisor = world.rng.random_range(1..=2);
         match self {
-            Self::MemoryFull => return self.renew(world).await,
-            Self::DiskFull => {
-                set_free_space(world, 200 << 20);
-                wait_for("the disk is full", async || {
-                    add_ballast(world, 0).await.err()
-                })
-                .await;
-                return;
-            }
             Self::QuotaOnKeys => set.max_keys = Change::Set(usage.keys / divisor),
             Self::QuotaOnBytes => set.max_bytes = Change::Set(usage.bytes / divisor),
-            Self::QuotaOnValues => set.max_value_bytes = Change::Set(100),
-            Self::RestrictedToken => return world.grant(&["script", "write:shop/a:"]).await,
-            Self::WrongClock => {
-                dates::set_one_clock(world).await;
-                return;
-            }
-            Self::AfterRestore => {
-                return super::restore::revisions_grow_and_watches_start_over(world).await;
-            }
-            Self::AfterRestart => {
-                world.cluster.kill_all();
-                world.cluster.start_all();
-                return world.cluster.settled().await;
-            }
+            _ => set.max_value_bytes = Change::Set(100),
         }
         world.admin.write(set).await.expect("quota");
     }

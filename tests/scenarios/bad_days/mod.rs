@@ -6,6 +6,7 @@
 mod conditions;
 mod dates;
 mod erasure;
+mod etcd;
 mod green;
 mod operations;
 mod promises;
@@ -85,6 +86,7 @@ async fn refusals(world: &mut World, condition: Condition, operations: usize) {
     for _ in 0..operations / 3 {
         promises::a_refused_command_changes_nothing(world, condition).await;
     }
+    etcd::a_refused_call_changes_nothing(world, condition).await;
 }
 
 #[test]

@@ -8,14 +8,14 @@ use common::{
     BloomFilter,
     protocol::{
         Command, PurgeHistory, Revert, Reverted, Run, Scrub, SetHistory, SetLargeHashes, Step,
-        TypedPut, Undo,
+        TypedPut, Undo, etcd,
     },
     types::*,
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use super::world::{MAX_VALUE, OTHER, SHOP, World};
-use crate::harness::{resp::command, table::assert_complete};
+use crate::harness::{grpc, resp::command, table::assert_complete};
 
 /// The commands that may add data. See [`fill`] for the words with `$`.
 #[rustfmt::skip]
@@ -89,13 +89,13 @@ const SCRIPT: &str = "
     return errors";
 
 /// Returns a key of a type, which is a letter. It may be missing or forbidden.
-fn key(rng: &mut StdRng, kind: &str) -> String {
+pub(super) fn key(rng: &mut StdRng, kind: &str) -> String {
     let owner = if rng.random_bool(0.85) { "a" } else { "b" };
     format!("{owner}:{kind}{}", rng.random_range(0..4))
 }
 
 /// Returns a value that may be above a quota, at the limit of the members, or above it.
-fn value(rng: &mut StdRng) -> String {
+pub(super) fn value(rng: &mut StdRng) -> String {
     let sizes = [1, 1, 20, 20, 20, 200, 200, 3000, MAX_VALUE, MAX_VALUE + 1];
     "v".repeat(*sizes.choose(rng).expect("size"))
 }
@@ -198,7 +198,13 @@ pub(super) fn commands(rng: &mut StdRng) -> Vec<(Command, bool)> {
     let role = SetGrants { to: Grantee::Role("reader".to_owned()), grants: vec![Grant::Operate], mode: GrantMode::Create };
     let max_keys = Change::Set(rng.random_range(1..1000));
     let changes = Reverted::After(Moment::Ago(Duration::from_millis(rng.random_range(0..200))));
+    let token = CreateToken { hash: rng.random(), user: Some("app".to_owned()), label: String::new(), ttl: None };
+    let tenant = || grpc::NAMESPACE.to_owned();
+    let write = etcd::Put { key: text.clone(), value: Some(value(rng).into()), lease: Some(0), previous: true };
     vec![
+        (Command::CreateEtcdNamespace(etcd::CreateNamespace(CreateNamespace { name: name(), ..CreateNamespace::default() })), true),
+        (Command::CreateEtcdToken(etcd::CreateToken { token, namespace: tenant() }), false),
+        (Command::Etcd(etcd::Write { namespace: tenant(), action: etcd::Action::Txn(etcd::Operation::Put(write).into()) }), true),
         (Command::PutTyped(TypedPut { put: put.clone(), value_type: Some(ValueType::Text) }), true),
         (put.into(), true),
         (delete.into(), false),

@@ -36,7 +36,7 @@ fn names_a_limit(reply: &str) -> bool {
     LIMITS.iter().any(|part| reply.contains(part))
 }
 
-fn assert_unchanged(before: &BTreeSet<String>, after: &BTreeSet<String>, by: &str) {
+pub(super) fn assert_unchanged(before: &BTreeSet<String>, after: &BTreeSet<String>, by: &str) {
     let changed: Vec<_> = before.symmetric_difference(after).collect();
     assert!(changed.is_empty(), "{by}\nhas changed: {changed:#?}");
 }

@@ -9,6 +9,7 @@ use common::{
     transport::{Credentials, Socket, connect},
     types::*,
 };
+use futures::future::try_join_all;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -18,6 +19,7 @@ use tokio::{
 use crate::compatibility::levels::{LATEST, found_at_level, join};
 use crate::harness::{
     cluster::{Access, Cluster, DEFAULT_TIMEOUT, FAST_ELECTIONS, client_config},
+    grpc::{self, Grpc},
     resp::{command, show},
 };
 
@@ -75,6 +77,7 @@ pub(super) struct World {
     pub(super) member: usize,
     /// Whether the exceptions for an unfinished upgrade apply.
     pub(super) is_upgrading: bool,
+    has_etcd: bool,
 }
 
 fn settings() -> Vec<&'static str> {
@@ -112,6 +115,7 @@ impl World {
             admin,
             member: 0,
             is_upgrading,
+            has_etcd: false,
         }
     }
 
@@ -144,6 +148,20 @@ impl World {
         assert_eq!(redis.run(&login).await, "OK");
         assert_eq!(redis.run(&format!("SELECT {SHOP}")).await, "OK");
         redis
+    }
+
+    /// Returns an etcd client with the token.
+    pub(super) fn grpc(&self) -> Grpc {
+        self.cluster.grpc(self.member).with_token(Some(&self.token))
+    }
+
+    /// Returns the namespaces with the data of the day.
+    pub(super) fn namespaces(&self) -> &'static [&'static str] {
+        if self.has_etcd {
+            &[SHOP, grpc::NAMESPACE]
+        } else {
+            &[SHOP]
+        }
     }
 
     pub(super) async fn delete_namespace(&self, name: &str) {
@@ -192,25 +210,34 @@ impl World {
             let reply = redis.run(&words).await;
             assert!(!reply.starts_with('-'), "{words:.40}: {reply}");
         }
+        self.has_etcd = !self.is_upgrading;
+        if self.has_etcd {
+            self.delete_namespace(grpc::NAMESPACE).await;
+            self.cluster.create_etcd_namespace(grpc::NAMESPACE).await;
+            super::etcd::fill(self).await;
+        }
     }
 
     /// Returns a line for each key, namespace, history, user and token. A change of any of them changes a line.
     pub(super) async fn digest(&self) -> BTreeSet<String> {
         let (admin, latest) = (&self.admin, Consistency::Linearizable);
-        let list = List {
-            namespace: SHOP.to_owned(),
-            keys_only: true,
-            ..List::default()
+        let list = |name: &&str| {
+            let list = List {
+                namespace: (*name).to_owned(),
+                keys_only: true,
+                ..List::default()
+            };
+            admin.read(list, latest)
         };
-        let (keys, spaces, histories, access) = tokio::try_join!(
-            admin.read(list, latest),
+        let (pages, spaces, histories, access) = tokio::try_join!(
+            try_join_all(self.namespaces().iter().map(list)),
             admin.read(ListNamespaces, latest),
             admin.describe_histories(None, latest),
             admin.read(ListAccess, latest),
         )
         .expect("digest");
-        assert_eq!(keys.next, None);
-        let keys = keys.entries.iter().map(|it| {
+        assert!(pages.iter().all(|page| page.next.is_none()));
+        let keys = pages.iter().flat_map(|page| &page.entries).map(|it| {
             // Each TTL starts half a day above a whole number of days.
             let days = it.ttl.map(|ttl| ttl.as_secs() / 86_400);
             format!("{:?}: revision {}, {days:?} days", it.key, it.revision)

@@ -422,6 +422,9 @@ pub(super) fn data() -> impl Iterator<Item = Row> {
             Some(("GET", "/v1/ns/N", "")), None),
         row("create a namespace", Manage, |name, _| write(CreateNamespace { name, ..CreateNamespace::default() }),
             Some(("PUT", "/v1/ns/N", "")), None),
+        row("create an etcd namespace", Manage,
+            |name, _| write(Command::CreateEtcdNamespace(protocol::etcd::CreateNamespace(CreateNamespace { name, ..CreateNamespace::default() }))),
+            None, None),
         row("change a namespace", Manage, |name, _| write(SetNamespace { name, ..SetNamespace::default() }),
             Some(("PATCH", "/v1/ns/N?max_keys=1000", "")), None),
         row("delete a namespace", Manage, |name, _| write(DeleteNamespace { name, only_if_empty: true }),
@@ -497,6 +500,11 @@ pub(super) fn control() -> Vec<(&'static str, Need, Control)> {
             namespace: "own".to_owned(), kind: TopicKind::Channel, names: None })),
         row!("list users", Admin, read ListAccess),
         row!("change users", Admin, write ChangeAccess::Remove(Grantee::User("nobody".to_owned()))),
+        ("create a token for etcd", Need::Admin, |it| Box::pin(async move {
+            let token = CreateToken { hash: [0; 32], user: Some("nobody".to_owned()), label: String::new(), ttl: None };
+            let command = protocol::Command::CreateEtcdToken(protocol::etcd::CreateToken { token, namespace: "own".to_owned() });
+            rpc_result(it.data.write(within(TIMEOUT), None, None, command).await).map(drop)
+        })),
         row!("grant a lease", WriteAnything, write GrantLease { ttl: TTL }),
         row!("open a session", Nothing, write OpenSession { ttl: TTL }),
         row!("list namespaces", Nothing, read ListNamespaces),

@@ -64,7 +64,8 @@ impl Decoder for WithoutAuthority {
     type Error = io::Error;
 
     fn decode(&mut self, input: &mut BytesMut) -> io::Result<Option<Bytes>> {
-        let malformed = || io::Error::new(io::ErrorKind::InvalidData, "malformed or oversized headers");
+        let malformed =
+            || io::Error::new(io::ErrorKind::InvalidData, "malformed or oversized headers");
         while self.passing == 0 {
             let Some(mut head) = input.get(..FRAME_HEAD) else {
                 return Ok(None);
@@ -76,9 +77,12 @@ impl Decoder for WithoutAuthority {
             } else if length > MAX_PAYLOAD {
                 return Err(malformed());
             } else if let Some(payload) = input.get(FRAME_HEAD..FRAME_HEAD + length) {
-                self.add((kind, flags, stream), payload).ok_or_else(malformed)?;
+                self.add((kind, flags, stream), payload)
+                    .ok_or_else(malformed)?;
                 input.advance(FRAME_HEAD + length);
-                if let Some((flags, stream, block)) = self.block.take_if(|_| flags & END_HEADERS != 0) {
+                if let Some((flags, stream, block)) =
+                    self.block.take_if(|_| flags & END_HEADERS != 0)
+                {
                     let block = self.rewrite(&block).ok_or_else(malformed)?;
                     return Ok(Some(frames(flags & END_STREAM, stream, &block)));
                 }
@@ -101,7 +105,8 @@ impl WithoutAuthority {
     fn add(&mut self, (kind, flags, stream): (u8, u8, u32), mut payload: &[u8]) -> Option<()> {
         if let Some((_, own, block)) = &mut self.block {
             block.extend_from_slice(payload);
-            return (kind == CONTINUATION && stream == *own && block.len() <= MAX_HEAD_BYTES).then_some(());
+            return (kind == CONTINUATION && stream == *own && block.len() <= MAX_HEAD_BYTES)
+                .then_some(());
         }
         if flags & PADDED != 0 {
             let padding = usize::from(payload.try_get_u8().ok()?);

@@ -14,7 +14,10 @@ use tokio_util::{
     sync::CancellationToken,
 };
 
-use super::{authority::WithoutAuthority, status::{self, Code, Status}};
+use super::{
+    authority::WithoutAuthority,
+    status::{self, Code, Status},
+};
 use crate::{
     limits::MAX_HEAD_BYTES,
     process::connections::{Capacity, PendingLogin},

@@ -49,8 +49,8 @@ pub(super) async fn whole(
         } else {
             &joined
         };
-        let announced = declared.or_else(|| encoding.announced(received));
-        let size = announced.unwrap_or(0).max(received.len());
+        let announced = encoding.announced(received).or(declared);
+        let size = announced.max(declared).unwrap_or(0).max(received.len());
         if size > limit {
             return Err(status::TOO_LARGE);
         }

@@ -31,7 +31,7 @@ use super::may_be_behind;
 use crate::{
     limits::MAX_ETCD_EVENTS,
     service::{
-        Identity, Replica, Service,
+        Call, Identity, Replica, Service,
         access::Need,
         budget::{Account, Purpose, Reserved},
         watch::{BOUNDS, Watched},
@@ -210,6 +210,13 @@ impl Watches {
             options: Arc::new(options),
         };
         self.check_rights(&subject).await?;
+        if subject.options.start > 0 {
+            // The client may have compacted it. A member that lags for longer sends the events instead.
+            let _ = self
+                .service
+                .await_announced(&Call::new(self.sender, TICK))
+                .await;
+        }
         let find_start = || {
             let state = self.replica.engine.snapshot();
             // The state may be a little ahead of the applied index.

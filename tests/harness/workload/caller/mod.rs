@@ -3,8 +3,9 @@
 //! - A pinned client uses one member only. It has no session unless it needs one, and never retries on
 //!   its own. It sees every error, and the replies of an isolated member.
 //! - A roaming client is the client library, which retries.
-//! - HTTP and Redis clients use one member only. Redis clients see no revisions: theirs are 0.
+//! - HTTP, Redis and etcd clients use one member only. Redis clients see no revisions: theirs are 0.
 
+mod etcd;
 mod http;
 mod redis;
 
@@ -16,10 +17,13 @@ use common::{
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-use crate::harness::cluster::{Direct, Http, client_config, rpc_result, within};
+use crate::harness::{
+    cluster::{Direct, Http, client_config, rpc_result, within},
+    grpc::Grpc,
+};
 use redis::Redis;
 
-/// Timeout of pinned, HTTP and Redis clients.
+/// Timeout of the clients that use one member.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Timeout of roaming clients, including retries.
@@ -48,6 +52,8 @@ enum Transport {
     Http(Http),
     /// A connection to one member. The client never retries a write.
     Redis(Redis),
+    /// The same with gRPC.
+    Etcd(Grpc),
 }
 
 /// A session with the number of its next write.
@@ -83,6 +89,23 @@ impl Caller {
     /// Creates a Redis client for one member.
     pub(super) fn redis(id: u32, address: &str, seed: u64) -> Self {
         Self::new(id, seed, Transport::Redis(Redis::new(address)))
+    }
+
+    /// Creates an etcd client for one member.
+    pub(super) fn etcd(id: u32, address: &str, seed: u64) -> Self {
+        Self::new(
+            id,
+            seed,
+            Transport::Etcd(Grpc::new(address).with_timeout(TIMEOUT)),
+        )
+    }
+
+    /// Returns the connection of an etcd client.
+    pub(super) fn grpc(&self) -> &Grpc {
+        let Transport::Etcd(client) = &self.transport else {
+            unreachable!("only an etcd client has gRPC");
+        };
+        client
     }
 
     /// Returns whether replies have revisions, and the client can list keys.
@@ -162,10 +185,10 @@ impl Caller {
     }
 
     /// Returns the tag for a new write that the caller may retry. `None` for a roaming client, which
-    /// retries on its own, and for a Redis client, which cannot retry.
+    /// retries on its own, and for Redis and etcd clients, which cannot retry.
     pub(super) async fn tag(&mut self) -> Result<Option<Tag>, Error> {
         let known = match &self.transport {
-            Transport::Roaming(_) | Transport::Redis(_) => return Ok(None),
+            Transport::Roaming(_) | Transport::Redis(_) | Transport::Etcd(_) => return Ok(None),
             Transport::Http(_) => return Ok(Some(Tag::Once(self.rng.random()))),
             Transport::Pinned { session, .. } => *session,
         };
@@ -221,6 +244,10 @@ impl Caller {
                 let outcome = redis.write(command.into()).await?;
                 Ok(C::reply(outcome).expect("reply to the command"))
             }
+            Transport::Etcd(client) => {
+                let outcome = etcd::write(client, command.into()).await?;
+                Ok(C::reply(outcome).expect("reply to the command"))
+            }
             Transport::Pinned { .. } => {
                 let written = self.connection().await?.write(tag, command).await;
                 self.invalidate(written)
@@ -238,6 +265,10 @@ impl Caller {
             }
             Transport::Redis(redis) => {
                 let reply = redis.read(query.into()).await?;
+                Ok(Q::reply(reply).expect("reply to the query"))
+            }
+            Transport::Etcd(client) => {
+                let reply = etcd::read(client, query.into()).await?;
                 Ok(Q::reply(reply).expect("reply to the query"))
             }
             Transport::Pinned { .. } => {

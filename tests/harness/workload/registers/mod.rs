@@ -97,11 +97,19 @@ pub(super) fn key(register: usize) -> Bytes {
 
 impl Registers {
     pub(super) fn new(number: usize, recorder: &Arc<Recorder>) -> Self {
+        Self::named("registers", format!("registers-{number}"), recorder)
+    }
+
+    pub(super) fn named(
+        workload: &'static str,
+        namespace: String,
+        recorder: &Arc<Recorder>,
+    ) -> Self {
         Self {
-            namespace: format!("registers-{number}"),
+            namespace,
             next: AtomicU64::new(1),
             recorder: Arc::clone(recorder),
-            history: History::new("registers", Arc::clone(recorder)),
+            history: History::new(workload, Arc::clone(recorder)),
         }
     }
 

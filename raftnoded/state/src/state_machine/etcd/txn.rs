@@ -21,11 +21,7 @@ use crate::{
         Applier, KeyRange, StoreError,
         commands::{delete, put},
         executor::{Mode, execute},
-        layout::{
-            entry,
-            keys::Key,
-            record::NamespaceRecord,
-        },
+        layout::{entry, keys::Key, record::NamespaceRecord},
     },
 };
 

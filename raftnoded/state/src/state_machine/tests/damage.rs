@@ -80,6 +80,7 @@ fn what_contradicts_something_else_is_named() {
         ends: 110,
         keys: 0,
         removed_to: None,
+        etcd: None,
     });
     let session = store().engine().get(&Key::Session(SESSION).encode());
     let cut_reply = [&session.unwrap().unwrap()[..], &[1, 9, 0]].concat();

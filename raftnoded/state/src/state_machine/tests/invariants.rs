@@ -48,6 +48,9 @@ struct Walk {
     access: u64,
     leases: BTreeMap<u64, LeaseRecord>,
     leased: BTreeMap<(u64, Place), u64>,
+    tenants: Vec<String>,
+    /// The native id of each etcd lease.
+    etcd_leases: BTreeMap<(u64, i64), u64>,
     sessions: BTreeMap<u64, SessionRecord>,
     replies: BTreeSet<(u64, u64)>,
     outcome_ends: BTreeMap<u128, u64>,
@@ -88,6 +91,7 @@ pub(super) fn check(reader: &dyn Reader) {
         assert!(head.revision <= now && head.version >= 1, "{head:?}");
     }
     check_lives(&walk);
+    check_tenants(&walk);
     check_sessions(&walk);
     check_parts(&walk);
     check_histories(&walk);
@@ -180,6 +184,12 @@ fn read(reader: &dyn Reader) -> Walk {
             Key::ScriptBytes => walk.script_bytes = record::decode(key, &value).unwrap(),
             Key::Script(_) => walk.scripts.push(value.len() as u64),
             Key::LargeHashes(_) => {}
+            Key::Etcd(name) => walk.tenants.push(name.to_owned()),
+            Key::EtcdLease(namespace, id) => {
+                let native = record::decode(key, &value).unwrap();
+                walk.etcd_leases
+                    .insert((namespace, id.cast_signed()), native);
+            }
             Key::Entry(id, user_key) => {
                 let (head, value) = record::decode_entry(key, &value).unwrap();
                 let entry = (head, value.to_vec());
@@ -324,7 +334,7 @@ fn check_lives(walk: &Walk) {
             Life::Date(date) => {
                 dated.insert((date, place.clone()), length);
             }
-            Life::Lease(id) => {
+            Life::Lease(id) | Life::EtcdLease { lease: id, .. } => {
                 leased.insert((id, place.clone()), length);
             }
         }
@@ -364,6 +374,27 @@ fn check_lives(walk: &Walk) {
     let deadlines = deadlines.chain(walk.due_tokens.values());
     let earliest = deadlines.chain(walk.due_sessions.values()).min();
     assert!(earliest.is_none_or(|at| *at >= walk.swept), "swept too far");
+}
+
+/// Checks the etcd namespaces and their leases.
+fn check_tenants(walk: &Walk) {
+    let ids = walk
+        .leases
+        .iter()
+        .filter_map(|(native, lease)| lease.etcd.map(|it| ((it.namespace, it.id), *native)));
+    assert_eq!(walk.etcd_leases, ids.collect());
+    for space in walk.tenants.iter().map(|name| &walk.namespaces[name]) {
+        assert!(walk.histories.contains_key(&space.id));
+        for (place, (head, _)) in walk.entries.iter().filter(|it| it.0.0 == space.id) {
+            assert_eq!(head.sketch, None, "{place:?}");
+            match head.life {
+                Life::EtcdLease { lease, id } => {
+                    assert_eq!(walk.etcd_leases[&(space.create_revision, id)], lease)
+                }
+                life => assert_eq!(life, Life::Forever, "{place:?}"),
+            }
+        }
+    }
 }
 
 /// Checks that each block and element belongs to an entry, or will be removed.
@@ -454,7 +485,7 @@ fn check_counts(walk: &Walk, reader: &dyn Reader) {
             let size = key.len() as u64 + head.size(value);
             stored = (stored.0 + 1, stored.1 + size);
             let ended = match head.life {
-                Life::Forever => false,
+                Life::Forever | Life::EtcdLease { .. } => false,
                 Life::Until(end) => end <= walk.clock,
                 Life::Date(date) => date <= walk.epoch.date(walk.clock),
                 Life::Lease(id) => walk.leases[&id].ends <= walk.clock,

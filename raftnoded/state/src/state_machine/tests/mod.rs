@@ -8,6 +8,7 @@ mod cost;
 mod damage;
 mod dates;
 mod erase;
+mod etcd;
 mod folders;
 mod history;
 mod invariants;

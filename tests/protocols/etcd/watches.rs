@@ -1,0 +1,177 @@
+//! Events, progress and compaction. The mirrors of the scenarios check them under faults.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use common::types::DeleteNamespace;
+
+use super::{assert_fails, start};
+use crate::harness::{
+    cluster::FAST_ELECTIONS,
+    grpc::{NAMESPACE, messages::*},
+};
+
+async fn a_lease_expires_with_all_its_keys_in_one_revision() {
+    let (_cluster, client) = start(&[]).await;
+    let id = client.call(Grant { id: 0, ttl: 2 }).await.unwrap().id;
+    let put = |number| Put::new(format!("k{number}"), "v").with_lease(id);
+    client.call(Txn::of((0..3000).map(put))).await.unwrap();
+    let mut stream = client
+        .watch(Watch {
+            previous: true,
+            ..Watch::prefix("k")
+        })
+        .await
+        .unwrap();
+    let events = stream.next().await.unwrap().events;
+    let revision = events[0].pair.revision;
+    assert_eq!(events.len(), 3000);
+    for Event {
+        is_delete,
+        pair,
+        previous,
+    } in events
+    {
+        assert_eq!(
+            (is_delete, pair.revision, previous.unwrap().lease),
+            (true, revision, id)
+        );
+    }
+    let count = async |revision| {
+        client
+            .call(Range {
+                revision,
+                ..Range::prefix("k")
+            })
+            .await
+            .unwrap()
+            .count
+    };
+    assert_eq!(
+        (count(revision - 1).await, count(revision).await),
+        (3000, 0)
+    );
+    assert_eq!(client.call(KeepAlive { id }).await.unwrap().ttl, 0);
+}
+
+simulated!(a_lease_expires_with_all_its_keys_in_one_revision);
+
+async fn progress_is_reported_but_never_below_the_start() {
+    let (_cluster, client) = start(&[]).await;
+    let quiet = Watch {
+        notify: true,
+        ..Watch::key("quiet")
+    };
+    let mut stream = client.watch(quiet.clone()).await.unwrap();
+    let revision = client
+        .call(Put::new("other", "v"))
+        .await
+        .unwrap()
+        .header
+        .revision;
+    stream.send(WatchRequest::PROGRESS);
+    // First the answer for all watches, then the regular one for this watch.
+    for id in [-1, 0] {
+        let notice = stream.next().await.unwrap();
+        assert_eq!((notice.id, notice.events.len()), (id, 0));
+        assert!(notice.header.revision >= revision);
+    }
+    let patient = client.with_timeout(Duration::from_secs(7));
+    let mut future = patient
+        .watch(Watch {
+            start: revision + 1000,
+            ..quiet
+        })
+        .await
+        .unwrap();
+    future.send(WatchRequest::PROGRESS);
+    assert_eq!(future.next().await.unwrap_err().text(), "Elapsed(())");
+}
+
+simulated!(progress_is_reported_but_never_below_the_start);
+
+async fn a_watch_ends_below_a_compaction_and_with_its_namespace() {
+    let (cluster, client) = start(&[]).await;
+    // A follower replies to the compaction before it has applied it.
+    for _ in 0..20 {
+        let revision = client
+            .call(Put::new("k", "v"))
+            .await
+            .unwrap()
+            .header
+            .revision;
+        client.call(Compact { revision }).await.unwrap();
+        let mut stream = client
+            .watch(Watch {
+                start: revision - 1,
+                ..Watch::key("k")
+            })
+            .await
+            .unwrap();
+        let ended = stream.next().await.unwrap();
+        assert_eq!((ended.canceled, ended.compacted), (true, revision));
+    }
+    let mut stream = client.watch(Watch::key("k")).await.unwrap();
+    let delete = DeleteNamespace {
+        name: NAMESPACE.to_owned(),
+        only_if_empty: false,
+    };
+    cluster.client().await.write(delete).await.unwrap();
+    let ended = stream.next().await.unwrap();
+    assert!(ended.canceled && ended.compacted > 0, "{ended:?}");
+}
+
+simulated!(a_watch_ends_below_a_compaction_and_with_its_namespace);
+
+async fn a_large_revision_is_whole_or_in_fragments() {
+    let (mut cluster, client) = start(&[]).await;
+    let value = Bytes::from(vec![b'v'; 4000]);
+    for part in 0..10 {
+        let put = |number| Put::new(format!("k{part}/{number}"), value.clone());
+        client.call(Txn::of((0..300).map(put))).await.unwrap();
+    }
+    let deleted = client.call(Delete::prefix("k")).await.unwrap();
+    assert_eq!(deleted.count, 3000);
+    for fragment in [false, true] {
+        let watch = Watch {
+            start: deleted.header.revision,
+            previous: true,
+            fragment,
+            ..Watch::prefix("k")
+        };
+        let mut stream = cluster.grpc(0).watch(watch).await.unwrap();
+        let mut notices = vec![stream.next().await.unwrap()];
+        while notices.last().unwrap().fragment {
+            notices.push(stream.next().await.unwrap());
+        }
+        assert_eq!(notices.len() > 1, fragment);
+        let events = notices.iter().flat_map(|it| &it.events);
+        assert_eq!(
+            events
+                .filter(|it| it.previous.as_ref().unwrap().value == value)
+                .count(),
+            3000
+        );
+        // The second watch reads the history.
+        cluster.kill_all();
+        cluster.start_all();
+        cluster.settled().await;
+    }
+}
+
+simulated!(a_large_revision_is_whole_or_in_fragments);
+
+async fn a_stream_that_needs_a_leader_ends_without_one() {
+    let (mut cluster, _) = start(&FAST_ELECTIONS).await;
+    let mut stream = cluster.grpc(0).watch(Watch::key("k")).await.unwrap();
+    cluster.member(1).kill();
+    cluster.member(2).kill();
+    assert_fails(stream.next().await, 14, "etcdserver: no leader");
+    let local = Range {
+        serializable: true,
+        ..Range::key("k")
+    };
+    assert_eq!(cluster.grpc(0).call(local).await.unwrap().count, 0);
+}
+
+simulated!(a_stream_that_needs_a_leader_ends_without_one);

@@ -1,0 +1,38 @@
+//! Scenario 19: the clients of etcd under faults.
+
+use std::time::Duration;
+
+use crate::harness::run::{Plan, Run};
+
+/// Number of acknowledged calls between two faults.
+const CALLS: usize = 300;
+
+/// Kills, pauses and isolates the leader, and then a follower. Registers stay linearizable over gRPC, and mirrors stay
+/// equal to the lists.
+async fn s19_etcd_clients_meet_faults(store: &'static str) {
+    let mut plan = Plan::new(store).with_fast_elections();
+    plan.links = true;
+    let mut run = Run::start(plan).await;
+    run.add_etcd_clients().await;
+    for round in 0..6 {
+        run.wait_for_calls(CALLS).await;
+        let victim = (run.leader().await + round / 3) % 3;
+        match round % 3 {
+            0 => run.kill(victim).await,
+            1 => run.pause(victim).await,
+            _ => run.isolate(victim).await,
+        }
+        run.wait_for_calls(CALLS).await;
+        // Leases expire meanwhile.
+        run.wait(Duration::from_secs(1)).await;
+        match round % 3 {
+            0 => run.restart(victim).await,
+            1 => run.resume(victim).await,
+            _ => run.heal_network(),
+        }
+        run.recover().await;
+    }
+    run.finish(12 * CALLS).await;
+}
+
+scenario!(s19_etcd_clients_meet_faults);
