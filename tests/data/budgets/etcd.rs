@@ -60,7 +60,7 @@ async fn fill(client: &Grpc) -> i64 {
     }
     for first in (0..MANY).step_by(5000) {
         let put = |number| {
-            Put::new(format!("many/{number}"), "v").with_lease(LEASE * i64::from(first < 15_000))
+            Put::new(format!("many/k{number}"), "v").with_lease(LEASE * i64::from(first < 15_000))
         };
         client
             .call(Txn::of((first..first + 5000).map(put)))
@@ -88,7 +88,7 @@ fn rows(past: i64) -> Vec<Row> {
     let count = Range { count_only: true, ..many.clone() };
     let writing = |operations: Vec<Range>| Txn { otherwise: vec![Put::new("k", "v").into()], ..Txn::of(operations) };
     let compare = Compare { result: 3, ..Compare::prefix("many/").has_revision(1) };
-    let winner = || Winner { name: "many".into(), key: "many/0".into(), revision: past + 1, lease: LEASE };
+    let winner = || Winner { name: "many".into(), key: "many/k0".into(), revision: past + 1, lease: LEASE };
     let value = large("").value;
     let mut rows = vec![
         (Range::key("large/0").encoded(), FLOOD, OK),
@@ -126,7 +126,7 @@ fn rows(past: i64) -> Vec<Row> {
     rows.extend([
         (Delete { previous: true, ..Delete::prefix("") }.encoded(), SOME, INVALID),
         (Revoke { id: LEASE }.encoded(), SOME, OK),
-        (Delete { end: "many/9".into(), ..Delete::key("many/") }.encoded(), SOME, OK),
+        (Delete { end: "many/k9".into(), ..Delete::key("many/") }.encoded(), SOME, OK),
         (Delete::prefix("").encoded(), SOME, OK),
     ]);
     rows
@@ -157,14 +157,14 @@ async fn no_etcd_call_harms_a_cluster(store: &str) {
         );
     }
     client
-        .call(Range::key("many/0"))
+        .call(Range::key("many/k0"))
         .await
         .expect("a small reply");
     limited.assert_unharmed("watches that read nothing").await;
     drop(stalled);
 
     let address = limited.cluster.address(follower).to_owned();
-    let empty = format!(r#"{{"success": [{}{{}}]}}"#, "{},".repeat(1_000_000));
+    let empty = format!(r#"{{"success": [{}{{}}]}}"#, r#"{"":0},"#.repeat(440_000));
     for (path, body, status) in [
         ("range", r#"{"key": "AA==", "range_end": "AA=="}"#, 200),
         ("txn", &empty, 400),

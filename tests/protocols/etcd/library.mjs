@@ -39,6 +39,7 @@ await first.wait();
 const second = two.election("scheduler").campaign("two");
 const observer = await two.election("scheduler").observe();
 assert.equal(observer.leader(), "one");
+event = once(observer, "change");
 await Promise.all([second.wait(), first.resign()]);
-assert.equal(await one.election("scheduler").getLeader(), "two");
+assert.deepEqual(await event, ["two"]);
 process.exit(0);

@@ -25,7 +25,8 @@ async fn a_lock_goes_in_order_to_those_that_still_wait() {
         name: "l".into(),
         lease,
     };
-    let held = client.call(lock(grant(&client).await)).await.unwrap();
+    let holder = lock(grant(&client).await);
+    let held = client.call(holder.clone()).await.unwrap();
     let mut waiting = Vec::new();
     for index in 0..3 {
         let (other, lease) = (cluster.grpc(index), grant(&client).await);
@@ -40,6 +41,7 @@ async fn a_lock_goes_in_order_to_those_that_still_wait() {
     client.call(Revoke { id: revoked }).await.unwrap();
     assert_fails(losing.await.unwrap(), 2, "session is expired");
     await_contenders(&client, 2).await;
+    assert_eq!(client.call(holder).await.unwrap(), held);
     assert!(!staying.is_finished());
     client.call(Unlock { key: held.key }).await.unwrap();
     assert_eq!(staying.await.unwrap().unwrap().key, format!("l/{lease:x}"));

@@ -101,6 +101,10 @@ async fn a_move_from_etcd_never_lowers_the_revision() {
             .await
             .unwrap();
     }
+    // Only etcd clients can store a value of this size.
+    old.call(Put::new("k-large", vec![7; 1_400_000]))
+        .await
+        .unwrap();
     let last = old
         .call(Put::new("leased", "v").with_lease(lease))
         .await
@@ -162,7 +166,7 @@ async fn a_move_from_etcd_never_lowers_the_revision() {
                 .map(|it| (it.key.clone(), it.value.clone())),
         )
     };
-    assert_eq!(contents(&before), contents(&after));
+    assert!(contents(&before) == contents(&after));
     assert!(after.pairs.iter().all(|it| it.revision > last));
     // A client of the old cluster learns that it must list the keys again.
     let mut stream = new

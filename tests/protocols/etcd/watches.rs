@@ -175,3 +175,53 @@ async fn a_stream_that_needs_a_leader_ends_without_one() {
 }
 
 simulated!(a_stream_that_needs_a_leader_ends_without_one);
+
+async fn a_watch_passes_a_delete_that_is_too_large_for_the_hub() {
+    let (_cluster, client) = start(&[]).await;
+    let value = Bytes::from(vec![b'v'; 4000]);
+    for part in 0..17 {
+        let put = |number| Put::new(format!("k{part}/{number}"), value.clone());
+        client.call(Txn::of((0..300).map(put))).await.unwrap();
+    }
+    let start = client
+        .call(Put::new("k", "v"))
+        .await
+        .unwrap()
+        .header
+        .revision;
+    client.call(Delete::prefix("k")).await.unwrap();
+    let mut stream = client
+        .watch(Watch {
+            start,
+            ..Watch::prefix("k")
+        })
+        .await
+        .unwrap();
+    for count in [1, 1 + 17 * 300] {
+        assert_eq!(stream.next().await.unwrap().events.len(), count);
+    }
+}
+
+simulated!(a_watch_passes_a_delete_that_is_too_large_for_the_hub);
+
+async fn a_stream_that_is_not_read_leaves_room_for_other_replies() {
+    let (_cluster, client) = start(&[]).await;
+    let value = Bytes::from(vec![b'v'; 500_000]);
+    let put = async || client.call(Put::new("k", value.clone())).await.unwrap();
+    let start = put().await.header.revision;
+    // The first events are then only in the history.
+    for _ in 0..40 {
+        put().await;
+    }
+    let mut stalled = client
+        .watch(Watch {
+            start,
+            ..Watch::key("k")
+        })
+        .await
+        .unwrap();
+    stalled.next().await.unwrap();
+    assert!(client.call(Range::key("k")).await.unwrap().pairs[0].value == value);
+}
+
+simulated!(a_stream_that_is_not_read_leaves_room_for_other_replies);

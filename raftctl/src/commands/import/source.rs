@@ -211,7 +211,8 @@ pub(super) struct Reader {
     pub(super) bar: ProgressBar,
     pub(super) unit: Unit,
     name: String,
-    etcd: Option<Revision>,
+    /// See [`Sink::set_etcd`].
+    pub(super) etcd: Option<Revision>,
     again: Option<Again>,
     events: Receiver<Event>,
     thread: JoinHandle<Result<(), Failure>>,

@@ -8,10 +8,10 @@ use bytes::Bytes;
 use common::{
     Client, Error, ErrorCode, Rejection,
     client::Loader,
-    protocol::TypedPut,
+    protocol::{Command, Outcome, TypedPut, etcd},
     types::{
-        AddItems, Condition, Delete, Get, GetMany, LoadElements, LoadFilter, Put, PutReply,
-        ReadElements, Revision, Run, Step,
+        AddItems, Condition, Delete, Get, GetMany, LoadElements, LoadFilter, Operator, Put,
+        PutReply, ReadElements, Revision, Run, Step,
     },
 };
 use tokio::time::timeout;
@@ -45,6 +45,7 @@ pub(super) struct Import<'a> {
     pub(super) created_namespace: bool,
     /// False once the cluster has refused the type of a value.
     stores_types: bool,
+    is_for_etcd: bool,
     /// A Bloom filter whose blocks are skipped, too.
     skipped_filter: Option<Bytes>,
     /// The collection whose further parts follow.
@@ -86,6 +87,7 @@ impl<'a> Import<'a> {
             in_doubt: None,
             created_namespace: false,
             stores_types: true,
+            is_for_etcd: false,
             skipped_filter: None,
             unfinished: None,
             remains: None,
@@ -102,6 +104,7 @@ impl<'a> Import<'a> {
         args: &Args,
         output: &Output,
     ) -> Result<(), Failure> {
+        self.is_for_etcd = reader.etcd.is_some();
         let mut next = reader.next(output).await?;
         if next.is_some() && reader.can_restart() {
             let started = Check::start(self.client, args, self.unit);
@@ -230,8 +233,50 @@ impl<'a> Import<'a> {
         // The largest value fits into a put, but not into a transaction.
         match self.client.put_typed(typed(item)).await {
             Err(Error::Rejected(Rejection::ConditionFailed { .. })) => Ok(None),
+            Err(Error::TooLarge { .. }) if self.is_for_etcd => self.put_for_etcd(item).await,
             reply => Ok(Some(vec![reply?])),
         }
+    }
+
+    /// Stores a value like an etcd client, whose values may be larger.
+    async fn put_for_etcd(&self, item: &Item) -> Result<Option<Vec<PutReply>>, Error> {
+        let is_absent = etcd::Test {
+            field: etcd::Field::Version,
+            operator: Operator::Equal,
+            number: 0,
+            bytes: Bytes::new(),
+        };
+        let compare = (self.on_conflict != OnConflict::Overwrite)
+            .then(|| (etcd::Keys::one(item.key.clone()), is_absent));
+        let branch = etcd::Branch {
+            compare: Vec::from_iter(compare),
+            then: 1,
+            otherwise: 0,
+        };
+        let put = etcd::Put {
+            key: item.key.clone(),
+            value: Some(item.value.clone()),
+            lease: Some(0),
+            previous: false,
+        };
+        let write = etcd::Write {
+            namespace: self.namespace.to_owned(),
+            action: etcd::Action::Txn(etcd::Txn(vec![
+                etcd::Operation::Branch(branch),
+                etcd::Operation::Put(put),
+            ])),
+        };
+        let Outcome::Etcd(reply) = self.client.submit(&Command::Etcd(write)).await? else {
+            let message = "the reply belongs to another request".to_owned();
+            return Err(Error::Internal { message });
+        };
+        let stored = PutReply {
+            revision: reply.revision,
+            version: 0,
+            namespace_created: false,
+            previous: None,
+        };
+        Ok((reply.answers.len() > 1).then(|| vec![stored]))
     }
 
     /// Writes a part of a Bloom filter. A filter from the same export gets the bits that it lacks, so an

@@ -26,7 +26,7 @@ use crate::{
     server::MAX_TIMEOUT,
     service::{
         self, Identity, Service,
-        budget::{Account, Purpose, Reserved},
+        budget::{Account, Purpose, Reserved, size},
         etcd::Watches,
     },
 };
@@ -119,8 +119,8 @@ impl Call {
 
     /// Returns until when a request that starts now may wait for memory, or read.
     pub(super) fn deadline(&self) -> Instant {
-        self.deadline
-            .unwrap_or_else(|| Instant::now() + MAX_TIMEOUT)
+        let latest = Instant::now() + MAX_TIMEOUT;
+        self.deadline.map_or(latest, |own| own.min(latest))
     }
 
     /// Returns how long a request that starts now may wait for the cluster.
@@ -214,7 +214,7 @@ impl Call {
             _ => return Err(mismatch()),
         };
         // The write cannot run again, so this waits without a deadline.
-        let bytes = reply.size() as usize * self.encoding.growth();
+        let bytes = size::of_etcd(&reply) * self.encoding.growth();
         let memory = account.reserve(Purpose::Replies, bytes).await;
         drop(results);
         Ok((reply, memory))
@@ -226,6 +226,7 @@ impl Call {
         txn: Txn,
         consistency: Consistency,
     ) -> Result<(Reply, Reserved), Status> {
+        let _memory = Service::admit_etcd(self.account(), &txn)?;
         if !txn.only_reads() {
             return self.write(Action::Txn(txn)).await;
         }

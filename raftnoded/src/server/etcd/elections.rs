@@ -10,7 +10,8 @@ use bytes::Bytes;
 use common::{
     Error,
     protocol::etcd::{
-        Answer, Branch, Delete, Field, Keys, LeaseId, Operation, Pair, Put, Range, Test, Txn,
+        Answer, Branch, Content, Delete, Field, Keys, LeaseId, Operation, Pair, Put, Range, Test,
+        Txn,
     },
     types::{Consistency, Operator, Revision},
 };
@@ -132,7 +133,7 @@ async fn await_turn(call: &Call, own: &LeaderKey) -> Result<Revision, Status> {
         let up_to_own = test(Field::CreateRevision, Operator::LessOrEqual, own.rev);
         let last_two = Range {
             limit: 2,
-            content: common::protocol::etcd::Content::Keys,
+            content: Content::Keys,
             ..first_of(&own.name, Some(up_to_own))
         };
         let (revision, found, _) = run(call, Operation::Range(last_two).into()).await?;
@@ -166,12 +167,24 @@ async fn contend(
         lease = leases::granted(&call, 0, DEFAULT_TTL).await?.ID;
     }
     let key = Bytes::from([&name[..], format!("/{lease:x}").as_bytes()].concat());
+    let oldest = Range {
+        content: Content::Keys,
+        ..first_of(&name, None)
+    };
     // The same contender keeps its place. Its key gets a new revision, so an earlier attempt cannot withdraw it.
-    let (written, previous, _) = run(&call, put(key.clone(), value, lease).into()).await?;
+    let enter = Txn(vec![
+        put(key.clone(), value, lease),
+        Operation::Range(oldest),
+    ]);
+    let (reply, _) = call.run(enter, Consistency::Linearizable).await?;
+    let (written, [previous, oldest]) = (reply.revision, &reply.answers[..]) else {
+        return Err(mismatch());
+    };
     let created = previous
         .pairs()
         .first()
         .map_or(written, |it| it.create_revision);
+    let has_won = oldest.pairs().first().is_some_and(|it| it.key == key);
     let own = LeaderKey {
         // The name must not keep the buffer of the request.
         name: key.slice(..name.len()),
@@ -179,7 +192,11 @@ async fn contend(
         rev: created.cast_signed(),
         lease,
     };
-    drop((name, previous, upload));
+    drop((name, reply, upload));
+    // A holder that asks again must not lose the lock if this call fails later.
+    if has_won {
+        return Ok((own, written));
+    }
     let failure = match has_left.run_until_cancelled(await_turn(&call, &own)).await {
         Some(Ok(revision)) => return Ok((own, revision)),
         Some(Err(failure)) => failure,

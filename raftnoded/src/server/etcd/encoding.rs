@@ -23,6 +23,7 @@ use super::{
     status::{self, Code, Status},
 };
 use crate::{
+    limits::MAX_ETCD_PARTS,
     server::http::attach,
     service::budget::{Reserved, Transfer},
 };
@@ -35,6 +36,9 @@ const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 
 /// The characters that are escaped in [`GRPC_MESSAGE`], beside those outside ASCII.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+
+/// See [`json_parts`]. An operation has two objects, and up to 13 fields.
+const MAX_JSON_PARTS: usize = 32 * MAX_ETCD_PARTS;
 
 /// A request or a response.
 pub(super) trait Message: prost::Message + Json + Send + 'static {}
@@ -103,6 +107,7 @@ impl Encoding {
             )),
             Self::Grpc => M::decode(bytes.slice(PREFIX..)).map_err(Status::malformed),
             Self::Json if bytes.trim_ascii().is_empty() => Ok(M::default()),
+            Self::Json if json_parts(&bytes) > MAX_JSON_PARTS => Err(status::TOO_MANY_OPERATIONS),
             Self::Json => {
                 let value = serde_json::from_slice(&bytes).map_err(Status::malformed)?;
                 let message = M::read(value, &[]).map_err(Status::malformed)?;
@@ -200,6 +205,13 @@ impl Encoding {
         response.headers_mut().insert(CONTENT_TYPE, content_type);
         response
     }
+}
+
+/// Returns a measure for the memory of parsed JSON. An object of seven bytes takes hundreds. Base64 counts nothing.
+fn json_parts(text: &[u8]) -> usize {
+    let weight =
+        |byte: &u8| 8 * usize::from(*byte == b'{') + usize::from(matches!(byte, b'[' | b','));
+    text.iter().map(weight).sum()
 }
 
 /// Returns the bytes of a message, which free its memory when the connection drops them.

@@ -126,7 +126,7 @@ impl Account {
             account: self.clone(),
             purpose,
             shared,
-            _own: own,
+            own,
         }))
     }
 
@@ -352,7 +352,7 @@ struct Held {
     purpose: Purpose,
     shared: OwnedSemaphorePermit,
     /// From the share of the connection.
-    _own: Option<OwnedSemaphorePermit>,
+    own: Option<OwnedSemaphorePermit>,
 }
 
 impl Drop for Held {
@@ -378,6 +378,9 @@ impl Reserved {
                 let kept = held.account.0.budget.pool(held.purpose).weigh(bytes);
                 let freed = held.shared.num_permits().saturating_sub(kept);
                 drop(held.shared.split(freed));
+                if let Some(own) = &mut held.own {
+                    drop(own.split(own.num_permits().saturating_sub(bytes)));
+                }
             }
             Some(_) | None => self.0 = None,
         }

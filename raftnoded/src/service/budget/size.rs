@@ -2,7 +2,7 @@
 
 use common::{
     Error,
-    protocol::{HistoryReply, QueryReply},
+    protocol::{HistoryReply, QueryReply, etcd},
     types::WatchReply,
 };
 use postcard::ser_flavors::Size;
@@ -83,6 +83,10 @@ pub(crate) fn of_history(reply: &HistoryReply) -> usize {
         HistoryReply::Job(_) | HistoryReply::JobOutcome(_) => 0,
     };
     encoded(reply) + parts * PART_BYTES
+}
+
+pub(crate) fn of_etcd(reply: &etcd::Reply) -> usize {
+    reply.size() as usize + reply.answers.len() * PART_BYTES
 }
 
 pub(crate) fn of_events(reply: &WatchReply) -> usize {

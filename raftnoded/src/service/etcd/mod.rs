@@ -24,11 +24,15 @@ use std::{
 
 use common::{
     Error, Rejection,
-    protocol::etcd::DEFAULT_NAMESPACE,
+    protocol::etcd::{DEFAULT_NAMESPACE, Txn},
     types::{Member, NodeId, Revision, Role},
 };
 
-use super::{Call, Identity, Replica, Service, access::Need};
+use super::{
+    Call, Identity, Replica, Service,
+    access::Need,
+    budget::{ALLOWANCE, Account, Reserved, size},
+};
 use crate::state_machine::etcd::{self, Counts};
 
 pub(crate) use watches::{Notice, WatchId, WatchOptions, Watches};
@@ -71,6 +75,11 @@ impl Service {
     pub(crate) async fn etcd_namespace(&self, sender: Identity) -> Result<String, Error> {
         let permit = self.permit(sender, Need::Token).await?;
         Ok(permit.etcd().unwrap_or(DEFAULT_NAMESPACE).to_owned())
+    }
+
+    /// Reserves the memory of a decoded transaction. The bytes of a large one are counted as an upload.
+    pub(crate) fn admit_etcd(account: &Account, txn: &Txn) -> Result<Reserved, Error> {
+        account.reserve_request(size::encoded(txn).min(ALLOWANCE) + txn.parts() * size::PART_BYTES)
     }
 
     /// Returns the header of a reply with this revision. Later reads on this member will include the revision.

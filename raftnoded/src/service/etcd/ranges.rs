@@ -4,7 +4,11 @@
 //! starts again on a thread if it takes longer. The same holds for its memory. A page is never shortened, because
 //! Kubernetes would take it for the last one.
 
-use std::{cell::Cell, sync::Arc, time::Instant};
+use std::{
+    cell::Cell,
+    sync::{Arc, Weak},
+    time::Instant,
+};
 
 use common::{
     Error, Rejection,
@@ -22,7 +26,7 @@ use crate::{
             Permit,
             rights::{Checked, Rights},
         },
-        budget::{Account, Purpose, Reserved},
+        budget::{Account, Purpose, Reserved, size},
         commands::{Label, Plan, QueryRules, etcd as rules},
         read::{Read, ReadView, Reading},
     },
@@ -32,7 +36,7 @@ use crate::{
 /// The size of a reply that a read may build before it has reserved memory.
 const UNRESERVED_BYTES: u64 = 4 << 20;
 
-/// A read checks its deadline after this much work.
+/// A read checks its deadline and its client after this much work.
 const CHECK_WORK: u64 = 1 << 20;
 
 /// Where a read runs.
@@ -64,6 +68,8 @@ struct ReadTxn {
     effort: Effort,
     max_bytes: u64,
     deadline: Instant,
+    /// Gone when the client has left. Only a read on a thread needs it.
+    caller: Option<Weak<()>>,
     counts: Arc<Counts>,
 }
 
@@ -103,7 +109,7 @@ impl Read for ReadTxn {
         // A read that is interrupted fails like this. A real failure happens again on the last thread.
         let has_ended = |result: &Result<_, Error>| !matches!(result, Err(Error::Internal { .. }));
         let (budget, engine) = (&reading.service.budget, &reading.replica.engine);
-        // The scans of a history count no work.
+        // A read of the past may scan a history before it counts that.
         if !self.request.1.reads_past() {
             budget.take_turn().await;
             let view = reading.view_of(engine.quick_snapshot());
@@ -116,8 +122,10 @@ impl Read for ReadTxn {
         }
         // Boxed to keep the request's future small.
         Box::pin(async {
+            let caller = Arc::new(());
             let with = |effort| Self {
                 effort,
+                caller: Some(Arc::downgrade(&caller)),
                 ..self.clone()
             };
             let result = reading
@@ -134,12 +142,19 @@ impl Read for ReadTxn {
 
     fn reply(&self, state: &dyn Reader, view: &ReadView, _: &Permit) -> Result<Self::Reply, Error> {
         let (done, began) = (Cell::new(0u64), Instant::now());
+        let has_left = || {
+            self.caller
+                .as_ref()
+                .is_some_and(|it| it.strong_count() == 0)
+        };
         let spend = |work| {
-            let before = done.replace(done.get() + work);
+            let before = done.replace(done.get().saturating_add(work));
             if before > self.effort.max_work() {
                 return Err(EngineError::Interrupted.into());
             }
-            if before / CHECK_WORK < done.get() / CHECK_WORK && Instant::now() > self.deadline {
+            if before / CHECK_WORK < done.get() / CHECK_WORK
+                && (has_left() || Instant::now() > self.deadline)
+            {
                 let timeout = began.elapsed();
                 return Err(Error::DeadlineExceeded { timeout }.into());
             }
@@ -172,10 +187,11 @@ impl Service {
             effort: Effort::Runtime,
             max_bytes: UNRESERVED_BYTES,
             deadline,
+            caller: None,
             counts: Arc::clone(&self.etcd.counts),
         };
         let read = || self.read_recent(call, consistency, &request);
-        let needed = |reply: &protocol::Reply| reply.size() as usize * growth;
+        let needed = |reply: &protocol::Reply| size::of_etcd(reply) * growth;
         match account.read(deadline.into(), read, needed).await {
             Err(Error::Rejected(Rejection::ReplyTooLarge { size, .. })) => {
                 let memory = (account, growth);
@@ -243,7 +259,7 @@ impl Service {
                 }
                 result => {
                     let reply = result?;
-                    reserved.shrink(reply.size() as usize * growth);
+                    reserved.shrink(size::of_etcd(&reply) * growth);
                     return Ok((reply, reserved));
                 }
             }

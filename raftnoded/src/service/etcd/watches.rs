@@ -2,7 +2,7 @@
 //!
 //! They work in rounds. A round notes the published revision, its *target*. It then gives each watch that has been woken
 //! one page of its events up to the target, and ends with the progress that is due. A watch without events is parked
-//! in the [hub](crate::watch), and costs a round nothing.
+//! in the [hub](crate::watch), and costs a round nothing. A page from the history takes long, so a round reads only one.
 //!
 //! # Invariants
 //!
@@ -156,6 +156,9 @@ pub(crate) struct Watches {
     round: Option<VecDeque<WatchId>>,
     /// The watches for the next round.
     due: VecDeque<WatchId>,
+    /// The watches that need the history, and the one of them that may read it in this round.
+    behind: VecDeque<WatchId>,
+    scanning: Option<WatchId>,
     notices: VecDeque<Notice>,
     requested: Option<Requested>,
     next_tick: Instant,
@@ -188,6 +191,8 @@ impl Watches {
             target: 0,
             round: None,
             due: VecDeque::new(),
+            behind: VecDeque::new(),
+            scanning: None,
             notices: VecDeque::new(),
             requested: None,
             next_tick: Instant::now() + TICK,
@@ -280,7 +285,7 @@ impl Watches {
             Some(_) | None => self.next_tick,
         };
         let is_answerable = self.requested.is_some() && until <= Instant::now();
-        if self.due.is_empty() && !is_answerable {
+        if self.is_idle() && !is_answerable {
             tokio::select! {
                 biased;
                 Some(woken) = self.woken.recv() => self.wake(woken),
@@ -298,8 +303,15 @@ impl Watches {
         while let Ok(woken) = self.woken.try_recv() {
             self.wake(woken);
         }
+        self.scanning = self.behind.pop_front();
+        self.due.extend(self.scanning);
         self.round = Some(std::mem::take(&mut self.due));
         Ok(())
+    }
+
+    /// Returns whether all watches are parked.
+    fn is_idle(&self) -> bool {
+        self.due.is_empty() && self.behind.is_empty()
     }
 
     fn wake(&mut self, woken: Woken) {
@@ -372,8 +384,8 @@ impl Watches {
     /// Returns a request for progress that this round could not answer, unless it is given up.
     fn postponed(&self, requested: Requested) -> Option<Requested> {
         // A watch that catches up gets there. One that waits for a job or for its start may take any time.
-        let revision = self.target + u64::from(self.due.is_empty());
-        (!self.due.is_empty() || requested.at.elapsed() < TICK).then_some(Requested {
+        let revision = self.target + u64::from(self.is_idle());
+        (!self.is_idle() || requested.at.elapsed() < TICK).then_some(Requested {
             revision,
             ..requested
         })
@@ -395,7 +407,16 @@ impl Watches {
             replica: &self.replica,
             name: (&self.queue, id),
         };
-        let (Found { mut events, next }, memory) = reader.page(watch, &self.account).await?;
+        let (Found { mut events, next }, memory) =
+            match reader.collect(watch, HISTORY_PAGE, false).await? {
+                // These events share the memory of the hub.
+                Some(found) => (found, None),
+                None if self.scanning == Some(id) => reader.scan(watch, &self.account).await?,
+                None => {
+                    self.behind.push_back(id);
+                    return Ok(None);
+                }
+            };
         watch.from = next.revision;
         let due = events.partition_point(|it| it.revision <= self.target);
         if let Some(later) = events.get(due) {
@@ -466,17 +487,12 @@ struct PageReader<'a> {
 }
 
 impl PageReader<'_> {
-    /// Returns the next events, and parks the watch if they are the last ones.
-    ///
-    /// Those of the hub share its memory. Others are copies, so their memory is reserved first, and is returned, too.
-    async fn page(
+    /// Returns the next events from the history. They are copies, so their memory is reserved first, and is returned, too.
+    async fn scan(
         &self,
         watch: &mut Watch,
         account: &Account,
     ) -> Result<(Found, Option<Reserved>), Error> {
-        if let Some(found) = self.collect(watch, HISTORY_PAGE, false).await? {
-            return Ok((found, None));
-        }
         for limit in [HISTORY_PAGE, MAX_ETCD_EVENTS] {
             let memory = account.reserve(Purpose::Replies, GROWTH * limit).await;
             if let Some(found) = self.collect(watch, limit, true).await? {
@@ -487,6 +503,8 @@ impl PageReader<'_> {
         Err(Error::Compacted { oldest })
     }
 
+    /// Returns the next events, and parks the watch if they are the last ones.
+    ///
     /// Returns `None` if the next revision has more than `limit` bytes, or needs the history without `may_scan`.
     async fn collect(
         &self,

@@ -179,9 +179,11 @@ impl History {
             return Ok(Progress::End);
         };
         search.skip_to(barrier.revision);
-        match barrier.is_running || search.has_events() {
-            true => Ok(Progress::Blocked),
-            false => Err(Compacted {
+        match (barrier.is_running, search.has_events()) {
+            (true, _) => Ok(Progress::Blocked),
+            // Nothing would wake a watcher that waits here.
+            (false, true) => Ok(Progress::Full),
+            (false, false) => Err(Compacted {
                 oldest: barrier.revision + 1,
             }),
         }

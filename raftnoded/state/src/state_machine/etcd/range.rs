@@ -66,9 +66,14 @@ impl<'a> State<'a> {
         }
         let past = (revision < newest).then(|| Past::within(reader, space.name, revision, newest));
         let past = past.transpose()?;
-        // A command must not scan a history without a limit.
-        if let Some(past) = past.as_ref().filter(|_| limits.counts.is_none()) {
-            past.for_each_later_change(|| (limits.spend)(VISIT_WORK))?;
+        match (&past, limits.counts) {
+            // A command must not scan a history without a limit.
+            (Some(past), None) => past.for_each_later_change(|| (limits.spend)(VISIT_WORK))?,
+            // For a client, an estimate is enough: it only chooses the thread, and lets the read check its deadline.
+            (Some(_), Some(_)) => {
+                (limits.spend)((newest - revision).min(u32::MAX.into()) * VISIT_WORK)?
+            }
+            (None, _) => {}
         }
         Ok(Self {
             reader,
