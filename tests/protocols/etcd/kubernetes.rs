@@ -68,7 +68,7 @@ impl Server {
             "--etcd-servers={} --etcd-cafile=ca.pem --etcd-certfile=client.pem --etcd-keyfile=client.key \
              --bind-address=127.0.0.1 --advertise-address=127.0.0.1 --secure-port={port} --endpoint-reconciler-type=none \
              --service-cluster-ip-range=127.1.0.0/24 --tls-cert-file=own.pem --tls-private-key-file=own.key \
-             --token-auth-file=tokens --service-account-issuer=test --service-account-key-file=own.key \
+             --token-auth-file=tokens --service-account-issuer=test --service-account-key-file=own.pem \
              --service-account-signing-key-file=own.key --etcd-compaction-interval=5s",
             urls(cluster, "https")
         );

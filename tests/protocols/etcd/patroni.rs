@@ -47,7 +47,7 @@ impl Patroni {
             "watchdog": {"mode": "off"},
             "bootstrap": {
                 "dcs": {"ttl": 20, "loop_wait": LOOP_SECONDS, "retry_timeout": 5},
-                "initdb": ["no-sync", {"locale": "C"}],
+                "initdb": ["no-sync", {"locale": "C"}, {"encoding": "UTF8"}],
             },
             "postgresql": {
                 "listen": database,

@@ -4,6 +4,7 @@ use std::{convert::Infallible, io, pin::pin, sync::Arc};
 
 use axum::http::{HeaderMap, HeaderValue, header};
 use common::{Error, transport::Socket};
+use futures::FutureExt;
 use hyper::{server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::Mutex;
@@ -71,8 +72,9 @@ pub(in crate::server) async fn serve(
         if capacity == Capacity::Exceeded {
             is_refused.cancel();
         }
-        let response = super::respond(Arc::clone(&state), request);
-        async { Ok::<_, Infallible>(response.await) }
+        // Boxed, because hyper moves it several times.
+        let response = Box::pin(super::respond(Arc::clone(&state), request));
+        response.map(Ok::<_, Infallible>)
     });
     let socket = InspectWriter::new(socket, |bytes| account.count(bytes.len()));
     let socket = InspectReader::new(socket, |bytes| account.count(bytes.len()));

@@ -38,6 +38,9 @@ const WATCH_BYTES: usize = 640;
 /// The size at which a response is complete. Many clients accept no more than 4 MiB.
 const RESPONSE_BYTES: usize = 1 << 20;
 
+/// Responses of gRPC are joined while they have fewer bytes. Each write to a stream costs more than an event.
+const JOINED_BYTES: usize = 8 << 10;
+
 const NO_PUT: i32 = 0;
 const NO_DELETE: i32 = 1;
 
@@ -81,13 +84,26 @@ pub(super) fn watch(call: Call, body: Incoming) -> Result<Response, Status> {
 
 impl Stream {
     async fn next(&mut self) -> Result<Bytes, Status> {
+        // Some clients of JSON expect one response in each chunk.
+        let (may_join, mut joined) = (self.call.encoding == Encoding::Grpc, Vec::new());
         loop {
-            if let Some(response) = self.responses.pop_front() {
-                return Ok(response);
+            let fits = |it: &&Bytes| may_join && joined.len() + it.len() <= JOINED_BYTES;
+            if let Some(response) = self.responses.front().filter(fits) {
+                joined.extend_from_slice(response);
+                self.responses.pop_front();
+                continue;
             }
-            if let Some(notice) = self.watches.next().await? {
+            if self.responses.is_empty()
+                && let Some(notice) = self.watches.next().await?
+            {
                 self.tell(notice).await?;
                 continue;
+            }
+            if !joined.is_empty() {
+                return Ok(joined.into());
+            }
+            if let Some(response) = self.responses.pop_front() {
+                return Ok(response);
             }
             let requested = async { self.requests.as_mut()?.next().await.transpose() };
             tokio::select! {
