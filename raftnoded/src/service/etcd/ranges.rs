@@ -239,7 +239,8 @@ impl Service {
             // Writes may add to it until the next attempt.
             request.max_bytes = size.saturating_add(size / 8);
             let needed = (request.max_bytes as usize).saturating_mul(growth);
-            let limit = (memory.current_pools().replies as u64 + memory.free()) / growth as u64;
+            // The allocator may keep what the read has taken, so writes and the engine need the other half.
+            let limit = (memory.current_pools().replies as u64 + memory.free() / 2) / growth as u64;
             if size > limit.min(MAX_ETCD_REPLY) {
                 return Err(Error::TooLarge {
                     what: "reply".to_owned(),
