@@ -23,7 +23,7 @@ async fn s19_etcd_clients_meet_faults(store: &'static str) {
             _ => run.isolate(victim).await,
         }
         run.wait_for_calls(CALLS).await;
-        // Leases expire meanwhile.
+        // The fault lasts long enough for some leases to expire.
         run.wait(Duration::from_secs(1)).await;
         match round % 3 {
             0 => run.restart(victim).await,

@@ -9,7 +9,7 @@ use crate::{
     service::{Caller, Visit, budget::Account},
 };
 
-/// What the requests of a connection know about their client. Clones share it.
+/// The client's identity, login state and memory account. Clones share them.
 #[derive(Clone)]
 pub(super) struct Peer {
     pub(super) caller: Caller,

@@ -29,7 +29,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a watch that reads a history checks whether a job is complete.
 const LOCKED_PAUSE: Duration = Duration::from_millis(20);
 
-/// What a watcher asks for.
+/// The request of a watcher, in any protocol.
 pub(super) trait Watched: Clone + Send + Sync + 'static {
     /// The size of the events that it reads from a history at a time.
     const HISTORY_PAGE: usize;

@@ -126,7 +126,7 @@ pub(crate) struct Workloads {
     /// The registers of etcd clients, if there are any.
     etcd: Option<Arc<Registers>>,
     mirrors: Option<Mirrors>,
-    /// What the mirrors have found, once they have stopped.
+    /// The result of the mirrors, once they have stopped.
     mirrored: Checked,
     callers: Callers,
     /// The next client number that no workload uses.

@@ -15,7 +15,7 @@ use crate::harness::{
     packages, skip,
 };
 
-/// An API server with an etcd namespace, a user and a certificate of its own.
+/// An API server with its own etcd namespace, user and certificate.
 struct Server {
     programs: PathBuf,
     folder: PathBuf,

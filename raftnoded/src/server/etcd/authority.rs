@@ -13,7 +13,7 @@ use tokio_util::codec::Decoder;
 
 use crate::limits::MAX_HEAD_BYTES;
 
-/// The length of what a client sends before its first frame.
+/// The length of the connection preface, which precedes the first frame.
 const PREFACE: usize = 24;
 
 /// The bytes before the payload of a frame: its length, its type, its flags and its stream.

@@ -1,4 +1,4 @@
-//! HTTP/2 on a socket, and what the calls of a connection share: the login, and the memory of its streams.
+//! HTTP/2 on a socket, and the state of a connection: its login, and the memory of its streams.
 
 use std::{convert::Infallible, io, pin::pin, sync::Arc};
 

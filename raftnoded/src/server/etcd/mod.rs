@@ -4,7 +4,7 @@
 //! | file | job |
 //! | --- | --- |
 //! | [`connection`] | HTTP/2, the login, and the memory of streams. |
-//! | [`authority`] | Removes a header that some clients get wrong. |
+//! | [`authority`] | Removes the header `:authority`, which is invalid from some clients. |
 //! | [`routes`] | Finds the call for a path. |
 //! | [`call`] | The deadline of a call, and its ways to the service. |
 //! | [`requests`], [`encoding`] | Read and write bodies in both forms. |

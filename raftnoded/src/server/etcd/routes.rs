@@ -2,7 +2,7 @@
 
 use super::encoding::Encoding;
 
-/// What a request asks for.
+/// The call that a path names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Route {
     Range,

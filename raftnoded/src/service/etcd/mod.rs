@@ -1,4 +1,5 @@
-//! What etcd clients need beside their [writes](super::commands): each member answers all of that from its own state.
+//! The reads and watches of etcd clients. Each member answers them from its own state. Writes are
+//! [commands](super::commands).
 //!
 //! - [`ranges`]: ranges, and transactions that only read.
 //! - [`leases`]: the state of leases.
@@ -43,7 +44,7 @@ const CONTACT_CHECK: Duration = Duration::from_millis(100);
 /// The time without a leader after which a client that requires one should try another member. An election takes less.
 const LEADERLESS: Duration = Duration::from_secs(3);
 
-/// What a member keeps for its etcd clients.
+/// The state that all etcd clients of a member share.
 #[derive(Default)]
 pub(super) struct Shared {
     /// The highest revision in a reply.

@@ -58,7 +58,7 @@ const PROGRESS_POLL: Duration = Duration::from_millis(2);
 /// Names a watch on its stream.
 pub(crate) type WatchId = i64;
 
-/// What a watch asks for.
+/// The keys and options of a watch.
 #[derive(Debug, Default)]
 pub(crate) struct WatchOptions {
     pub(crate) keys: Keys,

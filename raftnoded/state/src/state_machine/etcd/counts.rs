@@ -15,7 +15,7 @@ use crate::state_machine::layout::keys::NamespaceId;
 /// The number of counts that are kept.
 const MAX_COUNTS: usize = 256;
 
-/// What the pages of a listing have in common.
+/// Identifies a listing across its pages.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Listing<'a> {
     pub namespace: NamespaceId,

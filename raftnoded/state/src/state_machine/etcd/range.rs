@@ -23,7 +23,7 @@ use crate::{
 /// The work of visiting a key or a change, without its bytes.
 const VISIT_WORK: u64 = 1 << 10;
 
-/// What a read may take.
+/// The limits on the work and the memory of a read.
 #[derive(Clone, Copy)]
 pub struct Limits<'a> {
     /// Counts work, and ends the read with an error when it has done too much.
