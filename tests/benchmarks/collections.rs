@@ -5,18 +5,28 @@
 //! BENCH_ROUNDS     the number of turns of each subject (5, or 7 for the lengths)
 //! BENCH_REQUESTS   the requests of a turn (50000)
 //! BENCH_QUEUED     the values that pass through the queue (5000000)
+//! BENCH_CACHED     the values that pass through the cache (10000000)
 //! ```
 
-use std::process::Command;
+use std::{process::Command, thread, time::Instant};
 
+use futures::future::join_all;
 use tempfile::TempDir;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+    runtime,
+};
 
 use super::{list, quartiles, setup::Raftnode};
-use crate::harness::{
-    packages::run,
-    redis_server::Redis,
-    resp::{Client, command},
-    variable,
+use crate::{
+    harness::{
+        packages::run,
+        redis_server::Redis,
+        resp::{Client, command},
+        variable,
+    },
+    protocols::hostile::memory_bytes,
 };
 
 /// Counts the calls in a window of a minute.
@@ -35,7 +45,7 @@ struct Subject {
     name: String,
     address: String,
     _redis: Option<(Redis, TempDir)>,
-    _raftnode: Option<Raftnode>,
+    raftnode: Option<Raftnode>,
 }
 
 impl Subject {
@@ -50,7 +60,7 @@ impl Subject {
                 name,
                 address,
                 _redis: Some((redis, directory)),
-                _raftnode: None,
+                raftnode: None,
             };
         }
         let raftnode = Raftnode::start(&name).await;
@@ -61,7 +71,7 @@ impl Subject {
             name,
             address,
             _redis: None,
-            _raftnode: Some(raftnode),
+            raftnode: Some(raftnode),
         }
     }
 
@@ -86,6 +96,36 @@ impl Subject {
         let text = run(Command::new("redis-benchmark").args(line.split(' ')));
         let field = text.lines().last().and_then(|line| line.split('"').nth(3));
         field.and_then(|it| it.parse().ok()).expect("rate")
+    }
+}
+
+/// Takes and acknowledges items, one at a time. `redis-benchmark` cannot use a reply in its next command.
+async fn consume(address: &str, consumer: u64, items: u64) {
+    let mut socket = TcpStream::connect(address).await.expect("connection");
+    let mut exchange = async |words: String, end: &[u8]| {
+        let mut reply = Vec::with_capacity(256);
+        socket
+            .write_all(&command(&words).get_packed_command())
+            .await
+            .expect("command");
+        while !reply.ends_with(end) {
+            let read = socket.read_buf(&mut reply).await.expect("reply");
+            assert!(
+                read > 0 && !reply.starts_with(b"-") && !reply.starts_with(b"*-1"),
+                "{}",
+                reply.escape_ascii()
+            );
+        }
+        String::from_utf8(reply).expect("text")
+    };
+    for _ in 0..items {
+        let reply = exchange(
+            format!("XREADGROUP GROUP g {consumer} COUNT 1 STREAMS s >"),
+            b"value\r\n",
+        )
+        .await;
+        let id = reply.lines().nth(7).expect("id");
+        assert_eq!(exchange(format!("XACK s g {id}"), b"\r\n").await, ":1\r\n");
     }
 }
 
@@ -196,5 +236,92 @@ async fn an_old_queue() {
                 .map(|part| quartiles(part.iter().map(|it| it[index]))[1] / 1000.0);
             println!("| {} | {name} | {first:.1}k | {last:.1}k |", subject.name);
         }
+    }
+}
+
+#[tokio::test]
+#[ignore = "a benchmark: run `make bench-collections`"]
+async fn streams() {
+    let subjects = Subject::start_all("redis memory rocksdb").await;
+    let each = variable("BENCH_REQUESTS", 50_000) / 64;
+    for subject in &subjects {
+        assert_eq!(subject.client().run("XGROUP CREATE s g $ MKSTREAM"), "OK");
+    }
+    print_head(&subjects);
+    compare("XADD", &subjects, |it| {
+        it.rate("XADD s * field value", 64 * each, 1)
+    });
+    // It takes the items that XADD has left.
+    compare(
+        "XREADGROUP and XACK",
+        &subjects,
+        |Subject { address, .. }| {
+            let consumers = || {
+                let runtime = runtime::Builder::new_current_thread().enable_all().build();
+                let all = join_all((0..64).map(|consumer| consume(address, consumer, each)));
+                runtime.expect("runtime").block_on(all);
+            };
+            let began = Instant::now();
+            thread::scope(|scope| scope.spawn(consumers).join()).expect("consumers");
+            (64 * each) as f64 / began.elapsed().as_secs_f64()
+        },
+    );
+}
+
+/// Database 1 is a cache that stays far below its quota, and database 2 one that is full.
+#[tokio::test]
+#[ignore = "a benchmark: run `make bench-collections`"]
+async fn a_full_cache() {
+    let (requests, writes) = (
+        variable("BENCH_REQUESTS", 50_000),
+        variable("BENCH_CACHED", 10_000_000),
+    );
+    let set = |database| {
+        format!(
+            "--dbnum {database} SET key:__rand_int__ {}",
+            "v".repeat(100)
+        )
+    };
+    println!(
+        "\n| server | a full cache, times an empty one | MiB of data, and of the process, after each fifth |"
+    );
+    println!("|{}", " --- |".repeat(3));
+    for name in list("BENCH_SUBJECTS", "memory rocksdb")
+        .into_iter()
+        .filter(|it| it != "redis")
+    {
+        let subject = Subject::start(name).await;
+        let cluster = &subject.raftnode.as_ref().expect("cluster").cluster;
+        for name in ["1", "2"] {
+            cluster
+                .raftctl(0)
+                .run(&[
+                    "-q",
+                    "ns",
+                    "create",
+                    name,
+                    "--max-bytes",
+                    "64MiB",
+                    "--evict",
+                ])
+                .prints("");
+        }
+        let mut sizes = Vec::new();
+        for _ in 0..5 {
+            subject.rate(&set(2), writes / 5, 16);
+            let data = cluster.details(0).await.expect("details").memory_bytes;
+            sizes.push(format!("{} {}", data >> 20, memory_bytes(cluster) >> 20));
+        }
+        let ratios = (0..variable("BENCH_ROUNDS", 5)).map(|_| {
+            let [full, empty] = [2, 1].map(|database| subject.rate(&set(database), requests, 1));
+            assert_eq!(subject.client().run("SELECT 1; FLUSHDB"), "OK; OK");
+            full / empty
+        });
+        let [low, ratio, high] = quartiles(ratios);
+        println!(
+            "| {} | {ratio:.2} ({low:.2} to {high:.2}) | {} |",
+            subject.name,
+            sizes.join(", ")
+        );
     }
 }

@@ -197,3 +197,52 @@ async fn http_lists_elements_a_page_at_a_time() {
     let (status, changed) = send(Method::PATCH, "/v1/ns/default?large_hashes=false").await;
     assert_eq!((status, changed.get("large_hashes")), (200, None));
 }
+
+#[tokio::test]
+async fn groups_are_shown_and_survive_exports_imports_and_backups() {
+    let cluster = Cluster::single(&[]).await;
+    let (raftctl, mut redis) = (cluster.raftctl(0), Client::connect(cluster.address(0)));
+    redis.run(
+        "XADD log 1-1 a 1; XADD log 2-1 a 2; XADD log 3-1 a 3; XADD log 4-1 a 4; XGROUP CREATE log mail 0; \
+         XGROUP CREATE log audit $; XREADGROUP GROUP mail w1 COUNT 2 STREAMS log >; XACK log mail 1-1; \
+         XGROUP CREATECONSUMER log mail w2; XDEL log 3-1",
+    );
+    let file = cluster.directory().join("backup.snap");
+    let file = file.to_str().expect("path in UTF-8");
+    assert_eq!(raftctl.run(&["snapshot", "save", file]).code, 0);
+    let extracted = finish(
+        daemon().args(["extract", file, "--namespace", "default"]),
+        None,
+    );
+    for (namespace, export) in [
+        ("exported", raftctl.run(&["export", "default"])),
+        ("extracted", extracted),
+    ] {
+        assert_eq!(
+            raftctl
+                .run_with_input(&export.stdout, &["import", namespace])
+                .code,
+            0
+        );
+    }
+    let url = format!("redis://{}", cluster.address(0));
+    assert_eq!(raftctl.run(&["import", "copied", &url]).code, 0);
+
+    for namespace in ["default", "exported", "extracted", "copied"] {
+        let groups = |more: &[&str]| {
+            raftctl.run(&[&["-o", "plain", "groups", namespace, "log"], more].concat())
+        };
+        groups(&[]).prints("audit\t0\t0\t0\t4-1\nmail\t2\t1\t1\t2-1\n");
+        assert!(groups(&["mail"]).text().starts_with("w1\t1\t"));
+        assert!(
+            groups(&["mail", "--pending"])
+                .text()
+                .starts_with("2-1\tw1\t")
+        );
+        assert!(groups(&["missing"]).stderr.contains("has no group"));
+        let next = redis.run(&format!(
+            "SELECT {namespace}; XREADGROUP GROUP mail w2 STREAMS log >"
+        ));
+        assert_eq!(next, "OK; [[log [[4-1 [a 4]]]]]");
+    }
+}

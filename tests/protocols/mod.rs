@@ -4,6 +4,6 @@ mod classic;
 mod clients;
 mod etcd;
 mod examples;
-mod hostile;
+pub(crate) mod hostile;
 mod http;
 mod redis;

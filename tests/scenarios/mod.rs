@@ -16,6 +16,7 @@
 //! queues       17 numbers move between lists, while members are killed and paused
 //! large_changes   18 kills, restarts and snapshots during a large delete and a large undo
 //! etcd         19 registers and mirrors over gRPC, while members are killed, paused and isolated
+//! groups       20 a consumer group delivers each item, while members and consumers die
 //! ```
 //!
 //! `bad_days` crosses all operations with conditions such as full memory, in a simulation.
@@ -35,6 +36,7 @@ mod damage;
 mod disks;
 mod etcd;
 pub(crate) mod failpoints;
+mod groups;
 mod history;
 mod laggard;
 mod large_changes;

@@ -24,7 +24,7 @@ use crate::harness::{
 const MOVES: usize = 10;
 
 /// After this time, a client gives up on a command.
-const TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The numbers of two clients differ by at least this.
 const RANGE: u64 = 1 << 32;
@@ -80,7 +80,7 @@ struct Account {
     unknown_moves: usize,
 }
 
-fn connect(address: &str, timeout: Duration) -> RedisResult<Connection> {
+pub(super) fn connect(address: &str, timeout: Duration) -> RedisResult<Connection> {
     let client = redis::Client::open(format!("redis://{address}"))?;
     let connection = client.get_connection_with_timeout(timeout)?;
     connection.set_read_timeout(Some(timeout))?;
@@ -95,7 +95,7 @@ struct Worker {
 }
 
 /// Stops the workers when it is dropped, also after a failure.
-struct Running(Arc<AtomicBool>);
+pub(super) struct Running(pub(super) Arc<AtomicBool>);
 
 impl Drop for Running {
     fn drop(&mut self) {
@@ -161,7 +161,10 @@ async fn more_moves(cluster: &Cluster, workers: &[Worker]) {
     }
 }
 
-fn distinct<'a>(what: &str, numbers: impl IntoIterator<Item = &'a u64>) -> BTreeSet<u64> {
+pub(super) fn distinct<'a>(
+    what: &str,
+    numbers: impl IntoIterator<Item = &'a u64>,
+) -> BTreeSet<u64> {
     let mut found = BTreeSet::new();
     for number in numbers {
         assert!(found.insert(*number), "{number} is {what} twice");
@@ -193,6 +196,27 @@ fn check(accounts: &[(Form, Account)], [waiting, moved, copies]: [Vec<u64>; 3]) 
     );
 }
 
+/// Kills and pauses members, and waits for the progress of the clients in between.
+pub(super) async fn cause_faults(cluster: &mut Cluster, progress: impl AsyncFn(&Cluster)) {
+    // The leader, three times, and a follower in between.
+    for distance in [0, 1, 0, 0] {
+        progress(cluster).await;
+        let victim = (cluster.leader().await + distance) % 3;
+        cluster.member(victim).kill();
+        progress(cluster).await;
+        cluster.member(victim).start();
+    }
+    progress(cluster).await;
+    let leader = cluster.leader().await;
+    cluster.member(leader).pause();
+    progress(cluster).await;
+    cluster.member(leader).resume();
+    progress(cluster).await;
+    cluster.kill_all();
+    cluster.start_all();
+    progress(cluster).await;
+}
+
 async fn s17_numbers_move_between_lists(store: &'static str) {
     let mut cluster = Cluster::start(&Plan::new(store).with_fast_elections().arguments()).await;
     let running = Running(Arc::new(AtomicBool::new(true)));
@@ -200,23 +224,10 @@ async fn s17_numbers_move_between_lists(store: &'static str) {
     for form in [Form::Plain, Form::Transaction, Form::Script] {
         workers.extend((0..3).map(|member| Worker::start(&cluster, member, form, &running)));
     }
-    // The leader, three times, and a follower in between.
-    for distance in [0, 1, 0, 0] {
-        more_moves(&cluster, &workers).await;
-        let victim = (cluster.leader().await + distance) % 3;
-        cluster.member(victim).kill();
-        more_moves(&cluster, &workers).await;
-        cluster.member(victim).start();
-    }
-    more_moves(&cluster, &workers).await;
-    let leader = cluster.leader().await;
-    cluster.member(leader).pause();
-    more_moves(&cluster, &workers).await;
-    cluster.member(leader).resume();
-    more_moves(&cluster, &workers).await;
-    cluster.kill_all();
-    cluster.start_all();
-    more_moves(&cluster, &workers).await;
+    cause_faults(&mut cluster, async |cluster| {
+        more_moves(cluster, &workers).await
+    })
+    .await;
 
     drop(running);
     let finish = |worker: Worker| (worker.form, worker.thread.join().expect("client"));

@@ -7,7 +7,10 @@ use bytes::Bytes;
 use super::Client;
 use crate::{
     error::Error,
-    protocol::{HasLargeHashes, Mutation, OnCollection, Run, SetLargeHashes, Step, StepResult},
+    protocol::{
+        HasLargeHashes, Mutation, OnCollection, ReadGroups, Rows, Run, SetLargeHashes, Step,
+        StepResult,
+    },
     types::{
         Comparison, Condition, Consistency, Delete, Element, ElementPage, Get, GetReply, Lifetime,
         LoadElements, MAX_KEY_BYTES, Moment, ReadElements, Rejection, Rename, Revision, Target,
@@ -31,6 +34,38 @@ impl Client {
         consistency: Consistency,
     ) -> Result<ElementPage, Error> {
         Ok(*self.ask_at(read, moment, consistency).await?)
+    }
+
+    /// Reads a page of the consumer groups of a stream. Only `raftnoded` and `raftctl` may use it.
+    #[doc(hidden)]
+    pub async fn groups(
+        &self,
+        (read, rows): (ReadElements, Rows),
+        moment: Option<Moment>,
+        consistency: Consistency,
+    ) -> Result<ElementPage, Error> {
+        match self
+            .ask_at(
+                ReadGroups {
+                    read: read.clone(),
+                    rows,
+                },
+                moment,
+                consistency,
+            )
+            .await
+        {
+            // Such a cluster has no groups.
+            Err(Error::UpgradeRequired { .. }) => {
+                let read = ReadElements { limit: 1, ..read };
+                let entry = self.elements(read, moment, consistency).await?.entry;
+                Ok(ElementPage {
+                    entry,
+                    ..ElementPage::default()
+                })
+            }
+            page => Ok(*page?),
+        }
     }
 
     /// Reads a key. Returns the [description](crate::types::Entry::collection) of a collection that has no value.

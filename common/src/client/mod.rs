@@ -15,6 +15,7 @@
 //! reply is not retried.
 
 mod backup;
+mod cache;
 mod call;
 mod collection;
 mod coordination;

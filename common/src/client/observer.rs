@@ -181,6 +181,19 @@ impl Observer {
         .await
     }
 
+    /// Returns only the status. Only `raftnoded` may use it.
+    #[doc(hidden)]
+    pub async fn status(&mut self, timeout: Duration) -> Result<MemberStatus, Error> {
+        self.ask(timeout, |control, deadline| async move {
+            control
+                .client
+                .status(context_until(deadline))
+                .await
+                .map_err(broken)?
+        })
+        .await
+    }
+
     /// Returns the subscriptions on the member. Only `raftnoded` may use it.
     #[doc(hidden)]
     pub async fn topics(

@@ -97,6 +97,8 @@ impl<'a> From<&'a types::Element> for Element<'a> {
                     ..Self::default()
                 }
             }
+            // It has a line of its own in an export, and is in no other page.
+            types::Element::OfGroup(_) => Self::default(),
         }
     }
 }
@@ -155,7 +157,11 @@ impl<'a> Element<'a> {
     }
 }
 
-fn decode(name: &str, text: Option<&str>, base64: Option<&str>) -> Result<Bytes, String> {
+pub(super) fn decode(
+    name: &str,
+    text: Option<&str>,
+    base64: Option<&str>,
+) -> Result<Bytes, String> {
     match (text, base64) {
         (Some(text), None) => Ok(Bytes::copy_from_slice(text.as_bytes())),
         (None, Some(base64)) => match BASE64_STANDARD.decode(base64) {

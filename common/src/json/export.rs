@@ -16,13 +16,20 @@
 //!
 //! The first line describes the export, and the last one shows that it is complete. The line of a Bloom
 //! filter has its shape, and its blocks follow. The line of a collection has its length, and its elements follow.
+//! The consumer groups of a stream follow its items:
+//!
+//! ```text
+//! {"consumer_group":{"group":"mailers","last_id":"7-0","lag":2}}
+//! {"consumer_group":{"group":"mailers","consumer":"w1","idle_ms":40,"inactive_ms":900}}
+//! {"consumer_group":{"group":"mailers","consumer":"w1","id":"7-0","idle_ms":900,"deliveries":1}}
+//! ```
 
 use std::borrow::Cow;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::{Element, Id, millis, text_or_base64};
+use super::{Element, Id, group::GroupLine, millis, text_or_base64};
 use crate::types::{self, BloomBlock, Collection, Entry, Revision, StreamId, ValueType};
 
 /// The version of the format. It changes if an older program would misread a newer file.
@@ -92,6 +99,10 @@ pub struct Line<'a> {
     /// An element of the last collection.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub element: Option<Element<'a>>,
+    /// A part of a consumer group of the last stream.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub consumer_group: Option<Box<GroupLine<'a>>>,
 
     /// Whether this is the last line.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -165,8 +176,10 @@ impl<'a> Line<'a> {
 
     /// Creates the line of an element. It belongs to the last collection before it.
     pub fn element(element: &'a types::Element) -> Self {
+        let row = element.of_group();
         Self {
-            element: Some(element.into()),
+            element: row.is_none().then(|| element.into()),
+            consumer_group: row.map(|row| Box::new(row.into())),
             ..Self::default()
         }
     }

@@ -12,6 +12,7 @@ mod collection;
 mod diff;
 mod entry;
 pub mod export;
+mod group;
 mod history;
 mod lease;
 mod member;

@@ -7,6 +7,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::{Claimed, Feature, GroupChange, GroupLookup};
 use crate::types::{CollectionKind, Element, Lifetime, Score, StreamId};
 
 /// An operation on a collection of one type.
@@ -30,7 +31,10 @@ pub enum Lookup {
     /// `Number` of the elements.
     Count(Span),
     /// `Numbered` with the rank and the member, or `Missing`.
-    Rank { name: Bytes, from: End },
+    Rank {
+        name: Bytes,
+        from: End,
+    },
     /// `Numbers`: the ranks of a value among the first `within` values from an end of a list.
     Search {
         value: Bytes,
@@ -40,15 +44,22 @@ pub enum Lookup {
         within: u64,
     },
     /// `Numbered` with the next cursor. The first and the last cursor are 0.
-    Scan { cursor: u64, count: u64 },
+    Scan {
+        cursor: u64,
+        count: u64,
+    },
     /// Random `Elements`.
     Sample(Sample),
     /// `Elements`. The key is the first source.
     Combine(Combination),
     /// `Number` of the members that the key and all `others` have, at most `limit`.
-    CountCommon { others: Vec<Bytes>, limit: u64 },
+    CountCommon {
+        others: Vec<Bytes>,
+        limit: u64,
+    },
     /// `Stream`, or `Missing`.
     Describe,
+    Groups(GroupLookup),
 }
 
 /// A write, with its [`Answer`]. It happens completely or not at all.
@@ -121,9 +132,18 @@ pub enum Mutation {
         last_id: Option<StreamId>,
         lifetime: Lifetime,
     },
+    /// Changes the consumer group with this name.
+    Group(Bytes, GroupChange),
 }
 
 impl Lookup {
+    pub(super) fn feature(&self) -> Feature {
+        match matches!(self, Self::Groups(_)) {
+            true => Feature::ConsumerGroups,
+            false => Feature::Collections,
+        }
+    }
+
     /// Returns the other keys that it reads.
     pub fn sources(&self) -> &[Bytes] {
         match self {
@@ -136,12 +156,23 @@ impl Lookup {
             | Self::Search { .. }
             | Self::Scan { .. }
             | Self::Sample(_)
-            | Self::Describe => &[],
+            | Self::Describe
+            | Self::Groups(_) => &[],
         }
     }
 }
 
 impl Mutation {
+    pub(super) fn feature(&self) -> Feature {
+        let is_row = |it: &Element| it.of_group().is_some();
+        let loads_groups =
+            matches!(self, Self::Load { elements, .. } if elements.iter().any(is_row));
+        match loads_groups || matches!(self, Self::Group(..)) {
+            true => Feature::ConsumerGroups,
+            false => Feature::Collections,
+        }
+    }
+
     /// Returns whether a collection of this type has the operation.
     pub fn suits(&self, kind: CollectionKind) -> bool {
         let is_sorted = kind == CollectionKind::SortedSet;
@@ -161,7 +192,7 @@ impl Mutation {
             | Self::StoreCombination(..) => is_set,
             Self::AddScore(..) | Self::RemoveSpan(_) | Self::StoreSelection(..) => is_sorted,
             Self::Append { fields, .. } => kind == CollectionKind::Stream && !fields.is_empty(),
-            Self::Trim(_) | Self::RemoveItems(_) | Self::SetCounters { .. } => {
+            Self::Trim(_) | Self::RemoveItems(_) | Self::SetCounters { .. } | Self::Group(..) => {
                 kind == CollectionKind::Stream
             }
             Self::Load { elements, .. } => elements.iter().all(|it| it.fits(kind)),
@@ -303,17 +334,21 @@ pub enum Answer {
     Id(StreamId),
     /// The length and the counters.
     Stream(u64, StreamCounters),
+    /// The items of each stream. A pending item that its stream has lost has no fields.
+    Delivered(Vec<Vec<Element>>),
+    Claimed(Box<Claimed>),
 }
 
 impl Answer {
     /// Returns about the memory of the elements.
     pub fn size(&self) -> u64 {
+        let sum = |all: &Vec<Element>| all.iter().map(|it| 16 + it.size()).sum::<u64>();
         match self {
             Self::Missing | Self::Number(_) | Self::Id(_) | Self::Stream(..) => 0,
             Self::Numbers(numbers) => 8 * numbers.len() as u64,
-            Self::Elements(elements) | Self::Numbered(_, elements) => {
-                elements.iter().map(|element| 16 + element.size()).sum()
-            }
+            Self::Elements(elements) | Self::Numbered(_, elements) => sum(elements),
+            Self::Delivered(streams) => streams.iter().map(sum).sum(),
+            Self::Claimed(claimed) => sum(&claimed.items) + 16 * claimed.lost.len() as u64,
         }
     }
 }
@@ -339,6 +374,9 @@ pub enum Fault {
     CountTooLow,
     #[error("the step is not valid here")]
     Unsupported,
+    /// It has the position of the stream among those of the step.
+    #[error("the stream has no such consumer group")]
+    NoGroup(u32),
 }
 
 impl From<Fault> for crate::Error {

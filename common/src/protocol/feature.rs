@@ -91,6 +91,18 @@ features! {
         ValueTypes,
         /// Namespaces for the clients of etcd, with their transactions, leases and tokens.
         Etcd,
+        /// A log entry has the scale of the leader, by which the limits of `apply` grow.
+        ScaledLimits,
+        /// The consumer groups of streams.
+        ConsumerGroups,
+        /// Namespaces that evict keys.
+        Caches,
+        /// Keyspace notifications.
+        Notifications,
+        /// Commands that the leader runs like scripts, such as `SORT`.
+        Procedures,
+        /// All members learn the cursors of scans.
+        Bookmarks,
     }
 }
 

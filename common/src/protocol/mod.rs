@@ -25,12 +25,15 @@
 )]
 
 mod browse;
+mod cache;
 mod collection;
 pub mod etcd;
 mod feature;
 mod generate;
+mod group;
 mod history;
 mod lineage;
+mod notifications;
 mod query;
 mod run;
 mod services;
@@ -45,12 +48,15 @@ use tarpc::{client::RpcError, context::Context};
 
 use crate::transport::Welcome;
 pub use browse::*;
+pub use cache::*;
 pub use collection::*;
 pub use feature::*;
 pub(crate) use generate::mismatch;
 pub use generate::{FromPayload, Payload, Request, Retry};
+pub use group::*;
 pub use history::*;
 pub use lineage::Lineage;
+pub use notifications::*;
 pub use query::*;
 pub use run::*;
 pub use services::*;

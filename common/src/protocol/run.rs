@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Step, StepResult, TypedPut, mismatch};
+use super::{Feature, Step, StepResult, TypedPut, mismatch};
 use crate::{
     error::Error,
     types::{self, Comparison, Revision, Touch},
@@ -56,7 +56,7 @@ pub struct ListTopics {
     pub names: Option<Vec<Bytes>>,
 }
 
-/// A Redis command that runs or manages Lua scripts.
+/// A Redis command that runs or manages Lua scripts, or a [procedure](Self::procedure).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Script {
     pub namespace: String,
@@ -64,6 +64,40 @@ pub struct Script {
     pub request: Vec<Bytes>,
     /// The version of the Redis protocol for the reply.
     pub version: u8,
+}
+
+impl Script {
+    /// Returns the name of the command if the leader has its own code for it, and needs no Lua.
+    pub fn procedure(&self) -> Option<&'static str> {
+        const NAMES: [&str; 7] = [
+            "bitfield",
+            "bitop",
+            "copy",
+            "randomkey",
+            "setbit",
+            "sort",
+            "sort_ro",
+        ];
+        let given = self.request.first().map_or(&[][..], |name| name);
+        NAMES
+            .into_iter()
+            .find(|name| given.eq_ignore_ascii_case(name.as_bytes()))
+    }
+
+    pub(super) fn feature(&self) -> Feature {
+        match self.procedure().is_some() {
+            true => Feature::Procedures,
+            false => Feature::Scripts,
+        }
+    }
+}
+
+/// Tells all members where a scan continues. It is not stored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Bookmark {
+    pub cursor: u64,
+    /// The [`List::page`](types::List::page) of the next page.
+    pub page: Bytes,
 }
 
 /// Says that an atomic run stores jobs that its client has taken before. It may then use the reserve of a full

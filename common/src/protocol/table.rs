@@ -19,12 +19,13 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AddFloat, Answer, Browse, BrowsePage, Dated, Effects, Fault,
+    AddFloat, Answer, Bookmark, Browse, BrowsePage, Cache, Dated, Effects, Fault,
     Feature::*,
-    HasLargeHashes, Lookup, Message, Mutation, OnCollection, PurgeHistory, ReadSteps, Requeue,
+    HasLargeHashes, ListCaches, Lookup, Message, Mutation, OnCollection, PurgeHistory, ReadGroups,
+    ReadSteps, Requeue,
     Retry::{Idempotent, NeedsTag, OnlyReads},
-    Revert, Run, RunReply, Script, Scrub, SetHistory, SetLargeHashes, Since, StepsReply, TypedList,
-    TypedPage, TypedPut, Undo, etcd,
+    Revert, Run, RunReply, Script, Scrub, SetEviction, SetHistory, SetLargeHashes,
+    SetNotifications, Since, StepsReply, TypedList, TypedPage, TypedPut, Undo, etcd,
     generate::{
         FromPayload, Payload, Request, Retry, mismatch, payload, replies, requests, second,
     },
@@ -74,6 +75,8 @@ requests! {
         CreateEtcdToken(etcd::CreateToken)         -> Access(Revision),         Etcd, NeedsTag;
         /// Returns `Etcd`, or `Deleted` for a delete by prefix.
         Etcd(etcd::Write),                                                      Etcd, retry_of_etcd(it);
+        SetEviction(SetEviction)           -> Done,                       Caches, NeedsTag;
+        SetNotifications(SetNotifications) -> Done,                       Notifications, NeedsTag;
     }
 }
 
@@ -130,14 +133,14 @@ requests! {
     }
     newer {
         /// Reads a collection, and returns `Found`. For a hash, a key with a value returns its `Entry`.
-        Lookup(Box<OnCollection<Lookup>>),                                  Collections, OnlyReads;
-        Mutate(Box<OnCollection<Mutation>>) -> Mutated(Answer),             Collections, NeedsTag;
+        Lookup(Box<OnCollection<Lookup>>),                                  it.operation.feature(), OnlyReads;
+        Mutate(Box<OnCollection<Mutation>>) -> Mutated(Answer),             it.operation.feature(), NeedsTag;
         AddFloat(Box<AddFloat>)             -> Float(Bytes),                Floats, NeedsTag;
         /// Like `Touch`, but a key without a value is rejected.
         TouchValue(Touch),                                                  Collections, NeedsTag;
         Publish(Message)                    -> Published,                   Messages, NeedsTag;
         /// The leader replaces it by its [`Effects`], so it is never in the log.
-        Script(Script)                      -> Scripted(Bytes),             Scripts, NeedsTag;
+        Script(Script)                      -> Scripted(Bytes),             it.feature(), NeedsTag;
         /// Only the leader creates it.
         Effects(Effects)                    -> Scripted(Bytes),             Scripts, NeedsTag;
         Requeue(Requeue)                    -> Requeued,                    NetEffects, NeedsTag;
@@ -148,6 +151,7 @@ requests! {
         PutTyped(TypedPut)                  -> Put(PutReply),               ValueTypes, NeedsTag;
         /// Returns the `Type` of a key.
         GetType(Get),                                                       ValueTypes, OnlyReads;
+        Bookmark(Bookmark)                  -> Published,                   Bookmarks, Idempotent;
     }
 }
 
@@ -211,6 +215,8 @@ requests! {
         Browse(Browse)                       -> Browsed(BrowsePage),            Folders, OnlyReads;
         ListTyped(TypedList)                 -> Typed(TypedPage),               ValueTypes, OnlyReads;
         EtcdTenants(etcd::ListTenants)       -> EtcdTenants(etcd::Tenants),     Etcd, OnlyReads;
+        Groups(ReadGroups)                   -> Elements(Box<ElementPage>),     ConsumerGroups, OnlyReads;
+        Caches(ListCaches)                   -> Caches(Vec<Cache>),             Caches, OnlyReads;
     }
 }
 
@@ -241,6 +247,7 @@ replies! {
         Browsed(BrowsePage),
         Typed(TypedPage),
         EtcdTenants(etcd::Tenants),
+        Caches(Vec<Cache>),
     }
 }
 
@@ -270,10 +277,9 @@ fn retry_of_txn(txn: &Txn) -> Retry {
 }
 
 fn retry_of_run(run: &Run) -> Retry {
-    match run.steps.iter().all(Step::only_reads) {
-        true => OnlyReads,
-        false => NeedsTag,
-    }
+    let all = |retry| run.steps.iter().all(|step| step.retry() == retry);
+    let shared = [OnlyReads, Idempotent].into_iter().find(|it| all(*it));
+    shared.unwrap_or(NeedsTag)
 }
 
 fn retry_of_etcd(write: &etcd::Write) -> Retry {

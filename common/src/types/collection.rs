@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Entry, Lifetime, ViewId};
+use crate::protocol::{GroupRow, ROW_BYTES};
 
 /// The type of a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -173,6 +174,9 @@ impl fmt::Display for Score {
 pub struct StreamId(u64, u64);
 
 impl StreamId {
+    /// The lowest id, which no item has.
+    pub const MIN: Self = Self(0, 0);
+
     /// The highest id.
     pub const MAX: Self = Self(u64::MAX, u64::MAX);
 
@@ -233,6 +237,9 @@ pub enum Element {
     Field(Bytes, Bytes),
     /// An item in a stream, with the names and values of its fields.
     Item(StreamId, Vec<(Bytes, Bytes)>),
+    /// A part of the consumer groups of a stream. Only `raftnoded` and `raftctl` get one.
+    #[doc(hidden)]
+    OfGroup(Box<GroupRow>),
 }
 
 impl Element {
@@ -241,7 +248,15 @@ impl Element {
         static NONE: Bytes = Bytes::new();
         match self {
             Self::Plain(name) | Self::Scored(name, _) | Self::Field(name, _) => name,
-            Self::Item(..) => &NONE,
+            Self::Item(..) | Self::OfGroup(_) => &NONE,
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn of_group(&self) -> Option<&GroupRow> {
+        match self {
+            Self::OfGroup(row) => Some(row),
+            _ => None,
         }
     }
 
@@ -264,6 +279,9 @@ impl Element {
             Self::Item(_, fields) => {
                 OVERHEAD + fields.iter().map(|it| pair(&it.0, &it.1)).sum::<usize>()
             }
+            Self::OfGroup(row) => {
+                ROW_BYTES as usize + row.names().iter().map(|it| it.len()).sum::<usize>()
+            }
         }) as u64
     }
 
@@ -274,6 +292,7 @@ impl Element {
             Self::Scored(..) => kind == CollectionKind::SortedSet,
             Self::Field(..) => kind == CollectionKind::Hash,
             Self::Item(_, fields) => kind == CollectionKind::Stream && !fields.is_empty(),
+            Self::OfGroup(_) => kind == CollectionKind::Stream,
         }
     }
 }

@@ -20,7 +20,7 @@ use common::{Error, Rejection, transport::MAX_TIMEOUT};
 use crate::{
     commands::{
         backup, bench, bloom, ca, clients, completion, context, count, debug, del, diff, edit,
-        elect, exec, export, get, health, history, hll, import, incr, leader, lease, lock,
+        elect, exec, export, get, groups, health, history, hll, import, incr, leader, lease, lock,
         log_level, login, logout, ls, man, members, ns, put, register, role, slow, snapshot,
         status, token, touch, tui, txn, undo, upgrade, user, version, watch, whoami,
     },
@@ -118,6 +118,14 @@ enum Command {
     Ls(ls::Args),
     /// Count keys
     Count(count::Args),
+    /// Show the consumer groups of a stream
+    ///
+    /// LAG counts the items that a group has yet to deliver, and PENDING those that were delivered but not
+    /// acknowledged. IDLE is the time since a consumer asked for items, or since an item was delivered.
+    ///
+    /// Plain output: GROUP, CONSUMERS, PENDING, LAG, LAST_DELIVERED_ID. With a group: CONSUMER, PENDING, IDLE_MS.
+    /// With --pending: ID, CONSUMER, IDLE_MS, DELIVERIES.
+    Groups(groups::Args),
     /// Change when a key expires
     Touch(touch::Args),
     /// Add to a counter
@@ -366,6 +374,7 @@ impl Command {
             Self::Del(args) => del::run(args, invocation).await,
             Self::Ls(args) => ls::run(args, invocation).await,
             Self::Count(args) => count::run(args, invocation).await,
+            Self::Groups(args) => groups::run(args, invocation).await,
             Self::Touch(args) => touch::run(args, invocation).await,
             Self::Incr(args) => incr::run(args, invocation).await,
             Self::Hll(command) => hll::run(command, invocation).await,

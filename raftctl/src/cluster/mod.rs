@@ -220,6 +220,12 @@ pub(crate) fn used_percent(disk: Disk) -> u64 {
     u64::try_from(percent).unwrap_or(100)
 }
 
+/// Returns the number of keys that a namespace has evicted, if it is among the caches. They are ordered by name.
+pub(crate) fn evicted(caches: &[common::protocol::Cache], namespace: &str) -> Option<u64> {
+    let found = caches.binary_search_by_key(&namespace, |it| &it.namespace);
+    found.ok().map(|at| caches[at].evicted)
+}
+
 /// Returns how much of the quota that is nearest to its limit is used, in percent, and its unit.
 pub(crate) fn quota(info: &NamespaceInfo) -> Option<(u64, &'static str)> {
     let percent = |used: u64, limit: Option<u64>| {

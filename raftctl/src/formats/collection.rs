@@ -59,7 +59,7 @@ impl Parts {
             sink.item(self.take(false))?;
         }
         self.item.line = line;
-        self.so_far.length += 1;
+        self.so_far.length += u64::from(element.of_group().is_none());
         self.bytes += element.size();
         self.elements.push(element);
         Ok(())

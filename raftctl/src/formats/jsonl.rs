@@ -16,8 +16,8 @@ use common::{
         export::{Line, VERSION},
     },
     types::{
-        BLOOM_BLOCK_BYTES, BloomBlock, Element, Entry, Lifetime, MAX_TTL, Revision, StreamId,
-        ValueType,
+        BLOOM_BLOCK_BYTES, BloomBlock, CollectionKind, Element, Entry, Lifetime, MAX_TTL, Revision,
+        StreamId, ValueType,
     },
 };
 
@@ -158,10 +158,21 @@ impl<R: BufRead> Reader<R> {
     fn run(&mut self, dialect: Option<Dialect>, sink: &mut Sink) -> Result<(), Failure> {
         loop {
             let text = self.text()?;
-            if self.collection.is_some() && (text.is_empty() || !text.trim_ascii().is_empty()) {
-                let line = (!text.is_empty()).then(|| self.parse(&text)).transpose()?;
-                self.element(line.and_then(|line| line.element), sink)?;
-                continue;
+            let is_blank = !text.is_empty() && text.trim_ascii().is_empty();
+            if let Some((parts, length)) = self.collection.take_if(|_| !is_blank) {
+                let line = (!text.is_empty()).then(|| self.parse(&text));
+                if parts.so_far().length < length {
+                    self.element(
+                        parts,
+                        length,
+                        line.transpose()?.and_then(|line| line.element),
+                        sink,
+                    )?;
+                    continue;
+                }
+                if self.add_to_groups(parts, length, line, sink)? {
+                    continue;
+                }
             }
             if text.is_empty() {
                 let is_complete = !self.is_export || self.has_ended;
@@ -214,6 +225,10 @@ impl<R: BufRead> Reader<R> {
                 self.has_ended = true;
             } else if let Some(bits) = &line.bits_b64 {
                 sink.item(self.block(&line, bits)?)?;
+            } else if line.consumer_group.is_some() {
+                return Err(
+                    self.invalid("the consumer group does not belong to a stream before it")
+                );
             } else if line.element.is_some() {
                 return Err(self.invalid("the element does not belong to a collection before it"));
             } else {
@@ -231,9 +246,15 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
-    /// Adds the element that the current collection expects.
-    fn element(&mut self, element: Option<json::Element>, sink: &mut Sink) -> Result<(), Failure> {
-        let Some(((mut parts, length), element)) = self.collection.take().zip(element) else {
+    /// Adds the element that a collection expects.
+    fn element(
+        &mut self,
+        mut parts: Parts,
+        length: u64,
+        element: Option<json::Element>,
+        sink: &mut Sink,
+    ) -> Result<(), Failure> {
+        let Some(element) = element else {
             return Err(self
                 .invalid("the collection before this line lacks elements")
                 .with_hint("`raftctl export` writes all elements"));
@@ -243,9 +264,30 @@ impl<R: BufRead> Reader<R> {
         self.continue_with(parts, length, sink)
     }
 
-    /// Ends a collection that has its length, or waits for its next element.
+    /// Returns whether a line belongs to the groups of a stream that has all its items. If not, ends the stream.
+    fn add_to_groups(
+        &mut self,
+        mut parts: Parts,
+        length: u64,
+        line: Option<Result<Line, Failure>>,
+        sink: &mut Sink,
+    ) -> Result<bool, Failure> {
+        match line.map(|line| line.map(|it| it.consumer_group)) {
+            Some(Ok(Some(group))) => {
+                let row = group.parse().map_err(|it| self.invalid(it))?;
+                parts.push(self.line, row.into(), sink)?;
+                self.continue_with(parts, length, sink).map(|()| true)
+            }
+            // Its groups may be cut off, so it is not imported.
+            Some(Err(failure)) if self.is_export => Err(failure),
+            None if self.is_export => Ok(false),
+            _ => parts.finish(sink).map(|()| false),
+        }
+    }
+
+    /// Ends a collection that has its length, or waits for its next line. Consumer groups may follow a stream.
     fn continue_with(&mut self, parts: Parts, length: u64, sink: &mut Sink) -> Result<(), Failure> {
-        if parts.so_far().length == length {
+        if parts.so_far().length == length && parts.so_far().kind != CollectionKind::Stream {
             return parts.finish(sink);
         }
         self.collection = Some((parts, length));
@@ -545,7 +587,7 @@ pub(super) mod tests {
 
     #[test]
     fn a_collection_is_read_back_in_parts() {
-        use common::types::{Collection, CollectionKind};
+        use common::types::Collection;
         let list = Entry {
             value: Collection::new(CollectionKind::List, 1001).to_value(0),
             ..entry(b"jobs", b"", None)
@@ -575,6 +617,26 @@ pub(super) mod tests {
             parts,
             [(vec![element.clone(); 1000], false), (vec![element], true)]
         );
+    }
+
+    #[test]
+    fn a_stream_ends_only_after_its_groups() {
+        let stream = r#"{"key":"s","collection":{"type":"stream","length":0}}"#;
+        let group = r#"{"consumer_group":{"group":"g","last_id":"0-0"}}"#;
+        let whole = format!("{HEADER}\n{stream}\n{group}\n{{\"end\":true,\"keys\":\"1\"}}\n");
+        assert_eq!(read(&whole, 9), (vec![vec![3]], Ok(())));
+        assert_eq!(
+            read(&format!("{stream}\n{group}"), 9),
+            (vec![vec![2]], Ok(()))
+        );
+        for cut in [
+            format!("{HEADER}\n{stream}\n{group}\n"),
+            format!("{HEADER}\n{stream}\n{}", &group[..9]),
+            group.to_owned(),
+        ] {
+            let (batches, ended) = read(&cut, 9);
+            assert!(batches.is_empty() && ended.is_err(), "{cut}");
+        }
     }
 
     #[test]

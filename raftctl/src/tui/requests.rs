@@ -12,7 +12,7 @@ use bytes::Bytes;
 use common::{
     Client, Error,
     client::{Observer, Route, Start, Watch, WatchItem, WatchOptions},
-    protocol::{Browse, BrowsePage},
+    protocol::{Browse, BrowsePage, Cache},
     types::{
         ActivityRequest, Consistency, Count, Cursor, ElementPage, Event, Get, HistoryInfo, Moment,
         ReadElements, ReadQuery, Revision, ValueType, WatchTarget, WhoAmI,
@@ -24,7 +24,10 @@ use tokio::{
     task::JoinHandle,
 };
 
-use super::{Dashboard, screens::history::since};
+use super::{
+    Dashboard,
+    screens::{browser::elements, history::since},
+};
 use crate::{
     cluster::MEMBER_TIMEOUT, connection::browse, output::Failure, system::editor::not_text,
 };
@@ -247,8 +250,7 @@ impl Requests {
     /// Reads a page of a collection.
     pub(crate) fn elements(&self, id: u64, read: ReadElements) {
         let page = move |client: Client, consistency| {
-            let read = read.clone();
-            async move { client.elements(read, None, consistency).await }
+            elements::read_page(client, read.clone(), consistency)
         };
         self.run(
             read_anywhere(self.client.clone(), page),
@@ -302,6 +304,15 @@ impl Requests {
             resync: false,
         });
         self.task(|id, replies| follow(watch, id, replies))
+    }
+
+    /// Lists the caches.
+    pub(crate) fn caches(
+        &self,
+        apply: impl FnOnce(&mut Dashboard, Result<Vec<Cache>, Error>) + Send + 'static,
+    ) {
+        let list = |client: Client, consistency| async move { client.caches(consistency).await };
+        self.run(read_anywhere(self.client.clone(), list), apply);
     }
 
     /// Describes the histories of all namespaces.

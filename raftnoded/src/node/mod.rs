@@ -186,6 +186,7 @@ impl Node {
                 max_value_bytes: config.max_value_bytes.0 as usize,
                 max_connections: affordable_connections(config.max_connections as usize),
                 max_in_flight: config.max_in_flight as usize,
+                scale: memory::scale(memory::available(), config.max_memory.0),
             },
             config: config.clone(),
         });
@@ -356,7 +357,11 @@ impl Node {
         let trim = tasks::restarting("trimming histories", move || {
             upkeep::trim(member.clone(), Arc::clone(&state))
         });
-        self.tasks.extend([reclaim, expire, trim]);
+        let (member, state) = (consensus.clone(), Arc::clone(&engine));
+        let evict = tasks::restarting("eviction", move || {
+            upkeep::evict(member.clone(), Arc::clone(&state))
+        });
+        self.tasks.extend([reclaim, expire, trim, evict]);
         let member = consensus.clone();
         let sweep = tasks::restarting("sweeping replies", move || member.clone().sweep_regularly());
         let member = consensus.clone();

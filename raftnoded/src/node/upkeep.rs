@@ -1,5 +1,5 @@
 //! Upkeep by the leader, in small steps: it removes the entries of deleted namespaces, everything that has
-//! expired, and old changes in histories.
+//! expired, old changes in histories, and the keys for which caches have no room.
 //!
 //! Each step is a log entry, so all members remove the same entries at the same index. A new leader
 //! continues where the old one stopped, because the state has what is left.
@@ -24,7 +24,7 @@ const BUSY: Duration = Duration::from_millis(50);
 /// The pause while no entries are applied and no deadline passes.
 const IDLE: Duration = Duration::from_secs(1);
 
-/// The pause after a search of all histories, as a multiple of its duration.
+/// The pause after a search of all histories or caches, as a multiple of its duration.
 const SEARCH_PAUSE: u32 = 50;
 
 /// The timeout of a step.
@@ -90,6 +90,35 @@ pub(crate) async fn trim(consensus: Consensus, engine: Arc<dyn Engine>) {
             }
         }
         tokio::time::sleep(pause).await;
+    }
+}
+
+/// Keeps caches within their quotas, and within the memory.
+pub(crate) async fn evict(consensus: Consensus, engine: Arc<dyn Engine>) {
+    loop {
+        let (seen, mut searched) = (consensus.applied(), Duration::ZERO);
+        while consensus.leads() {
+            let shortage = consensus.free_space().memory().cache_shortage();
+            // Without a view, which would make the writes of the memory store copy its nodes.
+            let state = Arc::clone(&engine);
+            let search = move || {
+                let began = Instant::now();
+                state_machine::due_evictions(&*state, shortage).map(|due| (due, began.elapsed()))
+            };
+            let Ok(Ok((due, took))) = tokio::task::spawn_blocking(search).await else {
+                break;
+            };
+            searched = took;
+            let mut is_evicting = !due.is_empty();
+            for upkeep in due {
+                is_evicting = is_evicting && step(&consensus, upkeep).await;
+            }
+            if !is_evicting {
+                break;
+            }
+        }
+        tokio::time::sleep(IDLE.min(searched * SEARCH_PAUSE)).await;
+        wait(&consensus, seen, IDLE).await;
     }
 }
 

@@ -12,6 +12,7 @@
 //! - A hash is a JSON object of strings, which HTTP and `raftctl` read and write, unless it is large.
 
 pub(crate) mod commands;
+pub(crate) mod databases;
 pub(crate) mod expiry;
 pub(crate) mod reply;
 pub(crate) mod request;

@@ -256,6 +256,7 @@ impl From<Fault> for Reply {
             Fault::CountTooLow => {
                 "The entries_added specified in XSETID is smaller than the target stream length"
             }
+            Fault::NoGroup(_) => return Self::Error(format!("NOGROUP {fault}")),
             Fault::Unsupported => return Self::error(fault),
         })
     }

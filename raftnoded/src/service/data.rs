@@ -18,7 +18,10 @@ use super::{
     commands::{self, QueryRules},
     limits::invalid,
 };
-use crate::state_machine::{self, cost::estimate};
+use crate::{
+    limits::Scale,
+    state_machine::{self, cost::estimate},
+};
 
 /// The maximum number of values whose size is looked up on the runtime.
 const FEW_VALUES: usize = 16;
@@ -205,14 +208,20 @@ impl RpcConnection {
         let (bytes, results, values) = match request {
             DataRequest::Write { command, .. } => {
                 let (cost, uses) = commands::cost_of(command);
-                let bytes = size::of_request(command, cost.parts);
+                let scale = match matches!(command, Command::Run(_)) {
+                    true => self.service.bounds().scale,
+                    false => Scale::SMALL,
+                };
+                let bytes = size::of_request(command, cost.parts, scale);
                 (bytes, cost.parts, uses.returned)
             }
             DataRequest::Read { query, .. } => {
                 let parts = commands::of_query(query).parts();
-                (size::of_request(query, parts), 0, 0)
+                (size::of_request(query, parts, Scale::SMALL), 0, 0)
             }
-            DataRequest::History { query, .. } => (size::of_request(query, query.parts()), 0, 0),
+            DataRequest::History { query, .. } => {
+                (size::of_request(query, query.parts(), Scale::SMALL), 0, 0)
+            }
             DataRequest::Watch { .. }
             | DataRequest::Greet { .. }
             | DataRequest::ReadIndex { .. } => return Ok(Admitted::default()),

@@ -157,7 +157,14 @@ fn read_past(past: &Past<'_>, query: &Query, view: &ReadView) -> Result<QueryRep
             staleness,
         }),
         Query::ReadBlocks(read) => QueryReply::Blocks(past.read_blocks(read, PAGE_BYTES)?),
-        Query::Elements(read) => QueryReply::Elements(Box::new(past.read_elements(read, now)?)),
+        Query::Elements(it) => {
+            let read = |state: &dyn Reader| state_machine::read_elements(state, it, now);
+            QueryReply::Elements(Box::new(past.read_collection(&it.key, read)?))
+        }
+        Query::Groups(it) => {
+            let read = |state: &dyn Reader| state_machine::read_groups(state, it, now);
+            QueryReply::Elements(Box::new(past.read_collection(&it.read.key, read)?))
+        }
         _ => return Err(internal("the query cannot read a past state")),
     })
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use common::{
     Error,
     types::{
@@ -10,7 +11,7 @@ use common::{
 };
 
 use crate::{
-    limits::{MAX_LIST_BYTES, max_request},
+    limits::{FIELDS_ALLOWANCE, MAX_LIST_BYTES, Scale, max_request, max_run},
     state_machine::KeyRange,
 };
 
@@ -35,12 +36,19 @@ pub struct Bounds {
     pub max_connections: usize,
     /// The maximum number of concurrent requests on a connection: `--max-in-flight`.
     pub max_in_flight: usize,
+    /// The factor for the limits of transactions and scripts.
+    pub scale: Scale,
 }
 
 impl Bounds {
-    /// Returns the maximum size of a request.
-    pub fn max_frame_bytes(&self) -> usize {
+    /// Returns the maximum size of a request, unless it is a run.
+    pub fn max_request_bytes(&self) -> usize {
         max_request(self.max_value_bytes)
+    }
+
+    /// Returns the maximum size of a Redis command or transaction, and thereby that of a frame.
+    pub fn max_run_bytes(&self) -> usize {
+        max_run(self.max_value_bytes, self.scale)
     }
 }
 
@@ -57,6 +65,15 @@ pub(super) fn check_size(what: &str, bytes: usize, limit: usize) -> Result<(), E
         return Err(Error::too_large(what, bytes, limit, "--max-value-bytes"));
     }
     Ok(())
+}
+
+/// Returns the size that the fields of a hash or an item count against the limit of a value.
+pub(super) fn fields_size<'a>(fields: impl IntoIterator<Item = (&'a Bytes, &'a Bytes)>) -> usize {
+    let sizes = fields
+        .into_iter()
+        .flat_map(|(name, value)| [name.len(), value.len()]);
+    let (total, largest) = sizes.fold((0, 0), |(total, largest), it| (total + it, it.max(largest)));
+    largest.max(total.saturating_sub(FIELDS_ALLOWANCE))
 }
 
 /// Checks the name of a namespace. A name that starts with punctuation or ends with a space would be

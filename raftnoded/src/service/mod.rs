@@ -16,6 +16,7 @@ mod access;
 mod api;
 mod backup;
 pub mod budget;
+mod census;
 mod commands;
 mod data;
 pub(crate) mod etcd;
@@ -29,7 +30,6 @@ mod read;
 mod route;
 mod script;
 mod scrub;
-mod topics;
 mod watch;
 mod write;
 
@@ -69,6 +69,7 @@ use crate::{
 use access::{Accounts, audit::AuditLog};
 use backup::{Stream, backups};
 use budget::{Account, Budget, pool::Pool};
+use census::Census;
 use follower::FollowerReads;
 use observe::{
     activity::Counts, clients::Clients, metrics::Errors, quota::LatestUsage, support::SlowRequests,
@@ -77,7 +78,6 @@ use query::views;
 use read::ReadView;
 use route::Forwarder;
 use scrub::Survey;
-use topics::Census;
 
 pub(crate) use access::{Caller, Identity, Protocol, audit::open as open_audit_log};
 pub(crate) use api::RpcConnection;
@@ -334,7 +334,7 @@ impl Service {
                 .filter(|_| !self.requests.is_closed())
                 .and_then(|replica| replica.consensus.leader()),
             members: replica.map_or_else(Vec::new, |replica| replica.consensus.members()),
-            max_request_bytes: self.node.bounds.max_frame_bytes() as u64,
+            max_request_bytes: self.node.bounds.max_run_bytes() as u64,
         }
     }
 

@@ -159,6 +159,14 @@ impl Read for Query {
             Query::Elements(read) => {
                 QueryReply::Elements(Box::new(state_machine::read_elements(state, read, now)?))
             }
+            Query::Groups(read) => {
+                QueryReply::Elements(Box::new(state_machine::read_groups(state, read, now)?))
+            }
+            Query::Caches(_) => {
+                let mut all = state_machine::caches(state)?;
+                all.retain(|cache| permit.shows(&cache.namespace));
+                QueryReply::Caches(all)
+            }
             Query::LargeHashes(it) => {
                 QueryReply::LargeHashes(state_machine::has_large_hashes(state, &it.namespace)?)
             }
@@ -311,6 +319,7 @@ fn may_show_expired(reading: &Reading<'_>, reply: &QueryReply) -> Result<bool, E
         | QueryReply::Typed(_)
         | QueryReply::Browsed(_)
         | QueryReply::LargeHashes(_)
+        | QueryReply::Caches(_)
         | QueryReply::Count(_)
         | QueryReply::Namespace(_)
         | QueryReply::Namespaces(_)

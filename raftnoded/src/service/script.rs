@@ -5,6 +5,7 @@ use std::sync::Arc;
 use common::{
     Error,
     protocol::{Feature, Step},
+    types::Grant,
 };
 
 use super::{
@@ -43,6 +44,10 @@ struct Rules {
 impl Supervisor for Rules {
     fn user(&self) -> u64 {
         self.permit.author().user
+    }
+
+    fn grants(&self) -> Vec<Grant> {
+        self.permit.sender().grants
     }
 
     fn free_memory(&self) -> u64 {

@@ -93,6 +93,12 @@ impl Service {
         self.replica.get().and_then(length).unwrap_or(0)
     }
 
+    /// Returns about how many items a group has yet to deliver in the state of this member, or `None` if there is no
+    /// such group. It checks no rights.
+    pub(crate) fn stale_backlog(&self, namespace: &str, key: &[u8], group: &[u8]) -> Option<u64> {
+        state_machine::backlog(&*self.replica.get()?.engine, namespace, key, group).ok()?
+    }
+
     /// See [`Data::watch`](common::api::Data::watch).
     ///
     /// # Errors

@@ -18,6 +18,7 @@ use super::{
     observe::activity::Work,
 };
 use crate::{
+    limits::Scale,
     raft::{Claim, LateAnswer, ProposeError, Reservation},
     state_machine::{self, Interpreter, Policy, Reply, cost::estimate},
 };
@@ -52,13 +53,19 @@ impl Service {
                         .consensus
                         .has(Feature::Histories)
                         .then(|| space.room()),
+                    scale: self.scale(),
                 };
                 let mut line = None;
                 let (job, user) = loop {
                     let permit = self.permit(call.sender, Need::Write(command)).await?;
                     let author = permit.author();
                     let tag = tag_of(author.user, call.tag, command);
-                    let reserved = reserve(replica, command, tag, cost)?;
+                    let reserved = reserve(replica, command, tag, cost);
+                    let has_scripts = matches!(command, Command::Run(run) if run.has_scripts());
+                    if cost.growth.is_some() || has_scripts {
+                        await_eviction(replica, !matches!(reserved, Ok(Ok(_))))?;
+                    }
+                    let reserved = reserved?;
                     let level = || replica.consensus.level();
                     if uses.may_need_much_memory(policy.max_value_bytes, level) {
                         // Boxed, because the future of each request has room for it.
@@ -80,10 +87,8 @@ impl Service {
                         line = self.audit(call.sender, audit).await?;
                     }
                     let entry = state_machine::encode(command, tag, policy, author);
-                    let proposed = match self.check_entry(replica, entry.len()) {
+                    let proposed = match self.check_entry(replica, command, entry.len()) {
                         Ok(()) => {
-                            let has_scripts =
-                                matches!(command, Command::Run(run) if run.has_scripts());
                             let unadmitted = reserved.as_ref().err().copied();
                             let interpreter = (has_scripts || unadmitted.is_some())
                                 .then(|| self.interpreter(&permit, unadmitted))
@@ -109,6 +114,14 @@ impl Service {
             |leader| async move { leader.submit(command).await },
         )
         .await
+    }
+
+    /// Returns the scale of the log entries that this member proposes.
+    fn scale(&self) -> Scale {
+        match self.has(Feature::ScaledLimits) {
+            true => self.node.bounds.scale,
+            false => Scale::SMALL,
+        }
     }
 
     /// Checks the limits and the feature level of a command, without proposing it.
@@ -164,8 +177,11 @@ impl Service {
     }
 
     /// Rejects a log entry that a member may be unable to store.
-    fn check_entry(&self, replica: &Replica, size: usize) -> Result<(), Error> {
-        let limit = self.node.bounds.max_frame_bytes();
+    fn check_entry(&self, replica: &Replica, command: &Command, size: usize) -> Result<(), Error> {
+        let limit = match matches!(command, Command::Run(_)) {
+            true => self.node.bounds.max_run_bytes(),
+            false => self.node.bounds.max_request_bytes(),
+        };
         if size > limit {
             return Err(Error::too_large(
                 "request",
@@ -230,6 +246,24 @@ async fn await_expiry(replica: &Replica, call: &Call) -> Result<(), Error> {
         }
     }
     Ok(())
+}
+
+/// Makes a write retry while caches take the memory that it needs. `is_refused` says that it found no room.
+fn await_eviction(replica: &Replica, is_refused: bool) -> Result<(), Error> {
+    let tolerated = replica
+        .consensus
+        .free_space()
+        .memory()
+        .tolerated_caches(is_refused);
+    match tolerated {
+        Some(bytes) if state_machine::caches_exceed(&*replica.engine, bytes)? => {
+            Err(Error::Overloaded {
+                reason: "it is evicting keys from caches".to_owned(),
+                retry_after: RETRY_AFTER,
+            })
+        }
+        Some(_) | None => Ok(()),
+    }
 }
 
 /// Reserves room for a command. In a full cluster, one that may free space gets none. Its cost is returned instead,

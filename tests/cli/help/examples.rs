@@ -25,6 +25,8 @@ echo 'mode: fast' > settings.yaml
 echo '{"namespace": "bank", "then": [{"put": {"key": "checking", "value": "100"}}]}' > transfer.json
 raftctl put default sessions/1 open
 raftctl put secrets db/password old
+raftctl import default <<< '{"key": "orders", "collection": {"type": "stream", "length": 0}}
+{"consumer_group": {"group": "mailers", "last_id": "0-0"}}'
 raftctl put config app/level debug
 revision=$(first put config app/port 8080)
 "#;

@@ -7,10 +7,11 @@ use common::{
     BloomFilter, Client, Error, ErrorCode, HyperLogLog,
     protocol::{
         Browse, Command, ControlRequest, ControlResponse, DataRequest, DataResponse, Diff, Effects,
-        End, FindJob, HasLargeHashes, HistoryQuery, JobOutcome, ListChanges, ListTopics, Lookup,
-        Message, Mutation, OnCollection, PreviewDelete, PurgeHistory, Query, ReadSteps, Revert,
-        Reverted, Run, Script, Scrub, SetHistory, SetLargeHashes, Span, Step, TopicKind, TypedList,
-        TypedPut, Undo, Window, Witness, etcd,
+        End, FindJob, HasLargeHashes, HistoryQuery, JobOutcome, ListCaches, ListChanges,
+        ListTopics, Lookup, Message, Mutation, OnCollection, PreviewDelete, PurgeHistory, Query,
+        ReadGroups, ReadSteps, Revert, Reverted, Rows, Run, Script, Scrub, SetEviction, SetHistory,
+        SetLargeHashes, SetNotifications, Span, Step, TopicKind, TypedList, TypedPut, Undo, Window,
+        Witness, etcd,
     },
     transport::{Connection, Hello, LATEST_PROTOCOL, MAX_REPLY_BYTES, Service, Wire, reframe},
     types::*,
@@ -252,6 +253,8 @@ fn queries(lease: LeaseId) -> Vec<Row<Query>> {
         (browse(Window::Keys(vec!["large".into(); 50_000])), 1, INVALID),
         (Query::LargeHashes(HasLargeHashes { namespace: name() }), FLOOD, OK),
         (Query::EtcdTenants(etcd::ListTenants), FLOOD, OK),
+        (Query::Caches(ListCaches), SOME, OK),
+        (Query::Groups(ReadGroups { read: ReadElements::new(DATA, "large"), rows: Rows::All }), SOME, OK),
     ]
 }
 
@@ -355,6 +358,10 @@ fn commands(lease: LeaseId, past: Revision) -> Vec<Row<Command>> {
         (run(create(), true), 1, TOO_LARGE),
         (run(vec![Step::Edit(set_field()); 200], false), 1, OK),
         (Command::SetLargeHashes(SetLargeHashes { namespace: name(), is_on: false }), SOME, OK),
+        // The first one indexes the keys.
+        (Command::SetEviction(SetEviction { namespace: name(), is_on: true }), SOME, OK),
+        (Command::SetEviction(SetEviction { namespace: name(), is_on: false }), SOME, OK),
+        (Command::SetNotifications(SetNotifications { namespaces: vec![name(); 10_000], notified: Default::default() }), SOME, INVALID),
         (add_items().into(), SOME, OK),
         (load.into(), SOME, OK),
         (CreateNamespace { name: "other".to_owned(), ..CreateNamespace::default() }.into(), SOME, OK),

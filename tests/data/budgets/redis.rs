@@ -186,6 +186,13 @@ fn table() -> Vec<Row> {
         one("PFMERGE union", repeat_n("dense", 150_000), Success),
         one("BF.MADD filter", numbers(20_000), Success),
         row("bf.reserve", [command("BF.RESERVE huge 0.000001 1000000000000")], Refusal("at most 256 MiB")),
+        one("BITOP XOR bits", repeat_n("large", 20), Success),
+        one("BITOP XOR bits", repeat_n("large", 100_000), Refusal("changed nothing")),
+        one("BITFIELD bits", (0..20_000).flat_map(|it| ["INCRBY".into(), "i64".into(), (400 * it).to_string(), "1".into()]), Success),
+        one("BITFIELD_RO large", repeat_n(["GET", "i64", "7"], 50_000).flatten(), Success),
+        one("SETBIT bits 4294967295", ["1"], Refusal("--max-value-bytes")),
+        one("COMMAND INFO", repeat_n("get", 1000), Success),
+        one("WAIT 100", ["50"], Success),
         // Small writes that change a large value.
         repeated("APPEND journal x", 100),
         transaction("APPEND journal x", 800, Refusal(TOO_MUCH_WORK)).long(),
@@ -198,6 +205,8 @@ fn table() -> Vec<Row> {
     let hashes = [
         "HGET hash f", "HEXISTS hash f", "HSTRLEN hash f", "HLEN hash", "HGETALL hash", "HKEYS hash", "HVALS hash",
         "TYPE hash", "HMSET hash f 1", "HSETNX hash f 1", "HINCRBY hash f 1", "HDEL hash f",
+        "HTTL hash FIELDS 1 f", "HPTTL hash FIELDS 1 f", "HEXPIRETIME hash FIELDS 1 f", "HPEXPIRETIME hash FIELDS 1 f",
+        "HPERSIST hash FIELDS 1 f", "OBJECT ENCODING hash",
     ];
     rows.extend(hashes.map(|words| repeated(words, 10)));
     let others = [
@@ -205,7 +214,9 @@ fn table() -> Vec<Row> {
         "PEXPIRETIME large", "GETEX large EX 1000", "EXPIRE large 1000", "PEXPIRE large 1000000",
         "EXPIREAT large 99999999999", "PEXPIREAT large 99999999999000", "SETRANGE journal 999999 x", "INCR padded",
         "INCRBY padded 1", "DECR padded", "DECRBY padded 1", "BF.ADD filter a", "BF.EXISTS filter a", "BF.INFO filter",
-        "CLIENT LIST", "DBSIZE", "INFO", "RESET", "ROLE", "TIME",
+        "CLIENT LIST", "DBSIZE", "INFO", "RESET", "ROLE", "TIME", "BITCOUNT large", "BITPOS large 0", "GETBIT large 7",
+        "SETBIT bits 7999999 1", "COPY large bits REPLACE", "MEMORY USAGE large", "RANDOMKEY", "COMMAND",
+        "CONFIG SET notify-keyspace-events AKE",
     ];
     rows.extend(others.map(|words| repeated(words, 20)));
     rows.extend(["FLUSHDB", "FLUSHALL"].map(|words| repeated(words, 1)));

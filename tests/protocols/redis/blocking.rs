@@ -57,6 +57,47 @@ async fn a_write_through_another_member_wakes_a_client() {
 
 simulated!(a_write_through_another_member_wakes_a_client);
 
+async fn each_item_wakes_one_consumer_of_each_group() {
+    let (_cluster, address, mut other) = start().await;
+    assert_eq!(
+        other.run("XGROUP CREATE s a $ MKSTREAM; XGROUP CREATE s b $"),
+        "OK; OK"
+    );
+    let mut consumers = Vec::new();
+    for name in ["a first", "a second", "b only"] {
+        let mut client = Client::connect(&address);
+        client.send(&format!("XREADGROUP GROUP {name} BLOCK 0 STREAMS s >"));
+        consumers.push(client);
+        blocked(&address, consumers.len()).await;
+    }
+    other.run("XADD s 1-1 f v");
+    for index in [0, 2] {
+        assert_eq!(consumers[index].receive(), "[[s [[1-1 [f v]]]]]");
+    }
+    blocked(&address, 1).await;
+    assert_eq!(
+        other.run("XPENDING s a; XGROUP DESTROY s a"),
+        "[1 1-1 1-1 [[first 1]]]; 1"
+    );
+    assert!(consumers[1].receive().starts_with("-NOGROUP"));
+}
+
+simulated!(each_item_wakes_one_consumer_of_each_group);
+
+async fn a_subscriber_gets_messages_while_it_blocks() {
+    let (_cluster, address, mut other) = start().await;
+    let mut client = Client::connect(&address);
+    client.run("HELLO 3; SUBSCRIBE orders");
+    client.send("BLPOP jobs 0");
+    blocked(&address, 1).await;
+    other.run("PUBLISH orders stop");
+    assert!(client.receive().contains("stop"));
+    other.run("RPUSH jobs a");
+    assert_eq!(client.receive(), "[jobs a]");
+}
+
+simulated!(a_subscriber_gets_messages_while_it_blocks);
+
 async fn a_client_that_stopped_waiting_takes_no_element() {
     let (_cluster, address, mut other) = start().await;
     let mut late = Client::connect(&address);

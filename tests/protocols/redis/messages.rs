@@ -82,3 +82,32 @@ async fn pubsub_counts_the_subscribers_of_all_members() {
 }
 
 simulated!(pubsub_counts_the_subscribers_of_all_members);
+
+async fn notifications_reach_a_subscriber_of_any_database_and_member() {
+    let cluster = Cluster::start(&[]).await;
+    let (mut subscriber, mut client) = (
+        Client::connect(cluster.address(0)),
+        Client::connect(cluster.address(1)),
+    );
+    subscriber.run("SUBSCRIBE __keyevent@2__:expired; PSUBSCRIBE __keyspace@*__:cart:*");
+    let replies = client.run(
+        "SET cart:0 unannounced; CONFIG SET notify-keyspace-events KEghx; CONFIG GET notify-keyspace-events; \
+         SELECT 2; SET cart:1 unannounced; HSET cart:2 tea 1; HSET other tea 1; PEXPIRE cart:2 1",
+    );
+    assert_eq!(
+        replies,
+        "OK; OK; [notify-keyspace-events ghxKE]; OK; OK; 1; 1; 1"
+    );
+    for event in ["hset", "expire", "expired"] {
+        assert_eq!(
+            subscriber.receive(),
+            format!("[pmessage __keyspace@*__:cart:* __keyspace@2__:cart:2 {event}]")
+        );
+    }
+    assert_eq!(
+        subscriber.receive(),
+        "[message __keyevent@2__:expired cart:2]"
+    );
+}
+
+simulated!(notifications_reach_a_subscriber_of_any_database_and_member);

@@ -2,25 +2,30 @@
 //!
 //! ```text
 //! blocking     commands that wait for an element
+//! caches       a full namespace or cluster evicts keys
 //! collections  expiry and quotas
 //! jobs         job queues survive killed leaders and a full cluster
-//! messages     subscribers on all members
+//! messages     subscribers on all members, and keyspace notifications
 //! scripts      Lua in a cluster
 //! semantics    commands mean what they mean in Redis
 //! sentinel     clients survive killed members
+//! sizes        ordinary work fits within the limits
 //! suite        Redis's own tests
 //! ```
 
 mod blocking;
+mod caches;
 mod collections;
 mod jobs;
 mod messages;
 mod scripts;
 mod semantics;
 mod sentinel;
+mod sizes;
 mod suite;
 
 use std::{
+    collections::BTreeSet,
     io::{Read, Write},
     net::TcpStream,
     path::PathBuf,
@@ -37,6 +42,7 @@ use crate::{
         background::BackgroundClient,
         cluster::{Cluster, DEFAULT_TIMEOUT},
         packages,
+        resp::{Client, command, eval},
         wire::connect,
     },
     protocols::hostile::memory_bytes,
@@ -197,6 +203,86 @@ async fn a_transaction_that_does_not_run_selects_no_database() {
 }
 
 simulated!(a_transaction_that_does_not_run_selects_no_database);
+
+async fn a_scan_continues_on_any_member_and_in_scripts() {
+    let cluster = Cluster::start(&[]).await;
+    let mut clients = [0, 1, 2].map(|index| Client::connect(cluster.address(index)));
+    clients[0].pipeline(&[eval("for i = 1, 100 do redis.call('SET', i, i) end")]);
+    let (mut cursor, mut keys) = ("0".to_owned(), Vec::new());
+    for turn in 0.. {
+        let scan = match turn % 4 {
+            3 => eval(&format!("return redis.call('SCAN', '{cursor}')")),
+            _ => command(&format!("SCAN {cursor}")),
+        };
+        let reply = clients[turn % 3].pipeline(&[scan]).remove(0);
+        let mut words = reply.split(['[', ']', ' ']).filter(|it| !it.is_empty());
+        cursor = words.next().expect("cursor").to_owned();
+        keys.extend(words.map(|it| it.parse::<u32>().expect("key")));
+        if cursor == "0" {
+            break;
+        }
+        // A script does not wait for a cursor, so it needs a member that has one already.
+        if turn % 4 == 2 {
+            clients[cluster.leader().await].run(&format!("SCAN {cursor}"));
+        }
+    }
+    keys.sort_unstable();
+    assert!(keys.into_iter().eq(1..=100));
+}
+
+simulated!(a_scan_continues_on_any_member_and_in_scripts);
+
+async fn wait_counts_the_members_that_have_the_writes() {
+    let mut cluster = Cluster::start(&[]).await;
+    let leader = cluster.leader().await;
+    let mut client = Client::connect(cluster.address(leader));
+    assert_eq!(client.run("SET k 1; WAIT 1 0; WAIT 2 0"), "OK; 1; 2");
+    cluster.member((leader + 1) % 3).kill();
+    assert_eq!(client.run("SET k 2; WAIT 2 100"), "OK; 1");
+}
+
+simulated!(wait_counts_the_members_that_have_the_writes);
+
+async fn libraries_can_inspect_commands_keys_and_the_server() {
+    let cluster = Cluster::single(&[]).await;
+    let mut client = Client::connect(cluster.address(0));
+    for (commands, replies) in [
+        (
+            "COMMAND INFO json.set BLPOP",
+            "[nil [blpop -3 [write blocking] 1 -2 1 [@write @blocking] [] [] []]]",
+        ),
+        ("HSET cart tea 2; HTTL cart FIELDS 2 tea milk", "1; [-1 -2]"),
+        (
+            "SET n 12; OBJECT ENCODING n; OBJECT ENCODING cart; OBJECT ENCODING none",
+            "OK; int; listpack; nil",
+        ),
+        ("MEMORY USAGE n; MEMORY USAGE none SAMPLES 0", "3; nil"),
+    ] {
+        assert_eq!(client.run(commands), replies);
+    }
+    let info = client.run("INFO server clients memory");
+    for field in [
+        "uptime_in_days:0",
+        "connected_clients:1",
+        "used_memory_human:",
+        "used_memory_peak_human:",
+    ] {
+        assert!(info.contains(field), "{info}");
+    }
+}
+
+simulated!(libraries_can_inspect_commands_keys_and_the_server);
+
+async fn a_random_key_can_be_any_key() {
+    let cluster = Cluster::single(&[]).await;
+    let mut client = Client::connect(cluster.address(0));
+    let sets = Vec::from_iter((0..30).map(|key| command(&format!("SET k{key} 1"))));
+    client.pipeline(&[sets, vec![command("SET k 1")]].concat());
+    let found = client.pipeline(&vec![command("RANDOMKEY"); 3000]);
+    assert_eq!(BTreeSet::from_iter(found).len(), 31);
+}
+
+simulated!(a_random_key_can_be_any_key);
 
 async fn a_reply_has_the_version_that_was_selected_before_its_command() {
     let cluster = Cluster::single(&[]).await;

@@ -13,7 +13,10 @@ use std::{
 use common::types::Consistency;
 
 use super::program;
-use crate::harness::cluster::{Cluster, contents, wait_for};
+use crate::harness::{
+    cluster::{Cluster, contents, wait_for},
+    resp::Client,
+};
 
 /// Acknowledged writes of each client between two faults.
 const WRITES: u64 = 20;
@@ -111,4 +114,23 @@ async fn clients_with_sentinels_survive_lost_members() {
             assert_eq!(value, Some(&number.into()), "{name}");
         }
     }
+}
+
+#[tokio::test]
+async fn the_other_members_announce_that_a_master_hangs() {
+    let mut cluster = Cluster::start(&[]).await;
+    let hung = cluster.leader().await;
+    let mut subscribers = [1, 2].map(|distance| {
+        let mut client = Client::connect(cluster.address((hung + distance) % 3));
+        client.run("SENTINEL get-master-addr-by-name shop; SUBSCRIBE +switch-master");
+        client
+    });
+    cluster.member(hung).pause();
+    let heard = subscribers
+        .each_mut()
+        .map(|client| [(); 3].map(|()| client.receive()));
+    let [old, new] = [hung, cluster.leader().await].map(|it| cluster.address(it).replace(':', " "));
+    let expected = ["raftnode", "mymaster", "shop"]
+        .map(|name| format!("[message +switch-master {name} {old} {new}]"));
+    assert_eq!(heard, [expected.clone(), expected]);
 }

@@ -112,6 +112,17 @@ async fn the_tests_of_redis_for_collections_pass() {
     .await;
 }
 
+#[tokio::test]
+#[ignore = "test-all: needs Tcl and the source of Redis"]
+async fn the_tests_of_redis_for_groups_bits_and_sorting_pass() {
+    pass(
+        &["type/stream-cgroups", "bitops", "bitfield", "sort"],
+        135,
+        "21311",
+    )
+    .await;
+}
+
 /// Runs files of unit tests, and expects at least this many to pass.
 ///
 /// The runner listens just below `base_port`. Two with the same one would race for a port.

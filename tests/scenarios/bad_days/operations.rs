@@ -7,8 +7,8 @@ use bytes::Bytes;
 use common::{
     BloomFilter,
     protocol::{
-        Command, PurgeHistory, Revert, Reverted, Run, Scrub, SetHistory, SetLargeHashes, Step,
-        TypedPut, Undo, etcd,
+        Command, Notified, PurgeHistory, Revert, Reverted, Run, Scrub, SetEviction, SetHistory,
+        SetLargeHashes, SetNotifications, Step, TypedPut, Undo, etcd,
     },
     types::*,
 };
@@ -28,7 +28,9 @@ const WRITES: &[&str] = &[
     "set $s $m nx ex $t", "setex $s $t $v", "setnx $s $v", "setrange $s $o $m", "sinterstore $e $e $e",
     "sunionstore $e $e $e", "xadd $x * $m $v", "xadd $x maxlen 1 * $m $v", "zadd $z 1 $v", "zdiffstore $z 2 $z $z",
     "zincrby $z 1 $m", "zinterstore $z 2 $z $z", "zrangestore $z $z 0 -1", "zunionstore $z 2 $z $z",
-    "rename $k $k", "renamenx $k $k", "bf.reserve $b 0.01 100000000000",
+    "rename $k $k", "renamenx $k $k", "bf.reserve $b 0.01 100000000000", "setbit $s $o 1",
+    "bitfield $s set u8 $o 7 incrby i4 0 1", "bitop or $s $s $s", "copy $k $k replace", "sort $l alpha store $l",
+    "xgroup create $x g 0 mkstream",
 ];
 
 /// The commands that remove or move data, or let it expire. They work in a full cluster.
@@ -41,6 +43,8 @@ const REMOVALS: &[&str] = &[
     "pexpireat $k 1", "rpop $l 2", "rpoplpush $l $l", "smove $e $e $m", "spop $e", "srem $e $m", "unlink $k",
     "xdel $x 1-1", "xsetid $x 99999999999999-1", "xtrim $x maxlen 0", "zmpop 1 $z max", "zpopmax $z", "zpopmin $z",
     "zrem $z $m", "zremrangebylex $z - [m0", "zremrangebyrank $z 0 0", "zremrangebyscore $z 0 0",
+    "xack $x g 1-1", "xautoclaim $x g $m 0 0", "xclaim $x g $m 0 1-1 force", "xgroup delconsumer $x g $m",
+    "xgroup destroy $x g", "xreadgroup group g $m count 1 streams $x $x > 0",
 ];
 
 /// The commands that store nothing. They work in a full cluster.
@@ -57,6 +61,10 @@ const READS: &[&str] = &[
     "zintercard 2 $z $z", "zlexcount $z - +", "zmscore $z $m", "zrandmember $z", "zrange $z 0 -1",
     "zrangebylex $z - +", "zrangebyscore $z 0 9", "zrank $z $m", "zrevrange $z 0 -1", "zrevrangebylex $z + -",
     "zrevrangebyscore $z 9 0", "zrevrank $z $m", "zscan $z 0", "zscore $z $m", "zunion 2 $z $z",
+    "bitcount $s", "bitfield_ro $s get u8 $o", "bitpos $s 1", "getbit $s $o", "hexpiretime $h fields 1 $m",
+    "hpersist $h fields 1 $m", "hpexpiretime $h fields 1 $m", "hpttl $h fields 1 $m", "httl $h fields 1 $m",
+    "memory usage $k", "object encoding $k", "randomkey", "sort_ro $l alpha get $s", "xinfo stream $x full",
+    "xpending $x g", "wait 0 1",
 ];
 
 /// The commands that a transaction cannot contain. FLUSHALL does not reach the namespace.
@@ -233,6 +241,8 @@ pub(super) fn commands(rng: &mut StdRng) -> Vec<(Command, bool)> {
         (Command::PurgeHistory(PurgeHistory { namespace: shop(), key: Some(text) }), false),
         (Command::Scrub(Scrub { namespace: shop() }), false),
         (Command::SetLargeHashes(SetLargeHashes { namespace: shop(), is_on: true }), false),
+        (Command::SetEviction(SetEviction { namespace: name(), is_on: rng.random() }), false),
+        (Command::SetNotifications(SetNotifications { namespaces: vec![shop()], notified: Notified::parse(b"KA").expect("letters") }), false),
     ]
 }
 

@@ -13,7 +13,8 @@ use crate::harness::cluster::{Access, Cluster, Raftctl, Run};
 const READS: &str = "get, ls, count, hll count, bloom check, bloom info, watch, export, exec, lease ls, lease show, \
     ns ls, ns describe, status, health, members ls, user ls, role ls, token ls, ca show, login, logout, context ls, \
     context use, context rm, whoami, leader show, upgrade status, snapshot save, snapshot verify, \
-    backup schedule ls, backup ls, backup verify, slow, clients, debug bundle, completion, version, diff";
+    backup schedule ls, backup ls, backup verify, slow, clients, debug bundle, completion, version, diff, \
+    groups";
 
 /// The subcommands with one change, after which no request can be refused. So is each action of `tui`.
 const ONE_CHANGE: &str = "put, touch, incr, hll add, hll merge, bloom create, edit, history purge, txn, lease grant, \
@@ -48,12 +49,12 @@ const SEVERAL_REQUESTS: &[(&str, &str, Option<&str>)] = &[
     ("bench txn", BENCH, Some("keys of the benchmark")),
     (
         "ns create",
-        "new --history 1h --large-hashes on",
+        "new --history 1h --large-hashes on --evict",
         Some("was created"),
     ),
     (
         "ns set",
-        "shop --history off --large-hashes on --max-keys 9",
+        "shop --history off --large-hashes on --max-keys 9 --evict",
         Some("has the new settings"),
     ),
     (

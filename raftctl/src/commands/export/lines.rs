@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use common::{
     Client, Error,
-    protocol::TypedPage,
+    protocol::{Rows, TypedPage},
     types::{
         CloseView, Entry, List, Moment, OpenView, ReadBlocks, ReadElements, Revision, WatchTarget,
     },
@@ -201,17 +201,25 @@ async fn write_collection(
     writer: &mut Writer,
     output: &Output,
 ) -> Result<bool, Failure> {
+    let mut reads_groups = false;
     loop {
-        let request = async || {
-            client
-                .elements(read.clone(), moment, Default::default())
-                .await
+        let request = async || match reads_groups {
+            true => {
+                client
+                    .groups((read.clone(), Rows::All), moment, Default::default())
+                    .await
+            }
+            false => {
+                client
+                    .elements(read.clone(), moment, Default::default())
+                    .await
+            }
         };
         let page = large::outlast(output, request).await?;
         if page.entry.is_none() {
-            return Ok(false);
+            return Ok(reads_groups);
         }
-        if read.page.is_none() {
+        if read.page.is_none() && !reads_groups {
             writer.collection(entry, page.last_id)?;
         }
         for element in &page.elements {
@@ -219,7 +227,10 @@ async fn write_collection(
         }
         file.write(writer.take()).await?;
         read.page = page.next;
-        if read.page.is_none() {
+        // The consumer groups of a stream follow its items.
+        if read.page.is_none()
+            && (page.last_id.is_none() || std::mem::replace(&mut reads_groups, true))
+        {
             return Ok(true);
         }
     }

@@ -89,6 +89,15 @@ impl HistoryArgs {
         }
     }
 
+    /// Turns the history off, unless an option is given.
+    pub(super) fn or_off(self) -> Self {
+        let off = (!self.is_given()).then_some(Change::Clear);
+        Self {
+            history: self.history.or(off),
+            ..self
+        }
+    }
+
     pub(super) fn turns_off(self) -> bool {
         self.history == Some(Change::Clear)
     }

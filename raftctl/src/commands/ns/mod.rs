@@ -8,6 +8,7 @@ use bytesize::ByteSize;
 use common::{
     Client, Error, ErrorCode,
     json::time::parse_ttl,
+    protocol::Cache,
     types::{
         Change, Consistency, CreateNamespace, DeleteNamespace, DescribeNamespace, ListNamespaces,
         NamespaceInfo, NamespaceSettings, SetNamespace,
@@ -20,7 +21,7 @@ use super::{
 };
 use crate::{
     cli::args::ReadArgs,
-    cluster::quota,
+    cluster::{evicted, quota},
     output::{
         Exit, Failure, Record, Tone, Value,
         shell::word,
@@ -33,7 +34,11 @@ use history::{Histories, HistoryArgs};
 const NEARLY_FULL: u64 = 80;
 
 const CREATE: &str = "\
-A new namespace keeps a history of 24 hours and at most 64 MiB, unless it has a default TTL.
+A new namespace keeps a history of 24 hours and at most 64 MiB, unless it has a default TTL or \
+is a cache.
+
+With --evict, the namespace is a cache: it drops keys when its limits or the memory are reached. \
+Those nearest to expiry go first, then those written longest ago.
 
 Programs for etcd use the namespace `etcd`, or the one that their token names. It must be created \
 with --etcd. It then has only plain values, and a history of 1 GiB that cannot be turned off.";
@@ -42,6 +47,8 @@ const SET: &str = "\
 Settings that are not named stay as they are. Existing keys stay, even beyond a new limit. A new \
 default TTL applies to later writes. --history and --history-bytes turn the history on. Lower \
 limits erase its oldest changes, and --history off erases all.
+
+With --evict, the namespace becomes a cache. It then drops the keys beyond its limits, at once.
 
 With --large-hashes, a hash of a Redis client becomes a collection beyond 128 fields. Its changes \
 are then fast at any size, but watches and the history lack its fields.";
@@ -57,7 +64,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         settings: SettingsArgs,
         /// Serve etcd's API from this namespace; this cannot be changed later
-        #[arg(long, conflicts_with_all = ["default_ttl", "large_hashes"])]
+        #[arg(long, conflicts_with_all = ["default_ttl", "large_hashes", "evict"])]
         etcd: bool,
         #[command(flatten)]
         existing: IfNotExists,
@@ -65,7 +72,8 @@ pub(crate) enum Command {
     /// List namespaces
     ///
     /// The column USED appears if a namespace has a limit. It shows the share of the key or byte
-    /// limit in use, whichever is greater. HISTORY shows how far back the history reaches.
+    /// limit in use, whichever is greater. HISTORY shows how far back the history reaches. EVICTED
+    /// counts the keys that a cache has dropped.
     ///
     /// Plain output of all commands for namespaces: NAME, ID, KEYS, BYTES, CREATE_REVISION, MAX_KEYS,
     /// MAX_BYTES, MAX_VALUE_BYTES, DEFAULT_TTL_MS, HISTORY_SINCE, HISTORY_OLDEST (a revision),
@@ -89,7 +97,7 @@ pub(crate) enum Command {
         group = clap::ArgGroup::new("change")
             .required(true)
             .multiple(true)
-            .args(["max_keys", "max_bytes", "max_value", "default_ttl", "history", "history_bytes", "large_hashes"])
+            .args(["max_keys", "max_bytes", "max_value", "default_ttl", "history", "history_bytes", "large_hashes", "evict"])
     )]
     Set {
         /// Namespace
@@ -133,6 +141,9 @@ pub(crate) struct SettingsArgs {
     /// Store hashes with more than 128 fields as collections: on or off
     #[arg(long, value_name = "on|off", num_args = 0..=1, default_missing_value = "on", value_parser = parse_switch)]
     large_hashes: Option<bool>,
+    /// Drop keys instead of refusing writes, when a limit or the memory is reached: on or off
+    #[arg(long, value_name = "on|off", num_args = 0..=1, default_missing_value = "on", value_parser = parse_switch)]
+    evict: Option<bool>,
 }
 
 fn parse_switch(text: &str) -> Result<bool, &'static str> {
@@ -188,6 +199,8 @@ async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failu
     let histories = async |name: Option<&str>, consistency| {
         Histories::read(name, consistency, &client, output).await
     };
+    // After a write, a failed read must not report an error.
+    let caches = async || client.caches(Default::default()).await.unwrap_or_default();
     match command {
         Command::Create {
             name,
@@ -217,8 +230,21 @@ async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failu
                 let done = format!("namespace {:?} was created without {missing}", info.name);
                 Failure::from(error).after(&done, "add that with `raftctl ns set`")
             };
-            let history = args.history.apply(&info.name, &client).await;
-            history.map_err(|error| partly("the settings of its history and hashes", error))?;
+            let evicts = args.evict == Some(true);
+            // A history would keep the evicted values in memory.
+            let history = if evicts {
+                args.history.or_off()
+            } else {
+                args.history
+            };
+            let history = history.apply(&info.name, &client).await;
+            history.map_err(|error| {
+                partly("the settings of its history, hashes and eviction", error)
+            })?;
+            if evicts {
+                let set = client.set_eviction(&info.name, true).await;
+                set.map_err(|error| partly("the settings of its eviction and hashes", error))?;
+            }
             let is_large = args.large_hashes == Some(true);
             if is_large {
                 let set = client.set_large_hashes(&info.name, true).await;
@@ -227,13 +253,13 @@ async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failu
             let histories = histories(Some(&info.name), Default::default()).await;
             let (name, id, revision) = (escape(&info.name), info.id, info.create_revision);
             output.done_as(
-                &namespace(&info, &histories)
+                &namespace(&info, &histories, &caches().await)
                     .extend(switch("large_hashes", is_large))
                     .extend(switch("etcd", *etcd)),
                 format!("created {name}  id {id}  revision {revision}"),
             )?;
             output.flush()?;
-            if histories.is_off(&info.name) {
+            if histories.is_off(&info.name) && !evicts {
                 output.remark(&without_history(&info, args.history, &invocation.program));
             }
             Ok(())
@@ -241,7 +267,12 @@ async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failu
         Command::Ls { read } => {
             let namespaces = client.read(ListNamespaces, read.consistency()?).await?;
             let histories = histories(None, read.consistency()?).await;
-            output.table(namespaces.iter().map(|info| namespace(info, &histories)))
+            let caches = client.caches(read.consistency()?).await?;
+            output.table(
+                namespaces
+                    .iter()
+                    .map(|info| namespace(info, &histories, &caches)),
+            )
         }
         Command::Describe { name, read } => {
             let name = name.clone();
@@ -253,7 +284,9 @@ async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failu
             let is_large = read.consistency()? == Consistency::Linearizable
                 && client.has_large_hashes(&info.name).await?;
             let tenants = client.etcd_tenants(read.consistency()?).await?;
-            let record = namespace(&info, &histories).extend(switch("large_hashes", is_large));
+            let caches = client.caches(read.consistency()?).await?;
+            let record =
+                namespace(&info, &histories, &caches).extend(switch("large_hashes", is_large));
             output.print(&record.extend(switch("etcd", tenants.namespaces.contains(&info.name))))
         }
         Command::Set {
@@ -270,6 +303,9 @@ async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failu
             args.history
                 .confirm(name, &client, invocation.prompt)
                 .await?;
+            if args.evict == Some(true) && !invocation.prompt.assumes_yes() {
+                confirm_eviction(name, &client, invocation).await?;
+            }
             // This is the write that an unfinished upgrade rejects, so it comes first.
             args.history.apply(name, &client).await?;
             let mut done = Vec::from_iter(args.history.is_given().then_some("history"));
@@ -285,10 +321,28 @@ async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failu
                 set.map_err(|error| partly(&done, error))?;
                 done.push("hashes");
             }
+            // A cache must not evict by its old limits, or a former one by its new limits.
+            if args.evict == Some(false) {
+                let set = client.set_eviction(name, false).await;
+                set.map_err(|error| partly(&done, error))?;
+                done.push("eviction");
+            }
             let info = client
                 .write(set)
                 .await
                 .map_err(|error| partly(&done, error))?;
+            if args.evict == Some(true) {
+                done.push("limits");
+                let set = client.set_eviction(name, true).await;
+                set.map_err(|error| partly(&done, error))?;
+            }
+            let caches = caches().await;
+            let is_cache = evicted(&caches, name).is_some();
+            let eviction = match (is_cache, args.evict) {
+                (true, _) => "  evict on",
+                (false, Some(_)) => "  evict off",
+                (false, None) => "",
+            };
             let is_large = match args.large_hashes {
                 Some(is_on) => is_on,
                 // The write has succeeded, so a failed read must not report an error.
@@ -300,15 +354,15 @@ async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failu
                 (false, None) => "",
             };
             let histories = histories(Some(name), Default::default()).await;
-            if quota(&info).is_some_and(|(used, _)| used > 100) {
+            if !is_cache && quota(&info).is_some_and(|(used, _)| used > 100) {
                 output.note(&format!(
                     "{name} exceeds its limits: only deletes are accepted"
                 ));
             }
             output.done_as(
-                &namespace(&info, &histories).extend(switch("large_hashes", is_large)),
+                &namespace(&info, &histories, &caches).extend(switch("large_hashes", is_large)),
                 format!(
-                    "{}  {}{}{hashes}",
+                    "{}  {}{}{hashes}{eviction}",
                     escape(name),
                     limits(&info.settings),
                     histories.limits(name)
@@ -356,6 +410,25 @@ async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failu
             output.done_as(&record, text)
         }
     }
+}
+
+/// Asks before keys that were safe so far can be evicted.
+async fn confirm_eviction(
+    name: &str,
+    client: &Client,
+    invocation: &Invocation,
+) -> Result<(), Failure> {
+    let describe = DescribeNamespace {
+        name: name.to_owned(),
+    };
+    let keys = client.read(describe, Default::default()).await?.keys;
+    if keys == 0 || evicted(&client.caches(Default::default()).await?, name).is_some() {
+        return Ok(());
+    }
+    let keys = counted(keys, "key");
+    let effect =
+        format!("namespace {name:?} becomes a cache, which may drop its {keys} at any time");
+    invocation.prompt.confirm(effect).await
 }
 
 /// Creates an etcd namespace. Another kind of namespace with its name is an error, even with `--if-not-exists`.
@@ -428,10 +501,10 @@ fn limits(settings: &NamespaceSettings) -> String {
     limits.join("  ")
 }
 
-fn namespace(info: &NamespaceInfo, histories: &Histories) -> Record {
-    let settings = &info.settings;
+fn namespace(info: &NamespaceInfo, histories: &Histories, caches: &[Cache]) -> Record {
+    let (settings, evicted) = (&info.settings, evicted(caches, &info.name));
     let used = quota(info).map(|(used, _)| used);
-    let tone = match used {
+    let tone = match used.filter(|_| evicted.is_none()) {
         Some(100..) => Tone::Bad,
         Some(used) if used > NEARLY_FULL => Tone::Warning,
         _ => Tone::Normal,
@@ -451,6 +524,9 @@ fn namespace(info: &NamespaceInfo, histories: &Histories) -> Record {
         .detail("max_value_bytes", settings.max_value_bytes.map(Value::Size))
         .detail("default_ttl_ms", settings.default_ttl.map(Value::Millis))
         .extend(histories.record(&info.name))
+        .table("evicted", evicted.map(Value::Count))
+        .json("evict", evicted.map(|_| serde_json::Value::Bool(true)))
+        .json("evicted_keys", evicted.map(Value::Count))
 }
 
 #[cfg(test)]

@@ -6,14 +6,17 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::types::{
-    Grant, HistoryInfo, ListNamespaces, NamespaceInfo, NamespaceSettings, Revision, Scope,
+use common::{
+    protocol::Cache,
+    types::{
+        Grant, HistoryInfo, ListNamespaces, NamespaceInfo, NamespaceSettings, Revision, Scope,
+    },
 };
 use ratatui::{buffer::Buffer, layout::Rect};
 
 use super::View;
 use crate::{
-    cluster::quota,
+    cluster::{evicted, quota},
     tui::{
         Shared,
         bindings::{Binding, Run, keys},
@@ -45,6 +48,8 @@ const COLUMNS: &[Column] = &[
     Column::number("reads/s", 7).spare(3).sorts(),
     Column::number("default ttl", 11).spare(4).sorts(),
     Column::number("history", 9).spare(5).sorts(),
+    // It is shown only if there is a cache.
+    Column::number("evicted", 10).spare(1).sorts(),
 ];
 
 /// The width of the quota bar.
@@ -68,6 +73,7 @@ pub(crate) struct Namespaces {
     /// Namespaces that were created up to this revision have no history unless it is in `histories`.
     described: Option<Revision>,
     histories_requested: Option<Instant>,
+    pub(crate) caches: Vec<Cache>,
 }
 
 impl Namespaces {
@@ -147,6 +153,11 @@ impl View for Namespaces {
             shared.requests.histories(move |it, all| {
                 it.namespaces.on_histories(all.ok(), newest.unwrap_or(0));
             });
+            shared.requests.caches(|it, all| {
+                if let Ok(all) = all {
+                    it.namespaces.caches = all;
+                }
+            });
         }
     }
 
@@ -173,6 +184,7 @@ impl View for Namespaces {
                         String::new(),
                     ),
                     7 => (self.reach(shared, it).unwrap_or(0), String::new()),
+                    8 => (evicted(&self.caches, &it.name).unwrap_or(0), String::new()),
                     _ => (0, it.name.clone()),
                 },
                 ..Row::default()
@@ -208,8 +220,17 @@ impl View for Namespaces {
         }
         let listed = self.listed.iter().flatten().collect::<Vec<_>>();
         let histories: Vec<Cell> = listed.iter().map(|it| self.history(shared, it)).collect();
-        let cells = |row: &Row| cells(shared, listed[row.item], histories[row.item].clone());
-        self.table.draw(buffer, inner, COLUMNS, &rows, true, cells);
+        let cells = |row: &Row| {
+            let it = listed[row.item];
+            cells(
+                shared,
+                it,
+                histories[row.item].clone(),
+                evicted(&self.caches, &it.name),
+            )
+        };
+        let columns = &COLUMNS[..COLUMNS.len() - usize::from(self.caches.is_empty())];
+        self.table.draw(buffer, inner, columns, &rows, true, cells);
     }
 }
 
@@ -230,7 +251,7 @@ pub(crate) fn with_granted(mut listed: Vec<NamespaceInfo>, rights: &Rights) -> V
     listed
 }
 
-fn cells(shared: &Shared, it: &NamespaceInfo, history: Cell) -> Vec<Cell> {
+fn cells(shared: &Shared, it: &NamespaceInfo, history: Cell, evicted: Option<u64>) -> Vec<Cell> {
     let none = || ("-".to_owned(), theme::DIM);
     if shared.rights.cannot_describe(&it.name) {
         let prefix = text::escape(shared.rights.prefix(&it.name));
@@ -244,17 +265,27 @@ fn cells(shared: &Shared, it: &NamespaceInfo, history: Cell) -> Vec<Cell> {
         rate => (rate, theme::PLAIN),
     };
     let (writes, reads) = shared.shown().traffic(&it.name);
+    let (used, style) = quota(it).map_or_else(none, |(percent, of)| bar(percent, of));
     vec![
         (it.name.clone(), theme::PLAIN),
         (grouped(it.keys), theme::PLAIN),
         (size(it.bytes), theme::PLAIN),
-        quota(it).map_or_else(none, |(percent, of)| bar(percent, of)),
+        // A cache is meant to be full.
+        (
+            used,
+            if evicted.is_some() {
+                theme::PLAIN
+            } else {
+                style
+            },
+        ),
         rate(writes),
         rate(reads),
         it.settings
             .default_ttl
             .map_or_else(none, |ttl| (rounded(ttl), theme::PLAIN)),
         history,
+        evicted.map_or_else(none, |count| (grouped(count), theme::PLAIN)),
     ]
 }
 

@@ -15,6 +15,41 @@ fn elements(it: &mut Tester, value: &'static str, next: Option<&'static str>) {
 }
 
 #[test]
+fn a_stream_shows_the_lag_and_the_pending_items_of_its_groups() {
+    use common::protocol::{Group, GroupRow, Pending};
+    test(|it| {
+        it.work();
+        let stream = Entry {
+            value: Collection::new(CollectionKind::Stream, 9).to_value(212),
+            ..entry(1039, 800)
+        };
+        it.browse(vec![stream], b"");
+        let group = Group {
+            name: "mail".into(),
+            lag: Some(7),
+            pending: 2,
+            ..Group::default()
+        };
+        let pending = Pending {
+            consumer: "w\x1b".into(),
+            idle: 5000,
+            ..Pending::default()
+        };
+        let mut page = ElementPage::default();
+        page.elements = vec![
+            GroupRow::Group(group).into(),
+            GroupRow::Pending(pending).into(),
+        ];
+        it.reply(|it, id| {
+            it.browser
+                .on_elements(id, Ok(page.clone()), it.shared.monitor.now)
+        });
+        it.shows("group mail  lag 7  pending 2");
+        it.shows(r"pending 0-0  w\x1b  idle 5");
+    });
+}
+
+#[test]
 fn a_collection_is_shown_a_page_at_a_time() {
     test(|it| {
         it.work();

@@ -31,6 +31,35 @@ pub const DEFAULT_WATCH_HISTORY: u64 = 16 << 20;
 /// The default of `--log-segment`. Half of a segment must hold a value, so this works with each `--max-value-bytes`.
 pub const DEFAULT_LOG_SEGMENT: u64 = 2 * LARGEST_VALUE as u64;
 
+// Scale
+
+/// The factor by which the limits of transactions and scripts grow with the memory of a member.
+///
+/// Memory only stands for the size of the work that users have. It also bounds the time for which one request can
+/// delay the other writes, so the factor stops at 4.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Scale(u8);
+
+impl Scale {
+    pub const SMALL: Self = Self(1);
+    pub const LARGEST: Self = Self(4);
+
+    /// Returns the nearest valid scale.
+    pub fn new(factor: u64) -> Self {
+        Self(factor.clamp(1, Self::LARGEST.get()) as u8)
+    }
+
+    pub const fn get(self) -> u64 {
+        self.0 as u64
+    }
+}
+
+impl Default for Scale {
+    fn default() -> Self {
+        Self::SMALL
+    }
+}
+
 // Time
 
 /// How much two wall clocks may differ before one counts as wrong.
@@ -58,6 +87,18 @@ pub const fn max_request(max_value_bytes: usize) -> usize {
     2 * content + MAX_KEY_BYTES + OTHER_FIELDS
 }
 
+/// Returns the maximum size of a Redis command or transaction, and thereby that of the run with its steps.
+pub const fn max_run(max_value_bytes: usize, scale: Scale) -> usize {
+    let scaled = max_request(DEFAULT_MAX_VALUE_BYTES) * (scale.get() * scale.get()) as usize;
+    match scaled > max_request(max_value_bytes) {
+        true => scaled,
+        false => max_request(max_value_bytes),
+    }
+}
+
+/// The size by which the fields of a hash or an item may exceed the limit of a value. A job has a few beside its data.
+pub const FIELDS_ALLOWANCE: usize = 64 * KIB;
+
 // Replies
 
 /// The maximum size of the entries in a page. A page has at least one entry.
@@ -71,7 +112,7 @@ pub const MAX_LIST_BYTES: usize = MAX_REPLY_BYTES / 2;
 
 // Each reply fits in the frame that clients accept, also if its last value is the largest possible one.
 const _: () = assert!(PAGE_BYTES + LARGEST_VALUE < MAX_REPLY_BYTES);
-const _: () = assert!(MAX_REPLY as usize + LARGEST_VALUE < MAX_REPLY_BYTES);
+const _: () = assert!(MAX_REPLY as usize + LARGEST_VALUE + FIELDS_ALLOWANCE < MAX_REPLY_BYTES);
 
 // Commands
 
@@ -112,11 +153,11 @@ const _: () = assert!(RUN_WORK <= MAX_CHANGED && MAX_CHANGED < MAX_WORK);
 /// The maximum size of the entries in the reply to a command.
 pub const MAX_REPLY: u64 = 8 << 20;
 
-/// The maximum work of an atomic command. Work is counted in bytes that are read or written.
+/// The maximum work of an atomic command, times its [`Scale`]. Work is counted in bytes that are read or written.
 pub const MAX_WORK: u64 = 512 << 20;
 
-/// The maximum size of the values that an atomic command leaves changed. They are in memory together. With the
-/// default settings, no command adds more data.
+/// The maximum size of the values that an atomic command leaves changed, times its [`Scale`]. They are in memory
+/// together.
 pub const MAX_CHANGED: u64 = 32 << 20;
 
 /// The size after which a scan of a collection ends.
@@ -124,6 +165,12 @@ pub const SCAN_BYTES: u64 = 1 << 20;
 
 /// The maximum number of elements that a scan of a collection can ask for.
 pub const MAX_SCAN: u64 = 10_000;
+
+/// The size of the items after which a delivery or a claim of a consumer group ends.
+pub const DELIVERY_BYTES: u64 = MAX_REPLY / 2;
+
+/// The maximum number of keys that one log entry evicts from a cache.
+pub const MAX_EVICTED: usize = 10_000;
 
 /// The work after which a run ends early.
 pub const RUN_WORK: u64 = 8 << 20;
@@ -189,7 +236,7 @@ pub const MAX_PLAN_BYTES: usize = MAX_ENTRY / 2;
 /// leader sends.
 pub const MAX_PAYLOAD: usize = 128 * MIB;
 
-const _: () = assert!(max_request(LARGEST_VALUE) < MAX_ENTRY);
+const _: () = assert!(max_run(LARGEST_VALUE, Scale::LARGEST) < MAX_ENTRY);
 const _: () = assert!(MAX_PEER_FRAME <= MAX_PAYLOAD);
 
 // HTTP
@@ -246,6 +293,9 @@ const _: () = assert!(2 * 3 * MAX_KEY_BYTES < MAX_ETCD_STREAM_REQUEST);
 /// The maximum number of arguments of a command, as in Redis.
 pub const MAX_ARGUMENTS: i64 = 1024 * 1024;
 
+/// The maximum number of arguments in a transaction, times its [`Scale`].
+pub const MAX_QUEUED_ARGUMENTS: usize = 128 * 1024;
+
 /// The maximum number of random fields of a JSON value in a reply.
 pub const MAX_SAMPLE: u64 = 200_000;
 
@@ -274,45 +324,62 @@ pub const MAX_SUBSCRIPTION_BYTES: usize = 40 * MIB;
 pub const MAX_PATTERNS: usize = 10_000;
 
 const _: () = assert!(LARGEST_VALUE < MAX_COMMAND_BYTES && MAX_COMMAND_BYTES < OVERDRAFT);
+const _: () = assert!(max_run(DEFAULT_MAX_VALUE_BYTES, Scale::LARGEST) < MAX_COMMAND_BYTES);
 const _: () = assert!(MAX_COMMAND_KEYS <= MAX_PARTS && MAX_WATCHED <= MAX_PARTS);
 const _: () = assert!(MAX_SUBSCRIPTION_BYTES < OVERDRAFT);
 
 // Scripts
 
-/// The maximum number of instructions of a script: about a tenth of a second.
-pub const MAX_INSTRUCTIONS: u64 = 10_000_000;
+/// The limits of one script.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ScriptLimits {
+    pub instructions: u64,
+    /// An instruction can take milliseconds, for example to join large strings.
+    pub time: Duration,
+    /// The memory of the interpreter.
+    pub memory: usize,
+    /// The size of the steps with which it writes.
+    pub effects: usize,
+    /// The size of its reply. That is in the log entry, so each member holds several copies of it.
+    pub reply: usize,
+}
 
-/// The longest time of a script. An instruction can take milliseconds, for example to join large strings.
-pub const MAX_SCRIPT_TIME: Duration = Duration::from_secs(2);
+impl ScriptLimits {
+    /// The limits on a small member with the default `--max-value-bytes`.
+    pub const SMALL: Self = Self::new(DEFAULT_MAX_VALUE_BYTES, Scale::SMALL);
 
-/// The longest time to compile a script. Constants with the same hash take quadratic time.
-pub const MAX_COMPILE_TIME: Duration = Duration::from_secs(1);
-
-/// Returns the maximum size of the steps with which one script writes, for this `--max-value-bytes`.
-pub const fn max_script_effects(max_value_bytes: u64) -> u64 {
-    match 2 * max_value_bytes {
-        ..MIN_SCRIPT_EFFECTS => MIN_SCRIPT_EFFECTS,
-        MAX_SCRIPT_EFFECTS.. => MAX_SCRIPT_EFFECTS,
-        bytes => bytes,
+    pub const fn new(max_value_bytes: usize, scale: Scale) -> Self {
+        /// Returns a size that also has room for two values, unless they are very large.
+        const fn fitting(size: usize, max_value_bytes: usize) -> usize {
+            match 2 * max_value_bytes {
+                bytes if bytes < size => size,
+                bytes if bytes < LARGEST_VALUE + 4 * MIB => bytes,
+                _ => LARGEST_VALUE + 4 * MIB,
+            }
+        }
+        let factor = scale.get() as usize;
+        Self {
+            instructions: 10_000_000 * scale.get(),
+            time: Duration::from_secs(2 * scale.get()),
+            memory: 64 * MIB * factor,
+            effects: fitting(4 * MIB * factor, max_value_bytes),
+            reply: fitting(2 * MIB * factor, max_value_bytes),
+        }
     }
 }
 
-const MIN_SCRIPT_EFFECTS: u64 = 4 << 20;
-const MAX_SCRIPT_EFFECTS: u64 = LARGEST_VALUE as u64 + MIN_SCRIPT_EFFECTS;
-
-/// The maximum memory of an interpreter.
-pub const MAX_SCRIPT_MEMORY: usize = 64 * MIB;
-
-/// The largest reply of a script. It is in the log entry, so each member holds several copies of it.
-pub const MAX_SCRIPT_REPLY: usize = 2 * MIB;
+/// The longest time to compile a script. Constants with the same hash take quadratic time.
+pub const MAX_COMPILE_TIME: Duration = Duration::from_secs(1);
 
 /// The maximum number of `and`, `or`, `elseif` and `break` in a text. Lua compiles a chain of them in quadratic
 /// time.
 pub const MAX_JUMPS: usize = 10_000;
 
-// A script can return a value of the default size, and can hold each reply that it gets.
-const _: () = assert!(DEFAULT_MAX_VALUE_BYTES < MAX_SCRIPT_REPLY);
-const _: () = assert!(MAX_SCRIPT_REPLY as u64 <= MAX_REPLY && MAX_REPLY < MAX_SCRIPT_MEMORY as u64);
+// A script can hold each reply that it gets.
+const _: () = assert!(MAX_REPLY < ScriptLimits::SMALL.memory as u64);
 
 // A log entry holds the writes and the reply of a script.
-const _: () = assert!(MAX_SCRIPT_EFFECTS as usize + MAX_SCRIPT_REPLY < MAX_ENTRY);
+const _: () = {
+    let largest = ScriptLimits::new(LARGEST_VALUE, Scale::LARGEST);
+    assert!(largest.effects + largest.reply < MAX_ENTRY && largest.reply < MAX_REPLY_BYTES);
+};

@@ -15,6 +15,8 @@ use rustix::{
     process::{Resource, getrlimit},
 };
 
+use crate::limits::Scale;
+
 /// The lowest `--max-memory`.
 pub const MIN_LIMIT: u64 = 16 << 20;
 
@@ -137,6 +139,13 @@ pub fn available() -> u64 {
 
 fn reserve(available: u64) -> u64 {
     RESERVE.clamp(available / 4, available / 2)
+}
+
+/// Returns the scale of a member with this much available memory, and this `--max-memory`.
+pub fn scale(available: u64, limit: u64) -> Scale {
+    let reserve = reserve(available).min(available.saturating_sub(limit));
+    // The data may exceed its limit by an eighth, and the largest write must fit into that.
+    Scale::new((reserve / RESERVE).min(limit / (512 << 20)))
 }
 
 /// Returns the default of `--max-memory` for this much available memory.
@@ -293,6 +302,21 @@ mod tests {
         // The pool of writes stops growing at 32 MiB.
         assert_eq!([0, 39, 256, 768].map(total), [80, 80, 200, 446]);
         assert!((0..9000).all(|unused| total(unused) <= 80 + unused as usize / 2));
+    }
+
+    #[test]
+    fn the_scale_needs_both_a_reserve_and_room_for_data() {
+        let of = |available: u64, limit: u64| scale(available << 20, limit << 20).get();
+        assert_eq!(
+            [
+                of(1024, 768),
+                of(2048, 1536),
+                of(4096, 3072),
+                of(1 << 20, 1 << 19)
+            ],
+            [1, 2, 4, 4]
+        );
+        assert_eq!([of(1 << 20, 16), of(4096, 4000)], [1, 1]);
     }
 
     #[test]

@@ -14,19 +14,20 @@ use tokio::sync::Semaphore;
 use super::{ProposeError, run_blocking};
 use crate::{
     engine::{Engine, EngineError, Reader},
+    limits::Scale,
     state_machine::{Interpreter, Refusal, Rehearsal},
 };
 
 /// After this time, the other scripts of a batch wait for the next one.
 const BATCH_TIME: Duration = Duration::from_millis(50);
 
-/// After this time, a transaction starts no further script, and fails.
+/// After this time times its scale, a transaction starts no further script, and fails.
 const TRANSACTION_TIME: Duration = Duration::from_secs(1);
 
 /// After this many bytes, the other scripts of a batch wait for the next one.
 const BATCH_BYTES: usize = 2 << 20;
 
-/// After this time, a rehearsal is abandoned. It is longer than a transaction and its last script may take.
+/// After this time times its scale, a rehearsal is abandoned. It is longer than a transaction and its last script may take.
 const STUCK: Duration = Duration::from_secs(4);
 
 /// The maximum number of rehearsals. All but the latest one are abandoned.
@@ -63,13 +64,17 @@ impl Rehearsals {
         };
         let thread = Arc::clone(&self.threads).try_acquire_owned();
         let thread = thread.map_err(|_| overloaded("earlier scripts have not ended"))?;
+        let scales = drafts
+            .iter()
+            .filter_map(|(_, it)| Some(it.as_ref()?.scale()));
+        let patience = STUCK * scales.max().unwrap_or_default().get() as u32;
         let state = self.engine.snapshot();
         let running = run_blocking(move || {
             let _thread = thread;
             rehearse(&*state, drafts)
         });
         let failed = |message: String| ProposeError::Rejected(Error::Internal { message });
-        match tokio::time::timeout(STUCK, running).await {
+        match tokio::time::timeout(patience, running).await {
             Ok(Ok(entries)) => entries.map_err(|error| failed(error.to_string())),
             Ok(Err(error)) => Err(failed(format!("a script crashed: {error}"))),
             Err(_) => {
@@ -88,9 +93,9 @@ fn rehearse(state: &dyn Reader, drafts: Vec<Draft>) -> Result<Vec<Rehearsed>, En
         let mut entry = Some(entry);
         if let (Some(draft), Some(mut interpreter)) = (&entry, interpreter) {
             let started = Instant::now();
-            let has_time = |is_atomic| match is_atomic {
-                true => started.elapsed() < TRANSACTION_TIME,
-                false => began.elapsed() < BATCH_TIME,
+            let has_time = |atomic: Option<Scale>| match atomic {
+                Some(scale) => started.elapsed() < TRANSACTION_TIME * scale.get() as u32,
+                None => began.elapsed() < BATCH_TIME,
             };
             let rehearsed = match rehearsal.rehearse(draft, &mut *interpreter, has_time) {
                 Err(locked @ EngineError::Locked { .. }) => Err(locked.into()),

@@ -76,6 +76,7 @@ pub(super) fn convert(key: Key<'_>, old: &Slice) -> Result<Slice> {
                 keys,
                 bytes,
                 settings: Settings::into(settings),
+                cache: None,
             })
         }
         Key::Lease(_) => {

@@ -7,6 +7,7 @@ use std::io::{self, Write};
 
 use common::{
     json::export::Line,
+    protocol::{ReadGroups, Rows},
     types::{List, ReadBlocks, ReadElements},
 };
 use serde::Serialize;
@@ -70,6 +71,21 @@ pub(crate) fn extract(
                     }
                     read.page = page.next;
                     if read.page.is_none() {
+                        break;
+                    }
+                }
+                let mut groups = ReadGroups {
+                    read,
+                    rows: Rows::All,
+                };
+                loop {
+                    let page = state_machine::read_groups(&state, &groups, now);
+                    let page = page.map_err(|error| rejected(error, source))?;
+                    for row in &page.elements {
+                        write(output, &Line::element(row)).map_err(unwritable)?;
+                    }
+                    groups.read.page = page.next;
+                    if groups.read.page.is_none() {
                         break;
                     }
                 }

@@ -16,7 +16,7 @@ use crate::limits::MAX_WAITED_KEYS;
 
 /// The collection of a command.
 #[derive(Clone, Copy)]
-pub(super) struct On<'a>(pub CollectionKind, pub &'a str, pub &'a Bytes);
+pub(crate) struct On<'a>(pub CollectionKind, pub &'a str, pub &'a Bytes);
 
 impl On<'_> {
     fn with<T>(self, operation: T) -> Box<OnCollection<T>> {
@@ -28,11 +28,11 @@ impl On<'_> {
         })
     }
 
-    pub(super) fn lookup(self, lookup: Lookup) -> Step {
+    pub(crate) fn lookup(self, lookup: Lookup) -> Step {
         Step::Lookup(self.with(lookup))
     }
 
-    pub(super) fn mutation(self, mutation: Mutation) -> Step {
+    pub(crate) fn mutation(self, mutation: Mutation) -> Step {
         Step::Mutate(self.with(mutation))
     }
 
@@ -58,7 +58,7 @@ impl On<'_> {
 }
 
 /// Takes the result of a step for a collection.
-pub(super) fn found(results: &mut Results) -> Plan<Found> {
+pub(crate) fn found(results: &mut Results) -> Plan<Found> {
     if let Some(Rejection::ReplyTooLarge { .. }) = results.rejection() {
         return Err(Reply::too_many());
     }
@@ -80,7 +80,7 @@ pub(super) fn unsigned(number: u64) -> Reply {
     Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX))
 }
 
-pub(super) fn elements(found: Found) -> Vec<Element> {
+pub(crate) fn elements(found: Found) -> Vec<Element> {
     match found {
         Found::Elements(elements) | Found::Numbered(_, elements) => elements,
         _ => Vec::new(),
@@ -273,6 +273,14 @@ pub(super) fn timeout(argument: &[u8]) -> Plan<Option<Duration>> {
     Ok((seconds > 0.0).then_some(timeout))
 }
 
+/// Parses the milliseconds that a command waits. 0 is forever.
+pub(crate) fn millis_to_wait(argument: &[u8]) -> Plan<Option<Duration>> {
+    let ms =
+        integer(argument).map_err(|_| Reply::error("timeout is not an integer or out of range"))?;
+    let ms = u64::try_from(ms).map_err(|_| Reply::error("timeout is negative"))?;
+    Ok((ms > 0).then(|| Duration::from_millis(ms)))
+}
+
 /// The keys and the timeout of a blocking command.
 pub(crate) struct Awaited {
     pub kind: CollectionKind,
@@ -280,6 +288,8 @@ pub(crate) struct Awaited {
     pub timeout: Option<Duration>,
     /// The positions of the arguments `$` of XREAD, each with that of its key.
     pub latest: Vec<(usize, usize)>,
+    /// The group of XREADGROUP.
+    pub group: Option<Bytes>,
 }
 
 impl Awaited {
@@ -298,6 +308,7 @@ impl Awaited {
             keys: super::distinct(keys),
             timeout,
             latest: Vec::new(),
+            group: None,
         }))
     }
 

@@ -48,6 +48,18 @@ fn redis() {
         "XADD k NOMKSTREAM MAXLEN ~ 5 LIMIT 9 1-* f v",
         "XRANGE k (1-1 + COUNT 2",
         "XREAD COUNT 1 BLOCK 5 STREAMS a b 0 $",
+        "XGROUP CREATE k g $ MKSTREAM ENTRIESREAD 3",
+        "XREADGROUP GROUP g c NOACK COUNT 2 STREAMS a b > 1-1",
+        "XPENDING k g IDLE 5 - (7-1 10 c",
+        "XCLAIM k g c 10 1-1 2 IDLE 5 RETRYCOUNT 2 FORCE LASTID 9",
+        "XAUTOCLAIM k g c 10 - COUNT 5 JUSTID",
+        "XINFO STREAM k FULL COUNT 2",
+        "GETBIT k 17",
+        "BITCOUNT k -9 13 BIT",
+        "BITPOS k 0 1 -1 BYTE",
+        "BITFIELD_RO k GET i64 #3 GET u7 9",
+        "HTTL k FIELDS 2 a b",
+        "OBJECT ENCODING k",
     ];
     let pipeline: Vec<_> = samples.iter().flat_map(|sample| encode(sample)).collect();
     let samples = samples.iter().map(|sample| encode(sample));

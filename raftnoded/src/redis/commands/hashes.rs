@@ -14,7 +14,7 @@ use super::{
     collections::{
         ElementScan, On, elements, first_name, found, name, names, number, sample, sample_with,
     },
-    distinct, integer,
+    distinct, integer, option,
     strings::edit,
     wrong_number,
 };
@@ -163,6 +163,29 @@ pub(super) fn hmget(namespace: &str, request: Request, steps: &mut Vec<Step>) ->
         Lookup::Find(names.clone()),
         steps,
         move |found| super::collections::align(&names, found, value),
+    )
+}
+
+/// HTTL, HPERSIST and their other forms. No field expires, so each one that exists has -1.
+pub(super) fn httl(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+    if option(&request[2]) != "fields" {
+        return Err(Reply::error(
+            "Mandatory argument FIELDS is missing or not at the right position",
+        ));
+    }
+    let names = request[4..].to_vec();
+    if usize::try_from(integer(&request[3])?) != Ok(names.len()) {
+        return Err(Reply::error(
+            "The `numfields` parameter must match the number of arguments",
+        ));
+    }
+    let ttl = |field: Option<Element>| Reply::Integer(if field.is_some() { -1 } else { -2 });
+    look(
+        namespace,
+        &request[1],
+        Lookup::Find(names.clone()),
+        steps,
+        move |found| super::collections::align(&names, found, ttl),
     )
 }
 

@@ -55,19 +55,31 @@ pub(crate) fn type_of(entry: &Entry, value_type: Option<ValueType>) -> &'static 
     }
 }
 
+/// Returns the steps that read a key with its type.
+pub(crate) fn read_typed(namespace: &str, key: &Bytes) -> [Step; 2] {
+    [
+        Step::GetType(Get::new(namespace, key.clone())),
+        read(namespace, key),
+    ]
+}
+
+/// Takes the results of [`read_typed`].
+pub(crate) fn typed(results: &mut Results) -> Plan<Option<(Entry, Option<ValueType>)>> {
+    let value_type = match results.next()? {
+        StepResult::Type(value_type) => value_type,
+        // The step was downgraded.
+        _ => None,
+    };
+    Ok(results.entry()?.map(|entry| (entry, value_type)))
+}
+
 pub(super) fn kind(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    steps.push(Step::GetType(Get::new(namespace, request[1].clone())));
-    steps.push(read(namespace, &request[1]));
+    steps.extend(read_typed(namespace, &request[1]));
     Ok(Box::new(|results| {
-        let value_type = match results.next()? {
-            StepResult::Type(value_type) => value_type,
-            // The step was downgraded.
-            _ => None,
-        };
-        let entry = results.entry()?;
-        Ok(Reply::Text(
-            entry.map_or("none", |entry| type_of(&entry, value_type)),
-        ))
+        let found = typed(results)?;
+        Ok(Reply::Text(found.map_or("none", |(entry, value_type)| {
+            type_of(&entry, value_type)
+        })))
     }))
 }
 

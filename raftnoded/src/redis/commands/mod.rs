@@ -3,11 +3,14 @@
 //! Most become steps of a [`Run`](common::types::Run), with a function that makes the reply from their
 //! results. So the commands of a pipeline share log entries. The server runs the others: [`OnSession`] and [`Alone`].
 
+mod bits;
 mod bloom;
 mod collections;
 #[cfg(test)]
 mod fuzz;
+mod groups;
 mod hashes;
+mod inspection;
 mod keys;
 mod lists;
 mod messages;
@@ -17,6 +20,7 @@ mod sets;
 mod sketches;
 mod sorted_sets;
 mod steps;
+mod stream_info;
 mod streams;
 mod strings;
 mod table;
@@ -35,14 +39,15 @@ use crate::{
     limits::{MAX_COMMAND_KEYS, MAX_SETTING_BYTES},
     watch::Hub,
 };
-pub(crate) use collections::Awaited;
-pub(crate) use keys::type_of;
+pub(crate) use bits::Access;
+pub(crate) use collections::{Awaited, On, elements, found, millis_to_wait};
+pub(crate) use keys::{read_typed, type_of, typed};
 pub(crate) use pattern::Pattern;
 pub(crate) use scan::{Cursors, Scan};
 use steps::Add;
 pub(crate) use steps::{Call, Draft, Limits, Results, Steps, downgrade, results_size};
 pub(crate) use strings::msetnx;
-pub(crate) use table::COMMANDS;
+pub(crate) use table::{COMMANDS, Row, describe};
 
 /// No option is longer.
 const MAX_OPTION_BYTES: usize = 64;
@@ -82,7 +87,7 @@ pub(crate) enum Handler {
     Blocks(AddSteps, fn(&Request) -> Plan<Option<Awaited>>),
     /// Publishes a message.
     Message,
-    /// Runs on the leader.
+    /// Runs on the leader: a script, or a [procedure](super::script::procedures).
     Script,
     /// Adds a step for each key and value. Either all are stored or none.
     StoresPairs(AddSteps),
@@ -111,6 +116,7 @@ pub(crate) enum OnSession {
     Sentinel,
     Time,
     Unwatch,
+    Wait,
 }
 
 /// The commands that run between two runs.
@@ -219,19 +225,22 @@ fn as_number(name: &[u8]) -> u128 {
     u128::from_be_bytes(bytes)
 }
 
+/// Returns the row of a command.
+pub(crate) fn row_of(name: &[u8]) -> Option<&'static Row> {
+    let row = &COMMANDS[NUMBERS.binary_search(&as_number(name)).ok()?];
+    row.0.as_bytes().eq_ignore_ascii_case(name).then_some(row)
+}
+
 /// Looks a command up, and checks the number of its arguments.
 pub(crate) fn find(request: &Request) -> Result<(&'static str, Handler), Reply> {
     let given = request.first().map_or(&b""[..], |name| name);
-    let found = NUMBERS.binary_search(&as_number(given)).ok();
-    let Some(found) = found.filter(|it| COMMANDS[*it].0.as_bytes().eq_ignore_ascii_case(given))
-    else {
+    let Some(&(name, arity, handler, ..)) = row_of(given) else {
         let name = option(given);
         let name = name.escape_debug();
         return Err(Reply::error(format!(
             "unknown command '{name}': raftnode does not support it"
         )));
     };
-    let (name, arity, handler) = COMMANDS[found];
     let count = i64::try_from(request.len()).unwrap_or(i64::MAX);
     if count != arity && (arity > 0 || count < -arity) {
         return Err(wrong_number(name));
@@ -268,6 +277,19 @@ pub(crate) fn unsupported(command: &str, subcommand: &str) -> Reply {
         "raftnode does not support {command} {} with these arguments",
         subcommand.escape_debug()
     ))
+}
+
+/// Answers a command that has no other subcommand with these arguments than HELP.
+fn help(command: &'static str, request: &Request, forms: &[&'static str]) -> Plan<Answer> {
+    let subcommand = option(&request[1]);
+    if subcommand != "help" || request.len() > 2 {
+        return Err(unsupported(command, &subcommand));
+    }
+    let lines = forms
+        .iter()
+        .map(|form| Reply::text(format!("{command} {form}")));
+    // It has no steps, so its reply is known now, like an error.
+    Err(Reply::Array(lines.collect()))
 }
 
 /// Parses a decimal number without leading zeros or a plus sign.

@@ -1,17 +1,15 @@
 //! SCAN and KEYS: listings with patterns.
 
-use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use common::protocol::Bookmark;
 
 use super::{Pattern, Plan, Reply, Request, integer, option, syntax_error};
+use crate::watch::Hub;
 
-/// The number of cursors that a member remembers.
-const MAX_CURSORS: usize = 16_384;
-
-/// The maximum size of their positions.
-const MAX_POSITION_BYTES: usize = 8 << 20;
+/// The numbers that are cursors. Some clients store them as floating point numbers, which are exact up to 2^53.
+const CURSORS: std::ops::Range<u64> = 1 << 24..1 << 53;
 
 /// The number of keys in a page without COUNT, as in Redis.
 const DEFAULT_COUNT: u32 = 10;
@@ -56,74 +54,51 @@ impl Scan {
     }
 }
 
-/// The positions of listings. A cursor of the protocol is a number, but our positions are keys.
-pub(crate) struct Cursors(Mutex<Positions>);
-
-struct Positions {
-    next: u64,
-    by_cursor: BTreeMap<u64, Bytes>,
-    bytes: usize,
+/// Makes the cursors of this member. The [`Hub`] has their positions.
+pub(crate) struct Cursors {
+    first: u64,
+    next: AtomicU64,
 }
 
 impl Cursors {
     pub(crate) fn new() -> Self {
-        // Another member does not know our cursors. Some clients store them as floating point numbers,
-        // which are exact up to 2^53.
-        let first = u64::from(rand::random::<u32>() >> 4) << 24;
-        Self(Mutex::new(Positions {
-            next: first + 1,
-            by_cursor: BTreeMap::new(),
-            bytes: 0,
-        }))
-    }
-
-    pub(crate) fn add(&self, position: Bytes) -> u64 {
-        let all = &mut *self.0.lock();
-        let cursor = all.next;
-        all.next += 1;
-        all.bytes += position.len();
-        // The position may share the memory of its page.
-        all.by_cursor
-            .insert(cursor, Bytes::copy_from_slice(&position));
-        while (all.by_cursor.len() > MAX_CURSORS || all.bytes > MAX_POSITION_BYTES)
-            && let Some((_, oldest)) = all.by_cursor.pop_first()
-        {
-            all.bytes -= oldest.len();
+        // Other members, and this one before a restart, most likely use other numbers.
+        let first = rand::random_range(CURSORS.start..CURSORS.end / 2);
+        Self {
+            first,
+            next: first.into(),
         }
-        cursor
     }
 
-    /// Returns the position at which a scan continues. Starting again would return keys twice.
-    pub(crate) fn page_of(&self, scan: &Scan) -> Plan<Option<Bytes>> {
-        let known = || {
-            self.position(scan.cursor)
-                .ok_or_else(|| Reply::error("unknown cursor; scan again"))
+    /// Remembers a position. The other members learn it if the caller puts the result in the log.
+    pub(crate) fn add(&self, hub: Option<&Hub>, page: Bytes) -> Bookmark {
+        let bookmark = Bookmark {
+            cursor: self.next.fetch_add(1, Relaxed),
+            page,
         };
-        (scan.cursor != 0).then(known).transpose()
+        hub.inspect(|hub| hub.bookmarks().add(&bookmark));
+        bookmark
     }
 
-    fn position(&self, cursor: u64) -> Option<Bytes> {
-        self.0.lock().by_cursor.get(&cursor).cloned()
+    /// Returns whether another member may have made a cursor.
+    pub(crate) fn is_foreign(&self, cursor: u64) -> bool {
+        CURSORS.contains(&cursor) && !(self.first..self.next.load(Relaxed)).contains(&cursor)
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_oldest_cursors_are_forgotten() {
-        let cursors = Cursors::new();
-        let first = cursors.add("k".into());
-        assert_eq!(cursors.position(first), Some("k".into()));
-        for _ in 0..MAX_CURSORS {
-            cursors.add(Bytes::new());
+    /// Returns the position at which a scan continues. `is_shared` says that members tell each other their cursors.
+    ///
+    /// A scan starts again if its member has died before that. Redis may return a key twice, too.
+    pub(crate) fn page_of(
+        &self,
+        hub: Option<&Hub>,
+        cursor: u64,
+        is_shared: bool,
+    ) -> Plan<Option<Bytes>> {
+        match hub.and_then(|hub| hub.bookmarks().page(cursor)) {
+            None if cursor != 0 && !(is_shared && self.is_foreign(cursor)) => {
+                Err(Reply::error("unknown cursor; scan again"))
+            }
+            page => Ok(page),
         }
-        assert_eq!(cursors.position(first), None);
-        assert!(cursors.add(Bytes::new()) < 1 << 53);
-
-        let large = Bytes::from(vec![0; MAX_POSITION_BYTES / 2]);
-        let [first, second, _] = [(); 3].map(|()| cursors.add(large.clone()));
-        assert!(cursors.position(first).is_none() && cursors.position(second).is_some());
     }
 }

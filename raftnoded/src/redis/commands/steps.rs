@@ -9,14 +9,17 @@ use std::{
 use bytes::Bytes;
 use common::{
     Error, Rejection,
-    protocol::{Fault, Feature, Payload, Script, Step, StepResult},
+    protocol::{Fault, Feature, GroupLookup, Lookup, Payload, Script, Span, Step, StepResult},
     types::{CollectionKind, Entry, Get, Lifetime, Put, PutReply},
 };
 
 use super::{
     AddSteps, AddTimed, Answer, Calendar, Kind, Plan, Reply, Request, messages, mismatch, streams,
 };
-use crate::redis::reply::{Version, WRONG_TYPE};
+use crate::{
+    limits::Scale,
+    redis::reply::{Version, WRONG_TYPE},
+};
 
 /// The size of a step in a request without its names and values.
 const STEP_BYTES: usize = 64;
@@ -40,6 +43,8 @@ pub(crate) trait Limits {
 
     /// Returns the maximum size of the steps in one request.
     fn max_request(&self) -> usize;
+
+    fn scale(&self) -> Scale;
 }
 
 /// Steps that were checked, with their sizes.
@@ -147,6 +152,15 @@ pub(crate) fn downgrade(steps: &mut [Step], has: impl Fn(Feature) -> bool) {
         match step {
             Step::PutTyped(typed) => *step = Step::Put(std::mem::take(&mut typed.put)),
             Step::GetType(get) => *step = Step::Get(std::mem::take(get)),
+            // Such a cluster has no groups.
+            Step::Lookup(it)
+                if matches!(
+                    it.operation,
+                    Lookup::Groups(GroupLookup::Groups | GroupLookup::Details { .. })
+                ) =>
+            {
+                it.operation = Lookup::Select(Span::NONE.into());
+            }
             _ if has_collections => {}
             Step::Lookup(it) if it.kind == CollectionKind::Hash => {
                 *step = Step::Get(Get::new(&it.namespace, it.key.clone()));
@@ -323,7 +337,7 @@ impl Results {
         }
     }
 
-    pub(super) fn next(&mut self) -> Result<StepResult, Reply> {
+    pub(crate) fn next(&mut self) -> Result<StepResult, Reply> {
         match self.0.pop_front() {
             Some(StepResult::Rejected(rejection)) => Err(Reply::from(&rejection)),
             Some(StepResult::Failed(fault)) => Err(fault.into()),

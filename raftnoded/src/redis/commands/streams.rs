@@ -1,4 +1,4 @@
-//! Streams, without consumer groups.
+//! Streams. [`groups`](super::groups) has their consumer groups, and [`stream_info`](super::stream_info) has XINFO.
 
 use std::time::Duration;
 
@@ -12,15 +12,15 @@ use common::{
 
 use super::{
     Answer, Plan, Reply, Request,
-    collections::{Awaited, On, elements, found, number, unsigned},
-    integer, mismatch, option, syntax_error, unsupported, wrong_number,
+    collections::{Awaited, On, elements, found, millis_to_wait, number},
+    integer, mismatch, option, syntax_error, wrong_number,
 };
 
 /// The most items that a trim with `~` removes, as in Redis.
 const APPROXIMATE_LIMIT: u64 = 10_000;
 
 /// The most items that XREAD returns for a stream without COUNT. The client asks again for the others.
-const READ_LIMIT: u64 = 10_000;
+pub(super) const READ_LIMIT: u64 = 10_000;
 
 /// The most items that XREAD returns for several streams together, even with COUNT.
 const SHARED_LIMIT: u64 = 20_000;
@@ -30,20 +30,24 @@ fn invalid_id() -> Reply {
 }
 
 /// Parses an id, whose sequence number may be missing.
-fn id(argument: &[u8], sequence: u64) -> Plan<StreamId> {
+pub(super) fn id(argument: &[u8], sequence: u64) -> Plan<StreamId> {
     let text = str::from_utf8(argument).map_err(|_| invalid_id())?;
     let short = || Some(StreamId::new(text.parse().ok()?, sequence));
     StreamId::parse(text).or_else(short).ok_or_else(invalid_id)
 }
 
-fn id_reply(id: StreamId) -> Reply {
+pub(super) fn id_reply(id: StreamId) -> Reply {
     Reply::text(id.to_string())
 }
 
-fn item(element: Element) -> Reply {
+pub(super) fn item(element: Element) -> Reply {
     let Element::Item(id, fields) = element else {
         return mismatch();
     };
+    // A group still waits for it, but the stream has lost it.
+    if fields.is_empty() {
+        return Reply::Array(vec![id_reply(id), Reply::NullArray]);
+    }
     let fields = fields
         .into_iter()
         .flat_map(<[Bytes; 2]>::from)
@@ -51,7 +55,7 @@ fn item(element: Element) -> Reply {
     Reply::Array(vec![id_reply(id), Reply::Array(fields.collect())])
 }
 
-fn items(found: Found) -> Reply {
+pub(super) fn items(found: Found) -> Reply {
     Reply::Array(elements(found).into_iter().map(item).collect())
 }
 
@@ -183,7 +187,7 @@ pub(super) fn xlen(namespace: &str, request: Request, steps: &mut Vec<Step>) -> 
 }
 
 /// Parses an end of a range.
-fn bound(argument: &[u8], end: End) -> Plan<StreamId> {
+pub(super) fn bound(argument: &[u8], end: End) -> Plan<StreamId> {
     let sequence = if end == End::Front { 0 } else { u64::MAX };
     match (argument, end) {
         (b"-", _) => Ok(StreamId::default()),
@@ -233,66 +237,83 @@ pub(super) fn range<const REVERSED: bool>(
     })
 }
 
-/// The arguments of XREAD.
-struct Read {
-    limit: u64,
+/// The arguments of XREAD and XREADGROUP.
+pub(super) struct Read {
+    /// The most items of each stream.
+    pub limit: u64,
     /// The timeout, if the command blocks.
     block: Option<Option<Duration>>,
+    /// The group and the consumer.
+    pub group: Option<(Bytes, Bytes)>,
+    pub needs_ack: bool,
     /// The position of the first key.
     first: usize,
     streams: usize,
 }
 
 impl Read {
-    fn parse(request: &Request) -> Plan<Self> {
-        let (mut limit, mut block, mut at) = (READ_LIMIT, None, 1);
-        while let [name, value, ..] = &request[at..] {
-            match &*option(name) {
-                "count" => {
-                    limit = u64::try_from(integer(value)?)
-                        .ok()
-                        .filter(|it| *it > 0)
-                        .unwrap_or(READ_LIMIT)
+    pub(super) fn parse(request: &Request) -> Plan<Self> {
+        let is_of_group = request[0].eq_ignore_ascii_case(b"xreadgroup");
+        let (mut limit, mut block, mut group, mut needs_ack, mut at) =
+            (READ_LIMIT, None, None, true, 1);
+        while let [name, rest @ ..] = &request[at..] {
+            at += match (&*option(name), rest) {
+                ("count", [value, ..]) => {
+                    let given = u64::try_from(integer(value)?).ok();
+                    limit = given.filter(|it| *it > 0).unwrap_or(READ_LIMIT);
+                    2
                 }
-                "block" => {
-                    let ms = integer(value)
-                        .map_err(|_| Reply::error("timeout is not an integer or out of range"))?;
-                    let ms = u64::try_from(ms).map_err(|_| Reply::error("timeout is negative"))?;
-                    block = Some((ms > 0).then(|| Duration::from_millis(ms)));
+                ("block", [value, ..]) => {
+                    block = Some(millis_to_wait(value)?);
+                    2
                 }
-                "streams" if (request.len() - at - 1) % 2 == 1 => {
-                    return Err(Reply::error(
-                        "Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.",
-                    ));
+                ("group", [name, consumer, ..]) if is_of_group => {
+                    group = Some((name.clone(), consumer.clone()));
+                    3
                 }
-                "streams" => {
-                    let (first, streams) = (at + 1, (request.len() - at - 1) / 2);
+                ("noack", _) if is_of_group => {
+                    needs_ack = false;
+                    1
+                }
+                ("streams", _) if rest.len() % 2 == 1 => {
+                    let (command, latest) = if is_of_group {
+                        ("XREADGROUP", '>')
+                    } else {
+                        ("XREAD", '$')
+                    };
+                    return Err(Reply::error(format!(
+                        "Unbalanced {command} list of streams: for each stream key an ID or '{latest}' must be specified."
+                    )));
+                }
+                ("streams", [_, ..]) => {
+                    let (first, streams) = (at + 1, rest.len() / 2);
+                    if streams > 1 {
+                        limit = limit.min(SHARED_LIMIT.div_ceil(streams as u64));
+                    }
                     return Ok(Self {
                         limit,
                         block,
+                        group,
+                        needs_ack,
                         first,
                         streams,
                     });
                 }
                 _ => break,
-            }
-            at += 2;
+            };
         }
         Err(syntax_error())
     }
 
     /// Returns the positions of each id and its key.
-    fn positions(&self) -> impl Iterator<Item = (usize, usize)> {
+    pub(super) fn positions(&self) -> impl Iterator<Item = (usize, usize)> {
         (self.first..self.first + self.streams).map(|key| (key + self.streams, key))
     }
 }
 
 pub(super) fn xread(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
     let read = Read::parse(&request)?;
-    let limit = match read.streams as u64 {
-        0 | 1 => read.limit,
-        streams => read.limit.min(SHARED_LIMIT.div_ceil(streams)),
-    };
+    let limit = read.limit;
     let mut keys = Vec::new();
     for (after, key) in read.positions() {
         let selection = match &request[after][..] {
@@ -337,7 +358,11 @@ pub(super) fn await_read(request: &Request) -> Plan<Option<Awaited>> {
         .filter(|(after, _)| request[*after] == "$")
         .collect();
     let awaited = Awaited::new(Stream, &request[read.first..][..read.streams], timeout)?;
-    Ok(awaited.map(|awaited| Awaited { latest, ..awaited }))
+    Ok(awaited.map(|awaited| Awaited {
+        latest,
+        group: read.group.map(|(name, _)| name),
+        ..awaited
+    }))
 }
 
 /// Replies with the last id of the stream that is the only argument. It is no command of Redis.
@@ -379,49 +404,5 @@ pub(super) fn xsetid(namespace: &str, request: Request, steps: &mut Vec<Step>) -
             "The ID specified in XSETID is smaller than the target stream top item",
         )),
         _ => found(results).map(|_| Reply::OK),
-    }))
-}
-
-pub(super) fn xinfo(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    let subcommand = option(&request[1]);
-    let ("stream" | "groups", [key]) = (&*subcommand, &request[2..]) else {
-        return Err(unsupported("XINFO", &subcommand));
-    };
-    let on = On(Stream, namespace, key);
-    let ends = [0, -1].map(|rank| on.lookup(Lookup::Select(Span::Ranks(rank, rank).into())));
-    steps.extend([on.lookup(Lookup::Describe)].into_iter().chain(ends));
-    Ok(Box::new(move |results| {
-        let Found::Stream(length, counters) = found(results)? else {
-            return Err(Fault::NoKey.into());
-        };
-        if subcommand == "groups" {
-            return Ok(Reply::Array(Vec::new()));
-        }
-        let (first, last) = (
-            elements(found(results)?).pop(),
-            elements(found(results)?).pop(),
-        );
-        let first_id = match first {
-            Some(Element::Item(id, _)) => id,
-            _ => StreamId::default(),
-        };
-        // Libraries expect the numbers of the tree in Redis.
-        let fields = [
-            ("length", unsigned(length)),
-            ("radix-tree-keys", Reply::Integer(0)),
-            ("radix-tree-nodes", Reply::Integer(0)),
-            ("last-generated-id", id_reply(counters.last)),
-            ("max-deleted-entry-id", id_reply(counters.last_removed)),
-            ("entries-added", unsigned(counters.added)),
-            ("recorded-first-entry-id", id_reply(first_id)),
-            ("groups", Reply::Integer(0)),
-            ("first-entry", first.map_or(Reply::Null, item)),
-            ("last-entry", last.map_or(Reply::Null, item)),
-        ];
-        Ok(Reply::Map(
-            fields
-                .map(|(name, value)| (Reply::text(name), value))
-                .into(),
-        ))
     }))
 }

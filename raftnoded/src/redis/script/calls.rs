@@ -1,14 +1,16 @@
 //! The commands that a script sends. They have the same planners, limits and rights as those of a client.
 
 use bytes::Bytes;
-use common::types::List;
+use common::{
+    protocol::{Feature, Step, TypedPage},
+    types::List,
+};
 
 use super::{Scripts, Supervisor, limits::Exceeded};
 use crate::{
     redis::{
         commands::{
-            self, Draft, Pattern, Results, Scan, Scripted, Steps, integer, option, type_of,
-            wrong_number,
+            self, Draft, Pattern, Results, Scan, Scripted, Steps, option, type_of, wrong_number,
         },
         reply::Reply,
         request::Request,
@@ -23,7 +25,7 @@ const MAX_LISTED_BYTES: usize = 16 << 20;
 const KEY_BYTES: usize = 64;
 
 /// Why a command has no regular reply.
-enum Stop {
+pub(super) enum Stop {
     Error(Reply),
     Exceeded(Exceeded),
 }
@@ -69,8 +71,24 @@ impl Host<'_, '_, '_> {
         let mut steps = Steps::default();
         let call = draft.add_to(&mut steps, &self.namespace, self.supervisor.limits());
         self.stage.require(steps.check())?;
+        Ok(call?.answer(&mut self.take_measured(steps)?))
+    }
+
+    /// Takes steps that no command has planned.
+    pub(super) fn take(&mut self, given: impl IntoIterator<Item = Step>) -> Result<Results, Stop> {
+        let mut steps = Steps::default();
+        let added = steps.add(&self.namespace, self.supervisor.limits(), |steps| {
+            steps.extend(given);
+            Ok(())
+        });
+        self.stage.require(steps.check())?;
+        added?;
+        self.take_measured(steps)
+    }
+
+    fn take_measured(&mut self, mut steps: Steps) -> Result<Results, Stop> {
         steps.downgrade(0, |feature| self.stage.has(feature));
-        let (call, steps) = (call?, steps.into_vec());
+        let steps = steps.into_vec();
         for step in &steps {
             if self.only_reads && !step.only_reads() {
                 return Err(
@@ -79,8 +97,29 @@ impl Host<'_, '_, '_> {
             }
             self.stage.require(self.supervisor.check(step))?;
         }
-        let results = self.stage.take(&steps)?;
-        Ok(call.answer(&mut Results(results.into())))
+        Ok(Results(self.stage.take(&steps)?.into()))
+    }
+
+    /// Returns the namespace with a number or a name.
+    pub(super) fn database(&self, argument: &[u8]) -> Result<String, Reply> {
+        let name = self
+            .scripts
+            .databases
+            .of_user(&self.supervisor.grants())
+            .parse(argument)?;
+        let checked = self.supervisor.check_name(&name);
+        checked.map(|()| name).map_err(|error| Reply::from(&error))
+    }
+
+    /// Returns a page of the selected database, unless that is missing.
+    pub(super) fn list(&mut self, list: List) -> Result<Option<TypedPage>, Stop> {
+        let list = List {
+            namespace: self.namespace.clone(),
+            ..list
+        };
+        let allowed = self.supervisor.check_listing(&list.namespace, &list.prefix);
+        self.stage.require(allowed)?;
+        Ok(self.stage.list(&list)?)
     }
 
     /// Runs a command that has no steps.
@@ -90,30 +129,24 @@ impl Host<'_, '_, '_> {
             ("ping" | "echo", 2) => Reply::maybe(request.pop()),
             ("time", _) => commands::time(&self.supervisor.calendar()),
             ("select", _) => {
-                let name = match integer(&request[1]).map(usize::try_from) {
-                    Ok(Ok(number)) => self
-                        .scripts
-                        .databases
-                        .get(number)
-                        .cloned()
-                        .unwrap_or_else(|| number.to_string()),
-                    Ok(Err(_)) => return Err(Reply::error("DB index is out of range").into()),
-                    Err(_) => String::from_utf8_lossy(&request[1]).into_owned(),
-                };
-                self.supervisor
-                    .check_name(&name)
-                    .map_err(|error| Reply::from(&error))?;
-                self.namespace = name;
+                self.namespace = self.database(&request[1])?;
                 Reply::OK
             }
             ("keys", _) => Reply::Array(self.all_keys(Pattern::new(request[1].clone()))?),
             ("dbsize", _) => Reply::count(self.all_keys(Pattern::all())?.len()),
             ("scan", _) => {
                 let mut scan = Scan::parse(&request)?;
-                let cursors = &self.scripts.cursors;
-                let (mut keys, page) = (Vec::new(), cursors.page_of(&scan)?);
-                let next = self.add_keys(&mut scan, page, &mut keys)?.1;
-                let cursor = next.map_or(0, |next| cursors.add(next));
+                let (cursors, is_shared) =
+                    (&self.scripts.cursors, self.stage.has(Feature::Bookmarks));
+                let page = cursors.page_of(self.supervisor.hub(), scan.cursor, is_shared)?;
+                let (mut keys, mut cursor) = (Vec::new(), 0);
+                if let Some(next) = self.add_keys(&mut scan, page, &mut keys)?.1 {
+                    let bookmark = cursors.add(self.supervisor.hub(), next);
+                    cursor = bookmark.cursor;
+                    if is_shared {
+                        self.stage.take(&[Step::Bookmark(bookmark)])?;
+                    }
+                }
                 Reply::Array(vec![Reply::text(cursor.to_string()), Reply::Array(keys)])
             }
             ("msetnx", count) if count % 2 == 0 => wrong_number("msetnx"),
@@ -130,6 +163,14 @@ impl Host<'_, '_, '_> {
                     error => error,
                 }
             }
+            // Its writes are not replicated yet.
+            ("wait", _) => Reply::Integer(0),
+            ("bitfield", _) => self.bitfield(&request)?,
+            ("bitop", _) => self.bitop(&request)?,
+            ("copy", _) => self.copy(&request)?,
+            ("randomkey", _) => Reply::maybe(self.random_key()?),
+            ("setbit", _) => self.setbit(&request)?,
+            (name @ ("sort" | "sort_ro"), _) => self.sort(&request, name == "sort")?,
             _ => Reply::error("This Redis command is not allowed from script"),
         })
     }
@@ -163,16 +204,13 @@ impl Host<'_, '_, '_> {
         keys: &mut Vec<Reply>,
     ) -> Result<(usize, Option<Bytes>), Stop> {
         let list = List {
-            namespace: self.namespace.clone(),
             prefix: scan.pattern.prefix(),
             limit: scan.count,
             keys_only: scan.kind.is_none(),
             page,
             ..List::default()
         };
-        let allowed = self.supervisor.check_listing(&list.namespace, &list.prefix);
-        self.stage.require(allowed)?;
-        let Some(typed) = self.stage.list(&list)? else {
+        let Some(typed) = self.list(list)? else {
             return Ok((0, None));
         };
         let mut bytes = 0;

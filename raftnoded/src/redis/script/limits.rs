@@ -4,10 +4,7 @@ use std::{cell::Cell, time::Instant};
 
 use mlua::Lua;
 
-use crate::{
-    limits::{MAX_INSTRUCTIONS, MAX_SCRIPT_MEMORY, MAX_SCRIPT_TIME},
-    state_machine::Halt,
-};
+use crate::{limits::ScriptLimits, state_machine::Halt};
 
 /// The memory that a script gets in any case. It may release a lock in a full cluster.
 const MIN_MEMORY: usize = 2 << 20;
@@ -24,19 +21,19 @@ const MAX_STACK: usize = 3 << 19;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Exceeded {
     #[error(
-        "the script ran more than 10,000,000 instructions, and changed nothing; do less in one call"
+        "the script ran more than {0},000,000 instructions, and changed nothing; do less in one call"
     )]
-    Instructions,
-    #[error("the script ran for more than 2 seconds, and changed nothing; do less in one call")]
-    Time,
+    Instructions(u64),
+    #[error("the script ran for more than {0} seconds, and changed nothing; do less in one call")]
+    Time(u64),
     #[error(
         "the script takes more than a second to compile, and changed nothing; pass its data as arguments"
     )]
     CompileTime,
     #[error(
-        "the script needs more than 64 MiB of memory, and changed nothing; do less in one call"
+        "the script needs more than {0} MiB of memory, and changed nothing; do less in one call"
     )]
-    Memory,
+    Memory(usize),
     #[error(
         "the leader has too little free memory for the script, so it changed nothing; do less in one call, or give the members more memory"
     )]
@@ -44,9 +41,9 @@ pub(super) enum Exceeded {
     #[error("the script nests its calls or tables too deeply, and changed nothing; nest less")]
     Stack,
     #[error(
-        "the reply of the script is larger than 2 MiB, so the script changed nothing; return less"
+        "the reply of the script is larger than {0} MiB, so the script changed nothing; return less"
     )]
-    Reply,
+    Reply(usize),
     #[error(
         "the script writes too much for one log entry, and changed nothing; do less in one call"
     )]
@@ -78,6 +75,7 @@ impl From<Halt> for Exceeded {
 
 /// The resource usage of the current script.
 pub(super) struct Usage {
+    limits: ScriptLimits,
     began: Instant,
     /// The [`stack_position`] at the start.
     stack: usize,
@@ -85,16 +83,22 @@ pub(super) struct Usage {
     exceeded: Cell<Option<Exceeded>>,
 }
 
-/// The memory limit of an interpreter, if it is below [`MAX_SCRIPT_MEMORY`].
+/// The memory limit of an interpreter, if it is below [`ScriptLimits::memory`].
 struct Scarce(usize);
 
-/// Limits the memory of the next script to what the process has `free`.
-pub(super) fn fit_memory(lua: &Lua, free: u64) -> mlua::Result<()> {
+/// Returns the limits of the current script.
+pub(super) fn of(lua: &Lua) -> ScriptLimits {
+    lua.app_data_ref().map_or(ScriptLimits::SMALL, |it| *it)
+}
+
+/// Sets the limits of the next script. It gets no more memory than the process has `free`.
+pub(super) fn set(lua: &Lua, limits: ScriptLimits, free: u64) -> mlua::Result<()> {
+    lua.set_app_data(limits);
     let more = usize::try_from(free / COPIES).unwrap_or(usize::MAX);
     // A collection cycle starts when the heap has doubled. It is incremental, so the heap grows further.
     let used = lua.used_memory();
     let limit = used.saturating_add(more.max(MIN_MEMORY).max(2 * used));
-    match limit < MAX_SCRIPT_MEMORY {
+    match limit < limits.memory {
         true => drop(lua.set_app_data(Scarce(limit))),
         false => drop(lua.remove_app_data::<Scarce>()),
     }
@@ -103,13 +107,13 @@ pub(super) fn fit_memory(lua: &Lua, free: u64) -> mlua::Result<()> {
 
 fn memory_limit(lua: &Lua) -> usize {
     lua.app_data_ref::<Scarce>()
-        .map_or(MAX_SCRIPT_MEMORY, |it| it.0)
+        .map_or_else(|| of(lua).memory, |it| it.0)
 }
 
 /// Stops a script that has reached its memory limit.
 pub(super) fn out_of_memory(lua: &Lua) -> mlua::Error {
     match memory_limit(lua) {
-        MAX_SCRIPT_MEMORY => stop(lua, Exceeded::Memory),
+        limit if limit == of(lua).memory => stop(lua, Exceeded::Memory(limit >> 20)),
         _ => stop(lua, Exceeded::FreeMemory),
     }
 }
@@ -124,6 +128,7 @@ fn stack_position() -> usize {
 /// Starts to count for a new script, which must run on this thread.
 pub(super) fn reset(lua: &Lua) {
     let usage = Usage {
+        limits: of(lua),
         began: Instant::now(),
         stack: stack_position(),
         instructions: Cell::new(0),
@@ -155,9 +160,14 @@ pub(super) fn spend(lua: &Lua, instructions: u64) -> mlua::Result<()> {
         usage
             .instructions
             .set(usage.instructions.get() + instructions);
-        let has_many = usage.instructions.get() > MAX_INSTRUCTIONS;
-        let new = || has_many.then_some(Exceeded::Instructions);
-        let late = || (usage.began.elapsed() > MAX_SCRIPT_TIME).then_some(Exceeded::Time);
+        let ScriptLimits {
+            instructions: most,
+            time,
+            ..
+        } = usage.limits;
+        let has_many = usage.instructions.get() > most;
+        let new = || has_many.then_some(Exceeded::Instructions(most / 1_000_000));
+        let late = || (usage.began.elapsed() > time).then_some(Exceeded::Time(time.as_secs()));
         let is_deep = usage.stack.abs_diff(stack_position()) > MAX_STACK;
         let deep = is_deep.then_some(Exceeded::Stack);
         usage.exceeded.get().or_else(new).or_else(late).or(deep)

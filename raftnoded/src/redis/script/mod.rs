@@ -5,6 +5,7 @@
 //! | [`sandbox`], `prelude.lua` | The interpreter of one user, without access to the machine. |
 //! | [`limits`] | Stops a script that takes too much time or memory. |
 //! | [`calls`] | Runs `redis.call` with the planners of the ordinary commands. |
+//! | [`procedures`] | The commands that run like scripts, but need no Lua. |
 //! | [`values`] | Converts between replies and Lua values. |
 //! | [`library`] | `cjson`, `cmsgpack`, `struct`, `bit`, and patterns that can be stopped. |
 //!
@@ -16,6 +17,7 @@ mod advisories;
 mod calls;
 mod library;
 mod limits;
+pub(super) mod procedures;
 mod sandbox;
 #[cfg(test)]
 mod tests;
@@ -27,16 +29,19 @@ use bytes::Bytes;
 use common::{
     Error,
     protocol::{Script, Step, TextChange},
+    types::Grant,
 };
 use lru::LruCache;
 use parking_lot::Mutex;
 
 use super::{
     commands::{Cursors, Limits, integer, option, syntax_error, unsupported, wrong_number},
+    databases::Databases,
     expiry::Calendar,
     reply::{Reply, Version},
 };
 use crate::{
+    limits::Scale,
     state_machine::{Interpreter, NetEffect, ScriptId, Stage, script_id},
     watch::Hub,
 };
@@ -51,6 +56,8 @@ const SANDBOXES: NonZeroUsize = NonZeroUsize::new(8).unwrap();
 pub(crate) trait Supervisor: Send {
     /// Returns the id of the user. Users share no interpreter.
     fn user(&self) -> u64;
+
+    fn grants(&self) -> Vec<Grant>;
 
     /// Returns the memory that the process has left.
     fn free_memory(&self) -> u64;
@@ -85,8 +92,7 @@ pub(crate) struct Scripts {
     sandboxes: Mutex<LruCache<u64, Sandbox>>,
     /// Connections share them, so that a client can continue the scan of its script.
     pub(crate) cursors: Arc<Cursors>,
-    /// The namespaces of the databases 0, 1, 2, ...
-    pub(crate) databases: Arc<[String]>,
+    pub(crate) databases: Databases,
 }
 
 impl Scripts {
@@ -94,7 +100,7 @@ impl Scripts {
         Arc::new(Self {
             sandboxes: Mutex::new(LruCache::new(SANDBOXES)),
             cursors: Arc::new(Cursors::new()),
-            databases: databases.into(),
+            databases: Databases::new(databases),
         })
     }
 
@@ -123,10 +129,13 @@ impl Interpreter for Request {
         } else {
             Version::Two
         };
+        if let Some(name) = script.procedure() {
+            return self.run_procedure(name, script, stage, version);
+        }
         let user = self.supervisor.user();
         let kept = self.scripts.sandboxes.lock().pop(&user);
         let result = kept.map_or_else(Sandbox::new, Ok).and_then(|mut sandbox| {
-            sandbox.fit_memory(self.supervisor.free_memory())?;
+            sandbox.set_limits(stage.limits(), self.supervisor.free_memory())?;
             let result = self.dispatch(&mut sandbox, script, stage, version);
             if sandbox.is_reusable() {
                 self.scripts.sandboxes.lock().put(user, sandbox);
@@ -143,6 +152,10 @@ impl Interpreter for Request {
 
     fn admit(&mut self, effect: NetEffect) -> Result<(), Error> {
         self.supervisor.admit(effect)
+    }
+
+    fn scale(&self) -> Scale {
+        self.supervisor.limits().scale()
     }
 
     fn refuse(&mut self, error: &Error) -> Bytes {
@@ -213,6 +226,42 @@ fn manage(
 }
 
 impl Request {
+    fn host<'a, 'b, 'c>(
+        &'a mut self,
+        script: &Script,
+        stage: &'a mut Stage<'b, 'c>,
+        only_reads: bool,
+    ) -> Host<'a, 'b, 'c> {
+        Host {
+            stage,
+            supervisor: &mut *self.supervisor,
+            scripts: &self.scripts,
+            namespace: script.namespace.clone(),
+            only_reads,
+        }
+    }
+
+    fn run_procedure(
+        &mut self,
+        name: &str,
+        script: &Script,
+        stage: &mut Stage<'_, '_>,
+        version: Version,
+    ) -> Result<Bytes, Error> {
+        let limit = stage.limits().reply;
+        let reply = self
+            .host(script, stage, false)
+            .call(script.request.clone())
+            .ok();
+        // The first check keeps a reply that shares its values from being copied.
+        let encoded = reply
+            .filter(|it| it.size() < 8 * limit)
+            .map(|it| it.encode(version));
+        encoded.filter(|it| it.len() <= limit).ok_or_else(|| Error::Invalid {
+            message: format!("{} needs too much data or time, and changed nothing; use smaller keys, or fewer", name.to_uppercase()),
+        })
+    }
+
     fn dispatch(
         &mut self,
         sandbox: &mut Sandbox,
@@ -248,13 +297,11 @@ impl Request {
         } else {
             load(sandbox, first, stage)?
         };
-        let mut host = Host {
+        let mut host = self.host(
+            script,
             stage,
-            supervisor: &mut *self.supervisor,
-            scripts: &self.scripts,
-            namespace: script.namespace.clone(),
-            only_reads: command.ends_with("_ro") || sandbox.only_reads(id),
-        };
+            command.ends_with("_ro") || sandbox.only_reads(id),
+        );
         let invocation = Invocation {
             id,
             keys,

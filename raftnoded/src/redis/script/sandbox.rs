@@ -13,7 +13,7 @@ use super::{
     values,
 };
 use crate::{
-    limits::{MAX_COMPILE_TIME, MAX_JUMPS, MAX_SCRIPT_MEMORY},
+    limits::{MAX_COMPILE_TIME, MAX_JUMPS, ScriptLimits},
     redis::{
         reply::{Reply, Version},
         request::Request,
@@ -150,7 +150,7 @@ impl Sandbox {
             )?;
             let prelude = lua.load(include_str!("prelude.lua")).set_name("=prelude");
             let (compile, run) = prelude.call(library::natives(&lua)?)?;
-            lua.set_memory_limit(MAX_SCRIPT_MEMORY)?;
+            lua.set_memory_limit(ScriptLimits::SMALL.memory)?;
             let every = HookTriggers::new().every_nth_instruction(HOOK_INSTRUCTIONS);
             lua.set_global_hook(every, |lua, _| {
                 limits::spend(lua, HOOK_INSTRUCTIONS.into()).map(|()| VmState::Continue)
@@ -166,9 +166,9 @@ impl Sandbox {
         create().map_err(|error| Reply::error(format!("Lua cannot start: {error}")).into())
     }
 
-    /// See [`limits::fit_memory`].
-    pub(super) fn fit_memory(&self, free: u64) -> Result<(), Failure> {
-        limits::fit_memory(&self.lua, free).map_err(|error| self.failure("", &error))
+    /// See [`limits::set`].
+    pub(super) fn set_limits(&self, limits: ScriptLimits, free: u64) -> Result<(), Failure> {
+        limits::set(&self.lua, limits, free).map_err(|error| self.failure("", &error))
     }
 
     /// Returns whether the interpreter is fit for another script. One that was stopped may hold all its memory.

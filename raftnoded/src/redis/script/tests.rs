@@ -78,7 +78,7 @@ fn no_script_escapes_its_limits() {
     }
     assert_eq!(
         run("pcall(string.rep, 'x', 2^30) return 1"),
-        Err(Exceeded::Memory.into())
+        Err(Exceeded::Memory(64).into())
     );
 }
 
@@ -91,7 +91,9 @@ fn a_script_gets_only_the_memory_that_is_free() {
         (u64::MAX, large, true),
     ] {
         let mut sandbox = Sandbox::new().unwrap();
-        sandbox.fit_memory(free).unwrap();
+        sandbox
+            .set_limits(crate::limits::ScriptLimits::SMALL, free)
+            .unwrap();
         let expected = (!fits).then_some(Exceeded::FreeMemory.into());
         assert_eq!(run_in(&mut sandbox, text).err(), expected, "{free}");
     }
@@ -104,7 +106,9 @@ fn garbage_does_not_use_up_scarce_memory() {
     let large = format!("return #'{}'", "x".repeat(3 << 20));
     run_in(&mut sandbox, &large).unwrap();
     for round in 0..20 {
-        sandbox.fit_memory(0).unwrap();
+        sandbox
+            .set_limits(crate::limits::ScriptLimits::SMALL, 0)
+            .unwrap();
         let result = run_in(&mut sandbox, "for i = 1, 1e5 do local t = {} end");
         assert_eq!(result.err(), None, "round {round}");
     }
@@ -113,14 +117,14 @@ fn garbage_does_not_use_up_scarce_memory() {
 #[test]
 fn slow_instructions_reach_the_time_limit() {
     let text = "local a = ('x'):rep(1e7) local b = a .. 'x' while a < b do end";
-    assert_eq!(run(text), Err(Exceeded::Time.into()));
+    assert_eq!(run(text), Err(Exceeded::Time(2).into()));
 }
 
 #[test]
 fn each_string_of_a_reply_checks_the_limits() {
     let lua = Lua::new();
     limits::reset(&lua);
-    limits::stop(&lua, Exceeded::Time);
+    limits::stop(&lua, Exceeded::Time(2));
     assert!(values::to_lua(&lua, Reply::Bytes("text".into()), false).is_err());
 }
 

@@ -5,12 +5,9 @@ use common::types::Score;
 use mlua::{IntoLua, Lua, Table, Value};
 
 use super::limits::{self, Exceeded};
-use crate::{
-    limits::MAX_SCRIPT_REPLY,
-    redis::{
-        reply::{Reply, Version, head},
-        request::Request,
-    },
+use crate::redis::{
+    reply::{Reply, Version, head},
+    request::Request,
 };
 
 /// The deepest nesting of a reply.
@@ -146,6 +143,7 @@ pub(super) fn encode(
     let mut encoder = Encoder {
         lua,
         out: BytesMut::new(),
+        limit: limits::of(lua).reply,
         version,
         is_resp3,
     };
@@ -156,6 +154,7 @@ pub(super) fn encode(
 struct Encoder<'a> {
     lua: &'a Lua,
     out: BytesMut,
+    limit: usize,
     /// The protocol of the client.
     version: Version,
     /// Whether the script has chosen version 3.
@@ -182,8 +181,8 @@ impl Encoder<'_> {
 
     /// Fails unless the reply has room for more bytes.
     fn reserve(&self, bytes: usize) -> mlua::Result<()> {
-        match self.out.len() + bytes > MAX_SCRIPT_REPLY {
-            true => Err(limits::stop(self.lua, Exceeded::Reply)),
+        match self.out.len() + bytes > self.limit {
+            true => Err(limits::stop(self.lua, Exceeded::Reply(self.limit >> 20))),
             false => Ok(()),
         }
     }

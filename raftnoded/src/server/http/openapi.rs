@@ -119,6 +119,14 @@ fn describe() -> serde_json::Result<Value> {
         "type": "boolean",
         "description": "Whether large hashes become collections; absent if not, and in lists and stale reads.",
     });
+    document["components"]["schemas"]["Namespace"]["properties"]["evict"] = json!({
+        "type": "boolean",
+        "description": "Whether it is a cache; absent if not.",
+    });
+    document["components"]["schemas"]["Namespace"]["properties"]["evicted_keys"] = json!({
+        "type": "integer",
+        "description": "The number of keys that the cache has evicted; absent if it is none.",
+    });
     document["components"]["schemas"]["Entry"]["properties"]["collection"] = json!({
         "$ref": "#/components/schemas/Collection",
         "description": "The type and length, if the key is a collection.",

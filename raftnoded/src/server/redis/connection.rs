@@ -119,7 +119,7 @@ impl<'a> Connection<'a> {
     /// Runs commands until the client or the member ends the connection.
     pub(super) async fn serve(&mut self) -> io::Result<()> {
         let stopping = self.stopping.clone();
-        let mut parser = Parser::new(self.session.bounds.max_frame_bytes());
+        let mut parser = Parser::new(self.session.bounds.max_run_bytes());
         let login_deadline = Instant::now() + HELLO_TIMEOUT;
         let mut stopped = pin!(stopping.cancelled());
         loop {
@@ -349,6 +349,8 @@ impl<'a> Connection<'a> {
             Unbatched::Subscribe(kind, names) => self.subscribe(kind, names).await,
             Unbatched::Unsubscribe(kind, names) => self.unsubscribe(kind, names).await,
             Unbatched::Census(census) => self.census(census).await,
+            Unbatched::Notify(set) => self.set_notifications(set).await,
+            Unbatched::Wait(count, timeout) => self.await_replicas(count, timeout).await,
             Unbatched::Clients(selection) => {
                 let _reserved = self.expect(CLIENT_LIST_BYTES).await?;
                 let clients = self.server.gateway.service.clients(self.sender);

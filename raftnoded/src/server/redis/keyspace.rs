@@ -1,14 +1,17 @@
 //! Commands about whole databases.
 
+use std::{sync::Arc, time::Duration};
+
 use bytes::{Bytes, BytesMut};
 use common::{
     Error,
-    protocol::{Feature, Payload, Query, Step, TypedList, TypedPage},
+    protocol::{Feature, Payload, Query, SetNotifications, Step, TypedList, TypedPage},
     types::{Consistency, Count, Delete, Entry, List, ListNamespaces},
 };
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    Outcome,
+    Outcome, TIMEOUT,
     commands::{self, Sections},
     connection::Connection,
     existing,
@@ -25,6 +28,9 @@ use crate::{
 
 /// The most memory that a page of a listing needs.
 const PAGE_BYTES: usize = 2 << 20;
+
+/// How long a scan waits for the cursor of another member.
+const BOOKMARK_DELAY: Duration = Duration::from_millis(250);
 
 /// A page up to this size is filtered without another thread.
 const SMALL_PAGE: usize = 4096;
@@ -121,22 +127,68 @@ impl Connection<'_> {
             &sections,
             &namespaces,
             self.server.lines.blocked(),
-        );
+        )?;
         Ok(Reply::text(text))
     }
 
     pub(super) async fn scan(&mut self, scan: Scan) -> Outcome<Reply> {
         let list = List {
-            page: self.server.cursors.page_of(&scan)?,
+            page: self.page_of(scan.cursor).await?,
             limit: scan.count,
             keys_only: scan.kind.is_none(),
             ..self.listing(&scan.pattern)
         };
         let (mut pattern, mut keys) = (scan.pattern, Keys::default());
         let next = self.add_page(list, &mut pattern, scan.kind, &mut keys);
-        let cursor = next.await?.map_or(0, |next| self.server.cursors.add(next));
+        let cursor = next.await?.map_or(0, |next| self.bookmark(next));
         let cursor = Reply::text(cursor.to_string());
         Ok(Reply::Array(vec![cursor, keys.into_reply()]))
+    }
+
+    /// Returns the position of a cursor. That of another member may still be on its way through the log.
+    async fn page_of(&mut self, cursor: u64) -> Outcome<Option<Bytes>> {
+        let (service, cursors) = (&self.server.gateway.service, &self.server.cursors);
+        let (is_shared, began) = (service.has(Feature::Bookmarks), Instant::now());
+        loop {
+            let page = cursors.page_of(service.hub().ok(), cursor, is_shared)?;
+            if page.is_some() || cursor == 0 || began.elapsed() > BOOKMARK_DELAY {
+                return Ok(page);
+            }
+            self.attend(service.current_hub()).await??;
+            sleep(Duration::from_millis(1)).await;
+        }
+    }
+
+    /// Returns the cursor for a position. The other members learn it in the background, so a scan waits for no disk.
+    fn bookmark(&self, page: Bytes) -> u64 {
+        let service = &self.server.gateway.service;
+        let bookmark = self.server.cursors.add(service.hub().ok(), page);
+        let (cursor, bytes) = (bookmark.cursor, bookmark.page.len());
+        if service.has(Feature::Bookmarks)
+            && service.welcome().members.len() > 1
+            && let Ok(place) = Arc::clone(&self.server.bookmarks).try_acquire_owned()
+        {
+            let backend = Arc::clone(&self.server.backends.cluster);
+            tokio::spawn(async move {
+                let told = backend
+                    .pipeline
+                    .run(vec![Step::Bookmark(bookmark)], bytes, None);
+                // Without it, a scan that moves starts again.
+                let _ = timeout(TIMEOUT, told).await;
+                drop(place);
+            });
+        }
+        cursor
+    }
+
+    pub(super) async fn set_notifications(&mut self, set: SetNotifications) -> Outcome<Reply> {
+        let backend = self.backend.clone();
+        self.attend(backend.client.request(set)).await??;
+        // CONFIG GET reads the state of this member.
+        let _ = self
+            .attend(self.server.gateway.service.current_hub())
+            .await?;
+        Ok(Reply::OK)
     }
 
     pub(super) async fn keys(&mut self, mut pattern: Pattern) -> Outcome<Reply> {

@@ -11,12 +11,18 @@ use common::{
 };
 use tokio::time::{Instant, timeout};
 
-use super::{Outcome, TIMEOUT, commands::Census, connection::Connection};
+use super::{
+    Outcome, TIMEOUT,
+    commands::Census,
+    connection::Connection,
+    sentinel,
+    sources::{self, Source, Sources},
+};
 use crate::{
     limits::{MAX_COMMAND_BYTES, MAX_PATTERNS, MAX_SUBSCRIPTION_BYTES},
     redis::{commands::Pattern, reply::Reply},
     service::budget::Use,
-    watch::{Lost, Subscriber, Topic, kind_of},
+    watch::{Lost, Subscriber, Topic, kind_of, notifications::namespace_of},
 };
 
 /// The memory of a subscription without its name.
@@ -31,6 +37,7 @@ pub(super) struct Subscriptions {
     subscriber: Option<Subscriber>,
     /// The namespace of each name, for each kind.
     topics: [BTreeMap<Bytes, String>; 3],
+    sources: Sources,
     bytes: usize,
     /// Since when the member has had no leader.
     cut_off: Option<Instant>,
@@ -70,7 +77,7 @@ impl Subscriptions {
         if let Some((name, namespace)) = self.topics[kind as usize].remove_entry(name)
             && let Some(subscriber) = &self.subscriber
         {
-            self.bytes -= TOPIC_BYTES + name.len();
+            self.bytes -= size_of_topic(&name, self.sources.remove(subscriber, kind, &name));
             subscriber.remove(&Topic {
                 namespace,
                 kind,
@@ -105,6 +112,11 @@ impl Drop for Subscriptions {
     }
 }
 
+/// Returns the memory of a subscription with this many sources.
+fn size_of_topic(name: &[u8], sources: usize) -> usize {
+    (TOPIC_BYTES + name.len()) * (1 + 3 * sources)
+}
+
 /// Returns the prefix of the channels of a topic.
 fn prefix_of(kind: TopicKind, name: &Bytes) -> Bytes {
     match kind {
@@ -123,19 +135,22 @@ impl Connection<'_> {
             &self.server.gateway.service,
             self.session.settings.namespace.clone(),
         );
-        let bytes: usize = names.iter().map(|name| TOPIC_BYTES + name.len()).sum();
-        if names.iter().any(|it| it.len() > MAX_KEY_BYTES)
-            || self.session.subscriptions.bytes + bytes > MAX_SUBSCRIPTION_BYTES
-        {
-            return Err(Reply::error(format!(
-                "a connection has at most about 100,000 subscriptions, each with {MAX_KEY_BYTES} bytes"
-            ))
-            .into());
-        }
+        let (mut checked, mut bytes) = (Vec::new(), self.session.subscriptions.bytes);
         for name in &names {
-            service
-                .check_reading(self.sender, &namespace, &prefix_of(kind, name))
-                .await?;
+            let too_many = || {
+                Reply::error(format!(
+                    "a connection has at most about 100,000 subscriptions, each with {MAX_KEY_BYTES} bytes"
+                ))
+            };
+            if name.len() > MAX_KEY_BYTES {
+                return Err(too_many().into());
+            }
+            let (has_topic, sources) = self.check_subscription(kind, name).await?;
+            bytes += size_of_topic(name, sources.len());
+            if bytes > MAX_SUBSCRIPTION_BYTES {
+                return Err(too_many().into());
+            }
+            checked.push((has_topic, sources));
             self.link.usage.pace().await;
         }
         self.link.room().await?;
@@ -149,30 +164,69 @@ impl Connection<'_> {
             .into());
         }
         let mut replies = Vec::new();
-        for name in names {
+        for (name, (has_topic, sources)) in names.into_iter().zip(checked) {
             // The name of a request would keep its whole buffer.
             let (own, name) = (
                 &mut self.session.subscriptions,
                 Bytes::copy_from_slice(&name),
             );
+            // Nobody publishes in a namespace without a name.
+            let namespace = if has_topic {
+                namespace.clone()
+            } else {
+                String::new()
+            };
             if own.topics[kind as usize].get(&name) != Some(&namespace) {
                 own.remove(kind, &name);
                 own.topics[kind as usize].insert(name.clone(), namespace.clone());
-                own.bytes += TOPIC_BYTES + name.len();
-                let (namespace, name) = (namespace.clone(), name.clone());
-                own.subscriber
-                    .get_or_insert_with(|| channels.subscriber())
-                    .add(&Topic {
-                        namespace,
-                        kind,
-                        name,
-                    });
+                own.bytes += size_of_topic(&name, sources.len());
+                let subscriber = own.subscriber.get_or_insert_with(|| channels.subscriber());
+                own.sources.add(subscriber, &name, sources);
+                subscriber.add(&Topic {
+                    namespace,
+                    kind,
+                    name: name.clone(),
+                });
             }
             replies.push(own.confirm(kind, "subscribe", Some(name)));
             self.link.usage.pace().await;
         }
         self.link.usage.hold(Use::Session, self.session.memory());
         Ok(Reply::Several(replies))
+    }
+
+    /// Returns whether a subscription gets the messages of clients, and the sources that its user may read.
+    async fn check_subscription(
+        &mut self,
+        kind: TopicKind,
+        name: &Bytes,
+    ) -> Outcome<(bool, Vec<Source>)> {
+        let (service, namespace) = (
+            &self.server.gateway.service,
+            &self.session.settings.namespace,
+        );
+        let (prefix, mut sources) = (
+            prefix_of(kind, name),
+            sources::of(&self.session, kind, name),
+        );
+        // A notification may name any key.
+        if let [(topic, _)] = &sources[..]
+            && let Some(namespace) = namespace_of(&topic.namespace)
+        {
+            service.check_reading(self.sender, namespace, b"").await?;
+        }
+        sources.retain(|(it, _)| {
+            namespace_of(&it.namespace).is_none_or(|it| service.may_read(self.sender, it, b""))
+        });
+        if sources.is_empty() {
+            service
+                .check_reading(self.sender, namespace, &prefix)
+                .await?;
+        }
+        Ok((
+            sources.is_empty() || service.may_read(self.sender, namespace, &prefix),
+            sources,
+        ))
     }
 
     /// Without names, it ends all subscriptions of the kind.
@@ -249,38 +303,54 @@ impl Connection<'_> {
             content,
             is_sharded,
         } = message;
-        let topics = &self.session.subscriptions.topics;
-        let mut heads = Vec::new();
-        if topics[kind_of(*is_sharded) as usize].get(channel) == Some(namespace) {
-            heads.push(vec![Reply::text(if *is_sharded {
-                "smessage"
-            } else {
-                "message"
-            })]);
+        let Subscriptions {
+            topics, sources, ..
+        } = &self.session.subscriptions;
+        let (kind, mut heads) = (kind_of(*is_sharded), Vec::new());
+        let is_named = topics[kind as usize].get(channel) == Some(namespace);
+        let named = sources
+            .candidates(kind, message)
+            .map(|(_, channel)| channel);
+        for channel in named.chain(is_named.then(|| channel.clone())) {
+            let word = if *is_sharded { "smessage" } else { "message" };
+            heads.push(vec![Reply::text(word), Reply::Bytes(channel)]);
         }
-        for (pattern, own) in topics[TopicKind::Pattern as usize]
+        let patterns = topics[TopicKind::Pattern as usize]
             .iter()
-            .filter(|_| !is_sharded)
-        {
-            let matches = Pattern::new(pattern.clone()).matches(channel);
-            if matches.map_err(|_| ended("the pattern of a subscriber is too slow"))?
-                && own == namespace
-            {
-                heads.push(vec![Reply::text("pmessage"), Reply::Bytes(pattern.clone())]);
+            .filter(|(_, own)| !is_sharded && *own == namespace);
+        let patterns = patterns.map(|(pattern, _)| (pattern, channel.clone()));
+        for (pattern, channel) in patterns.chain(sources.candidates(TopicKind::Pattern, message)) {
+            let matches = Pattern::new(pattern.clone()).matches(&channel);
+            if matches.map_err(|_| ended("the pattern of a subscriber is too slow"))? {
+                heads.push(vec![
+                    Reply::text("pmessage"),
+                    Reply::Bytes(pattern.clone()),
+                    Reply::Bytes(channel),
+                ]);
             }
             self.link.usage.pace().await;
         }
-        for mut items in heads {
-            let checked =
-                self.server
-                    .gateway
-                    .service
-                    .check_reading(self.sender, namespace, channel);
+        let version = self.session.settings.version;
+        for items in heads {
+            if namespace == sentinel::SPACE {
+                for content in self
+                    .session
+                    .master_names
+                    .messages(&self.session.user, content)
+                {
+                    self.link.push(items.clone(), &content, version).await?;
+                }
+                continue;
+            }
+            let (namespace, prefix) =
+                namespace_of(namespace).map_or((&**namespace, &channel[..]), |it| (it, b""));
+            let checked = self
+                .server
+                .gateway
+                .service
+                .check_reading(self.sender, namespace, prefix);
             checked.await.map_err(|error| ended(error.to_string()))?;
-            items.push(Reply::Bytes(channel.clone()));
-            self.link
-                .push(items, content, self.session.settings.version)
-                .await?;
+            self.link.push(items, content, version).await?;
         }
         Ok(())
     }

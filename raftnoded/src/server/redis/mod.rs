@@ -7,7 +7,8 @@
 //! - [`batch`], [`transaction`] and [`keyspace`]: run the commands of one connection.
 //! - [`attend`]: withdraws the commands of a client that has left.
 //! - [`requeue`]: lets a worker put a job back into a full cluster.
-//! - [`waiting`] and [`messages`]: blocking commands, and subscriptions.
+//! - [`waiting`] and [`messages`]: blocking commands, and subscriptions. [`sources`] adds the messages of the cluster
+//!   itself, such as those of [`sentinel`].
 //! - [`pipeline`]: runs the batches of all connections together. Each token has one, in its [`backend`].
 //!
 //! A connection reads all complete commands, runs them, and sends the replies. Commands that arrive in
@@ -28,25 +29,31 @@ mod messages;
 mod outcome;
 mod pipeline;
 mod requeue;
+mod sentinel;
 mod session;
+mod sources;
 mod transaction;
 mod waiting;
 
 use std::{io, sync::Arc, time::Duration};
 
 use common::transport::Socket;
-use tokio::io::AsyncWriteExt;
-use tokio_util::sync::CancellationToken;
+use tokio::{io::AsyncWriteExt, sync::Semaphore};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::Gateway;
 use crate::{
-    process::connections::{Capacity, PendingLogin},
+    process::{
+        connections::{Capacity, PendingLogin},
+        tasks,
+    },
     redis::commands::Cursors,
     service::{Identity, Visit, budget::Account},
 };
 use backend::{Backend, Backends};
 use connection::Connection;
 use outcome::{Failed, Outcome, existing};
+use sentinel::MasterNames;
 use session::{Origin, Session};
 use waiting::Lines;
 
@@ -61,24 +68,29 @@ pub(super) struct Server {
     gateway: Arc<Gateway>,
     backends: Backends,
     cursors: Arc<Cursors>,
+    /// Limits the bookmarks that are on their way to the log.
+    bookmarks: Arc<Semaphore>,
     lines: Lines,
-    /// The namespaces of the databases 0, 1, 2, ...
-    databases: Arc<[String]>,
+    master_names: Arc<MasterNames>,
+    _announcing: AbortOnDropHandle<()>,
 }
 
 impl Server {
     pub(super) fn new(gateway: Arc<Gateway>) -> Self {
-        let scripts = gateway.service.scripts();
-        let (cursors, databases) = (Arc::clone(&scripts.cursors), Arc::clone(&scripts.databases));
+        let (client, service) = (
+            gateway.client(Identity::Cluster),
+            Arc::downgrade(&gateway.service),
+        );
+        let backends = Backends::new(&client, service.clone());
+        let announce = move || sentinel::announce_failovers(service.clone(), client.clone());
         Self {
-            backends: Backends::new(
-                &gateway.client(Identity::Cluster),
-                Arc::downgrade(&gateway.service),
-            ),
+            backends,
+            cursors: Arc::clone(&gateway.service.scripts().cursors),
             gateway,
-            cursors,
+            bookmarks: Arc::new(Semaphore::new(pipeline::MAX_STEPS)),
             lines: Lines::default(),
-            databases,
+            master_names: Arc::default(),
+            _announcing: tasks::restarting("announcing failovers", announce),
         }
     }
 
@@ -104,6 +116,6 @@ impl Server {
     }
 
     fn session(&self, id: i64, socket: &Socket) -> Session {
-        Session::new(&self.gateway, &self.databases, Origin::new(id, socket))
+        Session::new(&self.gateway, &self.master_names, Origin::new(id, socket))
     }
 }

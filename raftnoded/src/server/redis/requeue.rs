@@ -35,7 +35,7 @@ impl Connection<'_> {
         };
         if is_job {
             let earned = (result.size() + JOB_GROWTH) as usize;
-            self.credit = (self.credit + earned).min(self.session.bounds.max_frame_bytes());
+            self.credit = (self.credit + earned).min(self.session.bounds.max_request_bytes());
         }
     }
 

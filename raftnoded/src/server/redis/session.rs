@@ -3,11 +3,13 @@
 use std::{net::SocketAddr, sync::Arc, time::Instant};
 
 use bytes::Bytes;
-use common::{transport::Socket, types::Grant};
+use common::transport::Socket;
 
-use super::{ARGUMENT_BYTES, messages::Subscriptions, transaction::Watched};
+use super::{ARGUMENT_BYTES, messages::Subscriptions, sentinel::MasterNames, transaction::Watched};
 use crate::{
+    limits::MAX_QUEUED_ARGUMENTS,
     redis::{
+        databases::Databases,
         reply::{Reply, Version},
         request::Request,
     },
@@ -16,11 +18,11 @@ use crate::{
     state_machine::Account,
 };
 
-/// The number of databases that clients know, as in Redis.
-const DATABASES: usize = 16;
+/// The size that a transaction counts for each command, in addition to its arguments.
+const COMMAND_OVERHEAD: usize = 64;
 
-/// The size that a transaction counts for each argument in addition to its bytes.
-const OVERHEAD: usize = 64;
+/// The size that it counts for each argument, in addition to its bytes.
+const ARGUMENT_OVERHEAD: usize = 16;
 
 /// The state of a connection.
 pub(super) struct Session {
@@ -33,10 +35,8 @@ pub(super) struct Session {
     pub(super) watched: Watched,
     pub(super) subscriptions: Subscriptions,
     pub(super) user: Option<String>,
-    /// The database 0 of the user.
-    home: Option<String>,
-    /// Namespaces with their own number.
-    numbered: Arc<[String]>,
+    pub(super) databases: Databases,
+    pub(super) master_names: Arc<MasterNames>,
     transaction: Option<Transaction>,
 }
 
@@ -82,61 +82,41 @@ pub(super) struct Transaction {
 }
 
 impl Session {
-    pub(super) fn new(gateway: &Arc<Gateway>, numbered: &Arc<[String]>, origin: Origin) -> Self {
-        let mut session = Self {
+    pub(super) fn new(
+        gateway: &Arc<Gateway>,
+        master_names: &Arc<MasterNames>,
+        origin: Origin,
+    ) -> Self {
+        let databases = gateway.service.scripts().databases.clone();
+        Self {
             gateway: Arc::clone(gateway),
             bounds: *gateway.service.bounds(),
             origin,
             settings: Settings {
                 version: Version::Two,
                 name: String::new(),
-                namespace: String::new(),
+                namespace: databases.name(0),
             },
             closing: false,
             user: None,
-            home: None,
-            numbered: Arc::clone(numbered),
+            databases,
+            master_names: Arc::clone(master_names),
             watched: Watched::default(),
             subscriptions: Subscriptions::default(),
             transaction: None,
-        };
-        session.settings.namespace = session.database(0);
-        session
+        }
     }
 
-    /// Notes the user of the connection. Its database 0 is the first namespace in its grants.
+    /// Notes the user of the connection.
     pub(super) fn log_in(&mut self, account: Option<&Account>) {
-        let grants = account.map_or(&[][..], |account| &account.grants);
-        let home = grants.iter().find_map(|grant| match grant {
-            Grant::Read(scope) | Grant::Write(scope) => scope.namespace().map(str::to_owned),
-            _ => None,
-        });
-        let is_first = self.settings.namespace == self.database(0);
-        self.home = home;
+        let is_first = self.settings.namespace == self.databases.name(0);
+        self.databases = self
+            .databases
+            .of_user(account.map_or(&[], |account| &account.grants));
         self.user = account.map(|account| account.name.clone());
         if is_first {
-            self.settings.namespace = self.database(0);
+            self.settings.namespace = self.databases.name(0);
         }
-    }
-
-    /// Returns the namespace with a number.
-    pub(super) fn database(&self, number: usize) -> String {
-        if let Some(home) = self.home.as_ref().filter(|_| number == 0) {
-            return home.clone();
-        }
-        let listed = self.numbered.get(number).cloned();
-        listed.unwrap_or_else(|| number.to_string())
-    }
-
-    /// Returns the namespaces with the numbers that clients know.
-    pub(super) fn databases(&self) -> Vec<String> {
-        (0..DATABASES).map(|number| self.database(number)).collect()
-    }
-
-    /// Returns the number of a namespace, if it has one.
-    pub(super) fn number_of(&self, namespace: &str) -> Option<usize> {
-        let mut numbers = (0..self.numbered.len().max(1)).chain(namespace.parse().ok());
-        numbers.find(|number| self.database(*number) == namespace)
     }
 
     /// Returns the memory that the watched keys, the subscriptions and the transaction need, in bytes.
@@ -166,16 +146,18 @@ impl Session {
 
     /// Adds a command to the transaction.
     pub(super) fn queue(&mut self, request: Request) -> Reply {
-        let limit = self.bounds.max_frame_bytes();
+        let limit = self.bounds.max_run_bytes();
+        let most = MAX_QUEUED_ARGUMENTS * self.bounds.scale.get() as usize;
         let transaction = self.transaction.get_or_insert_default();
-        transaction.bytes += request
-            .iter()
-            .map(|part| part.len() + OVERHEAD)
-            .sum::<usize>();
+        let sizes = request.iter().map(|part| part.len() + ARGUMENT_OVERHEAD);
+        transaction.bytes += COMMAND_OVERHEAD + sizes.sum::<usize>();
         transaction.arguments += request.len();
-        if transaction.bytes > limit {
+        if transaction.bytes > limit || transaction.arguments > most {
             self.break_transaction();
-            return Reply::error(format!("a transaction has at most {limit} bytes"));
+            return Reply::error(format!(
+                "a transaction has at most {most} arguments and {limit} bytes, with {COMMAND_OVERHEAD} more for \
+                 each command and {ARGUMENT_OVERHEAD} for each argument; split it"
+            ));
         }
         if !transaction.is_broken {
             // The arguments would keep the whole buffer in which they arrived.
@@ -221,7 +203,7 @@ impl Session {
     }
 
     pub(super) fn reset(&mut self) -> Result<Reply, Reply> {
-        *self = Self::new(&self.gateway, &self.numbered, self.origin);
+        *self = Self::new(&self.gateway, &self.master_names, self.origin);
         Ok(Reply::Text("RESET"))
     }
 }

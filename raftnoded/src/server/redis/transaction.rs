@@ -99,7 +99,7 @@ impl Connection<'_> {
             .iter()
             .map(|key| COMPARISON_BYTES + namespace.len() + key.len());
         let bytes = watched.bytes + sizes.sum::<usize>();
-        let limit = self.session.bounds.max_frame_bytes();
+        let limit = self.session.bounds.max_request_bytes();
         if watched.keys.len() + keys.len() > MAX_WATCHED || bytes > limit {
             return Err(Reply::error(format!(
                 "a connection watches at most {MAX_WATCHED} keys with {limit} bytes; use UNWATCH or \
@@ -446,6 +446,7 @@ fn writes(namespace: &str, steps: &Steps) -> BTreeMap<Bytes, Write> {
             | Step::Rename(_)
             | Step::Lookup(_)
             | Step::Publish(_)
+            | Step::Bookmark(_)
             | Step::Requeue(_)
             | Step::Dated(_)
             | Step::GetDate(_)

@@ -3,7 +3,7 @@
 //! Each attempt is an ordinary write or read, so a new leader returns the same element to a retry. The timeout
 //! of the command counts only between attempts.
 //!
-//! Pops wait in a line for each key. Only the first one watches the key. It calls as many others as the key has
+//! Pops wait in a line for each key, and consumers in one for each group. Only the first one watches the key. It calls as many others as the key has
 //! elements, so one push costs one attempt on each member, however many clients wait.
 //!
 //! # Caveats
@@ -23,7 +23,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::types::CollectionKind;
+use common::{Error, types::CollectionKind};
 use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use tokio::{
@@ -31,7 +31,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
-use super::{Outcome, TIMEOUT, attend::aborted, connection::Connection};
+use super::{Outcome, TIMEOUT, attend::aborted, commands::replicas, connection::Connection};
 use crate::{
     redis::{
         commands::{Awaited, Draft},
@@ -43,8 +43,11 @@ use crate::{
 /// How often a waiting command checks that its member has a leader.
 const TICK: Duration = Duration::from_secs(1);
 
-/// A namespace, the name of a type, and a key.
-type Name = (String, &'static str, Bytes);
+/// The longest pause of WAIT between two questions to the other members.
+const MAX_POLL: Duration = Duration::from_millis(200);
+
+/// A namespace, the name of a type, a key, and a consumer group.
+type Name = (String, &'static str, Bytes, Option<Bytes>);
 
 #[derive(Default)]
 struct Waiter {
@@ -158,7 +161,9 @@ impl Connection<'_> {
             .timeout
             .and_then(|it| Instant::now().checked_add(it));
         match awaited.kind {
-            CollectionKind::Stream => self.await_items(awaited, draft, deadline).await,
+            CollectionKind::Stream if awaited.group.is_none() => {
+                self.await_items(awaited, draft, deadline).await
+            }
             _ => self.await_element(awaited, draft, deadline).await,
         }
     }
@@ -186,6 +191,7 @@ impl Connection<'_> {
                 namespace.clone(),
                 awaited.kind.as_str(),
                 Bytes::copy_from_slice(key),
+                awaited.group.as_deref().map(Bytes::copy_from_slice),
             )
         };
         let place = self
@@ -196,13 +202,17 @@ impl Connection<'_> {
         while woken != Woken::TimedOut {
             let mut is_due = place.waiter.is_called.swap(false, Relaxed) || woken == Woken::CutOff;
             let mut guards = Vec::new();
-            for name @ (_, _, key) in place.led() {
+            for name @ (_, _, key, group) in place.led() {
                 // First the guard: the state may change in between.
                 guards.push(service.hub()?.guard(&namespace, key.clone()));
-                if let Some(others) = service
-                    .stale_length(&namespace, key, awaited.kind)
-                    .checked_sub(1)
-                {
+                let available = match group {
+                    // All consumers of a group that is gone get an error.
+                    Some(group) => service
+                        .stale_backlog(&namespace, key, group)
+                        .unwrap_or(u64::MAX),
+                    None => service.stale_length(&namespace, key, awaited.kind),
+                };
+                if let Some(others) = available.checked_sub(1) {
                     place.call(name, others);
                     is_due = true;
                 }
@@ -258,7 +268,56 @@ impl Connection<'_> {
         }
     }
 
-    /// Waits for a reason to look again. Fails if the client has left, or the member stops.
+    /// Runs WAIT. It asks the other members only if the client wants more than a majority.
+    pub(super) async fn await_replicas(
+        &mut self,
+        wanted: i64,
+        timeout: Option<Duration>,
+    ) -> Outcome<Reply> {
+        let (server, mut count) = (self.server, replicas(&self.session));
+        if wanted <= count {
+            return Ok(Reply::Integer(count));
+        }
+        let deadline = timeout.and_then(|it| Instant::now().checked_add(it));
+        let service = &server.gateway.service;
+        let counting = async {
+            let (revision, mut pause) = (
+                service.current_hub().await?.published(),
+                Duration::from_millis(1),
+            );
+            loop {
+                let others = service
+                    .progress_of_others(&server.backends.cluster.client)
+                    .await?;
+                count = count.max(
+                    others
+                        .iter()
+                        .filter(|(_, applied)| *applied >= Some(revision))
+                        .count() as i64,
+                );
+                if count >= wanted {
+                    return Ok::<_, Error>(());
+                }
+                sleep(pause).await;
+                pause = MAX_POLL.min(2 * pause);
+            }
+        };
+        let place = server.lines.enter(Vec::new());
+        let mut failure = None;
+        let counting = async {
+            failure = counting.await.err();
+            place.waiter.wake.notify_one();
+            pending().await
+        };
+        // Only the count is cancelled, because the sleep may be writing a message.
+        tokio::select! {
+            woken = self.sleep(Vec::new(), &place, deadline) => woken?,
+            never = counting => never,
+        };
+        failure.map_or(Ok(Reply::Integer(count)), |error| Err(error.into()))
+    }
+
+    /// Waits for a reason to look again, and delivers messages meanwhile. Fails if the client has left, or the member stops.
     async fn sleep(
         &mut self,
         guards: Vec<Guard>,
@@ -281,8 +340,10 @@ impl Connection<'_> {
                 () = timed_out => break Woken::TimedOut,
                 Some(()) = changes.next() => break Woken::Changed,
                 () = place.waiter.wake.notified() => break Woken::Changed,
+                () = self.session.subscriptions.due() => {}
                 () = sleep(TICK) => {}
             }
+            self.deliver().await?;
             if self.server.gateway.service.is_in_contact() {
                 in_contact = Instant::now();
             } else if in_contact.elapsed() > TIMEOUT {

@@ -167,7 +167,7 @@ pub(super) async fn serve(
         }
     }
     let protocol = hello.protocol.min(LATEST_PROTOCOL);
-    let frame = service.bounds().max_frame_bytes();
+    let frame = service.bounds().max_run_bytes();
     let mut limits = Limits {
         requests: service.bounds().max_in_flight,
         frame,

@@ -431,6 +431,14 @@ impl Service {
             .map(drop)
     }
 
+    /// Returns whether the sender may read the keys with a prefix. A refusal gets no audit line.
+    pub(crate) fn may_read(&self, sender: Identity, namespace: &str, prefix: &[u8]) -> bool {
+        self.may(
+            sender,
+            &Need::Keys(namespace, &KeyRange::with_prefix(prefix)),
+        )
+    }
+
     /// Returns whether the sender has a right, as far as this member knows.
     pub(super) fn may(&self, sender: Identity, need: &Need<'_>) -> bool {
         match sender {

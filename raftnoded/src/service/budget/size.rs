@@ -9,7 +9,7 @@ use postcard::ser_flavors::Size;
 use serde::Serialize;
 
 use super::ALLOWANCE;
-use crate::limits::MAX_PARTS;
+use crate::limits::{MAX_PARTS, Scale};
 
 /// How much larger a value can be in JSON: a control character becomes `\u0000`.
 pub const JSON_GROWTH: usize = 6;
@@ -31,12 +31,17 @@ pub fn grown(bytes: usize, growth: usize) -> usize {
 }
 
 /// # Errors
-/// If the request has more than [`MAX_PARTS`].
-pub(crate) fn of_request(request: &impl Serialize, parts: usize) -> Result<usize, Error> {
-    if parts > MAX_PARTS {
+/// If the request has more than [`MAX_PARTS`] times the scale.
+pub(crate) fn of_request(
+    request: &impl Serialize,
+    parts: usize,
+    scale: Scale,
+) -> Result<usize, Error> {
+    let limit = MAX_PARTS * scale.get() as usize;
+    if parts > limit {
         return Err(Error::Invalid {
             message: format!(
-                "a request has at most {MAX_PARTS} operations, keys, fields and items; send several"
+                "a request has at most {limit} operations, keys, fields and items; send several"
             ),
         });
     }
@@ -49,6 +54,7 @@ pub(crate) fn of_reply(reply: &QueryReply) -> usize {
         QueryReply::Entries(page) => page.entries.len(),
         QueryReply::Typed(typed) => typed.page.entries.len(),
         QueryReply::Namespaces(all) => all.len(),
+        QueryReply::Caches(all) => all.len(),
         QueryReply::Leases(page) => page.leases.len(),
         QueryReply::Access(list) => list.grantees.len() + list.tokens.len(),
         QueryReply::Steps(reply) => reply.results.len(),

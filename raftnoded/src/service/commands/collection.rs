@@ -6,20 +6,20 @@ use bytes::Bytes;
 use common::{
     Error,
     protocol::{
-        HasLargeHashes, Lookup, Mutation, OnCollection, ReadSteps, Selection, SetLargeHashes, Span,
-        Step,
+        Candidates, GroupChange, GroupLookup, HasLargeHashes, Lookup, Mutation, OnCollection,
+        ReadGroups, ReadSteps, Rows, Selection, SetLargeHashes, Span, Step,
     },
-    types::{Element, OperationKind, ReadElements},
+    types::{Element, MAX_KEY_BYTES, OperationKind, ReadElements},
 };
 
 use super::{
-    Audit, Bounds, Checked, CommandRules, Cost, Label, Place, Plan, QueryRules, Rights, Uses,
-    of_step,
+    Audit, Bounds, Checked, Claim, CommandRules, Cost, Label, Place, Plan, QueryRules, Rights,
+    Uses, of_step,
 };
 use crate::{
     limits::MAX_REPLY,
     service::limits::{
-        check_key, check_key_bytes, check_lifetime, check_name, check_size, invalid,
+        check_key, check_key_bytes, check_lifetime, check_name, check_size, fields_size, invalid,
     },
     state_machine::cost::estimate::DataUse,
 };
@@ -29,6 +29,9 @@ const PART_BYTES: usize = 8;
 
 /// The storage overhead of an element.
 const RECORD_BYTES: usize = 256;
+
+/// A change of a group reserves memory for at most this many rows. Most deliveries have far fewer items than their limit.
+const USUAL_ROWS: u64 = 100;
 
 /// A read of more elements runs on another thread.
 const FEW_ELEMENTS: u64 = 100;
@@ -40,6 +43,8 @@ struct Contents<'a> {
     sources: [&'a [Bytes]; 2],
     /// Keys that it may change.
     targets: &'a [Bytes],
+    /// The name of a consumer group and that of a consumer, or empty ones.
+    names: [&'a [u8]; 2],
     /// The number of values, their size, and the size of the largest.
     values: (usize, usize, usize),
     /// The most elements that it returns.
@@ -71,7 +76,14 @@ impl<'a> Contents<'a> {
             };
             // Without the overhead for quotas, so that an import accepts what a command has stored.
             let size = (element.size() as usize).saturating_sub(16 * parts);
-            (count, bytes, largest) = (count + parts, bytes + size, largest.max(size));
+            let counted = if let Element::Item(_, fields) = element {
+                fields_size(fields.iter().map(|(name, value)| (name, value)))
+            } else if let Element::Field(name, value) = element {
+                fields_size([(name, value)])
+            } else {
+                element.name().len()
+            };
+            (count, bytes, largest) = (count + parts, bytes + size, largest.max(counted));
         }
         Self {
             values: (count, bytes, largest),
@@ -100,10 +112,12 @@ impl<'a> Contents<'a> {
     fn check(&self, namespace: &str, key: &Bytes, max_value_bytes: usize) -> Result<usize, Error> {
         check_key(namespace, key)?;
         self.keys().try_for_each(|key| check_key_bytes(key))?;
+        self.names.into_iter().try_for_each(check_group_name)?;
         let (count, bytes, largest) = self.values;
         check_size("element", largest, max_value_bytes)?;
         let keys: usize = self.keys().map(|key| PART_BYTES + key.len()).sum();
-        Ok(key.len() + keys + bytes + count * PART_BYTES)
+        let names: usize = self.names.iter().map(|name| name.len()).sum();
+        Ok(key.len() + keys + names + bytes + count * PART_BYTES)
     }
 
     fn rights(&self, namespace: &str, user: &Rights<'_>) -> Checked {
@@ -130,6 +144,71 @@ impl<'a> Contents<'a> {
     }
 }
 
+/// The names of groups and consumers are parts of stored keys.
+fn check_group_name(name: &[u8]) -> Result<(), Error> {
+    match name.len() {
+        ..=MAX_KEY_BYTES => Ok(()),
+        size => Err(Error::too_large("name", size, MAX_KEY_BYTES, "fixed")),
+    }
+}
+
+fn of_group_lookup(lookup: &GroupLookup) -> Contents<'_> {
+    let (names, returned): ([&[u8]; 2], _) = match lookup {
+        GroupLookup::Groups | GroupLookup::Details { .. } => (Default::default(), u64::MAX),
+        GroupLookup::Consumers(group) | GroupLookup::Summary(group) => ([group, &[]], u64::MAX),
+        GroupLookup::Pending {
+            group,
+            consumer,
+            limit,
+            ..
+        } => {
+            // A value of the default maximum size has room for this many of the largest rows.
+            (
+                [group, consumer.as_deref().unwrap_or_default()],
+                limit.div_ceil(100),
+            )
+        }
+    };
+    Contents {
+        names,
+        ..Contents::default().returning(returned)
+    }
+}
+
+/// Returns the contents, and the most rows that the change adds.
+fn of_group_change<'a>(group: &'a Bytes, change: &'a GroupChange) -> (Contents<'a>, u64) {
+    let of = |consumer: &'a [u8], ids: usize| Contents {
+        names: [group, consumer],
+        values: (ids, 16 * ids, 0),
+        ..Contents::default()
+    };
+    match change {
+        GroupChange::Create { .. } => (of(&[], 0), 1),
+        GroupChange::Rewind(_) | GroupChange::Destroy => (of(&[], 0), 0),
+        GroupChange::AddConsumer(consumer) => (of(consumer, 0), 1),
+        GroupChange::RemoveConsumer(consumer) => (of(consumer, 0), 0),
+        GroupChange::Acknowledge(ids) => (of(&[], ids.len()), 0),
+        GroupChange::Deliver(it) => {
+            let most = it.limit.saturating_mul(1 + it.others.len() as u64);
+            let contents = of(&it.consumer, it.after.len()).returning(most);
+            (
+                Contents {
+                    targets: &it.others,
+                    ..contents
+                },
+                most.max(1),
+            )
+        }
+        GroupChange::Claim(it) => match &it.candidates {
+            Candidates::Named { ids, .. } => (
+                of(&it.consumer, ids.len()).returning(ids.len() as u64),
+                1 + ids.len() as u64,
+            ),
+            Candidates::From { limit, .. } => (of(&it.consumer, 0).returning(*limit), 1),
+        },
+    }
+}
+
 /// Returns the most elements that a selection has.
 fn length_of(selection: &Selection) -> u64 {
     match selection.span {
@@ -152,6 +231,7 @@ fn of_lookup(lookup: &Lookup) -> Contents<'_> {
         Lookup::Rank { name: value, .. } | Lookup::Search { value, .. } => {
             Contents::values([value]).returning(1)
         }
+        Lookup::Groups(lookup) => of_group_lookup(lookup),
         Lookup::Scan { .. } => Contents::default().returning(2),
         Lookup::Sample(sample) => Contents::default().returning(sample.count),
         Lookup::Combine(it) => Contents {
@@ -228,14 +308,16 @@ fn of_mutation(mutation: &Mutation) -> (Contents<'_>, bool) {
         Mutation::Append { fields, .. } => {
             let (count, bytes, _) =
                 measure(fields.iter().map(|(name, value)| name.len() + value.len()));
+            let largest = fields_size(fields.iter().map(|(name, value)| (name, value)));
             (
                 Contents {
-                    values: (2 * count, bytes, bytes),
+                    values: (2 * count, bytes, largest),
                     ..none
                 },
                 true,
             )
         }
+        Mutation::Group(name, change) => (of_group_change(name, change).0, false),
         Mutation::RemoveItems(ids) => (
             Contents {
                 values: measure(ids.iter().map(|_| 16)),
@@ -282,8 +364,14 @@ impl CommandRules for Box<OnCollection<Mutation>> {
                 self.kind.as_str()
             )));
         }
-        if let Mutation::Load { lifetime, .. } = self.operation {
-            check_lifetime(lifetime)?;
+        if let Mutation::Load {
+            lifetime, elements, ..
+        } = &self.operation
+        {
+            check_lifetime(*lifetime)?;
+            let rows = elements.iter().filter_map(Element::of_group);
+            rows.flat_map(|row| row.names())
+                .try_for_each(check_group_name)?;
         }
         of_mutation(&self.operation)
             .0
@@ -298,7 +386,17 @@ impl CommandRules for Box<OnCollection<Mutation>> {
     fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
         let (contents, grows) = of_mutation(&self.operation);
         let (count, bytes, _) = contents.values;
+        let rows = if let Mutation::Group(name, change) = &self.operation {
+            of_group_change(name, change).1.min(USUAL_ROWS) as usize
+        } else {
+            0
+        };
         let growth = match grows {
+            // Consumers must be able to finish the items that fill the cluster.
+            false if rows > 0 => {
+                let names: usize = contents.names.iter().map(|name| name.len()).sum();
+                Cost::adds(rows * (RECORD_BYTES + names)).claiming(Claim::Work)
+            }
             false => Cost::REMOVES,
             // The size of a copy is unknown.
             true if contents.sources[0].len() == 1 => Cost::adds(1 << 20),
@@ -392,6 +490,32 @@ impl QueryRules for ReadElements {
 
     fn activity(&self) -> Label<'_> {
         Label::query(OperationKind::Read, Place::key(&self.namespace, &self.key))
+    }
+}
+
+impl QueryRules for ReadGroups {
+    fn limits(&self) -> Result<(), Error> {
+        if let Rows::Consumers(name) | Rows::Pending(name) = &self.rows {
+            check_group_name(name)?;
+        }
+        self.read.limits()
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        self.read.rights(user)
+    }
+
+    fn parts(&self) -> usize {
+        0
+    }
+
+    fn plan(&self) -> Plan<'_> {
+        // It may count the items of a lag.
+        self.read.view.map_or(Plan::Scan, Plan::InView)
+    }
+
+    fn activity(&self) -> Label<'_> {
+        self.read.activity()
     }
 }
 

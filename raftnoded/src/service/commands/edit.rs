@@ -9,7 +9,7 @@ use common::{
 
 use super::{Audit, Bounds, Checked, Claim, CommandRules, Cost, Label, Place, Rights, Uses};
 use crate::{
-    service::limits::{OPERATION_BYTES, check_key, check_key_bytes, check_size},
+    service::limits::{OPERATION_BYTES, check_key, check_key_bytes, check_size, fields_size},
     state_machine::cost::estimate::DataUse,
 };
 
@@ -23,7 +23,9 @@ impl CommandRules for Edit {
             ValueChange::Append(bytes) | ValueChange::Overwrite { bytes, .. } => bytes.len(),
             ValueChange::SetFields { fields, .. } => {
                 let sizes = fields.iter().map(|(name, value)| name.len() + value.len());
-                sizes.sum()
+                let counted = fields_size(fields.iter().map(|(name, value)| (name, value)));
+                check_size("change", counted, bounds.max_value_bytes)?;
+                return Ok(self.key.len() + sizes.sum::<usize>());
             }
             ValueChange::RemoveFields(names) => names.iter().map(|name| name.len()).sum(),
             ValueChange::IncrementField { field, .. } => field.len(),

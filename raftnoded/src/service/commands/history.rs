@@ -248,7 +248,11 @@ pub(crate) fn past_namespace(query: &Query) -> Result<&str, Error> {
             Ok(&list.namespace)
         }
         Query::ReadBlocks(read) if read.view.is_none() => Ok(&read.namespace),
-        Query::Elements(read) if read.view.is_none() => Ok(&read.namespace),
+        Query::Elements(read) | Query::Groups(common::protocol::ReadGroups { read, .. })
+            if read.view.is_none() =>
+        {
+            Ok(&read.namespace)
+        }
         Query::Count(count) => Ok(&count.namespace),
         _ => Err(invalid(
             "only get, list and count can read a past state, without items or a view",

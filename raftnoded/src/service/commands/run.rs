@@ -2,8 +2,8 @@
 
 use common::{
     Error,
-    protocol::{Requeue, Run, Step},
-    types::MAX_DELETE_BYTES,
+    protocol::{Bookmark, Requeue, Run, Step},
+    types::{Grant, MAX_KEY_BYTES},
 };
 
 use super::{
@@ -12,6 +12,7 @@ use super::{
     txn::{check_comparisons, may_compare},
 };
 use crate::{
+    limits::Scale,
     redis::commands::Limits,
     service::limits::{OPERATION_BYTES, check_key, check_size},
 };
@@ -22,9 +23,7 @@ impl CommandRules for Run {
         for step in &self.steps {
             bytes += OPERATION_BYTES + bounds.check_step(step)?;
         }
-        // The largest value can follow smaller ones in a pipeline of the Redis protocol.
-        let limit = bounds.max_value_bytes.max(MAX_DELETE_BYTES);
-        check_size("run", bytes, 2 * limit)?;
+        check_size("run", bytes, bounds.max_run_bytes())?;
         Ok(0)
     }
 
@@ -71,9 +70,36 @@ impl CommandRules for Requeue {
     }
 }
 
+impl CommandRules for Bookmark {
+    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
+        check_size("position", self.page.len(), 2 * MAX_KEY_BYTES).map(|()| self.page.len())
+    }
+
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        // It could mislead the scans of other users, so only members send it.
+        user.has(&Grant::Admin)
+    }
+
+    fn cost(&self, _: Uses<'_, '_>) -> Cost {
+        Cost::NO_GROWTH
+    }
+
+    fn audit(&self) -> Option<Audit> {
+        None
+    }
+
+    fn activity(&self) -> Label<'_> {
+        Label::write("bookmark", Place::Cluster)
+    }
+}
+
 impl Limits for Bounds {
+    fn scale(&self) -> Scale {
+        self.scale
+    }
+
     fn max_request(&self) -> usize {
-        self.max_frame_bytes()
+        self.max_run_bytes()
     }
 
     fn check_step(&self, step: &Step) -> Result<usize, Error> {

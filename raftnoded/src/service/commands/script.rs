@@ -10,7 +10,7 @@ use common::{
 use super::{Audit, Bounds, Checked, CommandRules, Cost, Label, Place, Rights, Uses, of_step};
 use crate::{
     service::limits::{check_name, invalid},
-    state_machine::cost::estimate::DataUse,
+    state_machine::{KeyRange, cost::estimate::DataUse},
 };
 
 /// The overhead of each argument in a request.
@@ -27,8 +27,13 @@ impl CommandRules for Script {
     }
 
     fn rights(&self, user: &Rights<'_>) -> Checked {
-        // The interpreter is C code in the process that holds the member's private keys.
-        user.has(&Grant::script())
+        match (self.procedure(), &self.request[..]) {
+            // The interpreter is C code in the process that holds the member's private keys.
+            (None, _) => user.has(&Grant::script()),
+            // Its other rights are checked while it runs.
+            (Some("bitop"), [_, _, key, ..]) | (_, [_, key, ..]) => user.read(&self.namespace, key),
+            (Some(_), _) => user.read(&self.namespace, KeyRange::ALL),
+        }
     }
 
     fn cost(&self, uses: Uses<'_, '_>) -> Cost {
@@ -49,7 +54,10 @@ impl CommandRules for Script {
     fn activity(&self) -> Label<'_> {
         // Its arguments may be values.
         static NO_KEY: Bytes = Bytes::new();
-        Label::write("script", Place::key(&self.namespace, &NO_KEY))
+        Label::write(
+            self.procedure().unwrap_or("script"),
+            Place::key(&self.namespace, &NO_KEY),
+        )
     }
 }
 

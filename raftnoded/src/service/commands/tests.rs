@@ -16,6 +16,7 @@ const BOUNDS: Bounds = Bounds {
     max_value_bytes: 1 << 20,
     max_connections: 1,
     max_in_flight: 1,
+    scale: crate::limits::Scale::SMALL,
 };
 
 fn edit(key: &'static str, change: ValueChange) -> Step {

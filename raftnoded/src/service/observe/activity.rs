@@ -262,6 +262,7 @@ fn line(entry: EntryInfo) -> LogLine {
             }
             Ok(Action::Upkeep(Upkeep::Sweep { .. })) => Err("sweep replies"),
             Ok(Action::Upkeep(Upkeep::Jump { .. })) => Err("jump of the date"),
+            Ok(Action::Upkeep(Upkeep::Evict { .. })) => Err("evict"),
             Err(_) => Err("unknown"),
         },
     };

@@ -21,7 +21,7 @@ use crate::{
     state_machine,
 };
 
-/// The maximum number of namespaces in one reply. Each adds six time series to Prometheus.
+/// The maximum number of namespaces in one reply. Each adds up to seven time series to Prometheus.
 const MAX_NAMESPACES: usize = 1000;
 
 /// The errors that this member returned, by code.
@@ -63,11 +63,16 @@ impl Service {
     ) -> Result<String, Error> {
         self.permit(sender, Need::Grant(Grant::Monitor)).await?;
         let view = self.replica()?.engine.snapshot();
-        let reading = self
-            .budget
-            .scans
-            .run(|| move || state_machine::namespaces(&*view));
-        let mut namespaces = reading.await??;
+        let reading = self.budget.scans.run(|| {
+            move || {
+                (
+                    state_machine::namespaces(&*view),
+                    state_machine::caches(&*view),
+                )
+            }
+        });
+        let (namespaces, caches) = reading.await?;
+        let (mut namespaces, caches) = (namespaces?, caches?);
         namespaces.retain(|namespace| namespace.name.starts_with(prefix));
         let mut metrics = Metrics::default();
         samples!(metrics.gauge {
@@ -95,16 +100,25 @@ impl Service {
         add("raftnode_namespace_quota_bytes", "Size quota.", |it| {
             it.settings.max_bytes
         });
+        let is_shown = |name: &str| {
+            namespaces
+                .binary_search_by_key(&name, |it| &it.name)
+                .is_ok()
+        };
+        let mut evicted = metrics.counter(
+            "raftnode_namespace_evicted_keys_total",
+            "Keys that the cache has evicted.",
+        );
+        for cache in caches.iter().filter(|it| is_shown(&it.namespace)) {
+            evicted.add(&[("namespace", &cache.namespace)], cache.evicted);
+        }
         let mut requests = metrics.counter(
             "raftnode_namespace_requests_total",
             "Requests that this member ran.",
         );
         for counts in self.counts.namespaces() {
             let name = counts.name.as_str();
-            if namespaces
-                .binary_search_by_key(&name, |it| &it.name)
-                .is_ok()
-            {
+            if is_shown(name) {
                 requests
                     .add(&[("namespace", name), ("kind", "read")], counts.reads)
                     .add(&[("namespace", name), ("kind", "write")], counts.writes);
@@ -339,6 +353,10 @@ impl Service {
             raftnode_data_bytes = usage.bytes;
             /// Quotas of namespaces that are used by more than 80 %.
             raftnode_quotas_near_limit = usage.near_limit;
+        });
+        samples!(metrics.counter {
+            /// Keys that the present caches have evicted.
+            raftnode_evicted_keys_total = usage.evicted;
         });
     }
 

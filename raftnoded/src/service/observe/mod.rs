@@ -5,4 +5,5 @@ pub(super) mod clients;
 pub(super) mod metrics;
 pub(super) mod quota;
 pub(super) mod status;
+pub(super) mod summary;
 pub(super) mod support;

@@ -18,7 +18,8 @@ use crate::{
     engine::Reader,
     service::Service,
     state_machine::{
-        StoreError, access_list, count_leases_and_sessions, describe_histories, etcd, namespaces,
+        StoreError, access_list, caches, count_leases_and_sessions, describe_histories, etcd,
+        namespaces,
     },
 };
 
@@ -49,6 +50,8 @@ pub(crate) struct Usage {
     pub(crate) keys: u64,
     /// The size of all keys and values.
     pub(crate) bytes: u64,
+    /// The number of keys that the present caches have evicted.
+    pub(crate) evicted: u64,
     /// The number of quotas that are almost used up.
     pub(crate) near_limit: usize,
     /// The notices about namespaces that are almost full.
@@ -89,7 +92,15 @@ impl Service {
 fn measure(view: &dyn Reader, now: u64, date: u64) -> Result<Usage, StoreError> {
     let (all, access) = (namespaces(view)?, access_list(view, now)?);
     let [leases, sessions] = count_leases_and_sessions(view);
-    let (notices, near_limit) = first(all.iter().flat_map(notices), "quotas are almost used up");
+    // A cache is meant to be full.
+    let caches = caches(view)?;
+    let refuses = |it: &&NamespaceInfo| {
+        caches
+            .binary_search_by_key(&&it.name, |it| &it.namespace)
+            .is_err()
+    };
+    let limited = all.iter().filter(refuses);
+    let (notices, near_limit) = first(limited.flat_map(notices), "quotas are almost used up");
     let (mut alarms, _) = first(access.tokens.iter().filter_map(alarm), "tokens expire soon");
     let mut short = Vec::new();
     for name in etcd::namespaces(view)? {
@@ -103,6 +114,7 @@ fn measure(view: &dyn Reader, now: u64, date: u64) -> Result<Usage, StoreError> 
         sessions,
         keys: all.iter().map(|namespace| namespace.keys).sum(),
         bytes: all.iter().map(|namespace| namespace.bytes).sum(),
+        evicted: caches.iter().map(|cache| cache.evicted).sum(),
         near_limit,
         notices,
         alarms,

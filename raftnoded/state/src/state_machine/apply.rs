@@ -1,14 +1,14 @@
 //! Applying log entries: a run of them becomes one batch.
 
-use std::borrow::Borrow;
+use std::{borrow::Borrow, collections::BTreeSet};
 
 use common::{
-    protocol::{Command, Feature, Message, Outcome},
+    protocol::{Bookmark, Command, Feature, Message, Outcome},
     types::{FeatureLevel, Rejection, Tag},
 };
 
 use super::{
-    Position, Refusal, Reply, StoreError,
+    Position, Refusal, Reply, StoreError, cache,
     commands::{
         self,
         access::{self, Author},
@@ -27,6 +27,7 @@ use super::{
     },
     level,
     net::{Popped, Tally},
+    notices::Notices,
     proposal::{Action, Policy, Proposal, Upkeep},
     retry::{self, session::Sessions},
 };
@@ -66,7 +67,11 @@ pub struct Applier<'a> {
     pub(super) purges: Vec<Purge>,
     pub(super) erased: Vec<Erased>,
     pub(super) messages: Vec<Message>,
+    pub(super) notices: Notices,
+    pub(super) bookmarks: Vec<Bookmark>,
     pub(super) popped: Vec<Popped>,
+    /// The caches that the current entry may have filled.
+    pub(super) grown_caches: BTreeSet<NamespaceId>,
     pub(super) names: Names,
     pub(super) recorder: Recorder,
     pub(super) sessions: Sessions,
@@ -106,6 +111,10 @@ pub struct Applied {
     pub erased: Vec<Erased>,
     /// The messages for subscribers.
     pub messages: Vec<Message>,
+    /// Whether `messages` lacks keyspace notifications, because there were too many.
+    pub lost_notifications: bool,
+    /// The positions of scans.
+    pub bookmarks: Vec<Bookmark>,
     /// The jobs that clients have popped.
     pub popped: Vec<Popped>,
     /// The access revision, if it may have changed.
@@ -141,7 +150,10 @@ impl<'a> Applier<'a> {
             purges: Vec::new(),
             erased: Vec::new(),
             messages: Vec::new(),
+            notices: Notices::default(),
+            bookmarks: Vec::new(),
             popped: Vec::new(),
+            grown_caches: BTreeSet::new(),
             names: Names::default(),
             recorder: Recorder::default(),
             sessions: Sessions::default(),
@@ -180,6 +192,8 @@ impl<'a> Applier<'a> {
         (self.index, self.cost, self.event_bytes) = (index, Spent::default(), 0);
         let reply = self.perform(proposal.borrow())?;
         debug_assert!(!self.batch.has_savepoint());
+        cache::evict_grown(self, reply.is_err())?;
+        self.publish_notices()?;
         self.append_changes()?;
         if self.event_bytes > self.max_event_bytes {
             self.events.clear();
@@ -219,6 +233,7 @@ impl<'a> Applier<'a> {
                 match *upkeep {
                     Upkeep::Reclaim { limit } => namespace::reclaim(self, limit)?,
                     Upkeep::Expire { limit } => expiry::expire(self, limit)?,
+                    Upkeep::Evict { namespace, bytes } => cache::keep_up(self, namespace, bytes)?,
                     Upkeep::Sweep { revision } => erase::sweep(self, revision)?,
                     Upkeep::Jump { from } => self.note_jump(from)?,
                     Upkeep::Advance { job, limit } => job::steps::advance(self, job, limit)?,
@@ -342,7 +357,7 @@ impl<'a> Applier<'a> {
     ) -> T {
         let (events, event_bytes, tally) = (self.events.len(), self.event_bytes, self.tally);
         let (recorded, messages) = (self.recorder.savepoint(), self.messages.len());
-        let touched = self.touched.len();
+        let (touched, notices) = (self.touched.len(), self.notices.len());
         self.batch.set_savepoint();
         let result = change(self);
         if keeps(&result) {
@@ -354,6 +369,7 @@ impl<'a> Applier<'a> {
             self.events.truncate(events);
             self.messages.truncate(messages);
             self.touched.truncate(touched);
+            self.notices.truncate(notices);
             (self.event_bytes, self.tally) = (event_bytes, tally);
         }
         result
@@ -394,6 +410,8 @@ impl<'a> Applier<'a> {
             purges: self.purges,
             erased: self.erased,
             messages: self.messages,
+            lost_notifications: self.notices.are_lost,
+            bookmarks: self.bookmarks,
             popped: self.popped,
             access: self.access,
         }

@@ -156,7 +156,7 @@ impl Names {
     /// The maximum number of names. Further names are not shared.
     const MAX: usize = 16;
 
-    fn shared(&mut self, name: &str) -> Arc<str> {
+    pub(super) fn shared(&mut self, name: &str) -> Arc<str> {
         if let Some(known) = self.0.iter().find(|known| &***known == name) {
             return Arc::clone(known);
         }
@@ -191,6 +191,7 @@ impl Applier<'_> {
         new: Option<Slice>,
         old: Option<Slice>,
     ) {
+        self.notify_of(kind, namespace, &place, new.as_ref());
         let namespace = self.names.shared(namespace);
         let job = self.job_at(&place).map(|job| (job.revision, job.date));
         let (revision, date) = job.unwrap_or((self.index, self.date));

@@ -14,6 +14,7 @@ const POLICY: Policy = Policy {
     create_namespaces: true,
     max_value_bytes: 100,
     room: None,
+    scale: crate::limits::Scale::SMALL,
 };
 
 fn target(name: &'static str) -> fuzzing::Target {

@@ -37,6 +37,7 @@
 )]
 
 mod apply;
+mod cache;
 mod collections;
 mod commands;
 pub mod cost;
@@ -52,6 +53,7 @@ mod job;
 pub mod layout;
 mod level;
 mod net;
+mod notices;
 mod ordered;
 mod proposal;
 mod quota;
@@ -64,7 +66,14 @@ mod snapshot;
 mod tests;
 
 pub use apply::{Applied, Applier};
-pub use collections::{hash::has_large_hashes, length, page::read_elements, sample_positions};
+pub use cache::{CacheShortage, caches, caches_exceed, due_evictions, evicted};
+pub use collections::{
+    group::read::{backlog, read_groups},
+    hash::has_large_hashes,
+    length,
+    page::read_elements,
+    sample_positions,
+};
 pub use commands::{
     access::{Account, Author, access_list, access_revision, account, etcd_tokens, has_token},
     bloom::read_blocks,
@@ -102,6 +111,7 @@ pub use job::{
 pub use layout::fields::Fields;
 pub use level::{SUPPORTED_LEVEL, level};
 pub use net::{NetEffect, Popped};
+pub use notices::notified;
 pub use proposal::{Action, COMMAND_VERSION, Policy, Proposal, Upkeep, encode, level_of, stamp};
 pub use quota::Share;
 pub use range::KeyRange;

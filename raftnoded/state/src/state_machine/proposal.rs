@@ -21,6 +21,7 @@ use postcard::ser_flavors::Size;
 use serde::{Deserialize, Serialize};
 
 use super::{Decision, SUPPORTED_LEVEL, commands::access::Author};
+use crate::limits::Scale;
 
 /// The highest version of this format.
 pub const COMMAND_VERSION: u8 = FIRST_COMMAND_VERSION + SUPPORTED_LEVEL;
@@ -53,6 +54,71 @@ enum Head {
         fingerprint: u64,
         index: u64,
     },
+    /// Any write with [`Policy::scale`]. It needs [`Feature::ScaledLimits`].
+    Scaled {
+        tag: Option<Tag>,
+        policy: Policy,
+        author: Author,
+        room: Option<u64>,
+        /// The fingerprint and the index, if it was rehearsed.
+        rehearsed: Option<(u64, u64)>,
+        scale: u64,
+    },
+}
+
+impl Head {
+    /// Returns the oldest form that has all fields of a write, and the feature that it needs.
+    fn of_write(
+        tag: Option<Tag>,
+        policy: Policy,
+        author: Author,
+        rehearsed: Option<(u64, u64)>,
+    ) -> (Self, Feature) {
+        match (policy.room, rehearsed) {
+            (room, _) if policy.scale != Scale::SMALL => {
+                let scale = policy.scale.get();
+                (
+                    Self::Scaled {
+                        tag,
+                        policy,
+                        author,
+                        room,
+                        rehearsed,
+                        scale,
+                    },
+                    Feature::ScaledLimits,
+                )
+            }
+            (room, Some((fingerprint, index))) => (
+                Self::Rehearsed {
+                    tag,
+                    policy,
+                    author,
+                    room,
+                    fingerprint,
+                    index,
+                },
+                Feature::Scripts,
+            ),
+            (Some(room), None) => (
+                Self::WriteWithRoom {
+                    tag,
+                    policy,
+                    author,
+                    room,
+                },
+                Feature::Histories,
+            ),
+            (None, None) => (
+                Self::Write {
+                    tag,
+                    policy,
+                    author,
+                },
+                Feature::Base,
+            ),
+        }
+    }
 }
 
 /// The leader's policy for a command. It is part of the entry, so that all members apply it equally.
@@ -65,6 +131,9 @@ pub struct Policy {
     /// The free memory that a history or an undo may take. It needs [`Feature::Histories`].
     #[serde(skip)]
     pub room: Option<u64>,
+    /// The factor for the limits of an atomic command. A larger one than the default needs [`Feature::ScaledLimits`].
+    #[serde(skip)]
+    pub scale: Scale,
 }
 
 /// Work that the leader proposes in small steps.
@@ -118,6 +187,13 @@ pub enum Upkeep {
         /// The revision that the sweep covers.
         revision: u64,
     },
+    /// Continues the index of a cache, and evicts keys: some that are beyond its quotas, and others to free memory.
+    Evict {
+        /// The id of the namespace.
+        namespace: u32,
+        /// The memory to free.
+        bytes: u64,
+    },
 }
 
 impl Upkeep {
@@ -129,6 +205,7 @@ impl Upkeep {
             Self::Sweep { .. } => Feature::Erasure,
             Self::Advance { .. } | Self::Decide { .. } | Self::Unspare { .. } => Feature::Jobs,
             Self::Jump { .. } => Feature::Dates,
+            Self::Evict { .. } => Feature::Caches,
         };
         encode_head(feature.level(), &Head::Upkeep(self.clone()), 0)
     }
@@ -137,26 +214,8 @@ impl Upkeep {
 /// Returns the log entry of a command, without time and date. See [`stamp`].
 pub fn encode(command: &Command, tag: Option<Tag>, policy: Policy, author: Author) -> Vec<u8> {
     let size = postcard::serialize_with_flavor(command, Size::default()).unwrap_or_default();
-    let level = command.since().level;
-    let (head, level) = match policy.room {
-        None => (
-            Head::Write {
-                tag,
-                policy,
-                author,
-            },
-            level,
-        ),
-        Some(room) => (
-            Head::WriteWithRoom {
-                tag,
-                policy,
-                author,
-                room,
-            },
-            level.max(Feature::Histories.level()),
-        ),
-    };
+    let (head, feature) = Head::of_write(tag, policy, author, None);
+    let level = command.since().and(feature).level;
     extend(encode_head(level, &head, size), command)
 }
 
@@ -170,15 +229,9 @@ pub(super) fn encode_rehearsed(proposal: &Proposal, index: u64) -> Vec<u8> {
             policy,
             command,
         } => {
-            let head = Head::Rehearsed {
-                tag: *tag,
-                policy: *policy,
-                author: proposal.author,
-                room: policy.room,
-                fingerprint: *fingerprint,
-                index,
-            };
-            let level = command.since().and(Feature::Scripts).level;
+            let rehearsed = Some((*fingerprint, index));
+            let (head, feature) = Head::of_write(*tag, *policy, proposal.author, rehearsed);
+            let level = command.since().and(feature).level;
             extend(encode_head(level, &head, 0), command)
         }
     };
@@ -278,16 +331,23 @@ impl Proposal {
         };
         let unreadable = |error: postcard::Error| malformed(error.to_string());
         let (head, body) = postcard::take_from_bytes(body).map_err(unreadable)?;
-        let (room, request, index) = match head {
-            Head::WriteWithRoom { room, .. } => (Some(room), None, None),
+        let (room, rehearsed, scale) = match head {
+            Head::WriteWithRoom { room, .. } => (Some(room), None, Scale::SMALL),
             Head::Rehearsed {
                 room,
                 fingerprint,
                 index,
                 ..
-            } => (room, Some(fingerprint), Some(index)),
-            Head::Write { .. } | Head::Upkeep(_) => (None, None, None),
+            } => (room, Some((fingerprint, index)), Scale::SMALL),
+            Head::Scaled {
+                room,
+                rehearsed,
+                scale,
+                ..
+            } => (room, rehearsed, Scale::new(scale)),
+            Head::Write { .. } | Head::Upkeep(_) => (None, None, Scale::SMALL),
         };
+        let (request, index) = rehearsed.unzip();
         let (author, action, rest) = match head {
             Head::Upkeep(upkeep) => (Author::default(), Action::Upkeep(upkeep), body.len()),
             Head::Write {
@@ -306,6 +366,12 @@ impl Proposal {
                 policy,
                 author,
                 ..
+            }
+            | Head::Scaled {
+                tag,
+                policy,
+                author,
+                ..
             } => {
                 let (command, rest) = decode_sharing(bytes.slice_ref(body)).map_err(unreadable)?;
                 let fingerprint = match (request, tag) {
@@ -318,7 +384,11 @@ impl Proposal {
                 let write = Action::Write {
                     tag,
                     fingerprint,
-                    policy: Policy { room, ..policy },
+                    policy: Policy {
+                        room,
+                        scale,
+                        ..policy
+                    },
                     command,
                 };
                 (author, write, rest)

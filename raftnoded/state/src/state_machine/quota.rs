@@ -22,6 +22,7 @@ use common::{
 use super::{
     StoreError,
     apply::Applier,
+    cache,
     commands::{expiry, lease},
     cost,
     layout::{
@@ -109,9 +110,13 @@ pub(super) fn check(
     (length, largest): (u64, u64),
     space: &NamespaceRecord,
     found: Option<&Found>,
+    share: impl FnOnce() -> Share,
 ) -> Result<(), StoreError> {
     let (name, key) = (&put.namespace, &put.key);
     check_value(name, space, largest)?;
+    if space.cache.is_some() && found.is_none_or(|found| length > found.size()) {
+        cache::check_fits(name, &space.settings, key.len() as u64 + length)?;
+    }
     if applier.defers_quotas
         || space
             .settings
@@ -128,7 +133,7 @@ pub(super) fn check(
         keys: live.is_none().then(|| space.keys + 1),
         bytes: (new > old).then(|| space.bytes + new - old),
         share: match applier.has(Feature::NetEffects) {
-            true => Share::of(put),
+            true => share(),
             false => Share::Nothing,
         },
     };
@@ -147,7 +152,7 @@ pub(super) fn check_value(
     }
 }
 
-/// Rejects a usage that exceeds the quota on keys or on bytes.
+/// Rejects a usage that exceeds the quota on keys or on bytes. A [`cache`] makes room instead.
 pub(super) fn check_usage(
     applier: &Applier<'_>,
     name: &str,
@@ -176,7 +181,7 @@ pub(super) fn check_usage(
         check_one(Quota::Bytes, wanted.bytes, hidden.bytes, limit, least)
     };
     // Most writes are within the quota even if expired entries count.
-    if check_both(Hidden::default()).is_ok() {
+    if space.cache.is_some() || check_both(Hidden::default()).is_ok() {
         return Ok(());
     }
     let hidden = hidden(&applier.batch, space.id, applier.clock, MAX_LOOKUPS)?;

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use common::{
     Error,
     protocol::{Command, Effects, Feature, Run, Script, Step, StepResult, TextChange, TypedPage},
-    types::List,
+    types::{Delete, List},
 };
 
 use super::{
@@ -27,11 +27,12 @@ use super::{
     commands::{self, kv, run, script},
     cost,
     executor::{Mode, execute},
+    layout::entry,
     proposal, retry,
 };
 use crate::{
     engine::{EngineError, Reader, Slice},
-    limits::{MAX_ENTRY, MAX_REPLY, max_script_effects},
+    limits::{MAX_ENTRY, MAX_REPLY, Scale, ScriptLimits},
 };
 
 /// A run that may end early does so after this many bytes of effects and replies.
@@ -47,6 +48,11 @@ pub trait Interpreter: Send {
 
     /// Forgets the steps that were not admitted. Returns the reply that tells the client why.
     fn refuse(&mut self, error: &Error) -> Bytes;
+
+    /// Returns the largest scale that its request can have.
+    fn scale(&self) -> Scale {
+        Scale::SMALL
+    }
 }
 
 /// Why a script must stop.
@@ -83,6 +89,9 @@ impl Stage<'_, '_> {
 
     /// Takes the steps of a command, which have passed their limits and rights.
     pub fn take(&mut self, steps: &[Step]) -> Result<Vec<StepResult>, Halt> {
+        let shorter = self.without_missing_keys(steps);
+        let shorter = self.or_halt(shorter)?;
+        let steps = shorter.as_ref().map_or(steps, std::slice::from_ref);
         let taken = execute(
             self.applier,
             steps,
@@ -103,14 +112,48 @@ impl Stage<'_, '_> {
         for (step, result) in steps.iter().zip(&results) {
             if !step.only_reads()
                 && !matches!(result, StepResult::Rejected(_) | StepResult::Failed(_))
+                && !matches!(result, StepResult::Deleted(it) if it.deleted == 0)
             {
                 self.steps = proposal::extend(std::mem::take(&mut self.steps), step);
             }
         }
-        if self.steps.len() as u64 > max_script_effects(self.applier.policy.max_value_bytes) {
+        if self.steps.len() > self.limits().effects {
             return Err(Halt::TooManyEffects);
         }
         Ok(results)
+    }
+
+    /// Returns a delete of several keys with only those that exist. Libraries name all keys that a job may have, and the
+    /// missing ones would take most of the log entry.
+    fn without_missing_keys(&self, steps: &[Step]) -> Result<Option<Step>, StoreError> {
+        let [
+            Step::Delete(
+                delete @ Delete {
+                    condition: None, ..
+                },
+            ),
+        ] = steps
+        else {
+            return Ok(None);
+        };
+        if delete.keys.len() < 2 {
+            return Ok(None);
+        }
+        let mut keys = Vec::new();
+        for key in &delete.keys {
+            keys.extend(entry::shown(self.applier, &delete.namespace, key)?.map(|_| key.clone()));
+        }
+        self.applier
+            .charge((delete.keys.len() - keys.len()) as u64 * cost::INDEX_WORK)?;
+        let mut shorter = Delete::new(&delete.namespace, keys);
+        shorter.previous = delete.previous;
+        Ok(Some(Step::Delete(shorter)))
+    }
+
+    /// Returns the limits of the script.
+    pub fn limits(&self) -> ScriptLimits {
+        let policy = self.applier.policy;
+        ScriptLimits::new(policy.max_value_bytes as usize, policy.scale)
     }
 
     /// Returns whether the cluster has a feature.
@@ -172,7 +215,7 @@ impl<'a> Rehearsal<'a> {
     }
 
     /// Returns the entry that replaces the next one, or why the cluster has no room for it. It starts no second script
-    /// unless `has_time`, which learns whether the run is atomic.
+    /// unless `has_time`, which gets the scale if the run is atomic.
     ///
     /// The new entry has only the steps that ran. If an atomic run with scripts is refused, one step with the reason
     /// replaces all. If it does not fit, it has none.
@@ -180,7 +223,7 @@ impl<'a> Rehearsal<'a> {
         &self,
         entry: &[u8],
         interpreter: &mut dyn Interpreter,
-        has_time: impl Fn(bool) -> bool,
+        has_time: impl Fn(Option<Scale>) -> bool,
     ) -> Result<Result<Vec<u8>, Error>, EngineError> {
         let mut proposal = decode(entry)?;
         let mut scratch = self.applier.scratch(self.index, &proposal)?;
@@ -256,7 +299,7 @@ fn replace_scripts(
     scratch: &mut Applier<'_>,
     run: &Run,
     interpreter: &mut dyn Interpreter,
-    has_time: impl Fn(bool) -> bool,
+    has_time: impl Fn(Option<Scale>) -> bool,
 ) -> Result<Vec<Step>, EngineError> {
     let taken = match run.all_or_none {
         true => admitted(scratch, interpreter, |applier, interpreter| {
@@ -279,7 +322,7 @@ fn take_all(
     scratch: &mut Applier<'_>,
     run: &Run,
     interpreter: &mut dyn Interpreter,
-    has_time: impl Fn(bool) -> bool,
+    has_time: impl Fn(Option<Scale>) -> bool,
 ) -> Result<Vec<Step>, StoreError> {
     let (mut steps, mut bytes, mut scripts) = (Vec::with_capacity(run.steps.len()), 0, 0);
     let mut joiner = run::Joiner::default();
@@ -294,10 +337,10 @@ fn take_all(
             return Ok(());
         };
         let is_full = match run.all_or_none {
-            true => bytes > MAX_REPLY,
+            true => bytes > MAX_REPLY * applier.policy.scale.get(),
             false => bytes > RUN_BYTES,
         };
-        if scripts > 0 && (is_full || !has_time(run.all_or_none)) {
+        if scripts > 0 && (is_full || !has_time(run.all_or_none.then_some(applier.policy.scale))) {
             return Ok(());
         }
         let mut texts = TextChange::Keep;

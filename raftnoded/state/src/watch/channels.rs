@@ -23,6 +23,8 @@ use common::protocol::{ListTopics, Message, TopicKind};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::notifications::namespace_of;
+
 /// The memory of a message without its bytes.
 const MESSAGE_BYTES: usize = 192;
 
@@ -118,6 +120,8 @@ struct Shared {
     state: Mutex<State>,
     used: Arc<AtomicUsize>,
     next_id: AtomicU64,
+    /// The number of subscriptions to keyspace notifications.
+    notified: AtomicUsize,
 }
 
 impl Channels {
@@ -224,6 +228,30 @@ impl Channels {
             .for_each(|it| self.lose(it));
     }
 
+    /// Returns whether anybody has subscribed to a topic in a namespace.
+    pub fn has_subscribers(&self, namespace: &str) -> bool {
+        self.0.state.lock().spaces.contains_key(namespace)
+    }
+
+    /// Returns whether anybody has subscribed to keyspace notifications.
+    pub fn wants_notifications(&self) -> bool {
+        self.0.notified.load(Relaxed) > 0
+    }
+
+    /// Tells those subscribers that they have missed some.
+    pub fn lose_notifications(&self) {
+        let state = self.0.state.lock();
+        let spaces = state
+            .spaces
+            .iter()
+            .filter(|(name, _)| namespace_of(name).is_some());
+        for (_, space) in spaces {
+            let named = space.topics.values().flat_map(Inboxes::values);
+            let matching = space.matching.values().map(|(inbox, _)| inbox);
+            named.chain(matching).for_each(|it| self.lose(it));
+        }
+    }
+
     /// Counts the subscriptions that get a message. `matches` gets each pattern, and decides for it.
     pub fn receivers(
         &self,
@@ -308,6 +336,11 @@ pub struct Subscriber {
 impl Subscriber {
     /// Adds a topic that the subscriber lacks.
     pub fn add(&self, topic: &Topic) {
+        let is_notified = namespace_of(&topic.namespace).is_some();
+        self.channels
+            .0
+            .notified
+            .fetch_add(is_notified.into(), Relaxed);
         let mut state = self.channels.0.state.lock();
         let space = state.spaces.entry(topic.namespace.clone()).or_default();
         let inbox = Arc::clone(&self.inbox);
@@ -322,6 +355,11 @@ impl Subscriber {
 
     /// Removes a topic that the subscriber has.
     pub fn remove(&self, topic: &Topic) {
+        let is_notified = namespace_of(&topic.namespace).is_some();
+        self.channels
+            .0
+            .notified
+            .fetch_sub(is_notified.into(), Relaxed);
         let mut state = self.channels.0.state.lock();
         let Some(space) = state.spaces.get_mut(&topic.namespace) else {
             return;

@@ -1,5 +1,5 @@
-//! Recent changes, and the watchers that wait for more. [`channels`] has the subscribers of messages, and
-//! [`loans`] what is left of recent pops.
+//! Recent changes, and the watchers that wait for more. [`channels`] has the subscribers of messages,
+//! [`loans`] what is left of recent pops, and [`bookmarks`] the positions of scans.
 //!
 //! The state machine publishes events after each write. [`Hub::poll`] returns matching events, or
 //! waits for one. Nothing is kept for a watcher between two polls. A task with many watchers uses
@@ -23,12 +23,14 @@
 //! - A revision with more events than fit is not kept. Its watchers get `Compacted`.
 //! - The service then reads the history of the namespace, if it has one.
 
+mod bookmarks;
 mod channels;
 mod erased;
 mod guard;
 mod history;
 mod jobs;
 mod loans;
+pub mod notifications;
 #[cfg(test)]
 mod tests;
 mod waiters;
@@ -40,6 +42,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::{sync::mpsc, time::timeout_at};
 
 use crate::state_machine::{Event, EventKind, JobEvents, KeyRange, Purge};
+pub use bookmarks::Bookmarks;
 pub use channels::{Channels, Lost, Subscriber, Topic, kind_of};
 pub use erased::Erasures;
 pub use guard::Guard;
@@ -99,7 +102,7 @@ pub struct Parked {
 
 /// The history and the watchers.
 #[derive(Clone)]
-pub struct Hub(Arc<Mutex<State>>, Channels, Loans, Erasures);
+pub struct Hub(Arc<Mutex<State>>, Channels, Loans, Erasures, Bookmarks);
 
 struct State {
     history: History,
@@ -122,13 +125,14 @@ impl Hub {
             Channels::new(budget),
             Loans::default(),
             Erasures::default(),
+            Bookmarks::default(),
         )
     }
 
     /// Gives the messages of a new hub `max_bytes`, instead of as much as the events.
     #[must_use]
     pub fn with_messages(self, max_bytes: usize) -> Self {
-        Self(self.0, Channels::new(max_bytes), self.2, self.3)
+        Self(self.0, Channels::new(max_bytes), self.2, self.3, self.4)
     }
 
     /// Returns the subscribers. Their messages are apart from the events, and displace none.
@@ -144,6 +148,11 @@ impl Hub {
     /// Returns when namespaces have erased values. The events of a poll still have them.
     pub fn erasures(&self) -> &Erasures {
         &self.3
+    }
+
+    /// Returns the positions of recent scans.
+    pub fn bookmarks(&self) -> &Bookmarks {
+        &self.4
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

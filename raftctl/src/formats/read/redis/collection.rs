@@ -121,6 +121,6 @@ fn pairs(words: Vec<Vec<u8>>) -> impl Iterator<Item = (Bytes, Bytes)> {
     std::iter::from_fn(move || words.next().zip(words.next()))
 }
 
-fn unexpected(reason: &'static str) -> RedisError {
+pub(super) fn unexpected(reason: &'static str) -> RedisError {
     (ErrorKind::UnexpectedReturnType, reason).into()
 }

@@ -3,6 +3,7 @@
 //! The copy is not a snapshot: `SCAN` may miss keys that are added while it runs. No message contains the password.
 
 mod collection;
+mod groups;
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -152,9 +153,9 @@ impl Server {
             CollectionKind::Stream => stream_info(redis, &key),
             _ => (None, false),
         };
-        if has_groups {
-            sink.warn(format!("stream {} loses its consumer groups", quote(&key)));
-        }
+        // Before the items, so that no group is ahead of them.
+        let groups = has_groups.then(|| groups::read(redis, &key)).transpose();
+        let groups = groups.map_err(|error| self.failure(&error))?;
         let mut pages = Pages::new(&key, kind);
         let mut next = || pages.read(redis).map_err(|error| self.failure(&error));
         let (mut first, mut bytes) = (Vec::new(), 0);
@@ -181,6 +182,9 @@ impl Server {
                 parts.push(line, element, sink)?;
             }
             page = next()?;
+        }
+        for row in groups.into_iter().flatten() {
+            parts.push(line, row.into(), sink)?;
         }
         parts.finish(sink)
     }

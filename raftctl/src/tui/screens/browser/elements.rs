@@ -3,13 +3,17 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use common::types::{Collection, Element, ElementPage, Entry, ReadElements, Revision};
+use common::{
+    Client, Error,
+    protocol::{GroupRow, Rows},
+    types::{Collection, Consistency, Element, ElementPage, Entry, ReadElements, Revision},
+};
 use ratatui::text::Line;
 
 use crate::{
     commands::elements::{fields, summary},
     tui::{
-        text::{self, escape, grouped},
+        text::{self, escape, grouped, rounded},
         theme,
     },
 };
@@ -22,6 +26,44 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// The part of a name or value that is shown.
 const PREVIEW: usize = 512;
+
+/// The number of consumer groups that are shown. `raftctl groups` lists all.
+const GROUPS: u32 = 20;
+
+/// The number of pending items that are shown for each.
+const PENDING: u32 = 3;
+
+/// Reads a page. The first one of a stream starts with its groups, and their oldest pending items.
+pub(crate) async fn read_page(
+    client: Client,
+    read: ReadElements,
+    consistency: Consistency,
+) -> Result<ElementPage, Error> {
+    let mut page = client.elements(read.clone(), None, consistency).await?;
+    if page.last_id.is_none() || read.page.is_some() {
+        return Ok(page);
+    }
+    let rows = |rows, limit| {
+        let mut read = read.clone();
+        read.limit = limit;
+        client.groups((read, rows), None, consistency)
+    };
+    let mut shown = Vec::new();
+    for group in rows(Rows::Groups, GROUPS).await?.elements {
+        match group.of_group() {
+            Some(GroupRow::Group(it)) if it.pending > 0 => {
+                shown.extend(
+                    rows(Rows::Pending(it.name.clone()), 1 + PENDING)
+                        .await?
+                        .elements,
+                );
+            }
+            _ => shown.push(group),
+        }
+    }
+    page.elements.splice(..0, shown);
+    Ok(page)
+}
 
 /// Identifies a page.
 #[derive(Clone, PartialEq, Eq)]
@@ -163,6 +205,23 @@ fn line(element: &Element) -> String {
             let pairs: Vec<_> = pairs.map(|it| (head(&it.0), head(&it.1))).collect();
             format!("{id}  {}", fields(&pairs))
         }
+        Element::OfGroup(row) => match &**row {
+            GroupRow::Group(it) => format!(
+                "group {}  lag {}  pending {}  consumers {}",
+                escape(head(&it.name)),
+                it.lag.map_or("?".to_owned(), grouped),
+                grouped(it.pending),
+                grouped(it.consumers),
+            ),
+            GroupRow::Pending(it) => format!(
+                "  pending {}  {}  idle {}  deliveries {}",
+                it.id,
+                escape(head(&it.consumer)),
+                rounded(Duration::from_millis(it.idle)),
+                grouped(it.deliveries),
+            ),
+            GroupRow::Consumer(it) => format!("  consumer {}", escape(head(&it.name))),
+        },
         _ => escape(head(element.name())),
     }
 }

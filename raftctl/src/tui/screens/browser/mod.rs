@@ -9,7 +9,7 @@
 
 mod counts;
 mod detail;
-mod elements;
+pub(crate) mod elements;
 mod list;
 mod pages;
 mod pattern;

@@ -25,7 +25,7 @@ use std::{
     time::Instant,
 };
 
-use common::protocol::Message;
+use common::protocol::{Bookmark, Message};
 use futures::{FutureExt, Stream, StreamExt};
 use openraft::{
     EntryPayload, OptionalSend, RaftSnapshotBuilder,
@@ -214,6 +214,9 @@ impl Machine {
             done.purges.iter().for_each(|purge| self.hub.purge(purge));
             self.hub.erasures().add(done.erased);
             self.hub.loans().add(done.popped);
+            done.bookmarks
+                .iter()
+                .for_each(|it| self.hub.bookmarks().add(it));
             self.clock.observe(done.clock);
             self.set_applied(done.last, done.members);
             failpoint!(async ApplyAfter);
@@ -221,6 +224,9 @@ impl Machine {
                 if let Some(responder) = responder {
                     responder.send(reply);
                 }
+            }
+            if done.lost_notifications {
+                self.hub.channels().lose_notifications();
             }
             self.deliver(done.messages).await?;
             self.hub.touch(&done.touched);
@@ -259,10 +265,13 @@ impl Machine {
         steps: &mut VecDeque<DecodedEntry>,
         is_large: bool,
     ) -> io::Result<Done> {
-        let history = self.hub.capacity().max(MIN_EVENT_BYTES);
+        let audience = Audience {
+            max_event_bytes: self.hub.capacity().max(MIN_EVENT_BYTES),
+            wants_notifications: self.hub.channels().wants_notifications(),
+        };
         if !is_large && !self.engine.may_block() {
             let access = &self.progress.access;
-            match apply_batch(&*self.engine, steps, access, history, INLINE_WORK) {
+            match apply_batch(&*self.engine, steps, access, audience, INLINE_WORK) {
                 Err(error) if is_interrupted(&error) => {}
                 result => return result,
             }
@@ -270,7 +279,7 @@ impl Machine {
         let (engine, progress) = (Arc::clone(&self.engine), Arc::clone(&self.progress));
         let mut rest = std::mem::take(steps);
         let applying = run_blocking(move || {
-            let done = apply_batch(&*engine, &mut rest, &progress.access, history, u64::MAX);
+            let done = apply_batch(&*engine, &mut rest, &progress.access, audience, u64::MAX);
             (done, rest)
         });
         let done;
@@ -340,6 +349,8 @@ struct Done {
     purges: Vec<Purge>,
     erased: Vec<Erased>,
     messages: Vec<Message>,
+    lost_notifications: bool,
+    bookmarks: Vec<Bookmark>,
     popped: Vec<Popped>,
     /// See [`Applied::skipped`].
     skipped: Option<u64>,
@@ -356,9 +367,22 @@ pub(super) fn apply(
 ) -> io::Result<()> {
     let mut steps = VecDeque::from(steps);
     while !steps.is_empty() {
-        apply_batch(engine, &mut steps, access_revision, 0, u64::MAX)?;
+        apply_batch(
+            engine,
+            &mut steps,
+            access_revision,
+            Audience::default(),
+            u64::MAX,
+        )?;
     }
     Ok(())
+}
+
+/// What the watchers and subscribers of this member can use.
+#[derive(Clone, Copy, Default)]
+struct Audience {
+    max_event_bytes: usize,
+    wants_notifications: bool,
 }
 
 /// Applies the first entries as one write, and removes them. Updates the access revision before the write. After
@@ -367,14 +391,17 @@ fn apply_batch(
     engine: &dyn Engine,
     steps: &mut VecDeque<DecodedEntry>,
     access_revision: &AtomicU64,
-    max_event_bytes: usize,
+    audience: Audience,
     max_work: u64,
 ) -> io::Result<Done> {
     // A view of the memory engine would make the write copy nodes.
     let bulk = (engine.may_block() && steps.iter().any(DecodedEntry::is_piece))
         .then(|| engine.bulk_snapshot());
     let mut applier = Applier::new(bulk.as_deref().unwrap_or(engine)).map_err(io::Error::other)?;
-    applier.limit_events(max_event_bytes);
+    applier.limit_events(audience.max_event_bytes);
+    if audience.wants_notifications {
+        applier.make_notices();
+    }
     applier.interrupt_at(max_work);
     let mut replies = Vec::with_capacity(steps.len());
     let mut last = None;
@@ -417,6 +444,8 @@ fn apply_batch(
         purges,
         erased,
         messages,
+        lost_notifications,
+        bookmarks,
         popped,
         access,
     } = applier.finish(last.map(position));
@@ -436,6 +465,8 @@ fn apply_batch(
         purges,
         erased,
         messages,
+        lost_notifications,
+        bookmarks,
         popped,
         members,
         work,

@@ -4,9 +4,10 @@
 //! while.
 //!
 //! ```text
+//! data >  65 % of --max-memory           the leader evicts from caches, down to a tenth of the limit
 //! data >  70 % of --max-memory           the leader trims histories, except for recent large changes
 //! data >= 80 % of --max-memory    low    an alarm
-//! data >  90 % of --max-memory           the leader trims those, too
+//! data >  90 % of --max-memory           the leader trims those, too, and empties the caches
 //! data >= --max-memory            full   as a leader, it accepts no new data
 //! data >  the ceiling             full   as a follower, it stores only deletes, too
 //! ```
@@ -38,7 +39,7 @@ use crate::{
     engine::Engine,
     limits::{MIN_MEMORY_RESERVE, MIN_OVERSHOOT, RESERVE_DIVISOR},
     process::{disk::Level, memory},
-    state_machine::{Shortage, UndoNeeds},
+    state_machine::{CacheShortage, Shortage, UndoNeeds},
 };
 
 /// When a client should retry if earlier writes may fill the memory.
@@ -46,6 +47,9 @@ const RETRY_AFTER: Duration = Duration::from_millis(20);
 
 /// How long the other members have to commit an entry without this one.
 const NEEDED_AFTER: Duration = Duration::from_secs(1);
+
+/// How long a leader may still count as full after its data has shrunk. It waits for the reports of the others.
+const SETTLING: Duration = Duration::from_secs(1);
 
 /// The size of an entry or of a change in a history, without its key and value, approximately.
 const HEAD_BYTES: u64 = 32;
@@ -63,6 +67,10 @@ pub struct MemorySpace {
     reserved: AtomicU64,
     /// The size of the data when the cluster became full, while it is full.
     full_at: Mutex<Option<u64>>,
+    /// The most memory that the data took at a check.
+    peak: AtomicU64,
+    /// When the data was last seen above [`urgent_at`](Self::urgent_at).
+    crowded: Mutex<Option<Instant>>,
     /// The size of a snapshot that was too large, or 0.
     refused: AtomicU64,
     /// The index of the last uncommitted entry that did not fit, and when it first arrived.
@@ -90,6 +98,8 @@ impl MemorySpace {
             resident: AtomicU64::new(0),
             reserved: AtomicU64::new(0),
             full_at: Mutex::default(),
+            peak: AtomicU64::new(0),
+            crowded: Mutex::default(),
             refused: AtomicU64::new(0),
             waiting: Mutex::default(),
         }
@@ -104,6 +114,12 @@ impl MemorySpace {
     pub fn check(&self) {
         let resident = memory::resident().unwrap_or(0);
         self.resident.store(resident, Relaxed);
+        self.peak.fetch_max(self.used(), Relaxed);
+    }
+
+    /// Returns about the most memory that the data has taken.
+    pub fn peak(&self) -> u64 {
+        self.peak.load(Relaxed).max(self.used())
     }
 
     /// Returns the pools for clients, without borrowed memory.
@@ -159,6 +175,44 @@ impl MemorySpace {
         Shortage {
             bytes: self.used().saturating_sub(self.limit / 10 * 7),
             is_urgent: self.used() > self.urgent_at(),
+        }
+    }
+
+    /// Returns the memory that caches should give up. They yield before histories, and cause no alarm.
+    pub fn cache_shortage(&self) -> CacheShortage {
+        let excess = self.used().checked_sub(self.limit / 20 * 13);
+        CacheShortage {
+            // Some more, so that few log entries are needed.
+            bytes: excess.map_or(0, |bytes| bytes + self.limit / 256),
+            spared: if self.is_crowded() {
+                0
+            } else {
+                self.limit / 10
+            },
+        }
+    }
+
+    /// Returns whether the data is so near its limit that the next writes could reach it.
+    fn is_crowded(&self) -> bool {
+        let is_crowded = self.used() > self.urgent_at();
+        if is_crowded {
+            *self.crowded.lock() = Some(Instant::now());
+        }
+        is_crowded
+    }
+
+    /// Returns the size of the caches above which a write should wait for their eviction, if there is one.
+    /// `is_refused` says that the write found no room.
+    pub fn tolerated_caches(&self, is_refused: bool) -> Option<u64> {
+        let is_crowded = self.is_crowded();
+        let was_crowded = || {
+            self.crowded
+                .lock()
+                .is_some_and(|at| at.elapsed() < SETTLING)
+        };
+        match is_refused {
+            true => was_crowded().then_some(0),
+            false => is_crowded.then_some(self.limit / 100),
         }
     }
 

@@ -54,8 +54,18 @@ pub(super) fn natives(lua: &Lua) -> mlua::Result<Table> {
     )?;
     natives.set(
         "log",
-        lua.create_function(|_, (_, text): (f64, LuaString)| {
-            let text = text.as_bytes();
+        lua.create_function(|lua, (_, parts): (f64, Variadic<Value>)| {
+            limits::spend(lua, parts.len() as u64)?;
+            let mut text = Vec::new();
+            for part in parts {
+                // Like Redis, it skips what is neither a string nor a number.
+                if text.len() < MAX_LOGGED
+                    && let Some(part) = lua.coerce_string(part)?
+                {
+                    text.extend((!text.is_empty()).then_some(b' '));
+                    text.extend(part.as_bytes().iter().take(MAX_LOGGED));
+                }
+            }
             // A script must not fill the log of the member, so its level does not count.
             tracing::debug!(
                 "a script logs: {}",

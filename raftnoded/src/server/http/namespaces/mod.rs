@@ -12,7 +12,7 @@ use axum::{
 };
 use common::{
     Client, Error, ErrorCode, json,
-    protocol::{Command, SetHistory, SetLargeHashes},
+    protocol::{Cache, Command, SetEviction, SetHistory, SetLargeHashes},
     types::{
         Consistency, CreateNamespace, DeleteNamespace, DescribeNamespace, HistoryInfo,
         ListNamespaces, NamespaceInfo, WriteCommand,
@@ -43,11 +43,18 @@ struct Described<'a> {
     history: Option<json::History>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     large_hashes: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    evict: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    evicted_keys: Option<u64>,
 }
 
 impl<'a> Described<'a> {
-    fn new(info: &'a NamespaceInfo, history: Option<&HistoryInfo>) -> Self {
+    fn new(info: &'a NamespaceInfo, history: Option<&HistoryInfo>, caches: &[Cache]) -> Self {
+        let cache = caches.binary_search_by_key(&&info.name, |it| &it.namespace);
         Self {
+            evict: cache.is_ok(),
+            evicted_keys: cache.ok().map(|at| caches[at].evicted),
             namespace: info.into(),
             history: history.map(Into::into),
             large_hashes: false,
@@ -92,14 +99,15 @@ pub(super) async fn list(read: Read<NoOptions>) -> Result<Response, Problem> {
     let found = read.fetch(JSON_GROWTH, || async move {
         try_join!(
             client.read(ListNamespaces, consistency),
-            histories(client, None, consistency)
+            histories(client, None, consistency),
+            client.caches(consistency)
         )
     });
-    read.encode(found.await?, |(spaces, histories)| {
+    read.encode(found.await?, |(spaces, histories, caches)| {
         let histories: HashMap<_, _> = histories.iter().map(|it| (&it.namespace, it)).collect();
         let namespaces = spaces
             .iter()
-            .map(|it| Described::new(it, histories.get(&it.name).copied()));
+            .map(|it| Described::new(it, histories.get(&it.name).copied(), &caches));
         let namespaces = namespaces.collect();
         Ok(Json(Namespaces { namespaces }).into_response())
     })
@@ -120,11 +128,12 @@ pub(super) async fn describe(
 ) -> Result<Response, Problem> {
     let (client, consistency) = (&read.client, read.consistency);
     let describe = DescribeNamespace { name: name.clone() };
-    let (info, history) = try_join!(
+    let (info, history, caches) = try_join!(
         client.read(describe, consistency),
-        histories(client, Some(&name), consistency)
+        histories(client, Some(&name), consistency),
+        client.caches(consistency)
     )?;
-    let mut described = Described::new(&info, history.first());
+    let mut described = Described::new(&info, history.first(), &caches);
     // This read needs a leader, and a stale read must work without one.
     if consistency == Consistency::Linearizable {
         described.large_hashes = client.has_large_hashes(&name).await?;
@@ -146,14 +155,14 @@ pub(super) async fn create(
     Write { options, steps }: Write<Settings>,
     _: NoBody,
 ) -> Result<Response, Problem> {
-    let (history, settings) = (options.history(&name), options.initial());
-    let large = large_hashes(&options, &name);
+    let (history, settings) = (options.initial_history(&name), options.initial());
+    let switches = switches(&options, &name);
     let created = configure(
         &gateway,
         &steps,
         CreateNamespace { name, settings },
         history,
-        large,
+        switches,
     )
     .await?;
     Ok((StatusCode::CREATED, created).into_response())
@@ -176,24 +185,46 @@ pub(super) async fn change(
     _: NoBody,
 ) -> Result<Response, Problem> {
     let history = options.history(&name);
-    let large = large_hashes(&options, &name);
-    configure(&gateway, &steps, options.changes(name), history, large).await
+    let switches = switches(&options, &name);
+    configure(&gateway, &steps, options.changes(name), history, switches).await
 }
 
-fn large_hashes(options: &Settings, name: &str) -> Option<SetLargeHashes> {
-    options.large_hashes.map(|is_on| SetLargeHashes {
-        namespace: name.to_owned(),
-        is_on,
-    })
+/// Returns the commands for the settings that are on or off, each with its name.
+fn switches(options: &Settings, name: &str) -> Vec<(&'static str, Command)> {
+    let namespace = || name.to_owned();
+    let large = |is_on| {
+        (
+            "hashes",
+            Command::SetLargeHashes(SetLargeHashes {
+                namespace: namespace(),
+                is_on,
+            }),
+        )
+    };
+    let evict = |is_on| {
+        (
+            "eviction",
+            Command::SetEviction(SetEviction {
+                namespace: namespace(),
+                is_on,
+            }),
+        )
+    };
+    options
+        .large_hashes
+        .map(large)
+        .into_iter()
+        .chain(options.evict.map(evict))
+        .collect()
 }
 
-/// Applies a command to a namespace, then changes its history and its hashes, and describes all.
+/// Applies a command to a namespace, then changes its history and its switches, and describes all.
 async fn configure(
     gateway: &Gateway,
     steps: &Steps,
     command: impl WriteCommand<Reply = NamespaceInfo>,
     set: Option<SetHistory>,
-    large: Option<SetLargeHashes>,
+    switches: Vec<(&'static str, Command)>,
 ) -> Result<Response, Problem> {
     // The commands are not atomic, so an invalid later one must prevent the first.
     if let Some(set) = &set {
@@ -202,9 +233,8 @@ async fn configure(
             .check_command(&Command::SetHistory(set.clone()))
             .await?;
     }
-    if let Some(large) = &large {
-        let command = Command::SetLargeHashes(large.clone());
-        gateway.service.check_command(&command).await?;
+    for (_, command) in &switches {
+        gateway.service.check_command(command).await?;
     }
     let info = steps.main().write(command).await?;
     let history = match set {
@@ -223,14 +253,18 @@ async fn configure(
             .await
             .unwrap_or_default(),
     };
-    let mut described = Described::new(&info, history.as_ref());
-    described.large_hashes = match large {
-        Some(SetLargeHashes { namespace, is_on }) => {
-            let client = steps.other("hashes", 0);
-            let set = client.set_large_hashes(&namespace, is_on).await;
-            set.map_err(|error| partly_applied(error, "hashes"))?;
-            is_on
+    let mut large = None;
+    for (part, command) in switches {
+        let set = steps.other(part, 0).submit(&command).await;
+        set.map_err(|error| partly_applied(error, part))?;
+        if let Command::SetLargeHashes(set) = command {
+            large = Some(set.is_on);
         }
+    }
+    let caches = steps.client.caches(Consistency::Linearizable).await;
+    let mut described = Described::new(&info, history.as_ref(), &caches.unwrap_or_default());
+    described.large_hashes = match large {
+        Some(is_on) => is_on,
         None => (steps.client.has_large_hashes(&info.name).await).unwrap_or_default(),
     };
     Ok(Json(described).into_response())

@@ -99,6 +99,8 @@ pub(in crate::server::http) struct Settings {
     history_bytes: Option<HistoryBytes>,
     /// Whether hashes with more than 128 fields become collections.
     pub(super) large_hashes: Option<bool>,
+    /// Whether the namespace is a cache, which evicts keys when it is full. A new cache has no history by default.
+    pub(super) evict: Option<bool>,
 }
 
 impl Settings {
@@ -123,6 +125,18 @@ impl Settings {
             max_value_bytes: limit(self.max_value_bytes),
             default_ttl: change(self.default_ttl.map(|ttl| ttl.0)),
         }
+    }
+
+    /// Returns the history of a new namespace, unless it has the default.
+    pub(super) fn initial_history(&self, name: &str) -> Option<SetHistory> {
+        // It would keep the evicted values in memory.
+        let off = || SetHistory {
+            namespace: name.to_owned(),
+            max_age: Change::Clear,
+            max_bytes: Change::Keep,
+        };
+        self.history(name)
+            .or_else(|| (self.evict == Some(true)).then(off))
     }
 
     /// Returns the changes of the history, if there are any.

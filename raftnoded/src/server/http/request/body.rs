@@ -45,7 +45,7 @@ impl FromRequest<Arc<Gateway>> for Document {
     type Rejection = Problem;
 
     async fn from_request(request: Request<Body>, gateway: &Arc<Gateway>) -> Result<Self, Problem> {
-        let limit = gateway.service.bounds().max_frame_bytes();
+        let limit = gateway.service.bounds().max_request_bytes();
         let too_large =
             |size| Error::too_large("document", size, limit, "--max-value-bytes").into();
         let (document, reserved) = read(request, limit, PARSED_GROWTH, too_large).await?;

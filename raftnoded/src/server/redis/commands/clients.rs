@@ -74,7 +74,7 @@ fn line(session: &Session, client: &ConnectedClient, member: &str, version: &str
     let number = client
         .namespace
         .as_ref()
-        .and_then(|it| session.number_of(it));
+        .and_then(|it| session.databases.number_of(it));
     format!(
         "id={} addr={} laddr={member} name={} age={} idle={} flags=N db={} sub=0 psub=0 ssub=0 \
          multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 obl=0 oll=0 omem=0 tot-mem=0{version} \

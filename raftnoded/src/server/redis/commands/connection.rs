@@ -1,8 +1,8 @@
 //! Commands about the connection.
 
 use super::{
-    Plan, Reply, Request, Session, clients::own_line, integer, option, server::REDIS_VERSION,
-    syntax_error, unsupported, wrong_number,
+    Plan, Reply, Request, Session, clients::own_line, option, server::REDIS_VERSION, syntax_error,
+    unsupported, wrong_number,
 };
 use crate::{redis::reply::Version, service::check_name};
 
@@ -80,13 +80,7 @@ pub(super) fn hello(session: &mut Session, request: Request) -> Plan<Reply> {
 
 /// Selects a namespace by its number or name.
 pub(super) fn select(session: &mut Session, request: Request) -> Plan<Reply> {
-    let name = match integer(&request[1]) {
-        Ok(number) => {
-            let number = usize::try_from(number);
-            session.database(number.map_err(|_| Reply::error("DB index is out of range"))?)
-        }
-        Err(_) => String::from_utf8_lossy(&request[1]).into_owned(),
-    };
+    let name = session.databases.parse(&request[1])?;
     check_name(&name).map_err(|error| Reply::from(&error))?;
     session.settings.namespace = name;
     Ok(Reply::OK)

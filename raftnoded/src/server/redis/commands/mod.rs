@@ -7,13 +7,18 @@ mod connection;
 mod server;
 mod unbatched;
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use common::{
-    protocol::{Step, TopicKind},
+    protocol::{SetNotifications, Step, TopicKind},
     types::Comparison,
 };
 
-use super::session::{Session, Transaction};
+use super::{
+    sentinel,
+    session::{Session, Transaction},
+};
 use crate::redis::{
     commands::{
         Awaited, COMMANDS, Draft, Drafted, Handler, OnSession, Pattern, Plan, Scan, find, integer,
@@ -22,7 +27,7 @@ use crate::redis::{
     reply::Reply,
     request::Request,
 };
-pub(super) use server::{Sections, info};
+pub(super) use server::{Sections, info, replicas};
 pub(super) use unbatched::Census;
 
 /// Commands that control a transaction, such as MULTI and EXEC.
@@ -56,6 +61,9 @@ pub(super) enum Unbatched {
     Subscribe(TopicKind, Vec<Bytes>),
     Unsubscribe(TopicKind, Vec<Bytes>),
     Census(Census),
+    Notify(SetNotifications),
+    /// Waits until this many other members have all acknowledged writes.
+    Wait(i64, Option<Duration>),
 }
 
 /// Plans a command.
@@ -80,12 +88,19 @@ pub(super) fn plan(session: &mut Session, request: Request) -> Planned {
         }
         return Planned::Reply(session.queue(request));
     }
-    if name == "client"
-        && let Some(selection) = clients::Selection::of(&request)
-    {
-        return selection.map_or_else(Planned::Reply, |it| {
-            Planned::Unbatched(Unbatched::Clients(it))
-        });
+    // In a transaction, these need only the session.
+    let alone = match handler {
+        Handler::Session(OnSession::Client) => {
+            clients::Selection::of(&request).map(|it| it.map(Unbatched::Clients))
+        }
+        Handler::Session(OnSession::Config) => server::set_config(session, &request),
+        Handler::Session(OnSession::Wait) => {
+            Some(server::wait(&request).map(|(count, timeout)| Unbatched::Wait(count, timeout)))
+        }
+        _ => None,
+    };
+    if let Some(planned) = alone {
+        return planned.map_or_else(Planned::Reply, Planned::Unbatched);
     }
     let awaited = match handler {
         Handler::Blocks(_, awaited) => awaited(&request).transpose(),
@@ -143,8 +158,9 @@ fn reply(session: &mut Session, command: OnSession, mut request: Request) -> Pla
         OnSession::Reset => session.reset(),
         OnSession::Role => server::role(session, request),
         OnSession::Select => connection::select(session, request),
-        OnSession::Sentinel => server::sentinel(session, request),
+        OnSession::Sentinel => sentinel::answer(session, request),
         OnSession::Time => Ok(time(&session.gateway.service.calendar())),
         OnSession::Unwatch => session.unwatch(),
+        OnSession::Wait => server::wait(&request).map(|_| Reply::Integer(replicas(session))),
     }
 }

@@ -1,29 +1,43 @@
 //! Commands about the server.
 
-use bytes::Bytes;
-use common::types::NamespaceInfo;
+use std::time::Duration;
 
-use super::{COMMANDS, Pattern, Plan, Reply, Request, Session, Unbatched, option, unsupported};
+use common::{
+    protocol::{Notified, SetNotifications},
+    types::NamespaceInfo,
+};
+
+use super::{
+    COMMANDS, Pattern, Plan, Reply, Request, Session, Unbatched, integer, option, unsupported,
+};
+use crate::redis::commands::{describe, millis_to_wait, row_of};
 
 /// The version of Redis whose commands clients can expect.
 pub(super) const REDIS_VERSION: &str = "7.2.0";
 
-/// The names in the list of masters. Other commands accept any name, but redis-py searches the list.
-const MASTER_NAMES: [&str; 2] = ["raftnode", "mymaster"];
+/// The only setting that clients can change.
+const NOTIFICATIONS: &str = "notify-keyspace-events";
 
-/// Clients can do without the details of commands.
 pub(super) fn command(_: &mut Session, request: Request) -> Plan<Reply> {
     let options: Vec<_> = request[1..].iter().map(|it| option(it)).collect();
     let options: Vec<_> = options.iter().map(String::as_str).collect();
     let mut pattern = match options[..] {
-        [] | ["docs" | "info", ..] => return Ok(Reply::Array(Vec::new())),
+        [] | ["info"] => return Ok(Reply::Array(COMMANDS.iter().map(describe).collect())),
+        ["info", ..] => {
+            let found = request[2..]
+                .iter()
+                .map(|name| row_of(name).map_or(Reply::Null, describe));
+            return Ok(Reply::Array(found.collect()));
+        }
+        // Clients can do without the texts.
+        ["docs", ..] => return Ok(Reply::Array(Vec::new())),
         ["count"] => return Ok(Reply::count(COMMANDS.len())),
         ["list"] => Pattern::all(),
         ["list", "filterby", "pattern", _] => ignoring_case(&request[4]),
         [other, ..] => return Err(unsupported("COMMAND", other)),
     };
     let mut names = Vec::new();
-    for (name, _, _) in COMMANDS {
+    for (name, ..) in COMMANDS {
         names.extend(
             pattern
                 .matches(name.as_bytes())?
@@ -38,6 +52,49 @@ fn ignoring_case(pattern: &[u8]) -> Pattern {
     Pattern::new(pattern.to_ascii_lowercase().into())
 }
 
+/// Returns the policy of a database, given the number of its evicted keys. Redis has no name for that of a cache.
+fn policy(evicted: Option<u64>) -> &'static str {
+    evicted.map_or("noeviction", |_| "allkeys-ttl")
+}
+
+/// Plans CONFIG SET. Returns `None` for other subcommands and settings.
+pub(super) fn set_config(session: &Session, request: &Request) -> Option<Plan<Unbatched>> {
+    let [_, subcommand, name, letters] = &request[..] else {
+        return None;
+    };
+    (option(subcommand) == "set" && option(name) == NOTIFICATIONS).then(|| {
+        let invalid = || {
+            Reply::error(format!(
+                "{NOTIFICATIONS} has only the letters Ag$lshzxetdnKE"
+            ))
+        };
+        let notified = Notified::parse(letters).ok_or_else(invalid)?;
+        // In Redis it holds for all databases. In a closed cluster, those belong to several users.
+        let is_open = session.gateway.service.keys().is_none();
+        let mut namespaces = if is_open {
+            session.databases.all()
+        } else {
+            Vec::new()
+        };
+        namespaces.push(session.settings.namespace.clone());
+        Ok(Unbatched::Notify(SetNotifications {
+            namespaces,
+            notified,
+        }))
+    })
+}
+
+/// Returns the number of other members that have each acknowledged write.
+pub(in crate::server::redis) fn replicas(session: &Session) -> i64 {
+    let members = session.gateway.service.welcome().members;
+    members.iter().filter(|it| it.voter).count() as i64 / 2
+}
+
+/// Parses the number of members and the timeout of WAIT.
+pub(super) fn wait(request: &Request) -> Plan<(i64, Option<Duration>)> {
+    Ok((integer(&request[1])?, millis_to_wait(&request[2])?))
+}
+
 pub(super) fn config(session: &mut Session, request: Request) -> Plan<Reply> {
     let subcommand = option(&request[1]);
     if subcommand != "get" || request.len() < 3 {
@@ -50,12 +107,14 @@ pub(super) fn config(session: &mut Session, request: Request) -> Plan<Reply> {
         .details()
         .max_memory_bytes
         .to_string();
+    let summary = session.gateway.service.summary(&session.settings.namespace);
+    let summary = summary.map_err(|error| Reply::from(&error))?;
     let settings = [
         ("appendonly", "yes"),
         ("databases", "16"),
         ("maxmemory", &max_memory),
-        ("maxmemory-policy", "noeviction"),
-        ("notify-keyspace-events", ""),
+        ("maxmemory-policy", policy(summary.evicted)),
+        (NOTIFICATIONS, &summary.notified.to_string()),
         ("proto-max-bulk-len", &max_value_bytes),
         ("save", ""),
         ("timeout", "0"),
@@ -83,62 +142,6 @@ pub(super) fn role(_: &mut Session, _: Request) -> Plan<Reply> {
     ]))
 }
 
-/// Answers as a Redis Sentinel that names this member as the master, whatever its name. So a client
-/// whose sentinels are the members always finds one that works.
-pub(super) fn sentinel(session: &mut Session, request: Request) -> Plan<Reply> {
-    let welcome = session.gateway.service.welcome();
-    let address = session.gateway.service.client_address().to_owned();
-    let address = address
-        .rsplit_once(':')
-        .filter(|_| welcome.leader.is_some());
-    let address = address.map(|(host, port)| {
-        let host = host.trim_start_matches('[').trim_end_matches(']');
-        (Reply::text(host), Reply::text(port))
-    });
-    let master = |name: Bytes, (host, port)| {
-        let entry = |name: &'static str, value| (Reply::text(name), value);
-        let (sentinels, none) = (welcome.members.len().saturating_sub(1), Reply::text("0"));
-        Reply::Map(vec![
-            entry("name", Reply::Bytes(name)),
-            entry("ip", host),
-            entry("port", port),
-            entry("flags", Reply::text("master")),
-            entry("num-slaves", none),
-            entry("num-other-sentinels", Reply::text(sentinels.to_string())),
-            entry("quorum", Reply::text("1")),
-        ])
-    };
-    Ok(match (&*option(&request[1]), &request[2..], address) {
-        ("get-master-addr-by-name", [_], Some((host, port))) => Reply::Array(vec![host, port]),
-        ("get-master-addr-by-name", [_], None) => Reply::NullArray,
-        ("masters", [], address) => {
-            let masters = MASTER_NAMES.into_iter();
-            let masters = masters.filter_map(|name| Some(master(name.into(), address.clone()?)));
-            Reply::Array(masters.collect())
-        }
-        ("master", [name], Some(address)) => master(name.clone(), address),
-        ("master", [_], None) => return Err(Reply::error("No such master with that name")),
-        ("sentinels", [_], _) => {
-            let others = welcome.members.iter();
-            let others = others.filter(|member| member.id != welcome.node_id);
-            let others = others.filter_map(|member| {
-                let (host, port) = member.client_address.rsplit_once(':')?;
-                let entry =
-                    |name: &'static str, value: &str| (Reply::text(name), Reply::text(value));
-                Some(Reply::Map(vec![
-                    entry("name", &member.name),
-                    entry("ip", host.trim_start_matches('[').trim_end_matches(']')),
-                    entry("port", port),
-                    entry("flags", "sentinel"),
-                ]))
-            });
-            Reply::Array(others.collect())
-        }
-        ("replicas" | "slaves", [_], _) => Reply::Array(Vec::new()),
-        (other, _, _) => return Err(unsupported("SENTINEL", other)),
-    })
-}
-
 /// The sections that INFO asks for, in lower case.
 pub(in crate::server::redis) struct Sections(Vec<String>);
 
@@ -162,8 +165,9 @@ pub(in crate::server::redis) fn info(
     sections: &Sections,
     all: &[NamespaceInfo],
     blocked: usize,
-) -> String {
+) -> Result<String, common::Error> {
     let service = &session.gateway.service;
+    let summary = service.summary(&session.settings.namespace)?;
     let port = service
         .client_address()
         .rsplit(':')
@@ -172,18 +176,27 @@ pub(in crate::server::redis) fn info(
     let status = service.status();
     let server = format!(
         "redis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\nraftnode_version:{}\r\n\
-         process_id:{}\r\ntcp_port:{port}\r\nuptime_in_seconds:{}\r\n",
+         process_id:{}\r\ntcp_port:{port}\r\nuptime_in_seconds:{}\r\nuptime_in_days:{}\r\n",
         env!("CARGO_PKG_VERSION"),
         std::process::id(),
         status.uptime.as_secs(),
+        status.uptime.as_secs() / (24 * 3600),
     );
     let details = service.details();
-    let memory = format!(
-        "used_memory:{}\r\nmaxmemory:{}\r\nmaxmemory_policy:noeviction\r\n",
-        details.memory_bytes, details.max_memory_bytes
-    );
+    let mut memory = String::new();
+    for (name, bytes) in [
+        ("used_memory", details.memory_bytes),
+        (
+            "used_memory_peak",
+            summary.peak_memory.max(details.memory_bytes),
+        ),
+        ("maxmemory", details.max_memory_bytes),
+    ] {
+        memory += &format!("{name}:{bytes}\r\n{name}_human:{}\r\n", human(bytes));
+    }
+    memory += &format!("maxmemory_policy:{}\r\n", policy(summary.evicted));
     let mut keyspace = String::new();
-    for (number, name) in session.databases().iter().enumerate() {
+    for (number, name) in session.databases.all().iter().enumerate() {
         let found = all.iter().find(|space| space.name == *name);
         if let Some(space) = found.filter(|space| space.keys > 0) {
             keyspace += &format!("db{number}:keys={},expires=0,avg_ttl=0\r\n", space.keys);
@@ -191,9 +204,19 @@ pub(in crate::server::redis) fn info(
     }
     let texts = [
         ("Server", &*server),
-        ("Clients", &format!("blocked_clients:{blocked}\r\n")),
+        (
+            "Clients",
+            &format!(
+                "connected_clients:{}\r\nblocked_clients:{blocked}\r\n",
+                summary.connections
+            ),
+        ),
         ("Memory", &memory),
         ("Persistence", "loading:0\r\naof_enabled:1\r\n"),
+        (
+            "Stats",
+            &format!("evicted_keys:{}\r\n", summary.evicted.unwrap_or(0)),
+        ),
         ("Replication", "role:master\r\nconnected_slaves:0\r\n"),
         ("Keyspace", &keyspace),
     ];
@@ -201,5 +224,17 @@ pub(in crate::server::redis) fn info(
     let texts: Vec<_> = texts
         .map(|(title, text)| format!("# {title}\r\n{text}"))
         .collect();
-    texts.join("\r\n")
+    Ok(texts.join("\r\n"))
+}
+
+/// Returns a size as Redis shows it to people.
+fn human(bytes: u64) -> String {
+    match bytes.max(1).ilog2() / 10 {
+        0 => format!("{bytes}B"),
+        power => format!(
+            "{:.2}{}",
+            bytes as f64 / 1024f64.powi(power as i32),
+            char::from(b"KMGTPE"[power as usize - 1])
+        ),
+    }
 }

@@ -20,7 +20,7 @@ pub(super) fn plan(session: &mut Session, command: Alone, request: Request) -> P
     match command {
         Alone::DbSize => Ok(Unbatched::Count),
         Alone::Exec => session.take_transaction().map(Unbatched::Exec),
-        Alone::FlushAll => flush(&request, session.databases()),
+        Alone::FlushAll => flush(&request, session.databases.all()),
         Alone::FlushDb => flush(&request, vec![namespace.clone()]),
         Alone::Info => server::sections(session, request),
         Alone::Keys => Ok(Unbatched::Keys(Pattern::new(request[1].clone()))),

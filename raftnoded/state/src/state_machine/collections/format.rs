@@ -8,8 +8,12 @@
 //! 24 <id> 01 <item id: u128>       Element        stream
 //! ```
 //!
+//! A stream may also have [groups](super::group).
+//!
 //! Names are hashed for three reasons. Keys stay short, however long a member is. A position among them is a
 //! number, so every member can continue a scan. And a random position has a random element.
+
+use std::num::NonZeroU64;
 
 use bytes::Bytes;
 use common::{
@@ -42,7 +46,7 @@ pub struct Record {
     pub id: u64,
     pub kind: CollectionKind,
     pub length: u64,
-    /// The size of the elements.
+    /// The size of the elements, and of the consumer groups.
     pub bytes: u64,
     /// The first position of a list. Otherwise, the [`edge`] of the first ordered record. Scans start there, because
     /// an LSM tree would otherwise walk over its own tombstones.
@@ -50,6 +54,12 @@ pub struct Record {
     /// The [`edge`] of the last ordered record, unless this is a list.
     pub high: u128,
     pub counters: StreamCounters,
+    /// The number of consumer groups.
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "record::appended"
+    )]
+    pub groups: Option<NonZeroU64>,
 }
 
 impl Record {
@@ -64,6 +74,7 @@ impl Record {
             low: u128::from(kind == CollectionKind::List) << 48,
             high: 0,
             counters: StreamCounters::default(),
+            groups: None,
         }
     }
 

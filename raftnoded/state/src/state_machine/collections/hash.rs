@@ -200,7 +200,7 @@ pub(crate) fn with_value(
     let state = State {
         reader,
         clock: 0,
-        meter: &Meter::new(0),
+        meter: &Meter::default(),
     };
     let hash = state.elements(Some(found), CollectionKind::Hash)?;
     let fields = hash.collect(hash.all(End::Front))?.into_iter();

@@ -7,7 +7,7 @@ use std::cell::Cell;
 
 use common::{protocol::Answer, types::Rejection};
 
-use crate::state_machine::cost::{check_reply, max_changed, max_work};
+use crate::state_machine::{Policy, cost::check_reply};
 
 /// The work of reading a record, without its bytes: a step scans at most about a million.
 const READ_WORK: u64 = 400;
@@ -27,9 +27,10 @@ const HASH_WORK: u64 = 4;
 /// The memory of an element without its size.
 const HELD_BYTES: u64 = 80;
 
-/// The cost of a step so far.
+/// The cost of a step so far. The default has the limits of a small member.
+#[derive(Default)]
 pub(crate) struct Meter {
-    max_value_bytes: u64,
+    policy: Policy,
     work: Cell<u64>,
     held: Cell<u64>,
     /// The earliest end of the keys that were read.
@@ -46,12 +47,10 @@ fn add(total: &Cell<u64>, more: u64, limit: u64) -> Result<(), Rejection> {
 }
 
 impl Meter {
-    pub fn new(max_value_bytes: u64) -> Self {
+    pub fn new(policy: Policy) -> Self {
         Self {
-            max_value_bytes,
-            work: Cell::new(0),
-            held: Cell::new(0),
-            expires: Cell::new(None),
+            policy,
+            ..Self::default()
         }
     }
 
@@ -65,7 +64,7 @@ impl Meter {
     }
 
     fn spend(&self, work: u64) -> Result<(), Rejection> {
-        add(&self.work, work, max_work(self.max_value_bytes))
+        add(&self.work, work, self.policy.max_work())
     }
 
     pub(super) fn read(&self, bytes: usize) -> Result<(), Rejection> {
@@ -88,17 +87,21 @@ impl Meter {
     pub(super) fn hold(&self, count: u64, bytes: u64) -> Result<(), Rejection> {
         let memory = count.saturating_mul(HELD_BYTES).saturating_add(bytes);
         // The largest possible value fits, too.
-        add(
-            &self.held,
-            memory,
-            max_changed(self.max_value_bytes) + (1 << 20),
-        )
+        add(&self.held, memory, self.policy.max_changed() + (1 << 20))
     }
 
     /// Rejects a large reply, unless it is a single element. Otherwise nobody could read or pop that.
     pub(super) fn check_reply(answer: &Answer) -> Result<(), Rejection> {
-        let is_one =
-            matches!(answer, Answer::Elements(it) | Answer::Numbered(_, it) if it.len() == 1);
+        let is_one = match answer {
+            Answer::Elements(it) | Answer::Numbered(_, it) => it.len() == 1,
+            Answer::Claimed(it) => it.items.len() == 1,
+            Answer::Delivered(streams) => streams.iter().map(Vec::len).sum::<usize>() == 1,
+            Answer::Missing
+            | Answer::Number(_)
+            | Answer::Numbers(_)
+            | Answer::Id(_)
+            | Answer::Stream(..) => false,
+        };
         if is_one {
             Ok(())
         } else {

@@ -10,6 +10,7 @@
 //! | [`meter`] | Limits the work and memory of a step. |
 //! | [`reader`], [`writer`] | Read and change the records of one collection. |
 //! | [`list`], [`set`], [`stream`], [`hash`] | The operations of each type. [`set`] also has sorted sets. |
+//! | [`group`] | The consumer groups of streams. |
 //! | [`series`] | Takes consecutive steps on one collection as one change. |
 //! | [`combine`], [`sample`], [`page`] | Unions, random elements, and listings. |
 //!
@@ -25,6 +26,7 @@
 
 mod combine;
 pub(super) mod format;
+pub(super) mod group;
 pub(super) mod hash;
 mod list;
 mod meter;
@@ -38,7 +40,7 @@ mod writer;
 
 use bytes::Bytes;
 use common::{
-    protocol::{Answer, End, Fault, Lookup, Mutation, OnCollection, StepResult},
+    protocol::{Answer, End, Fault, GroupChange, Lookup, Mutation, OnCollection, StepResult},
     types::{CollectionKind, Element, Lifetime, StreamId},
 };
 
@@ -51,10 +53,11 @@ pub(super) use series::mutate_series;
 pub(super) use writer::erase;
 use writer::{Target, Writer};
 
-/// Runs a read.
+/// Runs a read at a time of the clock.
 pub(super) fn look_up(
     state: State<'_>,
     step: &OnCollection<Lookup>,
+    now: u64,
 ) -> Result<StepResult, StoreError> {
     let (namespace, key, kind) = (&step.namespace, &step.key, step.kind);
     let found = state.find(namespace, key)?;
@@ -68,7 +71,9 @@ pub(super) fn look_up(
     let answer = match &step.operation {
         Lookup::Length => number(elements()?.len()),
         Lookup::Find(names) => Answer::Elements(set::find(&elements()?, names)?),
-        Lookup::Select(_) | Lookup::Describe if found.is_none() => Answer::Missing,
+        Lookup::Select(_) | Lookup::Describe | Lookup::Groups(_) if found.is_none() => {
+            Answer::Missing
+        }
         Lookup::Select(selection) => Answer::Elements(elements()?.select(selection)?),
         Lookup::Count(span) => number(elements()?.count(span)?),
         Lookup::Rank { name, from } => set::rank(&elements()?, name, *from)?,
@@ -100,6 +105,7 @@ pub(super) fn look_up(
             others,
             *limit,
         )?),
+        Lookup::Groups(lookup) => group::read::look_up(elements()?, lookup, now)?,
         Lookup::Describe => {
             let record = elements()?.record;
             Answer::Stream(record.length, record.counters)
@@ -122,7 +128,7 @@ pub fn length(
     let state = State {
         reader,
         clock: clock(reader)?,
-        meter: &Meter::new(0),
+        meter: &Meter::default(),
     };
     Ok(state
         .elements(state.find(namespace, key)?.as_ref(), kind)?
@@ -149,7 +155,7 @@ fn metered<T>(
     applier: &mut Applier<'_>,
     step: impl FnOnce(&mut Applier<'_>, &Meter) -> Result<T, StoreError>,
 ) -> Result<T, StoreError> {
-    let meter = Meter::new(applier.policy.max_value_bytes);
+    let meter = Meter::new(applier.policy);
     let result = applier.atomically(|applier| step(applier, &meter));
     applier.cost.add(meter.work());
     result
@@ -246,6 +252,12 @@ fn run(
             }
             load(writer, elements, *last_id, *lifetime)
         }
+        Mutation::Group(name, GroupChange::Deliver(delivery)) => {
+            group::change::deliver(applier, target, name, delivery)
+        }
+        Mutation::Group(name, change) => target.change(applier, |stream| {
+            group::change::change(stream, name, change)
+        }),
     }
 }
 
@@ -295,6 +307,7 @@ fn load(
                 list::push(&mut writer, End::Back, std::slice::from_ref(value))?;
             }
             Element::Item(id, _) => stream::load(&mut writer, *id, element)?,
+            Element::OfGroup(row) => group::change::load(&mut writer, row)?,
             Element::Plain(_) | Element::Scored(..) | Element::Field(..) | _ => {
                 writer.set(element)?;
             }

@@ -39,20 +39,19 @@ pub(super) fn scan(set: &Elements<'_>, cursor: u64, count: u64) -> Result<Answer
     Ok(Answer::Numbered(0, elements))
 }
 
-/// Returns a page in the order of the collection, with the TTL from `now` on.
-///
-/// # Errors
-/// [`Rejection::NamespaceNotFound`]; [`Rejection::InvalidPage`] if the token is from another collection.
-pub fn read_elements(
-    reader: &dyn Reader,
+/// Returns a page without elements, and its collection unless the key is none.
+pub(super) fn start_page<'a>(
+    reader: &'a dyn Reader,
+    meter: &'a Meter,
     read: &ReadElements,
     now: u64,
-) -> Result<ElementPage, StoreError> {
+) -> Result<(ElementPage, Option<Elements<'a>>), StoreError> {
     namespace::require(reader, &read.namespace)?;
+    let clock = clock(reader)?;
     let state = State {
         reader,
-        clock: clock(reader)?,
-        meter: &Meter::new(0),
+        clock,
+        meter,
     };
     let found = state.find(&read.namespace, &read.key)?;
     let mut page = ElementPage::default();
@@ -62,11 +61,35 @@ pub fn read_elements(
     let Some(&record) = found.as_ref().and_then(|it| it.collection()) else {
         return match read.page {
             Some(_) => Err(Rejection::InvalidPage.into()),
-            None => Ok(page),
+            None => Ok((page, None)),
         };
     };
     page.last_id = (record.kind == CollectionKind::Stream).then_some(record.counters.last);
-    let elements = Elements { state, record };
+    Ok((page, Some(Elements { state, record })))
+}
+
+/// Returns the maximum number of elements in a page.
+pub(super) fn page_length(read: &ReadElements) -> usize {
+    match read.limit as usize {
+        0 => MAX_PAGE,
+        limit => limit.min(MAX_PAGE),
+    }
+}
+
+/// Returns a page in the order of the collection, with the TTL from `now` on.
+///
+/// # Errors
+/// [`Rejection::NamespaceNotFound`]; [`Rejection::InvalidPage`] if the token is from another collection.
+pub fn read_elements(
+    reader: &dyn Reader,
+    read: &ReadElements,
+    now: u64,
+) -> Result<ElementPage, StoreError> {
+    let meter = Meter::default();
+    let (mut page, elements) = start_page(reader, &meter, read, now)?;
+    let Some(elements @ Elements { record, .. }) = elements else {
+        return Ok(page);
+    };
     let (mut start, end) = match record.has_order() {
         true => elements.edges(),
         false => (
@@ -82,16 +105,12 @@ pub fn read_elements(
         }
         start = start.max(RawKey::from(&token[..]));
     }
-    let limit = match u64::from(read.limit) {
-        0 => MAX_PAGE as u64,
-        limit => limit.min(MAX_PAGE as u64),
-    };
     let mut bytes = 0;
     for found in elements.between(start, end, End::Front) {
         let (place, stored) = found?;
         let element = format::decode(&place, &stored)?;
         bytes += element.size();
-        if page.elements.len() as u64 >= limit
+        if page.elements.len() >= page_length(read)
             || (bytes > PAGE_BYTES as u64 && !page.elements.is_empty())
         {
             page.next = Some(Bytes::copy_from_slice(&place));

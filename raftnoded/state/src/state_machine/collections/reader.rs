@@ -5,7 +5,7 @@ use std::ops::{Bound, Range, RangeBounds};
 use bytes::Bytes;
 use common::{
     protocol::{End, Fault, Selection, Span},
-    types::{CollectionKind, Element, Score},
+    types::{CollectionKind, Element, Score, StreamId},
 };
 
 use super::{
@@ -63,6 +63,28 @@ impl<'a> State<'a> {
         Ok(found)
     }
 
+    /// Returns the record with a key.
+    pub(super) fn get(self, place: &[u8]) -> Result<Option<Slice>, StoreError> {
+        self.meter.search()?;
+        let stored = self.reader.get(place)?;
+        self.meter.read(stored.as_ref().map_or(0, |it| it.len()))?;
+        Ok(stored)
+    }
+
+    /// Returns the records from one key to just before another.
+    pub(super) fn between(self, start: RawKey, end: RawKey, from: End) -> Records<'a> {
+        let Self { reader, meter, .. } = self;
+        if let Err(rejection) = meter.search() {
+            return Box::new(std::iter::once(Err(rejection.into())));
+        }
+        let range = (Bound::Included(start), Bound::Excluded(end));
+        Box::new(scan(reader, range, from == End::Back).map(|found| {
+            let (place, stored) = found?;
+            meter.read(place.len() + stored.len())?;
+            Ok((place, stored))
+        }))
+    }
+
     /// Returns the elements of an entry with this type. A missing one has none.
     pub(super) fn elements(
         self,
@@ -114,23 +136,21 @@ impl<'a> Elements<'a> {
 
     /// Returns the record with a key.
     pub(super) fn get(&self, place: &[u8]) -> Result<Option<Slice>, StoreError> {
-        let stored = match self.len() {
-            0 => None,
-            _ => {
-                self.state.meter.search()?;
-                self.state.reader.get(place)?
-            }
-        };
-        self.state
-            .meter
-            .read(stored.as_ref().map_or(0, |it| it.len()))?;
-        Ok(stored)
+        match self.len() {
+            0 => Ok(self.state.meter.read(0).map(|()| None)?),
+            _ => self.state.get(place),
+        }
     }
 
     /// Returns the element of a record.
     pub(super) fn element(&self, place: &[u8]) -> Result<Option<Element>, StoreError> {
         let element = self.get(place)?.map(|it| format::decode(place, &it));
         Ok(element.transpose()?)
+    }
+
+    /// Returns an item of a stream.
+    pub(super) fn item(&self, id: StreamId) -> Result<Option<Element>, StoreError> {
+        self.element(&self.record.place(ORDERED, &u128::from(id).to_be_bytes()))
     }
 
     pub(super) fn named(&self, name: &[u8]) -> Result<Option<Element>, StoreError> {
@@ -141,19 +161,10 @@ impl<'a> Elements<'a> {
 
     /// Returns the records from one key to just before another.
     pub(super) fn between(&self, start: RawKey, end: RawKey, from: End) -> Records<'a> {
-        if self.len() == 0 {
-            return Box::new(std::iter::empty());
+        match self.len() {
+            0 => Box::new(std::iter::empty()),
+            _ => self.state.between(start, end, from),
         }
-        let State { reader, meter, .. } = self.state;
-        if let Err(rejection) = meter.search() {
-            return Box::new(std::iter::once(Err(rejection.into())));
-        }
-        let range = (Bound::Included(start), Bound::Excluded(end));
-        Box::new(scan(reader, range, from == End::Back).map(|found| {
-            let (place, stored) = found?;
-            meter.read(place.len() + stored.len())?;
-            Ok((place, stored))
-        }))
     }
 
     /// Returns the named records from a hash on.
@@ -251,7 +262,7 @@ impl<'a> Elements<'a> {
     }
 
     /// Returns the records of a span that is not given by ranks.
-    fn within<'s>(&self, span: &'s Span, from: End) -> Records<'s>
+    pub(super) fn within<'s>(&self, span: &'s Span, from: End) -> Records<'s>
     where
         'a: 's,
     {

@@ -6,12 +6,12 @@
 use std::mem::discriminant;
 
 use common::{
-    protocol::{Answer, End, Mutation, OnCollection, Step},
+    protocol::{Answer, End, GroupChange, Mutation, OnCollection, Step},
     types::CollectionKind,
 };
 
 use super::{
-    Meter, list, metered, number,
+    Meter, group, list, metered, number,
     reader::to_usize,
     set, stream,
     writer::{Target, Writer},
@@ -42,7 +42,8 @@ pub(crate) fn mutate_series(
     };
     let belongs = |step: &OnCollection<Mutation>| {
         (&step.key, &step.namespace, step.kind) == (&first.key, &first.namespace, first.kind)
-            // Quotas see only the sum of a series, so it must not both grow and shrink.
+            // Quotas see only the sum of a series, so it must not both grow and shrink. The steps of
+            // consumers may, because they have a reserve.
             && discriminant(&step.operation) == discriminant(&first.operation)
             && step.operation.suits(step.kind)
     };
@@ -131,7 +132,16 @@ fn take(writer: &mut Writer<'_, '_>, mutation: &Mutation) -> Result<Option<Answe
             trim: None,
             ..
         } if fields.len() <= MAX_ELEMENTS => stream::append(writer, *id, fields, None)?,
-        Mutation::Push { .. }
+        Mutation::Group(name, change @ GroupChange::Deliver(it)) if it.others.is_empty() => {
+            group::change::change(writer, name, change)?
+        }
+        Mutation::Group(name, change @ GroupChange::Acknowledge(ids))
+            if ids.len() <= MAX_ELEMENTS =>
+        {
+            group::change::change(writer, name, change)?
+        }
+        Mutation::Group(..)
+        | Mutation::Push { .. }
         | Mutation::Pop { .. }
         | Mutation::Move { .. }
         | Mutation::Replace { .. }

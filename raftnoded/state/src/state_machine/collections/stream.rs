@@ -6,7 +6,7 @@ use common::{
     types::{Element, StreamId},
 };
 
-use super::{format::ORDERED, list::MANY, number, set, writer::Writer};
+use super::{group, list::MANY, number, set, writer::Writer};
 use crate::state_machine::StoreError;
 
 pub(super) fn append(
@@ -75,7 +75,7 @@ pub(super) fn trim(stream: &mut Writer<'_, '_>, trim: Trim) -> Result<u64, Store
     };
     if span == Span::ALL && limit > (before - limit).max(MANY) {
         let kept = stream.read().ranked(limit..before)?;
-        stream.restart()?;
+        group::change::restart(stream)?;
         kept.iter().try_for_each(|item| stream.insert(item))?;
     } else {
         set::take(
@@ -92,10 +92,7 @@ pub(super) fn trim(stream: &mut Writer<'_, '_>, trim: Trim) -> Result<u64, Store
 pub(super) fn remove(stream: &mut Writer<'_, '_>, ids: &[StreamId]) -> Result<Answer, StoreError> {
     let before = stream.len();
     for id in ids {
-        let items = stream.read();
-        if let Some(item) =
-            items.element(&items.record.place(ORDERED, &u128::from(*id).to_be_bytes()))?
-        {
+        if let Some(item) = stream.read().item(*id)? {
             stream.remove(&item)?;
             let counters = stream.counters();
             counters.last_removed = counters.last_removed.max(*id);

@@ -1,6 +1,6 @@
 //! Changes the records of a collection. The caller undoes the changes after an error.
 
-use std::ops::Range;
+use std::{num::NonZeroU64, ops::Range};
 
 use bytes::Bytes;
 use common::{
@@ -84,6 +84,10 @@ pub(super) struct Writer<'a, 'b> {
     largest: u64,
     /// Whether the first or the last ordered record may have been removed.
     lost_edges: [bool; 2],
+    /// Whether the id of a new collection is reserved.
+    has_id: bool,
+    /// Whether it may grow beyond the quotas, because a consumer needs that to finish its items.
+    pub uses_reserve: bool,
 }
 
 impl<'a, 'b> Writer<'a, 'b> {
@@ -120,6 +124,8 @@ impl<'a, 'b> Writer<'a, 'b> {
             is_changed: false,
             largest: 0,
             lost_edges: [false; 2],
+            has_id: false,
+            uses_reserve: false,
         }
     }
 
@@ -131,7 +137,7 @@ impl<'a, 'b> Writer<'a, 'b> {
             counters: self.record.counters,
             ..Record::new(parts::next_id(&self.applier.batch)?, self.record.kind)
         };
-        (self.is_new, self.is_changed) = (true, true);
+        (self.is_new, self.is_changed, self.has_id) = (true, true, false);
         Ok(())
     }
 
@@ -153,6 +159,49 @@ impl<'a, 'b> Writer<'a, 'b> {
         self.applier.date
     }
 
+    /// Returns the clock of the cluster.
+    pub(super) fn clock(&self) -> u64 {
+        self.applier.clock
+    }
+
+    /// Leaves a [notice](crate::state_machine::notices) for the key.
+    pub(super) fn notify(&mut self, name: &'static str) {
+        self.applier
+            .notify(self.target.namespace, self.target.key, name);
+    }
+
+    /// Notes whether the step has taken or finished a job. See [`net`](crate::state_machine::net).
+    pub(super) fn count_taken(&mut self, has_taken: bool) {
+        self.applier.tally.taken += u64::from(has_taken);
+    }
+
+    /// Reserves the id of a new collection.
+    fn take_id(&mut self) {
+        if self.is_new && !std::mem::replace(&mut self.has_id, true) {
+            parts::take_id(self.applier, self.record.id);
+        }
+    }
+
+    /// Returns a new id for other parts.
+    pub(super) fn take_other_id(&mut self) -> Result<u64, StoreError> {
+        self.take_id();
+        let id = parts::next_id(&self.applier.batch)?;
+        parts::take_id(self.applier, id);
+        Ok(id)
+    }
+
+    pub(super) fn drop_other_id(&mut self, id: u64) {
+        parts::store_dropped(self.applier, id, None);
+    }
+
+    /// Notes a change of the consumer groups, and adds to their number and their size.
+    pub(super) fn resize(&mut self, groups: i64, bytes: i64) {
+        let before = self.record.groups.map_or(0, NonZeroU64::get);
+        self.record.groups = NonZeroU64::new(before.saturating_add_signed(groups));
+        self.record.bytes = self.record.bytes.saturating_add_signed(bytes);
+        self.is_changed = true;
+    }
+
     /// Returns the counters of a stream to change them.
     pub(super) fn counters(&mut self) -> &mut StreamCounters {
         self.is_changed = true;
@@ -166,13 +215,13 @@ impl<'a, 'b> Writer<'a, 'b> {
         }
     }
 
-    fn put(&mut self, place: RawKey, stored: Slice) -> Result<(), StoreError> {
+    pub(super) fn put(&mut self, place: RawKey, stored: Slice) -> Result<(), StoreError> {
         self.target.meter.write(place.len() + stored.len())?;
         self.applier.batch.put(place, stored);
         Ok(())
     }
 
-    fn delete(&mut self, place: RawKey) -> Result<(), StoreError> {
+    pub(super) fn delete(&mut self, place: RawKey) -> Result<(), StoreError> {
         self.target.meter.write(0)?;
         self.applier.batch.delete(place);
         Ok(())
@@ -316,9 +365,7 @@ impl<'a, 'b> Writer<'a, 'b> {
             return delete::without_parts(self.applier, namespace, key, Some(self.record.id));
         }
         self.find_edges()?;
-        if self.is_new {
-            parts::take_id(self.applier, self.record.id);
-        }
+        self.take_id();
         let put = Put {
             lifetime,
             ..Put::new(namespace, key.clone(), self.record.encode())
@@ -327,6 +374,7 @@ impl<'a, 'b> Writer<'a, 'b> {
             id: self.record.id,
             size: self.record.bytes,
             largest: self.largest,
+            uses_reserve: self.uses_reserve,
         };
         put::store(self.applier, &put, content, None).map(drop)
     }
@@ -334,7 +382,7 @@ impl<'a, 'b> Writer<'a, 'b> {
 
 /// Deletes the records of a short collection whose entry is gone.
 pub(crate) fn erase(applier: &mut Applier<'_>, record: &Record) -> Result<(), StoreError> {
-    let meter = Meter::new(0);
+    let meter = Meter::default();
     let (namespace, key, kind) = ("", &Bytes::new(), record.kind);
     let target = Target {
         meter: &meter,

@@ -240,6 +240,7 @@ fn store(
             id,
             size,
             largest: size,
+            uses_reserve: false,
         },
         None,
     )?;

@@ -17,6 +17,7 @@ use crate::{
     state_machine::{
         KeyRange, StoreError,
         apply::Applier,
+        cache,
         cost::{INDEX_WORK, check_reply},
         history::{self, recorder},
         job::{self, Task},
@@ -177,11 +178,16 @@ pub(crate) fn first_keys(
         return Ok((0, None));
     };
     let (mut deleted, last) = (0, Bytes::copy_from_slice(namespace::entry_key(last)?.1));
+    let notices = applier.notices.len();
     for (place, stored) in doomed {
         let (_, key) = namespace::entry_key(&place)?;
         let found = Found::read(&applier.batch, Key::Entry(space.id, key), stored)?;
         deleted += u64::from(found.is_live(applier.clock));
         remove(applier, name, &mut space, key, &found)?;
+    }
+    // Redis does not announce the keys of a flush, either.
+    if range.prefix().is_empty() {
+        applier.notices.truncate(notices);
     }
     applier.store_namespace(name, &space);
     Ok((deleted, (!is_last).then_some(last)))
@@ -261,6 +267,7 @@ fn unlink(
     found: &Found,
 ) -> Result<(), EngineError> {
     entry::subtract_usage(space, key, found)?;
+    cache::reindex(applier, space, key, [Some(&found.head), None]);
     expiry::untrack(applier, space.id, key, found.head.life)?;
     let place = Key::Entry(space.id, key).encode();
     applier.batch.delete(place.clone());

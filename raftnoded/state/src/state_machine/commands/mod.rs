@@ -19,7 +19,7 @@ pub(super) mod txn;
 
 use common::protocol::{Command, Outcome};
 
-use super::{Applier, StoreError, collections, erase, etcd, history, level, retry};
+use super::{Applier, StoreError, cache, collections, erase, etcd, history, level, notices, retry};
 
 /// Applies a command.
 pub(super) fn run(applier: &mut Applier<'_>, command: &Command) -> Result<Outcome, StoreError> {
@@ -57,5 +57,10 @@ pub(super) fn run(applier: &mut Applier<'_>, command: &Command) -> Result<Outcom
         Command::CreateEtcdNamespace(create) => Outcome::Namespace(etcd::create(applier, create)?),
         Command::CreateEtcdToken(create) => Outcome::Access(etcd::create_token(applier, create)?),
         Command::Etcd(write) => etcd::run(applier, write)?,
+        Command::SetEviction(set) => cache::set(applier, set).map(|()| Outcome::Done)?,
+        Command::SetNotifications(set) => {
+            notices::set(applier, set);
+            Outcome::Done
+        }
     })
 }

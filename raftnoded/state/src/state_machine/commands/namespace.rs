@@ -18,7 +18,7 @@ use crate::{
     state_machine::{
         DEFAULT_NAMESPACE, KeyRange, StoreError,
         apply::Applier,
-        clock,
+        cache, clock,
         collections::hash,
         erase, etcd, history,
         job::{Job, jobs},
@@ -113,6 +113,7 @@ pub(crate) fn initialize(batch: &mut Batch<'_>) {
         keys: 0,
         bytes: 0,
         settings: NamespaceSettings::default(),
+        cache: None,
     };
     batch.put(Key::Name(DEFAULT_ID).encode(), DEFAULT_NAMESPACE.as_bytes());
     store(batch, DEFAULT_NAMESPACE, &record);
@@ -210,6 +211,7 @@ pub(crate) fn draft(
         keys: 0,
         bytes: 0,
         settings,
+        cache: None,
     })
 }
 
@@ -256,6 +258,9 @@ pub(crate) fn set(
     set.max_value_bytes.apply(&mut settings.max_value_bytes);
     set.default_ttl.apply(&mut settings.default_ttl);
     applier.store_namespace(&set.name, &space);
+    applier
+        .grown_caches
+        .extend(space.cache.as_ref().map(|_| space.id));
     let hidden = quota::hidden(&applier.batch, space.id, applier.clock, usize::MAX)?;
     Ok(info(&set.name, &space, hidden, &applier.jobs))
 }
@@ -278,6 +283,7 @@ pub(crate) fn delete(
     applier.batch.delete(Key::Name(space.id).encode());
     hash::forget_setting(applier, name)?;
     etcd::forget(applier, name);
+    cache::forget(applier, name, &space);
     erase::note(applier, name, None)?;
     let nothing = RawKey::default();
     applier.emit(EventKind::NamespaceDeleted, name, nothing, None, None);
@@ -301,10 +307,15 @@ pub(crate) fn replace(
 ) -> Result<u64, StoreError> {
     applier.require_no_job(old.id)?;
     let hidden = quota::hidden(&applier.batch, old.id, applier.clock, usize::MAX)?;
-    let new = NamespaceRecord {
+    let mut new = NamespaceRecord {
         create_revision: old.create_revision,
         ..draft(applier, old.settings)?
     };
+    new.cache = old
+        .cache
+        .as_ref()
+        .map(|it| cache::clear(applier, it))
+        .transpose()?;
     applier.batch.delete(Key::Name(old.id).encode());
     store_dropped(&mut applier.batch, old.id, None);
     reserve_id(applier, name, &new);

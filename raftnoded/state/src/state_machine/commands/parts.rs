@@ -1,4 +1,4 @@
-//! The blocks of Bloom filters and the elements of collections.
+//! The blocks of Bloom filters, the elements of collections, and the records of consumer groups and caches.
 //!
 //! Their keys start with an id instead of the user's key, so a rename takes constant time. So does a delete: it marks
 //! the id as dropped, and the leader proposes [`Upkeep::Reclaim`](crate::state_machine::Upkeep::Reclaim) until the
@@ -7,7 +7,7 @@
 //! # Invariants
 //!
 //! - An id is never reused, and never 0.
-//! - Each record belongs to an entry, or to a dropped id.
+//! - Each record belongs to an entry, a group or a cache, or to a dropped id.
 
 use bytes::Bytes;
 
@@ -51,6 +51,7 @@ pub(crate) fn abandon(applier: &mut Applier<'_>, found: &Found) -> Result<(), En
     if let Some(record) = found.collection()
         && record.length <= SHORT.0
         && record.bytes <= SHORT.1
+        && record.groups.is_none()
         && applier.cost.work() < BUSY_WORK
     {
         match collections::erase(applier, record) {
@@ -88,18 +89,24 @@ pub(crate) fn reclaim(applier: &mut Applier<'_>, limit: usize) -> Result<(), Eng
         let doomed = ranges
             .flat_map(|range| scan(&applier.batch, range, false))
             .take(left)
-            .map(|found| found.map(|(place, _)| place))
-            .collect::<Result<Vec<_>, _>>()?;
+            .map(|found| {
+                let (place, stored) = found?;
+                Ok((collections::group::id_in(&place, &stored)?, place))
+            })
+            .collect::<Result<Vec<_>, EngineError>>()?;
         match doomed.last() {
             // There may be more.
-            Some(last) if doomed.len() == left => {
+            Some((_, last)) if doomed.len() == left => {
                 store_dropped(applier, id, Some(Bytes::copy_from_slice(last)));
             }
             _ => applier.batch.delete(place.clone()),
         }
         // The mark counts, too.
         left -= (doomed.len() + 1).min(left);
-        for place in doomed {
+        for (group, place) in doomed {
+            if let Some(id) = group {
+                store_dropped(applier, id, None);
+            }
             applier.batch.delete(place);
         }
     }

@@ -15,6 +15,7 @@ use crate::{
     state_machine::{
         StoreError,
         apply::Applier,
+        cache,
         layout::{
             entry::{self, Found},
             keys::Key,
@@ -42,6 +43,8 @@ pub enum Content {
         size: u64,
         /// The size that counts as one value in a quota.
         largest: u64,
+        /// Whether it may use the reserve of the quotas.
+        uses_reserve: bool,
     },
 }
 
@@ -99,6 +102,7 @@ pub(crate) fn moved(
             id,
             size,
             largest,
+            uses_reserve: false,
         });
     store(applier, &put, content, Some(from.head.life))
 }
@@ -140,7 +144,9 @@ pub(crate) fn store(
     }
     let length = put.value.len() as u64;
     let (sketch, parts_id, largest) = match content {
-        Content::Parts { id, size, largest } => (Some(size), Some(id), largest),
+        Content::Parts {
+            id, size, largest, ..
+        } => (Some(size), Some(id), largest),
         Content::Value(_) | Content::Restored(_) | Content::HyperLogLog => (None, None, length),
     };
     let value_type = match content {
@@ -150,8 +156,18 @@ pub(crate) fn store(
         Content::HyperLogLog | Content::Parts { .. } => None,
     };
     let size = sketch.unwrap_or(length);
+    let share = || match matches!(
+        content,
+        Content::Parts {
+            uses_reserve: true,
+            ..
+        }
+    ) {
+        true => quota::Share::Whole,
+        false => quota::Share::of(put),
+    };
     if !matches!(content, Content::Restored(_)) {
-        quota::check(applier, put, (size, largest), &space, found.as_ref())?;
+        quota::check(applier, put, (size, largest), &space, found.as_ref(), share)?;
     }
     let mut previous = None;
     if let Some(found) = live.filter(|_| put.previous) {
@@ -170,16 +186,16 @@ pub(crate) fn store(
         namespace::start(applier, name, &space);
     }
     let stored = record::encode_entry(&head, &put.value);
-    track(applier, &mut space, key, size, life, found.as_ref())?;
+    track(applier, &mut space, key, size, &head, found.as_ref())?;
     if let Some(found) = &found
         && found.parts_id() != parts_id
     {
         parts::abandon(applier, found)?;
     }
     applier.put_value(encoded.clone(), Slice::clone(&stored));
-    if usage != (space.keys, space.bytes) {
+    if usage != (space.keys, space.bytes) || space.cache.is_some() {
         if space.bytes > usage.1 {
-            applier.tally.add(quota::Share::of(put));
+            applier.tally.add(share());
         }
         applier.store_namespace(name, &space);
     }
@@ -224,9 +240,11 @@ fn track(
     space: &mut NamespaceRecord,
     key: &[u8],
     size: u64,
-    life: Life,
+    head: &EntryHead,
     found: Option<&Found>,
 ) -> Result<(), EngineError> {
+    let life = head.life;
+    cache::reindex(applier, space, key, [found.map(|it| &it.head), Some(head)]);
     if let Some(found) = found {
         entry::subtract_usage(space, key, found)?;
     }
@@ -307,11 +325,23 @@ pub(crate) fn touch_with(
             });
         }
         let head = EntryHead { life, ..found.head };
-        track(applier, &mut space, key, found.size(), life, Some(found))?;
+        track(applier, &mut space, key, found.size(), &head, Some(found))?;
+        if space.cache.is_some() {
+            applier.store_namespace(name, &space);
+        }
         let stored = record::encode_entry(&head, found.stored_value());
         applier.put_value(place.encode(), stored);
         if before != Some(life) {
             applier.emit_touch(name, place.encode());
+            applier.notify(
+                name,
+                key,
+                if life == Life::Forever {
+                    "persist"
+                } else {
+                    "expire"
+                },
+            );
         }
     }
     Ok(TouchReply {

@@ -112,8 +112,12 @@ impl Joiner {
     ) -> Result<(), StoreError> {
         let done = results.len();
         if !self.has_failed {
+            let notices = applier.notices.len();
             match collections::mutate_series(applier, steps) {
-                Ok(answers) => results.extend(answers.into_iter().map(StepResult::Mutated)),
+                Ok(answers) => {
+                    applier.notices.call_after(notices, &steps[..answers.len()]);
+                    results.extend(answers.into_iter().map(StepResult::Mutated));
+                }
                 Err(StoreError::Engine(error)) => return Err(error.into()),
                 // Single steps show which one fails.
                 Err(StoreError::Refused(_)) => self.has_failed = true,
@@ -128,7 +132,14 @@ impl Joiner {
 
 /// Takes a step. A refusal is its result.
 pub(crate) fn take(applier: &mut Applier<'_>, step: &Step) -> Result<StepResult, StoreError> {
+    let notices = applier.notices.len();
     let result = applier.checked(|applier| attempt(applier, step));
+    // The steps of a script have named their notices.
+    if !matches!(step, Step::Effects(_)) {
+        applier
+            .notices
+            .call_after(notices, std::slice::from_ref(step));
+    }
     debug_assert!(
         result.iter().all(|it| step.expects(it)),
         "{result:?} is not in the table"
@@ -160,8 +171,8 @@ fn attempt(applier: &mut Applier<'_>, step: &Step) -> Result<StepResult, StoreEr
         Step::Rename(rename) => StepResult::Renamed(edit::rename(applier, rename)?),
         Step::AddItems(add) => StepResult::ItemsAdded(bloom::add(applier, add)?),
         Step::Lookup(lookup) => {
-            let meter = Meter::new(applier.policy.max_value_bytes);
-            let result = collections::look_up(State::of(applier, &meter), lookup);
+            let meter = Meter::new(applier.policy);
+            let result = collections::look_up(State::of(applier, &meter), lookup, applier.clock);
             applier.cost.add(meter.work());
             result?
         }
@@ -189,6 +200,10 @@ fn attempt(applier: &mut Applier<'_>, step: &Step) -> Result<StepResult, StoreEr
         Step::Publish(message) => {
             applier.cost.add(message.content.len() as u64);
             applier.messages.push(message.clone());
+            StepResult::Published
+        }
+        Step::Bookmark(bookmark) => {
+            applier.bookmarks.push(bookmark.clone());
             StepResult::Published
         }
         Step::Requeue(_) => {
@@ -225,7 +240,7 @@ pub fn read_steps(
         if bytes > max_bytes || work > RUN_WORK {
             break;
         }
-        let meter = &Meter::new(0);
+        let meter = &Meter::default();
         let result = as_result(read(
             State {
                 reader,
@@ -247,7 +262,7 @@ pub fn read_steps(
 
 fn read(state: State<'_>, step: &Step, now: u64) -> Result<StepResult, StoreError> {
     if let Step::Lookup(lookup) = step {
-        return collections::look_up(state, lookup);
+        return collections::look_up(state, lookup, now);
     }
     let (Step::Get(get) | Step::GetDate(get) | Step::GetType(get)) = step else {
         return Err(Fault::Unsupported.into());

@@ -14,10 +14,10 @@ use common::{
 
 use crate::{
     engine::{EngineError, Reader, Slice},
-    limits::{MAX_DELETION_BYTES, MAX_REPLY, MAX_SCRIPT_REPLY},
+    limits::{MAX_DELETION_BYTES, MAX_REPLY, ScriptLimits},
     state_machine::{
+        Policy,
         commands::{delete::replaces_namespace, namespace},
-        cost,
         layout::{
             keys::{self, Key},
             record,
@@ -31,6 +31,18 @@ const DELETION_BYTES: u64 = 100;
 
 /// The default maximum size of a value.
 const VALUE_BYTES: usize = 1 << 20;
+
+/// The size that the reply of a script reserves. It may be larger only on a member whose pools are larger, too.
+const SCRIPT_REPLY: usize = ScriptLimits::SMALL.reply;
+
+/// Returns the maximum size of the changes of a command at a level that does not limit them in `apply`.
+fn max_changed(max_value_bytes: u64) -> u64 {
+    Policy {
+        max_value_bytes,
+        ..Policy::default()
+    }
+    .max_changed()
+}
 
 /// A use of stored data, whose size a command does not show. Keys come with their namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +75,7 @@ impl UseCounts {
         match used {
             DataUse::Returns(..) | DataUse::ReturnsAny => self.returned += 1,
             DataUse::ReturnsRange => self.returned += MAX_REPLY as usize / VALUE_BYTES,
-            DataUse::RunsScript => self.returned += MAX_SCRIPT_REPLY / VALUE_BYTES,
+            DataUse::RunsScript => self.returned += SCRIPT_REPLY / VALUE_BYTES,
             DataUse::Rewrites(..) => self.rewritten += 1,
             DataUse::DeletesPrefix(_) => self.prefixes += 1,
         }
@@ -77,7 +89,7 @@ impl UseCounts {
     ) -> bool {
         let most_changed = self.rewritten * max_value_bytes;
         self.prefixes > 0
-            || (most_changed > cost::max_changed(max_value_bytes)
+            || (most_changed > max_changed(max_value_bytes)
                 && !Feature::CostLimits.at_level(level()))
     }
 }
@@ -124,7 +136,7 @@ pub fn reply_bytes(reader: &dyn Reader, uses: &[DataUse<'_>]) -> Result<usize, E
             DataUse::Returns(namespace, key) => returned_bytes(reader, (namespace, key))?,
             DataUse::ReturnsAny => VALUE_BYTES as u64,
             DataUse::ReturnsRange => MAX_REPLY,
-            DataUse::RunsScript => MAX_SCRIPT_REPLY as u64,
+            DataUse::RunsScript => SCRIPT_REPLY as u64,
             DataUse::Rewrites(..) | DataUse::DeletesPrefix(_) => 0,
         };
         if bytes > MAX_REPLY {
@@ -156,7 +168,7 @@ pub fn check_memory(
     }
     // Later levels limit this in `apply`.
     if !Feature::CostLimits.at_level(level) {
-        let limit = cost::max_changed(max_value_bytes);
+        let limit = max_changed(max_value_bytes);
         let mut sizes = BTreeMap::new();
         for used in uses {
             if let DataUse::Rewrites(namespace, key, size) = *used {
@@ -215,6 +227,6 @@ mod tests {
     fn a_low_limit_of_values_leaves_room_for_the_reply_of_a_script() {
         let mut counts = UseCounts::default();
         counts.add(DataUse::RunsScript);
-        assert!(largest_reply(counts.returned, 1024) >= MAX_SCRIPT_REPLY);
+        assert!(largest_reply(counts.returned, 1024) >= SCRIPT_REPLY);
     }
 }

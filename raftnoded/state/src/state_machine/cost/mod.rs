@@ -17,7 +17,7 @@ use std::{cell::Cell, collections::BTreeMap};
 
 use common::{protocol::Feature, types::Rejection};
 
-use super::apply::Applier;
+use super::{Policy, apply::Applier};
 use crate::{
     engine::{EngineError, RawKey, Slice},
     limits::{MAX_CHANGED, MAX_REPLY, MAX_WORK, RUN_WORK},
@@ -64,14 +64,16 @@ impl Spent {
     }
 }
 
-/// Returns the maximum size of the values that an atomic command leaves changed.
-pub(super) fn max_changed(max_value_bytes: u64) -> u64 {
-    MAX_CHANGED.max(max_value_bytes.saturating_mul(2))
-}
+impl Policy {
+    /// Returns the maximum size of the values that an atomic command leaves changed.
+    pub(super) fn max_changed(self) -> u64 {
+        (MAX_CHANGED * self.scale.get()).max(self.max_value_bytes.saturating_mul(2))
+    }
 
-/// Returns the maximum work of an atomic command.
-pub(super) fn max_work(max_value_bytes: u64) -> u64 {
-    MAX_WORK.max(max_value_bytes.saturating_mul(32))
+    /// Returns the maximum work of an atomic command.
+    pub(super) fn max_work(self) -> u64 {
+        (MAX_WORK * self.scale.get()).max(self.max_value_bytes.saturating_mul(32))
+    }
 }
 
 /// Rejects a reply that is too large.
@@ -111,10 +113,9 @@ impl Applier<'_> {
 
     /// Rejects an atomic command that costs too much.
     pub(super) fn check_cost(&self) -> Result<(), Rejection> {
-        let max_value = self.policy.max_value_bytes;
         for (size, limit) in [
-            (self.cost.work(), max_work(max_value)),
-            (self.cost.changed, max_changed(max_value)),
+            (self.cost.work(), self.policy.max_work()),
+            (self.cost.changed, self.policy.max_changed()),
         ] {
             if self.has(Feature::CostLimits) && size > limit {
                 return Err(Rejection::ReplyTooLarge { size, limit });

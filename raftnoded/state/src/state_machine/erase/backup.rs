@@ -11,6 +11,7 @@ use common::protocol::Feature;
 use crate::{
     engine::{EngineError, RawKey, Reader, Slice},
     state_machine::{
+        collections::group,
         layout::{
             entry::Found,
             keys::{self, Due, Key, NamespaceId},
@@ -53,10 +54,11 @@ impl Filter {
             _ if !self.is_on => return Ok(Some(stored)),
             Key::Erasure | Key::Erased(_) => {}
             Key::Dropped(id) => self.namespaces.extend([id]),
-            Key::DroppedParts(id) => self.parts.extend([id]),
+            Key::DroppedParts(id) => self.omit_parts(state, id)?,
             Key::Entry(id, _) if self.namespaces.contains(&id) => {
-                self.parts
-                    .extend(Found::read(state, key, stored)?.parts_id());
+                if let Some(id) = Found::read(state, key, stored)?.parts_id() {
+                    self.omit_parts(state, id)?;
+                }
             }
             Key::Block(id, ..) | Key::Element(id, ..) if self.parts.contains(&id) => {}
             Key::Deadline(_, Due::Entry(id, _)) | Key::Date(_, id, _) | Key::Leased(_, id, _)
@@ -73,6 +75,13 @@ impl Filter {
             }
         }
         Ok(None)
+    }
+
+    /// Omits the parts with an id, and those of their consumer groups.
+    fn omit_parts(&mut self, state: &dyn Reader, id: u64) -> Result<(), EngineError> {
+        self.parts.insert(id);
+        self.parts.extend(group::ids(state, id)?);
+        Ok(())
     }
 
     /// Counts the entries of a lease in the backup.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use common::{
     Error,
     protocol::TypedPage,
-    types::{BloomBlock, Count, ElementPage, Entry, Get, List, Moment, ReadBlocks, ReadElements},
+    types::{BloomBlock, Count, ElementPage, Entry, Get, List, Moment, ReadBlocks},
 };
 
 use super::log::{CONTINUE, Change, Log, Old, STOP};
@@ -21,7 +21,7 @@ use crate::{
             keys::{self, Key},
             record,
         },
-        read_elements, require_unlocked, scan,
+        require_unlocked, scan,
     },
 };
 
@@ -173,14 +173,18 @@ impl<'a> Past<'a> {
         }
     }
 
-    /// Returns a page of a collection that has not changed since, with its TTL from `now` on.
+    /// Returns a page of a collection that has not changed since. `read` gets the current state.
     ///
     /// # Errors
     /// [`Error::ValueNotKept`], or the token is from another collection.
-    pub fn read_elements(&self, read: &ReadElements, now: u64) -> Result<ElementPage, StoreError> {
-        match self.find(&read.key)? {
-            Some((_, true)) => read_elements(self.log.reader, read, now),
-            Some((stored, false)) => Err(self.not_kept(&read.key, &stored)),
+    pub fn read_collection(
+        &self,
+        key: &Bytes,
+        read: impl FnOnce(&dyn Reader) -> Result<ElementPage, StoreError>,
+    ) -> Result<ElementPage, StoreError> {
+        match self.find(key)? {
+            Some((_, true)) => read(self.log.reader),
+            Some((stored, false)) => Err(self.not_kept(key, &stored)),
             None => Ok(ElementPage::default()),
         }
     }

@@ -89,6 +89,18 @@ impl<'a> Values<'a> {
                 Answer::Elements(all) | Answer::Numbered(_, all) => {
                     all.iter_mut().for_each(|it| self.add_element(number, it));
                 }
+                Answer::Delivered(streams) => {
+                    streams
+                        .iter_mut()
+                        .flatten()
+                        .for_each(|it| self.add_element(number, it));
+                }
+                Answer::Claimed(claimed) => {
+                    claimed
+                        .items
+                        .iter_mut()
+                        .for_each(|it| self.add_element(number, it));
+                }
                 Answer::Missing
                 | Answer::Number(_)
                 | Answer::Numbers(_)
@@ -129,6 +141,8 @@ impl<'a> Values<'a> {
                 .iter_mut()
                 .flat_map(|(name, value)| [name, value])
                 .for_each(add),
+            // It has only names, like a key.
+            Element::OfGroup(_) => {}
             _ => debug_assert!(false, "each kind of element has an arm"),
         }
     }

@@ -44,6 +44,7 @@ fn entry(command: &Command) -> Proposal {
         create_namespaces: true,
         max_value_bytes: MIB as u64,
         room: None,
+        scale: crate::limits::Scale::SMALL,
     };
     Proposal::decode(&encode(command, None, policy, Author::default())).unwrap()
 }

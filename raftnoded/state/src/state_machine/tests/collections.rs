@@ -37,11 +37,11 @@ pub(super) fn push(end: End, values: Vec<Bytes>) -> Step {
     )
 }
 
-fn alone(step: Step) -> Work {
+pub(super) fn alone(step: Step) -> Work {
     together(vec![step])
 }
 
-fn together(steps: Vec<Step>) -> Work {
+pub(super) fn together(steps: Vec<Step>) -> Work {
     work(Command::Run(Run {
         steps,
         ..Run::default()
@@ -268,7 +268,7 @@ fn a_push_with_one_large_value_stores_none() {
     invariants::check(&**store.engine());
 }
 
-fn results(reply: Reply) -> Vec<StepResult> {
+pub(super) fn results(reply: Reply) -> Vec<StepResult> {
     match reply {
         Ok(Outcome::Ran(ran)) => ran.results.unwrap(),
         other => panic!("{other:?}"),

@@ -73,6 +73,7 @@ fn what_contradicts_something_else_is_named() {
         keys: 0,
         bytes: 0,
         settings: NamespaceSettings::default(),
+        cache: None,
     });
     let no_keys = record::encode(&record::LeaseRecord {
         owner: 0,

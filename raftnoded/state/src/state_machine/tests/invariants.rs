@@ -5,7 +5,11 @@ use std::ops::Bound;
 
 use super::{
     super::{
-        collections::format::{self, Record},
+        cache,
+        collections::{
+            format::{self, Record},
+            group::{self, GroupRecord},
+        },
         commands::bloom,
         date::Epoch,
         history::HistoryRecord,
@@ -63,6 +67,11 @@ struct Walk {
     with_blocks: BTreeSet<u64>,
     /// The elements of each collection and section.
     elements: BTreeMap<(u64, u8), Vec<Element>>,
+    /// The groups of each stream.
+    groups: BTreeMap<u64, Vec<GroupRecord>>,
+    /// The places of the other records of each group or cache, by section.
+    rows: BTreeMap<(u64, u8), Vec<Vec<u8>>>,
+    caches: Vec<String>,
     script_bytes: u64,
     scripts: Vec<u64>,
     histories: BTreeMap<u32, HistoryRecord>,
@@ -94,6 +103,7 @@ pub(super) fn check(reader: &dyn Reader) {
     check_tenants(&walk);
     check_sessions(&walk);
     check_parts(&walk);
+    check_caches(&walk);
     check_histories(&walk);
     check_counts(&walk, reader);
 }
@@ -174,6 +184,17 @@ fn read(reader: &dyn Reader) -> Walk {
                 assert_eq!(value.len(), BLOOM_BLOCK_BYTES);
                 walk.with_blocks.insert(id);
             }
+            Key::Element(id, group::GROUPS, _) => {
+                let record = record::decode(key, &value).unwrap();
+                walk.groups.entry(id).or_default().push(record);
+            }
+            Key::Element(id, section @ group::CONSUMERS.., _) => {
+                walk.rows
+                    .entry((id, section))
+                    .or_default()
+                    .push(place.to_vec());
+            }
+            Key::Cache(name) => walk.caches.push(name.to_owned()),
             Key::Element(id, section, _) => {
                 let element = format::decode(&place, &value).unwrap();
                 walk.elements
@@ -183,7 +204,7 @@ fn read(reader: &dyn Reader) -> Walk {
             }
             Key::ScriptBytes => walk.script_bytes = record::decode(key, &value).unwrap(),
             Key::Script(_) => walk.scripts.push(value.len() as u64),
-            Key::LargeHashes(_) => {}
+            Key::LargeHashes(_) | Key::Notified(_) => {}
             Key::Etcd(name) => walk.tenants.push(name.to_owned()),
             Key::EtcdLease(namespace, id) => {
                 let native = record::decode(key, &value).unwrap();
@@ -411,7 +432,12 @@ fn check_parts(walk: &Walk) {
         assert_eq!(head.sketch, Some(record.filter.size()));
         record.id
     });
-    let owners: Vec<u64> = owners.collect();
+    let groups = walk.groups.values().flatten().map(|it| it.id);
+    let indexes = walk
+        .namespaces
+        .values()
+        .filter_map(|it| Some(it.cache.as_ref()?.index));
+    let owners: Vec<u64> = owners.chain(groups).chain(indexes).collect();
     let live: BTreeSet<u64> = owners.iter().copied().collect();
     assert_eq!(live.len(), owners.len(), "two entries share their parts");
     assert!(live.is_disjoint(&walk.dropped_parts));
@@ -420,7 +446,9 @@ fn check_parts(walk: &Walk) {
         walk.with_blocks.is_subset(&known),
         "blocks of no Bloom filter"
     );
-    let orphan = walk.elements.keys().find(|(id, _)| !known.contains(id));
+    assert!(walk.groups.keys().all(|id| known.contains(id)));
+    let mut sections = walk.elements.keys().chain(walk.rows.keys());
+    let orphan = sections.find(|(id, _)| !known.contains(id));
     assert_eq!(orphan, None, "elements of no collection");
     assert!(known.last().is_none_or(|last| *last < walk.next_filter));
     assert_eq!(walk.scripts.is_empty(), walk.script_bytes == 0);
@@ -454,6 +482,48 @@ fn check_collection(walk: &Walk, record: &Record) {
         "{record:?}"
     );
     assert!(record.length > 0 || record.kind == CollectionKind::Stream);
+    let groups = walk.groups.get(&record.id).cloned().unwrap_or_default();
+    assert_eq!(groups.len() as u64, record.groups.map_or(0, u64::from));
+    for group in &groups {
+        let count = |section| walk.rows.get(&(group.id, section)).map_or(0, Vec::len) as u64;
+        assert_eq!(
+            [count(group::CONSUMERS), count(group::PENDING)],
+            [group.consumers, group.pending]
+        );
+    }
+    if record.kind == CollectionKind::Stream {
+        let sizes = ordered
+            .iter()
+            .map(Element::size)
+            .chain(groups.iter().map(|it| it.bytes));
+        assert_eq!(sizes.sum::<u64>(), record.bytes);
+    }
+}
+
+/// Checks that the index of each cache has its keys.
+fn check_caches(walk: &Walk) {
+    let caches = walk
+        .namespaces
+        .iter()
+        .filter_map(|(name, it)| Some((name, it.id, it.cache.as_ref()?)));
+    assert!(caches.clone().map(|it| it.0).eq(&walk.caches));
+    for (_, id, cache) in caches {
+        let sections = walk
+            .rows
+            .range((cache.index, cache::SECTION)..(cache.index + 1, 0));
+        let mut stored = BTreeSet::from_iter(sections.flat_map(|(_, places)| places.clone()));
+        for ((_, key), (head, _)) in walk.entries.iter().filter(|it| it.0.0 == id) {
+            let rank = cache::rank(head);
+            match stored.remove(&cache.place(rank, key)[..]) {
+                true => assert!(cache.floors[rank.0] <= rank.1, "{key:?} is passed over"),
+                false => assert!(
+                    cache.unindexed.as_ref().is_some_and(|it| it <= key),
+                    "{key:?} is never evicted"
+                ),
+            }
+        }
+        assert_eq!(stored, BTreeSet::new());
+    }
 }
 
 fn check_sessions(walk: &Walk) {

@@ -3,6 +3,7 @@
 mod basics;
 mod bloom;
 mod budget;
+mod caches;
 mod collections;
 mod cost;
 mod damage;
@@ -10,6 +11,7 @@ mod dates;
 mod erase;
 mod etcd;
 mod folders;
+mod groups;
 mod history;
 mod invariants;
 mod jobs;
@@ -84,6 +86,7 @@ impl Request {
             create_namespaces: self.create_namespaces,
             max_value_bytes: MAX_VALUE_BYTES,
             room: None,
+            scale: crate::limits::Scale::SMALL,
         }
     }
 

@@ -9,6 +9,7 @@ const POLICY: Policy = Policy {
     create_namespaces: true,
     max_value_bytes: 300,
     room: None,
+    scale: crate::limits::Scale::SMALL,
 };
 
 const AUTHOR: Author = Author {

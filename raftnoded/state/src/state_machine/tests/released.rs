@@ -55,6 +55,7 @@ impl Input {
             create_namespaces: true,
             max_value_bytes: 10_000,
             room: None,
+            scale: crate::limits::Scale::SMALL,
         });
         policy.room = self.room;
         if let Some(Command::Run(run)) = &mut self.command {

@@ -25,13 +25,15 @@
 //! 14 <id: u32>               history of a namespace     HistoryRecord
 //! 15 <name>                  namespace with large hashes   nothing
 //! 16 <name>                  namespace for etcd         EtcdRecord
+//! 17 <name>                  namespace that is a cache  nothing
+//! 18 <name>                  its keyspace notifications Notified
 //! 1a <job: u64>              outcome of a job           log index, user, reply
 //! 1b <job: u64> <n: u32>     planned piece of an undo   Piece
 //! 20 <id: u32> <key>         entry of a namespace       EntryHead, value
 //! 21 <filter: u64> <layer: u8> <block: u32>             bits of a Bloom filter, 1 KiB
 //! 22 <id: u32> <chunk: u64>  changes in a history       their heads and keys
 //! 23 <id: u32> <chunk: u64>  the entries that they replaced
-//! 24 <parts: u64> <section: u8> <rest>                  element of a collection
+//! 24 <parts: u64> <section: u8> <rest>                  element of a collection, or part of a consumer group or a cache
 //! 30 <at: u64> 01 <id> <key> end of an entry            length of its value, u64
 //! 30 <at: u64> 02 <lease>    end of a lease             nothing
 //! 30 <at: u64> 03 <session>  deadline of a session      nothing
@@ -79,6 +81,8 @@ const DROPPED_PARTS: u8 = 0x13;
 const HISTORY: u8 = 0x14;
 const LARGE_HASHES: u8 = 0x15;
 const ETCD: u8 = 0x16;
+const CACHE: u8 = 0x17;
+const NOTIFIED: u8 = 0x18;
 const JOB_OUTCOME: u8 = 0x1a;
 const JOB_PIECE: u8 = 0x1b;
 const ENTRY: u8 = 0x20;
@@ -190,6 +194,10 @@ pub enum Key<'a> {
     LargeHashes(&'a str),
     /// A namespace for etcd clients, by name.
     Etcd(&'a str),
+    /// A namespace that evicts keys, by name.
+    Cache(&'a str),
+    /// The keyspace notifications of a namespace, by name. It need not exist.
+    Notified(&'a str),
     /// The outcome of a job, by its revision.
     JobOutcome(u64),
     /// A piece that a job has yet to apply.
@@ -303,6 +311,8 @@ impl<'a> Key<'a> {
             }
             Key::LargeHashes(name) => RawKey::join(&[&[LARGE_HASHES], name.as_bytes()]),
             Key::Etcd(name) => RawKey::join(&[&[ETCD], name.as_bytes()]),
+            Key::Cache(name) => RawKey::join(&[&[CACHE], name.as_bytes()]),
+            Key::Notified(name) => RawKey::join(&[&[NOTIFIED], name.as_bytes()]),
             Key::EtcdLease(created, id) => {
                 RawKey::join(&[&[ETCD_LEASE], &created.to_be_bytes(), &id.to_be_bytes()])
             }
@@ -407,6 +417,8 @@ impl<'a> Key<'a> {
             }),
             [LARGE_HASHES, name @ ..] => std::str::from_utf8(name).ok().map(Key::LargeHashes),
             [ETCD, name @ ..] => std::str::from_utf8(name).ok().map(Key::Etcd),
+            [CACHE, name @ ..] => std::str::from_utf8(name).ok().map(Key::Cache),
+            [NOTIFIED, name @ ..] => std::str::from_utf8(name).ok().map(Key::Notified),
             [ETCD_LEASE, rest @ ..] => leading(rest).and_then(|(created, id)| {
                 let id = u64::from_be_bytes(exact(id)?);
                 Some(Key::EtcdLease(u64::from_be_bytes(created), id))
@@ -538,6 +550,8 @@ impl std::fmt::Display for Key<'_> {
             Key::JobPiece(job, piece) => write!(f, "piece {piece} of job {job}"),
             Key::LargeHashes(name) => write!(f, "large hashes of namespace {name}"),
             Key::Etcd(name) => write!(f, "etcd namespace {name}"),
+            Key::Cache(name) => write!(f, "cache {name}"),
+            Key::Notified(name) => write!(f, "notifications of namespace {name}"),
             Key::EtcdLease(created, id) => {
                 write!(
                     f,
@@ -605,6 +619,11 @@ pub fn namespaces() -> Range {
 /// Returns the range of the records that mark etcd namespaces.
 pub fn etcd_namespaces() -> Range {
     tagged(ETCD)
+}
+
+/// Returns the range of the records that mark caches.
+pub fn caches() -> Range {
+    tagged(CACHE)
 }
 
 /// Returns the range of the leases of the etcd namespace that a revision has created.

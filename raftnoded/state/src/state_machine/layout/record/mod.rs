@@ -11,7 +11,10 @@ use postcard::ser_flavors::Size;
 use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
 
 use super::keys::{Key, NamespaceId};
-use crate::engine::{EngineError, Reader, Slice, join};
+use crate::{
+    engine::{EngineError, Reader, Slice, join},
+    state_machine::cache::CacheRecord,
+};
 
 const FORM: u8 = 0;
 
@@ -41,6 +44,9 @@ pub struct NamespaceRecord {
     /// The size of their keys and values.
     pub bytes: u64,
     pub settings: NamespaceSettings,
+    /// Its eviction, if it is a cache.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "appended")]
+    pub cache: Option<CacheRecord>,
 }
 
 /// The fields of an entry before its value.
@@ -116,7 +122,7 @@ pub struct EtcdLease {
 }
 
 /// Decodes a last field that is stored only if it is set. So the records of earlier levels keep their bytes.
-fn appended<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+pub(crate) fn appended<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     field: D,
 ) -> Result<Option<T>, D::Error> {
     /// Tells a damaged field from the end of the record, because both are errors.

@@ -1,0 +1,75 @@
+//! OBJECT and MEMORY: how a key is stored.
+
+use common::{
+    protocol::Step,
+    types::{CollectionKind, Entry},
+};
+
+use super::{
+    Answer, Plan, Reply, Request,
+    collections::{at_least, unsigned},
+    get as read, help, integer,
+    keys::{read_typed, type_of, typed},
+    option,
+};
+
+/// The longest string that Redis stores in its object.
+const EMBEDDED_BYTES: usize = 44;
+
+/// Returns the encoding that Redis has for a key of this type and form.
+fn encoding(entry: &Entry, kind: &str) -> &'static str {
+    match entry.collection().map(|it| it.kind) {
+        Some(CollectionKind::List) => "quicklist",
+        Some(CollectionKind::SortedSet) => "skiplist",
+        Some(CollectionKind::Stream) => "stream",
+        Some(_) => "hashtable",
+        None if kind == "hash" => "listpack",
+        None if entry.bloom.is_some() || entry.value.len() > EMBEDDED_BYTES => "raw",
+        None if integer(&entry.value).is_ok() => "int",
+        None => "embstr",
+    }
+}
+
+pub(super) fn object(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+    let reply: fn(&Entry, &str) -> Reply = match (&*option(&request[1]), request.len()) {
+        ("encoding", 3) => |entry, kind| Reply::text(encoding(entry, kind)),
+        ("refcount", 3) => |_, _| Reply::Integer(1),
+        // Reads leave no trace.
+        ("idletime", 3) => |_, _| Reply::Integer(0),
+        ("freq", 3) => |_, _| {
+            Reply::error("An LFU maxmemory policy is not selected, access frequency not tracked.")
+        },
+        _ => {
+            return help(
+                "OBJECT",
+                &request,
+                &["ENCODING key", "FREQ key", "IDLETIME key", "REFCOUNT key"],
+            );
+        }
+    };
+    steps.extend(read_typed(namespace, &request[2]));
+    Ok(Box::new(move |results| {
+        let found = typed(results)?;
+        Ok(found.map_or(Reply::Null, |(entry, value_type)| {
+            reply(&entry, type_of(&entry, value_type))
+        }))
+    }))
+}
+
+/// Replies with the size that quotas count.
+pub(super) fn memory(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+    let key = match (&*option(&request[1]), &request[2..]) {
+        ("usage", [key]) => key,
+        ("usage", [key, name, count]) if option(name) == "samples" => {
+            at_least(0, count, "syntax error").map(|_| key)?
+        }
+        _ => return help("MEMORY", &request, &["USAGE key [SAMPLES count]"]),
+    };
+    steps.push(read(namespace, key));
+    let name = key.len() as u64;
+    Ok(Box::new(move |results| {
+        Ok(results
+            .entry()?
+            .map_or(Reply::Null, |it| unsigned(name + it.size)))
+    }))
+}

@@ -1,0 +1,237 @@
+//! XINFO.
+
+use bytes::Bytes;
+use common::{
+    protocol::{
+        Answer as Found, Consumer, Fault, Group, GroupLookup, GroupRow, Lookup, Pending, Selection,
+        Span, Step,
+    },
+    types::{CollectionKind::Stream, Element, StreamId},
+};
+
+use super::{
+    Answer, Plan, Reply, Request, Results,
+    collections::{On, elements, found, unsigned},
+    groups::{lacks_group, rows},
+    help, integer, mismatch, option,
+    streams::{id_reply, item, items},
+    syntax_error,
+};
+
+/// The number of items and pending items that FULL shows without COUNT, as in Redis.
+const DEFAULT_COUNT: u64 = 10;
+
+type Fields = Vec<(&'static str, Reply)>;
+
+/// A consumer with the replies for its pending items.
+type WithPending = (Consumer, Vec<Reply>);
+
+fn map(fields: Fields) -> Reply {
+    let pairs = fields
+        .into_iter()
+        .map(|(name, value)| (Reply::text(name), value));
+    Reply::Map(pairs.collect())
+}
+
+/// Takes the result of a step for a stream that must exist.
+fn existing(results: &mut Results) -> Plan<Found> {
+    match found(results)? {
+        Found::Missing => Err(Fault::NoKey.into()),
+        found => Ok(found),
+    }
+}
+
+pub(super) fn xinfo(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+    let on = |key| On(Stream, namespace, key);
+    match (&*option(&request[1]), &request[2..]) {
+        ("stream", [key]) => stream(on(key), steps),
+        ("stream", [key, options @ ..]) => full(on(key), options, steps),
+        ("groups", [key]) => {
+            steps.push(on(key).lookup(Lookup::Groups(GroupLookup::Groups)));
+            Ok(Box::new(|results| existing(results).map(listed)))
+        }
+        ("consumers", [key, group]) => {
+            steps.push(on(key).lookup(Lookup::Groups(GroupLookup::Consumers(group.clone()))));
+            let (key, group) = (key.clone(), group.clone());
+            Ok(Box::new(move |results| match results.fault() {
+                Some(Fault::NoGroup(_)) => Err(lacks_group(&key, &group)),
+                _ => existing(results).map(listed),
+            }))
+        }
+        _ => help(
+            "XINFO",
+            &request,
+            &[
+                "CONSUMERS key group",
+                "GROUPS key",
+                "STREAM key [FULL [COUNT count]]",
+            ],
+        ),
+    }
+}
+
+/// Returns the reply with groups or consumers.
+fn listed(found: Found) -> Reply {
+    let all = rows(found).map(|row| match row {
+        GroupRow::Group(it) => {
+            let counts = [
+                ("consumers", unsigned(it.consumers)),
+                ("pending", unsigned(it.pending)),
+            ];
+            let mut fields = group_fields(it);
+            fields.splice(1..1, counts);
+            map(fields)
+        }
+        GroupRow::Consumer(it) => map(vec![
+            ("name", Reply::Bytes(it.name)),
+            ("pending", unsigned(it.pending)),
+            ("idle", unsigned(it.idle)),
+            ("inactive", it.inactive.map_or(Reply::Integer(-1), unsigned)),
+        ]),
+        GroupRow::Pending(_) => mismatch(),
+    });
+    Reply::Array(all.collect())
+}
+
+fn group_fields(group: Group) -> Fields {
+    vec![
+        ("name", Reply::Bytes(group.name)),
+        ("last-delivered-id", id_reply(group.last_delivered)),
+        ("entries-read", group.read.map_or(Reply::Null, unsigned)),
+        ("lag", group.lag.map_or(Reply::Null, unsigned)),
+    ]
+}
+
+/// Returns the fields that both forms of STREAM have.
+fn stream_fields(described: Found, first: Option<&Element>) -> Plan<Fields> {
+    let Found::Stream(length, counters) = described else {
+        return Err(mismatch());
+    };
+    let first = match first {
+        Some(Element::Item(id, _)) => *id,
+        _ => StreamId::MIN,
+    };
+    Ok(vec![
+        ("length", unsigned(length)),
+        // Libraries expect the numbers of the tree in Redis.
+        ("radix-tree-keys", Reply::Integer(0)),
+        ("radix-tree-nodes", Reply::Integer(0)),
+        ("last-generated-id", id_reply(counters.last)),
+        ("max-deleted-entry-id", id_reply(counters.last_removed)),
+        ("entries-added", unsigned(counters.added)),
+        ("recorded-first-entry-id", id_reply(first)),
+    ])
+}
+
+fn stream(on: On<'_>, steps: &mut Vec<Step>) -> Plan<Answer> {
+    let [first, last] = [0, -1].map(|rank| Lookup::Select(Span::Ranks(rank, rank).into()));
+    let lookups = [
+        Lookup::Describe,
+        first,
+        last,
+        Lookup::Groups(GroupLookup::Groups),
+    ];
+    steps.extend(lookups.map(|lookup| on.lookup(lookup)));
+    Ok(Box::new(|results| {
+        let described = existing(results)?;
+        let (first, last) = (
+            elements(found(results)?).pop(),
+            elements(found(results)?).pop(),
+        );
+        let mut fields = stream_fields(described, first.as_ref())?;
+        fields.extend([
+            ("groups", Reply::count(rows(found(results)?).count())),
+            ("first-entry", first.map_or(Reply::Null, item)),
+            ("last-entry", last.map_or(Reply::Null, item)),
+        ]);
+        Ok(map(fields))
+    }))
+}
+
+fn full(on: On<'_>, options: &[Bytes], steps: &mut Vec<Step>) -> Plan<Answer> {
+    let limit = match options {
+        [full] if option(full) == "full" => DEFAULT_COUNT,
+        [full, name, count] if option(full) == "full" && option(name) == "count" => {
+            match integer(count)? {
+                0 => u64::MAX,
+                count => u64::try_from(count).unwrap_or(DEFAULT_COUNT),
+            }
+        }
+        _ => return Err(syntax_error()),
+    };
+    let first = Lookup::Select(Selection {
+        limit,
+        ..Span::ALL.into()
+    });
+    let lookups = [
+        Lookup::Describe,
+        first,
+        Lookup::Groups(GroupLookup::Details { limit }),
+    ];
+    steps.extend(lookups.map(|lookup| on.lookup(lookup)));
+    Ok(Box::new(move |results| {
+        let (described, first) = (existing(results)?, elements(found(results)?));
+        let mut fields = stream_fields(described, first.first())?;
+        fields.push(("entries", items(Found::Elements(first))));
+        fields.push(("groups", details(found(results)?, limit)));
+        Ok(map(fields))
+    }))
+}
+
+/// Returns the groups with their consumers, and the first pending items of each.
+fn details(found: Found, limit: u64) -> Reply {
+    let now = if let Found::Numbered(date, _) = found {
+        date
+    } else {
+        0
+    };
+    let date = |ago: u64| unsigned(now.saturating_sub(ago));
+    let mut groups: Vec<(Group, Vec<WithPending>, Vec<Reply>)> = Vec::new();
+    for row in rows(found) {
+        match (row, groups.last_mut()) {
+            (GroupRow::Group(group), _) => groups.push((group, Vec::new(), Vec::new())),
+            (GroupRow::Consumer(it), Some((_, consumers, _))) => consumers.push((it, Vec::new())),
+            (
+                GroupRow::Pending(Pending {
+                    id,
+                    consumer,
+                    idle,
+                    deliveries,
+                    ..
+                }),
+                Some((_, consumers, pending)),
+            ) => {
+                let mut parts = vec![id_reply(id), date(idle), unsigned(deliveries)];
+                if let Ok(at) = consumers.binary_search_by_key(&&consumer, |(it, _)| &it.name) {
+                    consumers[at].1.push(Reply::Array(parts.clone()));
+                }
+                parts.insert(1, Reply::Bytes(consumer));
+                pending.extend(((pending.len() as u64) < limit).then_some(Reply::Array(parts)));
+            }
+            (_, None) => return mismatch(),
+        }
+    }
+    let of_consumer = |(it, pending): (Consumer, _)| {
+        map(vec![
+            ("name", Reply::Bytes(it.name)),
+            ("seen-time", date(it.idle)),
+            ("active-time", it.inactive.map_or(Reply::Integer(-1), date)),
+            ("pel-count", unsigned(it.pending)),
+            ("pending", Reply::Array(pending)),
+        ])
+    };
+    let all = groups.into_iter().map(|(group, consumers, pending)| {
+        let count = unsigned(group.pending);
+        let mut fields = group_fields(group);
+        fields.extend([
+            ("pel-count", count),
+            ("pending", Reply::Array(pending)),
+            (
+                "consumers",
+                Reply::Array(consumers.into_iter().map(of_consumer).collect()),
+            ),
+        ]);
+        map(fields)
+    });
+    Reply::Array(all.collect())
+}

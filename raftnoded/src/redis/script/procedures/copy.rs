@@ -1,0 +1,124 @@
+//! COPY.
+
+use bytes::Bytes;
+use common::{
+    protocol::{Answer, GroupLookup, GroupRow, Lookup, Mutation, Span, Step, StepResult, TypedPut},
+    types::{CollectionKind, Element, Get, Lifetime, Put},
+};
+
+use super::{Host, Reply, Stop};
+use crate::redis::{
+    commands::{On, elements, found, option, read_typed, syntax_error, typed},
+    request::Request,
+};
+
+impl Host<'_, '_, '_> {
+    pub(in crate::redis::script) fn copy(&mut self, request: &Request) -> Result<Reply, Stop> {
+        let (mut options, mut namespace, mut replaces) =
+            (request[3..].iter(), self.namespace.clone(), false);
+        while let Some(argument) = options.next() {
+            match &*option(argument) {
+                "replace" => replaces = true,
+                "db" => namespace = self.database(options.next().ok_or_else(syntax_error)?)?,
+                _ => return Err(syntax_error().into()),
+            }
+        }
+        if namespace == self.namespace && request[1] == request[2] {
+            return Err(Reply::error("source and destination objects are the same").into());
+        }
+        let source = std::mem::replace(&mut self.namespace, namespace);
+        let copied = self.copy_from(&source, &request[1], &request[2], replaces);
+        self.namespace = source;
+        Ok(Reply::Integer(copied?.into()))
+    }
+
+    /// Copies a key into the selected database. Returns whether it did.
+    fn copy_from(
+        &mut self,
+        source: &str,
+        from: &Bytes,
+        to: &Bytes,
+        replaces: bool,
+    ) -> Result<bool, Stop> {
+        let date = Step::GetDate(Get::new(source, from.clone()));
+        let mut results = self.take(read_typed(source, from).into_iter().chain([date]))?;
+        let Some((entry, value_type)) = typed(&mut results)? else {
+            return Ok(false);
+        };
+        if !replaces && self.command("exists", &[to])? != Reply::Integer(0) {
+            return Ok(false);
+        }
+        let steps = match entry.collection() {
+            Some(collection) => self.steps_to_copy(On(collection.kind, source, from), to)?,
+            None if entry.bloom.is_some() => {
+                return Err(Reply::error("a Bloom filter cannot be copied").into());
+            }
+            None => vec![
+                TypedPut {
+                    put: Put::new(&self.namespace, to.clone(), entry.value),
+                    value_type,
+                }
+                .into(),
+            ],
+        };
+        for step in steps {
+            self.take([step])?.next()?;
+        }
+        match (results.next()?, entry.ttl) {
+            (StepResult::Date(Some(date)), _) => {
+                self.command("pexpireat", &[to, &date.to_string().into()])?
+            }
+            (_, Some(ttl)) => {
+                self.command("pexpire", &[to, &ttl.as_millis().to_string().into()])?
+            }
+            (_, None) => return Ok(true),
+        };
+        Ok(true)
+    }
+
+    fn look_up(&mut self, on: On<'_>, lookup: Lookup) -> Result<Answer, Stop> {
+        Ok(found(&mut self.take([on.lookup(lookup)])?)?)
+    }
+
+    fn steps_to_copy(&mut self, from: On<'_>, to: &Bytes) -> Result<Vec<Step>, Stop> {
+        let load = |elements, is_first, last_id| Mutation::Load {
+            elements,
+            is_first,
+            last_id,
+            lifetime: if is_first {
+                Lifetime::Default
+            } else {
+                Lifetime::Keep
+            },
+        };
+        let all = elements(self.look_up(from, Lookup::Select(Span::ALL.into()))?);
+        let mut mutations = Vec::new();
+        if from.0 == CollectionKind::Stream
+            && let Answer::Stream(_, counters) = self.look_up(from, Lookup::Describe)?
+        {
+            let mut rows = elements(self.look_up(
+                from,
+                Lookup::Groups(GroupLookup::Details { limit: u64::MAX }),
+            )?);
+            for row in &mut rows {
+                // The copy has the same counters, so `read` still holds.
+                if let Element::OfGroup(row) = row
+                    && let GroupRow::Group(group) = &mut **row
+                {
+                    group.lag = None;
+                }
+            }
+            mutations.push(load(all, true, Some(counters.last)));
+            mutations.push(Mutation::SetCounters {
+                last: counters.last,
+                added: Some(counters.added),
+                last_removed: Some(counters.last_removed),
+            });
+            mutations.extend((!rows.is_empty()).then(|| load(rows, false, None)));
+        } else {
+            mutations.push(load(all, true, None));
+        }
+        let on = On(from.0, &self.namespace, to);
+        Ok(mutations.into_iter().map(|it| on.mutation(it)).collect())
+    }
+}

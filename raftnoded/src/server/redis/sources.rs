@@ -1,0 +1,182 @@
+//! The messages of the cluster itself: keyspace notifications, and those of a [`sentinel`].
+//!
+//! The hub has them in spaces where no client can publish. So a subscription whose name asks for them has a *source* in such
+//! a space, in addition to its topic in the selected database.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use common::protocol::{Message, TopicKind};
+
+use super::{sentinel, session::Session};
+use crate::{
+    redis::commands::Pattern,
+    watch::{
+        Subscriber, Topic,
+        notifications::{KEYEVENT, KEYSPACE, space_of},
+    },
+};
+
+/// The end of the database in the channel of a notification.
+const SEPARATOR: &[u8] = b"__:";
+
+/// A topic, and the number or name by which its subscriber knows the database. That is empty for a Sentinel.
+pub(super) type Source = (Topic, Bytes);
+
+/// Returns the source in a space. For a pattern, the hub sends all messages, and the connection filters them.
+fn source(space: String, kind: TopicKind, channel: Bytes, database: Bytes) -> Source {
+    let name = if kind == TopicKind::Pattern {
+        Bytes::from_static(b"*")
+    } else {
+        channel
+    };
+    (
+        Topic {
+            namespace: space,
+            kind,
+            name,
+        },
+        database,
+    )
+}
+
+/// Splits the channel of a notification into its start, its database, and the rest from the separator on.
+fn split(channel: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
+    let start = [KEYSPACE, KEYEVENT]
+        .into_iter()
+        .find(|it| channel.starts_with(it))?;
+    let rest = &channel[start.len()..];
+    let (database, rest) = rest.split_at(
+        rest.windows(SEPARATOR.len())
+            .position(|it| it == SEPARATOR)?,
+    );
+    Some((start, database, rest))
+}
+
+/// Returns the sources of a subscription, whatever the rights of its user are.
+pub(super) fn of(session: &Session, kind: TopicKind, name: &Bytes) -> Vec<Source> {
+    let prefix = match kind {
+        TopicKind::Channel => name.clone(),
+        TopicKind::Pattern => Pattern::new(name.clone()).prefix(),
+        TopicKind::Shard => return Vec::new(),
+    };
+    let is_pattern = kind == TopicKind::Pattern;
+    if prefix == sentinel::CHANNEL
+        || (is_pattern && !prefix.is_empty() && sentinel::CHANNEL.starts_with(&prefix))
+    {
+        return vec![source(
+            sentinel::SPACE.to_owned(),
+            kind,
+            sentinel::CHANNEL.into(),
+            Bytes::new(),
+        )];
+    }
+    if let Some((start, database, rest)) = split(&prefix) {
+        let namespace = session.databases.parse(database).ok();
+        let of = |it: String| {
+            source(
+                space_of(&it),
+                kind,
+                [start, rest].concat().into(),
+                Bytes::copy_from_slice(database),
+            )
+        };
+        return namespace.map(of).into_iter().collect();
+    }
+    let may_match = |start: &[u8]| start.starts_with(&prefix) || prefix.starts_with(start);
+    // Other patterns without a prefix are hardly meant for notifications, and each source takes memory.
+    if !is_pattern
+        || !(name == "*" || (!prefix.is_empty() && (may_match(KEYSPACE) || may_match(KEYEVENT))))
+    {
+        return Vec::new();
+    }
+    let mut namespaces = session.databases.all();
+    namespaces.push(session.settings.namespace.clone());
+    namespaces.sort_unstable();
+    namespaces.dedup();
+    let of = |namespace: String| {
+        let number = session.databases.number_of(&namespace);
+        source(
+            space_of(&namespace),
+            kind,
+            Bytes::new(),
+            number.map_or(namespace, |it| it.to_string()).into(),
+        )
+    };
+    namespaces.into_iter().map(of).collect()
+}
+
+/// The sources of a connection. Several subscriptions can share one.
+#[derive(Default)]
+pub(super) struct Sources {
+    /// The names of the subscriptions, each with its database.
+    by_topic: BTreeMap<Topic, BTreeMap<Bytes, Bytes>>,
+    by_name: BTreeMap<(TopicKind, Bytes), Vec<Topic>>,
+}
+
+impl Sources {
+    /// Adds those of a subscription that has none.
+    pub(super) fn add(&mut self, subscriber: &Subscriber, name: &Bytes, sources: Vec<Source>) {
+        for (topic, database) in sources {
+            let names = self.by_topic.entry(topic.clone()).or_default();
+            if names.is_empty() {
+                subscriber.add(&topic);
+            }
+            names.insert(name.clone(), database);
+            self.by_name
+                .entry((topic.kind, name.clone()))
+                .or_default()
+                .push(topic);
+        }
+    }
+
+    /// Removes those of a subscription. Returns their number.
+    pub(super) fn remove(
+        &mut self,
+        subscriber: &Subscriber,
+        kind: TopicKind,
+        name: &Bytes,
+    ) -> usize {
+        let topics = self
+            .by_name
+            .remove(&(kind, name.clone()))
+            .unwrap_or_default();
+        for topic in &topics {
+            if let Some(names) = self.by_topic.get_mut(topic)
+                && names.remove(name).is_some()
+                && names.is_empty()
+            {
+                self.by_topic.remove(topic);
+                subscriber.remove(topic);
+            }
+        }
+        topics.len()
+    }
+
+    /// Returns the subscriptions of a kind that may get a message, each with the channel as it knows it.
+    pub(super) fn candidates(
+        &self,
+        kind: TopicKind,
+        message: &Message,
+    ) -> impl Iterator<Item = (&Bytes, Bytes)> {
+        let topic = || {
+            source(
+                message.namespace.clone(),
+                kind,
+                message.channel.clone(),
+                Bytes::new(),
+            )
+            .0
+        };
+        let names = (!self.by_topic.is_empty())
+            .then(|| self.by_topic.get(&topic()))
+            .flatten();
+        names
+            .into_iter()
+            .flatten()
+            .map(|(name, database)| match split(&message.channel) {
+                Some((start, _, rest)) => (name, [start, database, rest].concat().into()),
+                None => (name, message.channel.clone()),
+            })
+    }
+}

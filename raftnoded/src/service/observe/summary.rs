@@ -1,0 +1,34 @@
+//! What Redis clients can ask about a member and a database. It comes from the state of this member, and needs no right.
+
+use common::{Error, protocol::Notified};
+
+use crate::{
+    service::{Protocol, Service},
+    state_machine,
+};
+
+/// The figures of `INFO` that are not in the status.
+pub(crate) struct Summary {
+    pub(crate) connections: usize,
+    pub(crate) peak_memory: u64,
+    /// The number of keys that the database has evicted, if it is a cache.
+    pub(crate) evicted: Option<u64>,
+    pub(crate) notified: Notified,
+}
+
+impl Service {
+    pub(crate) fn summary(&self, namespace: &str) -> Result<Summary, Error> {
+        let mut summary = Summary {
+            connections: self.clients.count(Protocol::Redis),
+            peak_memory: 0,
+            evicted: None,
+            notified: Notified::default(),
+        };
+        if let Some(replica) = self.replica.get() {
+            summary.peak_memory = replica.consensus.free_space().memory().peak();
+            summary.evicted = state_machine::evicted(&*replica.engine, namespace)?;
+            summary.notified = state_machine::notified(&*replica.engine, namespace)?;
+        }
+        Ok(summary)
+    }
+}

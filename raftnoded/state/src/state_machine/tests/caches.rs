@@ -1,0 +1,194 @@
+//! Namespaces that evict keys.
+
+use common::protocol::SetEviction;
+use rand::{RngExt, SeedableRng, rngs::StdRng};
+
+use super::*;
+
+const CACHE: &str = "cache";
+
+fn set_eviction(is_on: bool) -> Work {
+    work(Command::SetEviction(SetEviction {
+        namespace: CACHE.into(),
+        is_on,
+    }))
+}
+
+fn limit(max_keys: Change<u64>, max_bytes: Change<u64>) -> Work {
+    work(SetNamespace {
+        name: CACHE.into(),
+        max_keys,
+        max_bytes,
+        ..SetNamespace::default()
+    })
+}
+
+fn keys(store: &Store) -> String {
+    let all = invariants::contents(&**store.engine())
+        .into_keys()
+        .filter(|(name, _)| name == CACHE);
+    Vec::from_iter(all.map(|(_, key)| String::from_utf8(key.into()).unwrap())).join(" ")
+}
+
+/// Applies upkeep until none is due.
+fn keep_up(store: &mut Store, shortage: CacheShortage) {
+    while let due @ [_, ..] = &due_evictions(&**store.engine(), shortage).unwrap()[..] {
+        store.apply(&Vec::from_iter(due.iter().cloned().map(Work::Upkeep)));
+    }
+}
+
+#[test]
+fn keys_near_their_expiry_go_first_and_then_the_oldest() {
+    let mut store = Store::new(TestEngine::memory());
+    let expiring = |key, time| put_for(CACHE, key, Lifetime::Ttl(ms(time)));
+    store.apply(&[
+        raise(2),
+        create(CACHE),
+        limit(Change::Set(4), Change::Keep),
+        set_eviction(true),
+    ]);
+    store.apply(&[
+        put(CACHE, b"b", b""),
+        put(CACHE, b"a", b""),
+        expiring(b"late", 9000),
+        expiring(b"soon", 5000),
+    ]);
+    for (write, left) in [
+        // A write does not evict its own key.
+        (expiring(b"first", 1000), "a b first late"),
+        (put(CACHE, b"c", b""), "a b c late"),
+        (put(CACHE, b"d", b""), "a b c d"),
+        (put(CACHE, b"b", b"again"), "a b c d"),
+        (put(CACHE, b"e", b""), "b c d e"),
+        (limit(Change::Set(2), Change::Keep), "b e"),
+    ] {
+        assert!(store.apply(&[write])[0].is_ok());
+        assert_eq!(keys(&store), left);
+    }
+    assert_eq!(evicted(&**store.engine(), CACHE).unwrap(), Some(6));
+    assert_eq!(
+        store
+            .events
+            .iter()
+            .filter(|it| it.kind == EventKind::Delete)
+            .count(),
+        6
+    );
+
+    let replies = store.apply(&[
+        limit(Change::Keep, Change::Set(50)),
+        put(CACHE, b"large", &[0; 50]),
+    ]);
+    assert!(replies[1].is_err(), "it cannot fit, so it evicts nothing");
+    let replies = store.apply(&[set_eviction(false), put(CACHE, b"f", b"")]);
+    assert!(replies[1].is_err());
+    assert_eq!(keys(&store), "b e");
+}
+
+#[test]
+fn a_shortage_of_memory_takes_only_keys_of_caches() {
+    let mut store = Store::new(TestEngine::memory());
+    let fill = |name| (0..50u8).map(move |key| put(name, &[b'A' + key], b"value"));
+    store.apply(&Vec::from_iter(
+        [raise(2)]
+            .into_iter()
+            .chain(fill("safe"))
+            .chain(fill(CACHE)),
+    ));
+    store.apply(&[set_eviction(true)]);
+    let count = |store: &Store, name| describe(&**store.engine(), name).unwrap().keys;
+    keep_up(
+        &mut store,
+        CacheShortage {
+            bytes: u64::MAX,
+            spared: 3200,
+        },
+    );
+    assert_eq!([count(&store, "safe"), count(&store, CACHE)], [50, 10]);
+    assert!(caches_exceed(&**store.engine(), 3000).unwrap());
+    keep_up(
+        &mut store,
+        CacheShortage {
+            bytes: 1,
+            spared: 0,
+        },
+    );
+    assert_eq!([count(&store, "safe"), count(&store, CACHE)], [50, 0]);
+}
+
+#[test]
+fn a_large_namespace_becomes_a_cache_in_steps() {
+    let mut store = Store::new(TestEngine::memory());
+    let count = crate::limits::PIECE_KEYS * 2 + 5;
+    store.apply(&[raise(2)]);
+    store.apply(&Vec::from_iter(
+        (0..count).map(|key| put(CACHE, key.to_string().as_bytes(), b"")),
+    ));
+    store.apply(&[set_eviction(true), put(CACHE, b"999", b"again")]);
+    invariants::check(&**store.engine());
+    keep_up(&mut store, CacheShortage::default());
+    store.apply(&[limit(Change::Set(1), Change::Keep)]);
+    keep_up(&mut store, CacheShortage::default());
+    assert_eq!(keys(&store), "999");
+    invariants::check(&**store.engine());
+}
+
+#[test]
+fn a_cache_stays_within_its_quota_with_any_batches() {
+    let mut random = StdRng::seed_from_u64(47);
+    let mut change = || {
+        let [key, other] = [(); 2].map(|()| Bytes::from(random.random_range(0..60).to_string()));
+        let lifetime = [
+            Lifetime::Forever,
+            Lifetime::Ttl(ms(random.random_range(1..400))),
+        ][random.random_range(0..2)];
+        match random.random_range(0..100) {
+            0 => work(DeletePrefix {
+                namespace: CACHE.into(),
+                prefix: "".into(),
+            }),
+            1..10 => work(Delete::new(CACHE, vec![key])),
+            10..20 => work(Touch {
+                namespace: CACHE.into(),
+                key,
+                lifetime,
+                ..Touch::default()
+            }),
+            20..30 => work(Rename {
+                namespace: CACHE.into(),
+                from: key,
+                to: other,
+                condition: None,
+            }),
+            30..35 => expire(3),
+            35..40 => reclaim(20),
+            size => work(Put {
+                lifetime,
+                ..Put::new(CACHE, key, vec![0; size])
+            }),
+        }
+    };
+    let (mut stores, mut single) = (Store::on_every_engine(), Store::new(TestEngine::memory()));
+    let mut batch = vec![
+        raise(2),
+        create(CACHE),
+        limit(Change::Set(20), Change::Set(1400)),
+        set_eviction(true),
+    ];
+    for _ in 0..150 {
+        single.now += 10;
+        for one in &batch {
+            single.apply(std::slice::from_ref(one));
+        }
+        for store in &mut stores {
+            store.now = single.now;
+            store.apply(&batch);
+            invariants::check(&**store.engine());
+            let info = describe(&**store.engine(), CACHE).unwrap();
+            assert!(info.keys <= 20 && info.bytes <= 1400, "{info:?}");
+            assert_eq!(keys(store), keys(&single));
+        }
+        batch = Vec::from_iter((0..6).map(|_| change()));
+    }
+    assert!(evicted(&**single.engine(), CACHE).unwrap() > Some(20));
+}

@@ -1,0 +1,126 @@
+//! Caches evict keys at their quota, and when the memory is full.
+
+use std::collections::BTreeSet;
+
+use ::redis::Cmd;
+use hyper::Method;
+
+use crate::harness::{
+    cluster::{Cluster, Http, wait_for},
+    resp::{Client, command},
+};
+
+/// Stores new keys in a namespace. Returns the different replies.
+fn store(
+    client: &mut Client,
+    namespace: &str,
+    keys: std::ops::Range<usize>,
+    size: usize,
+) -> BTreeSet<String> {
+    let set = |key| command("SET").arg(key).arg("v".repeat(size)).to_owned();
+    let commands: Vec<Cmd> = [command(&format!("SELECT {namespace}"))]
+        .into_iter()
+        .chain(keys.map(set))
+        .collect();
+    client.pipeline(&commands).into_iter().collect()
+}
+
+#[tokio::test]
+async fn a_cache_makes_room_at_its_quota() {
+    let mut cluster = Cluster::start(&[]).await;
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let raftctl = cluster.raftctl(follower);
+    raftctl
+        .run(&[
+            "-q",
+            "ns",
+            "create",
+            "cache",
+            "--max-keys",
+            "100",
+            "--evict",
+        ])
+        .prints("");
+    let mut client = Client::connect(cluster.address(follower));
+    assert_eq!(
+        store(&mut client, "cache", 0..100, 10),
+        ["OK".into()].into()
+    );
+    cluster.member(leader).kill();
+    assert_eq!(
+        store(&mut client, "cache", 100..150, 10),
+        ["OK".into()].into()
+    );
+    assert_eq!(
+        client.run("DBSIZE; EXISTS 149; CONFIG GET maxmemory-policy"),
+        "100; 1; [maxmemory-policy allkeys-ttl]"
+    );
+    cluster.member(leader).start();
+    cluster.assert_replicas_equal("cache").await;
+
+    let described = raftctl
+        .run(&["ns", "describe", "cache", "--json"])
+        .objects()
+        .remove(0);
+    assert_eq!(
+        (&described["evicted_keys"], described.get("history")),
+        (&50.into(), None)
+    );
+    let mut http = Http::new(cluster.address(follower));
+    for (path, line) in [
+        ("/metrics", "raftnode_evicted_keys_total 50"),
+        (
+            "/metrics/namespaces",
+            "raftnode_namespace_evicted_keys_total{namespace=\"cache\"} 50",
+        ),
+        ("/v1/ns/cache", r#""evicted_keys":50"#),
+    ] {
+        wait_for(line, async || {
+            let response = http
+                .send(Method::GET, path, &[], "")
+                .await
+                .expect("response");
+            String::from_utf8_lossy(response.body())
+                .contains(line)
+                .then_some(())
+        })
+        .await;
+    }
+    http.send(Method::PATCH, "/v1/ns/cache?evict=false", &[], "")
+        .await
+        .expect("response");
+    assert!(client.run("SET one more").starts_with("-OOM"));
+    // Its keys have been safe since, so this needs a confirmation.
+    assert_ne!(
+        raftctl
+            .run(&["--no-input", "ns", "set", "cache", "--evict"])
+            .code,
+        0
+    );
+}
+
+#[tokio::test]
+async fn other_namespaces_take_the_memory_of_a_cache() {
+    const SIZE: usize = 10_000;
+    let cluster = Cluster::start(&["--max-memory", "16MiB"]).await;
+    cluster
+        .raftctl(0)
+        .run(&["-q", "ns", "create", "cache", "--evict"])
+        .prints("");
+    let mut client = Client::connect(cluster.address(cluster.follower().await));
+    // Three times the memory, and then three quarters of it.
+    assert_eq!(
+        store(&mut client, "cache", 0..5000, SIZE),
+        ["OK".into()].into()
+    );
+    assert_eq!(client.run("EXISTS 0"), "0");
+    assert_eq!(
+        store(&mut client, "safe", 0..1150, SIZE),
+        ["OK".into()].into()
+    );
+    assert_eq!(
+        store(&mut client, "cache", 0..1000, SIZE),
+        ["OK".into()].into()
+    );
+    assert_eq!(client.run("SELECT safe; DBSIZE"), "OK; 1150");
+}
