@@ -96,6 +96,8 @@ impl Script {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bookmark {
     pub cursor: u64,
+    /// The cursor is valid only there, because its position would reveal the name of a key.
+    pub namespace: String,
     /// The [`List::page`](types::List::page) of the next page.
     pub page: Bytes,
 }

@@ -124,3 +124,24 @@ async fn other_namespaces_take_the_memory_of_a_cache() {
     );
     assert_eq!(client.run("SELECT safe; DBSIZE"), "OK; 1150");
 }
+
+#[tokio::test]
+async fn a_stream_that_fills_a_cache_still_delivers() {
+    let cluster = Cluster::single(&[]).await;
+    let create = [
+        "-q",
+        "ns",
+        "create",
+        "cache",
+        "--max-bytes",
+        "64KiB",
+        "--evict",
+    ];
+    cluster.raftctl(0).run(&create).prints("");
+    let mut client = Client::connect(cluster.address(0));
+    client.run("SELECT cache; XGROUP CREATE jobs g 0 MKSTREAM");
+    let replies = client.pipeline(&vec![command("XADD jobs * f v"); 5000]);
+    assert!(replies[4999].contains("quota"), "{}", replies[4999]);
+    client.run("XREADGROUP GROUP g ada COUNT 10 STREAMS jobs >");
+    assert!(client.run("XPENDING jobs g").starts_with("[10 "));
+}

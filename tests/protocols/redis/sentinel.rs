@@ -120,17 +120,22 @@ async fn clients_with_sentinels_survive_lost_members() {
 async fn the_other_members_announce_that_a_master_hangs() {
     let mut cluster = Cluster::start(&[]).await;
     let hung = cluster.leader().await;
-    let mut subscribers = [1, 2].map(|distance| {
-        let mut client = Client::connect(cluster.address((hung + distance) % 3));
-        client.run("SENTINEL get-master-addr-by-name shop; SUBSCRIBE +switch-master");
-        client
-    });
+    let mut subscribers =
+        [(1, "SUBSCRIBE +switch-master"), (2, "PSUBSCRIBE *")].map(|(distance, subscribe)| {
+            let mut client = Client::connect(cluster.address((hung + distance) % 3));
+            client.run(&format!(
+                "SENTINEL get-master-addr-by-name shop; {subscribe}"
+            ));
+            client
+        });
     cluster.member(hung).pause();
     let heard = subscribers
         .each_mut()
         .map(|client| [(); 3].map(|()| client.receive()));
     let [old, new] = [hung, cluster.leader().await].map(|it| cluster.address(it).replace(':', " "));
-    let expected = ["raftnode", "mymaster", "shop"]
-        .map(|name| format!("[message +switch-master {name} {old} {new}]"));
-    assert_eq!(heard, [expected.clone(), expected]);
+    let expected = ["message", "pmessage *"].map(|kind| {
+        ["raftnode", "mymaster", "shop"]
+            .map(|name| format!("[{kind} +switch-master {name} {old} {new}]"))
+    });
+    assert_eq!(heard, expected);
 }

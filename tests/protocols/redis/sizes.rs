@@ -55,3 +55,21 @@ async fn limits_grow_with_the_memory() {
         eval("for key = 1, 8 do redis.call('SET', key, ('v'):rep(1e6)) end return ('v'):rep(4e6)");
     assert_eq!(client.pipeline(&[large]), ["4000000 bytes"]);
 }
+
+#[tokio::test]
+async fn a_delivery_ends_before_the_item_that_exceeds_its_reply() {
+    let cluster = Cluster::single(&["--max-value-size", "8MiB"]).await;
+    let mut client = Client::connect(cluster.address(0));
+    client.run("XGROUP CREATE jobs g 0 MKSTREAM");
+    for size in [3 << 20, 7 << 20] {
+        client.pipeline(&[command("XADD jobs * f").arg("v".repeat(size)).to_owned()]);
+    }
+    for (read, pending) in [
+        ("XREADGROUP GROUP g ada STREAMS jobs >", "[[ada 1]]]"),
+        ("XREADGROUP GROUP g ada STREAMS jobs >", "[[ada 2]]]"),
+        ("XAUTOCLAIM jobs g bob 0 0", "[[ada 1] [bob 1]]]"),
+    ] {
+        assert!(client.run(read).contains(" bytes"), "{read}");
+        assert!(client.run("XPENDING jobs g").ends_with(pending), "{read}");
+    }
+}

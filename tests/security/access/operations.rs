@@ -380,7 +380,7 @@ pub(super) fn data() -> impl Iterator<Item = Row> {
         row("set notifications", WriteAll,
             |n, _| write(Command::SetNotifications(protocol::SetNotifications { namespaces: vec![n], notified: Default::default() })),
             None, Some("CONFIG SET notify-keyspace-events g")),
-        row("share a cursor", Need::Admin, |_, k| step(protocol::Step::Bookmark(protocol::Bookmark { cursor: 1, page: k.into() })), None, None),
+        row("share a cursor", Need::Admin, |namespace, k| step(protocol::Step::Bookmark(protocol::Bookmark { cursor: 1, namespace, page: k.into() })), None, None),
         row("change the eviction", Manage, |namespace, _| write(Command::SetEviction(protocol::SetEviction { namespace, is_on: false })),
             Some(("PATCH", "/v1/ns/N?evict=false", "")), None),
         row("delete", Write, |n, k| write(Delete::new(n, vec![k.into()])),

@@ -166,7 +166,7 @@ pub const SCAN_BYTES: u64 = 1 << 20;
 /// The maximum number of elements that a scan of a collection can ask for.
 pub const MAX_SCAN: u64 = 10_000;
 
-/// The size of the items after which a delivery or a claim of a consumer group ends.
+/// The maximum size of the items in a delivery or a claim of a consumer group. The first item may exceed it.
 pub const DELIVERY_BYTES: u64 = MAX_REPLY / 2;
 
 /// The maximum number of keys that one log entry evicts from a cache.

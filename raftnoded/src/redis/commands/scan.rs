@@ -71,9 +71,10 @@ impl Cursors {
     }
 
     /// Remembers a position. The other members learn it if the caller puts the result in the log.
-    pub(crate) fn add(&self, hub: Option<&Hub>, page: Bytes) -> Bookmark {
+    pub(crate) fn add(&self, hub: Option<&Hub>, namespace: &str, page: Bytes) -> Bookmark {
         let bookmark = Bookmark {
             cursor: self.next.fetch_add(1, Relaxed),
+            namespace: namespace.to_owned(),
             page,
         };
         hub.inspect(|hub| hub.bookmarks().add(&bookmark));
@@ -81,7 +82,7 @@ impl Cursors {
     }
 
     /// Returns whether another member may have made a cursor.
-    pub(crate) fn is_foreign(&self, cursor: u64) -> bool {
+    fn is_foreign(&self, cursor: u64) -> bool {
         CURSORS.contains(&cursor) && !(self.first..self.next.load(Relaxed)).contains(&cursor)
     }
 
@@ -91,14 +92,18 @@ impl Cursors {
     pub(crate) fn page_of(
         &self,
         hub: Option<&Hub>,
+        namespace: &str,
         cursor: u64,
         is_shared: bool,
     ) -> Plan<Option<Bytes>> {
-        match hub.and_then(|hub| hub.bookmarks().page(cursor)) {
-            None if cursor != 0 && !(is_shared && self.is_foreign(cursor)) => {
-                Err(Reply::error("unknown cursor; scan again"))
+        let bookmarks = hub.map(Hub::bookmarks);
+        let is_forgotten = || bookmarks.is_some_and(|it| it.is_forgotten(cursor));
+        match bookmarks.and_then(|it| it.find(cursor)) {
+            Some(found) if found.namespace == namespace => Ok(Some(found.page)),
+            None if cursor == 0 || (is_shared && self.is_foreign(cursor) && !is_forgotten()) => {
+                Ok(None)
             }
-            page => Ok(page),
+            _ => Err(Reply::error("unknown cursor; scan again")),
         }
     }
 }

@@ -138,10 +138,15 @@ impl Host<'_, '_, '_> {
                 let mut scan = Scan::parse(&request)?;
                 let (cursors, is_shared) =
                     (&self.scripts.cursors, self.stage.has(Feature::Bookmarks));
-                let page = cursors.page_of(self.supervisor.hub(), scan.cursor, is_shared)?;
+                let page = cursors.page_of(
+                    self.supervisor.hub(),
+                    &self.namespace,
+                    scan.cursor,
+                    is_shared,
+                )?;
                 let (mut keys, mut cursor) = (Vec::new(), 0);
                 if let Some(next) = self.add_keys(&mut scan, page, &mut keys)?.1 {
-                    let bookmark = cursors.add(self.supervisor.hub(), next);
+                    let bookmark = cursors.add(self.supervisor.hub(), &self.namespace, next);
                     cursor = bookmark.cursor;
                     if is_shared {
                         self.stage.take(&[Step::Bookmark(bookmark)])?;

@@ -150,7 +150,12 @@ impl Connection<'_> {
         let (service, cursors) = (&self.server.gateway.service, &self.server.cursors);
         let (is_shared, began) = (service.has(Feature::Bookmarks), Instant::now());
         loop {
-            let page = cursors.page_of(service.hub().ok(), cursor, is_shared)?;
+            let page = cursors.page_of(
+                service.hub().ok(),
+                &self.session.settings.namespace,
+                cursor,
+                is_shared,
+            )?;
             if page.is_some() || cursor == 0 || began.elapsed() > BOOKMARK_DELAY {
                 return Ok(page);
             }
@@ -162,7 +167,10 @@ impl Connection<'_> {
     /// Returns the cursor for a position. The other members learn it in the background, so a scan waits for no disk.
     fn bookmark(&self, page: Bytes) -> u64 {
         let service = &self.server.gateway.service;
-        let bookmark = self.server.cursors.add(service.hub().ok(), page);
+        let bookmark =
+            self.server
+                .cursors
+                .add(service.hub().ok(), &self.session.settings.namespace, page);
         let (cursor, bytes) = (bookmark.cursor, bookmark.page.len());
         if service.has(Feature::Bookmarks)
             && service.welcome().members.len() > 1

@@ -223,10 +223,12 @@ impl Connection<'_> {
                 .check_reading(self.sender, namespace, &prefix)
                 .await?;
         }
-        Ok((
-            sources.is_empty() || service.may_read(self.sender, namespace, &prefix),
-            sources,
-        ))
+        let gets_messages = sources.is_empty() || service.may_read(self.sender, namespace, &prefix);
+        // Some clients ask a Sentinel for all its messages.
+        if kind == TopicKind::Pattern && name == "*" {
+            sources.push(sources::of_sentinel(kind));
+        }
+        Ok((gets_messages, sources))
     }
 
     /// Without names, it ends all subscriptions of the kind.

@@ -40,6 +40,11 @@ fn source(space: String, kind: TopicKind, channel: Bytes, database: Bytes) -> So
     )
 }
 
+pub(super) fn of_sentinel(kind: TopicKind) -> Source {
+    let space = sentinel::SPACE.to_owned();
+    source(space, kind, sentinel::CHANNEL.into(), Bytes::new())
+}
+
 /// Splits the channel of a notification into its start, its database, and the rest from the separator on.
 fn split(channel: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let start = [KEYSPACE, KEYEVENT]
@@ -64,12 +69,7 @@ pub(super) fn of(session: &Session, kind: TopicKind, name: &Bytes) -> Vec<Source
     if prefix == sentinel::CHANNEL
         || (is_pattern && !prefix.is_empty() && sentinel::CHANNEL.starts_with(&prefix))
     {
-        return vec![source(
-            sentinel::SPACE.to_owned(),
-            kind,
-            sentinel::CHANNEL.into(),
-            Bytes::new(),
-        )];
+        return vec![of_sentinel(kind)];
     }
     if let Some((start, database, rest)) = split(&prefix) {
         let namespace = session.databases.parse(database).ok();

@@ -72,7 +72,8 @@ impl CommandRules for Requeue {
 
 impl CommandRules for Bookmark {
     fn limits(&self, _: &Bounds) -> Result<usize, Error> {
-        check_size("position", self.page.len(), 2 * MAX_KEY_BYTES).map(|()| self.page.len())
+        let size = self.namespace.len() + self.page.len();
+        check_size("position", size, 2 * MAX_KEY_BYTES).map(|()| size)
     }
 
     fn rights(&self, user: &Rights<'_>) -> Checked {

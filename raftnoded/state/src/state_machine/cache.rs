@@ -34,6 +34,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Applier, KeyRange, StoreError, Upkeep,
     commands::{delete, namespace, parts},
+    history,
     job::jobs,
     layout::{
         entry::{self, Found},
@@ -44,7 +45,7 @@ use super::{
 };
 use crate::{
     engine::{EngineError, RawKey, Reader},
-    limits::{MAX_CHANGED, MAX_EVICTED, PIECE_KEYS},
+    limits::{MAX_CHANGED, MAX_EVICTED, PIECE_KEYS, RESERVE_DIVISOR},
 };
 
 /// The first section of an index.
@@ -151,11 +152,16 @@ pub(super) fn reindex(
 }
 
 /// Rejects an entry of `size` bytes that would exceed the quotas of a cache even alone.
+///
+/// With `leaves_reserve`, a part of the quota stays free. A consumer group needs it to deliver the items of a full stream.
 pub(super) fn check_fits(
     name: &str,
     settings: &NamespaceSettings,
     size: u64,
+    leaves_reserve: bool,
 ) -> Result<(), Rejection> {
+    let reserve = settings.max_bytes.filter(|_| leaves_reserve);
+    let size = size + reserve.map_or(0, |limit| limit / RESERVE_DIVISOR);
     for (quota, wanted, limit) in [
         (Quota::Keys, 1, settings.max_keys),
         (Quota::Bytes, size, settings.max_bytes),
@@ -392,10 +398,9 @@ pub(super) fn keep_up(
     id: NamespaceId,
     mut memory: u64,
 ) -> Result<(), EngineError> {
-    if memory > 0 {
-        // Deleted data goes first. It may be the elements of a key that the last step has evicted.
-        namespace::reclaim(applier, MAX_EVICTED as u32)?;
-        memory *= u64::from(!namespace::has_dropped(&applier.batch)?);
+    // Deleted data goes first. It may be the elements of a key that the last step has evicted.
+    if memory > 0 && !namespace::reclaim_rest(applier, MAX_EVICTED as u32)? {
+        memory = 0;
     }
     let Some((name, mut space)) = namespace::by_id(&applier.batch, id)? else {
         return Ok(());
@@ -483,18 +488,24 @@ pub fn due_evictions(
         .filter(|it| it.keys > 0)
         .max_by_key(|it| memory_of(it))
         .map(|it| it.id);
-    let step = |space: &NamespaceRecord| {
-        let bytes = shortage.bytes.min(spare) * u64::from(Some(space.id) == largest);
+    let mut due = Vec::new();
+    for space in &spaces {
+        let namespace = space.id;
+        let mut bytes = shortage.bytes.min(spare) * u64::from(Some(namespace) == largest);
+        // A history keeps the evicted values, so it yields first.
+        if bytes > 0
+            && let kept @ 1.. = history::limits::trimmable(reader, namespace)?
+        {
+            due.push(Upkeep::Trim { namespace, bytes });
+            bytes = bytes.saturating_sub(kept);
+        }
         let is_due = bytes > 0
             || Amount::excess(space, |limit| limit) != Amount::default()
             || space
                 .cache
                 .as_ref()
                 .is_some_and(|it| it.unindexed.is_some());
-        is_due.then_some(Upkeep::Evict {
-            namespace: space.id,
-            bytes,
-        })
-    };
-    Ok(spaces.iter().filter_map(step).collect())
+        due.extend(is_due.then_some(Upkeep::Evict { namespace, bytes }));
+    }
+    Ok(due)
 }

@@ -114,8 +114,14 @@ pub(super) fn check(
 ) -> Result<(), StoreError> {
     let (name, key) = (&put.namespace, &put.key);
     check_value(name, space, largest)?;
-    if space.cache.is_some() && found.is_none_or(|found| length > found.size()) {
-        cache::check_fits(name, &space.settings, key.len() as u64 + length)?;
+    if space.cache.is_some() {
+        if found.is_none_or(|found| length > found.size()) {
+            let is_collection = found.is_some_and(|it| it.collection().is_some());
+            let leaves_reserve = is_collection && share() == Share::Nothing;
+            let size = key.len() as u64 + length;
+            cache::check_fits(name, &space.settings, size, leaves_reserve)?;
+        }
+        return Ok(());
     }
     if applier.defers_quotas
         || space

@@ -21,32 +21,53 @@ pub struct Bookmarks(Arc<Mutex<Pages>>);
 
 #[derive(Default)]
 struct Pages {
-    by_cursor: HashMap<u64, Bytes>,
+    by_cursor: HashMap<u64, Bookmark>,
     /// The cursors, oldest first.
     order: VecDeque<u64>,
     bytes: usize,
+    /// The last cursor that was forgotten, by [`series`].
+    forgotten: HashMap<u64, u64>,
+}
+
+/// Returns what the cursors of one member have in common. Each counts upwards from a random number.
+fn series(cursor: u64) -> u64 {
+    cursor >> 32
+}
+
+fn size(bookmark: &Bookmark) -> usize {
+    bookmark.namespace.len() + bookmark.page.len()
 }
 
 impl Bookmarks {
     /// Adds a bookmark, unless its cursor is known.
-    pub fn add(&self, Bookmark { cursor, page }: &Bookmark) {
+    pub fn add(&self, bookmark: &Bookmark) {
         let all = &mut *self.0.lock();
-        if all.by_cursor.contains_key(cursor) {
+        if all.by_cursor.contains_key(&bookmark.cursor) {
             return;
         }
-        // The position may share the memory of its page or its log entry.
-        all.by_cursor.insert(*cursor, Bytes::copy_from_slice(page));
-        all.order.push_back(*cursor);
-        all.bytes += page.len();
+        let copy = Bookmark {
+            // The position may share the memory of its page or its log entry.
+            page: Bytes::copy_from_slice(&bookmark.page),
+            ..bookmark.clone()
+        };
+        all.by_cursor.insert(bookmark.cursor, copy);
+        all.order.push_back(bookmark.cursor);
+        all.bytes += size(bookmark);
         while (all.order.len() > MAX_CURSORS || all.bytes > MAX_BYTES)
             && let Some(oldest) = all.order.pop_front()
         {
-            all.bytes -= all.by_cursor.remove(&oldest).map_or(0, |it| it.len());
+            all.bytes -= all.by_cursor.remove(&oldest).as_ref().map_or(0, size);
+            all.forgotten.insert(series(oldest), oldest);
         }
     }
 
-    pub fn page(&self, cursor: u64) -> Option<Bytes> {
+    pub fn find(&self, cursor: u64) -> Option<Bookmark> {
         self.0.lock().by_cursor.get(&cursor).cloned()
+    }
+
+    /// Returns whether a cursor that is missing is too old, and not still on its way.
+    pub fn is_forgotten(&self, cursor: u64) -> bool {
+        self.0.lock().forgotten.get(&series(cursor)) >= Some(&cursor)
     }
 }
 
@@ -60,18 +81,21 @@ mod tests {
         let add = |cursor, page: &Bytes| {
             bookmarks.add(&Bookmark {
                 cursor,
+                namespace: String::new(),
                 page: page.clone(),
             })
         };
-        add(u64::MAX, &"k".into());
-        assert_eq!(bookmarks.page(u64::MAX), Some("k".into()));
+        let other = 1 << 40;
+        add(other, &"k".into());
+        assert_eq!(bookmarks.find(other).unwrap().page, "k");
         (10..)
             .take(MAX_CURSORS)
             .for_each(|cursor| add(cursor, &Bytes::new()));
-        assert_eq!(bookmarks.page(u64::MAX), None);
+        assert_eq!(bookmarks.find(other), None);
+        assert!(bookmarks.is_forgotten(other) && !bookmarks.is_forgotten(other + 1));
 
         let large = Bytes::from(vec![0; MAX_BYTES / 2]);
         (1..=3).for_each(|cursor| add(cursor, &large));
-        assert!(bookmarks.page(1).is_none() && bookmarks.page(2).is_some());
+        assert!(bookmarks.find(1).is_none() && bookmarks.find(2).is_some());
     }
 }

@@ -31,7 +31,11 @@ impl Options {
             match &*option(argument) {
                 order @ ("asc" | "desc") => options.is_descending = order == "desc",
                 "alpha" => options.is_text = true,
-                "by" => options.by = Some(value()?),
+                "by" => {
+                    // One pattern without `*` turns the sorting off, wherever it stands.
+                    let (new, old) = (value()?, options.by.take());
+                    options.by = old.filter(|it| !it.contains(&b'*')).or(Some(new));
+                }
                 "get" => options.gets.push(value()?),
                 "store" if may_store => options.target = Some(value()?),
                 "limit" => {

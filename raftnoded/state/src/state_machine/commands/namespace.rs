@@ -351,6 +351,14 @@ pub(crate) fn reclaim(applier: &mut Applier<'_>, limit: u32) -> Result<(), Engin
     recent::reclaim(applier, limit as usize)
 }
 
+/// Like [`reclaim`]. Returns whether nothing is left.
+pub(crate) fn reclaim_rest(applier: &mut Applier<'_>, limit: u32) -> Result<bool, EngineError> {
+    reclaim(applier, limit)?;
+    // The result must not depend on where the batch began.
+    applier.store_clock();
+    Ok(!has_dropped(&applier.batch)?)
+}
+
 /// Removes entries of one dropped namespace, and its mark if none are left. Returns their number.
 fn reclaim_from(
     applier: &mut Applier<'_>,

@@ -184,7 +184,9 @@ pub(super) fn sweep(applier: &mut Applier<'_>, revision: u64) -> Result<(), Engi
         return Ok(());
     };
     let is_scrub = sweep.due.is_none();
-    if pass_records(applier, sweep)? && (!is_scrub || reclaim(applier)?) {
+    if pass_records(applier, sweep)?
+        && (!is_scrub || namespace::reclaim_rest(applier, STEP_RECORDS)?)
+    {
         erasure.sweep = None;
         if is_scrub {
             erasure.clean = revision;
@@ -232,10 +234,4 @@ fn pass_records(applier: &mut Applier<'_>, sweep: &mut Sweep) -> Result<bool, En
         applier.batch.delete(place);
     }
     Ok(is_complete)
-}
-
-/// Removes records of deleted namespaces and collections. Returns whether none are left.
-fn reclaim(applier: &mut Applier<'_>) -> Result<bool, EngineError> {
-    namespace::reclaim(applier, STEP_RECORDS)?;
-    Ok(!namespace::has_dropped(&applier.batch)?)
 }

@@ -269,6 +269,16 @@ pub(crate) fn trim(
     Ok(())
 }
 
+/// Returns the size of a history if [`trim`] can remove its first chunk, and otherwise 0.
+pub(crate) fn trimmable(reader: &dyn Reader, id: NamespaceId) -> Result<u64, EngineError> {
+    let Some(history) = super::find(reader, id)? else {
+        return Ok(0);
+    };
+    let first = log::first_chunk(reader, id, history.unpinned())?;
+    let is_free = first.is_some_and(|it| !history.spares(it.last.revision));
+    Ok(if is_free { history.bytes } else { 0 })
+}
+
 /// The space that histories should give up.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Shortage {

@@ -117,6 +117,23 @@ fn a_shortage_of_memory_takes_only_keys_of_caches() {
 }
 
 #[test]
+fn the_history_of_a_cache_yields_before_its_keys() {
+    let mut store = Store::new(TestEngine::memory());
+    let writes = (0..200u8).map(|turn| put(CACHE, &[b'a' + turn % 5], &[turn; 1000]));
+    store.apply(&Vec::from_iter([raise(2)].into_iter().chain(writes)));
+    store.apply(&[set_eviction(true)]);
+    let shortage = CacheShortage {
+        bytes: 3000,
+        spared: 0,
+    };
+    let due = due_evictions(&**store.engine(), shortage).unwrap();
+    assert!(
+        matches!(due[..], [Upkeep::Trim { bytes: 3000, .. }]),
+        "{due:?}"
+    );
+}
+
+#[test]
 fn a_large_namespace_becomes_a_cache_in_steps() {
     let mut store = Store::new(TestEngine::memory());
     let count = crate::limits::PIECE_KEYS * 2 + 5;
@@ -162,6 +179,10 @@ fn a_cache_stays_within_its_quota_with_any_batches() {
             }),
             30..35 => expire(3),
             35..40 => reclaim(20),
+            40..43 => Work::Upkeep(Upkeep::Evict {
+                namespace: 2,
+                bytes: 500,
+            }),
             size => work(Put {
                 lifetime,
                 ..Put::new(CACHE, key, vec![0; size])

@@ -32,6 +32,33 @@ use crate::{
 /// How many pending items a claim considers for each one that it may take, as in Redis.
 const ATTEMPTS: u64 = 10;
 
+/// The bytes that the items of a delivery or a claim may still take, with their pending rows.
+struct Room {
+    left: u64,
+    /// Whether the next item fits in any case.
+    is_first: bool,
+}
+
+impl Room {
+    fn new(left: u64) -> Self {
+        Self {
+            left,
+            is_first: true,
+        }
+    }
+
+    /// Counts an item, unless it does not fit.
+    fn take(&mut self, size: u64) -> bool {
+        let fits = std::mem::take(&mut self.is_first) || size <= self.left;
+        self.left = if fits {
+            self.left.saturating_sub(size)
+        } else {
+            0
+        };
+        fits
+    }
+}
+
 /// A group while a step changes it.
 struct Open<'w, 'a, 'b> {
     stream: &'w mut Writer<'a, 'b>,
@@ -197,7 +224,7 @@ impl<'w, 'a, 'b> Open<'w, 'a, 'b> {
     fn deliver_new(
         &mut self,
         delivery: &Delivery,
-        room: &mut u64,
+        room: &mut Room,
     ) -> Result<Vec<Element>, StoreError> {
         let (stream, mut items) = (self.stream.read(), Vec::new());
         let span = self
@@ -207,11 +234,12 @@ impl<'w, 'a, 'b> Open<'w, 'a, 'b> {
             .map(|first| Span::Ids(first, StreamId::MAX));
         let mut records = span.iter().flat_map(|span| stream.within(span, End::Front));
         while (items.len() as u64) < delivery.limit
-            && *room > 0
             && let Some((place, stored)) = records.next().transpose()?
         {
             let item = format::decode(&place, &stored)?;
-            *room = room.saturating_sub(item.size());
+            if !room.take(item.size() + self.size_of(&delivery.consumer)) {
+                break;
+            }
             items.push(item);
         }
         drop(records);
@@ -243,7 +271,7 @@ impl<'w, 'a, 'b> Open<'w, 'a, 'b> {
         &mut self,
         delivery: &Delivery,
         after: StreamId,
-        room: &mut u64,
+        room: &mut Room,
     ) -> Result<Vec<Element>, StoreError> {
         let consumer = *self.consumer(&delivery.consumer)?;
         let (stream, owner) = (self.stream.read(), (&delivery.consumer[..], &consumer));
@@ -253,14 +281,14 @@ impl<'w, 'a, 'b> Open<'w, 'a, 'b> {
         });
         let (mut items, mut repeated) = (Vec::new(), Vec::new());
         for found in own.into_iter().flatten().take(to_usize(delivery.limit)) {
-            if *room == 0 {
-                break;
-            }
             let (id, old) = found?;
             let item = stream.item(id)?;
-            repeated.extend(item.is_some().then_some((id, old)));
+            let exists = item.is_some();
             let item = item.unwrap_or(Element::Item(id, Vec::new()));
-            *room = room.saturating_sub(item.size());
+            if !room.take(item.size() + self.size_of(&delivery.consumer)) {
+                break;
+            }
+            repeated.extend(exists.then_some((id, old)));
             items.push(item);
         }
         for (id, old) in repeated {
@@ -317,10 +345,12 @@ impl<'w, 'a, 'b> Open<'w, 'a, 'b> {
         let mut claimed = Claimed::default();
         match claim.candidates {
             Candidates::Named { ref ids, force } => {
+                // Its reply cannot say that some are left.
+                let room = &mut Room::new(u64::MAX);
                 for id in ids {
                     let old = self.pending(*id)?;
                     if old.is_some() || force {
-                        self.consider(claim, *id, old, &mut claimed)?;
+                        self.consider(claim, *id, old, room, &mut claimed)?;
                     }
                 }
             }
@@ -341,7 +371,10 @@ impl<'w, 'a, 'b> Open<'w, 'a, 'b> {
         limit: u64,
         claimed: &mut Claimed,
     ) -> Result<StreamId, StoreError> {
-        let (mut attempts, mut bytes) = (limit.saturating_mul(ATTEMPTS), 0);
+        let (mut attempts, room) = (
+            limit.saturating_mul(ATTEMPTS),
+            &mut Room::new(DELIVERY_BYTES),
+        );
         loop {
             // In parts, because the records cannot change during a scan.
             let all =
@@ -355,11 +388,13 @@ impl<'w, 'a, 'b> Open<'w, 'a, 'b> {
             };
             for (id, old) in part {
                 let found = (claimed.items.len() + claimed.lost.len()) as u64;
-                if attempts == 0 || found >= limit || bytes >= DELIVERY_BYTES {
+                if attempts == 0
+                    || found >= limit
+                    || !self.consider(claim, id, Some(old), room, claimed)?
+                {
                     return Ok(id);
                 }
                 attempts -= 1;
-                bytes += self.consider(claim, id, Some(old), claimed)?;
             }
             let Some(next) = last.next() else {
                 return Ok(StreamId::default());
@@ -368,35 +403,38 @@ impl<'w, 'a, 'b> Open<'w, 'a, 'b> {
         }
     }
 
-    /// Claims an item if it has been idle for long enough. Returns its size in the answer.
+    /// Claims an item if it has been idle for long enough. Returns `false` if there is no room for it.
     fn consider(
         &mut self,
         claim: &Claim,
         id: StreamId,
         old: Option<PendingRecord>,
+        room: &mut Room,
         claimed: &mut Claimed,
-    ) -> Result<u64, StoreError> {
+    ) -> Result<bool, StoreError> {
         let (stream, clock) = (self.stream.read(), self.stream.clock());
         let Some(item) = stream.item(id)? else {
             if let Some(old) = old {
                 self.release(id, &old)?;
                 claimed.lost.push(id);
             }
-            return Ok(0);
+            return Ok(true);
         };
         if old
             .as_ref()
             .is_some_and(|it| since(it.delivered, clock) < claim.min_idle)
         {
-            return Ok(0);
+            return Ok(true);
         }
         let item = if claim.only_ids {
             Element::Item(id, Vec::new())
         } else {
             item
         };
-        let size = item.size();
-        stream.state.meter.hold(1, size)?;
+        if !room.take(item.size() + self.size_of(&claim.consumer)) {
+            return Ok(false);
+        }
+        stream.state.meter.hold(1, item.size())?;
         let idle = match claim.delivered {
             Delivered::Ago(millis) => millis,
             Delivered::At(date) => self.stream.date().saturating_sub(date),
@@ -412,7 +450,7 @@ impl<'w, 'a, 'b> Open<'w, 'a, 'b> {
         };
         self.assign(id, old.as_ref(), &new)?;
         claimed.items.push(item);
-        Ok(size)
+        Ok(true)
     }
 }
 
@@ -456,7 +494,7 @@ pub(in crate::state_machine::collections) fn change(
 ) -> Result<Answer, StoreError> {
     let count = match change {
         GroupChange::Deliver(delivery) => {
-            let mut room = DELIVERY_BYTES;
+            let mut room = Room::new(DELIVERY_BYTES);
             let items = deliver_from(stream, name, delivery, 0, &mut room)?;
             return Ok(Answer::Delivered(vec![items]));
         }
@@ -503,7 +541,7 @@ pub(in crate::state_machine::collections) fn deliver(
     name: &Bytes,
     delivery: &Delivery,
 ) -> Result<Answer, StoreError> {
-    let (mut streams, mut room) = (Vec::new(), DELIVERY_BYTES);
+    let (mut streams, mut room) = (Vec::new(), Room::new(DELIVERY_BYTES));
     for (position, key) in (0..).zip([target.key].into_iter().chain(&delivery.others)) {
         let deliver =
             |stream: &mut Writer<'_, '_>| deliver_from(stream, name, delivery, position, &mut room);
@@ -517,7 +555,7 @@ fn deliver_from(
     name: &Bytes,
     delivery: &Delivery,
     position: u32,
-    room: &mut u64,
+    room: &mut Room,
 ) -> Result<Vec<Element>, StoreError> {
     let record = find(&stream.read(), name)?.ok_or(Fault::NoGroup(position))?;
     let mut group = Open::new(stream, name, record);
@@ -525,7 +563,7 @@ fn deliver_from(
         None => (group.deliver_new(delivery, room)?, true),
         // No items would tell the consumer that it has none left. So each stream has room for its first one.
         Some(after) => {
-            *room = (*room).max(1);
+            room.is_first = true;
             (group.deliver_again(delivery, after, room)?, false)
         }
     };
