@@ -314,7 +314,7 @@ bench-history: setup-rocksdb ## Measure what a history costs, and the undo of a 
 	cargo build --locked --release $(PROGRAMS)
 	$(BENCHMARK) benchmarks::history::$(BENCH_ONLY)
 
-bench-collections: setup-rocksdb ## Compare collections and scripts with Redis, and age a queue
+bench-collections: setup-rocksdb ## Compare collections and scripts with Redis, age a queue, and fill a cache
 	@$(prebuilt-rocksdb)
 	cargo build --locked --release $(PROGRAMS)
 	$(BENCHMARK) benchmarks::collections::$(BENCH_ONLY)

@@ -32,6 +32,7 @@ use crate::{
         migrate,
         open::{self, Opened},
     },
+    limits::Scale,
     process::{
         connections::Connections,
         disk::Disk,
@@ -186,7 +187,7 @@ impl Node {
                 max_value_bytes: config.max_value_bytes.0 as usize,
                 max_connections: affordable_connections(config.max_connections as usize),
                 max_in_flight: config.max_in_flight as usize,
-                scale: memory::scale(memory::available(), config.max_memory.0),
+                scale: Scale::new(memory::factor(memory::available(), config.max_memory.0)),
             },
             config: config.clone(),
         });

@@ -141,7 +141,7 @@ async fn a_stream_that_fills_a_cache_still_delivers() {
     let mut client = Client::connect(cluster.address(0));
     client.run("SELECT cache; XGROUP CREATE jobs g 0 MKSTREAM");
     let replies = client.pipeline(&vec![command("XADD jobs * f v"); 5000]);
-    assert!(replies[4999].contains("quota"), "{}", replies[4999]);
+    assert!(replies[4999].starts_with("-OOM"), "{}", replies[4999]);
     client.run("XREADGROUP GROUP g ada COUNT 10 STREAMS jobs >");
     assert!(client.run("XPENDING jobs g").starts_with("[10 "));
 }

@@ -223,7 +223,7 @@ async fn a_scan_continues_on_any_member_and_in_scripts() {
         }
         if turn == 0 {
             let replies = clients[1].run(&format!("SELECT 1; SCAN {cursor}; SELECT 0"));
-            assert_eq!(replies, "OK; ERR unknown cursor; scan again; OK");
+            assert_eq!(replies, "OK; -ERR unknown cursor; scan again; OK");
         }
         // A script does not wait for a cursor, so it needs a member that has one already.
         if turn % 4 == 2 {

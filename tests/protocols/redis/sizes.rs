@@ -58,7 +58,7 @@ async fn limits_grow_with_the_memory() {
 
 #[tokio::test]
 async fn a_delivery_ends_before_the_item_that_exceeds_its_reply() {
-    let cluster = Cluster::single(&["--max-value-size", "8MiB"]).await;
+    let cluster = Cluster::single(&["--max-value-bytes", "8MiB"]).await;
     let mut client = Client::connect(cluster.address(0));
     client.run("XGROUP CREATE jobs g 0 MKSTREAM");
     for size in [3 << 20, 7 << 20] {

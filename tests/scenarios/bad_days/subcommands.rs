@@ -54,7 +54,7 @@ const SEVERAL_REQUESTS: &[(&str, &str, Option<&str>)] = &[
     ),
     (
         "ns set",
-        "shop --history off --large-hashes on --max-keys 9 --evict",
+        "shop --history off --large-hashes on --max-keys 9 --evict off",
         Some("has the new settings"),
     ),
     (

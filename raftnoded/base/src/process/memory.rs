@@ -15,8 +15,6 @@ use rustix::{
     process::{Resource, getrlimit},
 };
 
-use crate::limits::Scale;
-
 /// The lowest `--max-memory`.
 pub const MIN_LIMIT: u64 = 16 << 20;
 
@@ -141,11 +139,11 @@ fn reserve(available: u64) -> u64 {
     RESERVE.clamp(available / 4, available / 2)
 }
 
-/// Returns the scale of a member with this much available memory, and this `--max-memory`.
-pub fn scale(available: u64, limit: u64) -> Scale {
+/// Returns how many small members fit into this much available memory, with this `--max-memory`.
+pub fn factor(available: u64, limit: u64) -> u64 {
     let reserve = reserve(available).min(available.saturating_sub(limit));
     // The data may exceed its limit by an eighth, and the largest write must fit into that.
-    Scale::new((reserve / RESERVE).min(limit / (512 << 20)))
+    (reserve / RESERVE).min(limit / (512 << 20))
 }
 
 /// Returns the default of `--max-memory` for this much available memory.
@@ -306,7 +304,7 @@ mod tests {
 
     #[test]
     fn the_scale_needs_both_a_reserve_and_room_for_data() {
-        let of = |available: u64, limit: u64| scale(available << 20, limit << 20).get();
+        let of = |available: u64, limit: u64| factor(available << 20, limit << 20).clamp(1, 4);
         assert_eq!(
             [
                 of(1024, 768),

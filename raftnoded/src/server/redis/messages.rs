@@ -22,7 +22,8 @@ use crate::{
     limits::{MAX_COMMAND_BYTES, MAX_PATTERNS, MAX_SUBSCRIPTION_BYTES},
     redis::{commands::Pattern, reply::Reply},
     service::budget::Use,
-    watch::{Lost, Subscriber, Topic, kind_of, notifications::namespace_of},
+    state_machine::notifications::namespace_of,
+    watch::{Lost, Subscriber, Topic, kind_of},
 };
 
 /// The memory of a subscription without its name.

@@ -11,10 +11,8 @@ use common::protocol::{Message, TopicKind};
 use super::{sentinel, session::Session};
 use crate::{
     redis::commands::Pattern,
-    watch::{
-        Subscriber, Topic,
-        notifications::{KEYEVENT, KEYSPACE, space_of},
-    },
+    state_machine::notifications::{KEYEVENT, KEYSPACE, space_of},
+    watch::{Subscriber, Topic},
 };
 
 /// The end of the database in the channel of a notification.

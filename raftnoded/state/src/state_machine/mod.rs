@@ -54,6 +54,7 @@ pub mod layout;
 mod level;
 mod net;
 mod notices;
+pub mod notifications;
 mod ordered;
 mod proposal;
 mod quota;

@@ -19,11 +19,9 @@ use common::{
 use super::{
     Applier,
     layout::{keys::Key, record},
+    notifications::{KEYEVENT, KEYSPACE, space_of},
 };
-use crate::{
-    engine::{EngineError, Reader, Slice},
-    watch::notifications::{KEYEVENT, KEYSPACE, space_of},
-};
+use crate::engine::{EngineError, Reader, Slice};
 
 /// The most notices of one log entry. Beyond that, their subscribers learn that they have missed some.
 const MAX_NOTICES: usize = 100_000;

@@ -23,7 +23,7 @@ use common::protocol::{ListTopics, Message, TopicKind};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::notifications::namespace_of;
+use crate::state_machine::notifications::namespace_of;
 
 /// The memory of a message without its bytes.
 const MESSAGE_BYTES: usize = 192;

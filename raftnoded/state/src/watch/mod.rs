@@ -30,7 +30,6 @@ mod guard;
 mod history;
 mod jobs;
 mod loans;
-pub mod notifications;
 #[cfg(test)]
 mod tests;
 mod waiters;

@@ -1,7 +1,7 @@
 //! The channels of keyspace notifications.
 //!
 //! A client names one like `__keyevent@0__:expired`. The number of a database can differ between users, so the
-//! [`Channels`](super::Channels) have the name without it. They have it in a space of its own for each namespace, where no
+//! hub has the name without it. It has the channel in a space of its own for each namespace, where no
 //! client can publish.
 
 /// The start of the channel of a key. Its messages are the names of events.
