@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! BENCH_SUBJECTS   `redis`, or see `Raftnode::start` (each benchmark has its own default)
-//! BENCH_ROUNDS     the number of turns of each subject (5, or 7 for the lengths)
+//! BENCH_ROUNDS     the number of turns of each subject (5; 7 for the lengths, and 20 for the cache)
 //! BENCH_REQUESTS   the requests of a turn (50000)
 //! BENCH_QUEUED     the values that pass through the queue (5000000)
 //! BENCH_CACHED     the values that pass through the cache (10000000)
@@ -268,59 +268,54 @@ async fn streams() {
     );
 }
 
-/// Database 1 is a cache that stays far below its quota, and database 2 one that is full.
+/// Each cache has its own cluster, because the snapshots of a full one take longer. They fall into few turns, so the ratio
+/// is that of the total times.
 #[tokio::test]
 #[ignore = "a benchmark: run `make bench-collections`"]
 async fn a_full_cache() {
-    let (requests, writes) = (
-        variable("BENCH_REQUESTS", 50_000),
-        variable("BENCH_CACHED", 10_000_000),
-    );
-    let set = |database| {
-        format!(
-            "--dbnum {database} SET key:__rand_int__ {}",
-            "v".repeat(100)
-        )
-    };
+    let requests = variable("BENCH_REQUESTS", 50_000);
+    let writes = variable("BENCH_CACHED", 10_000_000);
+    let set = format!("--dbnum 1 SET key:__rand_int__ {}", "v".repeat(100));
     println!(
-        "\n| server | a full cache, times an empty one | MiB of data, and of the process, after each fifth |"
+        "\n| server | full, per second | times an empty one | MiB of data, and of the process, after each fifth |"
     );
-    println!("|{}", " --- |".repeat(3));
-    for name in list("BENCH_SUBJECTS", "memory rocksdb")
+    println!("|{}", " --- |".repeat(4));
+    for name in list("BENCH_SUBJECTS", "memory")
         .into_iter()
         .filter(|it| it != "redis")
     {
-        let subject = Subject::start(name).await;
-        let cluster = &subject.raftnode.as_ref().expect("cluster").cluster;
-        for name in ["1", "2"] {
-            cluster
-                .raftctl(0)
-                .run(&[
-                    "-q",
-                    "ns",
-                    "create",
-                    name,
-                    "--max-bytes",
-                    "64MiB",
-                    "--evict",
-                ])
-                .prints("");
+        let both = [
+            Subject::start(name.clone()).await,
+            Subject::start(name.clone()).await,
+        ];
+        let clusters = both
+            .each_ref()
+            .map(|it| &it.raftnode.as_ref().expect("cluster").cluster);
+        for cluster in clusters {
+            let create = ["-q", "ns", "create", "1", "--max-bytes", "64MiB", "--evict"];
+            cluster.raftctl(0).run(&create).prints("");
         }
-        let mut sizes = Vec::new();
+        let ([full, empty], mut sizes) = (&both, Vec::new());
         for _ in 0..5 {
-            subject.rate(&set(2), writes / 5, 16);
-            let data = cluster.details(0).await.expect("details").memory_bytes;
-            sizes.push(format!("{} {}", data >> 20, memory_bytes(cluster) >> 20));
+            full.rate(&set, writes / 5, 16);
+            let data = clusters[0].details(0).await.expect("details").memory_bytes;
+            sizes.push(format!(
+                "{} {}",
+                data >> 20,
+                memory_bytes(clusters[0]) >> 20
+            ));
         }
-        let ratios = (0..variable("BENCH_ROUNDS", 5)).map(|_| {
-            let [full, empty] = [2, 1].map(|database| subject.rate(&set(database), requests, 1));
-            assert_eq!(subject.client().run("SELECT 1; FLUSHDB"), "OK; OK");
-            full / empty
-        });
-        let [low, ratio, high] = quartiles(ratios);
+        let (rounds, mut seconds) = (variable("BENCH_ROUNDS", 20), [0.0; 2]);
+        for _ in 0..rounds {
+            for (subject, total) in both.iter().zip(&mut seconds) {
+                *total += requests as f64 / subject.rate(&set, requests, 1);
+            }
+            assert_eq!(empty.client().run("SELECT 1; FLUSHDB"), "OK; OK");
+        }
+        let rate = (rounds * requests) as f64 / seconds[0] / 1000.0;
         println!(
-            "| {} | {ratio:.2} ({low:.2} to {high:.2}) | {} |",
-            subject.name,
+            "| {name} | {rate:.1}k | {:.2} | {} |",
+            seconds[1] / seconds[0],
             sizes.join(", ")
         );
     }

@@ -98,7 +98,7 @@ fn messages() -> Vec<Row> {
 /// Consumer groups, and the commands that the leader runs like scripts.
 #[rustfmt::skip]
 fn groups_and_procedures() -> Vec<Row> {
-    let stopped = |words: &str| one(words, [""; 0], Refusal("changed nothing")).long();
+    let refused = |words: &str| one(words, [""; 0], Refusal(TOO_MUCH));
     let many = |words: &str| (0..1000).map(|number| command(&words.replace('#', &number.to_string()))).collect::<Vec<_>>();
     vec![
         row("xgroup", many("XGROUP CREATE stream g# 0"), Success),
@@ -106,7 +106,7 @@ fn groups_and_procedures() -> Vec<Row> {
         repeated("XREADGROUP GROUP g1 c STREAMS stream >", 2),
         repeated("XREADGROUP GROUP g1 c STREAMS stream 0", 2),
         one("XREADGROUP GROUP g1 c STREAMS", repeat_n("stream", 1000).chain(repeat_n("0", 1000)), Success).long(),
-        one("XGROUP CREATECONSUMER stream g1", ["c".repeat(LARGE)], Refusal("the limit is 4096")),
+        one("XGROUP CREATECONSUMER stream g1", ["c".repeat(LARGE)], Refusal("the limit of 4096")),
         repeated("XPENDING stream g1 - + 1000000000", 2),
         repeated("XINFO STREAM stream FULL COUNT 0", 2),
         one("XCLAIM stream g1 other 0", numbers(LONG), Success),
@@ -114,9 +114,9 @@ fn groups_and_procedures() -> Vec<Row> {
         repeated("COPY stream copy REPLACE", 2),
         one("XACK stream g1", numbers(LONG), Success),
         repeated("COPY zset copy REPLACE", 2),
-        stopped("COPY heavy copy REPLACE"),
+        refused("COPY heavy copy REPLACE"),
         repeated("SORT list BY weight:* STORE copy", 2),
-        stopped("SORT_RO heavy ALPHA"),
+        refused("SORT_RO heavy ALPHA"),
         one("SORT_RO list", repeat_n(["GET", "#"], 10_000).flatten(), Refusal("changed nothing")).long(),
         one("SORT_RO list", repeat_n(["GET", "missing:*"], 10_000).flatten(), Refusal("changed nothing")).long(),
     ]
