@@ -98,7 +98,7 @@ fn messages() -> Vec<Row> {
 /// Consumer groups, and the commands that the leader runs like scripts.
 #[rustfmt::skip]
 fn groups_and_procedures() -> Vec<Row> {
-    let refused = |words: &str| one(words, [""; 0], Refusal(TOO_MUCH));
+    let refused = |words: &str| one(words, [""; 0], Refusal("the limit is 8388608"));
     let many = |words: &str| (0..1000).map(|number| command(&words.replace('#', &number.to_string()))).collect::<Vec<_>>();
     vec![
         row("xgroup", many("XGROUP CREATE stream g# 0"), Success),
