@@ -45,7 +45,7 @@ use super::{
 };
 use crate::{
     engine::{EngineError, RawKey, Reader},
-    limits::{MAX_CHANGED, MAX_EVICTED, PIECE_KEYS, PREFETCH_FROM, RESERVE_DIVISOR},
+    limits::{MAX_CHANGED, MAX_EVICTED, PIECE_KEYS, RESERVE_DIVISOR},
 };
 
 /// The first section of an index.
@@ -297,26 +297,6 @@ impl Victims {
     }
 }
 
-/// Reads ahead in a section, and prefetches the entries. Those of a large cache lie far apart.
-fn prefetched<'r>(
-    reader: &'r dyn Reader,
-    space: &NamespaceRecord,
-    mut section: impl Iterator<Item = Result<(u64, Bytes), EngineError>> + 'r,
-) -> impl Iterator<Item = Result<(u64, Bytes), EngineError>> + 'r {
-    let (id, count) = (space.id, if space.keys < PREFETCH_FROM { 1 } else { 32 });
-    let part = move || {
-        let part = Vec::from_iter(section.by_ref().take(count));
-        reader.prefetch(
-            &mut part
-                .iter()
-                .flatten()
-                .map(|(_, key)| Key::Entry(id, key).encode()),
-        );
-        Some(part).filter(|it| !it.is_empty())
-    };
-    std::iter::from_fn(part).flatten()
-}
-
 /// Chooses keys until the cache is within its quotas, and `memory` is free. Also returns the floors of the index.
 fn choose(
     applier: &Applier<'_>,
@@ -326,9 +306,7 @@ fn choose(
 ) -> Result<(Victims, [u64; 3]), EngineError> {
     let needed = Amount::excess(space, |limit| limit);
     let useful = Amount::excess(space, |limit| limit - limit / AHEAD_DIVISOR);
-    let reader = &applier.batch;
-    let mut sections = [BY_END, BY_DATE, BY_AGE]
-        .map(|it| prefetched(reader.base(), space, cache.section(reader, it)));
+    let mut sections = [BY_END, BY_DATE, BY_AGE].map(|it| cache.section(&applier.batch, it));
     let mut firsts = [None, None, None];
     for (first, section) in firsts.iter_mut().zip(&mut sections) {
         *first = section.next().transpose()?;
