@@ -206,6 +206,16 @@ async fn election(cluster: &Cluster, index: usize, term: u64) -> Election {
     .await
 }
 
+/// Returns the first election after a term, as reported by a member. On a busy machine, a slow survivor may cause a second
+/// one.
+async fn election_after(cluster: &Cluster, index: usize, term: u64) -> Election {
+    wait_for("a member reports a later election", async || {
+        let activity = look(cluster, index, ActivityRequest::default()).await;
+        activity.elections.into_iter().find(|it| it.term > term)
+    })
+    .await
+}
+
 /// Returns the leader and its term.
 async fn lead(cluster: &Cluster) -> (usize, u64) {
     let leader = cluster.leader().await;
@@ -233,9 +243,10 @@ async fn every_member_reports_the_cause_of_an_election() {
     // The process of the leader ends.
     cluster.followers_connected().await;
     cluster.member(first).kill();
+    let before = term;
     let (second, term) = lead(&cluster).await;
     for index in cluster.running() {
-        let reported = election(&cluster, index, term).await;
+        let reported = election_after(&cluster, index, before).await;
         assert_eq!(
             (reported.cause, reported.from, reported.to),
             (ElectionCause::ProcessEnded, Some(id(first)), id(second)),
@@ -281,9 +292,9 @@ async fn every_member_reports_the_cause_of_an_election() {
     .await;
     cluster.member(third).terminate();
     cluster.member(third).exited().await;
-    let (fourth, term) = lead(&cluster).await;
+    let (fourth, _) = lead(&cluster).await;
     for index in cluster.running() {
-        let reported = election(&cluster, index, term).await;
+        let reported = election_after(&cluster, index, term).await;
         assert_eq!(
             (reported.cause, reported.from, reported.to),
             (ElectionCause::HandedOver, Some(id(third)), id(fourth)),

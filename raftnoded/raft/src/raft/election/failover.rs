@@ -14,6 +14,9 @@
 //!
 //! The survivors run in the order of their ids, [`TURN`] apart, so that they do not split the
 //! votes. A member does not wait for one with a shorter log, which cannot win.
+//!
+//! A slow survivor may still raise the term just after the election. That deposes the winner, which alone has the entry of
+//! its term, so nobody else can win. The winner therefore stays ready to run again until it has committed that entry.
 
 use std::{collections::BTreeMap, io, time::Duration};
 
@@ -173,7 +176,7 @@ impl Consensus {
         Ok((reply, protocol::open(connection)))
     }
 
-    /// Runs for leader until there is one, or until the election timeout takes over.
+    /// Runs for leader until there is a settled one, or until the election timeout takes over.
     async fn run_for_leader(&self, dead: u64, vote: &Vote) {
         // On any member but the named one, this request only drops the lease.
         let drop_lease = TransferLeaderRequest::new(*vote, dead, None);
@@ -193,10 +196,18 @@ impl Consensus {
                 (metrics.vote, metrics.membership_config.clone())
             };
             let is_voter = membership.voter_ids().any(|id| id == self.id.node);
-            if now != *vote && now.is_committed() || !is_voter {
+            let (own, committed) = {
+                let data = self.raft.data_metrics();
+                let data = data.borrow_watched();
+                (data.last_log, data.local_committed)
+            };
+            if !is_voter || is_settled(self.id.node, vote, &now, committed) {
                 return;
             }
-            let own = self.raft.data_metrics().borrow_watched().last_log;
+            if now != *vote && now.is_committed() {
+                tokio::time::sleep(FIRST_PAUSE).await;
+                continue;
+            }
             let turn = {
                 let requests = requests.borrow_and_update();
                 let can_win = |id: u64| requests.get(&id).is_none_or(|last| *last >= own);
@@ -233,5 +244,33 @@ impl Consensus {
                 _ = requests.changed(), if Instant::now() < turn => {}
             }
         }
+    }
+}
+
+/// Returns whether a member has nothing left to do about the dead leader of `old`: it follows another leader, or a later
+/// one has committed an entry.
+fn is_settled(own_id: u64, old: &Vote, now: &Vote, committed: Option<LogId>) -> bool {
+    let follows = now != old && now.is_committed() && now.leader_id().voted_for != own_id;
+    follows || committed.is_some_and(|id| id.committed_leader_id().term > old.leader_id().term)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::types::log_id;
+
+    #[test]
+    fn the_winner_runs_until_it_has_committed_an_entry() {
+        let (old, won) = (Vote::new_committed(2, 3), Vote::new_committed(3, 1));
+        let deposed = Vote::new(4, 2);
+        let (before, after) = (Some(log_id(2, 7)), Some(log_id(3, 8)));
+        for now in [old, won, deposed] {
+            assert!(!is_settled(1, &old, &now, before), "{now}");
+        }
+        // A later candidate may be the target of a transfer.
+        for now in [won, deposed] {
+            assert!(is_settled(1, &old, &now, after), "{now}");
+        }
+        assert!(is_settled(2, &old, &won, before));
     }
 }
