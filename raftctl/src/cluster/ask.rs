@@ -9,13 +9,18 @@ use common::{
     transport::Credentials,
     types::{Lag, Member, MemberStatus, Role, TransferDirection},
 };
-use futures::{StreamExt, stream::FuturesUnordered};
+use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
+use tokio::net::TcpStream;
 
 use super::{CatchUp, Health, Kind, MemberReport, Survey, label};
 
 /// The longest time for a connection attempt or the status of one member. A member that is down must
 /// not use up the time of a request.
 pub(crate) const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long a member that responded through another one has to accept a connection. Behind a firewall, each survey waits
+/// this long.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A member with a larger lag is catching up, if the leader does not report how long it has been
 /// behind. With a smaller one, it only reported a moment later.
@@ -93,20 +98,28 @@ pub(crate) async fn ask(
     }
     survey.relay = relay;
     survey.is_closed = client.credentials().is_some();
-    let far: Vec<&str> = survey
-        .membership()
-        .filter(|seen| far.contains(&seen.member.id))
-        .map(|seen| label(&seen.member))
-        .collect();
-    // With the token of one member, that is always so.
-    let is_local = client.credentials().and_then(Credentials::only).is_some();
-    if !far.is_empty() && !is_local {
-        let far = far.join(", ");
-        let remark =
-            format!("{far} cannot be reached from here, and responded through another member");
-        survey.remarks.push(remark);
+    // With the token of one member, all others respond through it.
+    if client.credentials().and_then(Credentials::only).is_none() {
+        let members = survey.membership().map(|seen| &seen.member);
+        let remark = remark_on_relayed(members.filter(|it| far.contains(&it.id))).await;
+        survey.remarks.extend(remark);
     }
     Ok(survey)
+}
+
+/// Names the members that responded through another one and accept no connection from here.
+///
+/// The relay alone proves nothing. It also wins against a slow handshake, and reaches a member that has just started.
+pub(super) async fn remark_on_relayed(members: impl Iterator<Item = &Member>) -> Option<String> {
+    let unreachable = members.map(|member| async move {
+        let connect = TcpStream::connect(&member.client_address);
+        let connected = tokio::time::timeout(PROBE_TIMEOUT, connect).await;
+        (!matches!(connected, Ok(Ok(_)))).then(|| label(member))
+    });
+    let names = Vec::from_iter(join_all(unreachable).await.into_iter().flatten()).join(", ");
+    (!names.is_empty()).then(|| {
+        format!("{names} cannot be reached from here, and responded through another member")
+    })
 }
 
 fn has_responded(replies: &[Reply], route: &Route) -> bool {

@@ -5,7 +5,7 @@ use common::{
 };
 
 use super::{
-    ask::{Reply, assemble},
+    ask::{Reply, assemble, remark_on_relayed},
     *,
 };
 
@@ -522,4 +522,16 @@ fn a_disk_is_nearly_full_by_share_and_by_size() {
     assert_eq!(with(10_000 * gib, 100 * gib).worst(), Weight::Notice);
     assert_eq!(notices(&with(10_000 * gib, 100 * gib)), [""; 0]);
     assert_eq!(with(0, 0).worst(), Weight::Notice);
+}
+
+#[tokio::test]
+async fn a_relayed_member_is_called_unreachable_only_if_it_is() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut members = [member(1), member(2)];
+    members[0].client_address = listener.local_addr().unwrap().to_string();
+    // Nothing can listen on port 0.
+    members[1].client_address = "127.0.0.1:0".to_owned();
+    assert_eq!(remark_on_relayed(members[..1].iter()).await, None);
+    let remark = remark_on_relayed(members.iter()).await.unwrap();
+    assert!(remark.starts_with("n2 cannot be reached"), "{remark}");
 }
