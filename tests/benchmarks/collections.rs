@@ -269,11 +269,11 @@ async fn streams() {
 }
 
 /// Each cache has its own cluster, because the snapshots of a full one take longer. They fall into few turns, so the ratio
-/// is that of the total times.
+/// is that of the total times. The default turns span two snapshots.
 #[tokio::test]
 #[ignore = "a benchmark: run `make bench-collections`"]
 async fn a_full_cache() {
-    let requests = variable("BENCH_REQUESTS", 50_000);
+    let requests = variable("BENCH_REQUESTS", 25_000);
     let writes = variable("BENCH_CACHED", 10_000_000);
     let set = format!("--dbnum 1 SET key:__rand_int__ {}", "v".repeat(100));
     println!(
@@ -305,7 +305,7 @@ async fn a_full_cache() {
                 memory_bytes(clusters[0]) >> 20
             ));
         }
-        let (rounds, mut seconds) = (variable("BENCH_ROUNDS", 20), [0.0; 2]);
+        let (rounds, mut seconds) = (variable("BENCH_ROUNDS", 52), [0.0; 2]);
         for _ in 0..rounds {
             for (subject, total) in both.iter().zip(&mut seconds) {
                 *total += requests as f64 / subject.rate(&set, requests, 1);

@@ -98,6 +98,11 @@ impl<'a> Batch<'a> {
         }
     }
 
+    /// Returns the state without the writes of this batch. Its reads count no work.
+    pub fn base(&self) -> &'a dyn Reader {
+        self.base
+    }
+
     /// Checks whether a range is empty. If so, lookups in it no longer reach the engine. It changes no
     /// result, and counts no work.
     pub fn probe(&mut self, range: RangeInclusive<RawKey>) {

@@ -16,8 +16,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use parking_lot::RwLock;
 
 use super::{
-    Aborted, Engine, EngineError, Reader, Record, ReplaceError, Scan, Slice, View, Writes,
-    is_empty_range, tree::Tree,
+    Aborted, Engine, EngineError, RawKey, Reader, Record, ReplaceError, Scan, Slice, View, Writes,
+    is_empty_range,
+    tree::{self, Tree},
 };
 
 /// A larger batch blocks readers for more than about ten milliseconds.
@@ -151,6 +152,11 @@ impl Reader for Memory {
 
     fn is_vacant(&self, first: &[u8], last: &[u8]) -> bool {
         self.content.read().is_vacant(first, last)
+    }
+
+    fn prefetch(&self, keys: &mut dyn Iterator<Item = RawKey>) {
+        let trees = &self.content.read().trees;
+        tree::prefetch(keys.filter_map(|key| Some((trees.0[index_of(&key)].as_ref()?, key))));
     }
 }
 

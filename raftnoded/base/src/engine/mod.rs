@@ -67,6 +67,9 @@ pub trait Reader: Send + Sync {
     fn is_vacant(&self, _first: &[u8], _last: &[u8]) -> bool {
         false
     }
+
+    /// Announces that these keys are read next. It is only a hint.
+    fn prefetch(&self, _keys: &mut dyn Iterator<Item = RawKey>) {}
 }
 
 /// An ordered key-value engine.

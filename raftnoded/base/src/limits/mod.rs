@@ -166,6 +166,9 @@ pub const SCAN_BYTES: u64 = 1 << 20;
 /// The maximum number of elements that a scan of a collection can ask for.
 pub const MAX_SCAN: u64 = 10_000;
 
+/// The number of keys from which a namespace outgrows the cache of the processor, approximately.
+pub const PREFETCH_FROM: u64 = 50_000;
+
 /// The maximum size of the items in a delivery or a claim of a consumer group. The first item may exceed it.
 pub const DELIVERY_BYTES: u64 = MAX_REPLY / 2;
 

@@ -45,7 +45,7 @@ use super::{
 };
 use crate::{
     engine::{EngineError, RawKey, Reader},
-    limits::{MAX_CHANGED, MAX_EVICTED, PIECE_KEYS, RESERVE_DIVISOR},
+    limits::{MAX_CHANGED, MAX_EVICTED, PIECE_KEYS, PREFETCH_FROM, RESERVE_DIVISOR},
 };
 
 /// The first section of an index.
@@ -59,8 +59,8 @@ const BY_AGE: usize = 2;
 /// A cache that exceeds its quota frees this fraction of it ahead, so that most writes need no scan ...
 const AHEAD_DIVISOR: u64 = 1024;
 
-/// ... but no more than this many keys.
-const AHEAD_KEYS: usize = 500;
+/// ... but no more than this many keys. More would leave the cache of the processor between their lookup and their removal.
+const AHEAD_KEYS: usize = 32;
 
 /// The memory of a key in a cache without its name and value, approximately.
 const KEY_BYTES: u64 = 300;
@@ -297,6 +297,33 @@ impl Victims {
     }
 }
 
+/// Reads ahead in a section, and prefetches the entries. Those of a large cache lie far apart.
+fn prefetched<'r>(
+    reader: &'r dyn Reader,
+    space: &NamespaceRecord,
+    mut section: impl Iterator<Item = Result<(u64, Bytes), EngineError>> + 'r,
+) -> impl Iterator<Item = Result<(u64, Bytes), EngineError>> + 'r {
+    let (id, count) = (
+        space.id,
+        if space.keys < PREFETCH_FROM {
+            1
+        } else {
+            AHEAD_KEYS
+        },
+    );
+    let part = move || {
+        let part = Vec::from_iter(section.by_ref().take(count));
+        reader.prefetch(
+            &mut part
+                .iter()
+                .flatten()
+                .map(|(_, key)| Key::Entry(id, key).encode()),
+        );
+        Some(part).filter(|it| !it.is_empty())
+    };
+    std::iter::from_fn(part).flatten()
+}
+
 /// Chooses keys until the cache is within its quotas, and `memory` is free. Also returns the floors of the index.
 fn choose(
     applier: &Applier<'_>,
@@ -306,7 +333,9 @@ fn choose(
 ) -> Result<(Victims, [u64; 3]), EngineError> {
     let needed = Amount::excess(space, |limit| limit);
     let useful = Amount::excess(space, |limit| limit - limit / AHEAD_DIVISOR);
-    let mut sections = [BY_END, BY_DATE, BY_AGE].map(|it| cache.section(&applier.batch, it));
+    let reader = &applier.batch;
+    let mut sections = [BY_END, BY_DATE, BY_AGE]
+        .map(|it| prefetched(reader.base(), space, cache.section(reader, it)));
     let mut firsts = [None, None, None];
     for (first, section) in firsts.iter_mut().zip(&mut sections) {
         *first = section.next().transpose()?;

@@ -4,7 +4,7 @@
 //! bytes of each key as a number: its *head*. Most searches compare only heads. The remaining bytes of all keys, their
 //! *tails*, share one allocation.
 
-use std::{cmp::Ordering, ops::Range};
+use std::{cmp::Ordering, hint::black_box, ops::Range};
 
 use arrayvec::ArrayVec;
 
@@ -67,6 +67,11 @@ impl Keys {
 
     pub(super) fn len(&self) -> usize {
         self.heads.len()
+    }
+
+    /// Loads the heads into the cache of the processor.
+    pub(super) fn touch(&self) {
+        black_box(self.heads.iter().step_by(8).fold(0, |sum, it| sum ^ it));
     }
 
     pub(super) fn get(&self, index: usize) -> RawKey {

@@ -14,7 +14,7 @@ mod keys;
 #[cfg(test)]
 mod tests;
 
-use std::{mem, sync::Arc};
+use std::{hint::black_box, mem, sync::Arc};
 
 use arrayvec::ArrayVec;
 
@@ -26,6 +26,9 @@ const FANOUT: usize = 32;
 
 /// A node with fewer keys after a removal takes some from its neighbour.
 const MIN_KEYS: usize = FANOUT / 4;
+
+/// The number of lookups that [`prefetch`] runs together.
+const LOOKUPS: usize = 32;
 
 // With its reference counts, a node fills a size class of the allocator.
 const _: () = assert!(size_of::<Node<Slice>>() + 16 <= 1024);
@@ -127,6 +130,34 @@ impl Node<Tree> {
         };
         let split = rest.and_then(|rest| self.adopt(index + 1, rest));
         debug_assert!(split.is_none(), "the removal has made room");
+    }
+}
+
+/// Loads what lookups will need into the cache of the processor.
+///
+/// A lookup in a large tree waits for memory at each level. These descend together, so their waits overlap.
+pub(super) fn prefetch<'a>(mut lookups: impl Iterator<Item = (&'a Tree, RawKey)>) {
+    loop {
+        let mut group: ArrayVec<_, LOOKUPS> = lookups.by_ref().take(LOOKUPS).collect();
+        if group.len() < 2 {
+            return;
+        }
+        let mut values = ArrayVec::<&Slice, LOOKUPS>::new();
+        while !group.is_empty() {
+            black_box(group.iter().map(|(it, _)| it.keys().len()).sum::<usize>());
+            group.iter().for_each(|(it, _)| it.keys().touch());
+            group.retain(|(tree, key)| match *tree {
+                Tree::Branch(node) => {
+                    *tree = &node.items[node.child_for(key)];
+                    true
+                }
+                Tree::Leaf(node) => {
+                    values.extend(node.keys.search(key).ok().map(|at| &node.items[at]));
+                    false
+                }
+            });
+        }
+        black_box(values.iter().map(|it| Arc::strong_count(it)).sum::<usize>());
     }
 }
 

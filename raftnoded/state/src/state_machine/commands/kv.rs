@@ -19,7 +19,7 @@ use crate::{
             entry::Found,
             keys::{self, Key, NamespaceId},
         },
-        ordered, require_unlocked, respecting_locks, scan,
+        lookups, require_unlocked, respecting_locks, scan,
     },
 };
 
@@ -77,7 +77,7 @@ pub fn get_many(
     let keys = &keys[..keys.len().min(MAX_GET_KEYS)];
     let mut batch = Batch::new(reader);
     let names = keys.iter().map(|get| Some((&*get.namespace, &*get.key)));
-    ordered::probe(&mut batch, names);
+    lookups::prepare(&mut batch, names);
     let reader = &batch;
     let mut entries = Vec::with_capacity(keys.len().min(MAX_PAGE));
     let mut bytes = 0;

@@ -19,7 +19,7 @@ use crate::{
         collections::{self, Meter, State},
         executor::{Mode, execute},
         layout::{entry, record::Life},
-        ordered,
+        lookups,
     },
 };
 
@@ -33,7 +33,7 @@ pub fn run(applier: &mut Applier<'_>, run: &Run) -> Result<RunReply, StoreError>
         };
         Some((&*put.namespace, &*put.key))
     });
-    ordered::probe(&mut applier.batch, puts);
+    lookups::prepare(&mut applier.batch, puts);
     let mut joiner = Joiner::default();
     let is_whole = run.all_or_none && applier.has(Feature::NetEffects);
     let results = take_all(applier, run, |applier, steps, results| {

@@ -10,7 +10,7 @@ use crate::state_machine::{
     apply::Applier,
     executor::{Mode, execute},
     layout::{entry, record::EntryHead},
-    ordered,
+    lookups,
 };
 
 pub fn run(applier: &mut Applier<'_>, txn: &Txn) -> Result<TxnReply, StoreError> {
@@ -18,7 +18,7 @@ pub fn run(applier: &mut Applier<'_>, txn: &Txn) -> Result<TxnReply, StoreError>
         Operation::Put(put) => Some((&*put.namespace, &*put.key)),
         Operation::Get(_) | Operation::Delete(_) | Operation::DeletePrefix(_) => None,
     });
-    ordered::probe(&mut applier.batch, puts);
+    lookups::prepare(&mut applier.batch, puts);
     let succeeded = all_hold(applier, &txn.compare)?;
     let operations = match succeeded {
         true => &txn.then,

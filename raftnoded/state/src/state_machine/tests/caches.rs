@@ -151,6 +151,27 @@ fn a_large_namespace_becomes_a_cache_in_steps() {
 }
 
 #[test]
+fn reading_ahead_in_a_large_cache_keeps_the_order() {
+    let mut store = Store::new(TestEngine::memory());
+    let full = crate::limits::PREFETCH_FROM;
+    store.apply(&[
+        raise(2),
+        create(CACHE),
+        limit(Change::Set(full), Change::Keep),
+        set_eviction(true),
+    ]);
+    // The order of the names differs from that of the writes.
+    let names = Vec::from_iter((0..full + 1000).map(|it| (it * 7919 % 100_003).to_string()));
+    let writes = names.iter().map(|name| put(CACHE, name.as_bytes(), b""));
+    store.apply(&Vec::from_iter(writes));
+    let gone = evicted(&**store.engine(), CACHE).unwrap().unwrap() as usize;
+    assert!((1000..1100).contains(&gone), "{gone}");
+    let mut youngest = names[gone..].to_vec();
+    youngest.sort();
+    assert!(keys(&store) == youngest.join(" "));
+}
+
+#[test]
 fn a_cache_stays_within_its_quota_with_any_batches() {
     let mut random = StdRng::seed_from_u64(47);
     let mut change = || {
