@@ -162,8 +162,11 @@ fn reading_ahead_in_a_large_cache_keeps_the_order() {
     ]);
     // The order of the names differs from that of the writes.
     let names = Vec::from_iter((0..full + 1000).map(|it| (it * 7919 % 100_003).to_string()));
-    let writes = names.iter().map(|name| put(CACHE, name.as_bytes(), b""));
-    store.apply(&Vec::from_iter(writes));
+    // The store of the tests copies its batch for each entry.
+    for some in names.chunks(10) {
+        let writes = some.iter().map(|name| put(CACHE, name.as_bytes(), b""));
+        store.apply(&Vec::from_iter(writes));
+    }
     let gone = evicted(&**store.engine(), CACHE).unwrap().unwrap() as usize;
     assert!((1000..1100).contains(&gone), "{gone}");
     let mut youngest = names[gone..].to_vec();
