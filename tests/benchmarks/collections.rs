@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! BENCH_SUBJECTS   `redis`, or see `Raftnode::start` (each benchmark has its own default)
-//! BENCH_ROUNDS     the number of turns of each subject (5; 7 for the lengths, and 20 for the cache)
-//! BENCH_REQUESTS   the requests of a turn (50000)
+//! BENCH_ROUNDS     the number of turns of each subject (5; 7 for the lengths, and 52 for the cache)
+//! BENCH_REQUESTS   the requests of a turn (50000; 25000 for the cache)
 //! BENCH_QUEUED     the values that pass through the queue (5000000)
 //! BENCH_CACHED     the values that pass through the cache (10000000)
 //! ```

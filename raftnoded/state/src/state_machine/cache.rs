@@ -59,7 +59,8 @@ const BY_AGE: usize = 2;
 /// A cache that exceeds its quota frees this fraction of it ahead, so that most writes need no scan ...
 const AHEAD_DIVISOR: u64 = 1024;
 
-/// ... but no more than this many keys. More would leave the cache of the processor between their lookup and their removal.
+/// ... but no more than this many keys, because larger groups are slower. Both numbers decide which keys a log entry evicts,
+/// so a change needs a new feature level.
 const AHEAD_KEYS: usize = 32;
 
 /// The memory of a key in a cache without its name and value, approximately.
