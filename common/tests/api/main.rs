@@ -27,6 +27,11 @@ mod release_cd06c7c {
     include!("../../../tests/compatibility/fixtures/cd06c7c/api.rs");
 }
 
+#[allow(warnings, clippy::all, reason = "generated, and never run")]
+mod release_36517fa9 {
+    include!("../../../tests/compatibility/fixtures/36517fa9/api.rs");
+}
+
 /// The fixture with the crates whose types and traits are part of the API.
 const DEPENDENCIES: &str = "dependencies.txt";
 

@@ -15,7 +15,10 @@ const DAY: u64 = 24 * 3600;
 
 /// The cluster's clock stops with the members, so this never expires. It is half a day from a whole number of
 /// days, so [`dump`] always rounds the remaining time to the same number.
-const TTL: Duration = Duration::from_secs(30 * DAY + DAY / 2);
+pub(super) const TTL: Duration = Duration::from_secs(30 * DAY + DAY / 2);
+
+/// The key that expires at a date. Its remaining time falls while the members are down, so [`dump`] omits it.
+pub(super) const DATED: &str = "dated";
 
 async fn write<C: WriteCommand>(direct: &Direct, command: C) -> C::Reply {
     direct.write(None, command).await.expect("write")
@@ -201,7 +204,7 @@ pub(super) async fn dump(direct: &Direct, closed: bool) -> String {
                 let mut found = read(direct, GetMany { keys: vec![get] }).await;
                 entry = found.entries.remove(0).expect("filter");
             }
-            entry.ttl = entry.ttl.map(whole_days);
+            entry.ttl = entry.ttl.filter(|_| entry.key != DATED).map(whole_days);
             lines.push(json!({ entry.key.escape_ascii().to_string(): entry }));
         }
     }

@@ -17,7 +17,7 @@ use fuzzing::released::{self, RELEASES};
 use super::{
     collections,
     content::{self, PARTS},
-    history,
+    history, level2,
     setup::{Setup, client, connect, install_keys, token},
 };
 use crate::{
@@ -43,6 +43,13 @@ async fn check_content(cluster: &Cluster, release: &str, setup: Setup<'_>) {
             let dump = collections::dump(member);
             assert_recorded(release, &setup.fixture("collections.txt"), member, &dump);
         }
+        if released::level(release) >= 2 {
+            let dump = level2::dump(member, setup).await;
+            assert_recorded(release, &setup.fixture("level2.jsonl"), member, &dump);
+        }
+    }
+    if released::level(release) >= 2 {
+        level2::check_writes(&cluster.members()[0]).await;
     }
     let retries = released::read(release, &setup.fixture("retries.json"));
     let retries: [[(Tag, IncrementReply); 2]; 2] = serde_json::from_str(&retries).expect("JSON");
@@ -120,6 +127,9 @@ async fn killed_directories_open(store: &str) {
                 assert_recorded(release, &setup.fixture("history.jsonl"), member, &dump);
             }
             check_content(&cluster, release, setup).await;
+            if released::level(release) >= 2 {
+                level2::undo_large_change(&cluster.members()[0]).await;
+            }
             if closed {
                 check_tokens(cluster.address(0)).await;
             }

@@ -16,6 +16,9 @@ const FIXED: [&str; 5] = ["cause", "code", "kind", "operation", "protocol"];
 pub(super) async fn served(cluster: &Cluster) -> BTreeSet<String> {
     // Some metrics have labels only if there is something to report.
     content::fill(&connect(&cluster.members()[0]).await, "shop").await;
+    let client = cluster.client().await;
+    client.create_namespace("cache").await.expect("namespace");
+    client.set_eviction("cache", true).await.expect("cache");
     let text = wait_for("the metrics of the leader", async || {
         let leader = cluster.leader().await;
         cluster

@@ -1,11 +1,13 @@
-//! Messages, directories, backups, routes, metrics and Redis replies of 3b6a2a9 and later releases.
+//! Messages, directories, backups, routes, metrics, and the replies of Redis and etcd, of 3b6a2a9 and later releases.
 //!
 //! [`fuzzing::released`] describes how to record the fixtures.
 
 mod collections;
 mod content;
 mod data;
+mod etcd;
 mod history;
+mod level2;
 mod messages;
 mod metrics;
 mod openapi;

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::{
     collections,
     content::{self, PARTS},
-    history, metrics, openapi, redis,
+    etcd, history, level2, metrics, openapi, redis,
     setup::{Setup, connect, install_keys, token},
 };
 use crate::harness::cluster::{Cluster, DEFAULT_TIMEOUT, finish, wait_for};
@@ -49,6 +49,7 @@ fn pack(archive: &mut tar::Builder<GzEncoder<Vec<u8>>>, root: &Path, path: &Path
 
 async fn record_cluster(setup: Setup<'_>) {
     let has_level_1 = released::level(&release()) >= 1;
+    let has_level_2 = released::level(&release()) >= 2;
     let (_lock, mut cluster) = setup.prepare().await;
     if setup.closed {
         // A new directory must be empty. So each member first runs alone, where no other one learns its random key.
@@ -86,6 +87,9 @@ async fn record_cluster(setup: Setup<'_>) {
                 collections::fill(&client, &cluster.members()[0], part).await;
             }
         }
+        if has_level_2 {
+            level2::fill(&cluster.members()[0], setup, part).await;
+        }
         for member in cluster.members() {
             connect(member).await;
             if part == PARTS[0] {
@@ -104,6 +108,10 @@ async fn record_cluster(setup: Setup<'_>) {
             let elements = collections::dump(&cluster.members()[0]);
             record(&setup.fixture("collections.txt"), || elements);
         }
+    }
+    if has_level_2 {
+        let additions = level2::dump(&cluster.members()[0], setup).await;
+        record(&setup.fixture("level2.jsonl"), || additions);
     }
 
     let backup = cluster.directory().join("backup.snap");
@@ -165,4 +173,18 @@ async fn redis_replies() {
     cluster.member(0).set_program(program("raftnoded"));
     let cluster = cluster.started().await;
     fs::write(file, redis::with_replies(cluster.address(0), &script)).expect("fixture");
+}
+
+#[tokio::test]
+#[ignore = "records the fixtures of a release"]
+async fn etcd_replies() {
+    for name in etcd::FIXTURES {
+        let file = released::path(&release(), name);
+        // A release without new calls needs no script.
+        if let Ok(script) = fs::read_to_string(&file) {
+            let script = etcd::with_replies(Path::new(program("raftnoded")), &script).await;
+            fs::write(file, script).expect("fixture");
+        }
+    }
+    etcd::assert_all_calls();
 }

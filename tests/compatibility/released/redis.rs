@@ -26,15 +26,15 @@ use crate::harness::{cluster::Cluster, resp, wire};
 
 pub(super) const FIXTURE: &str = "redis.txt";
 
-const INDENT: &str = "    ";
+pub(super) const INDENT: &str = "    ";
 
 /// A line of a script, with its recorded replies. Comments and empty lines have none.
-struct Step<'a> {
-    line: &'a str,
-    replies: Vec<&'a str>,
+pub(super) struct Step<'a> {
+    pub(super) line: &'a str,
+    pub(super) replies: Vec<&'a str>,
 }
 
-fn steps(script: &str) -> Vec<Step<'_>> {
+pub(super) fn steps(script: &str) -> Vec<Step<'_>> {
     let mut steps: Vec<Step<'_>> = Vec::new();
     for line in script.lines() {
         match line.strip_prefix(INDENT) {
@@ -81,7 +81,7 @@ impl Connection {
 }
 
 /// Replaces each number by `#`.
-fn mask(reply: &str) -> String {
+pub(super) fn mask(reply: &str) -> String {
     let mut chars: Vec<_> = reply
         .chars()
         .map(|it| if it.is_ascii_digit() { '#' } else { it })

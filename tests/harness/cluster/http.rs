@@ -78,7 +78,8 @@ impl Http {
         }))
     }
 
-    async fn start(
+    /// Sends a request, and returns its response before the body.
+    pub(crate) async fn start(
         &mut self,
         method: Method,
         path: &str,

@@ -156,13 +156,18 @@ impl Grpc {
 
     /// Opens a stream that ends if the member has no leader, and sends its first request.
     pub(crate) async fn open<C: Call>(&self, first: C) -> Result<Stream<C>, Failed> {
+        self.open_path(C::PATH, first.encoded().1).await
+    }
+
+    /// The same with any bytes.
+    pub(crate) async fn open_path<C>(&self, path: &str, first: Bytes) -> Result<Stream<C>, Failed> {
         let (requests, frames) = mpsc::unbounded();
-        let _ = requests.unbounded_send(Ok(Frame::data(first.encoded().1)));
-        if C::PATH.ends_with("/Observe") {
+        let _ = requests.unbounded_send(Ok(Frame::data(first)));
+        if path.ends_with("/Observe") {
             requests.close_channel();
         }
         let start = self.start(
-            C::PATH,
+            path,
             ("hasleader", "true"),
             Either::Right(StreamBody::new(frames)),
         );
@@ -310,16 +315,24 @@ pub(crate) struct Stream<C> {
 
 impl<C: Call> Stream<C> {
     pub(crate) fn send(&self, request: C) {
-        // The next response tells why the stream has ended.
-        let _ = self
-            .requests
-            .unbounded_send(Ok(Frame::data(request.encoded().1)));
+        self.send_bytes(request.encoded().1);
     }
 
     pub(crate) async fn next(&mut self) -> Result<C::Response, Failed> {
+        Ok(Message::decode(self.next_bytes().await?).expect("response"))
+    }
+}
+
+impl<C> Stream<C> {
+    pub(crate) fn send_bytes(&self, request: Bytes) {
+        // The next response tells why the stream has ended.
+        let _ = self.requests.unbounded_send(Ok(Frame::data(request)));
+    }
+
+    pub(crate) async fn next_bytes(&mut self) -> Result<Bytes, Failed> {
         let next = timeout(self.timeout, self.responses.next())
             .await
             .map_err(cut)?;
-        Ok(Message::decode(next?.ok_or_else(|| cut("the stream has ended"))?).expect("response"))
+        next?.ok_or_else(|| cut("the stream has ended"))
     }
 }

@@ -6,7 +6,7 @@
 //! # Recording
 //!
 //! Check out the release, and add its name to [`RELEASES`]. Write the inputs for its new commands: logs as in
-//! `bytes/apply*.txt`, and requests as in `redis.txt`. Then run:
+//! `bytes/apply*.txt`, and requests as in `redis.txt` and `etcd-*.txt`. Then run:
 //!
 //! ```text
 //! make previous-release PREVIOUS=NAME
@@ -35,7 +35,7 @@ use serde::{Serialize, de::DeserializeOwned};
 pub use variants::variants;
 
 /// The releases that have these fixtures, oldest first.
-pub const RELEASES: &[&str] = &["3b6a2a9", "cd06c7c"];
+pub const RELEASES: &[&str] = &["3b6a2a9", "cd06c7c", "36517fa9"];
 
 /// Returns the feature level of a release. Each one adds a level.
 ///

@@ -104,6 +104,7 @@ impl<'de> Deserializer<'de> for &mut Generator<'de> {
     scalars! { n:
         deserialize_bool => visit_bool(n & 1 == 1),
         deserialize_u8 => visit_u8(128 + n),
+        deserialize_u16 => visit_u16(1000 + u16::from(n)),
         deserialize_u32 => visit_u32(100_000 + u32::from(n)),
         deserialize_u64 => visit_u64(5_000_000_000 + u64::from(n)),
         deserialize_i64 => visit_i64(-5_000_000_000 - i64::from(n)),
@@ -181,7 +182,7 @@ impl<'de> Deserializer<'de> for &mut Generator<'de> {
     }
 
     serde::forward_to_deserialize_any! {
-        i8 i16 i32 u16 f32 char str bytes map identifier ignored_any
+        i8 i16 i32 f32 char str bytes map identifier ignored_any
     }
 }
 

@@ -8,13 +8,13 @@
 //! 12 {"now": ...}     the index and an [`Input`]; all other lines follow from these
 //! entry BYTES         the log entry
 //! reply JSON
-//! event ...           also `message` and `purge`
+//! event ...           also `message`, `purge`, `bookmark` and `job`
 //! put KEY VALUE       changes of records; `(00*90)` stands for a run of equal bytes
 //! append KEY BYTES    the new value is the old one with these bytes
 //! delete KEY
 //! ```
 //!
-//! A very long line has only its start and its SHA-256.
+//! A very long line has only its start and its SHA-256, and so has a very long paragraph.
 
 use std::{borrow::Cow, collections::BTreeSet, fs};
 
@@ -28,17 +28,23 @@ use crate::state_machine::proposal::encode_rehearsed;
 /// The longest line that a fixture has in full.
 const MAX_LINE: usize = 10_000;
 
-/// The date at which the cluster's clock is 0.
+/// The most lines that a paragraph has in full.
+const MAX_PARAGRAPH: usize = 200;
+
+/// The date at which the cluster's clock is 0, unless an input has its own date.
 const EPOCH: u64 = 1_700_000_000_000;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Input {
     now: u64,
+    date: Option<u64>,
     tag: Option<Tag>,
     policy: Option<Policy>,
     /// See [`Policy::room`].
     room: Option<u64>,
+    /// See [`Policy::scale`].
+    scale: Option<u64>,
     author: Option<Author>,
     command: Option<Command>,
     upkeep: Option<Upkeep>,
@@ -47,6 +53,8 @@ struct Input {
     /// The steps of each [`Step::Effects`] in the command. Their bytes would be unreadable.
     #[serde(default)]
     effects: Vec<Step>,
+    /// Turns a put into a run of this many puts, whose keys end with their numbers.
+    copies: Option<u32>,
 }
 
 impl Input {
@@ -58,6 +66,17 @@ impl Input {
             scale: crate::limits::Scale::SMALL,
         });
         policy.room = self.room;
+        policy.scale = crate::limits::Scale::new(self.scale.unwrap_or(1));
+        if let (Some(copies), Some(Command::Put(put))) = (self.copies, &self.command) {
+            let copy = |number: u32| Put {
+                key: [&put.key, number.to_string().as_bytes()].concat().into(),
+                ..put.clone()
+            };
+            self.command = Some(Command::Run(Run {
+                steps: (0..copies).map(copy).map(Step::Put).collect(),
+                ..Run::default()
+            }));
+        }
         if let Some(Command::Run(run)) = &mut self.command {
             for step in &mut run.steps {
                 if let Step::Effects(effects) = step {
@@ -70,12 +89,40 @@ impl Input {
             Some(command) => encode(command, self.tag, policy, self.author.unwrap_or_default()),
             None => self.upkeep.expect("a command or upkeep").encode(),
         };
-        stamp(&mut entry, self.now, EPOCH + self.now);
+        stamp(&mut entry, self.now, self.date.unwrap_or(EPOCH + self.now));
         match self.rehearsed {
             Some(index) => encode_rehearsed(&Proposal::decode(&entry).unwrap(), index),
             None => entry,
         }
     }
+}
+
+/// Replaces an input such as `{"now":9,"plan":7}` by the leader's decision on the job with that revision. So a fixture
+/// has the decision of its release, and a later leader may plan differently.
+fn with_decision(engine: &dyn Engine, last: Option<Position>, input: &str) -> String {
+    #[derive(Deserialize)]
+    struct Request {
+        now: u64,
+        plan: u64,
+    }
+    let Ok(Request { now, plan: job }) = serde_json::from_str(input) else {
+        return input.to_owned();
+    };
+    // A replay stores its position only at the end.
+    let mut view = crate::engine::Batch::new(engine);
+    for (key, value) in Applier::new(engine).unwrap().finish(last).writes.iter() {
+        view.put(key, value.unwrap().clone());
+    }
+    let all = crate::state_machine::jobs(&view).unwrap();
+    let found = all.iter().find(|it| it.revision == job);
+    let revert = found.and_then(Job::unplanned).expect(input);
+    let keys = crate::limits::PIECE_KEYS;
+    let decision = Box::new(match plan_revert(&view, revert, EPOCH + now, keys) {
+        Ok(plan) => plan.accept(true),
+        Err(error) => Decision::Refuse(error.into()),
+    });
+    let upkeep = serde_json::to_string(&Upkeep::Decide { job, decision }).unwrap();
+    format!(r#"{{"now":{now},"upkeep":{upkeep}}}"#)
 }
 
 /// Applies an entry, and returns the reply in the form that is kept for a retry.
@@ -153,6 +200,7 @@ fn replay(store: &Store, fixture: &str) -> Vec<String> {
     };
     let mut last = None;
     for (index, input) in inputs(fixture) {
+        let input = &with_decision(engine, last, input);
         let entry = serde_json::from_str::<Input>(input).expect(input).encode();
         let (reply, applied) = apply(engine, index, &entry);
         lines.extend([
@@ -161,7 +209,8 @@ fn replay(store: &Store, fixture: &str) -> Vec<String> {
             format!("entry {}", hex(&entry)),
             format!("reply {}", serde_json::to_string(&reply).unwrap()),
         ]);
-        for event in &applied.events {
+        let effects = lines.len();
+        for event in applied.events.iter().chain(&applied.jobs.events) {
             let read = event.read(true, false).unwrap();
             let (key, bytes) = (read.key.escape_ascii(), postcard::to_stdvec(&read).unwrap());
             lines.push(format!("event {}/{key} {}", event.namespace, hex(&bytes)));
@@ -175,7 +224,22 @@ fn replay(store: &Store, fixture: &str) -> Vec<String> {
         for Purge { namespace, key } in &applied.purges {
             lines.push(format!("purge {namespace} {key:?}"));
         }
+        for bookmark in &applied.bookmarks {
+            let bytes = postcard::to_stdvec(bookmark).unwrap();
+            lines.push(format!("bookmark {}", hex(&bytes)));
+        }
+        for (job, ..) in &applied.jobs.started {
+            lines.push(format!("job {job} starts"));
+        }
+        for job in &applied.jobs.completed {
+            lines.push(format!("job {job} ends"));
+        }
         write(&mut lines, applied.writes);
+        if lines.len() - effects > MAX_PARAGRAPH {
+            let all = lines.split_off(effects);
+            let hash = hex(&Sha256::digest(all.join("\n")));
+            lines.push(format!("... {} lines, SHA-256 {hash}", all.len()));
+        }
         last = Some(Position { term: 7, index });
     }
     lines.push(String::new());
