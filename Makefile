@@ -205,13 +205,13 @@ test-patroni: setup-all ## Run PostgreSQL with Patroni, and kill our leader ten 
 	$(CARGO) build $(WITH_ROCKSDB) --bins
 	$(CARGO) test $(WITH_ROCKSDB) --test tests -- --ignored patroni::
 
-PREVIOUS := cd06c7c
+PREVIOUS := 36517fa9
 PREVIOUS_BIN := $(CACHE)/releases/$(PREVIOUS)
 
 # The release gets our profiles and our build directory, so it uses the dependencies that are already built.
 # A compiler wrapper builds the release's crates without optimization. Cargo hashes the wrapper's path into their file
 # names, and the programs go into another target directory. So Cargo never confuses the two builds.
-previous-release: setup-rocksdb ## Build the programs of a release once (PREVIOUS=cd06c7c)
+previous-release: setup-rocksdb ## Build the programs of a release once (PREVIOUS=36517fa9)
 	@[ ! -d $(PREVIOUS_BIN) ] || exit 0
 	git cat-file -e $(PREVIOUS) || { echo "this needs the history: git fetch --unshallow" >&2; exit 1; }
 	$(prebuilt-rocksdb)
@@ -234,7 +234,7 @@ previous-release: setup-rocksdb ## Build the programs of a release once (PREVIOU
 # Runs the tests of upgrades whose names follow.
 UPGRADE := RAFTNODE_PROGRAMS=$(PREVIOUS_BIN) $(CARGO) test $(WITH_ROCKSDB) --test tests -- --ignored
 
-test-upgrade: previous-release ## Upgrade clusters of the previous release under load, and go back (PREVIOUS=cd06c7c)
+test-upgrade: previous-release ## Upgrade clusters of the previous release under load, and go back (PREVIOUS=36517fa9)
 	@$(prebuilt-rocksdb)
 	$(CARGO) build $(WITH_ROCKSDB) --bins
 	$(UPGRADE) --nocapture compatibility::rolling::

@@ -1,6 +1,8 @@
 //! Rolling upgrades from the previous release, under checked load. `make test-upgrade` builds that release.
 //!
-//! The old programs may be of any release from 0.1 on. The tests ask them for their feature level.
+//! The old programs may be of any release from 0.1 on. The tests ask them for their feature level. It is
+//! also that of the new programs until the next release gets its first feature. Then there is nothing to finish, and
+//! a member can always go back.
 
 use std::path::PathBuf;
 
@@ -58,6 +60,10 @@ async fn reached_level(cluster: &Cluster, index: usize) -> FeatureLevel {
 }
 
 impl Upgrade {
+    fn has_new_level(&self) -> bool {
+        self.old_level < LATEST
+    }
+
     fn raftctl(&self, release: Release, index: usize) -> Raftctl {
         let raftctl = self.run.cluster.raftctl(index);
         raftctl.with_program(release.program("raftctl"))
@@ -174,7 +180,10 @@ impl Upgrade {
         self.kill_as_leader(0).await;
         self.start(0, release).await;
         self.replace(1, release).await;
-        self.cannot_finish("upgrade_members", 4).await;
+        match self.has_new_level() {
+            true => self.cannot_finish("upgrade_members", 4).await,
+            false => self.has_nothing_to_finish().await,
+        }
         self.kill_as_leader(2).await;
         self.start(2, release).await;
         wait_for_level(&self.run.cluster, self.old_level).await;
@@ -197,6 +206,17 @@ impl Upgrade {
             ),
             "{error}"
         );
+    }
+
+    /// Checks that a request to finish changes nothing, if both releases have the same level.
+    async fn has_nothing_to_finish(&self) {
+        for release in [Old, New] {
+            let raftctl = self.raftctl(release, 0);
+            wait_for_step(&raftctl, "none").await;
+            let run = raftctl.run(&["-o", "json", "upgrade", "finish", "--yes"]);
+            assert_eq!(run.code, 0, "{run:?}");
+            assert_eq!(run.objects()[0]["changed"], false);
+        }
     }
 
     async fn old_daemons_are_locked_out(&mut self) {
@@ -245,8 +265,11 @@ async fn upgrade(store: &'static str, closed: bool, is_short: bool) {
     for member in cluster.members_mut() {
         member.set_program(Old.program("raftnoded"));
     }
-    let run = Run::start_prepared(cluster, plan).await;
+    let mut run = Run::start_prepared(cluster, plan).await;
     let old_level = reached_level(&run.cluster, 0).await;
+    if old_level >= 2 {
+        run.add_etcd_clients().await;
+    }
     let mut upgrade = Upgrade {
         run,
         count: 0,
@@ -256,7 +279,10 @@ async fn upgrade(store: &'static str, closed: bool, is_short: bool) {
     upgrade.check().await;
     // Above level 0, the command cannot tell this cluster from one that has finished an upgrade.
     let code = if old_level == 0 { 4 } else { 0 };
-    upgrade.cannot_finish("none", code).await;
+    match upgrade.has_new_level() {
+        true => upgrade.cannot_finish("none", code).await,
+        false => upgrade.has_nothing_to_finish().await,
+    }
     for release in [New, Old] {
         match is_short {
             true => upgrade.replace(0, release).await,
@@ -266,13 +292,17 @@ async fn upgrade(store: &'static str, closed: bool, is_short: bool) {
     upgrade.roll(New).await;
 
     let (old, new) = (upgrade.raftctl(Old, 0), upgrade.raftctl(New, 0));
-    wait_for("the old raftctl names the next step", async || {
-        let status = old.run(&["-o", "json", "status"]).text();
-        status.contains("raftctl upgrade finish").then_some(())
-    })
-    .await;
-    let finished = new.run(&["upgrade", "finish", "--yes"]);
-    assert_eq!(finished.code, 0, "{finished:?}");
+    if upgrade.has_new_level() {
+        wait_for("the old raftctl names the next step", async || {
+            let status = old.run(&["-o", "json", "status"]).text();
+            status.contains("raftctl upgrade finish").then_some(())
+        })
+        .await;
+        let finished = new.run(&["upgrade", "finish", "--yes"]);
+        assert_eq!(finished.code, 0, "{finished:?}");
+    } else {
+        upgrade.has_nothing_to_finish().await;
+    }
     wait_for_level(&upgrade.run.cluster, LATEST).await;
     upgrade.kill_as_leader(1).await;
     upgrade.start(1, New).await;
@@ -280,7 +310,10 @@ async fn upgrade(store: &'static str, closed: bool, is_short: bool) {
     let file = upgrade.run.cluster.directory().join("backup.snap");
     let saved = old.run(&["snapshot", "save", &file.display().to_string()]);
     assert_eq!(saved.code, 0, "{saved:?}");
-    upgrade.old_daemons_are_locked_out().await;
+    match upgrade.has_new_level() {
+        true => upgrade.old_daemons_are_locked_out().await,
+        false => upgrade.replace(2, Old).await,
+    }
     upgrade.run.finish(20 * CALLS).await;
 }
 
