@@ -7,6 +7,7 @@ pub(crate) mod etcd;
 pub(crate) mod faults;
 pub(crate) mod grpc;
 pub(crate) mod history;
+mod inherited;
 pub(crate) mod journal;
 pub(crate) mod packages;
 pub(crate) mod redis_server;
