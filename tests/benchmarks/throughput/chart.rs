@@ -13,6 +13,12 @@ const LONGEST: f64 = 430.0;
 /// The distance between two lines.
 const LINE: usize = 20;
 
+/// The lines below the bars. The picture may be shown without its page.
+const CAPTION: [&str; 2] = [
+    "Ratios are to the floor. The floor, redis and resp share a client. The other rows use each product's",
+    "own protocol, so they also compare protocols and clients.",
+];
+
 /// Returns an SVG document.
 pub(super) fn draw(groups: &[(Load, Vec<Row>)]) -> String {
     let (mut body, mut y) = (String::new(), 0);
@@ -39,6 +45,11 @@ pub(super) fn draw(groups: &[(Load, Vec<Row>)]) -> String {
                 row.ratio,
             );
         }
+    }
+    y += LINE / 2;
+    for line in CAPTION {
+        y += LINE;
+        body += &format!("<text x='10' y='{y}'>{line}</text>\n");
     }
     format!(
         "<svg xmlns='http://www.w3.org/2000/svg' width='700' height='{}' font-family='sans-serif' font-size='13'>\n\
