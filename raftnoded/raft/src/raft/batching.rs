@@ -20,7 +20,10 @@ use std::{
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
-use openraft::{errors::ClientWriteError, raft::WriteResult};
+use openraft::{
+    errors::ClientWriteError,
+    raft::{WriteOption, WriteResult},
+};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
@@ -381,7 +384,10 @@ async fn propose_batch(raft: &RaftHandle, queue: &Queue, batch: Vec<Waiting>) {
             (Proposal(command), write.caller)
         })
         .unzip();
-    match raft.client_write_many(commands).await {
+    match raft
+        .client_write_many(commands, WriteOption::default())
+        .await
+    {
         Ok(results) => deliver(results, queue, callers).await,
         Err(_) => {
             for caller in callers {

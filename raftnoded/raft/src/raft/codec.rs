@@ -17,7 +17,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use common::transport::{Wire, read_postcard, write_postcard};
 use openraft::{
     EntryPayload,
-    raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult},
+    raft::{self, AppendEntriesRequest, AppendError},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -131,6 +131,9 @@ impl TryFrom<WireMembership> for Membership {
     type Error = io::Error;
 
     fn try_from(wire: WireMembership) -> io::Result<Self> {
+        if wire.configs.iter().any(BTreeSet::is_empty) {
+            return Err(invalid("not a membership: a set of voters is empty"));
+        }
         Self::new(wire.configs, wire.nodes)
             .map_err(|error| invalid(format!("not a membership: {error}")))
     }
@@ -277,12 +280,13 @@ pub(super) enum AppendResult {
     DiskFull,
 }
 
-impl From<StreamAppendResult<TypeConfig>> for AppendResult {
-    fn from(result: StreamAppendResult<TypeConfig>) -> Self {
+impl From<raft::AppendResult<TypeConfig>> for AppendResult {
+    fn from(result: raft::AppendResult<TypeConfig>) -> Self {
         match result {
             Ok(matching) => Self::Matching(matching.map(Into::into)),
-            Err(StreamAppendError::Conflict(id)) => Self::Conflict(id.into()),
-            Err(StreamAppendError::HigherVote(vote)) => Self::HigherVote(vote.into()),
+            // The protocol has no room for the hint. Without it, the leader searches for the last common entry.
+            Err(AppendError::Conflict { log_id, hint: _ }) => Self::Conflict(log_id.into()),
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote.into()),
         }
     }
 }
@@ -348,6 +352,14 @@ mod tests {
             let _ = decode_membership(&bytes);
             let _ = decode_applied_members(&bytes);
         }
+    }
+
+    #[test]
+    fn a_membership_needs_voters() {
+        let nodes = BTreeMap::from([(1, MemberInfo::default())]);
+        let configs = vec![BTreeSet::from([1]), BTreeSet::new()];
+        let error = decode_membership(&encode(&WireMembership { configs, nodes })).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::InvalidData);
     }
 
     #[test]

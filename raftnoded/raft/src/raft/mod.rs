@@ -28,9 +28,8 @@
 //!
 //! # Caveats
 //!
-//! - openraft 0.10 is an alpha, so its version is exact.
 //! - Reads use the read index and not leases. A lease needs clocks with bounded drift, and a
-//!   restarted member of openraft has forgotten it.
+//!   [failover](election::failover) drops it early.
 
 mod batching;
 pub mod clock;
@@ -52,6 +51,7 @@ mod runtime;
 pub mod salvage;
 mod scripted;
 mod scrub;
+mod server_metrics;
 #[cfg(test)]
 mod simulation;
 mod space;
@@ -105,6 +105,7 @@ use peer::{
     terms::TermClient,
 };
 use reads::ReadIndex;
+use server_metrics::ServerMetrics;
 use types::{MemberId, MemberInfo, TypeConfig};
 use upgrade::Levels;
 use witness::Witnesses;
@@ -198,8 +199,7 @@ impl Settings {
             enable_pre_vote: Some(true),
             quorum_loss_probe_interval: Some(election.saturating_mul(4)),
             max_payload_entries: 4096,
-            // A restarted leader that continued its old term would not know what is committed, and
-            // reads could miss acknowledged writes.
+            // A restarted leader would raise the term without a pre-vote, and could split the votes of a failover.
             enable_leader_restore: Some(false),
             // `compaction` triggers snapshots and purges by bytes.
             snapshot_policy: SnapshotPolicy::Never,
@@ -220,6 +220,7 @@ pub struct Consensus {
     id: MemberId,
     settings: Arc<Settings>,
     raft: RaftHandle,
+    server_metrics: ServerMetrics,
     log: LogStore,
     files: SnapshotFiles,
     space: Arc<FreeSpace>,
@@ -266,6 +267,7 @@ impl Consensus {
             id,
             keys: settings.keys.clone(),
             in_flight: settings.append_in_flight.max(1),
+            heartbeat_timeout: settings.election_timeout,
             peers: peers.clone(),
             standby: Arc::clone(&standby),
             leadership: Arc::clone(&leadership),
@@ -278,6 +280,7 @@ impl Consensus {
         let engine = machine.engine();
         let replayed = machine::replay::replay(log.clone(), &mut machine).await;
         replayed.map_err(start_failure)?;
+        machine.limit_read_ahead(log.clone(), machine::backlog::READ_AHEAD_BYTES);
         let raft = Raft::new(id.node, config, factory, log.clone(), machine).await;
         let raft = raft.map_err(start_failure)?;
         // With a disk that hangs, the member must still start, and say so.
@@ -303,6 +306,7 @@ impl Consensus {
             ),
             read_index: ReadIndex::start(raft.clone(), Arc::clone(&leadership), witnesses),
             settings: Arc::new(settings),
+            server_metrics: ServerMetrics::start(raft.server_metrics()),
             raft,
             log,
             files,
@@ -335,7 +339,7 @@ impl Consensus {
         let silence = self.settings.silence();
         essential(
             "leadership",
-            Arc::clone(&self.leadership).follow(raft, peers, silence),
+            Arc::clone(&self.leadership).follow(raft, self.server_metrics.clone(), peers, silence),
         );
         essential(
             "replication lag",
@@ -364,7 +368,7 @@ impl Consensus {
 
     /// Returns the current vote, leader and memberships.
     fn metrics(&self) -> RaftServerMetrics<TypeConfig> {
-        self.raft.server_metrics().borrow_watched().clone()
+        self.server_metrics.borrow_watched().clone()
     }
 
     /// Returns whether consensus runs and has not stopped because of a fault.
@@ -404,7 +408,7 @@ impl Consensus {
 
     /// Waits until no current member has this key.
     pub async fn key_revoked(&self, key: KeyHash) {
-        let mut metrics = self.raft.server_metrics();
+        let mut metrics = self.server_metrics.clone();
         while self.is_member_key(key) {
             let membership = metrics.borrow_watched().membership_config.clone();
             let is_listed = membership.nodes().any(|(_, info)| info.key == Some(key));
@@ -465,7 +469,7 @@ impl Consensus {
 
     /// Returns whether this member was elected and knows of no later leader.
     pub fn leads(&self) -> bool {
-        self.raft.server_metrics().borrow_watched().current_leader == Some(self.id.node)
+        self.server_metrics.borrow_watched().current_leader == Some(self.id.node)
     }
 
     /// Returns whether this member leads, but no majority has replied for longer than an election
@@ -484,7 +488,7 @@ impl Consensus {
 
     /// Waits until consensus has stopped because of a fault, and returns the reason.
     pub async fn stopped(&self) -> String {
-        let mut metrics = self.raft.server_metrics();
+        let mut metrics = self.server_metrics.clone();
         while metrics.changed().await.is_ok() {}
         match &self.raft.metrics().borrow_watched().running_state {
             Err(fatal) => fatal.to_string(),

@@ -242,7 +242,7 @@ impl Consensus {
 
     /// Waits for another membership.
     pub async fn membership_changed(&self) {
-        let mut metrics = self.raft.server_metrics();
+        let mut metrics = self.server_metrics.clone();
         let before = *metrics.borrow_watched().membership_config.log_id();
         while metrics.changed().await.is_ok() {
             if *metrics.borrow_watched().membership_config.log_id() != before {

@@ -108,6 +108,7 @@ openraft::declare_raft_types!(
         Node = MemberInfo,
         Term = u64,
         LeaderId = openraft::impls::leader_id_std::LeaderId<Self::Term, Self::NodeId>,
+        MembershipEdit = super::membership::joint::Step,
         AsyncRuntime = Runtime,
 );
 

@@ -62,7 +62,7 @@ pub(crate) type VoteRequests = watch::Sender<BTreeMap<u64, Option<LogId>>>;
 impl Consensus {
     /// Watches the leader's process, and runs for leader when it has died. Ends with consensus.
     pub(crate) async fn watch_leader_process(self) {
-        let mut metrics = self.raft.server_metrics();
+        let mut metrics = self.server_metrics.clone();
         loop {
             let (leader, vote) = {
                 let metrics = metrics.borrow_watched();
@@ -75,7 +75,7 @@ impl Consensus {
                 }
                 continue;
             };
-            let mut changes = self.raft.server_metrics();
+            let mut changes = self.server_metrics.clone();
             let vote_changed = async {
                 while changes.changed().await.is_ok() {
                     if changes.borrow_watched().vote != vote {
@@ -147,7 +147,7 @@ impl Consensus {
 
     /// Waits for the address of a member. A new follower knows its leader before it has the membership.
     async fn wait_for_address(&self, id: u64) -> io::Result<String> {
-        let mut metrics = self.raft.server_metrics();
+        let mut metrics = self.server_metrics.clone();
         loop {
             let membership = metrics.borrow_watched().membership_config.clone();
             // Another task updates the table of peers, so it may lag.
@@ -185,7 +185,7 @@ impl Consensus {
         }
         self.vote_requests.send_modify(BTreeMap::clear);
         let began = Instant::now();
-        let mut metrics = self.raft.server_metrics();
+        let mut metrics = self.server_metrics.clone();
         let mut requests = self.vote_requests.subscribe();
         let mut seen = *vote;
         let mut not_before = began;

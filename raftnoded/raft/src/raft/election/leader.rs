@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use crate::raft::{
     RaftHandle,
     peer::table::Peers,
+    server_metrics::ServerMetrics,
     types::{TypeConfig, Vote},
 };
 
@@ -140,8 +141,13 @@ impl Leadership {
 
     /// Keeps track of the leader until consensus stops, and of the addresses in the membership. A
     /// leader that is silent for `silence` does not count.
-    pub(crate) async fn follow(self: Arc<Self>, raft: RaftHandle, peers: Peers, silence: Duration) {
-        let mut metrics = raft.server_metrics();
+    pub(in crate::raft) async fn follow(
+        self: Arc<Self>,
+        raft: RaftHandle,
+        mut metrics: ServerMetrics,
+        peers: Peers,
+        silence: Duration,
+    ) {
         // The leader in the log is from the last run. It counts when it is heard.
         let mut before = metrics.borrow_watched().vote;
         let mut membership = None;

@@ -36,6 +36,7 @@ use openraft::{
     storage::{IOFlushed, RaftLogStorage},
 };
 use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::watch;
 
 use super::{
     codec::{self, ENTRY_HEAD},
@@ -62,6 +63,8 @@ struct State {
     /// The newest entries, up to the end of the log.
     cache: VecDeque<Entry>,
     cached_bytes: usize,
+    /// See [`LogStore::limit_read_ahead`].
+    read_ahead: Option<(watch::Receiver<u64>, u64)>,
 }
 
 /// The log of a member. Clones share it.

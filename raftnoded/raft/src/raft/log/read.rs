@@ -9,6 +9,7 @@ use std::{
 use bytes::Bytes;
 use futures::Stream;
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
+use tokio::sync::watch;
 
 use super::{
     super::{
@@ -81,7 +82,28 @@ impl LogStore {
         Some(fitting.cloned().collect())
     }
 
-    async fn read(&self, start: u64, end: u64, max_bytes: usize) -> io::Result<Vec<Entry>> {
+    /// Makes the stream for the state machine leave out commands that are more than about `bytes` after the `applied`
+    /// index. Their entries have an empty command.
+    pub(in crate::raft) fn limit_read_ahead(&self, applied: watch::Receiver<u64>, bytes: u64) {
+        self.state().read_ahead = Some((applied, bytes));
+    }
+
+    fn is_far_ahead(&self, index: u64) -> bool {
+        let state = self.state();
+        let Some((applied, bytes)) = &state.read_ahead else {
+            return false;
+        };
+        let next = state.index.first().max(*applied.borrow() + 1);
+        let offset = |index| Some(self.linear(state.index.position(index)?));
+        offset(index) > offset(next).map(|next| next + bytes)
+    }
+
+    pub(in crate::raft) async fn read(
+        &self,
+        start: u64,
+        end: u64,
+        max_bytes: usize,
+    ) -> io::Result<Vec<Entry>> {
         if let Some(entries) = self.cached(start, end, max_bytes) {
             return Ok(entries);
         }
@@ -110,7 +132,7 @@ impl LogStore {
                 (state.index.position(wanted), state.index.position(end))
             };
             let Some(from) = from else { break };
-            // During a replay, openraft requests 64 entries at a time.
+            // A few entries need only a short read.
             let bytes = upto.map_or(u64::MAX, |upto| {
                 self.linear(upto).saturating_sub(self.linear(from))
             });
@@ -221,7 +243,14 @@ impl RaftLogReader<TypeConfig> for Reader {
                 if next >= end {
                     return Ok(None);
                 }
-                let piece = log.read(next, end, 4 * BATCH_BYTES).await?;
+                let mut piece = log.read(next, end, 4 * BATCH_BYTES).await?;
+                if log.is_far_ahead(next) {
+                    for entry in &mut piece {
+                        if let EntryPayload::Normal(proposal) = &mut entry.payload {
+                            proposal.0 = Bytes::new();
+                        }
+                    }
+                }
                 let Some(last) = piece.last() else {
                     return Ok(None);
                 };

@@ -11,6 +11,7 @@
 //! costs nothing. But openraft purges the log only after the state survives a restart without it:
 //! RocksDB is flushed for that, and the memory engine's view is written to a file.
 
+pub(super) mod backlog;
 pub mod files;
 pub(super) mod replay;
 
@@ -38,7 +39,7 @@ use tokio::sync::{OwnedMutexGuard, watch};
 use super::{
     clock::{self, Clock},
     codec,
-    log::size_of,
+    log::{LogStore, size_of},
     run_blocking,
     types::{
         AppliedMembers, Entry, LogId, Reply, SnapshotMeta, StoredMembership, TypeConfig, log_id,
@@ -53,6 +54,7 @@ use crate::{
     },
     watch::Hub,
 };
+use backlog::Backlog;
 use files::{READ_BUFFER, SnapshotFiles};
 
 /// The most entries applied as one write to the engine.
@@ -133,6 +135,8 @@ pub struct Machine {
     /// Held while a snapshot is built or installed. The view of a build would keep the old state in memory,
     /// next to the new one.
     snapshotting: Arc<tokio::sync::Mutex<()>>,
+    /// The log, if it has a [`backlog`].
+    log: Option<LogStore>,
 }
 
 impl Machine {
@@ -165,6 +169,7 @@ impl Machine {
             clock,
             hub,
             snapshotting: Arc::default(),
+            log: None,
         })
     }
 
@@ -179,6 +184,12 @@ impl Machine {
     /// This member's copy of the cluster's clock.
     pub fn clock(&self) -> Clock {
         self.clock.clone()
+    }
+
+    /// Lets about `bytes` of committed entries wait in memory. The rest is a [`backlog`] in the log.
+    pub(super) fn limit_read_ahead(&mut self, log: LogStore, bytes: u64) {
+        log.limit_read_ahead(self.progress.applied.subscribe(), bytes);
+        self.log = Some(log);
     }
 
     fn set_applied(&self, last: Option<LogId>, members: Option<AppliedMembers>) {
@@ -516,15 +527,18 @@ impl RaftStateMachine<TypeConfig> for Machine {
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
+        let mut backlog = Backlog::new(self.log.as_ref());
         while let Some(first) = entries.next().await {
-            let first = first?;
+            let mut first = first?;
+            backlog.complete(&mut first.0).await?;
             let mut bytes = size_of(&first.0);
             let mut run = vec![first];
             while run.len() < MAX_RUN
                 && bytes < MAX_RUN_BYTES
                 && let Some(Some(entry)) = entries.next().now_or_never()
             {
-                let entry = entry?;
+                let mut entry = entry?;
+                backlog.complete(&mut entry.0).await?;
                 bytes += size_of(&entry.0);
                 run.push(entry);
             }

@@ -11,6 +11,7 @@
 //! openraft rejects it if there is another one by then.
 
 pub mod formation;
+pub(super) mod joint;
 mod plan;
 mod requests;
 
@@ -21,8 +22,7 @@ use std::{
 
 use common::Error;
 use openraft::{
-    ChangeMembers, Precondition,
-    async_runtime::WatchReceiver,
+    ChangeMembers,
     errors::{ChangeMembershipError, ClientWriteError, RaftError},
 };
 use tokio::sync::{Mutex, MutexGuard, Notify};
@@ -256,13 +256,20 @@ impl Consensus {
             }
         }
         self.check_voters(situation, &voters, force).await?;
-        let precondition = Precondition::LastMembershipLogId {
-            last_membership_log_id: situation.version,
-        };
         let changes = ChangeMembers::Batch(changes);
-        let change = self
-            .raft
-            .change_membership_if(changes, retain, [precondition]);
+        let propose = || joint::change(&self.raft, situation.version, changes.clone(), retain);
+        let change = async {
+            match propose().await {
+                // A new leader must first commit an entry of its term. A read waits for that.
+                Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
+                    ChangeMembershipError::UncommittedLeaderLog(_),
+                ))) => {
+                    let _ = self.confirm_leadership().await;
+                    propose().await
+                }
+                result => result,
+            }
+        };
         let Ok(result) = tokio::time::timeout(COMMIT_TIMEOUT, change).await else {
             return Err(unknown(format!(
                 "the change was not committed within {COMMIT_TIMEOUT:?}; it will be if a majority \
@@ -272,7 +279,7 @@ impl Consensus {
         // A change has two phases, and the second may fail.
         let has_begun = *self.metrics().membership_config.log_id() != situation.version;
         let error = match result {
-            Ok(_) => return Ok(()),
+            Ok(()) => return Ok(()),
             Err(RaftError::Fatal(_)) => return Err(unknown("the member stopped")),
             Err(RaftError::APIError(error)) => error,
         };
@@ -290,7 +297,7 @@ impl Consensus {
 
     /// Works towards the target roles while this member leads, until consensus stops.
     pub(super) async fn reconcile_membership(self) {
-        let mut metrics = self.raft.server_metrics();
+        let mut metrics = self.server_metrics.clone();
         let mut pause = CHECK_EVERY;
         let mut asked = BTreeMap::new();
         loop {

@@ -7,8 +7,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{network::Link, protocol::Channel};
 
-/// Connects in a separate task. A caller may give up after one heartbeat interval, and on a slow network connecting
-/// takes longer.
+/// Connects in a separate task. A read may give up on its witness after a few milliseconds, and connecting
+/// may take longer.
 pub(super) struct Dialer<In, Out> {
     link: Arc<Link>,
     channel: Channel,

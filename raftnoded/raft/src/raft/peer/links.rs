@@ -9,7 +9,6 @@ use std::{
 };
 
 use futures::future::join_all;
-use openraft::async_runtime::WatchReceiver;
 
 use super::protocol::{self, Expected, Reply, Request};
 use crate::raft::{Consensus, date::wall_clock, types::MemberInfo};
@@ -37,7 +36,7 @@ pub(super) struct Checks {
 impl Consensus {
     /// Checks the links to the other voters. Ends with consensus.
     pub(crate) async fn check_links(self) {
-        let mut metrics = self.raft.server_metrics();
+        let mut metrics = self.server_metrics.clone();
         let stopped = async { while metrics.changed().await.is_ok() {} };
         let checking = async {
             loop {

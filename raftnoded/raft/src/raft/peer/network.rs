@@ -24,9 +24,8 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::{Backoff, RPCOption, RaftNetworkFactory, v2::RaftNetworkV2},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-        StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
-        VoteResponse,
+        self, AppendEntriesRequest, AppendError, SnapshotResponse, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use tokio::{
@@ -35,7 +34,6 @@ use tokio::{
 };
 
 use super::{
-    dialer::Dialer,
     pace::Pace,
     protocol::{
         self, AppendConnection, Channel, ControlConnection, ControlReply, ControlRequest, Expected,
@@ -72,6 +70,7 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 
 type RaftSnapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
+type Appended = raft::AppendResult<TypeConfig>;
 type RpcError = RPCError<TypeConfig>;
 
 /// The shared state of all clients.
@@ -80,6 +79,9 @@ pub struct Context {
     pub keys: Option<Arc<Keys>>,
     /// How many append requests may be unanswered on one connection.
     pub(crate) in_flight: usize,
+    /// How long a heartbeat may stay unanswered. openraft sends no other one meanwhile, so a connection that was
+    /// swallowed must be replaced before the follower runs for leader.
+    pub(crate) heartbeat_timeout: Duration,
     pub peers: Peers,
     pub(crate) standby: Arc<Standby>,
     pub leadership: Arc<Leadership>,
@@ -114,9 +116,16 @@ impl RaftNetworkFactory<TypeConfig> for Factory {
             .unwrap_or_else(|| Link::new(&self.context, target, info));
         self.links.insert(target, Arc::clone(&link));
         Network {
-            dialer: Dialer::new(Arc::clone(&link), Channel::Append),
             link,
             connection: None,
+            patience: APPEND_TIMEOUT,
+        }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, info: &MemberInfo) -> Network {
+        Network {
+            patience: self.context.heartbeat_timeout,
+            ..self.new_client(target, info).await
         }
     }
 }
@@ -199,11 +208,7 @@ impl Link {
         clippy::result_large_err,
         reason = "openraft's error has room for a member"
     )]
-    fn replied(
-        &self,
-        term: u64,
-        reply: AppendReply,
-    ) -> Result<StreamAppendResult<TypeConfig>, RpcError> {
+    fn replied(&self, term: u64, reply: AppendReply) -> Result<Appended, RpcError> {
         let peers = &self.context.peers;
         peers.replied(self.id, reply.disk);
         Ok(match reply.result {
@@ -232,9 +237,12 @@ impl Link {
                         "it has lost acknowledged log entries",
                     )));
                 }
-                Err(StreamAppendError::Conflict(entry))
+                Err(AppendError::Conflict {
+                    log_id: entry,
+                    hint: None,
+                })
             }
-            AppendResult::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote.into())),
+            AppendResult::HigherVote(vote) => Err(AppendError::HigherVote(vote.into())),
             // openraft waits before it tries an unreachable member again.
             AppendResult::DiskFull => {
                 return Err(unreachable(&io::Error::new(
@@ -311,7 +319,7 @@ impl Link {
         let request = ControlRequest::Vote {
             vote: request.vote.into(),
             last: request.last_log_id.map(Into::into),
-            transfer: request.leadership_transfer,
+            transfer: request.leadership_transfer_from.is_some(),
             pre_vote,
         };
         match self.control(request, option.soft_ttl()).await? {
@@ -406,7 +414,8 @@ fn broken(error: &io::Error) -> RpcError {
 pub(crate) struct Network {
     link: Arc<Link>,
     connection: Option<AppendConnection>,
-    dialer: Dialer<AppendReply, Append>,
+    /// How long a request may stay unanswered.
+    patience: Duration,
 }
 
 impl RaftNetworkV2<TypeConfig> for Network {
@@ -417,26 +426,19 @@ impl RaftNetworkV2<TypeConfig> for Network {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+    ) -> Result<Appended, RpcError> {
         let mut replies = self.stream_append(stream::iter([request]), option).await?;
         let Some(reply) = replies.next().await else {
             return Err(broken(&io::ErrorKind::UnexpectedEof.into()));
         };
-        Ok(match reply? {
-            Ok(matching) => AppendEntriesResponse::PartialSuccess(matching),
-            Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
-            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
-        })
+        reply
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
-        mut input: S,
+        input: S,
         _option: RPCOption,
-    ) -> BoxFuture<
-        's,
-        Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>,
-    >
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<Appended, RpcError>>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>>
             + openraft::OptionalSend
@@ -444,28 +446,24 @@ impl RaftNetworkV2<TypeConfig> for Network {
             + 'static,
     {
         Box::pin(async move {
-            // Before connecting: openraft applies its backoff when it creates the first request.
-            let Some(first) = input.next().await else {
-                let nothing: BoxStream<'s, _> = Box::pin(stream::empty());
-                return Ok(nothing);
-            };
             let connection = match self.connection.take() {
                 Some(connection) => Ok(connection),
-                None => self.dialer.connect().await,
+                None => self.link.connect(Channel::Append).await,
             };
             let pipeline = Pipeline {
                 connection: Some(connection.map_err(|error| unreachable(&error))?),
                 home: &mut self.connection,
                 link: &self.link,
                 requests: Requests {
-                    input: stream::iter([first]).chain(input).fuse(),
+                    input: input.fuse(),
                     commit: None,
                     delay: Box::pin(tokio::time::sleep(Duration::ZERO)),
                     pace: Pace::default(),
                 },
                 unanswered: 0,
                 term: 0,
-                timeout: Box::pin(tokio::time::sleep(APPEND_TIMEOUT)),
+                patience: self.patience,
+                timeout: Box::pin(tokio::time::sleep(self.patience)),
             };
             let replies: BoxStream<'s, _> = Box::pin(stream::unfold(
                 pipeline,
@@ -587,12 +585,13 @@ struct Pipeline<'s, S> {
     unanswered: usize,
     /// The term of the requests. All are from one leader.
     term: u64,
+    patience: Duration,
     timeout: Pin<Box<Sleep>>,
 }
 
 impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S> {
     /// Returns the next reply, in the order of the requests.
-    async fn next(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>, RpcError>> {
+    async fn next(&mut self) -> Option<Result<Appended, RpcError>> {
         // The follower closes the connection after a rejection, so it is kept only after a success.
         let mut connection = self.connection.take()?;
         loop {
@@ -611,15 +610,16 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
                         Err(error) => Err(broken(&error)),
                     };
                     self.unanswered -= 1;
-                    self.timeout.as_mut().reset(Instant::now() + APPEND_TIMEOUT);
+                    self.timeout.as_mut().reset(Instant::now() + self.patience);
                     if matches!(result, Ok(Ok(_))) {
                         self.connection = Some(connection);
                     }
                     return Some(result);
                 }
                 request = self.requests.next(), if may_send => {
+                    let patience = self.patience;
                     let sending = self.send(&mut connection, request);
-                    let sent = tokio::time::timeout(APPEND_TIMEOUT, sending).await;
+                    let sent = tokio::time::timeout(patience, sending).await;
                     if let Err(error) = sent.unwrap_or_else(|elapsed| Err(elapsed.into())) {
                         return Some(Err(broken(&error)));
                     }
@@ -638,7 +638,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
         mut next: Option<AppendEntriesRequest<TypeConfig>>,
     ) -> io::Result<()> {
         if self.unanswered == 0 {
-            self.timeout.as_mut().reset(Instant::now() + APPEND_TIMEOUT);
+            self.timeout.as_mut().reset(Instant::now() + self.patience);
         }
         while let Some(mut request) = next {
             self.term = request.vote.leader_id.term;

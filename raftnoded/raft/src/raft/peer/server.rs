@@ -31,7 +31,6 @@ use tokio::{
     net::{TcpListener, TcpStream},
     sync::{Semaphore, watch},
 };
-use tokio_util::sync::CancellationToken;
 
 use super::{
     protocol::{
@@ -465,9 +464,6 @@ impl Consensus {
         connection: Connection<Append, AppendReply>,
     ) -> io::Result<()> {
         let (mut replies, requests) = connection.split();
-        // openraft reads the requests in its own task, which must end with this one.
-        let ended = CancellationToken::new();
-        let _end = ended.clone().drop_guard();
         let disk_full = Arc::new(AtomicBool::new(false));
         let (space, log, full) = (self.space.clone(), self.log.clone(), disk_full.clone());
         let (freshness, progress) = (self.freshness.clone(), self.progress.clone());
@@ -488,8 +484,7 @@ impl Consensus {
                 let reject = !space.can_store(new_entries(request, log.last_index()), committed);
                 full.store(reject, Ordering::Relaxed);
                 ready(!reject)
-            })
-            .take_until(ended.cancelled_owned());
+            });
         // openraft's stream panics when it is polled after its end.
         let mut results = Box::pin(self.raft.stream_append(requests).fuse());
         while let Some(result) = results.next().await {
@@ -545,7 +540,10 @@ impl Consensus {
                 } => {
                     let last = last.map(Into::into);
                     let mut request: VoteRequest<TypeConfig> = VoteRequest::new(vote.into(), last);
-                    request.leadership_transfer = transfer;
+                    if transfer {
+                        request.leadership_transfer_from =
+                            handing_over(&request.vote, self.log.vote());
+                    }
                     self.vote_requests.send_modify(|all| {
                         all.insert(from, last);
                     });
@@ -682,9 +680,35 @@ impl Consensus {
     }
 }
 
+/// Returns the vote of the leader that has handed over to a candidate, if that is this member's `own` vote.
+///
+/// openraft ignores the lease only for a candidate that names this vote, so a delayed handover cannot depose a later
+/// leader. The request has just a flag. But the candidate runs in the term after that leader's, and a term has one leader.
+fn handing_over(candidate: &Vote, own: Option<Vote>) -> Option<Vote> {
+    let term = candidate.leader_id.term.checked_sub(1)?;
+    own.filter(|own| own.committed && own.leader_id.term == term)
+}
+
 /// Returns the entries of a request after the end of the log. A new leader also sends entries that the
 /// follower has, to find the place where the logs differ.
 fn new_entries(request: &AppendEntriesRequest<TypeConfig>, last: u64) -> &[Entry] {
     let entries = &request.entries;
     &entries[entries.partition_point(|entry| entry.log_id.index() <= last)..]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_handover_counts_only_for_the_leader_of_the_term_before() {
+        let (leader, candidate) = (Vote::new_committed(4, 1), Vote::new(5, 2));
+        assert_eq!(handing_over(&candidate, Some(leader)), Some(leader));
+        let others = [3, 5, 6].map(|term| Vote::new_committed(term, 3));
+        for own in others.into_iter().chain([Vote::new(4, 1)]) {
+            assert_eq!(handing_over(&candidate, Some(own)), None, "{own}");
+        }
+        assert_eq!(handing_over(&candidate, None), None);
+        assert_eq!(handing_over(&Vote::new(0, 2), Some(leader)), None);
+    }
 }

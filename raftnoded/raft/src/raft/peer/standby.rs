@@ -7,7 +7,6 @@ use std::{collections::HashMap, io, time::Duration};
 
 use common::transport::{Connection, exchange};
 use futures::{FutureExt, StreamExt};
-use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 
 use super::protocol::{self, Channel, Expected, Hello, Reply, Request};
@@ -57,7 +56,7 @@ impl Standby {
 impl Consensus {
     /// Keeps standby connections to the other voters. Ends with consensus.
     pub(crate) async fn keep_standby_connections(self) {
-        let mut metrics = self.raft.server_metrics();
+        let mut metrics = self.server_metrics.clone();
         let stopped = async { while metrics.changed().await.is_ok() {} };
         let refilling = async {
             while self.keys().is_some() {

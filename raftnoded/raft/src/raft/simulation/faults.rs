@@ -6,7 +6,7 @@ use std::{
     sync::atomic::Ordering::{Acquire, Relaxed},
 };
 
-use openraft::ChangeMembers;
+use openraft::{ChangeMembers, async_runtime::WatchReceiver};
 use rand::{RngExt, seq::IteratorRandom};
 
 use super::{
@@ -15,7 +15,7 @@ use super::{
     run::{Run, Slot},
     world::Event,
 };
-use crate::raft::RaftHandle;
+use crate::raft::{RaftHandle, membership::joint, types::MemberInfo};
 
 /// The most members that a run adds.
 const MOST_MEMBERS: u64 = 9;
@@ -253,7 +253,7 @@ impl Run {
             self.count("promotion", id);
             let change = ChangeMembers::AddVoterIds(BTreeSet::from([id]));
             self.tell(leader, |raft| async move {
-                let _ = raft.change_membership(change, true).await;
+                change_membership(&raft, change, true).await;
             });
         } else if voters.len() > 3 && self.draw(0, 2) == 0 {
             let Some(id) = self.pick(voters.into_iter()) else {
@@ -263,7 +263,7 @@ impl Run {
             let change = ChangeMembers::RemoveVoters(BTreeSet::from([id]));
             let world = self.world.clone();
             self.tell(leader, |raft| async move {
-                if raft.change_membership(change, false).await.is_ok() {
+                if change_membership(&raft, change, false).await {
                     let retire = Event::Repair(Repair::Retire(id));
                     world.with(|inner| inner.schedule(500, retire));
                 }
@@ -276,7 +276,8 @@ impl Run {
                 .insert(id, Slot::new(id, &self.world, Vec::new()));
             self.start(id);
             self.tell(leader, |raft| async move {
-                let _ = raft.add_learner(id, member::info(id), false).await;
+                let change = ChangeMembers::AddNodes([(id, member::info(id))].into());
+                change_membership(&raft, change, true).await;
             });
         }
     }
@@ -286,7 +287,7 @@ impl Run {
         if let Some(leader) = self.leader() {
             self.tell(leader, |raft| async move {
                 let change = ChangeMembers::AddVoterIds(BTreeSet::new());
-                let _ = raft.change_membership(change, true).await;
+                change_membership(&raft, change, true).await;
             });
         }
     }
@@ -334,4 +335,14 @@ impl Run {
             self.start(node);
         }
     }
+}
+
+/// Changes the latest membership. Returns whether the change was committed.
+async fn change_membership(
+    raft: &RaftHandle,
+    change: ChangeMembers<u64, MemberInfo>,
+    retain: bool,
+) -> bool {
+    let version = *raft.metrics().borrow_watched().membership_config.log_id();
+    joint::change(raft, version, change, retain).await.is_ok()
 }

@@ -120,8 +120,10 @@ impl Member {
         let source: clock::Source =
             Arc::new(move || began.elapsed() * speed + Duration::from_millis(ahead.load(Relaxed)));
         let hub = Hub::new(EVENTS, 0);
-        let machine =
+        let mut machine =
             Machine::new(Arc::clone(&engine), CLUSTER, files, true, source, hub).map_err(words)?;
+        // A few entries, so that both ways to the state machine are taken.
+        machine.limit_read_ahead(log.clone(), 256);
         let (progress, clock) = (machine.progress(), machine.clock());
         // Nothing reads the wall clocks of other members here.
         let date = Date::default();

@@ -21,9 +21,8 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::{Backoff, RPCOption, RaftNetworkFactory, v2::RaftNetworkV2},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-        StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
-        VoteResponse,
+        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use rand::RngExt;
@@ -86,7 +85,7 @@ impl fmt::Display for Request {
 
 #[derive(Debug)]
 pub(super) enum Reply {
-    Append(StreamAppendResult<TypeConfig>),
+    Append(AppendResult<TypeConfig>),
     Vote(VoteResponse<TypeConfig>),
     Transfer(TransferLeaderResponse<TypeConfig>),
     Snapshot(SnapshotResponse<TypeConfig>),
@@ -274,10 +273,14 @@ impl Network {
         &self,
         request: AppendEntriesRequest<TypeConfig>,
         option: &RPCOption,
-    ) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         self.progress.announce(request.leader_commit);
         let request = Request::Append(request);
         match self.call(request, option.soft_ttl()).await {
+            // The real protocol has no hints.
+            Ok(Reply::Append(Err(AppendError::Conflict { log_id, hint: _ }))) => {
+                Ok(Err(AppendError::Conflict { log_id, hint: None }))
+            }
             Ok(Reply::Append(result)) => Ok(result),
             Ok(_) => Err(broken(&io::ErrorKind::InvalidData.into())),
             Err(error) => Err(failed(&error)),
@@ -345,13 +348,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let result = self.append(request, &option).await?;
-        Ok(match result {
-            Ok(matching) => AppendEntriesResponse::PartialSuccess(matching),
-            Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
-            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
-        })
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        self.append(request, &option).await
     }
 
     fn stream_append<'s, S>(
@@ -361,7 +359,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
     ) -> BoxFuture<
         's,
         Result<
-            BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>,
+            BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>,
             RPCError<TypeConfig>,
         >,
     >

@@ -12,6 +12,7 @@ pub enum ControlRequest {
     Vote {
         vote: WireVote,
         last: Option<WireLogId>,
+        /// Whether the leader of the term before `vote` has handed over to the candidate.
         transfer: bool,
         pre_vote: bool,
     },
