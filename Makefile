@@ -148,7 +148,7 @@ HAS_ROCKSDB := $(filter test-all,$(MAKECMDGOALS))
 FIRST_TIER := $(if $(HAS_ROCKSDB),$(WITH_ROCKSDB),$(WITHOUT_ROCKSDB))
 
 # These ignored tests have their own commands.
-SKIP_ON_REQUEST := $(addprefix --skip ,benchmarks:: pictures:: soak:: rolling:: patroni:: ::record the_debian_package)
+SKIP_ON_REQUEST := $(addprefix --skip ,benchmarks:: pictures:: soak:: on_request:: rolling:: patroni:: ::record the_debian_package)
 
 # Cargo repeats the warnings of a finished build. Denying them here lets `make test-one` use the same build.
 # The tests of the first tier mostly wait. Those of the second keep a core busy.
@@ -239,6 +239,12 @@ test-upgrade: previous-release ## Upgrade clusters of the previous release under
 	$(CARGO) build $(WITH_ROCKSDB) --bins
 	$(UPGRADE) --nocapture compatibility::rolling::
 
+MINUTES ?= 10
+
+simulate: setup ## Simulate clusters with new seeds on all cores (MINUTES=10), or repeat one (SEED=17, TRACE=1, KNOWN=fail)
+	@export SIMULATE_MINUTES=$(MINUTES) RAFTNODE_KNOWN=$(KNOWN) $(SEED:%=RAFTNODE_SEED=%) $(TRACE:%=RAFTNODE_TRACE=%)
+	$(CARGO) test --quiet $(FIRST_TIER) --test tests -- --ignored --nocapture on_request::$(if $(SEED),one_seed,new_seeds)
+
 FUZZ_MINUTES ?= 10
 
 # A failing input ends only its own target.
@@ -249,14 +255,13 @@ fuzz: setup ## Feed mutated input to every parser (FUZZ_MINUTES=10 in all)
 
 SOAK_STORE ?= memory
 SOAK_MINUTES ?= 60
-SOAK_TESTS := $(if $(filter bad_days,$(SOAK_ONLY)),,soak::random_faults) $(if $(filter random_faults,$(SOAK_ONLY)),,bad_days::soak::)
 SOAK_BUILD := $(if $(filter rocksdb,$(SOAK_STORE)),$(WITH_ROCKSDB),$(WITHOUT_ROCKSDB))
 
-soak: setup-all ## Inject faults at random and check every answer (SOAK_MINUTES=60, SOAK_STORE=memory, SOAK_ONLY=bad_days, SOAK_REPORT=FILE)
+soak: setup-all ## Inject faults at random and check every answer (SOAK_MINUTES=60, SOAK_STORE=memory, SOAK_REPORT=FILE)
 	@$(prebuilt-rocksdb)
 	$(CARGO) build $(SOAK_BUILD) --bins
 	export SOAK_STORE=$(SOAK_STORE) SOAK_MINUTES=$(SOAK_MINUTES) SOAK_REPORT=$(abspath $(SOAK_REPORT))
-	$(CARGO) test $(SOAK_BUILD) --test tests -- --ignored --nocapture --test-threads 1 $(SOAK_TESTS)
+	$(CARGO) test $(SOAK_BUILD) --test tests -- --ignored --nocapture --test-threads 1 soak::random_faults
 
 fix: setup ## Format, and apply the fixes of clippy
 	@cargo clippy $(FIRST_TIER) --all-targets --fix --allow-dirty --allow-staged

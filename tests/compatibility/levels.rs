@@ -10,7 +10,7 @@ use common::{
 use serde_json::Value;
 
 use crate::harness::cluster::{
-    Cluster, DEFAULT_TIMEOUT, Member, Raftctl, daemon, finish, greet, wait_for, within,
+    Cluster, DEFAULT_TIMEOUT, Member, Raftctl, finish, greet, wait_for, within,
 };
 
 /// The feature level of this release.
@@ -81,13 +81,7 @@ pub(crate) async fn found_at_level(
         cluster.close();
     }
     let first = &cluster.members()[0];
-    let created = finish(
-        daemon()
-            .args(["init", "--name", "n1", "--data-dir"])
-            .arg(first.data()),
-        None,
-    );
-    assert_eq!(created.code, 0, "{created:?}");
+    first.init();
     change_level(first, LATEST, level);
     cluster.start_all();
     cluster.leader().await;

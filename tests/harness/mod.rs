@@ -31,7 +31,7 @@ pub(crate) use variable::variable;
 fn assert_not_simulated() {
     #[cfg(feature = "simulation")]
     assert!(
-        simulation::Simulation::of_thread().is_none(),
+        !simulator::is_running(),
         "a program cannot reach simulated members: use a client in the test, or remove `simulated!`"
     );
 }

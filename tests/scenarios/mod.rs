@@ -19,7 +19,7 @@
 //! groups       20 a consumer group delivers each item, while members and consumers die
 //! ```
 //!
-//! `bad_days` crosses all operations with conditions such as full memory, in a simulation.
+//! `bad_days` draws faults and conditions at random, in a simulation.
 
 /// Defines a test of the second tier for each store.
 macro_rules! scenario {

@@ -39,7 +39,7 @@ use crate::{
         failure::{Failure, PORT, SETTINGS},
         memory,
         open_files::Files,
-        shell, tasks,
+        shell, simulated, tasks,
     },
     raft::{
         Compaction, Consensus, FreeSpace, MemorySpace, NodeInfo, NodeState, PeerServer, Settings,
@@ -51,7 +51,7 @@ use crate::{
     },
     state_machine,
     tls::{GivenCertificate, Keys, Origin},
-    wal::{self, SimulatedDisk},
+    wal,
     watch::Hub,
 };
 
@@ -76,18 +76,13 @@ pub(crate) struct Node {
     /// Whether the member has known a leader.
     ready: watch::Sender<bool>,
     disk: Arc<Disk>,
-    /// The disk for the log, if the member runs inside a test.
-    simulated: Option<SimulatedDisk>,
     /// Background tasks, which end with the node.
     tasks: Vec<AbortOnDropHandle<()>>,
 }
 
 impl Node {
     /// Opens the data directory and the ports, and answers from then on.
-    pub(crate) async fn bind(
-        config: Config,
-        simulated: Option<SimulatedDisk>,
-    ) -> Result<Self, Failure> {
+    pub(crate) async fn bind(config: Config) -> Result<Self, Failure> {
         let ready = watch::Sender::new(false);
         tasks::essential("the service manager", systemd::start(ready.subscribe()));
         let found = migrate::read_identity(&config.data_dir)?;
@@ -171,9 +166,8 @@ impl Node {
             })?;
         }
         let reserve = config.disk_reserve.map(|size| size.0);
-        let free = simulated.as_ref().map(|disk| Arc::clone(&disk.free));
-        let disk = Disk::new(directory.path(), reserve, free)
-            .map_err(Failure::io("use", directory.path()))?;
+        let disk =
+            Disk::new(directory.path(), reserve).map_err(Failure::io("use", directory.path()))?;
         let service = Service::new(LocalNode {
             certificate: certificate.clone(),
             name: identity.name.clone(),
@@ -228,7 +222,6 @@ impl Node {
             directory,
             identity,
             service,
-            simulated,
             tasks: certificate_watch.into_iter().chain([disk_watch]).collect(),
             disk,
         })
@@ -399,7 +392,8 @@ impl Node {
             election_timeout: config.election_timeout.0,
             append_in_flight: config.append_in_flight as usize,
             compaction: Compaction {
-                incremental: self.identity.store == Store::Rocksdb,
+                incremental: self.identity.store == Store::Rocksdb
+                    || simulated::machine().is_some_and(|it| it.compacts_often),
                 snapshot_every: config.snapshot_every.0,
                 retain: config.log_retain.0,
             },
@@ -417,14 +411,12 @@ impl Node {
             segment_bytes: self.config.log_segment.0 as u32,
             fsync: self.config.fsync == Fsync::Always,
         };
-        let simulated = self.simulated.clone();
         let on_failure = Box::new(move |error: &io::Error| {
             log_failure.send_replace(Some(error.to_string()));
         });
         let opening = tokio::task::spawn_blocking(move || {
-            open::open(&path, store, memory, cluster_id, |log| match simulated {
-                Some(disk) => LogStore::open_simulated(log, &disk),
-                None => LogStore::open(log, options, on_failure),
+            open::open(&path, store, memory, cluster_id, |log| {
+                LogStore::open(log, options, on_failure)
             })
         });
         opening

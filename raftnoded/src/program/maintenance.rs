@@ -152,13 +152,18 @@ pub(super) struct RecoverArguments {
 }
 
 /// Writes a new CA to a file.
-pub(super) fn create_authority(path: &Path) -> Result<(), Failure> {
+pub(super) fn write_authority(path: &Path) -> Result<(), Failure> {
     if path.exists() {
         let message = format!("{} already exists; choose another file", path.display());
         return Err(Failure::new(SETTINGS, message));
     }
     let authority = AuthorityFile::generate().map_err(|error| Failure::new(1, error))?;
-    tls::write(path, &authority.0)?;
+    tls::write(path, &authority.0)
+}
+
+/// Runs `raftnoded ca new`.
+pub(super) fn create_authority(path: &Path) -> Result<(), Failure> {
+    write_authority(path)?;
     let file = path.to_string_lossy();
     print(&format!(
         "created {}\ncopy it to each member, and start each with {}\n",

@@ -286,7 +286,7 @@ async fn serve(config: Config, mut stdout: NonBlocking) -> Result<(), Failure> {
     handle_signals(stop);
     let (data_dir, closed) = (config.data_dir.clone(), config.closed);
     let node = tokio::select! {
-        node = Node::bind(config, None) => node?,
+        node = Node::bind(config) => node?,
         Ok(_) = shutdown.wait_for(|stop| *stop) => return Ok(()),
     };
     let info = node.info().clone();

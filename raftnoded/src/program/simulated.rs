@@ -3,8 +3,7 @@
 use std::{ffi::OsString, path::Path};
 
 use clap::Parser;
-use futures::future::BoxFuture;
-use tokio::sync::watch;
+use tokio::{runtime::Builder, sync::watch};
 
 use super::{
     Arguments,
@@ -16,7 +15,24 @@ use crate::{
     process::failure::{Failure, SETTINGS},
 };
 
-pub use crate::{process::tasks::simulate_this_thread, wal::SimulatedDisk};
+pub use crate::process::simulated::{DESCRIBE, Machine};
+
+/// Writes a new certificate authority to a file, at the simulated date.
+///
+/// # Errors
+/// The message of `raftnoded ca new`.
+pub fn create_authority(file: &Path) -> Result<(), String> {
+    super::maintenance::write_authority(file).map_err(|failure| failure.to_string())
+}
+
+/// Creates a cluster of one with the memory store.
+///
+/// # Errors
+/// The message of `raftnoded init`.
+pub fn init(data_dir: &Path, name: &str) -> Result<(), String> {
+    let created = offline::init(data_dir, name, None);
+    created.map(drop).map_err(|failure| failure.to_string())
+}
 
 /// Restores a backup into the memory store, at the simulated date.
 ///
@@ -29,25 +45,25 @@ pub fn restore(backup: &Path, data_dir: &Path, name: &str) -> Result<(), String>
 }
 
 /// Runs the member of a command line until `shutdown` is true, and returns its exit code.
-///
-/// The log is on `disk`. The other files are in the data directory. The future is boxed so that this crate compiles
-/// it, and not the test as well.
-pub fn run(
-    arguments: Vec<OsString>,
-    disk: SimulatedDisk,
-    shutdown: watch::Receiver<bool>,
-) -> BoxFuture<'static, u8> {
+pub fn run(arguments: Vec<OsString>, mut shutdown: watch::Receiver<bool>) -> u8 {
     let running = async move {
         let arguments = Arguments::try_parse_from(arguments);
         let arguments = arguments.map_err(|error| Failure::new(SETTINGS, error))?;
-        let config = Config::new(&arguments.options)?;
-        Node::bind(config, Some(disk)).await?.run(shutdown).await
-    };
-    Box::pin(async move {
-        let Err(failure) = running.await else {
-            return 0;
+        let node = tokio::select! {
+            node = Node::bind(Config::new(&arguments.options)?) => node?,
+            Ok(_) = shutdown.wait_for(|stop| *stop) => return Ok(()),
         };
-        tracing::error!(error = %failure, "failed");
-        failure.exit_code
-    })
+        node.run(shutdown).await
+    };
+    let runtime = Builder::new_current_thread().enable_all().build();
+    let result = runtime
+        .map_err(|error| Failure::new(1, error))
+        .and_then(|runtime| {
+            let result = runtime.block_on(Box::pin(running));
+            runtime.shutdown_timeout(super::EXIT_TIMEOUT);
+            result
+        });
+    let Err(failure) = result else { return 0 };
+    tracing::error!(error = %failure, "failed");
+    failure.exit_code
 }

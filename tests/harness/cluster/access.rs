@@ -33,6 +33,11 @@ static ENDPOINTS: LazyLock<Mutex<HashMap<String, Endpoint>>> = LazyLock::new(Mut
 /// Creates a certificate authority in a directory, and returns its file.
 pub(super) fn create_authority(directory: &Path) -> String {
     let file = directory.join("cluster.pem").display().to_string();
+    #[cfg(feature = "simulation")]
+    if simulator::is_running() {
+        ::daemon::program::simulated::create_authority(file.as_ref()).expect("authority");
+        return file;
+    }
     let created = finish(daemon().args(["ca", "new", &file]), None);
     assert_eq!(created.code, 0, "{}", created.stderr);
     file

@@ -173,14 +173,14 @@ impl Member {
     pub(crate) fn start(&mut self) {
         assert!(!self.is_running(), "{} runs already", self.name);
         #[cfg(feature = "simulation")]
-        if let Some(simulation) = crate::harness::simulation::Simulation::of_thread() {
+        if simulator::is_running() {
             assert!(
                 self.program == Path::new(DAEMON)
                     && self.environment.is_empty()
                     && self.memory_limit.is_none(),
                 "another program, a variable or a memory limit needs a real process"
             );
-            let process = simulation.start(&self.data, &self.command(), self.output_file("stderr"));
+            let process = crate::harness::simulation::start(self, self.output_file("stderr"));
             self.process = Some(Box::new(process));
             return;
         }

@@ -31,8 +31,14 @@ fn ephemeral_range() -> (u16, u16) {
 
 /// Returns a port outside the ephemeral range that is free, and was not returned before.
 pub(crate) fn free_port() -> u16 {
-    let (first, last) = ephemeral_range();
     let mut used = USED.lock();
+    #[cfg(feature = "simulation")]
+    if simulator::is_running() {
+        let port = 20_000 + used.len() as u16;
+        used.insert(port);
+        return port;
+    }
+    let (first, last) = ephemeral_range();
     for attempt in 0..10_000_u32 {
         // Random, because several test runs may run at the same time.
         let random = RandomState::new().hash_one(attempt);

@@ -54,13 +54,24 @@ impl Cluster {
 }
 
 impl Member {
+    /// Creates a cluster of one in the data directory.
+    pub(crate) fn init(&self) {
+        #[cfg(feature = "simulation")]
+        if simulator::is_running() {
+            return ::daemon::program::simulated::init(self.data(), self.name()).expect("init");
+        }
+        let mut command = daemon();
+        command.args(["init", "--name", self.name(), "--data-dir"]);
+        let created = finish(command.arg(self.data()), None);
+        assert_eq!(created.code, 0, "{created:?}");
+    }
+
     /// Replaces the data directory with a new cluster from a backup, in the memory store.
     pub(crate) fn restore(&mut self, backup: &Path) {
         self.wipe();
         self.unset("--peers");
         #[cfg(feature = "simulation")]
-        if crate::harness::simulation::Simulation::of_thread().is_some() {
-            crate::harness::simulation::machine(self).erase_log();
+        if simulator::is_running() {
             let restored = ::daemon::program::simulated::restore(backup, self.data(), self.name());
             return restored.expect("restore");
         }

@@ -217,7 +217,10 @@ impl Run {
 
     /// Adds etcd clients until the workloads stop.
     pub(crate) async fn add_etcd_clients(&mut self) {
-        self.workloads.add_etcd_clients(&self.cluster).await;
+        self.cluster
+            .create_etcd_namespace(super::grpc::NAMESPACE)
+            .await;
+        self.workloads.add_etcd_clients(&self.cluster);
     }
 
     /// Stops the workloads, checks their calls, and starts new ones. Long runs call this after
@@ -327,7 +330,7 @@ impl Run {
 }
 
 /// Returns the panic message of a member. A member may continue after a panic.
-fn panicked(member: &Member) -> Option<String> {
+pub(crate) fn panicked(member: &Member) -> Option<String> {
     let stderr = member.stderr();
     let mut lines = stderr.lines();
     let place = lines.find(|line| line.contains("panicked at"))?;

@@ -28,7 +28,7 @@ pub(crate) struct State {
     index: u64,
     /// Covers the position, the membership and all records.
     checksum: u32,
-    records: u64,
+    pub(crate) records: u64,
 }
 
 impl fmt::Display for State {

@@ -1,232 +1,155 @@
-//! The machine of one member: its disk, its clocks and its process.
+//! The machines of the members, their processes and their logs.
 
 use std::{
+    env,
     fs::File,
-    io::Write,
-    mem,
+    io::{self, Write},
+    mem::ManuallyDrop,
     os::unix::process::ExitStatusExt,
     panic,
-    path::{Path, PathBuf},
-    process::{Command, ExitStatus},
-    sync::{
-        Arc, Once,
-        atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed},
-    },
-    time::{Duration, Instant},
+    process::ExitStatus,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
-use daemon::program::simulated::{self, SimulatedDisk};
-use futures::FutureExt;
+use daemon::program::simulated;
 use parking_lot::Mutex;
 use rustix::process::Signal;
-use tokio::{runtime::Runtime, sync::watch, task::JoinHandle, time};
-use tracing::{Dispatch, dispatcher};
+use simulator::{Crash, Ending, Machine};
+use tokio::sync::watch;
 
-use super::{BUSY_STEP, network::Host, system::Context};
-use crate::harness::cluster::Process;
+use crate::harness::cluster::{Member, Process};
 
 /// The events that a member logs by default.
 const LOG_FILTER: &str = "warn,audit=info,raftnode=info,openraft=error,tarpc=off";
 
-/// The exit code of the daemon after a panic.
-const PANICKED: i32 = 101;
+/// With this variable, the story has the logs of all members. Its value is 1, or a filter for the logs.
+const TRACE: &str = "RAFTNODE_TRACE";
 
-/// The machine of a member. It survives the member's processes.
-pub(crate) struct Machine {
-    pub(super) host: Host,
-    data: PathBuf,
-    disk: Mutex<SimulatedDisk>,
-    is_disk_stalled: AtomicBool,
-    /// The nanoseconds by which the monotonic clock has jumped.
-    pub(super) jumped: AtomicU64,
-    /// The seconds by which the wall clock is ahead.
-    pub(super) ahead: AtomicI64,
-    log: Mutex<Option<Arc<File>>>,
-    state: Mutex<State>,
+/// The memory of a machine, and that of a member's process.
+const MEMORY: u64 = 8 << 30;
+const RESIDENT: u64 = 64 << 20;
+
+/// The machines, each with the log of its member.
+static MACHINES: Mutex<Vec<(&Machine, Option<File>)>> = Mutex::new(Vec::new());
+
+static COMPACTS_OFTEN: AtomicBool = AtomicBool::new(false);
+
+/// Returns the machine of a member.
+pub(crate) fn machine(member: &Member) -> &'static Machine {
+    let mut machines = MACHINES.lock();
+    if let Some((machine, _)) = machines.iter().find(|it| it.0.directory() == member.data()) {
+        return machine;
+    }
+    let machine = Machine::new(member.data());
+    machines.push((machine, None));
+    machine
 }
 
-enum State {
-    Running(Running),
-    Exited(ExitStatus),
+/// Lets members that start from now on compact their log as often as with RocksDB.
+pub(crate) fn compact_often() {
+    COMPACTS_OFTEN.store(true, Relaxed);
 }
 
-/// A process. Dropping its runtime ends all its tasks, and closes its sockets.
-struct Running {
-    /// Its clock is paused. So it jumps to the end of a step as soon as all tasks wait, and no other thread works
-    /// for them.
-    runtime: Runtime,
-    main: JoinHandle<u8>,
-    shutdown: watch::Sender<bool>,
-    events: Dispatch,
-    is_stopped: bool,
+/// Connects the daemon to the machines. Its events and panics go to the log of its member.
+pub(super) fn prepare() {
+    simulated::DESCRIBE.get_or_init(|| describe);
+    let filter = env::var(TRACE).ok().filter(|it| it != "1");
+    let events = tracing_subscriber::fmt().json().flatten_event(true);
+    let events = events.with_env_filter(filter.as_deref().unwrap_or(LOG_FILTER));
+    events.with_target(false).with_writer(|| Log).init();
+    let default = panic::take_hook();
+    panic::set_hook(Box::new(move |panic| {
+        let _ = Log.write(format!("{panic}\n").as_bytes());
+        default(panic);
+    }));
 }
 
-impl Machine {
-    pub(super) fn new(host: Host, data: &Path) -> Self {
-        Self {
-            host,
-            data: data.to_owned(),
-            disk: Mutex::default(),
-            is_disk_stalled: AtomicBool::default(),
-            jumped: AtomicU64::default(),
-            ahead: AtomicI64::default(),
-            log: Mutex::default(),
-            state: Mutex::new(State::Exited(ExitStatus::default())),
-        }
-    }
+fn describe() -> Option<simulated::Machine> {
+    Some(simulated::Machine {
+        available_memory: MEMORY,
+        resident_memory: RESIDENT,
+        disk_bytes: Machine::DISK_BYTES,
+        free_disk_bytes: Machine::current()?.free_space(),
+        compacts_often: COMPACTS_OFTEN.load(Relaxed),
+    })
+}
 
-    /// Lets syncs of the log hang, or continue.
-    pub(crate) fn stall_disk(&self, is_stalled: bool) {
-        self.is_disk_stalled.store(is_stalled, Relaxed);
-    }
+/// The log of the member whose thread writes to it.
+struct Log;
 
-    /// Returns the free bytes that the member sees.
-    pub(crate) fn free_space(&self) -> u64 {
-        self.disk.lock().free.load(Relaxed)
-    }
-
-    /// Sets the free bytes that the member sees.
-    pub(crate) fn set_free_space(&self, bytes: u64) {
-        self.disk.lock().free.store(bytes, Relaxed);
-    }
-
-    /// Sets the wall clock this many seconds ahead of the true date.
-    pub(crate) fn set_date_ahead(&self, seconds: i64) {
-        self.ahead.store(seconds, Relaxed);
-    }
-
-    /// Advances the monotonic clock, as if the machine had been suspended.
-    pub(crate) fn jump(&self, time: Duration) {
-        self.jumped.fetch_add(time.as_nanos() as u64, Relaxed);
-    }
-
-    /// Erases the log. Without its directory, it would look like the log of another member.
-    pub(crate) fn erase_log(&self) {
-        self.disk.lock().crash(0, |_| false);
-    }
-
-    pub(super) fn start(self: Arc<Self>, command: &Command, log: File) -> impl Process + use<> {
-        if !self.data.exists() {
-            self.erase_log();
-        }
-        let log = Arc::new(log);
-        *self.log.lock() = Some(Arc::clone(&log));
-        let events = tracing_subscriber::fmt().json().flatten_event(true);
-        let events = events.with_target(false).with_env_filter(LOG_FILTER);
-        let events = Dispatch::new(events.with_writer(log).finish());
-        let context = Context::on(&self);
-        let _entered = context.clone().enter();
-        let inherited = events.clone();
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .start_paused(true)
-            .on_thread_start(move || {
-                // Both last until the thread ends.
-                mem::forget(context.clone().enter());
-                mem::forget(dispatcher::set_default(&inherited));
-            })
-            .build()
-            .expect("runtime");
-        let arguments = [command.get_program()].into_iter();
-        let arguments = arguments.chain(command.get_args()).map(Into::into);
-        let (shutdown, stopping) = watch::channel(false);
-        let main = simulated::run(arguments.collect(), self.disk.lock().clone(), stopping);
-        *self.state.lock() = State::Running(Running {
-            main: runtime.spawn(main),
-            runtime,
-            shutdown,
-            events,
-            is_stopped: false,
-        });
-        self
-    }
-
-    /// Runs the process until all its tasks wait, and syncs the disk. Returns whether there was a sync.
-    pub(super) fn step(self: &Arc<Self>) -> bool {
-        if let Some(code) = self.run_tasks() {
-            self.end(ExitStatus::from_raw(code << 8));
-        }
-        let disk = self.disk.lock();
-        let syncs = disk.needs_sync() && !self.is_disk_stalled.load(Relaxed);
-        if syncs {
-            disk.sync(disk.unsynced().end);
-        }
-        syncs
-    }
-
-    /// Returns the exit code if the process has just ended.
-    fn run_tasks(self: &Arc<Self>) -> Option<i32> {
-        let State::Running(process) = &mut *self.state.lock() else {
-            return None;
+impl Write for Log {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let Some(machine) = Machine::current() else {
+            return Ok(line.len());
         };
-        if process.is_stopped {
-            return None;
+        if env::var_os(TRACE).is_some() {
+            let name = machine.directory().file_name().unwrap_or_default();
+            let line = String::from_utf8_lossy(line);
+            // The story has its own times.
+            let fields = line.split_once("Z\",").map_or(&*line, |it| it.1);
+            super::tell(format_args!("    {} {}", name.display(), fields.trim_end()));
         }
-        let _entered = Context::on(self).enter();
-        let _events = dispatcher::set_default(&process.events);
-        process.runtime.block_on(async {
-            time::advance(Instant::now() - time::Instant::now().into_std()).await;
-            time::sleep(BUSY_STEP).await;
-        });
-        let ended = (&mut process.main).now_or_never()?;
-        Some(ended.map_or(PANICKED, i32::from))
+        with_log(machine, |log| log.as_ref().expect("log").write(line))
     }
 
-    /// Ends the process. The disk loses what was not synced, as in a power cut.
-    fn end(self: &Arc<Self>, status: ExitStatus) {
-        let mut state = self.state.lock();
-        let State::Running(_) = *state else { return };
-        let disk = self.disk.lock().clone();
-        disk.crash(disk.unsynced().start, |_| true);
-        let _entered = Context::on(self).enter();
-        if let State::Running(process) = mem::replace(&mut *state, State::Exited(status)) {
-            process.runtime.shutdown_background();
-        }
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
-impl Process for Arc<Machine> {
+fn with_log<T>(machine: &Machine, use_it: impl FnOnce(&mut Option<File>) -> T) -> T {
+    let mut machines = MACHINES.lock();
+    let found = machines.iter_mut().find(|it| std::ptr::eq(it.0, machine));
+    use_it(&mut found.expect("machine").1)
+}
+
+/// Starts a member. Its events go to `log`.
+pub(crate) fn start(member: &Member, log: File) -> impl Process + use<> {
+    let (machine, command) = (machine(member), member.command());
+    with_log(machine, |place| *place = Some(log));
+    let arguments = [command.get_program()].into_iter();
+    let arguments = Vec::from_iter(arguments.chain(command.get_args()).map(Into::into));
+    let (shutdown, stopping) = watch::channel(false);
+    machine.start(move || simulated::run(arguments, stopping));
+    Running {
+        machine,
+        shutdown: ManuallyDrop::new(shutdown),
+    }
+}
+
+struct Running {
+    machine: &'static Machine,
+    /// Dropping it would wake the runtime of a killed process, through a file that is closed.
+    shutdown: ManuallyDrop<watch::Sender<bool>>,
+}
+
+impl Process for Running {
     fn id(&self) -> u32 {
         panic!("a simulated member has no process id");
     }
 
     fn signal(&self, signal: Signal) {
-        if signal == Signal::KILL {
-            return self.end(ExitStatus::from_raw(signal.as_raw()));
-        }
-        let State::Running(process) = &mut *self.state.lock() else {
-            return;
-        };
         match signal {
-            Signal::TERM | Signal::INT => drop(process.shutdown.send_replace(true)),
-            Signal::STOP | Signal::CONT => process.is_stopped = signal == Signal::STOP,
+            _ if self.machine.ending().is_some() => {}
+            // This is the worst case: the disk loses all that was not synced.
+            Signal::KILL => self.machine.crash(Crash {
+                survival: 0.0,
+                is_silent: false,
+            }),
+            Signal::TERM | Signal::INT => drop(self.shutdown.send_replace(true)),
+            Signal::STOP | Signal::CONT => self.machine.set_frozen(signal == Signal::STOP),
             _ => panic!("{signal:?} needs a real process"),
         }
     }
 
     fn try_wait(&mut self) -> Option<ExitStatus> {
-        match *self.state.lock() {
-            State::Running(_) => None,
-            State::Exited(status) => Some(status),
-        }
+        Some(ExitStatus::from_raw(match self.machine.ending()? {
+            Ending::Exited(code) => i32::from(code) << 8,
+            Ending::Killed => Signal::KILL.as_raw(),
+        }))
     }
 
     fn wait(&mut self) -> ExitStatus {
         self.try_wait().expect("the process was killed")
     }
-}
-
-/// Writes each panic of a simulated member to its log, where the cluster looks for it at the end of the test.
-pub(super) fn log_panics() {
-    static ONCE: Once = Once::new();
-    ONCE.call_once(|| {
-        let default = panic::take_hook();
-        panic::set_hook(Box::new(move |panic| {
-            let log = Context::with(|context| context.machine.as_ref()?.log.lock().clone());
-            if let Some(mut log) = log.flatten() {
-                let _ = writeln!(log, "{panic}");
-            }
-            default(panic);
-        }));
-    });
 }

@@ -142,6 +142,16 @@ impl Workloads {
         number: usize,
         seed: u64,
     ) -> Self {
+        Self::start_some(cluster, recorder, (number, seed), 1.0).await
+    }
+
+    /// Starts each client with a chance of `share`.
+    pub(crate) async fn start_some(
+        cluster: &Cluster,
+        recorder: &Arc<Recorder>,
+        (number, seed): (usize, u64),
+        share: f64,
+    ) -> Self {
         let client = cluster.client().await;
         let from: Revision = wait_for("the revision", async || client.revision().await.ok()).await;
         let registers = Arc::new(Registers::new(number, recorder));
@@ -149,7 +159,7 @@ impl Workloads {
             recorder: Arc::clone(recorder),
             control: Arc::default(),
             clients: Vec::new(),
-            watches: Watches::start(cluster, &registers, from + 1),
+            watches: Watches::start(cluster, &registers, from + 1, share),
             registers,
             appends: Arc::new(Appends::new(number, recorder)),
             counters: Arc::new(Counters::new(number, recorder)),
@@ -170,6 +180,7 @@ impl Workloads {
                 .collect(),
             seed: seed.wrapping_add((number as u64) << 32),
             next: 0,
+            share,
         };
         let all = cluster.members().len();
         workloads.spawn(
@@ -186,19 +197,18 @@ impl Workloads {
         workloads
     }
 
-    /// Starts clients in the etcd namespace. Native ones use the same registers.
-    pub(crate) async fn add_etcd_clients(&mut self, cluster: &Cluster) {
-        cluster.create_etcd_namespace(grpc::NAMESPACE).await;
+    /// Starts clients in the etcd namespace, which must exist. Native ones use the same registers.
+    pub(crate) fn add_etcd_clients(&mut self, cluster: &Cluster) {
         let registers = Arc::new(Registers::named(
             "etcd",
             grpc::NAMESPACE.to_owned(),
             &self.recorder,
         ));
         let all = cluster.members().len();
-        let (callers, others) = (
-            self.callers.make([0, 1, 0, 0, 2 * all]),
-            self.callers.make([0, 0, 0, 0, all]),
-        );
+        let callers = self.callers.make([0, 1, 0, 0, 2 * all]);
+        // The mirrors need changes.
+        self.callers.share = 1.0;
+        let others = self.callers.make([0, 0, 0, 0, all]);
         self.spawn(&registers, callers, 12);
         self.spawn(&Arc::new(Groups::default()), others, 4);
         (self.etcd, self.mirrors) = (
@@ -401,6 +411,8 @@ struct Callers {
     addresses: Vec<String>,
     seed: u64,
     next: u32,
+    /// The chance of each client to take part.
+    share: f64,
 }
 
 impl Callers {
@@ -423,6 +435,7 @@ impl Callers {
                 });
             }
         }
+        callers.retain_mut(|caller| caller.rng.random_bool(self.share));
         callers
     }
 }

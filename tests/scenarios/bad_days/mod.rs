@@ -1,7 +1,8 @@
-//! Operations against conditions: the promises of `docs/guarantees.md` hold on a bad day.
+//! The promises of `docs/guarantees.md` hold on a bad day. A seed stands for one simulated run.
 //!
-//! A day stores data in a closed cluster of three, begins one of the [`conditions`], and draws [`operations`] for a
-//! random member. It checks the [`promises`] after each. A failure names its seed and its day.
+//! Most seeds are a [`storm`] of faults. The others are a week that crosses operations with conditions: each day
+//! stores data in a closed cluster of three, begins one of the [`conditions`], and draws [`operations`] for a random
+//! member. It checks the [`promises`] after each.
 
 mod conditions;
 mod dates;
@@ -13,14 +14,21 @@ mod promises;
 mod remedies;
 mod reserve;
 mod restore;
+mod search;
+mod storm;
 mod subcommands;
 mod undos;
 mod withdrawal;
 mod world;
 
+use std::thread;
+
 use rand::seq::SliceRandom;
 
-use crate::harness::{SEED, seed, simulation};
+use crate::harness::{
+    seed,
+    simulation::{self, tell},
+};
 use conditions::Condition;
 use world::World;
 
@@ -31,7 +39,7 @@ async fn week(seed: u64, operations: usize) {
     let mut conditions = Condition::ALL;
     conditions.shuffle(&mut world.rng);
     for (day, condition) in conditions.into_iter().enumerate() {
-        eprintln!("{SEED}={seed}: {condition:?}");
+        tell(format_args!("a day with {condition:?}"));
         world.reset().await;
         condition.begin(&mut world).await;
         promises::jobs_move_and_none_vanishes(&mut world, condition).await;
@@ -51,7 +59,7 @@ async fn week_of_mistakes(seed: u64) {
     let mut conditions = Condition::ALL;
     conditions.shuffle(&mut world.rng);
     for condition in conditions {
-        eprintln!("{SEED}={seed}: {condition:?} with undos");
+        tell(format_args!("a day of undos with {condition:?}"));
         world.clear().await;
         undos::prepare(&world).await;
         erasure::prepare(&world).await;
@@ -71,7 +79,7 @@ async fn unfinished_upgrade(seed: u64, operations: usize) {
         Condition::QuotaOnBytes,
         Condition::RestrictedToken,
     ] {
-        eprintln!("{SEED}={seed}: {condition:?} during an upgrade");
+        tell(format_args!("a day of an upgrade with {condition:?}"));
         world.reset().await;
         condition.begin(&mut world).await;
         refusals(&mut world, condition, operations).await;
@@ -89,37 +97,77 @@ async fn refusals(world: &mut World, condition: Condition, operations: usize) {
     etcd::a_refused_call_changes_nothing(world, condition).await;
 }
 
-#[test]
-fn refusals_change_nothing_during_an_upgrade() {
-    simulation::run(async || unfinished_upgrade(seed(), 30).await);
+/// Runs what a seed stands for.
+async fn simulate(seed: u64) {
+    match seed % 100 {
+        0 => week(seed, 40).await,
+        1 => week_of_mistakes(seed).await,
+        2 => unfinished_upgrade(seed, 30).await,
+        _ => storm::run(seed).await,
+    }
+}
+
+fn assert_seeds_pass(seeds: impl Iterator<Item = u64> + Send) {
+    simulation::run_many(
+        async || simulate(seed()).await,
+        |launcher| {
+            let findings = search::search(launcher, seeds);
+            eprintln!("{findings}");
+            assert!(findings.failed.is_empty(), "a seed has failed");
+        },
+    );
 }
 
 #[test]
-fn the_promises_hold_under_each_condition() {
-    simulation::run(async || week(seed(), 40).await);
+fn the_promises_hold_for_fixed_seeds() {
+    assert_seeds_pass(0..20);
 }
 
 #[test]
-fn nothing_vanishes_and_erased_means_gone() {
-    simulation::run(async || week_of_mistakes(seed()).await);
+fn a_seed_decides_the_whole_run() {
+    simulation::run_many(
+        async || simulate(seed()).await,
+        |launcher| {
+            // Each run keeps the machine busy for the others.
+            let stories = thread::scope(|scope| {
+                let runs = [3, 3, 4, 4].map(|seed| scope.spawn(move || launcher.run(seed).story));
+                runs.map(|run| run.join().expect("run"))
+            });
+            assert_eq!(stories[0], stories[1]);
+            assert_eq!(stories[2], stories[3]);
+            assert_ne!(stories[0], stories[2]);
+        },
+    );
 }
 
-mod soak {
+#[test]
+fn the_checks_notice_members_that_never_sync() {
+    simulation::run_many(
+        async || storm::run_without_syncs(seed()).await,
+        |launcher| {
+            let broken = format!("{}nothing is lost", search::BROKEN);
+            assert!((0..20).any(|seed| launcher.run(seed).story.contains(&broken)));
+        },
+    );
+}
+
+mod on_request {
     use std::time::Instant;
 
     use super::*;
     use crate::harness::variable;
 
     #[test]
-    #[ignore = "runs for an hour: make soak"]
-    fn with_new_seeds() {
-        let (began, minutes) = (Instant::now(), variable("SOAK_MINUTES", 60.0));
-        let mut seed = variable(SEED, rand::random_range(0..1_000_000_000));
-        while began.elapsed().as_secs_f64() < 60.0 * minutes {
-            simulation::run(async || week(seed, 200).await);
-            simulation::run(async || unfinished_upgrade(seed, 100).await);
-            simulation::run(async || week_of_mistakes(seed).await);
-            seed += 1;
-        }
+    #[ignore = "runs for minutes: make simulate"]
+    fn new_seeds() {
+        let (began, minutes) = (Instant::now(), variable("SIMULATE_MINUTES", 10.0));
+        let first = variable("SIMULATE_FROM", rand::random_range(0..1_000_000_000));
+        assert_seeds_pass((first..).take_while(|_| began.elapsed().as_secs_f64() < 60.0 * minutes));
+    }
+
+    #[test]
+    #[ignore = "make simulate SEED=17"]
+    fn one_seed() {
+        simulation::run(async || simulate(seed()).await);
     }
 }

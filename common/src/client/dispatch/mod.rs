@@ -7,7 +7,7 @@
 //! member has kept from being sent, and such requests do not pile up.
 
 use std::{
-    collections::hash_map::Entry,
+    collections::{HashMap, hash_map::Entry},
     future::poll_fn,
     io, mem,
     pin::Pin,
@@ -16,7 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use foldhash::HashMap;
+use foldhash::fast::FixedState;
 use futures::{SinkExt, StreamExt};
 use parking_lot::Mutex;
 use tarpc::{ChannelError, ClientMessage, Request, Response, client::RpcError};
@@ -60,7 +60,8 @@ impl Call {
 
 #[derive(Default)]
 struct Table {
-    calls: HashMap<u64, Call>,
+    /// The client chooses the ids, so a fixed seed is safe. Calls then fail in the same order in each simulation.
+    calls: HashMap<u64, Call, FixedState>,
     next_id: u64,
     /// No request before this id is unsent.
     first_unsent: u64,

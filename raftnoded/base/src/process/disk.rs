@@ -23,6 +23,8 @@ use std::{
     time::Duration,
 };
 
+use super::simulated;
+
 /// The shortest and the longest pause between two checks.
 const PAUSE: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(1);
 
@@ -35,9 +37,6 @@ const DEFAULT_RESERVE: u64 = 256 << 20;
 /// The most that must be free above a limit to leave the level. It is a quarter of the limit
 /// otherwise.
 const MARGIN: u64 = 64 << 20;
-
-/// The size of a simulated disk.
-pub const SIMULATED_SIZE: u64 = 100 << 30;
 
 /// How full the disk is.
 #[derive(
@@ -100,8 +99,6 @@ fn floor(reserve: u64) -> u64 {
 #[derive(Debug)]
 pub struct Disk {
     directory: PathBuf,
-    /// In a simulation, this replaces the free bytes of the file system.
-    simulated: Option<Arc<AtomicU64>>,
     reserve: u64,
     total: AtomicU64,
     free: AtomicU64,
@@ -110,15 +107,10 @@ pub struct Disk {
 
 impl Disk {
     /// Checks the file system of a directory.
-    pub fn new(
-        directory: &Path,
-        reserve: Option<u64>,
-        simulated: Option<Arc<AtomicU64>>,
-    ) -> io::Result<Arc<Self>> {
-        let (total, free) = ask(directory, simulated.as_deref())?;
+    pub fn new(directory: &Path, reserve: Option<u64>) -> io::Result<Arc<Self>> {
+        let (total, free) = ask(directory)?;
         let disk = Self {
             directory: directory.to_owned(),
-            simulated,
             reserve: reserve.unwrap_or(DEFAULT_RESERVE.min(total / 20)),
             total: AtomicU64::new(total),
             free: AtomicU64::new(free),
@@ -166,7 +158,7 @@ impl Disk {
     }
 
     fn look(&self) {
-        match ask(&self.directory, self.simulated.as_deref()) {
+        match ask(&self.directory) {
             Ok((total, free)) => {
                 self.total.store(total, Relaxed);
                 self.note(free);
@@ -193,9 +185,9 @@ impl Disk {
 }
 
 /// Returns the total bytes, and the free bytes for this process.
-fn ask(directory: &Path, simulated: Option<&AtomicU64>) -> io::Result<(u64, u64)> {
-    if let Some(free) = simulated {
-        return Ok((SIMULATED_SIZE, free.load(Relaxed)));
+fn ask(directory: &Path) -> io::Result<(u64, u64)> {
+    if let Some(machine) = simulated::machine() {
+        return Ok((machine.disk_bytes, machine.free_disk_bytes));
     }
     let found = rustix::fs::statvfs(directory)?;
     let unit = found.f_frsize;
@@ -256,12 +248,12 @@ mod tests {
     #[test]
     fn a_directory_has_a_file_system() {
         let directory = tempfile::tempdir().unwrap();
-        let disk = Disk::new(directory.path(), Some(0), None).unwrap();
+        let disk = Disk::new(directory.path(), Some(0)).unwrap();
         assert!(disk.total() >= disk.free() && disk.total() > 0);
         assert!(disk.has_room(0) && !disk.has_room(u64::MAX));
-        let small = Disk::new(directory.path(), None, None).unwrap();
+        let small = Disk::new(directory.path(), None).unwrap();
         assert!(small.reserve() <= small.total() / 20);
-        let missing = Disk::new(&directory.path().join("missing"), None, None);
+        let missing = Disk::new(&directory.path().join("missing"), None);
         assert!(missing.is_err());
     }
 }

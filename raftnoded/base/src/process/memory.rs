@@ -15,6 +15,8 @@ use rustix::{
     process::{Resource, getrlimit},
 };
 
+use super::simulated;
+
 /// The lowest `--max-memory`.
 pub const MIN_LIMIT: u64 = 16 << 20;
 
@@ -125,6 +127,9 @@ const _: () = assert!(Pools::of(MAX_RESERVE).peak() + OWN_USE <= MAX_RESERVE as 
 
 /// Returns the lowest limit of the machine, the cgroups and the process, in bytes.
 pub fn available() -> u64 {
+    if let Some(machine) = simulated::machine() {
+        return machine.available_memory;
+    }
     let system = rustix::system::sysinfo();
     #[allow(clippy::useless_conversion)] // It has 32 bits on some targets.
     let machine = u64::from(system.totalram).saturating_mul(system.mem_unit.into());
@@ -197,6 +202,9 @@ pub fn fit_allocator() {
 
 /// Returns the resident memory of this process, without files that the kernel can evict.
 pub fn resident() -> Option<u64> {
+    if let Some(machine) = simulated::machine() {
+        return Some(machine.resident_memory);
+    }
     let [_, resident, shared, ..] = sizes()?;
     Some(resident.saturating_sub(shared))
 }

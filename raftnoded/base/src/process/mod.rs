@@ -14,4 +14,5 @@ pub mod metrics;
 pub mod open_files;
 pub mod patience;
 pub mod shell;
+pub mod simulated;
 pub mod tasks;

@@ -10,7 +10,6 @@
 //! Every panic causes an alarm, also that of a single request.
 
 use std::{
-    cell::Cell,
     panic::{AssertUnwindSafe, resume_unwind},
     sync::LazyLock,
     time::Duration,
@@ -36,21 +35,6 @@ const ALARM_FOR: Duration = Duration::from_secs(15 * 60);
 
 /// The supervisor of this process. It is global, like the panic hook that reports to it.
 static SUPERVISOR: LazyLock<Supervisor> = LazyLock::new(Supervisor::default);
-
-thread_local! {
-    static IS_SIMULATED: Cell<bool> = const { Cell::new(false) };
-}
-
-/// Notes that this thread runs members in simulated time. See [`is_simulated`].
-pub fn simulate_this_thread() {
-    IS_SIMULATED.set(true);
-}
-
-/// Returns whether this thread runs a simulation. Work must then stay on it, because simulated time does not
-/// wait for another thread.
-pub fn is_simulated() -> bool {
-    IS_SIMULATED.get()
-}
 
 /// Spawns a task that the member cannot work without.
 pub fn essential<F>(name: &'static str, task: F) -> JoinHandle<F::Output>

@@ -13,7 +13,7 @@ use tokio_rustls::{LazyConfigAcceptor, TlsStream};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{GivenCertificate, Keys};
-use crate::process::{failure::Failure, tasks};
+use crate::process::failure::Failure;
 
 /// The first byte of a TLS connection.
 const TLS: u8 = 0x16;
@@ -114,10 +114,8 @@ impl Handshakes {
             };
             begun.into_stream(config).await
         };
-        let runtime = match &self.runtime {
-            _ if tasks::is_simulated() => &runtime::Handle::current(),
-            Some(runtime) => runtime.handle(),
-            None => return Err(io::ErrorKind::ConnectionAborted.into()),
+        let Some(runtime) = &self.runtime else {
+            return Err(io::ErrorKind::ConnectionAborted.into());
         };
         let stream = AbortOnDropHandle::new(runtime.spawn(handshake)).await??;
         Ok(Socket::Tls(Box::new(TlsStream::from(stream))))

@@ -66,7 +66,6 @@ mod read;
 mod record;
 mod recovery;
 mod segment;
-mod simulated;
 mod space;
 mod stats;
 #[cfg(any(test, feature = "failpoints"))]
@@ -95,7 +94,6 @@ pub use error::REPLACE;
 pub use error::{OpenError, RecordTooLarge};
 pub use record::{Record, RecordPosition, RecordRef, encoded_size};
 pub use recovery::inspect;
-pub use simulated::SimulatedDisk;
 
 /// Called on the writer thread when everything appended so far is durable, or when the log has
 /// failed. It must not block.
@@ -116,7 +114,7 @@ pub struct Options {
 /// Sees each record when the log is opened. `Break` stops the opening, and the log is unchanged.
 pub type Visit<'a> = dyn FnMut(RecordPosition, RecordRef<'_>) -> ControlFlow<()> + 'a;
 
-/// The functions of a log that a [`SimulatedDisk`] replaces.
+/// The functions of a log that the simulation of Raft replaces.
 pub trait Journal: Send + Sync {
     /// Queues records and returns their positions. Does no I/O.
     ///

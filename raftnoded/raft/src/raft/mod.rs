@@ -83,10 +83,7 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::{
     engine::Engine,
-    process::{
-        failure::Failure,
-        tasks::{self, essential},
-    },
+    process::{failure::Failure, tasks::essential},
     state_machine::{self, Interpreter, Reply},
     tls::Keys,
 };
@@ -536,7 +533,9 @@ fn start_failure(error: impl std::fmt::Display) -> Failure {
 async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
-    if tasks::is_simulated() {
+    // Simulated time does not wait for another thread.
+    #[cfg(test)]
+    if simulation::runtime::is_simulated() {
         return Ok(work());
     }
     tokio::task::spawn_blocking(work)

@@ -13,7 +13,7 @@ use tokio::{
     task::JoinHandle,
 };
 
-use crate::{process::tasks, service::internal};
+use crate::service::internal;
 
 /// At most a number of threads. They start when they are needed, and end when they are idle.
 pub(crate) struct Threads {
@@ -41,9 +41,6 @@ impl Threads {
     {
         let thread = Arc::clone(&self.free).acquire_owned().await;
         let work = prepare();
-        if tasks::is_simulated() {
-            return Ok(work());
-        }
         // The result takes memory, too, until the caller has it.
         let done = self.spawn(move || (work(), thread))?.await;
         done.map(|(result, _)| result).map_err(internal)

@@ -75,8 +75,13 @@ pub(super) struct Watches {
 }
 
 impl Watches {
-    /// Starts one pinned watcher for each member, and two roaming watchers.
-    pub(super) fn start(cluster: &Cluster, registers: &Arc<Registers>, from: Revision) -> Self {
+    /// Starts one pinned watcher for each member, and two roaming watchers. Each has a chance of `share`.
+    pub(super) fn start(
+        cluster: &Cluster,
+        registers: &Arc<Registers>,
+        from: Revision,
+        share: f64,
+    ) -> Self {
         let namespace = registers.namespace();
         let mut watchers = Vec::new();
         let mut addresses = Vec::new();
@@ -104,6 +109,9 @@ impl Watches {
                 received,
                 task: tokio::spawn(task),
             });
+        }
+        for unwanted in watchers.extract_if(.., |_| !rand::random_bool(share)) {
+            unwanted.task.abort();
         }
         Self {
             registers: Arc::clone(registers),

@@ -45,10 +45,7 @@ use super::{
 use crate::{
     process::failure::{DATA, Failure},
     state_machine,
-    wal::{
-        Done, Journal, OpenError, Options, REPLACE, RecordPosition, RecordRef, SimulatedDisk,
-        Visit, Wal,
-    },
+    wal::{Done, Journal, OpenError, Options, REPLACE, RecordPosition, RecordRef, Visit, Wal},
 };
 use index::{Index, record};
 use read::Reader;
@@ -104,13 +101,6 @@ impl LogStore {
         Self::recover(directory, segment_bytes, |directory, visit| {
             let wal = Wal::open(directory, options, on_failure, visit)?;
             Ok(Box::new(wal))
-        })
-    }
-
-    /// Opens the log on a simulated disk. `directory` names it in messages.
-    pub fn open_simulated(directory: PathBuf, disk: &SimulatedDisk) -> Result<Self, Failure> {
-        Self::recover(directory, SimulatedDisk::SEGMENT_BYTES, |_, visit| {
-            Ok(disk.open(visit))
         })
     }
 

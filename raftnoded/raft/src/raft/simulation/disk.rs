@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use rand::RngExt;
 
 use super::{
+    journal::SimulatedDisk,
     mirror::is_entry,
     plan::Sabotage,
     world::{Event, World},
@@ -16,7 +17,7 @@ use super::{
 use crate::{
     process::failure::Failure,
     raft::log::{LogStore, index::record},
-    wal::{Done, Journal, Record, RecordPosition, RecordRef, RecordTooLarge, SimulatedDisk},
+    wal::{Done, Journal, Record, RecordPosition, RecordRef, RecordTooLarge},
 };
 
 /// The disk of one member. It survives the member's processes.

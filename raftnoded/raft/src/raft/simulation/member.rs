@@ -129,7 +129,7 @@ impl Member {
         let date = Date::default();
         date.set_voters(&[0], 0);
         let space = FreeSpace::new(
-            disk::Disk::new(directory, Some(0), None).map_err(words)?,
+            disk::Disk::new(directory, Some(0)).map_err(words)?,
             log.clone(),
             crate::raft::MemorySpace::new(Arc::clone(&engine), u64::MAX, u64::MAX),
             |_| true,

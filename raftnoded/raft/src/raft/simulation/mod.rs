@@ -35,6 +35,7 @@ mod disk;
 mod engine;
 mod faults;
 mod invariants;
+mod journal;
 mod member;
 mod mirror;
 mod network;

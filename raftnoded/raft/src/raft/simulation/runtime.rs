@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use rand::{Rng, SeedableRng, TryRng, rngs::StdRng};
 use tokio::task::AbortHandle;
 
-use crate::{process::tasks, raft::watch_channel::Ordered};
+use crate::raft::watch_channel::Ordered;
 
 /// Ended tasks are removed from the list when it has this many.
 const MANY_TASKS: usize = 256;
@@ -35,7 +35,11 @@ thread_local! {
 /// Starts a simulation on this thread: its random numbers come from the seed from now on.
 pub(super) fn simulate(seed: u64) {
     RNG.set(Some(StdRng::seed_from_u64(seed)));
-    tasks::simulate_this_thread();
+}
+
+/// Returns whether this thread runs a simulation.
+pub(crate) fn is_simulated() -> bool {
+    RNG.with_borrow(Option::is_some)
 }
 
 /// The tasks of one run of a member, from its start to its end.

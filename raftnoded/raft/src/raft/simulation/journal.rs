@@ -1,28 +1,20 @@
-//! A disk for simulations. It keeps the log in memory, and syncs only when its owner says so.
+//! The content of a disk. It keeps the log in memory, and syncs only when its owner says so.
 //!
 //! The real log detects and drops a torn record, so a simulated crash cuts between two records. Records are
 //! numbered from 0 in the order of their appends.
 
-use std::{
-    collections::VecDeque,
-    io,
-    ops::Range,
-    sync::{Arc, atomic::AtomicU64},
-};
+use std::{collections::VecDeque, io, ops::Range, sync::Arc};
 
 use parking_lot::Mutex;
 
-use super::{
+use crate::wal::{
     Done, Journal, Record, RecordPosition, RecordRef, RecordTooLarge, Visit, encoded_size,
 };
-use crate::process::disk::SIMULATED_SIZE;
 
-/// The disk of one member. Clones share it, and it survives the member's processes.
-#[derive(Clone)]
-pub struct SimulatedDisk {
+/// The disk of one member. It survives the member's processes.
+#[derive(Default)]
+pub(super) struct SimulatedDisk {
     content: Arc<Mutex<Content>>,
-    /// The free bytes that the member sees. Writes do not change them.
-    pub free: Arc<AtomicU64>,
 }
 
 #[derive(Default)]
@@ -82,21 +74,12 @@ fn linear(position: RecordPosition) -> u64 {
     u64::from(position.segment()) * SimulatedDisk::SEGMENT_BYTES + u64::from(position.offset())
 }
 
-impl Default for SimulatedDisk {
-    fn default() -> Self {
-        Self {
-            content: Arc::default(),
-            free: Arc::new(AtomicU64::new(SIMULATED_SIZE)),
-        }
-    }
-}
-
 impl SimulatedDisk {
     /// The size of a segment of the log. It is small, so that short runs release some.
-    pub const SEGMENT_BYTES: u64 = 16 << 10;
+    pub(super) const SEGMENT_BYTES: u64 = 16 << 10;
 
     /// Opens the log, and calls `visit` with each record in order.
-    pub fn open(&self, visit: &mut Visit<'_>) -> Box<dyn Journal> {
+    pub(super) fn open(&self, visit: &mut Visit<'_>) -> Box<dyn Journal> {
         let content = self.content.lock();
         for (start, record) in &content.records {
             let found = RecordRef {
@@ -116,18 +99,18 @@ impl SimulatedDisk {
     }
 
     /// Returns the number of crashes so far.
-    pub fn crashes(&self) -> u64 {
+    pub(super) fn crashes(&self) -> u64 {
         self.content.lock().crashes
     }
 
     /// Returns the numbers of the records that a crash may remove.
-    pub fn unsynced(&self) -> Range<u64> {
+    pub(super) fn unsynced(&self) -> Range<u64> {
         let content = self.content.lock();
         content.durable..content.written()
     }
 
     /// Returns the records with these numbers, except for released ones.
-    pub fn records(&self, numbers: Range<u64>) -> Vec<Record> {
+    pub(super) fn records(&self, numbers: Range<u64>) -> Vec<Record> {
         let content = self.content.lock();
         let slot = |number: u64| number.saturating_sub(content.released) as usize;
         let before_end = content.records.iter().take(slot(numbers.end));
@@ -136,13 +119,13 @@ impl SimulatedDisk {
     }
 
     /// Returns whether a callback or a release waits for a sync.
-    pub fn needs_sync(&self) -> bool {
+    pub(super) fn needs_sync(&self) -> bool {
         let content = self.content.lock();
         !content.waiting.is_empty() || !content.releases.is_empty()
     }
 
     /// Makes the records before number `upto` durable, and calls their callbacks.
-    pub fn sync(&self, upto: u64) {
+    pub(super) fn sync(&self, upto: u64) {
         let mut content = self.content.lock();
         content.durable = content.durable.max(upto);
         content.remove_released_segments();
@@ -156,7 +139,7 @@ impl SimulatedDisk {
     }
 
     /// Cuts the power. A record survives if its number is below `upto` and `survives` accepts it.
-    pub fn crash(&self, upto: u64, survives: impl Fn(&Record) -> bool) {
+    pub(super) fn crash(&self, upto: u64, survives: impl Fn(&Record) -> bool) {
         let content = &mut *self.content.lock();
         content.crashes += 1;
         content.waiting.clear();

@@ -1,0 +1,101 @@
+//! `raftctl`, the command line of raftnode.
+//!
+//! `main` parses the command line, runs one command, and turns its result into an exit code.
+//!
+//! One thread is enough: even `bench` spends its time waiting for the cluster. Blocking work, such
+//! as a prompt or a pipe on stdin, runs on a separate thread, so that Ctrl-C always works.
+//!
+//! A module imports only from those after it: [`cli`] and [`commands`], which know each other, then [`tui`],
+//! [`cluster`], [`formats`], [`connection`], [`system`] and [`output`].
+
+mod cli;
+mod cluster;
+mod commands;
+mod connection;
+mod formats;
+mod output;
+mod system;
+mod tui;
+
+use std::{env, ffi::OsString, process::ExitCode};
+
+use cli::Cli;
+use output::{Exit, Failure};
+use rustix::process::Signal;
+
+/// Returns the outages and problems that `raftctl health` reports. A simulated cluster cannot run the program.
+///
+/// # Errors
+/// No member responds.
+#[cfg(feature = "simulation")]
+#[doc(hidden)]
+pub async fn problems(
+    client: &common::Client,
+    endpoints: &[String],
+) -> Result<Vec<String>, common::Error> {
+    Ok(cluster::ask(client, endpoints, cluster::MEMBER_TIMEOUT)
+        .await?
+        .reasons())
+}
+
+/// Runs the program. This library has no stable interface.
+pub fn main() -> ExitCode {
+    let arguments: Vec<OsString> = env::args_os().collect();
+    if let Some(exit) = system::child::guard::run(&arguments) {
+        return exit;
+    }
+    if let Some(exit) = commands::completion::answer::<Cli>(&arguments) {
+        return exit;
+    }
+    let cli = match connection::local::parse_with_directory(&arguments, Cli::from_arguments) {
+        Ok(cli) => cli,
+        Err(error) => return not_parsed(&error, &arguments),
+    };
+    match run(&cli) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => {
+            cli.output().failure(&failure);
+            failure.exit().into()
+        }
+    }
+}
+
+fn run(cli: &Cli) -> Result<(), Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| Failure::io("cannot start", &error))?;
+    let invocation = cli.invocation()?;
+    let result = runtime.block_on(async {
+        tokio::select! {
+            result = cli.run(&invocation) => result,
+            () = system::signals::interrupted() => {
+                system::prompt::restore_terminal();
+                Err(Signal::INT.into())
+            }
+        }
+    });
+    // A prompt or a read of stdin may still block a thread.
+    runtime.shutdown_background();
+    let flushed = invocation.output.flush();
+    match result {
+        Ok(()) | Err(Failure::Silent(_)) => flushed.and(result),
+        // If stdout is broken, the failure at hand is still the one to report.
+        failed => failed,
+    }
+}
+
+/// Prints the help, the version or a usage error.
+fn not_parsed(error: &clap::Error, arguments: &[OsString]) -> ExitCode {
+    if !error.use_stderr() {
+        // If the pipe is closed, nobody reads.
+        let _ = error.print();
+        return ExitCode::SUCCESS;
+    }
+    if cli::wants_json(arguments) {
+        output::print_json_failure(&cli::usage_failure(error));
+    } else {
+        let _ = error.print();
+    }
+    Exit::USAGE.into()
+}

@@ -1,0 +1,111 @@
+//! Gives each simulation a process: the test starts its own program again, and names itself.
+//!
+//! tokio and others derive random numbers from global counters, so other tests in the process would change the run.
+
+use std::{
+    env,
+    fs::{self, File},
+    process::{Command, Stdio},
+    thread,
+    time::{Duration, Instant},
+};
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use super::{machine, tell};
+use crate::harness::{SEED, cluster::Slot, seed};
+
+/// This variable is set in the process of a simulation.
+const INSIDE: &str = "RAFTNODE_SIMULATED";
+
+/// A run that takes this much real time hangs.
+const HANGS: Duration = Duration::from_secs(600);
+
+/// The start of the last line of a story.
+const END: &str = "the run ends with the fingerprint";
+
+/// Starts runs of one test.
+pub(crate) struct Launcher {
+    test: String,
+}
+
+/// The result of a run.
+pub(crate) struct Outcome {
+    pub(crate) has_passed: bool,
+    /// All that the run has printed.
+    pub(crate) story: String,
+    /// The real time that it took.
+    pub(crate) took: Duration,
+}
+
+impl Outcome {
+    /// Returns the simulated time of a run that has passed.
+    pub(crate) fn simulated(&self) -> Option<Duration> {
+        let (seconds, _) = self.story.lines().last()?.trim().split_once(' ')?;
+        seconds.parse().ok().map(Duration::from_secs_f64)
+    }
+}
+
+/// Calls `launch`, which may run `test` with any seeds.
+pub(crate) fn run_many(test: impl AsyncFnOnce() + Send, launch: impl FnOnce(&Launcher)) {
+    if env::var_os(INSIDE).is_none() {
+        let _slot = Slot::shared();
+        let test = thread::current().name().expect("a test").to_owned();
+        return launch(&Launcher { test });
+    }
+    // All members share this limit.
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let current = maximum;
+    setrlimit(Resource::Nofile, Rlimit { current, maximum }).expect("limit");
+    // Only one thread runs at a time, and passing the turn is much quicker within a core.
+    let mut cores = rustix::thread::CpuSet::new();
+    cores.set(rustix::thread::sched_getcpu());
+    rustix::thread::sched_setaffinity(None, &cores).expect("core");
+    machine::prepare();
+    simulator::run(seed(), || {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.enable_all().build().expect("runtime");
+        runtime.block_on(test());
+        tell(format_args!("{END} {:016x}", simulator::fingerprint()));
+    });
+}
+
+impl Launcher {
+    pub(crate) fn run(&self, seed: u64) -> Outcome {
+        // The names of temporary files follow from the seed, so runs must not share a folder.
+        let folder = tempfile::tempdir().expect("temporary directory");
+        let (began, story) = (Instant::now(), folder.path().join("story"));
+        let mut child = Command::new(env::current_exe().expect("path of the test binary"))
+            .args([&self.test, "--exact", "--include-ignored", "--nocapture"])
+            .envs([(INSIDE, "1"), (SEED, &seed.to_string())])
+            // Otherwise TLS mixes the instructions RDRAND and RDSEED of x86 into its random numbers.
+            .env("OPENSSL_ia32cap", "~0x4000000000000000:~0x40000")
+            .env("TMPDIR", folder.path())
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(File::create(&story).expect("file"))
+            .spawn()
+            .expect("the test starts");
+        let status = loop {
+            match child.try_wait().expect("status") {
+                None if began.elapsed() < HANGS => thread::sleep(Duration::from_millis(10)),
+                None => child.kill().expect("kill"),
+                Some(status) => break status,
+            }
+        };
+        let story = String::from_utf8_lossy(&fs::read(story).expect("story")).into_owned();
+        let mut story = story.replace(folder.path().to_str().expect("UTF-8"), "TMPDIR");
+        let has_passed = status.success() && story.contains(END);
+        if !has_passed {
+            story += &format!(
+                "the run has ended after {:.0?} with {status}\n",
+                began.elapsed()
+            );
+        }
+        Outcome {
+            has_passed,
+            story,
+            took: began.elapsed(),
+        }
+    }
+}

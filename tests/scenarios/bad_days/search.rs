@@ -1,0 +1,96 @@
+//! Runs many seeds at once, and reports what they find.
+
+use std::{collections::BTreeMap, fmt, thread, time::Duration};
+
+use parking_lot::Mutex;
+
+use crate::harness::simulation::{Launcher, Outcome};
+
+/// These start the lines of a story that report a broken promise.
+pub(super) const BROKEN: &str = "BROKEN PROMISE: ";
+pub(super) const KNOWN: &str = "known failure: ";
+
+/// What the runs have found.
+#[derive(Default)]
+pub(super) struct Findings {
+    runs: usize,
+    /// The simulated time of each run that passed, divided by its real time.
+    speeds: Vec<f64>,
+    /// For each known failure: the seeds that show it, and the number of runs until the first.
+    known: BTreeMap<String, (Vec<u64>, usize)>,
+    /// The seeds that failed, each with its first broken promise.
+    pub(super) failed: Vec<(u64, String)>,
+}
+
+/// Runs seeds on all cores. Prints the story of each one that fails.
+pub(super) fn search(launcher: &Launcher, seeds: impl Iterator<Item = u64> + Send) -> Findings {
+    let (seeds, findings) = (Mutex::new(seeds), Mutex::new(Findings::default()));
+    let next = || seeds.lock().next();
+    thread::scope(|scope| {
+        for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(|| {
+                while let Some(seed) = next() {
+                    let outcome = launcher.run(seed);
+                    findings.lock().add(seed, &outcome);
+                }
+            });
+        }
+    });
+    findings.into_inner()
+}
+
+impl Findings {
+    fn add(&mut self, seed: u64, outcome: &Outcome) {
+        self.runs += 1;
+        let after = |start| {
+            outcome
+                .story
+                .lines()
+                .filter_map(move |line| Some(line.split_once(start)?.1))
+        };
+        for (name, _) in after(KNOWN).filter_map(|it| it.split_once(": ")) {
+            let (seeds, _) = self
+                .known
+                .entry(name.to_owned())
+                .or_insert((Vec::new(), self.runs));
+            seeds.extend(Some(seed).filter(|_| !seeds.contains(&seed)));
+        }
+        if outcome.has_passed {
+            let simulated = outcome.simulated().unwrap_or(Duration::ZERO);
+            self.speeds.push(simulated.div_duration_f64(outcome.took));
+        } else {
+            eprintln!(
+                "\n{}repeat it with: make simulate SEED={seed}",
+                outcome.story
+            );
+            let reason = after(BROKEN).chain(after("panicked at ")).next();
+            self.failed
+                .push((seed, reason.unwrap_or("it hangs or crashes").to_owned()));
+        }
+    }
+}
+
+impl fmt::Display for Findings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut speeds = self.speeds.clone();
+        speeds.sort_by(f64::total_cmp);
+        write!(f, "\n{} of {} seeds pass", speeds.len(), self.runs)?;
+        if let (Some(median), Some(best)) = (speeds.get(speeds.len() / 2), speeds.last()) {
+            write!(
+                f,
+                "; the median runs {median:.0} times as fast as real time, and the best {best:.0} times"
+            )?;
+        }
+        for (name, (seeds, runs)) in &self.known {
+            let (count, first) = (seeds.len(), seeds[0]);
+            write!(
+                f,
+                "\n{KNOWN}{name}: in {count} seeds, first in {first}, after {runs} runs"
+            )?;
+        }
+        for (seed, reason) in &self.failed {
+            write!(f, "\nmake simulate SEED={seed}: {reason:.300}")?;
+        }
+        Ok(())
+    }
+}

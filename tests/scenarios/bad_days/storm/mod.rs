@@ -1,0 +1,461 @@
+//! A storm: random faults hit a cluster, while its [`clients`] stay connected. The seed draws the [`plan`].
+//!
+//! 1. Anything may fail, and only safety counts.
+//! 2. A majority is healed, and the other [`faults`] stay. Each client must make progress, no renewed lease may end,
+//!    and `health` must name each fault.
+//! 3. All is healed. The histories must be linearizable, and all members must have the same data.
+
+mod clients;
+mod disasters;
+mod faults;
+mod known;
+mod operator;
+mod plan;
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use common::{Client, types::Role};
+use rand::{
+    RngExt, SeedableRng,
+    rngs::StdRng,
+    seq::{IndexedRandom, IteratorRandom},
+};
+use tokio::{
+    task::{JoinSet, LocalSet},
+    time::{Instant, sleep},
+};
+
+use super::search::{BROKEN, KNOWN};
+use crate::harness::{
+    cluster::{Cluster, client_config},
+    history::Recorder,
+    run::{panicked, state},
+    simulation::{compact_often, tell},
+    variable,
+    workload::Workloads,
+};
+use clients::{Clients, Kind};
+use faults::{Active, Fault};
+use plan::{Disaster, Plan, Task};
+
+/// The length of the first phase.
+const CHAOS: Duration = Duration::from_secs(12);
+
+/// The length of the second phase. A lease can end within it, and `health` has noticed each fault.
+const CALM: Duration = Duration::from_secs(14);
+
+/// Healed members must have started and caught up within this time.
+const SOUND_WITHIN: Duration = Duration::from_secs(30);
+
+/// A member that receives more snapshots in the second phase is in a loop.
+const MOST_SNAPSHOTS: usize = 4;
+
+/// The time between two looks at the members and clients.
+const TICK: Duration = Duration::from_millis(250);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Promise {
+    Safety,
+    Progress,
+    OwnerKeeps,
+    SameData,
+    LoopsEnd,
+    Health,
+    KeepsRunning,
+}
+
+impl Promise {
+    fn words(self) -> &'static str {
+        match self {
+            Self::Safety => "nothing is lost, repeated or reordered",
+            Self::Progress => "a sound majority serves everybody",
+            Self::OwnerKeeps => "a living owner keeps what it owns",
+            Self::SameData => "members hold the same data, or say so",
+            Self::LoopsEnd => "every loop ends",
+            Self::Health => "health names each fault, and only those",
+            Self::KeepsRunning => "a member with sound data keeps running",
+        }
+    }
+}
+
+struct Violation {
+    promise: Promise,
+    client: Option<Kind>,
+    /// The faults of the member in question.
+    faults: Vec<Fault>,
+    what: String,
+}
+
+struct Storm {
+    plan: Plan,
+    rng: StdRng,
+    clients: Clients,
+    /// The requests of the operator that are in progress.
+    requests: JoinSet<()>,
+    cluster: Cluster,
+    active: Vec<Active>,
+    /// The members whose disk was damaged, replaced or rolled back.
+    doubtful: BTreeSet<usize>,
+    /// Whether a promise was broken, and by a failure that is not known.
+    has_failed: bool,
+    /// Whether the cluster is so broken that further checks would say nothing.
+    is_over: bool,
+}
+
+/// Runs the storm of a seed, and panics if it breaks a promise.
+pub(super) async fn run(seed: u64) {
+    let mut rng = StdRng::seed_from_u64(seed);
+    run_plan(Plan::draw(&mut rng), rng).await;
+}
+
+/// Runs a storm of power cuts against members that never sync.
+pub(super) async fn run_without_syncs(seed: u64) {
+    let mut rng = StdRng::seed_from_u64(seed);
+    let mut plan = Plan::draw(&mut rng);
+    (plan.faults, plan.skips_syncs) = (vec![Fault::PowerCut], true);
+    plan.load = 0.3;
+    (plan.disaster, plan.task, plan.changes_members) = (None, None, false);
+    run_plan(plan, rng).await;
+}
+
+async fn run_plan(plan: Plan, rng: StdRng) {
+    let tasks = LocalSet::new();
+    let storm = tasks
+        .run_until(Box::pin(async {
+            let mut storm = Storm::start(plan, rng).await;
+            storm.phases().await;
+            if let Some(panic) = storm.panic().filter(|_| !storm.is_over) {
+                storm.violated(Promise::KeepsRunning, None, None, panic);
+            }
+            storm
+        }))
+        .await;
+    let has_failed = storm.has_failed;
+    // The story has all that matters. A drop would add the logs of all members.
+    std::mem::forget(storm);
+    assert!(!has_failed, "a promise is broken");
+}
+
+impl Storm {
+    async fn start(plan: Plan, rng: StdRng) -> Self {
+        tell(&plan);
+        if plan.compacts_often {
+            compact_often();
+        }
+        let cluster = plan.access.start(plan.members, &plan.settings()).await;
+        let storm = Self {
+            plan,
+            rng,
+            clients: Clients::default(),
+            requests: JoinSet::new(),
+            cluster,
+            active: Vec::new(),
+            doubtful: BTreeSet::new(),
+            has_failed: false,
+            is_over: false,
+        };
+        storm.apply_faults();
+        storm.create_bulk().await;
+        storm
+    }
+
+    async fn phases(&mut self) {
+        if self.plan.disaster == Some(Disaster::Rollback) {
+            self.roll_back().await;
+            if !self.is_over {
+                self.settle_members().await;
+            }
+            self.doubtful.clear();
+        }
+        if self.is_over {
+            return;
+        }
+        let mut kinds = self.plan.clients.clone();
+        if matches!(
+            self.plan.task,
+            Some(Task::LargeUndo(_) | Task::LargeDelete(_))
+        ) {
+            kinds.push(Kind::KeyRenewer);
+        }
+        self.clients = Clients::start(&self.cluster, &kinds, self.rng.random()).await;
+        if self.plan.disaster == Some(Disaster::Restore) {
+            self.restore().await;
+        }
+        let (recorder, seed) = (Arc::new(Recorder::default()), self.rng.random());
+        let mut workloads =
+            Workloads::start_some(&self.cluster, &recorder, (0, seed), self.plan.load).await;
+        if self.plan.has_etcd_load {
+            workloads.add_etcd_clients(&self.cluster);
+        }
+        self.anything_fails().await;
+        self.heal_a_majority().await;
+        if !self.is_over {
+            self.the_majority_serves().await;
+        }
+        if !self.is_over {
+            self.heal_all().await;
+        }
+        if !self.is_over {
+            self.check_safety(workloads, &recorder).await;
+        }
+    }
+
+    async fn anything_fails(&mut self) {
+        tell("phase 1: anything may fail");
+        let began = Instant::now();
+        while began.elapsed() < CHAOS {
+            let fault = *self.plan.faults.choose(&mut self.rng).expect("a fault");
+            match self.rng.random_range(0..10) {
+                0..3 if self.plan.changes_members => self.change_members(),
+                // Only the second phase has enough data for it.
+                _ if fault == Fault::LittleMemory => {}
+                9 if !fault.loses_data() => {
+                    for member in 0..self.plan.members {
+                        self.begin(member, fault).await;
+                    }
+                }
+                _ => {
+                    let victim = self.victim().await;
+                    self.begin(victim, fault).await;
+                }
+            }
+            // Only a log that grows is compacted.
+            if self.rng.random_ratio(1, 3) {
+                let space = self.client().namespace(operator::BULK);
+                self.requests
+                    .spawn_local(async move { _ = space.put("large", vec![3; 600_000]).await });
+            }
+            let pause = self.rng.random_range(10..2000);
+            self.pass(Duration::from_millis(pause)).await;
+            let mut rng = StdRng::from_rng(&mut self.rng);
+            self.end(|_| rng.random()).await;
+        }
+    }
+
+    /// Chooses a founder: in half of the cases, one that says that it leads.
+    async fn victim(&mut self) -> usize {
+        let (any, client) = (self.rng.random_range(0..self.plan.members), self.client());
+        if self.rng.random() {
+            for (index, address) in self.founders().iter().enumerate() {
+                let status = client.status_of(address, Duration::from_millis(50)).await;
+                if status.is_ok_and(|it| it.role == Role::Leader) {
+                    return index;
+                }
+            }
+        }
+        any
+    }
+
+    /// Ends the faults of a majority, and waits until it works. A minority keeps its faults, or gets one.
+    async fn heal_a_majority(&mut self) {
+        let count = match self.plan.task {
+            Some(_) => 0,
+            None => self.rng.random_range(1..=self.plan.members / 2),
+        };
+        let mut sick = Vec::new();
+        for _ in 0..count {
+            sick.push(self.victim().await);
+        }
+        // A majority of one membership is none of another.
+        if self.plan.changes_members || !self.doubtful.is_empty() {
+            self.end(|_| true).await;
+            self.settle_members().await;
+        }
+        self.end(|it| !sick.contains(&it.member) || it.fault.loses_data())
+            .await;
+        self.await_sound().await;
+        for member in sick {
+            let lasting = self.plan.faults.iter().filter(|it| !it.loses_data());
+            // This one has had no chance in the first phase.
+            let waiting = lasting.clone().find(|it| **it == Fault::LittleMemory);
+            if let Some(&fault) = waiting.or(lasting.choose(&mut self.rng))
+                && self.faults_of(member).next().is_none()
+            {
+                self.begin(member, fault).await;
+            }
+        }
+    }
+
+    /// Waits until the founders without a fault have applied a new write.
+    async fn await_sound(&mut self) {
+        let (began, space) = (Instant::now(), self.client().namespace("default"));
+        let mut goal = None;
+        for member in 0..self.plan.members {
+            while !self.is_over && !self.active.iter().any(|it| self.hurts(it, member)) {
+                self.tend().await;
+                let written = match goal {
+                    Some(revision) => Ok(revision),
+                    None => space.put("probe", "").await.map(|it| it.revision),
+                };
+                goal = written.clone().ok();
+                let applied = self.cluster.status(member).await.map(|it| it.applied);
+                if goal.is_some() && applied >= goal {
+                    break;
+                } else if began.elapsed() > SOUND_WITHIN {
+                    let (name, health) = (member + 1, self.problems().await);
+                    let what = format!(
+                        "a write returns {written:?}, n{name} has applied {applied:?}, and health says {health:?}"
+                    );
+                    self.violated(Promise::Progress, None, None, what);
+                    self.is_over = true;
+                }
+                sleep(TICK).await;
+            }
+        }
+    }
+
+    async fn the_majority_serves(&mut self) {
+        tell("phase 2: a majority is sound");
+        self.clients.demand_progress(!self.active.is_empty());
+        if self.active.iter().any(|it| it.fault == Fault::LittleMemory) {
+            self.fill(75, 1_000_000).await;
+        }
+        let began = Instant::now();
+        let before = Vec::from_iter((0..self.plan.members).map(|it| self.snapshots_received(it)));
+        match self.plan.task {
+            Some(Task::LargeUndo(keys)) => self.large_change(keys, true).await,
+            Some(Task::LargeDelete(keys)) => self.large_change(keys, false).await,
+            Some(Task::JoinUnderLoad) => self.join_under_load().await,
+            None => {}
+        }
+        loop {
+            self.pass(Duration::from_secs(2)).await;
+            for (member, before) in before.iter().enumerate() {
+                let count = self.snapshots_received(member) - before;
+                if count > MOST_SNAPSHOTS {
+                    let what = format!(
+                        "n{} receives {count} snapshots in {:?}",
+                        member + 1,
+                        began.elapsed()
+                    );
+                    return self.violated(Promise::LoopsEnd, Some(member), None, what);
+                }
+            }
+            if began.elapsed() >= CALM {
+                break;
+            }
+        }
+        let problems = self.problems().await;
+        for Active { member, fault, .. } in self.active.clone() {
+            let name = format!("n{}", member + 1);
+            if fault.must_be_named() && !problems.iter().any(|it| it.contains(&name)) {
+                let what = format!("{name} is {fault:?}, but health says {problems:?}");
+                self.violated(Promise::Health, Some(member), None, what);
+            }
+        }
+    }
+
+    async fn heal_all(&mut self) {
+        self.pass(Duration::ZERO).await;
+        tell("phase 3: all is healed");
+        self.clients.relax();
+        self.end(|_| true).await;
+        self.settle_members().await;
+        self.await_sound().await;
+        let began = Instant::now();
+        while let problems @ [_, ..] = &self.problems().await[..] {
+            if began.elapsed() > SOUND_WITHIN {
+                let what = format!("nothing is wrong, but health says {problems:?}");
+                return self.violated(Promise::Health, None, None, what);
+            }
+            sleep(TICK).await;
+        }
+    }
+
+    async fn check_safety(&mut self, mut workloads: Workloads, recorder: &Recorder) {
+        let mut wrong = self.clients.finish(&self.cluster).await;
+        wrong.extend(workloads.stop(&self.cluster).await);
+        wrong.extend(workloads.read_back(&self.cluster).await);
+        let checked = simulator::outside(|| workloads.check());
+        tell(format_args!(
+            "{} calls and {} events are checked",
+            checked.calls, checked.changes
+        ));
+        wrong.extend(checked.violations);
+        wrong.extend(recorder.progress().take_unexpected());
+        for what in wrong {
+            self.violated(Promise::Safety, None, None, what);
+        }
+        match state::equal(&self.cluster, SOUND_WITHIN).await {
+            Ok(state) => tell(format_args!("all members have {} records", state.records)),
+            Err(what) => self.violated(Promise::Safety, None, None, what),
+        }
+    }
+
+    /// Lets time pass, and looks after the members and the clients.
+    async fn pass(&mut self, time: Duration) {
+        let end = Instant::now() + time;
+        loop {
+            self.tend().await;
+            for complaint in self.clients.complaints() {
+                self.violated(
+                    complaint.promise,
+                    complaint.member,
+                    Some(complaint.kind),
+                    complaint.what,
+                );
+            }
+            if Instant::now() >= end {
+                return;
+            }
+            sleep(TICK.min(end - Instant::now())).await;
+        }
+    }
+
+    /// Reports a broken promise. Without a `member`, all active faults may explain it.
+    fn violated(
+        &mut self,
+        promise: Promise,
+        member: Option<usize>,
+        client: Option<Kind>,
+        what: String,
+    ) {
+        let faults = self
+            .active
+            .iter()
+            .filter(|it| member.is_none_or(|member| self.hurts(it, member)));
+        let faults = faults.map(|it| it.fault).collect();
+        let violation = Violation {
+            promise,
+            client,
+            faults,
+            what,
+        };
+        let Violation { faults, what, .. } = &violation;
+        let known = known::name(&violation, &self.plan)
+            .filter(|_| variable("RAFTNODE_KNOWN", String::new()) != "fail");
+        tell(match known {
+            Some(name) => format!("{KNOWN}{name}: {what}"),
+            None => format!(
+                "{BROKEN}{}: {what}; the faults: {faults:?}",
+                promise.words()
+            ),
+        });
+        self.has_failed |= known.is_none();
+        self.is_over |= promise == Promise::SameData;
+    }
+
+    /// Returns a client that knows the founders.
+    fn client(&self) -> Client {
+        Client::new(client_config(self.founders()))
+    }
+
+    fn founders(&self) -> Vec<String> {
+        Vec::from_iter((0..self.plan.members).map(|it| self.cluster.address(it).to_owned()))
+    }
+
+    /// Returns what `raftctl health` reports.
+    async fn problems(&self) -> Vec<String> {
+        let problems = raftctl::problems(&self.client(), &self.founders()).await;
+        problems.unwrap_or_else(|error| vec![error.to_string()])
+    }
+
+    fn snapshots_received(&self, member: usize) -> usize {
+        let log = self.cluster.members()[member].stderr();
+        log.matches("receiving a snapshot").count()
+    }
+
+    fn panic(&self) -> Option<String> {
+        self.cluster.members().iter().find_map(panicked)
+    }
+}

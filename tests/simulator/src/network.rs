@@ -1,0 +1,335 @@
+//! The network. Each end of a TCP connection is a Unix socket, and the network copies the bytes between the two.
+//!
+//! Unix sockets have the buffers and events that a runtime expects. Unlike TCP on loopback, they deliver before the
+//! call returns, so the simulation knows when nothing is on its way.
+//!
+//! The abstract name of each socket ends with the TCP address that it stands for.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    io::{self, ErrorKind, Read},
+    net::{Ipv4Addr, Shutdown, SocketAddr},
+    process,
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
+
+use socket2::{Domain, SockAddr, Socket, Type};
+
+use crate::{Fingerprint, system::real::Epoll};
+
+/// The start of the name of each socket.
+const PREFIX: &str = "raftnode-simulation/";
+
+/// The most bytes of a packet, on a fast link and on a slow one.
+const FAST_PACKET: u64 = 256 << 10;
+const SLOW_PACKET: u64 = 32 << 10;
+
+/// A slow link counts whole units of this size. So the random length of a TLS signature delays nothing.
+const UNIT: u64 = 8 << 10;
+
+/// The most bytes that are on their way in one direction of a connection.
+const WINDOW: usize = 1 << 20;
+
+/// The ports that the network chooses.
+const EPHEMERAL: std::ops::Range<u16> = 32_768..61_000;
+
+/// The owner of a socket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Host(pub(crate) usize);
+
+impl Host {
+    pub(crate) const TEST: Self = Self(0);
+}
+
+/// The way from one machine to another.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Link {
+    /// Whether it holds back all bytes. New connections hang if either direction is cut.
+    pub is_cut: bool,
+    /// The time that bytes take, beyond a millisecond.
+    pub delay: Duration,
+    /// The most bytes per second on each connection.
+    pub rate: Option<u64>,
+}
+
+pub(crate) struct Network {
+    links: BTreeMap<(Host, Host), Link>,
+    /// The machines without power.
+    pub(crate) off: BTreeSet<Host>,
+    /// The last socket that was bound to each address. It may be closed.
+    listeners: BTreeMap<SocketAddr, (Host, SockAddr)>,
+    connections: BTreeMap<usize, Connection>,
+    /// The connections that may have something to do.
+    active: BTreeSet<usize>,
+    events: Epoll,
+    /// The number of ports that the network has chosen.
+    ports: usize,
+}
+
+struct Connection {
+    /// The client and the server.
+    ends: [End; 2],
+    /// The listener, while a cut keeps the connection from reaching it.
+    pending: Option<SockAddr>,
+}
+
+/// The socket with which the network talks to one end of a connection.
+struct End {
+    host: Host,
+    socket: Socket,
+    is_readable: bool,
+    is_writable: bool,
+    /// The packets from this end, each with the time of its arrival. An empty one ends the stream.
+    sent: VecDeque<(u64, Vec<u8>)>,
+    /// When a slow link can take the next packet.
+    busy_until: u64,
+    /// Whether this end sends nothing more.
+    is_closed: bool,
+}
+
+/// Returns a name for `address` that no other socket has.
+fn name(address: SocketAddr) -> io::Result<SockAddr> {
+    static NAMES: AtomicU64 = AtomicU64::new(0);
+    let (process, number) = (process::id(), NAMES.fetch_add(1, Relaxed));
+    SockAddr::unix(format!("\0{PREFIX}{process}/{number}/{address}"))
+}
+
+/// Returns the TCP address that a Unix socket stands for.
+pub(crate) fn address_of(name: &SockAddr) -> Option<SocketAddr> {
+    let name = str::from_utf8(name.as_abstract_namespace()?).ok()?;
+    let (_, address) = name.strip_prefix(PREFIX)?.rsplit_once('/')?;
+    address.parse().ok()
+}
+
+fn bound(name: &SockAddr) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
+    socket.bind(name)?;
+    Ok(socket)
+}
+
+impl Network {
+    pub(crate) fn new() -> Self {
+        Self {
+            links: BTreeMap::new(),
+            off: BTreeSet::new(),
+            listeners: BTreeMap::new(),
+            connections: BTreeMap::new(),
+            active: BTreeSet::new(),
+            events: Epoll::new(),
+            ports: 0,
+        }
+    }
+
+    pub(crate) fn link(&mut self, from: Host, to: Host) -> &mut Link {
+        self.links.entry((from, to)).or_default()
+    }
+
+    pub(crate) fn end_cuts(&mut self) {
+        self.links.values_mut().for_each(|link| link.is_cut = false);
+    }
+
+    /// Returns the links to a host and back, unless they carry nothing.
+    fn ways(&self, one: Host, other: Host) -> [Option<Link>; 2] {
+        let is_off = self.off.contains(&one) || self.off.contains(&other);
+        [(one, other), (other, one)].map(|hosts| {
+            let link = self.links.get(&hosts).copied().unwrap_or_default();
+            (!link.is_cut && !is_off).then_some(link)
+        })
+    }
+
+    fn next_port(&mut self) -> u16 {
+        self.ports += 1;
+        EPHEMERAL.start + (self.ports % EPHEMERAL.len()) as u16
+    }
+
+    pub(crate) fn bind(
+        &mut self,
+        host: Host,
+        socket: &Socket,
+        mut address: SocketAddr,
+    ) -> io::Result<()> {
+        if address.port() == 0 {
+            address.set_port(self.next_port());
+        }
+        let name = name(address)?;
+        socket.bind(&name)?;
+        self.listeners.insert(address, (host, name));
+        Ok(())
+    }
+
+    pub(crate) fn connect(
+        &mut self,
+        host: Host,
+        socket: &Socket,
+        to: SocketAddr,
+    ) -> io::Result<()> {
+        let refused = || io::Error::from_raw_os_error(libc::ECONNREFUSED);
+        let (server, listener) = self.listeners.get(&to).cloned().ok_or_else(refused)?;
+        let from = SocketAddr::from((Ipv4Addr::LOCALHOST, self.next_port()));
+        let to_server = bound(&name(from)?)?;
+        let is_open = self.ways(host, server).iter().all(Option::is_some);
+        if is_open {
+            to_server.connect(&listener)?;
+        }
+        let gate_name = name(to)?;
+        let gate = bound(&gate_name)?;
+        gate.listen(1)?;
+        socket.bind(&name(from)?)?;
+        socket.connect(&gate_name)?;
+        let (to_client, _) = gate.accept()?;
+        to_client.set_nonblocking(true)?;
+        let number = self.ports;
+        self.events.add(&to_client, 2 * number);
+        self.events.add(&to_server, 2 * number + 1);
+        let connection = Connection {
+            ends: [End::new(host, to_client), End::new(server, to_server)],
+            pending: (!is_open).then_some(listener),
+        };
+        self.connections.insert(number, connection);
+        self.active.insert(number);
+        Ok(())
+    }
+
+    /// Calls `visit` with each active connection and its ways. Removes the connection if that returns false.
+    fn each(&mut self, mut visit: impl FnMut(usize, &mut Connection, [Option<Link>; 2]) -> bool) {
+        let mut active = std::mem::take(&mut self.active);
+        active.retain(|number| {
+            let [client, server] = &self.connections[number].ends;
+            let ways = self.ways(client.host, server.host);
+            let connection = self.connections.get_mut(number).expect("connection");
+            if visit(*number, connection, ways) {
+                return connection.pending.is_some() || connection.ends.iter().any(End::has_work);
+            }
+            self.connections.remove(number);
+            false
+        });
+        self.active = active;
+    }
+
+    /// Takes what the programs have sent. Returns when the network has something to do next.
+    pub(crate) fn send(&mut self, now: u64) -> Option<u64> {
+        for (key, is_readable) in self.events.take() {
+            if let Some(connection) = self.connections.get_mut(&(key / 2)) {
+                let end = &mut connection.ends[key % 2];
+                (end.is_readable, end.is_writable) = (end.is_readable || is_readable, true);
+                self.active.insert(key / 2);
+            }
+        }
+        let mut next = u64::MAX;
+        self.each(|_, connection, ways| {
+            if let Some(listener) = &connection.pending {
+                if ways.iter().any(Option::is_none) {
+                    return true;
+                }
+                next = now;
+                if connection.ends[1].socket.connect(listener).is_err() {
+                    return false;
+                }
+                connection.pending = None;
+            }
+            for (from, link) in ways.into_iter().enumerate() {
+                let Some(link) = link else { continue };
+                let can_receive = connection.ends[1 - from].is_writable;
+                let end = &mut connection.ends[from];
+                end.send(now, link);
+                let arrival = end.sent.front().filter(|_| can_receive).map(|it| it.0);
+                let departure = end.can_send().then_some(end.busy_until);
+                next = arrival.into_iter().chain(departure).fold(next, u64::min);
+            }
+            true
+        });
+        (next < u64::MAX).then_some(next)
+    }
+
+    /// Delivers the packets that are due.
+    pub(crate) fn deliver(&mut self, now: u64, fingerprint: &mut Fingerprint) {
+        self.each(|number, connection, ways| {
+            let [client, server] = &mut connection.ends;
+            if connection.pending.is_none() {
+                let there = ways[0].is_some() && client.deliver(now, server);
+                let back = ways[1].is_some() && server.deliver(now, client);
+                if there || back {
+                    fingerprint.add(now, number);
+                }
+            }
+            connection
+                .ends
+                .iter()
+                .any(|end| !end.is_closed || end.has_work())
+        });
+    }
+}
+
+impl End {
+    fn new(host: Host, socket: Socket) -> Self {
+        Self {
+            host,
+            socket,
+            is_readable: false,
+            is_writable: true,
+            sent: VecDeque::new(),
+            busy_until: 0,
+            is_closed: false,
+        }
+    }
+
+    fn has_work(&self) -> bool {
+        (self.is_readable && !self.is_closed) || !self.sent.is_empty()
+    }
+
+    fn can_send(&self) -> bool {
+        let on_the_way = || self.sent.iter().map(|it| it.1.len()).sum::<usize>();
+        self.is_readable && !self.is_closed && on_the_way() < WINDOW
+    }
+
+    /// Takes the next packet from the program.
+    fn send(&mut self, now: u64, link: Link) {
+        if self.busy_until > now || !self.can_send() {
+            return;
+        }
+        let (limit, mut packet) = (link.rate.map_or(FAST_PACKET, |_| SLOW_PACKET), Vec::new());
+        match (&self.socket).take(limit).read_to_end(&mut packet) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => self.is_readable = false,
+            Ok(bytes) if bytes as u64 == limit => {}
+            _ => self.is_closed = true,
+        }
+        let counted = packet.len() as u64 / UNIT * UNIT;
+        self.busy_until = now + link.rate.map_or(0, |rate| counted * 1000 / rate);
+        let arrival = self.busy_until + 1 + link.delay.as_millis() as u64;
+        if !packet.is_empty() {
+            self.sent.push_back((arrival, packet));
+        }
+        if self.is_closed {
+            self.sent.push_back((arrival, Vec::new()));
+        }
+    }
+
+    /// Passes the packets that are due on to the other end. Returns whether anything arrived.
+    fn deliver(&mut self, now: u64, to: &mut Self) -> bool {
+        let mut has_arrived = false;
+        while let Some((arrival, packet)) = self.sent.front_mut()
+            && *arrival <= now
+            && to.is_writable
+        {
+            has_arrived = true;
+            if packet.is_empty() {
+                let _ = to.socket.shutdown(Shutdown::Write);
+                self.sent.clear();
+                break;
+            }
+            match to.socket.send_with_flags(packet, libc::MSG_NOSIGNAL) {
+                Ok(bytes) if bytes < packet.len() => drop(packet.drain(..bytes)),
+                Ok(_) => drop(self.sent.pop_front()),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => to.is_writable = false,
+                // The receiver is gone, so further writes of the sender fail.
+                Err(_) => {
+                    let _ = self.socket.shutdown(Shutdown::Read);
+                    self.sent.clear();
+                    self.is_closed = true;
+                }
+            }
+        }
+        has_arrived
+    }
+}
