@@ -46,6 +46,9 @@ const PROBE: Duration = Duration::from_millis(MAX_ATTEMPT.as_millis() as u64 / 2
 /// How often a client inside a member checks that its attempt waits for the current leader.
 const LEADER_CHECK: Duration = Duration::from_millis(10);
 
+/// How often a client outside a member checks that its read waits for the current leader.
+const READ_CHECK: Duration = Duration::from_millis(500);
+
 /// The timeout of a write that has none.
 const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);
 
@@ -554,18 +557,17 @@ impl Client {
         deadline.min(Instant::now() + limit)
     }
 
-    /// Returns when the member in this process knows that another one leads. The former leader may hang, and the
-    /// commands of all Redis clients would wait behind the attempt.
+    /// Returns when another member leads. The former leader may hang. A read would then use up its timeout, and the
+    /// commands of all Redis clients would wait behind an attempt.
     async fn deposed(&self, link: &Link, kind: Kind) {
-        let local = self.router.local.as_ref();
-        if kind == Kind::Write
-            || !link.leads()
-            || local.is_none_or(|it| it.address() == link.address())
-        {
-            return pending().await;
-        }
+        let pause = match (&self.router.local, kind) {
+            (_, Kind::Write) => return pending().await,
+            (Some(local), _) if link.leads() && local.address() != link.address() => LEADER_CHECK,
+            (None, Kind::Read(_)) if !self.router.config.relay => READ_CHECK,
+            _ => return pending().await,
+        };
         loop {
-            tokio::time::sleep(LEADER_CHECK).await;
+            tokio::time::sleep(pause).await;
             if self.router.is_deposed(link) {
                 return;
             }

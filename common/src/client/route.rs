@@ -18,7 +18,7 @@ use crate::{
     types::{Leader, Member, Revision},
 };
 
-/// How often to look for the leader while another member forwards to it.
+/// How often to look for the leader in the background.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often a client in use asks for the members. All that it knows may be replaced while it stays connected.
@@ -57,7 +57,7 @@ pub(super) struct State {
     pub(super) reached: bool,
     /// The address of a member that stopped responding. It is tried last.
     pub(super) silent: Option<String>,
-    /// When the client last looked for the leader while a member forwarded.
+    /// When the client last looked for the leader in the background.
     looked: Option<Instant>,
     /// When the client last asked for the members.
     listed: Option<Instant>,
@@ -165,7 +165,7 @@ impl Router {
         match state.link.as_ref().filter(live).cloned() {
             Some(link) => {
                 if !link.leads() {
-                    self.search_in_background(&mut state);
+                    self.search_in_background(&mut state, None);
                 } else if self.local.is_none() && !self.config.relay {
                     self.list_in_background(&mut state, &link);
                 }
@@ -197,7 +197,9 @@ impl Router {
                 return Err(error.clone());
             }
             let began = Instant::now();
-            let mut found = self.look_for_leader(stale, !self.config.relay, avoid).await;
+            let mut found = self
+                .look_for_leader(stale, !self.config.relay, avoid, None)
+                .await;
             let (compared, cluster) = {
                 let state = self.state();
                 (state.compared, state.cluster.is_some())
@@ -291,13 +293,19 @@ impl Router {
         self.local.as_ref()?.welcome().leader
     }
 
-    /// Whether the member in this process has learned of another leader since a connection was found.
-    pub(super) fn is_deposed(&self, link: &Link) -> bool {
+    /// Whether another leader is known since a connection was found. A client inside a member asks that member. Any
+    /// other starts a search, whose result a later call sees.
+    pub(super) fn is_deposed(self: &Arc<Self>, link: &Link) -> bool {
         let known = self.local_leader();
-        known
-            .as_ref()
-            .is_some_and(|it| it.address != link.address())
-            && known != self.state().local_leader
+        let mut state = self.state();
+        if self.local.is_some() {
+            return known != state.local_leader
+                && known.is_some_and(|it| it.address != link.address());
+        }
+        // The member may only be slow. A greeting that times out would close its connection.
+        self.search_in_background(&mut state, Some(link.address()));
+        let current = state.link.as_ref();
+        current.is_some_and(|it| it.leads() && it.address() != link.address())
     }
 
     /// Drops a connection whose token was rejected, if there is a new token. Returns whether there is.
@@ -337,8 +345,8 @@ impl Router {
         futures::future::try_join_all(checks).await.map(drop)
     }
 
-    /// Looks for the leader in the background while a member forwards requests.
-    fn search_in_background(self: &Arc<Self>, state: &mut State) {
+    /// Looks for the leader in the background, while a member forwards requests or is slow to reply.
+    fn search_in_background(self: &Arc<Self>, state: &mut State, except: Option<&str>) {
         if state
             .looked
             .is_some_and(|at| at.elapsed() < SEARCH_INTERVAL)
@@ -346,11 +354,11 @@ impl Router {
             return;
         }
         state.looked = Some(Instant::now());
-        let this = Arc::clone(self);
+        let (this, except) = (Arc::clone(self), except.map(str::to_owned));
         tokio::spawn(async move {
             let _one_at_a_time = this.search.lock().await;
-            if let Err(error) = this.look_for_leader(false, false, &[]).await {
-                tracing::debug!(%error, "the leader is still reached through another member");
+            if let Err(error) = this.look_for_leader(false, false, &[], except).await {
+                tracing::debug!(%error, "no leader was found, so the connection stays");
             }
         });
     }

@@ -200,14 +200,16 @@ fn reason(error: &Error) -> String {
 impl Router {
     /// Connects to the leader, or with `stale` to the first member that replies. With `forwarding`,
     /// connects to another member if only that one can reach the leader. Members in `avoid` are tried
-    /// last.
+    /// last, and `except` not at all.
     pub(super) async fn look_for_leader(
         &self,
         stale: bool,
         forwarding: bool,
         avoid: &[String],
+        except: Option<String>,
     ) -> Result<Link, Error> {
         let mut search = Search::begin(self, avoid);
+        search.tried.extend(except.clone());
         let mut awaited = false;
         let mut dials = FuturesUnordered::new();
         loop {
@@ -233,6 +235,7 @@ impl Router {
                 None if search.waiting.is_empty() => {
                     // A follower may reach a leader that this client cannot.
                     if search.detour().is_none()
+                        && except.is_none()
                         && self.follow_restore(search.voters.len(), &search.failed)
                     {
                         search = Search::begin(self, avoid);

@@ -15,7 +15,6 @@ fn transaction(client: &mut Client, count: usize) -> String {
     client.pipeline(&Vec::from_iter(all)).pop().expect("reply")
 }
 
-#[tokio::test]
 async fn a_small_member_takes_ordinary_work() {
     let cluster = Cluster::start(&["--max-memory", "256MiB"]).await;
     let mut client = Client::connect(cluster.address(cluster.follower().await));
@@ -42,6 +41,9 @@ async fn a_small_member_takes_ordinary_work() {
     );
     assert_eq!(client.pipeline(&[trim]), ["2"]);
 }
+
+// In real time, a busy machine can make the script exceed its time limit.
+simulated!(a_small_member_takes_ordinary_work);
 
 #[tokio::test]
 async fn limits_grow_with_the_memory() {

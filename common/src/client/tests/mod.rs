@@ -298,6 +298,28 @@ async fn a_silent_leader_is_replaced_by_the_new_one() {
 }
 
 #[tokio::test]
+async fn a_read_leaves_a_leader_that_hangs_before_its_timeout() {
+    let old = Played::start(1, Greeting::Leads, Behaviour::Done).await;
+    let named = Greeting::Follows(Some(old.leader.clone()));
+    let new = Played::start(2, named, Behaviour::Done).await;
+    let client = Client::connect(config([&old, &new])).await.unwrap();
+    old.becomes(Greeting::Silence, Behaviour::Silence);
+    new.becomes(Greeting::Leads, Behaviour::Done);
+    // A read with the default timeout sends no probes.
+    let client = client.with_timeout(ClientConfig::new([""]).timeout);
+    let space = client.namespace("default");
+    let counted = tokio::select! {
+        counted = space.count("prefix") => Some(counted),
+        () = async {
+            while new.requests() == 0 {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        } => None,
+    };
+    assert_eq!((counted, old.requests()), (None, 1));
+}
+
+#[tokio::test]
 async fn a_long_read_is_not_repeated_while_its_member_answers() {
     let member = Played::start(1, Greeting::Leads, Behaviour::Done).await;
     let client = Client::connect(config([&member])).await.unwrap();

@@ -197,7 +197,7 @@ impl Seat {
         let has_waited = self
             .progress
             .get()
-            .is_some_and(|it| it.elapsed() > PROGRESS_WITHIN / 2);
+            .is_none_or(|it| it.elapsed() > PROGRESS_WITHIN / 2);
         let left = self.member.replace(member).filter(|_| has_waited);
         self.kept_by.set(self.kept_by.get().or(left));
     }

@@ -119,7 +119,7 @@ async fn work(seat: &Seat, master: &str) -> Result<(), Leave> {
         }
     }
     match connection
-        .run(&format!("XGROUP CREATE {name} workers 0 MKSTREAM"))
+        .block(&format!("XGROUP CREATE {name} workers 0 MKSTREAM"))
         .await
     {
         Err(Leave(error)) if error.contains("BUSYGROUP") => {}
