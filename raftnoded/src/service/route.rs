@@ -100,7 +100,7 @@ impl Service {
                     return Err(Error::NotLeader { leader });
                 }
                 if let Some(leader) = leader {
-                    match self.forward(leader, call, &there).await {
+                    match self.forward(leader, call, work, &there).await {
                         // The next leader may run it.
                         Err(error) if error.is_retryable() && call.has_time() => {}
                         result => return result,
@@ -116,19 +116,31 @@ impl Service {
         &'a self,
         leader: Leader,
         call: &'a Call,
+        work: Work<'_>,
         there: &'a R,
     ) -> BoxFuture<'a, Result<T, Error>>
     where
         R: Fn(Client) -> RF + Send + Sync,
         RF: Future<Output = Result<T, Error>> + Send + 'a,
     {
+        let is_read = matches!(work, Work::Read(_));
         Box::pin(async move {
             let client = self.forwarder.client(&leader.address, call.deadline)?;
             let client = match call.sender {
                 Identity::Cluster => client,
                 Identity::Token(token) => client.on_behalf_of(token),
             };
-            there(client.with_tag(call.tag)).await
+            let consensus = &self.replica()?.consensus;
+            let left = call.deadline.saturating_duration_since(Instant::now());
+            tokio::select! {
+                biased;
+                reply = there(client.with_tag(call.tag)) => reply,
+                // The former leader may hang. Only its reply can tell what became of a write.
+                () = consensus.leader_changed(Some(leader.id), left), if is_read => {
+                    let reason = format!("{} no longer leads", leader.name);
+                    Err(Error::NoLeader { reason })
+                }
+            }
         })
     }
 

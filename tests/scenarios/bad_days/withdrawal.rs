@@ -1,6 +1,6 @@
 //! A client that leaves withdraws the write that its member has not sent. One that was sent is audited.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use common::{
     api::{DataRequest, DataResponse},
@@ -17,6 +17,7 @@ use tokio::{
 use super::world::{JOBS, World};
 use crate::harness::{
     cluster::{Access, Cluster, DEFAULT_TIMEOUT, FAST_ELECTIONS, wait_for, within},
+    resp::Client,
     seed,
 };
 
@@ -126,3 +127,19 @@ async fn no_command_waits_for_a_leader_that_was_replaced() {
 }
 
 simulated!(no_command_waits_for_a_leader_that_was_replaced);
+
+async fn a_forwarded_read_moves_to_the_next_leader() {
+    let mut cluster = Cluster::start(&[]).await;
+    cluster.settled().await;
+    let (old, follower) = (cluster.leader().await, cluster.follower().await);
+    let mut redis = Client::connect(cluster.address(follower));
+    assert_eq!(redis.run("SET k v"), "OK");
+    // The election takes longer than the wait for a read index, so the follower forwards the read.
+    cluster.member(old).pause();
+    let began = Instant::now();
+    assert_eq!(redis.run("GET k"), "v");
+    // The time is simulated.
+    assert!(began.elapsed() < Duration::from_secs(5));
+}
+
+simulated!(a_forwarded_read_moves_to_the_next_leader);
