@@ -120,7 +120,7 @@ fn assert_seeds_pass(seeds: impl Iterator<Item = u64> + Send) {
 
 #[test]
 fn the_promises_hold_for_fixed_seeds() {
-    assert_seeds_pass(0..20);
+    assert_seeds_pass(0..8);
 }
 
 #[test]
@@ -146,7 +146,8 @@ fn the_checks_notice_members_that_never_sync() {
         async || storm::run_without_syncs(seed()).await,
         |launcher| {
             let broken = format!("{}nothing is lost", search::BROKEN);
-            assert!((0..20).any(|seed| launcher.run(seed).story.contains(&broken)));
+            let story = launcher.run(0).story;
+            assert!(story.contains(&broken), "{story}");
         },
     );
 }

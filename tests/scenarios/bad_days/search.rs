@@ -10,6 +10,9 @@ use crate::harness::simulation::{Launcher, Outcome};
 pub(super) const BROKEN: &str = "BROKEN PROMISE: ";
 pub(super) const KNOWN: &str = "known failure: ";
 
+/// A search ends after this many failed seeds. More would bury their stories.
+const MOST_FAILURES: usize = 10;
+
 /// What the runs have found.
 #[derive(Default)]
 pub(super) struct Findings {
@@ -25,7 +28,8 @@ pub(super) struct Findings {
 /// Runs seeds on all cores. Prints the story of each one that fails.
 pub(super) fn search(launcher: &Launcher, seeds: impl Iterator<Item = u64> + Send) -> Findings {
     let (seeds, findings) = (Mutex::new(seeds), Mutex::new(Findings::default()));
-    let next = || seeds.lock().next();
+    let goes_on = || findings.lock().failed.len() < MOST_FAILURES;
+    let next = || seeds.lock().next().filter(|_| goes_on());
     thread::scope(|scope| {
         for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {

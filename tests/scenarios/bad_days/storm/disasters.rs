@@ -3,10 +3,15 @@
 use std::{fs, time::Duration};
 
 use rand::{RngExt, seq::IteratorRandom};
+use simulator::Crash;
 use tokio::time::{Instant, sleep};
 
 use super::{Promise, Storm};
-use crate::harness::{cluster::copy_directory, run::state, simulation::tell};
+use crate::harness::{
+    cluster::copy_directory,
+    run::state,
+    simulation::{machine, tell},
+};
 
 /// A difference must be found within this time after a start.
 const NOTICED_WITHIN: Duration = Duration::from_secs(60);
@@ -51,6 +56,23 @@ impl Storm {
         self.cluster.start_all();
         self.doubtful.extend(0..self.plan.members);
         self.assert_members_agree().await;
+    }
+
+    /// Cuts the power of all members.
+    pub(super) async fn lose_unsynced_writes(&mut self) {
+        // The first cut loses nothing. A member without any log would refuse to start.
+        for survival in [1.0, 0.0] {
+            self.await_sound().await;
+            self.pass(Duration::from_secs(1)).await;
+            for member in self.cluster.members() {
+                let is_silent = false;
+                machine(member).crash(Crash {
+                    survival,
+                    is_silent,
+                });
+            }
+            self.cluster.kill_all();
+        }
     }
 
     async fn write_some(&mut self, value: &'static str) {

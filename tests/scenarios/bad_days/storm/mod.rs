@@ -108,13 +108,12 @@ pub(super) async fn run(seed: u64) {
     run_plan(Plan::draw(&mut rng), rng).await;
 }
 
-/// Runs a storm of power cuts against members that never sync.
+/// Cuts the power of members that never sync.
 pub(super) async fn run_without_syncs(seed: u64) {
     let mut rng = StdRng::seed_from_u64(seed);
     let mut plan = Plan::draw(&mut rng);
-    (plan.faults, plan.skips_syncs) = (vec![Fault::PowerCut], true);
-    plan.load = 0.3;
-    (plan.disaster, plan.task, plan.changes_members) = (None, None, false);
+    (plan.skips_syncs, plan.load) = (true, 0.3);
+    (plan.disaster, plan.task) = (None, None);
     run_plan(plan, rng).await;
 }
 
@@ -187,10 +186,14 @@ impl Storm {
         if self.plan.has_etcd_load {
             workloads.add_etcd_clients(&self.cluster);
         }
-        self.anything_fails().await;
-        self.heal_a_majority().await;
-        if !self.is_over {
-            self.the_majority_serves().await;
+        if self.plan.skips_syncs {
+            self.lose_unsynced_writes().await;
+        } else {
+            self.anything_fails().await;
+            self.heal_a_majority().await;
+            if !self.is_over {
+                self.the_majority_serves().await;
+            }
         }
         if !self.is_over {
             self.heal_all().await;

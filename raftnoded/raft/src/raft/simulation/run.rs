@@ -71,8 +71,6 @@ pub(super) struct Report {
     pub(super) lines: u64,
     /// The number of events.
     pub(super) steps: u64,
-    /// The simulated time in milliseconds.
-    pub(super) millis: u64,
     pub(super) elections: usize,
     pub(super) committed: usize,
     /// The number of successful client calls.
@@ -147,7 +145,6 @@ impl Run {
             hash: inner.trace.hash(),
             lines: inner.trace.len(),
             steps: self.steps,
-            millis: inner.now(),
             elections: inner.invariants.elections(),
             committed: inner.invariants.committed(),
             answered: self.clients.iter().map(|client| client.done).sum::<u64>() + self.timer.done,

@@ -1,7 +1,5 @@
 //! Runs of many seeds, and of broken clusters.
 
-use std::time::Instant;
-
 use super::{
     invariants::Property,
     plan::{Plan, Sabotage, Timed},
@@ -219,27 +217,4 @@ fn detects_a_late_expiry() {
 fn detects_a_lost_lease() {
     let plan = |seed| Plan::timed(seed, Timed::Lease);
     is_caught_in(plan, Sabotage::ClocksAreFast, &[Property::LeaseSurvives]);
-}
-
-/// Run it with `cargo test -p raftnoded-raft simulation_speed -- --ignored --nocapture`.
-#[test]
-#[ignore = "measures; run it by name"]
-fn simulation_speed() {
-    let began = Instant::now();
-    let (mut steps, mut millis) = (0, 0);
-    for seed in 0..10 {
-        let report = run(Plan {
-            steps: 20_000,
-            ..Plan::new(seed)
-        });
-        assert!(report.violation.is_none(), "{}", again(&report));
-        steps += report.steps;
-        millis += report.millis;
-    }
-    let took = began.elapsed().as_secs_f64();
-    println!(
-        "{steps} steps in {took:.1} s: {:.0} steps/s; {:.0} s of simulated time",
-        steps as f64 / took,
-        millis as f64 / 1000.0
-    );
 }
