@@ -39,6 +39,9 @@ const DATA: &str = "data";
 /// Copies of a request with a reply of 1 MiB. Together they exceed the memory of a member.
 const FLOOD: usize = 600;
 
+/// Copies of a scan of a history. On the thread of a member, they would cause an election.
+const SCANS: usize = 25;
+
 /// Copies of other requests.
 const SOME: usize = 8;
 
@@ -276,28 +279,28 @@ fn history_queries(past: Revision) -> Vec<Row<HistoryQuery>> {
     let preview_keys = |keys| HistoryQuery::PreviewDelete(PreviewDelete::Keys(Delete::new(DATA, keys)));
     vec![
         (at(Get::new(DATA, "large").into()), FLOOD, OK),
-        (at(Get::new(DATA, "missing").into()), 100, OK),
+        (at(Get::new(DATA, "missing").into()), SCANS, OK),
         (at(Get { items: same("", MAX_ITEMS), ..Get::new(DATA, "bloom") }.into()), SOME, INVALID),
         (at(list("large")), FLOOD, OK),
-        (at(list("gone/")), 100, OK),
-        (at(Count { namespace: name(), prefix: "".into() }.into()), 100, OK),
+        (at(list("gone/")), SCANS, OK),
+        (at(Count { namespace: name(), prefix: "".into() }.into()), SCANS, OK),
         (at(ReadBlocks { namespace: name(), key: "bloom".into(), ..ReadBlocks::default() }.into()), SOME, OK),
         (at(GetMany { keys: vec![Get::new(DATA, "large"); 50_000] }.into()), 2, INVALID),
         (HistoryQuery::At(Moment::Date(0), list("")), FLOOD, Some(ErrorCode::Compacted)),
         (HistoryQuery::Changes(key("large")), FLOOD, OK),
-        (HistoryQuery::Changes(key("missing")), 100, OK),
-        (HistoryQuery::Changes(prefix("gone/")), 100, OK),
-        (HistoryQuery::Changes(ListChanges { only_deleted: true, ..prefix("") }), 100, OK),
-        (HistoryQuery::PlanUndo(undo("gone/")), 100, OK),
+        (HistoryQuery::Changes(key("missing")), SCANS, OK),
+        (HistoryQuery::Changes(prefix("gone/")), SCANS, OK),
+        (HistoryQuery::Changes(ListChanges { only_deleted: true, ..prefix("") }), SCANS, OK),
+        (HistoryQuery::PlanUndo(undo("gone/")), SCANS, OK),
         (HistoryQuery::Describe(None), FLOOD, OK),
         (HistoryQuery::Scrub(Scrub { namespace: name() }), FLOOD, OK),
         (HistoryQuery::At(Moment::Ago(Duration::MAX), list("")), FLOOD, Some(ErrorCode::Compacted)),
-        (HistoryQuery::PreviewUndo(undo_to("", past)), 100, OK),
+        (HistoryQuery::PreviewUndo(undo_to("", past)), SCANS, OK),
         (diff("large"), FLOOD, OK),
-        (diff(""), 100, OK),
+        (diff(""), SCANS, OK),
         (preview_keys(same("large", 100_000)), 2, OK),
         (preview_keys(same("k", 1_000_000)), 2, INVALID),
-        (HistoryQuery::PreviewDelete(PreviewDelete::Prefix(delete_prefix(""))), 100, OK),
+        (HistoryQuery::PreviewDelete(PreviewDelete::Prefix(delete_prefix(""))), SCANS, OK),
         (HistoryQuery::FindJob(FindJob { namespace: name(), prefix: "".into() }), FLOOD, OK),
         (HistoryQuery::JobOutcome(JobOutcome(1)), FLOOD, OK),
     ]
