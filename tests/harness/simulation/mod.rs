@@ -3,7 +3,7 @@
 //! A test that is marked with `simulated!` uses [`Cluster`](super::cluster::Cluster) and the clients as any other
 //! test does. Each member runs the daemon's code, from its ports down to its log and its snapshot files.
 //!
-//! The [seed](super::seed()) decides the whole run. For that, each run gets a [process](launch) of its own.
+//! The [seed](super::seed()) decides the whole run. For that, each run gets a separate [process](launch).
 //!
 //! # Caveats
 //!

@@ -13,7 +13,7 @@ pub(super) const KNOWN: &str = "known failure: ";
 /// A search ends after this many failed seeds. More would bury their stories.
 const MOST_FAILURES: usize = 10;
 
-/// What the runs have found.
+/// The results of all runs.
 #[derive(Default)]
 pub(super) struct Findings {
     runs: usize,

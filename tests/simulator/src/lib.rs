@@ -7,7 +7,7 @@
 //!
 //! Programs call the C library for threads, time, random numbers, TCP and files. [`system`] replaces these functions
 //! on the threads of a simulation. Simulators such as turmoil replace tokio's types instead. We cannot: `TcpStream` is
-//! part of the released interface of the client library, and the log has threads of its own.
+//! part of the released interface of the client library, and the log starts its own threads.
 //!
 //! | module | job |
 //! | --- | --- |

@@ -1,6 +1,6 @@
 //! Decides which thread runs, and advances the time.
 //!
-//! The scheduler has no thread of its own. A thread that begins to wait picks the next one, and passes the turn to it.
+//! There is no scheduler thread. A thread that begins to wait picks the next one, and passes the turn to it.
 //! Time advances in whole milliseconds, like the timers of tokio.
 
 use std::{
@@ -69,7 +69,7 @@ pub(crate) struct Thread {
     turn: AtomicU32,
 }
 
-/// What a thread waits for.
+/// An event that wakes a thread.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Event {
     /// Only its turn.

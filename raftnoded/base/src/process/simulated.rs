@@ -3,7 +3,7 @@
 //! A simulation replaces functions of the C library. These figures come from direct system calls, which it cannot
 //! replace.
 
-/// What a member learns about its simulated machine.
+/// The resources of a simulated machine, as its member sees them.
 #[derive(Clone, Copy, Debug)]
 pub struct Machine {
     pub available_memory: u64,

@@ -1,4 +1,4 @@
-//! What a seed draws for its run.
+//! The random parameters of a run.
 //!
 //! Each plan has only a few kinds of faults and of clients, because a run that mixes everything hides rare states.
 
@@ -9,7 +9,7 @@ use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
 use super::{clients::Kind, faults::Fault};
 use crate::harness::cluster::{Access, FAST_ELECTIONS};
 
-/// What happens to the whole cluster before the faults begin. It loses acknowledged writes.
+/// An accident of the whole cluster, before the faults begin. It loses acknowledged writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Disaster {
     Restore,
@@ -17,7 +17,7 @@ pub(super) enum Disaster {
     Rollback,
 }
 
-/// What an operator does in the second phase, if no member stays sick.
+/// The operator's task in the second phase, if no member stays sick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Task {
     /// Imports this many keys, and undoes that.
