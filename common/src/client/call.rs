@@ -455,8 +455,7 @@ impl Client {
                     let result = tokio::select! {
                         biased;
                         result = attempt(link.clone(), context_until(until)) => result,
-                        () = self.deposed(&link, kind) => Err(RpcError::DeadlineExceeded),
-                        () = self.hangs(&link, kind, until) => Err(RpcError::DeadlineExceeded),
+                        () = self.hopeless(&link, kind, until) => Err(RpcError::DeadlineExceeded),
                     };
                     match result {
                         Err(RpcError::Send(error)) => unsendable(&*error),
@@ -557,20 +556,26 @@ impl Client {
         deadline.min(Instant::now() + limit)
     }
 
-    /// Returns when another member leads. The former leader may hang. A read would then use up its timeout, and the
-    /// commands of all Redis clients would wait behind an attempt.
-    async fn deposed(&self, link: &Link, kind: Kind) {
+    /// Returns when another member leads, or this one hangs. A read would use up its timeout at a former leader that
+    /// hangs, and the commands of all Redis clients would wait behind an attempt.
+    async fn hopeless(&self, link: &Link, kind: Kind, until: Instant) {
         let pause = match (&self.router.local, kind) {
             (_, Kind::Write) => return pending().await,
             (Some(local), _) if link.leads() && local.address() != link.address() => LEADER_CHECK,
             (None, Kind::Read(_)) if !self.router.config.relay => READ_CHECK,
-            _ => return pending().await,
+            _ => return self.hangs(link, kind, until).await,
         };
-        loop {
-            tokio::time::sleep(pause).await;
-            if self.router.is_deposed(link) {
-                return;
+        // Nearly all attempts end before this, and so they set only one timer.
+        tokio::time::sleep(pause).await;
+        let deposed = async {
+            while !self.router.is_deposed(link) {
+                tokio::time::sleep(pause).await;
             }
+        };
+        tokio::select! {
+            biased;
+            () = deposed => {}
+            () = self.hangs(link, kind, until) => {}
         }
     }
 
