@@ -3,13 +3,18 @@
 use std::{fs, process::Command};
 
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
+use tokio::{
+    io::copy_bidirectional,
+    net::{TcpListener, TcpStream},
+    task::JoinSet,
+};
 
 use super::{
     exec::{Running, done},
     put, single,
 };
 use crate::harness::{
-    cluster::{Raftctl, Terminal, wait_for},
+    cluster::{Cluster, Raftctl, Terminal, wait_for},
     skip,
 };
 
@@ -86,6 +91,32 @@ async fn no_process_survives_its_command() {
         assert_eq!(running.exit_code().await, Some(128 + libc::SIGUSR1));
         assert!(test_kill_process(ids(&running, 1).await[0]).is_err());
     }
+}
+
+#[tokio::test]
+async fn a_holder_without_a_network_has_ended_before_the_next_one_starts() {
+    let tunnel = TcpListener::bind("127.0.0.1:0").await.expect("port");
+    let far = tunnel.local_addr().expect("address").to_string();
+    // The holder learns no other address.
+    let cluster = Cluster::single(&["--advertise", &far]).await;
+    let member = cluster.address(0).to_owned();
+    let network = tokio::spawn(async move {
+        let mut connections = JoinSet::new();
+        while let Ok((mut client, _)) = tunnel.accept().await {
+            let mut member = TcpStream::connect(&member).await.expect("member");
+            connections.spawn(async move { copy_bidirectional(&mut client, &mut member).await });
+        }
+    });
+    let script = "trap 'sleep 1; exit' TERM; echo $$; sleep 300 & wait";
+    let mut first = start(&Raftctl::new(&far), "lock default job --ttl 10s", script);
+    let id = ids(&first, 1).await[0].as_raw_pid();
+    let check = format!("! kill -0 {id}");
+    let mut second = start(&cluster.raftctl(0), "lock default job", &check);
+    second.notes("waiting").await;
+    network.abort();
+    assert_eq!(second.exit_code().await, Some(0));
+    first.notes("was lost").await;
+    assert_eq!(first.exit_code().await, Some(1));
 }
 
 #[tokio::test]

@@ -49,6 +49,7 @@ pub struct LockRequest {
     name: Bytes,
     value: Bytes,
     ttl: Duration,
+    renew_every: Option<Duration>,
 }
 
 /// A place in the queue for a name. The client keeps its lease alive in the background. Dropping it
@@ -60,8 +61,17 @@ pub struct Contender {
     lease: LeaseId,
     token: Revision,
     created_namespace: bool,
-    ends: watch::Receiver<Option<Instant>>,
+    ends: watch::Receiver<End>,
     keeper: KeepAliveTask,
+}
+
+/// What a contender knows about the end of its lease.
+#[derive(Clone, Copy)]
+struct End {
+    /// The lease does not expire before this time.
+    earliest: Instant,
+    /// Whether the cluster has said that the place is gone.
+    is_gone: bool,
 }
 
 /// The task that keeps a lease alive. It ends when this is dropped.
@@ -80,6 +90,7 @@ impl LockRequest {
             name,
             value: Bytes::new(),
             ttl: TTL,
+            renew_every: None,
         }
     }
 
@@ -87,6 +98,12 @@ impl LockRequest {
     /// [`MIN_LEASE_TTL`](crate::types::MIN_LEASE_TTL).
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
+        self
+    }
+
+    /// Sets the pause between two renewals of the lease. The default and the maximum is a third of the TTL.
+    pub fn renew_every(mut self, pause: Duration) -> Self {
+        self.renew_every = Some(pause);
         self
     }
 
@@ -119,11 +136,15 @@ impl LockRequest {
         };
         let began = Instant::now();
         let lease = granter.grant_lease(ttl).await?.id;
-        let (keep, ends) = watch::channel(Some(began + ttl));
+        let (keep, ends) = watch::channel(End {
+            earliest: began + ttl,
+            is_gone: false,
+        });
+        let every = self.renew_every.unwrap_or(ttl).max(MIN_PAUSE).min(ttl / 3);
         let prefix: Bytes = [&self.name[..], b"/"].concat().into();
         let key: Bytes = [&prefix[..], place_of(lease).as_bytes()].concat().into();
         // Starts now, because a failover may delay the write for longer than the lease lasts.
-        let keeper = keep_alive(space.clone(), key.clone(), lease, ttl, keep);
+        let keeper = keep_alive(space.clone(), key.clone(), lease, (ttl, every), keep);
         let keeper = KeepAliveTask(tokio::spawn(keeper));
         let put = writer.namespace(&space.name).put(key.clone(), self.value);
         let placed = match put.lease(lease).if_absent().await {
@@ -349,22 +370,26 @@ impl Contender {
         }
     }
 
+    /// Waits until the lease may expire within `notice`, because it was not renewed.
+    ///
+    /// Work that needs time to stop must begin to stop then, so that it has ended before the next holder starts. A
+    /// shorter [pause between renewals](LockRequest::renew_every) leaves more time for an outage before that.
+    pub async fn expires_within(&self, notice: Duration) {
+        loop {
+            let earliest = self.ends.borrow().earliest;
+            let left = earliest.saturating_duration_since(Instant::now());
+            if left <= notice {
+                return;
+            }
+            tokio::time::sleep(left - notice).await;
+        }
+    }
+
     async fn lease_lost(&self) {
         let mut ends = self.ends.clone();
-        loop {
-            let Some(end) = *ends.borrow_and_update() else {
-                return;
-            };
-            tokio::select! {
-                () = tokio::time::sleep_until(end.into()) => {
-                    if ends.borrow().is_none_or(|end| end <= Instant::now()) {
-                        return;
-                    }
-                }
-                changed = ends.changed() => if changed.is_err() {
-                    return tokio::time::sleep_until(end.into()).await;
-                },
-            }
+        tokio::select! {
+            () = self.expires_within(Duration::ZERO) => {}
+            true = async { ends.wait_for(|end| end.is_gone).await.is_ok() } => {}
         }
     }
 
@@ -386,12 +411,11 @@ async fn keep_alive(
     space: Namespace,
     key: Bytes,
     id: LeaseId,
-    ttl: Duration,
-    ends: watch::Sender<Option<Instant>>,
+    (ttl, every): (Duration, Duration),
+    ends: watch::Sender<End>,
 ) {
-    let every = ttl / 3;
     let again = (ttl / 20).clamp(MIN_PAUSE, MAX_PAUSE);
-    let client = space.client.with_timeout(every.max(MIN_ATTEMPT));
+    let client = space.client.with_timeout((ttl / 3).max(MIN_ATTEMPT));
     let space = client.namespace(space.name);
     let mut restored_at = client.router.restored_at();
     let mut pause = every;
@@ -415,14 +439,14 @@ async fn keep_alive(
         };
         pause = match has_place.await {
             Ok(true) => {
-                ends.send_replace(Some(began + ttl));
+                ends.send_modify(|end| end.earliest = began + ttl);
                 every
             }
             Ok(false)
             | Err(Error::Rejected(
                 Rejection::LeaseNotFound { .. } | Rejection::NamespaceNotFound { .. },
             )) => {
-                ends.send_replace(None);
+                ends.send_modify(|end| end.is_gone = true);
                 return;
             }
             // The next attempt may succeed. `lost` watches the time.

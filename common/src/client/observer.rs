@@ -181,15 +181,11 @@ impl Observer {
         .await
     }
 
-    /// Returns only the status. Only `raftnoded` may use it.
+    /// Returns the whole status, without statistics. Only `raftnoded` may use it.
     #[doc(hidden)]
-    pub async fn status(&mut self, timeout: Duration) -> Result<MemberStatus, Error> {
+    pub async fn status(&mut self, timeout: Duration) -> Result<Report, Error> {
         self.ask(timeout, |control, deadline| async move {
-            control
-                .client
-                .status(context_until(deadline))
-                .await
-                .map_err(broken)?
+            control.report(deadline).await
         })
         .await
     }

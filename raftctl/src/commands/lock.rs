@@ -20,9 +20,9 @@ commands get the lock in order of arrival. The environment of CMD has RAFTNODE_F
 RAFTNODE_LOCK_KEY, RAFTNODE_LOCK_NAMESPACE and RAFTNODE_LOCK_NAME.
 
 Nothing of CMD runs when the next holder has the lock. When CMD exits, raftctl stops the \
-background processes that CMD left and releases the lock. If raftctl cannot renew the lock within \
---ttl, the lock is lost: CMD and its processes get SIGTERM, after 5 s SIGKILL, and the exit code \
-is 1. On systems other than Linux, this reaches only CMD itself.
+background processes that CMD left and releases the lock. If raftctl cannot renew the lock, it \
+stops CMD before --ttl has passed: CMD and its processes get SIGTERM, and SIGKILL after 5 s, or \
+after a quarter of a TTL below 10 s. The exit code is then 1. On systems other than Linux, this reaches only CMD itself.
 
 A holder that was suspended may notice too late that it has lost the lock. To be safe, CMD passes \
 RAFTNODE_FENCING_TOKEN to the resource it changes. Each holder has a greater token than the one \

@@ -96,6 +96,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             &mut signals,
             registration,
             keep,
+            async |_| std::future::pending().await,
             Registration::remove,
         )
         .await

@@ -56,7 +56,9 @@ impl Claim<'_> {
         signals: &mut Signals,
     ) -> Result<Contender, Failure> {
         let lock = client.namespace(self.namespace).lock(self.name.to_owned());
-        let enqueue = lock.ttl(self.ttl).value(value).enqueue();
+        // A command is stopped long before the lease ends. Frequent renewals leave the rest of the TTL for an outage.
+        let lock = lock.ttl(self.ttl).renew_every(self.ttl / 10);
+        let enqueue = lock.value(value).enqueue();
         tokio::pin!(enqueue);
         let contender = tokio::select! {
             contender = &mut enqueue => contender?,
@@ -145,7 +147,7 @@ impl Claim<'_> {
     fn lost(&self) -> Failure {
         let (title, ttl) = (self.title(), exact(self.ttl));
         let message = format!(
-            "{title} was lost: its lease was not renewed for {ttl}, or its key was removed by a delete, a revocation or a restore"
+            "{title} was lost: its lease of {ttl} was not renewed in time, or its key was removed by a delete, a revocation or a restore"
         );
         Failure::new(Exit::ERROR, "lease_lost", message).with_hint(
             "a longer --ttl outlasts a longer outage; `raftctl status` shows the cluster",
@@ -192,12 +194,24 @@ impl Claim<'_> {
                 return Err(failure);
             }
         }
+        let (tenure, has_command) = (self.tenure(), command.is_some());
         let lost = async |contender: &Contender| {
-            contender.lost().await;
+            tokio::select! {
+                () = contender.lost() => {}
+                () = contender.expires_within(tenure.stop_notice()), if has_command => {}
+            }
             self.lost()
         };
-        self.tenure()
-            .run(command, signals, contender, lost, Contender::release)
+        let must_end = async |it: &Contender| it.expires_within(tenure.kill_notice()).await;
+        tenure
+            .run(
+                command,
+                signals,
+                contender,
+                lost,
+                must_end,
+                Contender::release,
+            )
             .await
     }
 }

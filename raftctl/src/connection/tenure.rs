@@ -21,6 +21,9 @@ use crate::{
 /// How long a command may take to exit after SIGTERM.
 const GRACE: Duration = Duration::from_secs(5);
 
+/// The time before the end of a lease that SIGKILL needs to take effect, unless the TTL is short.
+const KILL_TIME: Duration = Duration::from_millis(200);
+
 /// How long a release may delay the exit. The lease expires anyway.
 pub(super) const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -58,6 +61,15 @@ fn start(command: Command) -> Result<Child, Failure> {
     })
 }
 
+/// Stops a command and its processes. They get the grace time, unless they `must_end` earlier.
+async fn stop(child: &Child, must_end: impl Future<Output = ()>) {
+    tokio::select! {
+        biased;
+        () = child.stop(GRACE) => {}
+        () = must_end => child.kill_all().await,
+    }
+}
+
 impl Tenure<'_> {
     pub(crate) fn title(self) -> String {
         let kind = match self.kind {
@@ -68,8 +80,23 @@ impl Tenure<'_> {
         format!("{kind} {}", quote(self.name))
     }
 
+    /// Returns how long before the end of the lease the command gets SIGKILL.
+    pub(crate) fn kill_notice(self) -> Duration {
+        KILL_TIME.min(self.ttl / 20)
+    }
+
+    /// Returns how long before the end of the lease the command gets SIGTERM. A short TTL is mostly needed for renewals.
+    pub(crate) fn stop_notice(self) -> Duration {
+        let grace = match self.ttl >= 2 * GRACE {
+            true => GRACE,
+            false => self.ttl / 4,
+        };
+        grace + self.kill_notice()
+    }
+
     /// Runs a command, or waits for a signal if there is none. Then it gives up `held` with `release`. If `keep`
-    /// returns first, the key is lost, and the command is stopped. Nothing that it has started runs afterwards.
+    /// returns first, the key is lost, and the command is stopped. Nothing that it has started runs afterwards, or
+    /// after `must_end` has returned.
     ///
     /// # Errors
     /// The exit code of the command, the signal, or the result of `keep`.
@@ -79,6 +106,7 @@ impl Tenure<'_> {
         signals: &mut Signals,
         held: T,
         keep: impl AsyncFnOnce(&T) -> Failure,
+        must_end: impl AsyncFnOnce(&T),
         release: impl AsyncFnOnce(T) -> Result<(), Error>,
     ) -> Result<(), Failure> {
         let mut keep = Box::pin(keep(&held));
@@ -103,20 +131,19 @@ impl Tenure<'_> {
                 status = child.wait() => break exit_code(status),
                 caught = signals.next_any() => self.forward(caught, &child),
                 lost = &mut keep => {
-                    child.stop(GRACE).await;
+                    stop(&child, must_end(&held)).await;
                     return Err(lost);
                 }
             }
         };
         drop(keep);
-        let release = self.release(release(held), signals);
         // Clients must not find a service that has ended, but the next holder must wait for all processes.
         if self.kind == Kind::Registration {
-            release.await;
+            self.release(release(held), signals).await;
             child.stop(GRACE).await;
         } else {
-            child.stop(GRACE).await;
-            release.await;
+            stop(&child, must_end(&held)).await;
+            self.release(release(held), signals).await;
         }
         exit.result()
     }

@@ -188,8 +188,7 @@ impl Child {
         self.send(Signal::KILL) || is_killed
     }
 
-    /// Stops the command and its processes: with SIGTERM, and after `grace` with SIGKILL. Warns about those that
-    /// this program may not signal.
+    /// Stops the command and its processes: with SIGTERM, and after `grace` with SIGKILL.
     pub(crate) async fn stop(&self, grace: Duration) {
         // Most commands leave nothing behind, and then need no search.
         if self.reap().is_some() && self.family.borrow().has_adopter() && !has_children() {
@@ -213,6 +212,11 @@ impl Child {
             }
             sleep(PAUSE).await;
         }
+        self.kill_all().await;
+    }
+
+    /// Kills the command and its processes, and waits for their end. Warns about those that this program may not signal.
+    pub(crate) async fn kill_all(&self) {
         while self.kill() {
             sleep(PAUSE).await;
             self.reap();
