@@ -305,6 +305,11 @@ bench-failover: optimized ## Measure how long writes pause when the leader chang
 	@$(recent-etcd)
 	$(BENCHMARK) benchmarks::leader:: $(if $(BENCH_SUBJECTS),,benchmarks::etcd::failover::)
 
+bench-sick-member: optimized ## Count the locks that a sick member costs, compared with etcd (needs root)
+	@$(call install,command -v iptables && command -v ip && command -v strace && command -v redis-cli,iptables iproute2 strace redis-tools)
+	$(recent-etcd)
+	tests/benchmarks/sick-member.sh $(RELEASE)
+
 bench-dashboard: setup-rocksdb ## Measure what a dashboard costs, and how it copes with a million keys (BENCH_KEYS, BENCH_SUBJECTS)
 	@$(prebuilt-rocksdb)
 	cargo build --locked --release $(PROGRAMS)

@@ -4,6 +4,7 @@ use std::fs;
 
 use common::types::Put;
 
+use super::levels::LATEST;
 use crate::harness::cluster::Cluster;
 
 /// Replaces a file, and asserts that the start fails with these messages.
@@ -39,8 +40,10 @@ async fn newer_files_are_refused() {
     let data = cluster.members()[0].data().to_owned();
 
     let identity = fs::read_to_string(data.join("identity.toml")).expect("identity");
-    let newer = identity.replace("format = 3", "format = 4");
-    let expected = ["has format 4", "reads up to 3", "run the newer program"];
+    let format = LATEST + 1;
+    let newer = identity.replace(&format!("format = {format}"), "format = 99");
+    let limit = format!("reads up to {format}");
+    let expected = ["has format 99", &limit, "run the newer program"];
     refuses(&mut cluster, "identity.toml", newer.into(), &expected).await;
 
     let file = "snapshot/current.snap";

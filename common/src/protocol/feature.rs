@@ -104,6 +104,11 @@ features! {
         /// All members learn the cursors of scans.
         Bookmarks,
     }
+    protocol 10, level 3 {
+        /// An undo skips all keys with a lease, and no key expires while a large undo has locked it. The lease of another
+        /// user is refused, not reported as gone.
+        Owners,
+    }
 }
 
 const _: () = assert!(Feature::Base.protocol() == PROTOCOL_VERSION);

@@ -153,7 +153,7 @@ pub enum UndoEffect {
     SkipExpired,
     /// The key is skipped, because its previous value was purged, or because it is or was a sketch or a collection.
     SkipNotKept,
-    /// An undo to a moment skips the key, because it belongs to a lock or an election.
+    /// The key is skipped, because it has or had a lease that still lives. It may be a lock.
     SkipLock,
 }
 

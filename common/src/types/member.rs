@@ -170,6 +170,10 @@ pub struct MemberDetails {
     pub scrub_problem: Option<String>,
     /// The ids of up to 1,000 tokens that no longer work, because this member was restored with a new CA.
     pub dead_tokens: Vec<String>,
+    /// Why it sends waiting clients to other members, if it does.
+    pub unfit: Option<String>,
+    /// The address of its port for Redis clients only, if it has one.
+    pub redis_address: Option<String>,
 }
 
 /// A file system.

@@ -5,7 +5,7 @@
 //! clients get a reply from the beginning, and members can start in any order. A member is ready
 //! when it knows a leader.
 //!
-//! Stop: reject new requests, hand leadership over, finish the current requests, stop consensus,
+//! Stop: send waiting clients away, reject new requests, hand leadership over, finish the current requests, stop consensus,
 //! and close the files. The member stays in the membership.
 
 mod cluster;
@@ -142,6 +142,11 @@ impl Node {
         remember_settings(&config);
         let client_address = advertised(config.advertise.as_ref(), &client_listener);
         let peer_address = advertised(config.peer_advertise.as_ref(), &peer_listener);
+        let redis_address = special_listeners
+            .iter()
+            .find(|(_, protocol)| *protocol == Protocol::Redis)
+            .and_then(|(listener, _)| listener.local_addr().ok())
+            .map(|own| advertised_beside(own, config.listen, &client_address));
         let files = config.tls_cert.as_deref().zip(config.tls_key.as_deref());
         let certificate = files.map(|(certificate, key)| GivenCertificate::open(certificate, key));
         let certificate = certificate.transpose()?.map(Arc::new);
@@ -172,6 +177,7 @@ impl Node {
             certificate: certificate.clone(),
             name: identity.name.clone(),
             client_address: client_address.clone(),
+            redis_address,
             peer_address: peer_address.clone(),
             keys: keys.clone(),
             store: identity.store,
@@ -248,6 +254,7 @@ impl Node {
         let (log_failure, mut log_failed) = watch::channel(None);
         let consensus = tokio::select! {
             () = &mut stop => {
+                self.service.drain(Duration::ZERO).await;
                 self.close().await;
                 return Ok(());
             }
@@ -372,7 +379,11 @@ impl Node {
         let resize = tasks::restarting("memory pools", move || Arc::clone(&service).resize_pools());
         let service = Arc::clone(&self.service);
         let jobs = tasks::restarting("large changes", move || Arc::clone(&service).run_jobs());
-        self.tasks.extend([resize, jobs]);
+        let service = Arc::clone(&self.service);
+        let judge = tasks::restarting("judging fitness", move || {
+            Arc::clone(&service).judge_regularly()
+        });
+        self.tasks.extend([resize, jobs, judge]);
         systemd::status(&systemd::describe(&consensus));
         self.service.set_ready();
         Ok(consensus)
@@ -538,6 +549,16 @@ fn affordable_connections(wanted: usize) -> usize {
 fn advertised(given: Option<&String>, listener: &TcpListener) -> String {
     let real = listener.local_addr().map(|address| address.to_string());
     given.cloned().unwrap_or_else(|| real.unwrap_or_default())
+}
+
+/// Returns the address of a further port. It has the advertised host of the client port, unless it has its own.
+fn advertised_beside(own: SocketAddr, listen: SocketAddr, client_address: &str) -> String {
+    match client_address.rsplit_once(':') {
+        Some((host, _)) if own.ip().is_unspecified() || own.ip() == listen.ip() => {
+            format!("{host}:{}", own.port())
+        }
+        _ => own.to_string(),
+    }
 }
 
 /// Logs every new leader, and tells the service manager the state.

@@ -226,7 +226,6 @@ impl Server {
                         admission,
                         &self.gateway,
                         (visit, account),
-                        stopping,
                     ))
                     .await
                 }

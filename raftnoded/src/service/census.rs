@@ -1,4 +1,4 @@
-//! Asks the other members for their subscribers and their progress.
+//! Asks the other members for their subscribers and their status.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -7,49 +7,106 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::{Client, Error, client::Observer, protocol::ListTopics, types::Member};
+use common::{
+    Client, Error,
+    client::{Observer, Report},
+    protocol::ListTopics,
+    types::{Member, NodeId},
+};
 use futures::future::join_all;
 use parking_lot::Mutex;
+use tokio::{sync::watch, time::timeout_at};
 
 use super::Service;
 
-/// How long a member may take to reply.
-const TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a member may take to list its subscribers.
+const TOPICS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The other members, each with the index that it has applied if it has replied.
-pub(crate) type Progress = Arc<[(Member, Option<u64>)]>;
+/// A member that has not sent its status within this time counts as down.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a caller waits for a status if an earlier one will do. A member that hangs must not delay it.
+const PATIENCE: Duration = Duration::from_millis(100);
+
+/// The age up to which a status will do.
+const RECENT: Duration = Duration::from_secs(5);
+
+/// What this member knows about another one.
+#[derive(Clone)]
+pub(crate) struct Other {
+    pub(crate) member: Member,
+    /// Its last status.
+    pub(crate) report: Option<Arc<Report>>,
+    /// When the last request ended, and whether it got a reply.
+    answered: Option<(Instant, bool)>,
+    /// When the running request began.
+    asked: Option<Instant>,
+}
+
+impl Other {
+    /// Returns its status, unless the last request for it has failed.
+    pub(crate) fn current(&self) -> Option<&Report> {
+        let has_replied = self.answered.is_some_and(|(_, has_replied)| has_replied);
+        self.report.as_deref().filter(|_| has_replied)
+    }
+
+    /// Returns whether it is fit to keep clients, once that is known.
+    pub(crate) fn is_fit(&self) -> Option<bool> {
+        let is_fit = |it: &Report| it.status.ready && it.details.unfit.is_none();
+        self.answered.map(|_| self.current().is_some_and(is_fit))
+    }
+
+    fn is_recent(&self) -> bool {
+        self.answered.is_some_and(|(at, _)| at.elapsed() < RECENT)
+    }
+}
 
 #[derive(Default)]
 pub(super) struct Census {
-    /// The connections to other members, by address. Socket.IO counts its servers for many requests.
+    /// The idle connections to other members, by address. Socket.IO counts its servers for many requests.
     observers: Mutex<HashMap<String, Observer>>,
-    /// The last progress, and when it was asked for.
-    progress: tokio::sync::Mutex<Option<(Instant, Progress)>>,
+    others: watch::Sender<BTreeMap<NodeId, Other>>,
+}
+
+impl Census {
+    /// Asks a member over a kept connection. `client` has all rights.
+    async fn ask<T>(
+        &self,
+        client: &Client,
+        member: &Member,
+        ask: impl AsyncFnOnce(&mut Observer) -> Result<T, Error>,
+    ) -> Option<T> {
+        let address = member.client_address.clone();
+        let kept = self.observers.lock().remove(&address);
+        let mut observer = kept.unwrap_or_else(|| Observer::new(client, address.clone()));
+        let reply = ask(&mut observer).await;
+        self.observers.lock().insert(address, observer);
+        reply.ok()
+    }
+
+    async fn ask_status(&self, client: &Client, member: &Member) {
+        let ask = async |it: &mut Observer| it.status(STATUS_TIMEOUT).await;
+        let report = self.ask(client, member, ask).await;
+        // A new node may have taken its address.
+        let report = report.filter(|it| it.status.id == member.id);
+        self.others.send_modify(|others| {
+            if let Some(other) = others.get_mut(&member.id) {
+                (other.asked, other.answered) = (None, Some((Instant::now(), report.is_some())));
+                other.report = report.map(Arc::new).or(other.report.take());
+            }
+        });
+    }
 }
 
 impl Service {
-    /// Asks all other members. `client` has all rights.
-    async fn ask_others<T, F: Future<Output = (Result<T, Error>, Observer)>>(
-        &self,
-        client: &Client,
-        ask: impl Fn(Observer) -> F,
-    ) -> Result<Vec<(Member, Option<T>)>, Error> {
-        let (consensus, observers) = (&self.replica()?.consensus, &self.census.observers);
-        let mut others = consensus.members();
-        others.retain(|member| member.id != consensus.node_id());
-        let known = |address: &String| others.iter().any(|it| it.client_address == *address);
-        observers.lock().retain(|address, _| known(address));
-        let asked = others.into_iter().map(|member| {
-            let address = member.client_address.clone();
-            let kept = observers.lock().remove(&address);
-            let asking = ask(kept.unwrap_or_else(|| Observer::new(client, address.clone())));
-            async move {
-                let (reply, observer) = asking.await;
-                observers.lock().insert(address, observer);
-                (member, reply.ok())
-            }
-        });
-        Ok(join_all(asked.collect::<Vec<_>>()).await)
+    /// Returns the other members, and forgets former ones.
+    fn other_members(&self) -> Result<Vec<Member>, Error> {
+        let consensus = &self.replica()?.consensus;
+        let mut members = consensus.members();
+        members.retain(|member| member.id != consensus.node_id());
+        let known = |address: &String| members.iter().any(|it| it.client_address == *address);
+        self.census.observers.lock().retain(|it, _| known(it));
+        Ok(members)
     }
 
     /// Returns topics with the number of their subscribers in the cluster. A member that is down has none.
@@ -58,26 +115,85 @@ impl Service {
         client: &Client,
         list: &ListTopics,
     ) -> Result<BTreeMap<Bytes, u64>, Error> {
-        let ask = |mut it: Observer| async move { (it.topics(list, TIMEOUT).await, it) };
-        let theirs = self.ask_others(client, ask).await?.into_iter();
-        let theirs = theirs.filter_map(|(_, topics)| topics).flatten();
+        let members = self.other_members()?;
+        let ask = async |it: &mut Observer| it.topics(list, TOPICS_TIMEOUT).await;
+        let asked = members.iter().map(|it| self.census.ask(client, it, ask));
+        let theirs = join_all(Vec::from_iter(asked)).await.into_iter().flatten();
         let mut counts = BTreeMap::new();
-        for (name, count) in theirs.chain(self.hub()?.channels().topics(list)) {
+        for (name, count) in theirs.flatten().chain(self.hub()?.channels().topics(list)) {
             *counts.entry(name).or_default() += count;
         }
         Ok(counts)
     }
 
-    /// Returns the progress of the other members. Callers that wait at the same time share their requests.
-    pub(crate) async fn progress_of_others(&self, client: &Client) -> Result<Progress, Error> {
-        let called = Instant::now();
-        let mut last = self.census.progress.lock().await;
-        if let Some((_, progress)) = last.as_ref().filter(|(asked, _)| *asked > called) {
-            return Ok(Arc::clone(progress));
+    /// Returns what the last surveys have found.
+    pub(crate) fn others(&self) -> Vec<Other> {
+        self.census.others.borrow().values().cloned().collect()
+    }
+
+    /// Asks some of the other members for their status, and returns them. Callers share their requests.
+    ///
+    /// A slow member keeps its earlier status. The caller waits for it only if it would otherwise learn nothing.
+    pub(crate) async fn survey(
+        &self,
+        client: &Client,
+        is_wanted: impl Fn(&Member) -> bool,
+    ) -> Result<Vec<Other>, Error> {
+        let requests = self.start_survey(client, &is_wanted)?;
+        let awaited = |others: &BTreeMap<NodeId, Other>| {
+            let all = requests
+                .iter()
+                .filter_map(|(id, at)| Some((others.get(id)?, *at)));
+            Vec::from_iter(all.map(|(it, at)| (it.asked == Some(at), it.is_recent())))
+        };
+        let mut others = self.census.others.subscribe();
+        if let Some(latest) = requests.values().max() {
+            let replied = others.wait_for(|it| awaited(it).iter().all(|(runs, _)| !runs));
+            let _ = timeout_at((*latest + PATIENCE).into(), replied).await;
         }
-        let ask =
-            |mut it: Observer| async move { (it.status(TIMEOUT).await.map(|it| it.applied), it) };
-        let (asked, progress) = (Instant::now(), self.ask_others(client, ask).await?.into());
-        Ok(Arc::clone(&last.insert((asked, progress)).1))
+        let has_learned = |all: &BTreeMap<NodeId, Other>| {
+            let mut asked = requests.keys().filter_map(|id| all.get(id));
+            asked.any(|it| it.is_recent() && it.current().is_some())
+                || awaited(all)
+                    .iter()
+                    .all(|(runs, is_recent)| !runs || *is_recent)
+        };
+        let _ = others.wait_for(has_learned).await;
+        let mut found = self.others();
+        found.retain(|it| is_wanted(&it.member));
+        Ok(found)
+    }
+
+    /// Starts the requests that are not running yet. Returns when that of each wanted member began.
+    fn start_survey(
+        &self,
+        client: &Client,
+        is_wanted: &impl Fn(&Member) -> bool,
+    ) -> Result<BTreeMap<NodeId, Instant>, Error> {
+        let (members, mut requests) = (self.other_members()?, BTreeMap::new());
+        let own = self.own.upgrade().ok_or(Error::ShuttingDown)?;
+        self.census.others.send_modify(|others| {
+            others.retain(|id, _| members.iter().any(|it| it.id == *id));
+            for member in members {
+                let other = others.entry(member.id).or_insert_with(|| Other {
+                    member: member.clone(),
+                    report: None,
+                    answered: None,
+                    asked: None,
+                });
+                other.member.clone_from(&member);
+                if !is_wanted(&member) {
+                    continue;
+                }
+                let (own, client) = (Arc::clone(&own), client.clone());
+                let began = other.asked.get_or_insert_with(|| {
+                    // In a task, because the caller may not wait for the reply.
+                    tokio::spawn(async move { own.census.ask_status(&client, &member).await });
+                    Instant::now()
+                });
+                requests.insert(other.member.id, *began);
+            }
+        });
+        Ok(requests)
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! [`commands`] has the rules of each request. All limits are checked before a command is proposed, so a request
 //! that exceeds one certainly had no effect. [`route`] runs what needs the leader: here, or at the leader.
+//! [`fitness`] ends the waits of clients while this member is sick.
 
 // A wildcard would decide for a variant that is added later.
 #![cfg_attr(
@@ -20,6 +21,7 @@ mod census;
 mod commands;
 mod data;
 pub(crate) mod etcd;
+mod fitness;
 mod follower;
 mod history;
 mod job;
@@ -70,6 +72,7 @@ use access::{Accounts, audit::AuditLog};
 use backup::{Stream, backups};
 use budget::{Account, Budget, pool::Pool};
 use census::Census;
+use fitness::Fitness;
 use follower::FollowerReads;
 use observe::{
     activity::Counts, clients::Clients, metrics::Errors, quota::LatestUsage, support::SlowRequests,
@@ -81,7 +84,9 @@ use scrub::Survey;
 
 pub(crate) use access::{Caller, Identity, Protocol, audit::open as open_audit_log};
 pub(crate) use api::RpcConnection;
+pub(crate) use census::Other;
 pub(crate) use commands::{adds_data, returned_values};
+pub(crate) use fitness::{Dismissal, Stay, Unfit};
 pub(crate) use job::is_locked_by;
 pub use limits::{Bounds, check_name};
 pub(crate) use observe::clients::Visit;
@@ -100,6 +105,8 @@ pub struct LocalNode {
     pub name: String,
     /// The address of its client API.
     pub client_address: String,
+    /// The address of its port for Redis clients only.
+    pub redis_address: Option<String>,
     /// The address on which members talk to each other.
     pub peer_address: String,
     /// Its keys, if the cluster is closed.
@@ -195,9 +202,10 @@ pub struct Service {
     accounts: Accounts,
     etcd: etcd::Shared,
     scripts: Arc<Scripts>,
-    /// For scripts, which run on another thread and check their calls here.
+    /// For work on another thread or in another task, such as scripts.
     own: Weak<Self>,
     census: Census,
+    fitness: Fitness,
     survey: Survey,
     audit: AuditLog,
     budget: Arc<Budget>,
@@ -219,7 +227,7 @@ pub struct Service {
     ready: AtomicBool,
     /// Whether the member waits to join an existing cluster.
     joining: AtomicBool,
-    /// Cancelled when the member starts to drain. It ends watches.
+    /// Cancelled when the member starts to drain.
     stopping: CancellationToken,
 }
 
@@ -238,6 +246,7 @@ impl Service {
             scripts: Scripts::new(&node.config.redis_databases.0),
             own: own.clone(),
             census: Census::default(),
+            fitness: Fitness::default(),
             survey: Survey::default(),
             audit: AuditLog::new(node.name.clone(), node.config.audit_log.clone()),
             embedded: Account::embedded(&budget),
@@ -301,7 +310,7 @@ impl Service {
     }
 
     /// Starts a request, unless the member is stopping. It runs until the result is dropped.
-    fn admit(&self) -> Result<TaskTrackerToken, Error> {
+    pub(crate) fn admit(&self) -> Result<TaskTrackerToken, Error> {
         let admitted = self.requests.token();
         match self.requests.is_closed() {
             true => Err(Error::ShuttingDown),
@@ -312,13 +321,14 @@ impl Service {
     /// Rejects new requests from now on, and waits for running ones, at most for `timeout`.
     pub async fn drain(&self, timeout: Duration) {
         self.requests.close();
+        self.judge();
         self.stopping.cancel();
         let _ = tokio::time::timeout(timeout, self.requests.wait()).await;
     }
 
-    /// Waits until the member starts to drain.
-    pub(crate) async fn stopping(&self) {
-        self.stopping.cancelled().await;
+    /// Returns a token that is cancelled when the member starts to drain. A shared one would be a contended lock.
+    pub(crate) fn stopping(&self) -> CancellationToken {
+        self.stopping.child_token()
     }
 
     /// Returns the greeting for a client.

@@ -12,7 +12,7 @@ use common::{
 };
 
 use super::{
-    access::Permit,
+    access::{Need, Permit},
     budget::pool::Pool,
     commands::{Plan, QueryRules, of_query},
     limits::{check_access, check_namespaces},
@@ -22,7 +22,7 @@ use crate::{
     backup,
     engine::Reader,
     limits::{MAX_VIEWS, PAGE_BYTES},
-    state_machine,
+    state_machine::{self, KeyRange},
 };
 
 /// The maximum number of leases in a page.
@@ -133,13 +133,19 @@ impl Read for Query {
                     state_machine::leases(state, permit.author(), list.after, PAGE_LEASES, now);
                 QueryReply::Leases(page?)
             }
-            Query::DescribeLease(describe) => QueryReply::Lease(state_machine::describe_lease(
-                state,
-                permit.author(),
-                describe.id,
-                LEASE_KEYS,
-                now,
-            )?),
+            Query::DescribeLease(describe) => {
+                let lease = state_machine::describe_lease(
+                    state,
+                    permit.author(),
+                    describe.id,
+                    LEASE_KEYS,
+                    now,
+                )?;
+                for (namespace, key) in &lease.keys {
+                    permit.require(&Need::Keys(namespace, &KeyRange::of_key(key)))?;
+                }
+                QueryReply::Lease(lease)
+            }
             Query::GetRevision(_) => QueryReply::Revision(revision),
             Query::ListSchedules(_) => {
                 let schedules = state_machine::schedules(state)?;

@@ -11,7 +11,9 @@ use common::{
     types::{CollectionKind, Cursor, MAX_WATCH_WAIT, WatchReply, WatchRequest},
 };
 
-use super::{Call, Replica, Service, access::Need, internal, limits::check_range};
+use super::{
+    Call, Dismissal, Replica, Service, Stay, Unfit, access::Need, internal, limits::check_range,
+};
 use crate::{
     state_machine::{self, Event, KeyRange},
     watch::{Bounds, Compacted, Found, Hub, Selection},
@@ -23,7 +25,7 @@ pub(super) const BOUNDS: Bounds = Bounds {
     bytes: 1 << 20,
 };
 
-/// How often a waiting member checks that it is in contact with a leader.
+/// How often a waiting watch checks its rights.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often a watch that reads a history checks whether a job is complete.
@@ -114,12 +116,17 @@ impl Service {
         let until = call.reply_deadline().min(Instant::now() + wait);
         let replica = self.replica()?;
         let mut from = request.from;
-        let _watching = self.watches.token();
+        let (_watching, stay) = (self.watches.token(), Stay::until(None));
         loop {
             let slice = until.min(Instant::now() + CHECK_INTERVAL);
-            let found = tokio::select! {
-                found = replica.hub.poll(&selection, from, BOUNDS, slice) => found,
-                () = self.stopping.cancelled() => return Err(Error::ShuttingDown),
+            let polling = replica.hub.poll(&selection, from, BOUNDS, slice);
+            let found = match self.wait(stay, polling).await {
+                Ok(found) => found,
+                Err(Dismissal::Unfit(Unfit::Stopping)) => return Err(Error::ShuttingDown),
+                Err(_) => Ok(Found {
+                    events: Vec::new(),
+                    next: from,
+                }),
             };
             let found = match request.usable(&replica.hub, found) {
                 Ok(found) => found,
@@ -130,7 +137,7 @@ impl Service {
                 permit = self.permit(call.sender, need()).await?;
             }
             // The client then asks another member.
-            let in_contact = replica.consensus.leader().is_some() && !replica.consensus.is_behind();
+            let in_contact = self.unfit().is_none();
             if !found.events.is_empty() || !in_contact || Instant::now() >= until {
                 let events = found.events.iter();
                 return Ok(WatchReply {

@@ -58,6 +58,7 @@ impl Service {
                 let mut line = None;
                 let (job, user) = loop {
                     let permit = self.permit(call.sender, Need::Write(command)).await?;
+                    self.check_revocation(&permit, command)?;
                     let author = permit.author();
                     let tag = tag_of(author.user, call.tag, command);
                     let reserved = reserve(replica, command, tag, cost);

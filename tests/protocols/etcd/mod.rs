@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! calls        keys, errors, malformed requests and JSON
+//! health       alarms and probes
 //! locks        the services for locks and elections
 //! tenants      tokens, grants and quotas
 //! watches      events, progress and compaction
@@ -12,6 +13,7 @@
 //! ```
 
 mod calls;
+mod health;
 mod kubernetes;
 mod locks;
 mod patroni;

@@ -141,6 +141,43 @@ async fn each_part_of_a_call_needs_its_grant() {
             .ttl
             > 0
     );
-    assert_fails(reader.call(Revoke { id }).await, 5, "lease not found");
-    assert_eq!(reader.call(KeepAlive { id }).await.unwrap().ttl, 0);
+    assert_fails(reader.call(Revoke { id }).await, 7, "permission denied");
+    assert_fails(reader.call(KeepAlive { id }).await, 7, "permission denied");
+}
+
+#[tokio::test]
+async fn a_lease_neither_names_nor_deletes_other_keys() {
+    let cluster = Access::Closed.start(3, &[]).await;
+    let (_, app) = user(&cluster, "app", "write:etcd/app/", "etcd").await;
+    let (_, other) = user(&cluster, "other", "write:etcd/other/", "etcd").await;
+    let id = app.call(Grant { id: 0, ttl: 600 }).await.unwrap().id;
+    app.call(Put::new("app/k", "v").with_lease(id))
+        .await
+        .unwrap();
+    let describe = |keys| TimeToLive { id, keys };
+    app.call(describe(true)).await.unwrap();
+    let admin = cluster.grpc(0);
+    admin
+        .call(Put::new("secret", "v").with_lease(id))
+        .await
+        .unwrap();
+    assert!(app.call(describe(false)).await.unwrap().ttl > 0);
+    let mut refused = vec![
+        app.call(describe(true)).await.map(drop),
+        app.call(Revoke { id }).await.map(drop),
+        other.call(describe(false)).await.map(drop),
+        other.call(KeepAlive { id }).await.map(drop),
+        other
+            .call(Put::new("other/k", "v").with_lease(id))
+            .await
+            .map(drop),
+    ];
+    admin.call(Delete::key("secret")).await.unwrap();
+    raftctl(&cluster, &["user", "set", "app", "read:default"]);
+    refused.push(app.call(KeepAlive { id }).await.map(drop));
+    refused.push(app.call(Revoke { id }).await.map(drop));
+    for refused in refused {
+        assert_fails(refused, 7, "etcdserver: permission denied");
+    }
+    assert_eq!(admin.call(Range::key("app/k")).await.unwrap().count, 1);
 }

@@ -1,7 +1,8 @@
 //! Clients that are configured for Redis Sentinel, with the members as sentinels.
 
 use std::{
-    io::{BufRead, BufReader},
+    io::{BufRead, BufReader, Write, read_to_string},
+    net::TcpStream,
     process::{Child, Stdio},
     sync::{
         Arc,
@@ -14,7 +15,7 @@ use common::types::Consistency;
 
 use super::program;
 use crate::harness::{
-    cluster::{Cluster, contents, wait_for},
+    cluster::{Cluster, FAST_ELECTIONS, contents, free_port, wait_for},
     resp::Client,
 };
 
@@ -116,26 +117,101 @@ async fn clients_with_sentinels_survive_lost_members() {
     }
 }
 
-#[tokio::test]
-async fn the_other_members_announce_that_a_master_hangs() {
-    let mut cluster = Cluster::start(&[]).await;
-    let hung = cluster.leader().await;
-    let mut subscribers =
-        [(1, "SUBSCRIBE +switch-master"), (2, "PSUBSCRIBE *")].map(|(distance, subscribe)| {
-            let mut client = Client::connect(cluster.address((hung + distance) % 3));
-            client.run(&format!(
-                "SENTINEL get-master-addr-by-name shop; {subscribe}"
-            ));
-            client
-        });
-    cluster.member(hung).pause();
-    let heard = subscribers
-        .each_mut()
-        .map(|client| [(); 3].map(|()| client.receive()));
-    let [old, new] = [hung, cluster.leader().await].map(|it| cluster.address(it).replace(':', " "));
-    let expected = ["message", "pmessage *"].map(|kind| {
-        ["raftnode", "mymaster", "shop"]
-            .map(|name| format!("[{kind} +switch-master {name} {old} {new}]"))
+/// Returns the address that a Sentinel names, with a space before the port.
+fn master(sentinel: &mut Client) -> String {
+    let reply = sentinel.run("SENTINEL get-master-addr-by-name shop");
+    reply.trim_matches(['[', ']']).to_owned()
+}
+
+async fn a_sentinel_outlives_its_master_and_keeps_its_answer() {
+    let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
+    let addresses = [0, 1, 2].map(|it| cluster.address(it).replace(':', " "));
+    let mut sentinels = [0, 1, 2].map(|it| Client::connect(cluster.address(it)));
+    let named = wait_for("each Sentinel names another member", async || {
+        let named = sentinels.each_mut().map(master);
+        let is_other = |it: usize| named[it] != addresses[it] && addresses.contains(&named[it]);
+        (0..3).all(is_other).then_some(named)
+    })
+    .await;
+    let hung = addresses.iter().position(|it| *it == named[0]).unwrap();
+    let (old, new) = (&addresses[hung], &addresses[3 - hung]);
+    let mut subscribers = ["SUBSCRIBE +switch-master", "PSUBSCRIBE [-+]sdown"].map(|subscribe| {
+        let mut client = Client::connect(cluster.address(0));
+        client.run(subscribe);
+        client
     });
-    assert_eq!(heard, expected);
+    cluster.member(hung).pause();
+    let switch = format!("[message +switch-master shop {old} {new}]");
+    let down = format!("[pmessage [-+]sdown +sdown master shop {old}]");
+    for (client, expected) in subscribers.iter_mut().zip([switch, down]) {
+        while client.receive() != expected {}
+    }
+    cluster.member(hung).resume();
+    cluster.settled().await;
+    assert_eq!(master(&mut sentinels[0]), *new);
+}
+
+simulated!(a_sentinel_outlives_its_master_and_keeps_its_answer);
+
+async fn a_sentinel_announces_a_master_that_lags() {
+    let mut cluster = Cluster::prepare(3, &[]);
+    cluster.member(2).set(&["--max-memory", "16MiB"]);
+    let cluster = cluster.started().await;
+    let mut subscriber = Client::connect(cluster.address(0));
+    subscriber.run("SUBSCRIBE +switch-master");
+    let space = cluster.client().await.namespace("default");
+    for number in 0..75 {
+        let put = async || space.put(number.to_string(), vec![0; 1_000_000]).await.ok();
+        wait_for("a member with room leads", put).await;
+    }
+    let [sound, small] = [1, 2].map(|it| cluster.address(it).replace(':', " "));
+    while subscriber.receive() != format!("[message +switch-master raftnode {small} {sound}]") {}
+    assert_ne!(master(&mut Client::connect(cluster.address(2))), small);
+}
+
+simulated!(a_sentinel_announces_a_master_that_lags);
+
+#[tokio::test]
+async fn a_client_stays_on_the_ports_for_redis() {
+    let mut cluster = Cluster::prepare(2, &[]);
+    let ports = [0, 1].map(|_| format!("127.0.0.1:{}", free_port()));
+    for (index, port) in ports.iter().enumerate() {
+        cluster.member(index).set(&["--redis-listen", port]);
+    }
+    let cluster = cluster.started().await;
+    for [asked, named] in [
+        [&*ports[0], &ports[1]],
+        [0, 1].map(|it| cluster.address(it)),
+    ] {
+        let mut sentinel = Client::connect(asked);
+        wait_for("the other member is named", async || {
+            (master(&mut sentinel) == named.replace(':', " ")).then_some(())
+        })
+        .await;
+        let others = sentinel.run("SENTINEL sentinels shop");
+        assert!(others.contains(&named.replace(':', " port ")), "{others}");
+    }
+}
+
+/// These are the commands with which StackExchange.Redis begins each kind of connection.
+#[tokio::test]
+async fn a_client_finds_the_role_that_it_looks_for() {
+    let cluster = Cluster::single(&[]).await;
+    for (first, mode, role) in [
+        ("HELLO 2", "redis_mode:sentinel", "sentinel"),
+        (
+            "HELLO 2; CLIENT ID; CONFIG GET databases",
+            "redis_mode:standalone",
+            "master",
+        ),
+    ] {
+        let commands = format!("{first}; SENTINEL MASTERS; INFO server; ROLE; QUIT; ");
+        let mut socket = TcpStream::connect(cluster.address(0)).expect("connection");
+        socket
+            .write_all(commands.replace("; ", "\r\n").as_bytes())
+            .expect("commands");
+        let replies = read_to_string(socket).expect("replies");
+        let (_, rest) = replies.split_once(mode).expect(&replies);
+        assert!(rest.contains(role), "{replies}");
+    }
 }

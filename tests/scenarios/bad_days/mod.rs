@@ -18,6 +18,7 @@ mod search;
 mod storm;
 mod subcommands;
 mod undos;
+mod unfit;
 mod withdrawal;
 mod world;
 

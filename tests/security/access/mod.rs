@@ -267,13 +267,12 @@ async fn leases_sessions_and_replies_belong_to_their_user() {
     let ttl = Duration::from_secs(60);
     let (ada, bob) = (client(&cluster, &ada), client(&cluster, &bob));
     let lease = ada.write(GrantLease { ttl }).await.expect("lease").id;
-    let missing = |result: Result<(), Error>| {
-        let error = result.expect_err("the lease is foreign").to_string();
-        assert!(error.contains("does not exist"), "{error}");
+    let refused = |result: Result<(), Error>| {
+        assert!(matches!(result, Err(Error::Forbidden { .. })), "{result:?}");
     };
-    missing(bob.write(KeepAliveLease { id: lease }).await.map(drop));
-    missing(bob.write(RevokeLease { id: lease }).await.map(drop));
-    missing(
+    refused(bob.write(KeepAliveLease { id: lease }).await.map(drop));
+    refused(bob.write(RevokeLease { id: lease }).await.map(drop));
+    refused(
         bob.namespace("own")
             .put("k", "v")
             .lease(lease)
@@ -281,7 +280,7 @@ async fn leases_sessions_and_replies_belong_to_their_user() {
             .map(drop),
     );
     let described = bob.read(DescribeLease { id: lease }, Consistency::Linearizable);
-    missing(described.await.map(drop));
+    refused(described.await.map(drop));
     ada.namespace("own")
         .put("k", "v")
         .lease(lease)
@@ -302,4 +301,29 @@ async fn leases_sessions_and_replies_belong_to_their_user() {
     assert_eq!(put(&ada, "a").await, Ok(first.clone()));
     let other = put(&bob, "a").await.expect("write");
     assert_ne!(other.revision, first.revision);
+}
+
+#[tokio::test]
+async fn a_lease_stays_within_the_grants_of_its_user() {
+    let cluster = start().await;
+    let token = user(&cluster, "ada", &["write:own/a/", "write:own/b/"]);
+    let (ada, admin) = (client(&cluster, &token), cluster.client().await);
+    let ttl = Duration::from_secs(60);
+    let id = ada.write(GrantLease { ttl }).await.expect("lease").id;
+    for key in ["a/1", "a/2", "b/1"] {
+        let put = ada.namespace("own").put(key, "v").lease(id);
+        put.await.expect("own key");
+    }
+    let describe = || ada.read(DescribeLease { id }, Consistency::Linearizable);
+    assert_eq!(describe().await.expect("own keys").keys.len(), 3);
+
+    let space = admin.namespace("own");
+    space.put("ab", "v").lease(id).await.expect("other key");
+    assert!(matches!(describe().await, Err(Error::Forbidden { .. })));
+    let revoked = ada.write(RevokeLease { id }).await;
+    assert!(matches!(revoked, Err(Error::Forbidden { .. })));
+    ada.write(KeepAliveLease { id }).await.expect("renewal");
+    space.delete("ab").await.expect("delete");
+    let revoked = ada.write(RevokeLease { id }).await;
+    assert_eq!(revoked.expect("only own keys").deleted, 3);
 }

@@ -34,7 +34,7 @@ pub(super) fn warn_of_skips(reply: &UndoReply) {
     for (key, effect) in reply.keys.iter().filter(|(_, effect)| effect.is_skip()) {
         let reason = match effect {
             UndoEffect::SkipExpired => "its previous value would have expired",
-            UndoEffect::SkipLock => "it belongs to a lock or an election",
+            UndoEffect::SkipLock => "it belongs to a lease, as a lock does",
             _ => "its previous value was purged, or it is or was a collection or a sketch",
         };
         let key = quote(key);

@@ -17,8 +17,8 @@ use super::{
 };
 use crate::{process::disk::Level, state_machine};
 
-/// A state of this age is behind, whatever the cause. It is much longer than an election.
-const MAX_AGE: Duration = Duration::from_secs(5);
+/// An outage that exceeds the longest election by this time is no ordinary failover.
+const FAILOVER_MARGIN: Duration = Duration::from_secs(1);
 
 /// The state of consensus on this member.
 #[derive(Clone, Debug)]
@@ -125,10 +125,14 @@ impl Consensus {
         }
     }
 
-    /// Returns whether this member has long known of a commit that it has not applied, or has long learned of none.
+    /// Returns whether this member has long known of a commit that it has not applied.
     pub fn is_behind(&self) -> bool {
         self.freshness.behind(self.applied(), Instant::now()) > Some(Lag::MAX_BEHIND)
-            || self.state_age() > Some(MAX_AGE.max(self.settings.silence()))
+    }
+
+    /// Returns the longest time for which a sound member hears of no commit while the leader changes.
+    pub fn longest_failover(&self) -> Duration {
+        self.settings.silence() + FAILOVER_MARGIN
     }
 
     /// Returns whether several heartbeats are overdue. This is known long before an election.

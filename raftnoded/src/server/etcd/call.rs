@@ -1,6 +1,6 @@
 //! One call of a client that has logged in: its deadline, and its ways to the service.
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use axum::{http::HeaderMap, response::Response};
 use common::{
@@ -19,13 +19,15 @@ use super::{
     encoding::{Encoding, Message},
     messages::Header,
     requests::{self, Requests},
+    routes::Route,
     status::{self, Status},
+    waiting::Waiting,
 };
 use crate::{
     limits::max_etcd_request,
     server::MAX_TIMEOUT,
     service::{
-        self, Identity, Service,
+        self, Identity, Service, Stay, Unfit,
         budget::{Account, Purpose, Reserved, size},
         etcd::Watches,
     },
@@ -35,7 +37,7 @@ use crate::{
 const LEADER_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The longest deadline that is used. It must fit in an instant.
-const FAR: Duration = Duration::from_secs(24 * 3600);
+const FAR: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// A larger request is decoded on another thread.
 const INLINE_BYTES: usize = 64 << 10;
@@ -49,10 +51,7 @@ pub(super) struct Call {
     pub(super) encoding: Encoding,
     sender: Identity,
     pub(super) namespace: String,
-    /// When the client stops waiting, if it has told that.
-    deadline: Option<Instant>,
-    /// Whether the client would rather have an error than wait at a member without a leader.
-    needs_leader: bool,
+    pub(super) waiting: Waiting,
 }
 
 /// Parses the header `grpc-timeout`: up to eight digits, and a unit.
@@ -73,7 +72,7 @@ pub(super) fn parse_timeout(text: &str) -> Option<Duration> {
 impl Call {
     pub(super) async fn start(
         connection: Arc<Connection>,
-        encoding: Encoding,
+        (route, encoding): (Route, Encoding),
         headers: &HeaderMap,
     ) -> Result<Self, Status> {
         let timeout = headers.get("grpc-timeout");
@@ -84,25 +83,37 @@ impl Call {
         });
         let needs_leader = needs_leader.is_some_and(|it| it == "true");
         let (sender, namespace) = connection.log_in(headers).await?;
-        if needs_leader && connection.service().is_leaderless() {
-            return Err(status::NO_LEADER);
+        let service = connection.service();
+        let waiting = Waiting {
+            service: Arc::clone(service),
+            stay: Stay::until(timeout.map(|it| Instant::now().into_std() + it)),
+            reports_no_leader: match route {
+                // The library for Go always asks for a leader there.
+                Route::KeepAlive => false,
+                // One that ran at a fit member moves first. The next member tells it if none has a leader.
+                Route::Watch | Route::Observe => needs_leader && service.unfit().is_some(),
+                _ => true,
+            },
+        };
+        // The client would rather have an error than wait at a member without a leader.
+        if needs_leader && service.unfit().is_some() && !service.is_in_contact() {
+            // Boxed to keep the request's future small.
+            Box::pin(waiting.wait(service.fit())).await?;
         }
         Ok(Self {
             connection,
             encoding,
             sender,
             namespace,
-            deadline: timeout.map(|timeout| Instant::now() + timeout),
-            needs_leader,
+            waiting,
         })
     }
 
     /// Returns the same call for work that continues after the client has left.
     pub(super) fn without_deadline(&self) -> Self {
-        Self {
-            deadline: None,
-            ..self.clone()
-        }
+        let mut call = self.clone();
+        call.waiting.stay.deadline = None;
+        call
     }
 
     pub(super) fn service(&self) -> &Arc<Service> {
@@ -120,13 +131,14 @@ impl Call {
     /// Returns until when a request that starts now may wait for memory, or read.
     pub(super) fn deadline(&self) -> Instant {
         let latest = Instant::now() + MAX_TIMEOUT;
-        self.deadline.map_or(latest, |own| own.min(latest))
+        let own = self.waiting.stay.deadline;
+        own.map_or(latest, |own| latest.min(own.into()))
     }
 
     /// Returns how long a request that starts now may wait for the cluster.
     fn patience(&self) -> Duration {
-        let left = |deadline: Instant| deadline.saturating_duration_since(Instant::now());
-        self.deadline.map_or(FAR, left).min(LEADER_TIMEOUT)
+        let left = self.deadline().saturating_duration_since(Instant::now());
+        left.min(LEADER_TIMEOUT)
     }
 
     /// Returns the context of a read that starts now.
@@ -186,7 +198,7 @@ impl Call {
     /// Returns a set of watches for this call.
     pub(super) fn watches(&self) -> Result<Watches, Error> {
         let tenant = (self.sender, &*self.namespace);
-        Watches::new(self.service(), tenant, self.account(), self.needs_leader)
+        Watches::new(self.service(), tenant, self.account())
     }
 
     /// Applies a command. Returns its reply, and the memory to send it.
@@ -233,10 +245,18 @@ impl Call {
         let (context, request) = (self.context(), (self.namespace.clone(), txn));
         let times = (&context, self.deadline().into_std());
         let memory = (self.account(), self.encoding.growth());
-        Ok(self
-            .service()
-            .read_etcd(times, request, consistency, memory)
-            .await?)
+        let (service, is_stale) = (self.service(), consistency.is_stale());
+        // A client cannot tell that a reply is old if the member has the current term.
+        let consistency = match is_stale.then(|| service.unfit()).flatten() {
+            Some(Unfit::Starting | Unfit::Behind) => Consistency::Linearizable,
+            _ => consistency,
+        };
+        let reading = pin!(service.read_etcd(times, request, consistency, memory));
+        Ok(match consistency.is_stale() && !service.is_in_contact() {
+            // It needs no leader.
+            true => reading.await?,
+            false => self.waiting.wait(reading).await??,
+        })
     }
 
     /// Returns the response with a message, for which memory is reserved if it is large.

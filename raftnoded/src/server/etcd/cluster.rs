@@ -18,7 +18,7 @@ use super::{
     requests,
     status::{self, Code, Status},
 };
-use crate::service::budget::Reserved;
+use crate::service::{Identity, budget::Reserved, etcd::MemberState};
 
 /// The release of etcd whose API this is. kubeadm refuses much older ones.
 const VERSION: &str = "3.5.30";
@@ -56,12 +56,15 @@ pub(super) async fn members(call: Call, body: Incoming) -> Result<Response, Stat
     }))
 }
 
+async fn member_state(call: &Call) -> Result<MemberState, Error> {
+    let client = call.connection.gateway.client(Identity::Cluster);
+    let tenant = (call.sender(), &*call.namespace);
+    call.service().etcd_member_state(tenant, &client).await
+}
+
 pub(super) async fn member_status(call: Call, body: Incoming) -> Result<Response, Status> {
     let (Empty {}, _) = call.receive_plain(body).await?;
-    let state = call
-        .service()
-        .etcd_member_state(call.sender(), &call.namespace)
-        .await?;
+    let state = member_state(&call).await?;
     let header = call.latest_header().unwrap_or_default();
     let errors = [
         state
@@ -94,10 +97,7 @@ pub(super) async fn alarm(call: Call, body: Incoming) -> Result<Response, Status
             "an alarm cannot be raised; to stop writes, lower a quota with `raftctl ns set`";
         return Err(Status::own(Code::Unimplemented, advice));
     }
-    let state = call
-        .service()
-        .etcd_member_state(call.sender(), &call.namespace)
-        .await?;
+    let state = member_state(&call).await?;
     let header = call.latest_header();
     let is_listed = action == GET && alarm <= NO_SPACE && state.size.is_full;
     let full = header.as_ref().filter(|_| is_listed).map(|it| AlarmMember {
@@ -173,11 +173,19 @@ impl Anonymous<'_> {
         Ok(Json(json!({"etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION})).into_response())
     }
 
-    /// Answers `/health` like `/readyz`.
-    pub(super) fn health(&self, query: Option<&str>) -> Result<Response, Status> {
+    /// Answers `/health` like `/readyz`, but it also fails while writes lack space. It has no token, and so no quota.
+    pub(super) async fn health(&self, query: Option<&str>) -> Result<Response, Status> {
         self.connection.require_tls()?;
-        let is_stale = query.is_some_and(|it| it.split('&').any(|it| it == "serializable=true"));
-        let (status, health, reason) = match self.connection.service().check_ready(is_stale) {
+        let has = |option| query.is_some_and(|it| it.split('&').any(|it| it == option));
+        let (service, gateway) = (self.connection.service(), &self.connection.gateway);
+        let mut ready = service.check_ready(has("serializable=true"));
+        if ready.is_ok()
+            && !has("exclude=NOSPACE")
+            && service.is_full(&gateway.client(Identity::Cluster)).await?
+        {
+            ready = Err("ALARM NOSPACE".to_owned());
+        }
+        let (status, health, reason) = match ready {
             Ok(()) => (StatusCode::OK, "true", String::new()),
             Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, "false", reason),
         };

@@ -33,7 +33,11 @@ use crate::{
 const STREAM_WINDOW: u32 = 64 << 10;
 
 /// The same for all streams of a connection.
-const CONNECTION_WINDOW: u32 = 2 << 20;
+const CONNECTION_WINDOW: u32 = 8 << 20;
+
+// `h2` counts 256 bytes for each small frame that is unread, and ends the connection when they take half of its window.
+// A stream of keep-alives fills its own window with such frames while the leader pauses. Each has at least 5 bytes.
+const _: () = assert!(STREAM_WINDOW / 5 * 256 < CONNECTION_WINDOW / 2);
 
 /// The maximum number of requests on a connection that wait for memory before they are read.
 const MAX_WAITING_UPLOADS: usize = 24;
@@ -55,14 +59,18 @@ pub(in crate::server) struct Connection {
     waiting_uploads: Semaphore,
 }
 
-/// Serves HTTP/2 until the connection ends, or until `stopping` is cancelled and its calls have their responses.
+/// Serves HTTP/2 until the connection ends, or until the member stops and its calls have their responses.
 pub(in crate::server) async fn serve(
     socket: Socket,
     (capacity, pending_login): (Capacity, PendingLogin),
     gateway: &Arc<Gateway>,
     (visit, account): (&Arc<Visit>, &Account),
-    stopping: CancellationToken,
 ) -> io::Result<()> {
+    // Clients learn it before the member refuses calls, so they send the next ones elsewhere.
+    let stopping = gateway.service.stopping();
+    if stopping.is_cancelled() {
+        return Ok(());
+    }
     let caller = Caller::new(&socket, Protocol::Etcd);
     let peer = Peer::new(caller, (capacity, pending_login), (visit, account));
     let state = Connection::new(gateway, peer);

@@ -122,7 +122,7 @@ async fn next_changes(watches: &mut Watches) -> Result<Vec<Revision>, Status> {
             }) => return Ok(Vec::new()),
             Some(Notice::Ended { error, .. }) => return Err(error.into()),
             Some(Notice::Progress { .. }) => {}
-            None => watches.wait().await?,
+            None => watches.wait().await,
         }
     }
 }
@@ -162,7 +162,8 @@ async fn contend(
     has_left: CancellationToken,
     upload: Reserved,
 ) -> Result<(LeaderKey, Revision), Status> {
-    let _memory = call.charge_stream(0)?;
+    // A member that stops lets it withdraw first.
+    let (_admitted, _memory) = (call.service().admit()?, call.charge_stream(0)?);
     if lease == 0 {
         lease = leases::granted(&call, 0, DEFAULT_TTL).await?.ID;
     }
@@ -208,7 +209,7 @@ async fn contend(
     Err(failure)
 }
 
-/// Runs [`contend`] in a task, because the connection drops the call when the client leaves.
+/// Runs [`contend`] in a task, because the call is dropped when its client leaves or is sent away.
 async fn win(
     call: &Call,
     request: CampaignRequest,
@@ -344,7 +345,7 @@ impl Observer {
 
 pub(super) async fn observe(call: Call, body: Incoming) -> Result<Response, Status> {
     let (LeaderRequest { name }, _upload) = call.receive_plain(body).await?;
-    let encoding = call.encoding;
+    let (waiting, encoding) = (call.waiting.clone(), call.encoding);
     let observer = Box::new(Observer {
         _memory: call.charge_stream(2 * name.len())?,
         name: Bytes::copy_from_slice(&name),
@@ -353,9 +354,11 @@ pub(super) async fn observe(call: Call, body: Incoming) -> Result<Response, Stat
         last: None,
         call,
     });
-    Ok(
-        encoding.stream(stream::try_unfold(observer, |mut observer| async {
+    Ok(waiting.stream(
+        encoding,
+        None,
+        stream::try_unfold(observer, |mut observer| async {
             Ok(Some((observer.next().await?, observer)))
-        })),
-    )
+        }),
+    ))
 }

@@ -4,16 +4,14 @@ use std::{collections::VecDeque, time::Duration};
 
 use axum::response::Response;
 use bytes::Bytes;
-use common::{
-    Error,
-    protocol::etcd::{Action, Answer, LeaseId},
-};
+use common::protocol::etcd::{Action, Answer, LeaseId};
 use futures::{FutureExt, future::join_all, stream};
 use hyper::body::Incoming;
 
 use super::{
     call::{Call, mismatch},
     connection::Charge,
+    encoding::Encoding,
     messages::*,
     requests::Requests,
     status::{self, Status},
@@ -96,11 +94,7 @@ impl Renewals {
     /// Returns the next response, in the order of the requests. All that have arrived run together.
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         if self.responses.is_empty() {
-            let first = tokio::select! {
-                first = self.requests.next() => first?,
-                () = self.call.service().stopping() => return Err(Error::ShuttingDown.into()),
-            };
-            let mut leases: Vec<Lease> = Vec::from_iter(first);
+            let mut leases: Vec<Lease> = Vec::from_iter(self.requests.next().await?);
             while leases.len() < MAX_RENEWALS
                 && let Some(lease) = self.requests.next().now_or_never().transpose()?.flatten()
             {
@@ -115,19 +109,23 @@ impl Renewals {
     }
 }
 
-pub(super) fn keep_alive(call: Call, body: Incoming) -> Result<Response, Status> {
-    let encoding = call.encoding;
-    let renewals = Renewals {
+pub(super) async fn keep_alive(call: Call, body: Incoming) -> Result<Response, Status> {
+    let (waiting, encoding) = (call.waiting.clone(), call.encoding);
+    let mut renewals = Renewals {
         _memory: call.charge_stream(0)?,
         requests: call.requests(body),
         responses: VecDeque::new(),
         call,
     };
-    Ok(
-        encoding.stream(stream::try_unfold(renewals, |mut renewals| async {
-            Ok(renewals.next().await?.map(|it| (it, renewals)))
-        })),
-    )
+    // Patroni takes a successful response without a TTL for the end of its lease. So an error needs its own status.
+    let first = match encoding {
+        Encoding::Json => renewals.next().await?,
+        Encoding::Grpc => None,
+    };
+    let others = stream::try_unfold(renewals, |mut renewals| async {
+        Ok(renewals.next().await?.map(|it| (it, renewals)))
+    });
+    Ok(waiting.stream(encoding, first, others))
 }
 
 pub(super) async fn time_to_live(call: Call, body: Incoming) -> Result<Response, Status> {

@@ -7,6 +7,7 @@
 //! | [`authority`] | Removes the header `:authority`, which is invalid from some clients. |
 //! | [`routes`] | Finds the call for a path. |
 //! | [`call`] | The deadline of a call, and its ways to the service. |
+//! | [`waiting`] | Ends a call at its deadline, or if the member is unfit. |
 //! | [`requests`], [`encoding`] | Read and write bodies in both forms. |
 //! | [`messages`], [`json`] | Define the messages. |
 //! | [`status`] | Has all errors. |
@@ -32,6 +33,7 @@ mod routes;
 mod status;
 #[cfg(test)]
 mod tests;
+mod waiting;
 mod watches;
 
 use std::sync::Arc;
@@ -51,20 +53,30 @@ use encoding::Encoding;
 use routes::Route;
 use status::{Code, Status};
 
-/// Returns whether a path of HTTP/1 belongs to this API.
-pub(super) fn has_path(path: &str) -> bool {
-    routes::of_json(path).is_some()
+/// Returns whether a request with HTTP/1 belongs to this API.
+pub(super) fn takes(request: &Request<Incoming>) -> bool {
+    routes::of_json(request.uri().path()).is_some()
+        || (is_grpc(request) && !request.uri().path().starts_with("/v1/"))
 }
 
-/// Answers a request with HTTP/2, or one with HTTP/1 whose path [belongs here](has_path).
+fn is_grpc(request: &Request<Incoming>) -> bool {
+    let content_type = request.headers().get(CONTENT_TYPE);
+    content_type.is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"))
+}
+
+/// Answers a request with HTTP/2, or one with HTTP/1 that [belongs here](takes).
 pub(super) async fn respond(connection: Arc<Connection>, request: Request<Incoming>) -> Response {
-    let (path, content_type) = (request.uri().path(), request.headers().get(CONTENT_TYPE));
-    let is_grpc = content_type.is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"));
+    let (path, is_grpc) = (request.uri().path(), is_grpc(&request));
     let found = match request.version() == Version::HTTP_2 && is_grpc {
         true => Some(routes::of_grpc(path)),
         false => routes::of_json(path),
     };
     let Some((route, encoding)) = found else {
+        if is_grpc {
+            let advice = "gRPC needs HTTP/2, but this call came with HTTP/1.1; \
+                          let the proxy offer only h2 to the members (ALPN)";
+            return Encoding::Grpc.fail(&Status::own(Code::FailedPrecondition, advice));
+        }
         let advice = "only etcd's API has HTTP/2; send this request with HTTP/1.1\n";
         return (StatusCode::HTTP_VERSION_NOT_SUPPORTED, advice).into_response();
     };
@@ -112,10 +124,10 @@ async fn answer(
         Route::Delete => |call, body| keys::delete(call, body).boxed(),
         Route::Txn => |call, body| keys::txn(call, body).boxed(),
         Route::Compact => |call, body| keys::compact(call, body).boxed(),
-        Route::Watch => |call, body| async { watches::watch(call, body) }.boxed(),
+        Route::Watch => |call, body| watches::watch(call, body).boxed(),
         Route::Grant => |call, body| leases::grant(call, body).boxed(),
         Route::Revoke => |call, body| leases::revoke(call, body).boxed(),
-        Route::KeepAlive => |call, body| async { leases::keep_alive(call, body) }.boxed(),
+        Route::KeepAlive => |call, body| leases::keep_alive(call, body).boxed(),
         Route::TimeToLive => |call, body| leases::time_to_live(call, body).boxed(),
         Route::Leases => |call, body| leases::list(call, body).boxed(),
         Route::Lock => |call, body| elections::lock(call, body).boxed(),
@@ -132,14 +144,22 @@ async fn answer(
         Route::Authenticate => return anonymous.authenticate(body).boxed().await,
         Route::AuthStatus => return anonymous.auth_status(body).boxed().await,
         Route::CheckHealth => return anonymous.check_health(body).boxed().await,
-        Route::Health => return anonymous.health(parts.uri.query()),
+        Route::Health => return anonymous.health(parts.uri.query()).boxed().await,
         Route::Version => return anonymous.version(),
         Route::Unimplemented(advice) => {
             let message = format!("this call is not supported: {advice}");
             return Err(Status::own(Code::Unimplemented, message));
         }
     };
-    let call = Call::start(connection, encoding, &parts.headers).await?;
+    let call = Call::start(connection, (route, encoding), &parts.headers).await?;
     drop(parts);
-    handler(call, body).await
+    if !route.is_patient() {
+        return call.waiting.clone().wait(handler(call, body)).await?;
+    }
+    let (deadline, answering) = (call.waiting.stay.deadline, handler(call, body));
+    let Some(deadline) = deadline else {
+        return answering.await;
+    };
+    let answered = tokio::time::timeout_at(deadline.into(), answering).await;
+    answered.unwrap_or(Err(status::DEADLINE_EXCEEDED))
 }

@@ -36,6 +36,31 @@ pub(super) enum Route {
     Unimplemented(&'static str),
 }
 
+impl Route {
+    /// Returns whether the call stays at a member that is unfit. It writes, or describes that member.
+    ///
+    /// The reads in a range or a transaction [end](super::call::Call::run) by themselves.
+    pub(super) fn is_patient(self) -> bool {
+        matches!(
+            self,
+            Range
+                | Put
+                | Delete
+                | Txn
+                | Compact
+                | Grant
+                | Revoke
+                | Unlock
+                | Proclaim
+                | Resign
+                | Members
+                | Status
+                | Alarm
+                | Defragment
+        )
+    }
+}
+
 use Route::{Unimplemented as Instead, *};
 
 /// Each call with its path in gRPC, and its path in JSON after the version. A path that ends in `*` stands for all with

@@ -10,6 +10,7 @@ use common::{Error, Rejection, types::Quota};
 pub(super) enum Code {
     Unknown = 2,
     InvalidArgument = 3,
+    DeadlineExceeded = 4,
     NotFound = 5,
     PermissionDenied = 7,
     ResourceExhausted = 8,
@@ -28,6 +29,7 @@ impl Code {
             Self::InvalidArgument | Self::OutOfRange | Self::FailedPrecondition => {
                 StatusCode::BAD_REQUEST
             }
+            Self::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
             Self::NotFound => StatusCode::NOT_FOUND,
             Self::PermissionDenied => StatusCode::FORBIDDEN,
             Self::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
@@ -76,6 +78,7 @@ known! {
     NO_LEADER Unavailable "etcdserver: no leader",
     STOPPED Unavailable "etcdserver: server stopped",
     TIMEOUT Unavailable "etcdserver: request timed out",
+    DEADLINE_EXCEEDED DeadlineExceeded "context deadline exceeded",
     SESSION_EXPIRED Unknown "mutex: session is expired",
     NOT_ELECTED Unknown "election: not leader",
     NOBODY_ELECTED Unknown "election: no leader",

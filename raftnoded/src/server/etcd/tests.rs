@@ -129,7 +129,7 @@ fn a_deadline_has_a_number_and_a_unit() {
     assert_eq!(parse_timeout("1500m"), Some(Duration::from_millis(1500)));
     assert_eq!(
         parse_timeout("99999999H"),
-        Some(Duration::from_secs(86_400))
+        Some(Duration::from_secs(365 * 86_400))
     );
     for wrong in ["", "S", "5", "-1S", "5é"] {
         assert_eq!(parse_timeout(wrong), None, "{wrong}");

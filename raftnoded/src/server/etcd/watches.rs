@@ -63,8 +63,10 @@ struct Stream {
     _memory: Charge,
 }
 
-pub(super) fn watch(call: Call, body: Incoming) -> Result<Response, Status> {
-    let encoding = call.encoding;
+pub(super) async fn watch(call: Call, body: Incoming) -> Result<Response, Status> {
+    // A watch would start in the past, and a client of JSON needs the error in the status of the response.
+    call.service().fit().await;
+    let (waiting, encoding) = (call.waiting.clone(), call.encoding);
     // Boxed, because the stream moves it for each response.
     let state = Box::new(Stream {
         _memory: call.charge_stream(0)?,
@@ -75,11 +77,13 @@ pub(super) fn watch(call: Call, body: Incoming) -> Result<Response, Status> {
         responses: VecDeque::new(),
         call,
     });
-    Ok(
-        encoding.stream(stream::try_unfold(state, |mut state| async {
+    Ok(waiting.stream(
+        encoding,
+        None,
+        stream::try_unfold(state, |mut state| async {
             Ok(Some((state.next().await?, state)))
-        })),
-    )
+        }),
+    ))
 }
 
 impl Stream {
@@ -108,7 +112,7 @@ impl Stream {
             let requested = async { self.requests.as_mut()?.next().await.transpose() };
             tokio::select! {
                 Some(request) = requested => self.answer(request?).await?,
-                started = self.watches.wait() => started?,
+                () = self.watches.wait() => {}
             }
         }
     }

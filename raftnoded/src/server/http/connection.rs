@@ -174,7 +174,7 @@ impl Server {
         visit.count(1);
         let allowed = self.guard.check(&request, is_local);
         // That API has its own login and its own errors.
-        if allowed.is_ok() && !self.is_public && etcd::has_path(request.uri().path()) {
+        if allowed.is_ok() && !self.is_public && etcd::takes(&request) {
             return self.respond_as_etcd(request, peer.clone());
         }
         // Browsers ask without credentials what a website may do, and so do health checks.

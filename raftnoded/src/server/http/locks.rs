@@ -1,9 +1,13 @@
 //! `/v1/locks`: locks, which are leases in a queue.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use axum::{
     Json,
+    extract::State,
     response::{IntoResponse, Response},
 };
 use common::{
@@ -21,13 +25,14 @@ use tokio::time::timeout_at;
 use utoipa::{IntoParams, ToSchema};
 
 use super::{
+    Gateway,
     error::Problem,
     openapi::IdempotencyKey,
     request::{
         CommonOptions, KeyPath, LeaseTtl, NoOptions, Read, Steps, Timeout, Ttl, Value, Write,
     },
 };
-use crate::service::budget::size::JSON_GROWTH;
+use crate::service::{Stay, budget::size::JSON_GROWTH};
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
@@ -115,6 +120,17 @@ pub(super) async fn holder(
     responses((status = 200, description = "You hold the lock", body = Lock))
 )]
 pub(super) async fn acquire(
+    State(gateway): State<Arc<Gateway>>,
+    path: KeyPath,
+    write: Write<LockOptions>,
+    value: Value,
+) -> Result<Json<Lock>, Problem> {
+    let contending = Box::pin(contend(path, write, value));
+    let waited = gateway.service.wait(Stay::until(None), contending).await;
+    waited.map_err(Error::from)?
+}
+
+async fn contend(
     KeyPath { namespace, key }: KeyPath,
     Write { options, steps }: Write<LockOptions>,
     Value(value, reservation): Value,

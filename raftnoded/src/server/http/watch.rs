@@ -5,11 +5,13 @@
 
 use std::{
     convert::Infallible,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use axum::{
     Extension, Json,
+    extract::State,
     http::{HeaderMap, HeaderName, Uri, header},
     response::{
         IntoResponse, Response,
@@ -29,13 +31,17 @@ use tokio::time::timeout_at;
 use utoipa::{IntoParams, ToSchema};
 
 use super::{
+    Gateway,
     error::Problem,
     request::{Namespace, Sender, Span, TIMEOUT, headers, query, target},
     response::{self, attach},
 };
 use crate::{
     server::MAX_TIMEOUT,
-    service::budget::{Account, Reserved, Transfer, size::encoded},
+    service::{
+        Service, Stay,
+        budget::{Account, Reserved, Transfer, size::encoded},
+    },
 };
 
 /// The `id` of the last event that a client has received.
@@ -151,6 +157,7 @@ pub(super) struct Changes<'a> {
     )
 )]
 pub(super) async fn watch(
+    State(gateway): State<Arc<Gateway>>,
     Sender(client): Sender,
     Namespace(namespace): Namespace,
     Extension(account): Extension<Account>,
@@ -160,6 +167,7 @@ pub(super) async fn watch(
     let options: Options = query::parse(uri.query())?;
     let client = client.with_timeout(TIMEOUT);
     let wanted = options.watch(&namespace, last_id(&headers)?)?;
+    let (service, stay) = (&gateway.service, Stay::until(None));
     if wants_stream(&headers) {
         if options.wait.is_some() {
             return Err(Problem::invalid(
@@ -167,6 +175,8 @@ pub(super) async fn watch(
             ));
         }
         let stream = Stream {
+            service: Arc::clone(service),
+            stay,
             namespace,
             keys_only: options.keys_only,
             watch: client.watch(wanted),
@@ -189,7 +199,8 @@ pub(super) async fn watch(
              `compacted`",
         ));
     }
-    poll(namespace, &options, client.watch(wanted), &account).await
+    let polling = Box::pin(poll(namespace, &options, client.watch(wanted), &account));
+    service.wait(stay, polling).await.map_err(Error::from)?
 }
 
 fn wants_stream(headers: &HeaderMap) -> bool {
@@ -268,6 +279,8 @@ fn change<'a>(namespace: &'a str, item: &'a WatchItem, keys_only: bool) -> json:
 
 /// A stream of server-sent events.
 struct Stream {
+    service: Arc<Service>,
+    stay: Stay,
     namespace: String,
     keys_only: bool,
     watch: Watch,
@@ -282,10 +295,11 @@ struct Stream {
 impl Stream {
     /// Starts the stream as soon as it is known that no changes are missing.
     ///
-    /// If there is no leader, the stream ends at once, because an `EventSource` in a browser
+    /// If the member is unfit, the stream ends at once, because an `EventSource` in a browser
     /// reconnects after the end of a stream, but not after an error.
     async fn respond(mut self) -> Result<Response, Problem> {
-        let first = match self.watch.reach().await {
+        let reached = self.service.wait(self.stay, self.watch.reach()).await;
+        let first = match reached.unwrap_or_else(|it| Err(it.into())) {
             Ok(()) => self.position(Event::default().retry(RECONNECT)),
             Err(error) if error.is_retryable() => self.end(&error),
             Err(error) => return Err(error.into()),
@@ -308,7 +322,9 @@ impl Stream {
             return None;
         }
         let deadline = Instant::now() + HEARTBEAT;
-        let item = match timeout_at(deadline.into(), self.watch.next()).await {
+        let next = self.service.wait(self.stay, self.watch.next());
+        let next = timeout_at(deadline.into(), next).await;
+        let item = match next.map(|it| it.unwrap_or_else(|it| Err(it.into()))) {
             // It also carries the position, past changes that do not match.
             Err(_) => return Some(self.position(Event::default().comment(""))),
             Ok(Err(error)) => return Some(self.end(&error)),

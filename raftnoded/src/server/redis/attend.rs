@@ -10,9 +10,11 @@
 
 use std::{io, pin::pin, time::Duration};
 
+use common::Error;
 use tokio::time::{Instant, sleep};
 
 use super::{TIMEOUT, connection::Connection};
+use crate::service::Dismissal;
 
 /// How often a request checks for a client that has left. Most requests end before that.
 pub(super) const CHECK_EVERY: Duration = Duration::from_millis(20);
@@ -20,6 +22,11 @@ pub(super) const CHECK_EVERY: Duration = Duration::from_millis(20);
 /// Returns the error that ends a connection without a reply.
 pub(super) fn aborted(reason: &'static str) -> io::Error {
     io::Error::new(io::ErrorKind::ConnectionAborted, reason)
+}
+
+/// Returns the error that sends a waiting client to another member. Every library reconnects after it.
+pub(super) fn dismissed(dismissal: Dismissal) -> io::Error {
+    io::Error::new(io::ErrorKind::ConnectionAborted, Error::from(dismissal))
 }
 
 impl Connection<'_> {

@@ -175,7 +175,7 @@ impl<'a> Connection<'a> {
                 has_input = self.link.receive() => has_input?,
                 () = &mut stopped => false,
                 () = too_late => false,
-                () = self.session.subscriptions.due() => true,
+                due = self.session.await_message() => due.map(|()| true)?,
             };
             if !has_input || (is_stranger && Instant::now() >= login_deadline) {
                 return Ok(());
@@ -351,6 +351,7 @@ impl<'a> Connection<'a> {
             Unbatched::Census(census) => self.census(census).await,
             Unbatched::Notify(set) => self.set_notifications(set).await,
             Unbatched::Wait(count, timeout) => self.await_replicas(count, timeout).await,
+            Unbatched::Sentinel(request) => self.ask_sentinel(request).await,
             Unbatched::Clients(selection) => {
                 let _reserved = self.expect(CLIENT_LIST_BYTES).await?;
                 let clients = self.server.gateway.service.clients(self.sender);

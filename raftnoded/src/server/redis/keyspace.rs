@@ -15,6 +15,7 @@ use super::{
     commands::{self, Sections},
     connection::Connection,
     existing,
+    session::Role,
 };
 use crate::{
     limits::MAX_COMMAND_BYTES,
@@ -118,7 +119,8 @@ impl Connection<'_> {
 
     pub(super) async fn info(&mut self, sections: Sections) -> Outcome<Reply> {
         let mut namespaces = Vec::new();
-        if sections.has("Keyspace") {
+        // A Sentinel must answer without a leader.
+        if sections.has("Keyspace") && self.session.role != Role::Sentinel {
             let _reserved = self.expect(PAGE_BYTES).await?;
             namespaces = self.read_long(ListNamespaces).await?.unwrap_or_default();
         }

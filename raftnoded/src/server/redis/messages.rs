@@ -1,21 +1,22 @@
 //! The subscriptions of a connection, and the delivery of its messages.
 //!
-//! A client that has missed a message is disconnected, so it never waits for one in vain.
+//! A client is disconnected if it has missed a message, or if the member is unfit. So it never waits in vain.
 
-use std::{collections::BTreeMap, future::pending, io, time::Duration};
+use std::{collections::BTreeMap, future::pending, io};
 
 use bytes::Bytes;
 use common::{
     protocol::{Message, TopicKind},
     types::MAX_KEY_BYTES,
 };
-use tokio::time::{Instant, timeout};
 
 use super::{
-    Outcome, TIMEOUT,
+    Outcome,
+    attend::dismissed,
     commands::Census,
     connection::Connection,
     sentinel,
+    session::Session,
     sources::{self, Source, Sources},
 };
 use crate::{
@@ -29,9 +30,6 @@ use crate::{
 /// The memory of a subscription without its name.
 const TOPIC_BYTES: usize = 320;
 
-/// How often an idle subscriber checks that its member has a leader.
-const TICK: Duration = Duration::from_secs(1);
-
 /// The topics of a connection.
 #[derive(Default)]
 pub(super) struct Subscriptions {
@@ -40,8 +38,6 @@ pub(super) struct Subscriptions {
     topics: [BTreeMap<Bytes, String>; 3],
     sources: Sources,
     bytes: usize,
-    /// Since when the member has had no leader.
-    cut_off: Option<Instant>,
 }
 
 impl Subscriptions {
@@ -94,12 +90,29 @@ impl Subscriptions {
         self.topics[kind as usize].keys().cloned().collect()
     }
 
-    /// Waits until the connection should call [`Connection::deliver`].
-    pub(super) async fn due(&self) {
-        match &self.subscriber {
-            Some(subscriber) => drop(timeout(TICK, subscriber.filled()).await),
-            None => pending().await,
+    /// Returns whether it listens only to the Sentinel, which works on an unfit member, too.
+    fn is_of_sentinel(&self) -> bool {
+        let [channels, others @ ..] = &self.topics;
+        others.iter().all(BTreeMap::is_empty) && sentinel::are_events(channels.keys())
+    }
+}
+
+impl Session {
+    /// Waits until the connection should call [`Connection::deliver`]. Fails if a subscriber must leave this member.
+    pub(super) async fn await_message(&self) -> io::Result<()> {
+        let Some(subscriber) = &self.subscriptions.subscriber else {
+            return pending().await;
+        };
+        if self.subscriptions.is_of_sentinel() {
+            subscriber.filled().await;
+            return Ok(());
         }
+        let filled = self
+            .gateway
+            .service
+            .wait(self.origin.stay(), subscriber.filled());
+        // Boxed, because each connection needs memory for the largest future.
+        Box::pin(filled).await.map_err(dismissed)
     }
 }
 
@@ -155,8 +168,15 @@ impl Connection<'_> {
             self.link.usage.pace().await;
         }
         self.link.room().await?;
-        // Otherwise a member that lags would deliver messages from before the subscription.
-        let channels = service.current_hub().await?.channels();
+        let hub = match kind == TopicKind::Channel && sentinel::are_events(names.iter()) {
+            true => service.hub(),
+            // Otherwise a member that lags would deliver messages from before the subscription.
+            false => {
+                let current = service.wait(self.session.origin.stay(), service.current_hub());
+                current.await.map_err(dismissed)?
+            }
+        };
+        let channels = hub?.channels();
         if kind == TopicKind::Pattern && channels.patterns(&namespace) + names.len() > MAX_PATTERNS
         {
             return Err(Reply::error(format!(
@@ -227,7 +247,7 @@ impl Connection<'_> {
         let gets_messages = sources.is_empty() || service.may_read(self.sender, namespace, &prefix);
         // Some clients ask a Sentinel for all its messages.
         if kind == TopicKind::Pattern && name == "*" {
-            sources.push(sources::of_sentinel(kind));
+            sources.push(sources::of_sentinel(kind, name));
         }
         Ok((gets_messages, sources))
     }
@@ -268,15 +288,10 @@ impl Connection<'_> {
 
     /// Writes the messages that are waiting now. Fails if the client has missed one, or may not get it.
     pub(super) async fn deliver(&mut self) -> io::Result<()> {
-        let own = &mut self.session.subscriptions;
+        let own = &self.session.subscriptions;
         let Some(waiting) = own.subscriber.as_ref().map(Subscriber::waiting) else {
             return Ok(());
         };
-        if waiting > 0 || self.server.gateway.service.is_in_contact() {
-            own.cut_off = None;
-        } else if own.cut_off.get_or_insert_with(Instant::now).elapsed() > TIMEOUT {
-            return Err(ended("the member of a subscriber has no leader"));
-        }
         // One more finds out whether the subscriber is lost.
         let missed = |Lost| ended("a subscriber has missed messages");
         for _ in 0..=waiting {
@@ -336,11 +351,7 @@ impl Connection<'_> {
         let version = self.session.settings.version;
         for items in heads {
             if namespace == sentinel::SPACE {
-                for content in self
-                    .session
-                    .master_names
-                    .messages(&self.session.user, content)
-                {
+                for content in self.session.sentinel.messages(&self.session, message) {
                     self.link.push(items.clone(), &content, version).await?;
                 }
                 continue;

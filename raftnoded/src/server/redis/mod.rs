@@ -53,7 +53,7 @@ use crate::{
 use backend::{Backend, Backends};
 use connection::Connection;
 use outcome::{Failed, Outcome, existing};
-use sentinel::MasterNames;
+use sentinel::Sentinel;
 use session::{Origin, Session};
 use waiting::Lines;
 
@@ -71,7 +71,7 @@ pub(super) struct Server {
     /// Limits the bookmarks that are on their way to the log.
     bookmarks: Arc<Semaphore>,
     lines: Lines,
-    master_names: Arc<MasterNames>,
+    sentinel: Arc<Sentinel>,
     _announcing: AbortOnDropHandle<()>,
 }
 
@@ -82,14 +82,16 @@ impl Server {
             Arc::downgrade(&gateway.service),
         );
         let backends = Backends::new(&client, service.clone());
-        let announce = move || sentinel::announce_failovers(service.clone(), client.clone());
+        let sentinel = Arc::<Sentinel>::default();
+        let own = Arc::clone(&sentinel);
+        let announce = move || Arc::clone(&own).announce_failovers(service.clone(), client.clone());
         Self {
             backends,
             cursors: Arc::clone(&gateway.service.scripts().cursors),
             gateway,
             bookmarks: Arc::new(Semaphore::new(pipeline::MAX_STEPS)),
             lines: Lines::default(),
-            master_names: Arc::default(),
+            sentinel,
             _announcing: tasks::restarting("announcing failovers", announce),
         }
     }
@@ -116,6 +118,6 @@ impl Server {
     }
 
     fn session(&self, id: i64, socket: &Socket) -> Session {
-        Session::new(&self.gateway, &self.master_names, Origin::new(id, socket))
+        Session::new(&self.gateway, &self.sentinel, Origin::new(id, socket))
     }
 }

@@ -5,7 +5,7 @@ use std::{net::SocketAddr, sync::Arc, time::Instant};
 use bytes::Bytes;
 use common::transport::Socket;
 
-use super::{ARGUMENT_BYTES, messages::Subscriptions, sentinel::MasterNames, transaction::Watched};
+use super::{ARGUMENT_BYTES, messages::Subscriptions, sentinel::Sentinel, transaction::Watched};
 use crate::{
     limits::MAX_QUEUED_ARGUMENTS,
     redis::{
@@ -14,7 +14,7 @@ use crate::{
         request::Request,
     },
     server::Gateway,
-    service::Bounds,
+    service::{Bounds, Stay},
     state_machine::Account,
 };
 
@@ -36,8 +36,33 @@ pub(super) struct Session {
     pub(super) subscriptions: Subscriptions,
     pub(super) user: Option<String>,
     pub(super) databases: Databases,
-    pub(super) master_names: Arc<MasterNames>,
+    pub(super) sentinel: Arc<Sentinel>,
+    pub(super) role: Role,
     transaction: Option<Transaction>,
+}
+
+/// What the client takes this member for. One port serves both roles, so its commands must tell.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Unknown,
+    /// It has sent SENTINEL, and no command that only a master needs.
+    Sentinel,
+    Master,
+}
+
+impl Role {
+    /// Returns the role after a command.
+    ///
+    /// StackExchange.Redis sends SENTINEL to each server, and then asks INFO for the role. But it has sent CLIENT and
+    /// CONFIG before that to a server that it takes for a master.
+    pub(super) fn after(self, command: &str) -> Self {
+        match (self, command) {
+            (Self::Master, _) => self,
+            (_, "sentinel") => Self::Sentinel,
+            (_, "auth" | "hello" | "ping" | "info" | "role" | "command") => self,
+            _ => Self::Master,
+        }
+    }
 }
 
 /// The properties of a connection that never change.
@@ -57,6 +82,11 @@ impl Origin {
             member: socket.tcp().local_addr().ok(),
             opened: Instant::now(),
         }
+    }
+
+    pub(super) fn stay(&self) -> Stay {
+        let (since, deadline) = (self.opened, None);
+        Stay { since, deadline }
     }
 }
 
@@ -82,11 +112,7 @@ pub(super) struct Transaction {
 }
 
 impl Session {
-    pub(super) fn new(
-        gateway: &Arc<Gateway>,
-        master_names: &Arc<MasterNames>,
-        origin: Origin,
-    ) -> Self {
+    pub(super) fn new(gateway: &Arc<Gateway>, sentinel: &Arc<Sentinel>, origin: Origin) -> Self {
         let databases = gateway.service.scripts().databases.clone();
         Self {
             gateway: Arc::clone(gateway),
@@ -100,9 +126,10 @@ impl Session {
             closing: false,
             user: None,
             databases,
-            master_names: Arc::clone(master_names),
+            sentinel: Arc::clone(sentinel),
             watched: Watched::default(),
             subscriptions: Subscriptions::default(),
+            role: Role::Unknown,
             transaction: None,
         }
     }
@@ -203,7 +230,7 @@ impl Session {
     }
 
     pub(super) fn reset(&mut self) -> Result<Reply, Reply> {
-        *self = Self::new(&self.gateway, &self.master_names, self.origin);
+        *self = Self::new(&self.gateway, &self.sentinel, self.origin);
         Ok(Reply::Text("RESET"))
     }
 }

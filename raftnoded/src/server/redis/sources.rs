@@ -38,9 +38,9 @@ fn source(space: String, kind: TopicKind, channel: Bytes, database: Bytes) -> So
     )
 }
 
-pub(super) fn of_sentinel(kind: TopicKind) -> Source {
+pub(super) fn of_sentinel(kind: TopicKind, name: &Bytes) -> Source {
     let space = sentinel::SPACE.to_owned();
-    source(space, kind, sentinel::CHANNEL.into(), Bytes::new())
+    source(space, kind, Bytes::copy_from_slice(name), Bytes::new())
 }
 
 /// Splits the channel of a notification into its start, its database, and the rest from the separator on.
@@ -64,10 +64,14 @@ pub(super) fn of(session: &Session, kind: TopicKind, name: &Bytes) -> Vec<Source
         TopicKind::Shard => return Vec::new(),
     };
     let is_pattern = kind == TopicKind::Pattern;
-    if prefix == sentinel::CHANNEL
-        || (is_pattern && !prefix.is_empty() && sentinel::CHANNEL.starts_with(&prefix))
-    {
-        return vec![of_sentinel(kind)];
+    let is_meant = |channel: &[u8]| match is_pattern {
+        // A pattern that starts with `*` is hardly meant for a Sentinel.
+        true if name.starts_with(b"*") => false,
+        true => Pattern::new(name.clone()).matches(channel).unwrap_or(false),
+        false => name == channel,
+    };
+    if [sentinel::SWITCH, sentinel::DOWN].into_iter().any(is_meant) {
+        return vec![of_sentinel(kind, name)];
     }
     if let Some((start, database, rest)) = split(&prefix) {
         let namespace = session.databases.parse(database).ok();

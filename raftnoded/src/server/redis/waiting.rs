@@ -6,6 +6,9 @@
 //! Pops wait in a line for each key, and consumers in one for each group. Only the first one watches the key. It calls as many others as the key has
 //! elements, so one push costs one attempt on each member, however many clients wait.
 //!
+//! An unfit member closes the connection of a command that waits, but not during a pop. The leader may have that pop
+//! already, and its element would be lost.
+//!
 //! # Caveats
 //!
 //! - The order of the line holds on one member, and a new command does not wait for it.
@@ -31,17 +34,20 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
-use super::{Outcome, TIMEOUT, attend::aborted, commands::replicas, connection::Connection};
+use super::{
+    Outcome,
+    attend::{CHECK_EVERY, aborted, dismissed},
+    commands::replicas,
+    connection::Connection,
+};
 use crate::{
     redis::{
         commands::{Awaited, Draft},
         reply::Reply,
     },
+    service::Unfit,
     watch::Guard,
 };
-
-/// How often a waiting command checks that its member has a leader.
-const TICK: Duration = Duration::from_secs(1);
 
 /// The longest pause of WAIT between two questions to the other members.
 const MAX_POLL: Duration = Duration::from_millis(200);
@@ -145,8 +151,6 @@ impl Drop for Place<'_> {
 #[derive(PartialEq, Eq)]
 enum Woken {
     Changed,
-    /// The member has no leader. An attempt tells the client, unless one is elected in time.
-    CutOff,
     TimedOut,
 }
 
@@ -162,7 +166,9 @@ impl Connection<'_> {
             .and_then(|it| Instant::now().checked_add(it));
         match awaited.kind {
             CollectionKind::Stream if awaited.group.is_none() => {
-                self.await_items(awaited, draft, deadline).await
+                let (service, stay) = (&self.server.gateway.service, self.session.origin.stay());
+                let reading = Box::pin(self.await_items(awaited, draft, deadline));
+                service.wait(stay, reading).await.map_err(dismissed)?
             }
             _ => self.await_element(awaited, draft, deadline).await,
         }
@@ -178,11 +184,7 @@ impl Connection<'_> {
             &self.server.gateway.service,
             self.session.settings.namespace.clone(),
         );
-        // The command may have waited in the socket of a member that hung.
-        if self.link.closed().now_or_never().is_some() {
-            return Err(aborted("a blocked client has left").into());
-        }
-        let mut reply = self.run_alone(draft.clone()).await?;
+        let mut reply = self.pop(draft.clone()).await?;
         if !is_nothing(&reply) {
             return Ok(reply);
         }
@@ -200,7 +202,7 @@ impl Connection<'_> {
             .enter(awaited.keys.iter().map(name).collect());
         let mut woken = Woken::Changed;
         while woken != Woken::TimedOut {
-            let mut is_due = place.waiter.is_called.swap(false, Relaxed) || woken == Woken::CutOff;
+            let mut is_due = place.waiter.is_called.swap(false, Relaxed);
             let mut guards = Vec::new();
             for name @ (_, _, key, group) in place.led() {
                 // First the guard: the state may change in between.
@@ -218,7 +220,7 @@ impl Connection<'_> {
                 }
             }
             if is_due {
-                reply = self.run_alone(draft.clone()).await?;
+                reply = self.pop(draft.clone()).await?;
                 if !is_nothing(&reply) {
                     return Ok(reply);
                 }
@@ -226,6 +228,23 @@ impl Connection<'_> {
             woken = self.sleep(guards, &place, deadline).await?;
         }
         Ok(Reply::NullArray)
+    }
+
+    /// Makes an attempt that may take an element. Without a leader it is not sent, so the client can still be sent away.
+    async fn pop(&mut self, draft: Draft) -> Outcome<Reply> {
+        let service = &self.server.gateway.service;
+        let in_contact = async {
+            while service.is_stalled() || service.unfit() == Some(Unfit::CannotForward) {
+                sleep(CHECK_EVERY).await;
+            }
+        };
+        let in_contact = service.wait(self.session.origin.stay(), in_contact);
+        self.attend(in_contact).await?.map_err(dismissed)?;
+        // The command may have waited in the socket of a member that hung.
+        if self.link.closed().now_or_never().is_some() {
+            return Err(aborted("a blocked client has left").into());
+        }
+        self.run_alone(draft).await
     }
 
     /// Readers take nothing away, so each one watches its keys.
@@ -286,13 +305,13 @@ impl Connection<'_> {
                 Duration::from_millis(1),
             );
             loop {
-                let others = service
-                    .progress_of_others(&server.backends.cluster.client)
-                    .await?;
+                let client = &server.backends.cluster.client;
+                let others = service.survey(client, |_| true).await?;
                 count = count.max(
                     others
                         .iter()
-                        .filter(|(_, applied)| *applied >= Some(revision))
+                        .filter_map(|other| other.report.as_ref())
+                        .filter(|report| report.status.applied >= revision)
                         .count() as i64,
                 );
                 if count >= wanted {
@@ -317,7 +336,7 @@ impl Connection<'_> {
         failure.map_or(Ok(Reply::Integer(count)), |error| Err(error.into()))
     }
 
-    /// Waits for a reason to look again, and delivers messages meanwhile. Fails if the client has left, or the member stops.
+    /// Waits for a reason to look again, and delivers messages meanwhile. Fails if the client has left, or must leave.
     async fn sleep(
         &mut self,
         guards: Vec<Guard>,
@@ -325,7 +344,7 @@ impl Connection<'_> {
         deadline: Option<Instant>,
     ) -> io::Result<Woken> {
         let mut changes: FuturesUnordered<_> = guards.into_iter().map(Guard::changed).collect();
-        let mut in_contact = Instant::now();
+        let (service, stay) = (&self.server.gateway.service, self.session.origin.stay());
         let woken = loop {
             let timed_out = async {
                 match deadline {
@@ -333,22 +352,21 @@ impl Connection<'_> {
                     None => pending().await,
                 }
             };
+            let woken = async {
+                tokio::select! {
+                    biased;
+                    () = timed_out => Woken::TimedOut,
+                    Some(()) = changes.next() => Woken::Changed,
+                    () = place.waiter.wake.notified() => Woken::Changed,
+                }
+            };
             tokio::select! {
                 biased;
                 closed = self.link.closed() => return closed.and(Err(aborted("a blocked client has left"))),
-                () = self.stopping.cancelled() => return Err(aborted("the member stops")),
-                () = timed_out => break Woken::TimedOut,
-                Some(()) = changes.next() => break Woken::Changed,
-                () = place.waiter.wake.notified() => break Woken::Changed,
-                () = self.session.subscriptions.due() => {}
-                () = sleep(TICK) => {}
+                woken = service.wait(stay, woken) => break woken.map_err(dismissed)?,
+                due = self.session.await_message() => due?,
             }
             self.deliver().await?;
-            if self.server.gateway.service.is_in_contact() {
-                in_contact = Instant::now();
-            } else if in_contact.elapsed() > TIMEOUT {
-                break Woken::CutOff;
-            }
         };
         self.link.usage.resume();
         Ok(woken)

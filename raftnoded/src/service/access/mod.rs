@@ -26,7 +26,10 @@ use std::{
 
 use common::{
     Error,
-    protocol::{Command, Query, QueryReply, Step, etcd::certificate_hash},
+    protocol::{
+        Command, Query, QueryReply, Step,
+        etcd::{Action, certificate_hash},
+    },
     token::{InvalidToken, KeyHash, Token, TokenId, TokenKind},
     transport::Socket,
     types::{Consistency, GetRevision, Grant, Sender},
@@ -135,6 +138,8 @@ pub(super) enum Need<'a> {
     Read(&'a dyn QueryRules),
     /// To read some keys of a namespace. The namespace "" stands for all.
     Keys(&'a str, &'a KeyRange<'a>),
+    /// To write some keys of a namespace.
+    WriteKeys(&'a str, KeyRange<'a>),
     /// To have a grant without a scope.
     Grant(Grant),
 }
@@ -150,6 +155,7 @@ impl Need<'_> {
             }
             Self::Read(query) => query.rights(user),
             Self::Keys(namespace, keys) => user.read(namespace, **keys),
+            Self::WriteKeys(namespace, keys) => user.write(namespace, *keys),
             Self::Grant(grant) => user.has(grant),
         }
     }
@@ -179,6 +185,23 @@ impl Permit {
     pub(super) fn reads_all(&self, namespace: &str) -> bool {
         let account = self.0.as_ref();
         account.is_none_or(|it| Rights(&it.grants).read(namespace, KeyRange::ALL).is_ok())
+    }
+
+    /// Returns whether the user may write some key of a namespace.
+    pub(super) fn writes_in(&self, namespace: &str) -> bool {
+        let account = self.0.as_ref();
+        account.is_none_or(|it| Rights(&it.grants).write_in(namespace).is_ok())
+    }
+
+    /// Checks another right of the user.
+    pub(super) fn require(&self, need: &Need<'_>) -> Result<(), Error> {
+        let Some(account) = &self.0 else {
+            return Ok(());
+        };
+        need.check(&Rights(&account.grants)).map_err(|missing| {
+            let user = account.name.clone();
+            Error::Forbidden { user, missing }
+        })
     }
 
     pub(super) fn is_admin(&self) -> bool {
@@ -393,26 +416,45 @@ impl Service {
     }
 
     fn check(&self, token: TokenId, need: &Need<'_>) -> Result<Permit, Error> {
-        let account = self.accounts.find(self.replica()?, token)?;
-        match need.check(&Rights(&account.grants)) {
-            Ok(()) => Ok(Permit(Some(account))),
-            Err(missing) => Err(Error::Forbidden {
-                user: account.name.clone(),
-                missing,
-            }),
-        }
+        let permit = Permit(Some(self.accounts.find(self.replica()?, token)?));
+        permit.require(need).map(|()| permit)
     }
 
-    /// Checks another right of a user whose request has a permit.
+    /// Like [`Permit::require`], but a refusal gets an audit line.
     pub(super) fn check_permit(&self, permit: &Permit, need: &Need<'_>) -> Result<(), Error> {
-        let Some(account) = &permit.0 else {
-            return Ok(());
+        let checked = permit.require(need);
+        if let (Some(account), Err(Error::Forbidden { user, missing })) = (&permit.0, &checked) {
+            self.audit.request(user, account.token, missing);
+        }
+        checked
+    }
+
+    /// Checks that the user may delete each key of a lease that a command revokes. Its grants may have changed, and
+    /// another user may have renamed a key.
+    pub(super) fn check_revocation(&self, permit: &Permit, command: &Command) -> Result<(), Error> {
+        let state = &*self.replica()?.engine;
+        let id = if permit.is_admin() {
+            None
+        } else if let Command::RevokeLease(revoke) = command {
+            Some(revoke.id)
+        } else if let Command::Etcd(write) = command
+            && let Action::Revoke(id) = write.action
+        {
+            state_machine::etcd::native_lease(state, &write.namespace, id)?
+        } else {
+            None
         };
-        need.check(&Rights(&account.grants)).map_err(|missing| {
-            self.audit.request(&account.name, account.token, &missing);
-            let user = account.name.clone();
-            Error::Forbidden { user, missing }
-        })
+        let is_allowed = |namespace: &str, prefix: &[u8]| {
+            let need = Need::WriteKeys(namespace, KeyRange::with_prefix(prefix));
+            permit.require(&need).is_ok()
+        };
+        let outside = |id| state_machine::leased_outside(state, permit.author(), id, is_allowed);
+        match id.map(outside).transpose()?.flatten() {
+            Some((namespace, key)) => {
+                self.check_permit(permit, &Need::WriteKeys(&namespace, KeyRange::of_key(&key)))
+            }
+            None => Ok(()),
+        }
     }
 
     /// Checks whether the sender may read the keys or channels with a prefix.

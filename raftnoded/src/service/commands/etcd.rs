@@ -117,9 +117,9 @@ impl CommandRules for Write {
         match &self.action {
             Action::Txn(txn) => rights_of(&self.namespace, txn, user),
             Action::Compact(_) => user.write(&self.namespace, KeyRange::ALL),
-            Action::Grant { .. } => user.write_in(&self.namespace),
-            // The state machine hides a lease from other users.
-            Action::KeepAlive(_) | Action::Revoke(_) => Ok(()),
+            Action::Grant { .. } | Action::KeepAlive(_) => user.write_in(&self.namespace),
+            // That depends on the owner and the keys of the lease.
+            Action::Revoke(_) => Ok(()),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Leases. The use of a lease needs no rights, because the state machine hides it from other users.
+//! Leases. The state machine refuses a lease to other users. The rights to its keys are checked with the state.
 
 use common::{
     Error,
@@ -42,8 +42,8 @@ impl CommandRules for KeepAliveLease {
         Ok(0)
     }
 
-    fn rights(&self, _: &Rights<'_>) -> Checked {
-        Ok(())
+    fn rights(&self, user: &Rights<'_>) -> Checked {
+        user.write_anywhere()
     }
 
     fn cost(&self, _: Uses<'_, '_>) -> Cost {

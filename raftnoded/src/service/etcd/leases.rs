@@ -11,14 +11,14 @@ use crate::{
     service::{
         Call, Service,
         access::{
-            Permit,
+            Need, Permit,
             rights::{Checked, Rights},
         },
         commands::{Label, Place, Plan, QueryRules},
         read::{Read, ReadView, Reading},
     },
     state_machine::{
-        Author, StoreError,
+        Author, KeyRange, StoreError,
         etcd::{self, LeaseState},
     },
 };
@@ -81,7 +81,10 @@ where
 }
 
 impl Service {
-    /// Returns a lease, unless the sender may not see it.
+    /// Returns a lease, unless it has ended.
+    ///
+    /// # Errors
+    /// [`Error::Forbidden`] if the sender may not see the lease, or one of its keys.
     pub(crate) async fn describe_etcd_lease(
         &self,
         call: &Call,
@@ -96,8 +99,13 @@ impl Service {
                 etcd::describe_lease(state, viewer, id, with_keys, now)
             },
         };
-        self.read_locally(call, Consistency::Linearizable, &request)
-            .await
+        let reading = self.read_locally(call, Consistency::Linearizable, &request);
+        let lease = reading.await?;
+        let permit = self.permit(call.sender, Need::Token).await?;
+        for key in lease.iter().flat_map(|it| &it.keys) {
+            permit.require(&Need::Keys(namespace, &KeyRange::of_key(key)))?;
+        }
+        Ok(lease)
     }
 
     /// Returns the ids of the leases that the sender may see.

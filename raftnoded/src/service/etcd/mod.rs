@@ -24,13 +24,13 @@ use std::{
 };
 
 use common::{
-    Error, Rejection,
+    Client, Error, Rejection,
     protocol::etcd::{DEFAULT_NAMESPACE, Txn},
     types::{Member, NodeId, Revision, Role},
 };
 
 use super::{
-    Call, Identity, Replica, Service,
+    Call, Identity, Other, Replica, Service,
     access::Need,
     budget::{ALLOWANCE, Account, Reserved, size},
 };
@@ -40,9 +40,6 @@ pub(crate) use watches::{Notice, WatchId, WatchOptions, Watches};
 
 /// How often a read that waits for a revision checks that the leader is still heard.
 const CONTACT_CHECK: Duration = Duration::from_millis(100);
-
-/// The time without a leader after which a client that requires one should try another member. An election takes less.
-const LEADERLESS: Duration = Duration::from_secs(3);
 
 /// The state that all etcd clients of a member share.
 #[derive(Default)]
@@ -115,13 +112,15 @@ impl Service {
         Ok(())
     }
 
-    /// Returns whether this member has long been without a leader that has a majority.
-    pub(crate) fn is_leaderless(&self) -> bool {
-        let since = self
-            .replica
-            .get()
-            .and_then(|it| it.consensus.since_leader());
-        since.unwrap_or_else(|| self.started.elapsed()) > LEADERLESS
+    /// Returns whether the leader rejects new data for lack of memory or disk space. `client` has all rights.
+    pub(crate) async fn is_full(&self, client: &Client) -> Result<bool, Error> {
+        let consensus = &self.replica()?.consensus;
+        let Some(leader) = consensus.leader().filter(|_| !consensus.leads()) else {
+            return Ok(consensus.free_space().read_only().is_some());
+        };
+        let found = self.survey(client, |it| it.id == leader.id).await?;
+        let report = found.first().and_then(Other::current);
+        Ok(report.is_some_and(|it| it.status.read_only.is_some()))
     }
 
     /// Returns the members. Each client needs them, so that takes no grant.
@@ -132,19 +131,21 @@ impl Service {
         Ok(self.replica()?.consensus.members())
     }
 
-    /// Returns the state of this member. The size is 0 unless the sender may see the namespace.
+    /// Returns the state of this member. The size is 0 unless the sender may see the namespace. `client` has all rights.
     pub(crate) async fn etcd_member_state(
         &self,
-        sender: Identity,
-        namespace: &str,
+        (sender, namespace): (Identity, &str),
+        client: &Client,
     ) -> Result<MemberState, Error> {
         let (permit, replica) = (self.permit(sender, Need::Token).await?, self.replica()?);
         let mut size = match etcd::size(&*replica.engine.snapshot(), namespace) {
             Ok(size) if permit.shows(namespace) => size,
+            // Its writes would tell that anyway.
+            Ok(size) if permit.writes_in(namespace) => etcd::Size { bytes: 0, ..size },
             Err(error) if !error.is_refusal() => return Err(error.into()),
             Ok(_) | Err(_) => etcd::Size::default(),
         };
-        size.is_full |= replica.consensus.free_space().read_only().is_some();
+        size.is_full |= self.is_full(client).await?;
         let view = replica.consensus.view();
         Ok(MemberState {
             leader: replica.consensus.leader().map(|it| it.id),

@@ -25,7 +25,7 @@ use tokio::{
     sync::mpsc,
     time::{Instant, sleep_until},
 };
-use tokio_util::{sync::CancellationToken, task::task_tracker::TaskTrackerToken};
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::may_be_behind;
 use crate::{
@@ -46,7 +46,7 @@ const HISTORY_PAGE: usize = 4 << 20;
 /// How many times events take their size, until their encoded form is sent.
 const GROWTH: usize = 3;
 
-/// How often the stream checks its token and the leader.
+/// How often the stream checks its token.
 const TICK: Duration = Duration::from_secs(1);
 
 /// A watch that asks for it gets its progress after this many ticks without an event.
@@ -145,9 +145,6 @@ pub(crate) struct Watches {
     sender: Identity,
     namespace: Arc<str>,
     account: Account,
-    /// Whether the stream ends when the member is without a leader.
-    needs_leader: bool,
-    stopping: CancellationToken,
     all: HashMap<WatchId, Watch>,
     queue: mpsc::UnboundedSender<Woken>,
     woken: mpsc::UnboundedReceiver<Woken>,
@@ -171,7 +168,6 @@ impl Watches {
         service: &Arc<Service>,
         (sender, namespace): (Identity, &str),
         account: &Account,
-        needs_leader: bool,
     ) -> Result<Self, Error> {
         // A member that stops ends the stream, and does not wait for it.
         drop(service.admit()?);
@@ -182,9 +178,6 @@ impl Watches {
             sender,
             namespace: namespace.into(),
             account: account.clone(),
-            needs_leader,
-            // A shared token is a contended lock.
-            stopping: service.stopping.child_token(),
             all: HashMap::new(),
             queue,
             woken,
@@ -273,10 +266,7 @@ impl Watches {
     }
 
     /// Waits until a round may have something to do, and starts it. Dropping the future loses nothing.
-    ///
-    /// # Errors
-    /// [`Error::ShuttingDown`]
-    pub(crate) async fn wait(&mut self) -> Result<(), Error> {
+    pub(crate) async fn wait(&mut self) {
         let until = match self.requested {
             Some(it) if it.at.elapsed() < TICK => {
                 let is_new = self.replica.hub.published() > self.target;
@@ -289,14 +279,10 @@ impl Watches {
             tokio::select! {
                 biased;
                 Some(woken) = self.woken.recv() => self.wake(woken),
-                () = self.stopping.cancelled() => {}
                 () = sleep_until(until) => {}
             }
         } else {
             tokio::task::coop::consume_budget().await;
-        }
-        if self.stopping.is_cancelled() {
-            return Err(Error::ShuttingDown);
         }
         // In this order, the queue has each watch with an event up to the target.
         self.target = self.replica.hub.published();
@@ -306,7 +292,6 @@ impl Watches {
         self.scanning = self.behind.pop_front();
         self.due.extend(self.scanning);
         self.round = Some(std::mem::take(&mut self.due));
-        Ok(())
     }
 
     /// Returns whether all watches are parked.
@@ -363,10 +348,6 @@ impl Watches {
             return Ok(());
         }
         (self.next_tick, self.ticks) = (Instant::now() + TICK, self.ticks + 1);
-        if self.needs_leader && self.service.is_leaderless() {
-            let reason = "this member has not heard from one".to_owned();
-            return Err(Error::NoLeader { reason });
-        }
         self.service.permit(self.sender, Need::Token).await?;
         if self.ticks.is_multiple_of(PROGRESS_TICKS) {
             for (id, watch) in &mut self.all {

@@ -12,7 +12,7 @@ use crate::{
     data_dir::formats::formats,
     process::{connections::Places, tasks},
     raft::UpgradeStep,
-    service::{Identity, Replica, Service, access::Need, backup::schedules},
+    service::{Identity, Replica, Service, Unfit, access::Need, backup::schedules},
     state_machine::SUPPORTED_LEVEL,
     tls::ca::Warning,
 };
@@ -43,6 +43,8 @@ impl Service {
             .map(|it| it.delayed as u64)
             .sum();
         details.unreachable_voters = self.unreachable_voters();
+        details.unfit = self.unfit().map(|it| it.to_string());
+        details.redis_address = self.node.redis_address.clone();
         if let Some(scrub) = self.replica.get().map(|it| it.consensus.scrub_status()) {
             details.scrubbed = scrub.scrubbed;
             (details.scrub_stage, details.scrub_problem) = (scrub.stage, scrub.problem);
@@ -165,39 +167,13 @@ impl Service {
     /// # Errors
     /// The reason.
     pub fn check_ready(&self, stale: bool) -> Result<(), String> {
-        let status = self.status();
-        let missing = |what: &str| Err(format!("{} {what}", status.name));
-        if status.role == Role::Stopping {
-            return missing("is stopping");
-        }
-        if !status.ready {
-            return missing("has not read its data yet, or does not belong to a cluster yet");
-        }
-        if stale {
-            return Ok(());
-        }
-        if status
-            .since_leader
-            .is_none_or(|since| since > CONTACT_TIMEOUT)
-        {
-            return missing("has not heard from a leader with a majority for 5 s");
-        }
-        if self
-            .replica
-            .get()
-            .is_some_and(|it| it.consensus.is_behind())
-        {
-            return missing("is more than 2 s behind, or its leader has no majority");
-        }
-        if status
-            .leader
-            .is_some_and(|id| self.unreachable_voters().iter().any(|it| it.0 == id))
-        {
-            return missing("cannot connect to the leader; check the firewall and the network");
-        }
-        match self.replica.get().and_then(|it| it.consensus.state_age()) {
-            None => missing("is still applying writes that were made while it was down"),
-            Some(_) => Ok(()),
+        let name = &self.node.name;
+        match self.judge() {
+            Some(Unfit::Starting) if !self.ready.load(Ordering::Acquire) => Err(format!(
+                "{name} has not read its data yet, or does not belong to a cluster yet"
+            )),
+            Some(unfit) if !stale || unfit == Unfit::Stopping => Err(format!("{name} {unfit}")),
+            Some(_) | None => Ok(()),
         }
     }
 }

@@ -15,7 +15,7 @@ use super::{
 use crate::engine::{EngineError, Reader};
 
 /// The highest level of this program.
-pub const SUPPORTED_LEVEL: FeatureLevel = 2;
+pub const SUPPORTED_LEVEL: FeatureLevel = 3;
 
 /// Returns the level of a state.
 pub fn level(reader: &dyn Reader) -> Result<FeatureLevel, EngineError> {

@@ -81,7 +81,7 @@ pub use commands::{
     browse::browse,
     expiry::{next_deadline, next_end},
     kv::{count, get, get_live, get_many, list, list_typed},
-    lease::{describe_lease, leases},
+    lease::{describe_lease, leased_outside, leases},
     namespace::{created_by, describe, exists, has_dropped, namespaces},
     run::read_steps,
     schedule::{is_free, is_wanted, schedule, schedules},

@@ -176,7 +176,7 @@ fn line(key: &[u8], effect: UndoEffect) -> String {
         UndoEffect::Delete => ("- delete", ""),
         UndoEffect::SkipExpired => ("! skip", " (would have expired)"),
         UndoEffect::SkipNotKept => ("! skip", " (value not kept)"),
-        UndoEffect::SkipLock => ("! skip", " (belongs to a lock)"),
+        UndoEffect::SkipLock => ("! skip", " (belongs to a lease)"),
         other => (other.as_str(), ""),
     };
     format!("{verb:<12}{}{reason}", text::key(key, 40))

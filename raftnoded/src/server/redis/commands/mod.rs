@@ -64,6 +64,7 @@ pub(super) enum Unbatched {
     Notify(SetNotifications),
     /// Waits until this many other members have all acknowledged writes.
     Wait(i64, Option<Duration>),
+    Sentinel(Request),
 }
 
 /// Plans a command.
@@ -75,6 +76,7 @@ pub(super) fn plan(session: &mut Session, request: Request) -> Planned {
             return Planned::Reply(error);
         }
     };
+    session.role = session.role.after(name);
     if session.only_listens() && !name.ends_with("subscribe") && !WHILE_LISTENING.contains(&name) {
         return Planned::Reply(Reply::error(format!(
             "Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
@@ -92,6 +94,9 @@ pub(super) fn plan(session: &mut Session, request: Request) -> Planned {
     let alone = match handler {
         Handler::Session(OnSession::Client) => {
             clients::Selection::of(&request).map(|it| it.map(Unbatched::Clients))
+        }
+        Handler::Session(OnSession::Sentinel) => {
+            return Planned::Unbatched(Unbatched::Sentinel(request));
         }
         Handler::Session(OnSession::Config) => server::set_config(session, &request),
         Handler::Session(OnSession::Wait) => {

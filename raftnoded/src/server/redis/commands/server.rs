@@ -10,7 +10,10 @@ use common::{
 use super::{
     COMMANDS, Pattern, Plan, Reply, Request, Session, Unbatched, integer, option, unsupported,
 };
-use crate::redis::commands::{describe, millis_to_wait, row_of};
+use crate::{
+    redis::commands::{describe, millis_to_wait, row_of},
+    server::redis::{sentinel::MASTER_NAMES, session::Role},
+};
 
 /// The version of Redis whose commands clients can expect.
 pub(super) const REDIS_VERSION: &str = "7.2.0";
@@ -132,8 +135,12 @@ pub(super) fn config(session: &mut Session, request: Request) -> Plan<Reply> {
     Ok(Reply::Map(found))
 }
 
-/// Each member accepts writes, so each is a master without replicas.
-pub(super) fn role(_: &mut Session, _: Request) -> Plan<Reply> {
+/// Each member accepts writes, so each is a master without replicas. It is also a Sentinel.
+pub(super) fn role(session: &mut Session, _: Request) -> Plan<Reply> {
+    if session.role == Role::Sentinel {
+        let names = Reply::Array(MASTER_NAMES.map(Reply::text).into());
+        return Ok(Reply::Array(vec![Reply::text("sentinel"), names]));
+    }
     let offset = Reply::Integer(0);
     Ok(Reply::Array(vec![
         Reply::text("master"),
@@ -174,8 +181,12 @@ pub(in crate::server::redis) fn info(
         .next()
         .unwrap_or_default();
     let status = service.status();
+    let mode = match session.role {
+        Role::Sentinel => "sentinel",
+        Role::Unknown | Role::Master => "standalone",
+    };
     let server = format!(
-        "redis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\nraftnode_version:{}\r\n\
+        "redis_version:{REDIS_VERSION}\r\nredis_mode:{mode}\r\nraftnode_version:{}\r\n\
          process_id:{}\r\ntcp_port:{port}\r\nuptime_in_seconds:{}\r\nuptime_in_days:{}\r\n",
         env!("CARGO_PKG_VERSION"),
         std::process::id(),

@@ -6,7 +6,8 @@
 //!   other clock.
 //! - An entry is live while `clock < its end`, or while `clock < the end of its lease`. Reads, writes
 //!   and counts ignore an expired entry at once, even if it is still stored. The entries of an
-//!   [etcd lease](crate::state_machine::etcd::lease) are the exception.
+//!   [etcd lease](crate::state_machine::etcd::lease) are an exception. So are those of a running undo, whose expiry is
+//!   [postponed](postpone) before any read can see them.
 //! - An [`Index`] has each end, ordered by time, so [`expire`] finds what is due without a search.
 //! - `swept <= every deadline in its index`. Scans start there, because an LSM tree would otherwise
 //!   walk over its own tombstones.
@@ -21,6 +22,7 @@ use crate::{
         apply::Applier,
         clock,
         date::Epoch,
+        job::postpone,
         layout::{
             entry,
             keys::{self, Due, Key, NamespaceId},
@@ -223,7 +225,15 @@ fn sweep(
         }
         match what {
             Due::Entry(id, key) => {
-                remove(applier, id, key)?;
+                let postponed = match index {
+                    Index::Clock => postpone::instead_of_expiry(applier, (id, key), at)?,
+                    Index::Dates => None,
+                };
+                match postponed {
+                    // That copies its value, so a large one counts as several.
+                    Some(bytes) => removed += (bytes >> 10) as usize,
+                    None => remove(applier, id, key)?,
+                }
                 removed += 1;
             }
             Due::Lease(id) => {

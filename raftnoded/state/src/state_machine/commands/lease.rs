@@ -14,9 +14,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::types::{DeleteReply, DescribeLeaseReply, LeaseInfo, ListLeasesReply, Rejection};
+use common::{
+    Error,
+    protocol::Feature,
+    types::{DeleteReply, DescribeLeaseReply, Grant, LeaseInfo, ListLeasesReply, Rejection},
+};
 
-use super::{access::Author, expiry, namespace};
+use super::{
+    access::{self, Author},
+    expiry, namespace,
+};
 use crate::{
     engine::{EngineError, Reader, Scan},
     state_machine::{
@@ -27,7 +34,7 @@ use crate::{
             keys::{self, Due, Key, NamespaceId},
             record::{self, EtcdLease, LeaseRecord},
         },
-        require_unlocked, scan,
+        level, require_unlocked, scan,
     },
 };
 
@@ -64,7 +71,7 @@ pub fn leases(
 /// Returns a lease, with its remaining time from `now` on, and its first keys, at most `limit`.
 ///
 /// # Errors
-/// [`Rejection::LeaseNotFound`], also if the user may not use the lease.
+/// See [`live`].
 pub fn describe_lease(
     reader: &dyn Reader,
     user: Author,
@@ -124,16 +131,65 @@ pub(crate) fn require(reader: &dyn Reader, id: u64) -> Result<LeaseRecord, Engin
     find(reader, id)?.ok_or_else(|| record::corrupt(Key::Lease(id), "it is missing"))
 }
 
-/// Returns a lease that has not expired and that the user may use.
+/// Returns a lease that has not expired.
+///
+/// # Errors
+/// [`Rejection::LeaseNotFound`], and see [`is_usable`].
 pub(crate) fn live(
     reader: &dyn Reader,
     user: Author,
     id: u64,
     clock: u64,
 ) -> Result<LeaseRecord, StoreError> {
-    let is_usable = |lease: &LeaseRecord| clock < lease.ends && user.may_use_lease_of(lease.owner);
-    let lease = find(reader, id)?.filter(is_usable);
-    Ok(lease.ok_or(Rejection::LeaseNotFound { id })?)
+    match find(reader, id)? {
+        Some(lease) if clock < lease.ends && is_usable(reader, user, &lease)? => Ok(lease),
+        _ => Err(Rejection::LeaseNotFound { id }.into()),
+    }
+}
+
+/// Returns whether a user may use a lease. Before [`Feature::Owners`], that of another user counts as missing.
+///
+/// # Errors
+/// [`Error::Forbidden`] from then on, because a client acts on the end of a lease.
+pub(crate) fn is_usable(
+    reader: &dyn Reader,
+    user: Author,
+    lease: &LeaseRecord,
+) -> Result<bool, StoreError> {
+    let is_usable = user.may_use_lease_of(lease.owner);
+    if is_usable || !Feature::Owners.at_level(level(reader)?) {
+        return Ok(is_usable);
+    }
+    let name = access::user_names(reader, [user.user])?.remove(&user.user);
+    let (user, missing) = (name.unwrap_or_default(), Grant::Admin);
+    Err(Error::Forbidden { user, missing }.into())
+}
+
+/// Returns a key of a user's lease that has no allowed prefix, with its namespace. It skips all keys with an allowed
+/// prefix in one step.
+pub fn leased_outside(
+    reader: &dyn Reader,
+    user: Author,
+    id: u64,
+    is_allowed: impl Fn(&str, &[u8]) -> bool,
+) -> Result<Option<(String, Bytes)>, EngineError> {
+    if !find(reader, id)?.is_some_and(|lease| user.may_use_lease_of(lease.owner)) {
+        return Ok(None);
+    }
+    let mut rest = keys::leased(id, 0);
+    while let Some((place, _)) = scan(reader, rest, false).next().transpose()? {
+        let (space, key) = attached(&place)?;
+        let mut prefixes = (0..=key.len()).map(|length| &key[..length]);
+        let prefix = match namespace::by_id(reader, space)? {
+            Some((name, _)) => match prefixes.find(|it| is_allowed(&name, it)) {
+                Some(prefix) => prefix,
+                None => return Ok(Some((name, Bytes::copy_from_slice(key)))),
+            },
+            None => &[],
+        };
+        rest = keys::leased_after(id, space, prefix);
+    }
+    Ok(None)
 }
 
 /// Returns the entries of a lease that are left, in the order of their removal.

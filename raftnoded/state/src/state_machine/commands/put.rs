@@ -18,7 +18,7 @@ use crate::{
         cache,
         layout::{
             entry::{self, Found},
-            keys::Key,
+            keys::{Key, NamespaceId},
             record::{self, EntryHead, Life, NamespaceRecord},
         },
         quota,
@@ -349,6 +349,28 @@ pub(crate) fn touch_with(
         found: found.is_some(),
         changed,
     })
+}
+
+/// Moves the end of an entry's TTL, even if it has passed. Returns the size of the entry. There is no event.
+pub(crate) fn postpone(
+    applier: &mut Applier<'_>,
+    id: NamespaceId,
+    key: &[u8],
+    until: u64,
+) -> Result<u64, EngineError> {
+    let place = Key::Entry(id, key);
+    let found = entry::require(applier, place)?;
+    let space = namespace::by_id(&applier.batch, id)?;
+    let (name, mut space) = space.ok_or_else(|| record::corrupt(place, "it has no namespace"))?;
+    let head = EntryHead {
+        life: Life::Until(until),
+        ..found.head
+    };
+    track(applier, &mut space, key, found.size(), &head, Some(&found))?;
+    applier.store_namespace(&name, &space);
+    let stored = record::encode_entry(&head, found.stored_value());
+    applier.put_value(place.encode(), stored);
+    Ok(found.stored.len() as u64)
 }
 
 pub(crate) fn increment(

@@ -20,7 +20,7 @@ use crate::{
     engine::{EngineError, Reader},
     state_machine::{
         Applier, Author, KeyRange, StoreError,
-        commands::{expiry, lease as native},
+        commands::{expiry, lease as native, namespace},
         cost::check_reply,
         layout::{
             keys::{self, Key},
@@ -42,26 +42,36 @@ impl EtcdLease {
     }
 }
 
-/// Returns the native id and the record of a lease, unless another user owns it.
+/// Returns the native id and the record of a lease, if it [is usable](native::is_usable).
 fn find(
     reader: &dyn Reader,
     user: Author,
     lease: EtcdLease,
-) -> Result<Option<(u64, LeaseRecord)>, EngineError> {
+) -> Result<Option<(u64, LeaseRecord)>, StoreError> {
     let Some(native) = record::find(reader, lease.key())? else {
         return Ok(None);
     };
     let record = native::require(reader, native)?;
-    Ok(user
-        .may_use_lease_of(record.owner)
-        .then_some((native, record)))
+    Ok(native::is_usable(reader, user, &record)?.then_some((native, record)))
 }
 
-/// The same for the author of the current command, unless the lease has ended.
+/// Returns the native id of a lease.
+pub fn native_lease(
+    view: &dyn Reader,
+    namespace: &str,
+    id: LeaseId,
+) -> Result<Option<u64>, EngineError> {
+    match namespace::find(view, namespace)? {
+        Some(space) => record::find(view, EtcdLease::of(&space, id).key()),
+        None => Ok(None),
+    }
+}
+
+/// Like [`find`] for the author of the current command, unless the lease has ended.
 fn find_live(
     applier: &Applier<'_>,
     lease: EtcdLease,
-) -> Result<Option<(u64, LeaseRecord)>, EngineError> {
+) -> Result<Option<(u64, LeaseRecord)>, StoreError> {
     let found = find(&applier.batch, applier.author, lease)?;
     Ok(found.filter(|(_, record)| applier.clock < record.ends))
 }

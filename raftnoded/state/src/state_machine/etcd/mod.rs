@@ -46,7 +46,7 @@ use super::{
 use crate::engine::{EngineError, Reader, Slice};
 
 pub use counts::Counts;
-pub use lease::{LeaseState, describe_lease, leases};
+pub use lease::{LeaseState, describe_lease, leases, native_lease};
 pub use range::Limits;
 pub use txn::read;
 
@@ -123,7 +123,7 @@ pub fn namespaces(reader: &dyn Reader) -> Result<Vec<String>, EngineError> {
 pub struct Size {
     /// The size of its keys, its values and its history.
     pub bytes: u64,
-    /// Whether it has reached one of its quotas.
+    /// Whether its quotas leave no room for another key of its average size.
     pub is_full: bool,
 }
 
@@ -141,9 +141,12 @@ pub fn size(reader: &dyn Reader, name: &str) -> Result<Size, StoreError> {
         ..
     } = space.record;
     let reaches = |used, limit: Option<u64>| limit.is_some_and(|limit| used >= limit);
+    // Writes fail before the last byte is used. A few large values must not make an emptier namespace look full.
+    let usual = (bytes / keys.max(1)).min(settings.max_bytes.unwrap_or(0) / 16);
+    let filled = bytes + usual.saturating_sub(1);
     Ok(Size {
         bytes: bytes + history,
-        is_full: reaches(keys, settings.max_keys) || reaches(bytes, settings.max_bytes),
+        is_full: reaches(keys, settings.max_keys) || reaches(filled, settings.max_bytes),
     })
 }
 

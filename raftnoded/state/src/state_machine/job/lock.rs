@@ -87,8 +87,8 @@ impl Applier<'_> {
 
     /// Returns the job that has locked an entry.
     pub(crate) fn job_at(&self, place: &[u8]) -> Option<&Job> {
-        self.jobs.iter().find(|job| {
-            matches!(Key::decode(place), Ok(Key::Entry(id, key)) if id == job.id && job.keys().contains(key))
-        })
+        self.jobs.iter().find(
+            |job| matches!(Key::decode(place), Ok(Key::Entry(id, key)) if job.has_key(id, key)),
+        )
     }
 }

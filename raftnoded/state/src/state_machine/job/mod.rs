@@ -9,18 +9,20 @@
 //! | --- | --- |
 //! | [`lock`] | Keeps commands and reads away from the keys. |
 //! | [`steps`] | The log entries after the first. |
+//! | [`postpone`] | Keeps the locked keys of an undo from expiring. |
 //! | [`outcome`] | Keeps the reply for the client. |
 //!
 //! # Invariants
 //!
 //! - All changes in the range have the revision of the first entry, until the job is complete. That includes the
-//!   expiry of its keys, which cannot wait.
+//!   expiry of its keys, unless that is postponed.
 //! - No command and no read sees the range while the job runs. So the whole job appears to happen at its revision.
 //! - A job cannot fail after its first piece.
 //! - A namespace has at most one job. It keeps its id and its history until then.
 
 pub(super) mod lock;
 pub(super) mod outcome;
+pub(super) mod postpone;
 pub(super) mod steps;
 
 use bytes::Bytes;
@@ -69,6 +71,8 @@ pub(super) enum Task {
     Plan(Revert),
     /// Applies the stored pieces with these numbers.
     Restore(std::ops::Range<u32>),
+    /// Has its outcome. [Postpones](postpone) the deadlines before a time, from a key of their index on.
+    Postpone { until: u64, next: Bytes },
 }
 
 /// The starts, events and completions of jobs, for watchers.
@@ -87,6 +91,10 @@ impl Job {
         KeyRange::from(&self.target)
     }
 
+    fn has_key(&self, id: NamespaceId, key: &[u8]) -> bool {
+        id == self.id && self.keys().contains(key)
+    }
+
     pub(super) fn is_delete(&self) -> bool {
         matches!(self.task, Task::Delete(_))
     }
@@ -100,7 +108,7 @@ impl Job {
     pub fn unplanned(&self) -> Option<&Revert> {
         match &self.task {
             Task::Plan(revert) => Some(revert),
-            Task::Delete(_) | Task::Restore(_) => None,
+            Task::Delete(_) | Task::Restore(_) | Task::Postpone { .. } => None,
         }
     }
 
@@ -148,6 +156,7 @@ pub(super) fn start(
     if is_delete && applier.recorder.is_short() {
         history::large::abandon(applier, &job)?;
     }
+    postpone::begin(applier, &job);
     applier.jobs.push(job);
     store(applier);
     applier

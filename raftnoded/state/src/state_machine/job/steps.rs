@@ -10,7 +10,7 @@ use common::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{Job, Task, outcome};
+use super::{Job, Task, outcome, postpone};
 use crate::{
     engine::EngineError,
     state_machine::{
@@ -51,10 +51,16 @@ fn find(applier: &Applier<'_>, revision: u64) -> Option<Job> {
 }
 
 /// Stores the progress of a job, or ends it with its reply.
-fn update(applier: &mut Applier<'_>, job: &Job, reply: Option<Reply>) -> Result<(), EngineError> {
-    if let Some(reply) = reply {
+fn update(
+    applier: &mut Applier<'_>,
+    job: &mut Job,
+    reply: Option<Reply>,
+) -> Result<(), EngineError> {
+    if let Some(reply) = &reply {
+        outcome::store(applier, job, reply)?;
+    }
+    if reply.is_some() && postpone::finish(applier, job)? {
         large::end(applier, job)?;
-        outcome::store(applier, job, &reply)?;
         applier.jobs.retain(|it| it.revision != job.revision);
         applier.job_events.completed.push(job.revision);
     } else if let Some(stored) = applier
@@ -77,7 +83,7 @@ pub(crate) fn decide(
         return Ok(());
     };
     match decision {
-        Decision::Refuse(error) => update(applier, &job, Some(Err(error.clone().into()))),
+        Decision::Refuse(error) => update(applier, &mut job, Some(Err(error.clone().into()))),
         Decision::Run {
             reply,
             pieces,
@@ -99,7 +105,7 @@ pub(crate) fn decide(
             let mut reply = Box::new(reply.clone());
             reply.revision = revision;
             outcome::store(applier, &job, &Ok(Outcome::Undone(reply)))?;
-            update(applier, &job, None)
+            update(applier, &mut job, None)
         }
     }
 }
@@ -117,7 +123,7 @@ pub(crate) fn advance(
     let reply = apply_piece(applier, &mut job, limit);
     applier.index = index;
     match reply {
-        Ok(reply) => update(applier, &job, reply),
+        Ok(reply) => update(applier, &mut job, reply),
         Err(StoreError::Engine(error)) => Err(error),
         // The namespace exists, and no quota applies.
         Err(StoreError::Refused(refusal)) => Err(record::corrupt(Key::Jobs, refusal.to_string())),
@@ -135,6 +141,7 @@ fn apply_piece(
         Task::Plan(_) => None,
         Task::Delete(after) => delete_piece(applier, job, after, limit)?,
         Task::Restore(numbers) => restore_piece(applier, job, numbers)?,
+        Task::Postpone { .. } => Some(stored_reply(applier, job)?),
     };
     let after = namespace::require(&applier.batch, &job.namespace)?;
     let (keys, bytes) = job.growth;
@@ -169,7 +176,6 @@ fn restore_piece(
     job: &mut Job,
     mut numbers: std::ops::Range<u32>,
 ) -> Result<Option<Reply>, StoreError> {
-    let missing = |key| record::corrupt(key, "it is missing");
     if let Some(number) = numbers.next() {
         let key = Key::JobPiece(job.revision, number);
         let piece: Piece = record::find(&applier.batch, key)?.ok_or_else(|| missing(key))?;
@@ -183,8 +189,14 @@ fn restore_piece(
         job.task = Task::Restore(numbers);
         return Ok(None);
     }
+    Ok(Some(stored_reply(applier, job)?))
+}
+
+fn stored_reply(applier: &Applier<'_>, job: &Job) -> Result<Reply, EngineError> {
     let reply = outcome::find(&applier.batch, job.revision, job.user)?;
-    Ok(Some(
-        reply.ok_or_else(|| missing(Key::JobOutcome(job.revision)))?,
-    ))
+    reply.ok_or_else(|| missing(Key::JobOutcome(job.revision)))
+}
+
+fn missing(key: Key<'_>) -> EngineError {
+    record::corrupt(key, "it is missing")
 }

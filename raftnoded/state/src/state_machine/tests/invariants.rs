@@ -155,6 +155,10 @@ fn read(reader: &dyn Reader) -> Walk {
             Key::Epoch => walk.epoch = record::decode(key, &value).unwrap(),
             Key::SweptDates => walk.swept_dates = record::find(reader, key).unwrap(),
             Key::Jumps | Key::Jobs | Key::JobOutcome(_) | Key::JobPiece(..) => {}
+            Key::JobStart(job) => {
+                let running = crate::state_machine::jobs(reader).unwrap();
+                assert!(running.iter().any(|it| it.revision == job));
+            }
             Key::Date(date, id, user_key) => {
                 assert!(walk.swept_dates.unwrap() <= date, "swept beyond {key}");
                 let length = record::decode(key, &value).unwrap();

@@ -409,6 +409,72 @@ fn an_undo_to_a_moment_neither_takes_nor_returns_a_lock() {
 }
 
 #[test]
+fn no_undo_frees_or_returns_a_key_with_a_lease() {
+    let mut store = at_level(3);
+    let [first, second] = [(); 2].map(|()| {
+        store.submit(GrantLease { ttl: ms(50) }).unwrap();
+        Lifetime::Lease(store.index)
+    });
+    store.apply(&[
+        put_for(SPACE, b"leader", first),
+        put_for(SPACE, b"left", first),
+    ]);
+    let moment = store.index;
+    store.apply(&[
+        work(delete_prefix("le")),
+        put_for(SPACE, b"job", second),
+        put_for(SPACE, b"leader", second),
+    ]);
+    for (command, skipped) in [
+        (Command::Undo(undo_key("leader")), 1),
+        (Command::Undo(undo_key("left")), 1),
+        (
+            Command::Revert(revert("", Reverted::After(moment.into()))),
+            3,
+        ),
+    ] {
+        let Ok(Outcome::Undone(reply)) = store.submit(command) else {
+            panic!("refused");
+        };
+        let effects = Vec::from_iter(reply.keys.iter().map(|it| it.1));
+        assert_eq!(effects, vec![UndoEffect::SkipLock; skipped]);
+    }
+}
+
+#[test]
+fn no_key_expires_while_an_undo_keeps_its_owner_away() {
+    for (is_swept, is_refused) in [(false, false), (true, false), (false, true)] {
+        let mut store = at_level(3);
+        let ttl = |millis| Lifetime::Ttl(ms(millis));
+        store.put_many(ttl(1000));
+        store.apply(&[
+            put_for(SPACE, b"a/expired", ttl(10)),
+            put_for(SPACE, b"a/soon", ttl(5100)),
+            put_for(SPACE, b"a/late", ttl(60_000)),
+            put_for(SPACE, b"b", ttl(1000)),
+            put_for(SPACE, b"a/wrong", ttl(1000)),
+        ]);
+        (store.now, store.max_small_keys) = (20, 0);
+        let job = store.start_job(undo("a/", store.index));
+        store.now = 2000;
+        store.apply(&[expire(if is_swept { 5000 } else { 0 })]);
+        store.now = 5020;
+        if is_refused {
+            let decision = Box::new(Decision::Refuse(Error::ShuttingDown));
+            store.apply(&[Work::Upkeep(Upkeep::Decide { job, decision })]);
+        }
+        assert_eq!(store.finish_job(job).is_err(), is_refused);
+
+        let all = KEYS + 2 + u64::from(is_refused);
+        for (now, keys) in [(10_019, all), (10_020, 1), (60_000, 0)] {
+            store.now = now;
+            store.apply(&[expire(5000)]);
+            assert_eq!(store.keys_with(""), Ok(keys), "at {now}");
+        }
+    }
+}
+
+#[test]
 fn the_undo_of_a_key_reverts_one_change_and_keeps_a_renamed_list() {
     let mut store = at_level(1);
     let colors = ["red", "green", "blue"].map(|it| Step::Put(Put::new(SPACE, "color", it)));

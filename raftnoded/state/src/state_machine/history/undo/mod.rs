@@ -107,6 +107,7 @@ pub fn plan_revert(
 ) -> Result<Plan, StoreError> {
     let mut state = Applier::new(view)?;
     state.date = now_ms;
+    state.clock = job::postpone::start_in(view, &revert.namespace)?.unwrap_or(state.clock);
     plan::plan(
         &state,
         &Log::of_view(view, &revert.namespace)?,

@@ -5,7 +5,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use bytes::Bytes;
 use common::{
     Error,
-    protocol::Revert,
+    protocol::{Feature, Revert},
     types::{MAX_UNDO_AUTHORS, MAX_UNDO_KEYS, UndoEffect, UndoPreview},
 };
 
@@ -262,8 +262,10 @@ impl Planner<'_> {
         current: Option<&Found>,
     ) -> Result<Option<UndoEffect>, EngineError> {
         let is_to_moment = self.is_to_moment();
-        // Two clients could hold a lock if its keys went back.
+        let skips_all_leases = self.state.has(Feature::Owners);
+        // Two clients could hold a lock if its keys went back. Any key with a lease can be one, as Patroni's is.
         let is_lock = |life| match life {
+            Life::Lease(_) | Life::EtcdLease { .. } if skips_all_leases => true,
             Life::Lease(id) => is_to_moment && quota::is_contender(key, id),
             // The libraries of etcd end the key with the id of its lease, too.
             Life::EtcdLease { id, .. } => {

@@ -3,7 +3,7 @@
 //! A piece has no keys and no values, only places in the history. So the plan for a million keys takes a few kilobytes.
 
 use bytes::Bytes;
-use common::types::Put;
+use common::{protocol::Feature, types::Put};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -19,6 +19,7 @@ use crate::{
             log::{self, CONTINUE, Change, Log, Place, STOP},
             values::Values,
         },
+        job::postpone,
         layout::{
             keys::Key,
             record::{self, Life},
@@ -161,6 +162,7 @@ pub(crate) fn apply(
         key, entry, life, ..
     } in &steps
     {
+        postpone::before_change(applier, id, key)?;
         let Some(stored) = entry else {
             delete::one(applier, name, key)?;
             continue;
@@ -172,7 +174,9 @@ pub(crate) fn apply(
         }
         let mut life = life.unwrap_or(head.life);
         // It was live at the revision of the job, and expires next. Its lease may be gone.
-        if expiry::end_of(&applier.batch, life)?.is_some_and(|end| end <= applier.clock) {
+        let has_ended = expiry::end_of(&applier.batch, life)?.is_some_and(|it| it <= applier.clock);
+        // As a TTL, a date would be postponed.
+        if has_ended && !(matches!(life, Life::Date(_)) && applier.has(Feature::Owners)) {
             life = Life::Until(applier.clock);
         }
         let put = Put::new(name, key.clone(), Bytes::copy_from_slice(value));

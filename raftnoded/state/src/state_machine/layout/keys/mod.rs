@@ -29,6 +29,7 @@
 //! 18 <name>                  its keyspace notifications Notified
 //! 1a <job: u64>              outcome of a job           log index, user, reply
 //! 1b <job: u64> <n: u32>     planned piece of an undo   Piece
+//! 1c <job: u64>              start of a running undo    clock, u64
 //! 20 <id: u32> <key>         entry of a namespace       EntryHead, value
 //! 21 <filter: u64> <layer: u8> <block: u32>             bits of a Bloom filter, 1 KiB
 //! 22 <id: u32> <chunk: u64>  changes in a history       their heads and keys
@@ -85,6 +86,7 @@ const CACHE: u8 = 0x17;
 const NOTIFIED: u8 = 0x18;
 const JOB_OUTCOME: u8 = 0x1a;
 const JOB_PIECE: u8 = 0x1b;
+const JOB_START: u8 = 0x1c;
 const ENTRY: u8 = 0x20;
 const BLOCK: u8 = 0x21;
 const CHANGES: u8 = 0x22;
@@ -202,6 +204,8 @@ pub enum Key<'a> {
     JobOutcome(u64),
     /// A piece that a job has yet to apply.
     JobPiece(u64, u32),
+    /// When a running undo has started.
+    JobStart(u64),
     /// An entry: the namespace and the user's key.
     Entry(NamespaceId, &'a [u8]),
     /// A block of a Bloom filter: filter, layer and block.
@@ -309,6 +313,7 @@ impl<'a> Key<'a> {
             Key::JobPiece(job, piece) => {
                 RawKey::join(&[&[JOB_PIECE], &job.to_be_bytes(), &piece.to_be_bytes()])
             }
+            Key::JobStart(job) => RawKey::join(&[&[JOB_START], &job.to_be_bytes()]),
             Key::LargeHashes(name) => RawKey::join(&[&[LARGE_HASHES], name.as_bytes()]),
             Key::Etcd(name) => RawKey::join(&[&[ETCD], name.as_bytes()]),
             Key::Cache(name) => RawKey::join(&[&[CACHE], name.as_bytes()]),
@@ -415,6 +420,7 @@ impl<'a> Key<'a> {
                 let piece = u32::from_be_bytes(exact(piece)?);
                 Some(Key::JobPiece(u64::from_be_bytes(job), piece))
             }),
+            [JOB_START, job @ ..] => exact(job).map(|job| Key::JobStart(u64::from_be_bytes(job))),
             [LARGE_HASHES, name @ ..] => std::str::from_utf8(name).ok().map(Key::LargeHashes),
             [ETCD, name @ ..] => std::str::from_utf8(name).ok().map(Key::Etcd),
             [CACHE, name @ ..] => std::str::from_utf8(name).ok().map(Key::Cache),
@@ -548,6 +554,7 @@ impl std::fmt::Display for Key<'_> {
             Key::Jobs => f.write_str("running jobs"),
             Key::JobOutcome(job) => write!(f, "outcome of job {job}"),
             Key::JobPiece(job, piece) => write!(f, "piece {piece} of job {job}"),
+            Key::JobStart(job) => write!(f, "start of job {job}"),
             Key::LargeHashes(name) => write!(f, "large hashes of namespace {name}"),
             Key::Etcd(name) => write!(f, "etcd namespace {name}"),
             Key::Cache(name) => write!(f, "cache {name}"),
@@ -760,6 +767,15 @@ pub fn sessions() -> Range {
 pub fn leased(lease: u64, from: NamespaceId) -> Range {
     let end = after_prefix(&RawKey::join(&[&[LEASED], &lease.to_be_bytes()]));
     (Bound::Included(Key::Leased(lease, from, &[]).encode()), end)
+}
+
+/// Returns the range of the entries of a lease after all that have a prefix in a namespace.
+pub fn leased_after(lease: u64, id: NamespaceId, prefix: &[u8]) -> Range {
+    let (_, end) = leased(lease, id);
+    match after_prefix(&Key::Leased(lease, id, prefix).encode()) {
+        Bound::Excluded(next) | Bound::Included(next) => (Bound::Included(next), end),
+        Bound::Unbounded => unreachable!("the key has a tag"),
+    }
 }
 
 /// Returns the range of the schedules of backups.
