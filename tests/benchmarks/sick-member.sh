@@ -59,6 +59,13 @@ stamp() {
   while read -r _; do echo "$EPOCHREALTIME"; done
 }
 
+# etcdctl requires a leader, so it exits if its member has none. An application would start a new watch.
+keep_watching() {
+  while true; do
+    setpriv --pdeathsig KILL etcdctl --endpoints "$ENDPOINTS" watch key || true
+  done
+}
+
 measure() {
   local subject=$1 role=$2 fault=$3 n sick began
   for n in 1 2 3; do start_member "$subject" "$n"; done
@@ -73,7 +80,7 @@ measure() {
     until [ -s "$work/lock$n" ]; do sleep 0.02; done
   done
   for n in $(seq $WATCHES); do
-    etcdctl --endpoints "$ENDPOINTS" watch key 2>/dev/null > >(stamp >"$work/watch$n") &
+    keep_watching > >(stamp >"$work/watch$n") &
     started+=($!)
     until [ -s "$work/watch$n" ]; do etcdctl --endpoints "$ENDPOINTS" put key value >/dev/null; done
   done

@@ -19,6 +19,7 @@ fn error(failed: Failed) -> Error {
         (Failed::Unsent(_), _) => Error::Unreachable { reason },
         (Failed::Cut(_), _) | (_, "request timed out") => Error::OutcomeUnknown { reason },
         (_, "no leader" | "server stopped" | "too many requests") => Error::NoLeader { reason },
+        (_, text) if text.ends_with("try another one") => Error::NoLeader { reason },
         (_, "mvcc: database space exceeded") => Error::ReadOnly { reason },
         _ => Error::Invalid { message: reason },
     }
