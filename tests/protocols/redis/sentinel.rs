@@ -193,6 +193,32 @@ async fn a_client_stays_on_the_ports_for_redis() {
     }
 }
 
+/// Sends exactly these commands on a new connection. A library would begin with its own.
+fn raw_replies(address: &str, commands: &str) -> String {
+    let mut socket = TcpStream::connect(address).expect("connection");
+    let lines = format!("{commands}; QUIT; ").replace("; ", "\r\n");
+    socket.write_all(lines.as_bytes()).expect("commands");
+    read_to_string(socket).expect("replies")
+}
+
+#[tokio::test]
+async fn the_survivors_name_the_leader_for_a_client_that_asks_them_all() {
+    let mut cluster = Cluster::start(&[]).await;
+    let dead = cluster.follower().await;
+    cluster.member(dead).kill();
+    let commands = "SENTINEL MASTERS; INFO server; SENTINEL get-master-addr-by-name shop";
+    wait_for("both name the leader", async || {
+        let leader = cluster.leader().await;
+        let (_, port) = cluster.address(leader).split_once(':')?;
+        let names_it = |index| {
+            let replies = raw_replies(cluster.address(index), commands);
+            replies.ends_with(&format!("\n{port}\r\n+OK\r\n"))
+        };
+        (names_it(leader) && names_it(3 - leader - dead)).then_some(())
+    })
+    .await;
+}
+
 /// These are the commands with which StackExchange.Redis begins each kind of connection.
 #[tokio::test]
 async fn a_client_finds_the_role_that_it_looks_for() {
@@ -205,12 +231,8 @@ async fn a_client_finds_the_role_that_it_looks_for() {
             "master",
         ),
     ] {
-        let commands = format!("{first}; SENTINEL MASTERS; INFO server; ROLE; QUIT; ");
-        let mut socket = TcpStream::connect(cluster.address(0)).expect("connection");
-        socket
-            .write_all(commands.replace("; ", "\r\n").as_bytes())
-            .expect("commands");
-        let replies = read_to_string(socket).expect("replies");
+        let commands = format!("{first}; SENTINEL MASTERS; INFO server; ROLE");
+        let replies = raw_replies(cluster.address(0), &commands);
         let (_, rest) = replies.split_once(mode).expect(&replies);
         assert!(rest.contains(role), "{replies}");
     }

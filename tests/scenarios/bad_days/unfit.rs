@@ -62,6 +62,15 @@ async fn post(address: &str, path: &str, body: &'static str) -> (u16, String) {
     (response.status().as_u16(), text)
 }
 
+/// Sends commands of Redis. Returns the replies once the member has closed the connection.
+async fn until_closed(address: &str, commands: &str) -> String {
+    let mut socket = TcpStream::connect(address).await.unwrap();
+    socket.write_all(commands.as_bytes()).await.unwrap();
+    let mut replies = String::new();
+    let _ = socket.read_to_string(&mut replies).await;
+    replies
+}
+
 /// Reads a stream until it ends as unavailable. Returns the message.
 async fn drain<C: Call>(cluster: &Cluster, index: usize, first: C) -> String {
     let reading = async {
@@ -79,10 +88,7 @@ async fn drain<C: Call>(cluster: &Cluster, index: usize, first: C) -> String {
 async fn all_waits(cluster: &Cluster, index: usize) -> Vec<Instant> {
     let address = cluster.address(index);
     let redis = async |command: &str| {
-        let mut socket = TcpStream::connect(address).await.unwrap();
-        socket.write_all(command.as_bytes()).await.unwrap();
-        let mut replies = String::new();
-        let _ = socket.read_to_string(&mut replies).await;
+        let replies = until_closed(address, command).await;
         assert!(!replies.starts_with('-'), "{command}: {replies}");
     };
     let http = async |method, path: &str| {
@@ -161,7 +167,9 @@ fn a_member_that_is_cut_off_lets_all_clients_go() {
             let watch = || drain(&cluster, sick, WatchRequest::from(Watch::key("k")));
             let cut_off = assert_lets_go(&cluster, sick, async { isolate(&cluster, sick) });
             assert_ne!(tokio::join!(watch(), cut_off).0, NO_LEADER);
+            let began = Instant::now();
             assert_eq!(watch().await, NO_LEADER);
+            assert!(began.elapsed() < LEAVES_WITHIN / 20);
 
             let began = Instant::now();
             let ends = all_waits(&cluster, sick).await;
@@ -172,6 +180,10 @@ fn a_member_that_is_cut_off_lets_all_clients_go() {
             // Patroni would take a success without a TTL for the end of its lease.
             let renewed = post(cluster.address(sick), "/v3/lease/keepalive", r#"{"ID": 1}"#);
             assert_eq!(renewed.await.0, 503);
+            // StackExchange.Redis begins a connection to a master like this.
+            let replies = until_closed(cluster.address(sick), "CLIENT ID\r\nINFO replication\r\n");
+            let replies = timeout(LEAVES_WITHIN, replies).await.unwrap();
+            assert!(!replies.contains("role:master"), "{replies}");
             heal();
             cluster.settled().await;
         }
@@ -205,6 +217,20 @@ fn a_member_that_lags_lets_all_clients_go_but_still_writes() {
         )
         .await;
         assert_eq!(old.0, 503, "{old:?}");
+    });
+}
+
+#[test]
+fn a_follower_whose_disk_hangs_lets_all_clients_go() {
+    simulation::run(async || {
+        let cluster = start().await;
+        let sick = cluster.follower().await;
+        let hang = async {
+            machine(&cluster.members()[sick]).stall_disk(true);
+            let client = cluster.grpc((sick + 1) % 3);
+            client.call(Put::new("other", "v")).await.unwrap();
+        };
+        assert_lets_go(&cluster, sick, hang).await;
     });
 }
 

@@ -125,9 +125,11 @@ impl Consensus {
         }
     }
 
-    /// Returns whether this member has long known of a commit that it has not applied.
+    /// Returns whether this member has long known of an entry that it has not applied or stored.
     pub fn is_behind(&self) -> bool {
+        // A follower whose disk hangs still applies entries, but only each time that the leader reconnects.
         self.freshness.behind(self.applied(), Instant::now()) > Some(Lag::MAX_BEHIND)
+            || (self.disk_hangs() && !self.leads())
     }
 
     /// Returns the longest time for which a sound member hears of no commit while the leader changes.

@@ -27,7 +27,7 @@ use crate::{
     limits::max_etcd_request,
     server::MAX_TIMEOUT,
     service::{
-        self, Identity, Service, Stay, Unfit,
+        self, Dismissal, Identity, Service, Stay, Unfit,
         budget::{Account, Purpose, Reserved, size},
         etcd::Watches,
     },
@@ -96,9 +96,12 @@ impl Call {
             },
         };
         // The client would rather have an error than wait at a member without a leader.
-        if needs_leader && service.unfit().is_some() && !service.is_in_contact() {
+        match needs_leader.then(|| service.unfit()).flatten() {
+            Some(_) if service.is_in_contact() => {}
             // Boxed to keep the request's future small.
-            Box::pin(waiting.wait(service.fit())).await?;
+            Some(Unfit::Starting) => Box::pin(waiting.wait(service.fit())).await?,
+            Some(unfit) => return Err(waiting.status(Dismissal::Unfit(unfit))),
+            None => {}
         }
         Ok(Self {
             connection,

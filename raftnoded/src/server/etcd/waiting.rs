@@ -28,7 +28,11 @@ impl Waiting {
     /// Waits for work while the member is fit, and until the deadline.
     pub(super) async fn wait<T>(&self, work: impl Future<Output = T>) -> Result<T, Status> {
         let waited = self.service.wait(self.stay, work).await;
-        waited.map_err(|dismissal| match dismissal {
+        waited.map_err(|dismissal| self.status(dismissal))
+    }
+
+    pub(super) fn status(&self, dismissal: Dismissal) -> Status {
+        match dismissal {
             Dismissal::Deadline(_) => status::DEADLINE_EXCEEDED,
             Dismissal::Unfit(Unfit::Stopping) => status::STOPPED,
             Dismissal::Unfit(_) if !self.service.is_in_contact() => match self.reports_no_leader {
@@ -46,7 +50,7 @@ impl Waiting {
                 Code::Unavailable,
                 format_args!("this member {unfit}; try another one"),
             ),
-        })
+        }
     }
 
     /// Returns the response that sends encoded messages until the first error, or until it may not wait any longer.

@@ -14,7 +14,7 @@ use common::Error;
 use tokio::time::{Instant, sleep};
 
 use super::{TIMEOUT, connection::Connection};
-use crate::service::Dismissal;
+use crate::service::{Dismissal, Unfit};
 
 /// How often a request checks for a client that has left. Most requests end before that.
 pub(super) const CHECK_EVERY: Duration = Duration::from_millis(20);
@@ -42,6 +42,18 @@ impl Connection<'_> {
             // Boxed, because each connection needs memory for the largest future.
             error = Box::pin(self.abandoned()) => Err(error),
         }
+    }
+
+    /// Waits until a write can reach a leader. Fails if the client has left, or must leave.
+    pub(super) async fn await_leader(&mut self) -> io::Result<()> {
+        let service = &self.server.gateway.service;
+        let in_contact = async {
+            while service.is_stalled() || service.unfit() == Some(Unfit::CannotForward) {
+                sleep(CHECK_EVERY).await;
+            }
+        };
+        let in_contact = service.wait(self.session.origin.stay(), in_contact);
+        self.attend(in_contact).await?.map_err(dismissed)
     }
 
     async fn abandoned(&mut self) -> io::Error {

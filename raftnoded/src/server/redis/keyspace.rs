@@ -120,9 +120,12 @@ impl Connection<'_> {
     pub(super) async fn info(&mut self, sections: Sections) -> Outcome<Reply> {
         let mut namespaces = Vec::new();
         // A Sentinel must answer without a leader.
-        if sections.has("Keyspace") && self.session.role != Role::Sentinel {
+        if sections.has("Keyspace") && !self.session.role.is_sentinel() {
             let _reserved = self.expect(PAGE_BYTES).await?;
             namespaces = self.read_long(ListNamespaces).await?.unwrap_or_default();
+        } else if sections.has("Replication") && self.session.role == Role::Master {
+            // StackExchange.Redis goes on writing to a former master for as long as that confirms its role.
+            self.await_leader().await?;
         }
         let text = commands::info(
             &self.session,

@@ -22,7 +22,11 @@ use common::{Client, protocol::Message, types::NodeId};
 use lru::LruCache;
 use parking_lot::Mutex;
 
-use super::{Outcome, connection::Connection, session::Session};
+use super::{
+    Outcome,
+    connection::Connection,
+    session::{Role, Session},
+};
 use crate::{
     redis::{
         commands::{Plan, option, unsupported},
@@ -124,10 +128,30 @@ fn is_last_resort(service: &Service) -> bool {
     service.unfit().is_none() && !service.is_stalled()
 }
 
+/// Returns the master on which all Sentinels agree while a member is unfit: the leader.
+fn common_master(service: &Service) -> Option<Addresses> {
+    let (others, welcome) = (service.others(), service.welcome());
+    let is_degraded = others.iter().any(|it| it.is_fit() == Some(false));
+    let leader = welcome.leader.filter(|_| is_degraded)?.id;
+    match others.iter().find(|it| it.member.id == leader) {
+        Some(other) => is_candidate(other).then(|| Addresses::of(other)),
+        None => {
+            (leader == welcome.node_id && is_last_resort(service)).then(|| Addresses::own(service))
+        }
+    }
+}
+
 impl Sentinel {
     /// Returns the host and the port of the master for a client, unless no member is fit.
     fn master(&self, session: &Session) -> Option<[String; 2]> {
         let service = &session.gateway.service;
+        // StackExchange.Redis asks all Sentinels each second while its former master is down. It opens two more
+        // connections whenever the answer differs, and never closes them.
+        if session.role == Role::CheckedSentinel
+            && let Some(leader) = common_master(service)
+        {
+            return leader.for_client(session);
+        }
         let (mut candidates, own) = (service.others(), service.welcome().node_id);
         candidates.retain(is_candidate);
         let octets = match session.origin.client.map(|it| it.ip().to_canonical()) {

@@ -47,17 +47,24 @@ pub(super) enum Role {
     Unknown,
     /// It has sent SENTINEL, and no command that only a master needs.
     Sentinel,
+    /// It has then checked that role with INFO, as StackExchange.Redis does.
+    CheckedSentinel,
     Master,
 }
 
 impl Role {
+    pub(super) fn is_sentinel(self) -> bool {
+        matches!(self, Self::Sentinel | Self::CheckedSentinel)
+    }
+
     /// Returns the role after a command.
     ///
     /// StackExchange.Redis sends SENTINEL to each server, and then asks INFO for the role. But it has sent CLIENT and
     /// CONFIG before that to a server that it takes for a master.
     pub(super) fn after(self, command: &str) -> Self {
         match (self, command) {
-            (Self::Master, _) => self,
+            (Self::Master, _) | (Self::CheckedSentinel, "sentinel") => self,
+            (Self::Sentinel, "info") => Self::CheckedSentinel,
             (_, "sentinel") => Self::Sentinel,
             (_, "auth" | "hello" | "ping" | "info" | "role" | "command") => self,
             _ => Self::Master,

@@ -36,7 +36,7 @@ use tokio::{
 
 use super::{
     Outcome,
-    attend::{CHECK_EVERY, aborted, dismissed},
+    attend::{aborted, dismissed},
     commands::replicas,
     connection::Connection,
 };
@@ -45,7 +45,6 @@ use crate::{
         commands::{Awaited, Draft},
         reply::Reply,
     },
-    service::Unfit,
     watch::Guard,
 };
 
@@ -232,14 +231,7 @@ impl Connection<'_> {
 
     /// Makes an attempt that may take an element. Without a leader it is not sent, so the client can still be sent away.
     async fn pop(&mut self, draft: Draft) -> Outcome<Reply> {
-        let service = &self.server.gateway.service;
-        let in_contact = async {
-            while service.is_stalled() || service.unfit() == Some(Unfit::CannotForward) {
-                sleep(CHECK_EVERY).await;
-            }
-        };
-        let in_contact = service.wait(self.session.origin.stay(), in_contact);
-        self.attend(in_contact).await?.map_err(dismissed)?;
+        self.await_leader().await?;
         // The command may have waited in the socket of a member that hung.
         if self.link.closed().now_or_never().is_some() {
             return Err(aborted("a blocked client has left").into());

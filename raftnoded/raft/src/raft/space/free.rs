@@ -316,6 +316,10 @@ struct Backoff {
 }
 
 impl Consensus {
+    pub(in crate::raft) fn disk_hangs(&self) -> bool {
+        self.log.waiting() >= HANG_TIMEOUT
+    }
+
     /// Decides regularly what this member accepts, until consensus stops.
     pub(crate) async fn watch_free_space(self) {
         let mut backoff = Backoff::default();
@@ -332,7 +336,7 @@ impl Consensus {
                 true => self.space.disk_level(),
                 false => self.space.level(),
             };
-            let hangs = self.log.waiting() >= HANG_TIMEOUT;
+            let hangs = self.disk_hangs();
             if own < Level::Full && !hangs {
                 backoff = Backoff::default();
             }

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     redis::commands::{describe, millis_to_wait, row_of},
-    server::redis::{sentinel::MASTER_NAMES, session::Role},
+    server::redis::sentinel::MASTER_NAMES,
 };
 
 /// The version of Redis whose commands clients can expect.
@@ -137,7 +137,7 @@ pub(super) fn config(session: &mut Session, request: Request) -> Plan<Reply> {
 
 /// Each member accepts writes, so each is a master without replicas. It is also a Sentinel.
 pub(super) fn role(session: &mut Session, _: Request) -> Plan<Reply> {
-    if session.role == Role::Sentinel {
+    if session.role.is_sentinel() {
         let names = Reply::Array(MASTER_NAMES.map(Reply::text).into());
         return Ok(Reply::Array(vec![Reply::text("sentinel"), names]));
     }
@@ -181,9 +181,9 @@ pub(in crate::server::redis) fn info(
         .next()
         .unwrap_or_default();
     let status = service.status();
-    let mode = match session.role {
-        Role::Sentinel => "sentinel",
-        Role::Unknown | Role::Master => "standalone",
+    let mode = match session.role.is_sentinel() {
+        true => "sentinel",
+        false => "standalone",
     };
     let server = format!(
         "redis_version:{REDIS_VERSION}\r\nredis_mode:{mode}\r\nraftnode_version:{}\r\n\
