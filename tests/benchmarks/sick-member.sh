@@ -70,7 +70,7 @@ measure() {
   local subject=$1 role=$2 fault=$3 n sick began
   for n in 1 2 3; do start_member "$subject" "$n"; done
   if [ "$subject" = raftnode ]; then
-    "$programs/raftctl" -q -e "$ENDPOINTS" health --wait
+    "$programs/raftctl" -q -e "$ENDPOINTS" health --wait >/dev/null
     "$programs/raftctl" -q -e "$ENDPOINTS" ns create etcd --etcd
   fi
   until etcdctl --endpoints "$ENDPOINTS" put ready yes &>/dev/null; do sleep 0.1; done
