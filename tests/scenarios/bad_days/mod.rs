@@ -15,6 +15,7 @@ mod remedies;
 mod reserve;
 mod restore;
 mod search;
+mod slow_links;
 mod storm;
 mod subcommands;
 mod undos;

@@ -5,6 +5,7 @@ pub mod discovery;
 mod links;
 pub(super) mod network;
 mod pace;
+mod patience;
 pub(super) mod protocol;
 pub(super) mod server;
 pub(super) mod standby;

@@ -5,7 +5,7 @@
 //! may be sent before the first is answered.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, VecDeque},
     future::Future,
     io,
     pin::Pin,
@@ -35,6 +35,7 @@ use tokio::{
 
 use super::{
     pace::Pace,
+    patience::Patience,
     protocol::{
         self, AppendConnection, Channel, ControlConnection, ControlReply, ControlRequest, Expected,
         Reply, Request, SnapshotFrame, SnapshotReply,
@@ -59,8 +60,7 @@ use crate::{
 /// How long opening a connection may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long an append request may stay unanswered. A follower's disk may be slow, but a partition
-/// swallows a connection without an error.
+/// The usual [`Patience`] with entries. A follower's disk may be slow.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long the receiver of a snapshot may accept no data. Other members wait for their turn.
@@ -118,13 +118,13 @@ impl RaftNetworkFactory<TypeConfig> for Factory {
         Network {
             link,
             connection: None,
-            patience: APPEND_TIMEOUT,
+            patience: Patience::new(APPEND_TIMEOUT),
         }
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, info: &MemberInfo) -> Network {
         Network {
-            patience: self.context.heartbeat_timeout,
+            patience: Patience::new(self.context.heartbeat_timeout),
             ..self.new_client(target, info).await
         }
     }
@@ -414,8 +414,7 @@ fn broken(error: &io::Error) -> RpcError {
 pub(crate) struct Network {
     link: Arc<Link>,
     connection: Option<AppendConnection>,
-    /// How long a request may stay unanswered.
-    patience: Duration,
+    patience: Patience,
 }
 
 impl RaftNetworkV2<TypeConfig> for Network {
@@ -450,6 +449,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
                 Some(connection) => Ok(connection),
                 None => self.link.connect(Channel::Append).await,
             };
+            self.patience.is_link_slow &= connection.is_ok();
             let pipeline = Pipeline {
                 connection: Some(connection.map_err(|error| unreachable(&error))?),
                 home: &mut self.connection,
@@ -460,10 +460,10 @@ impl RaftNetworkV2<TypeConfig> for Network {
                     delay: Box::pin(tokio::time::sleep(Duration::ZERO)),
                     pace: Pace::default(),
                 },
-                unanswered: 0,
+                unanswered: VecDeque::new(),
                 term: 0,
-                patience: self.patience,
-                timeout: Box::pin(tokio::time::sleep(self.patience)),
+                patience: &mut self.patience,
+                timeout: Box::pin(tokio::time::sleep(Duration::ZERO)),
             };
             let replies: BoxStream<'s, _> = Box::pin(stream::unfold(
                 pipeline,
@@ -533,6 +533,10 @@ impl RaftNetworkV2<TypeConfig> for Network {
     }
 }
 
+fn bytes_of(request: &AppendEntriesRequest<TypeConfig>) -> usize {
+    request.entries.iter().map(size_of).sum()
+}
+
 /// The append requests for a follower.
 struct Requests<S> {
     input: Fuse<S>,
@@ -560,7 +564,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Requests<S> {
                     }
                     Some(request) => {
                         self.commit = None;
-                        self.pace.sent(request.entries.iter().map(size_of).sum(), Instant::now());
+                        self.pace.sent(bytes_of(&request), Instant::now());
                         return Some(request);
                     }
                     None => return self.commit.take(),
@@ -582,10 +586,11 @@ struct Pipeline<'s, S> {
     home: &'s mut Option<AppendConnection>,
     link: &'s Link,
     requests: Requests<S>,
-    unanswered: usize,
+    /// The size of each request without a reply.
+    unanswered: VecDeque<usize>,
     /// The term of the requests. All are from one leader.
     term: u64,
-    patience: Duration,
+    patience: &'s mut Patience,
     timeout: Pin<Box<Sleep>>,
 }
 
@@ -596,39 +601,51 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
         let mut connection = self.connection.take()?;
         loop {
             let is_done = self.requests.are_done();
-            if self.unanswered == 0 && is_done {
+            if self.unanswered.is_empty() && is_done {
                 *self.home = Some(connection);
                 return None;
             }
-            let may_send = self.unanswered < self.link.context.in_flight && !is_done;
+            let may_send = self.unanswered.len() < self.link.context.in_flight && !is_done;
             tokio::select! {
                 biased;
-                reply = connection.next(), if self.unanswered > 0 => {
+                reply = connection.next(), if !self.unanswered.is_empty() => {
                     let reply = reply.unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()));
                     let result = match reply {
                         Ok(reply) => self.link.replied(self.term, reply),
                         Err(error) => Err(broken(&error)),
                     };
-                    self.unanswered -= 1;
-                    self.timeout.as_mut().reset(Instant::now() + self.patience);
+                    self.unanswered.pop_front();
+                    self.restart_timeout();
                     if matches!(result, Ok(Ok(_))) {
                         self.connection = Some(connection);
                     }
                     return Some(result);
                 }
                 request = self.requests.next(), if may_send => {
-                    let patience = self.patience;
+                    let sizes = self.unanswered.iter().copied().chain(request.iter().map(bytes_of));
+                    let patience = self.patience.with(sizes);
                     let sending = self.send(&mut connection, request);
-                    let sent = tokio::time::timeout(patience, sending).await;
-                    if let Err(error) = sent.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-                        return Some(Err(broken(&error)));
+                    match tokio::time::timeout(patience, sending).await {
+                        Ok(Ok(())) => {}
+                        Ok(Err(error)) => return Some(Err(broken(&error))),
+                        Err(_) => return Some(Err(self.timed_out())),
                     }
                 }
-                () = &mut self.timeout, if self.unanswered > 0 => {
-                    return Some(Err(broken(&io::ErrorKind::TimedOut.into())));
+                () = &mut self.timeout, if !self.unanswered.is_empty() => {
+                    return Some(Err(self.timed_out()));
                 }
             }
         }
+    }
+
+    fn restart_timeout(&mut self) {
+        let patience = self.patience.with(self.unanswered.iter().copied());
+        self.timeout.as_mut().reset(Instant::now() + patience);
+    }
+
+    fn timed_out(&mut self) -> RpcError {
+        self.patience.is_link_slow = true;
+        broken(&io::ErrorKind::TimedOut.into())
     }
 
     /// Sends a request, and those that follow it immediately.
@@ -637,10 +654,11 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
         connection: &mut AppendConnection,
         mut next: Option<AppendEntriesRequest<TypeConfig>>,
     ) -> io::Result<()> {
-        if self.unanswered == 0 {
-            self.timeout.as_mut().reset(Instant::now() + self.patience);
-        }
         while let Some(mut request) = next {
+            self.unanswered.push_back(bytes_of(&request));
+            if self.unanswered.len() == 1 {
+                self.restart_timeout();
+            }
             self.term = request.vote.leader_id.term;
             // Another leader may have committed more, so the follower must not count as fresh.
             if request.entries.is_empty() && self.link.context.leadership.has_lost_quorum() {
@@ -648,8 +666,9 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
             }
             self.link.context.progress.announce(request.leader_commit);
             connection.feed(Append(request)).await?;
-            self.unanswered += 1;
-            next = if self.unanswered < self.link.context.in_flight {
+            // On a slow link, the caller has allowed time for only one request.
+            let has_room = self.unanswered.len() < self.link.context.in_flight;
+            next = if has_room && !self.patience.is_link_slow {
                 self.requests.next().now_or_never().flatten()
             } else {
                 None
