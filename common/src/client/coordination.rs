@@ -65,7 +65,7 @@ pub struct Contender {
     keeper: KeepAliveTask,
 }
 
-/// What a contender knows about the end of its lease.
+/// The expiry of a contender's lease.
 #[derive(Clone, Copy)]
 struct End {
     /// The lease does not expire before this time.

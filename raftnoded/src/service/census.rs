@@ -31,7 +31,7 @@ const PATIENCE: Duration = Duration::from_millis(100);
 /// The age up to which a status will do.
 const RECENT: Duration = Duration::from_secs(5);
 
-/// What this member knows about another one.
+/// Another member, with its last known status.
 #[derive(Clone)]
 pub(crate) struct Other {
     pub(crate) member: Member,

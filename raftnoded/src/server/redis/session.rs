@@ -41,7 +41,7 @@ pub(super) struct Session {
     transaction: Option<Transaction>,
 }
 
-/// What the client takes this member for. One port serves both roles, so its commands must tell.
+/// The role that the client expects. One port serves both roles, so it is inferred from the client's commands.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
     Unknown,

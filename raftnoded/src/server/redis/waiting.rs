@@ -328,7 +328,7 @@ impl Connection<'_> {
         failure.map_or(Ok(Reply::Integer(count)), |error| Err(error.into()))
     }
 
-    /// Waits for a reason to look again, and delivers messages meanwhile. Fails if the client has left, or must leave.
+    /// Waits for a change or the timeout, and delivers messages. Fails if the client disconnects or the member is unfit.
     async fn sleep(
         &mut self,
         guards: Vec<Guard>,
