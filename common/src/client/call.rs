@@ -37,8 +37,14 @@ const MAX_BACKOFF: Duration = Duration::from_millis(100);
 /// not use up the whole timeout.
 const MIN_ATTEMPT: Duration = Duration::from_secs(1);
 
-/// The longest time for such an attempt.
+/// The longest time for the first two such attempts.
 const MAX_ATTEMPT: Duration = Duration::from_secs(5);
+
+/// How often the time for an attempt may double.
+const MAX_DOUBLINGS: u8 = 5;
+
+/// A member gives up at most this long before the end of an attempt, so that its error arrives in time.
+const REPLY_MARGIN: Duration = Duration::from_millis(100);
 
 /// A read may take longer than an attempt, as long as its member answers a probe after each such pause, and within it.
 const PROBE: Duration = Duration::from_millis(MAX_ATTEMPT.as_millis() as u64 / 2);
@@ -422,6 +428,8 @@ impl Client {
         let mut doubt = None;
         // The cluster of the last attempt.
         let mut restored_at = 0;
+        // How many attempts in a row have used up their time.
+        let mut timeouts = 0_u8;
         loop {
             let routed = match self.router.current(stale, &too_old) {
                 Some(link) => Ok(link),
@@ -451,12 +459,16 @@ impl Client {
                 Ok(link) => {
                     restored_at = link.restored_at;
                     let replies = link.replies();
-                    let until = self.attempt_until(kind, deadline);
+                    let until = self.attempt_until(kind, deadline, timeouts);
                     let result = tokio::select! {
                         biased;
                         result = attempt(link.clone(), context_until(until)) => result,
                         () = self.hopeless(&link, kind, until) => Err(RpcError::DeadlineExceeded),
                     };
+                    if !matches!(result, Ok(Ok(_))) {
+                        let is_late = Instant::now() + REPLY_MARGIN >= until;
+                        timeouts = timeouts.saturating_add(1) * u8::from(is_late);
+                    }
                     match result {
                         Err(RpcError::Send(error)) => unsendable(&*error),
                         Ok(reply) => {
@@ -546,14 +558,18 @@ impl Client {
     }
 
     /// Returns when to give up an attempt and start another one.
-    fn attempt_until(&self, kind: Kind, deadline: Instant) -> Instant {
+    ///
+    /// One timeout suggests a member that hangs. Two suggest a write that needs more time, such as a script that runs
+    /// into its limit. Each further attempt gets twice the time, or the leader would repeat that work forever.
+    fn attempt_until(&self, kind: Kind, deadline: Instant, timeouts: u8) -> Instant {
         let limit = match kind {
             _ if self.router.config.relay => return deadline,
             // A retry of a long read would start from the beginning.
             Kind::Write | Kind::Read(_) => return deadline,
             Kind::Once | Kind::Idempotent => (self.timeout / 3).clamp(MIN_ATTEMPT, MAX_ATTEMPT),
         };
-        deadline.min(Instant::now() + limit)
+        let doublings = timeouts.saturating_sub(1).min(MAX_DOUBLINGS);
+        deadline.min(Instant::now() + limit * (1 << doublings))
     }
 
     /// Returns when another member leads, or this one hangs. A read would use up its timeout at a former leader that

@@ -53,6 +53,8 @@ enum Behaviour {
     Error(Error),
     /// It closes the connection after it has read the request.
     HangUp,
+    /// It replies only to an attempt that allows this much time.
+    Needs(Duration),
 }
 
 struct Script {
@@ -245,7 +247,8 @@ async fn play(socket: TcpStream, me: Leader, script: Arc<Mutex<Script>>) {
         let reply = match behaviour {
             Behaviour::Silence => continue,
             Behaviour::Done if put.key == "void" => continue,
-            Behaviour::Done => Ok(Outcome::Put(PutReply {
+            Behaviour::Needs(time) if request.context.deadline < Instant::now() + time => continue,
+            Behaviour::Done | Behaviour::Needs(_) => Ok(Outcome::Put(PutReply {
                 revision: me.id,
                 version: 1,
                 namespace_created: false,
@@ -295,6 +298,18 @@ async fn a_silent_leader_is_replaced_by_the_new_one() {
     for _ in 0..3 {
         assert_eq!(client.write(put("k")).await.unwrap().revision, 2);
     }
+}
+
+#[tokio::test]
+async fn a_write_that_needs_more_time_than_an_attempt_gets_it() {
+    let slow = Behaviour::Needs(Duration::from_millis(1200));
+    let leader = Played::start(1, Greeting::Leads, slow).await;
+    let mut config = config([&leader]);
+    (config.exactly_once, config.timeout) = (true, Duration::from_secs(3));
+    let client = Client::connect(config).await.unwrap();
+    let client = client.patient(Arc::default());
+    let written = tokio::time::timeout(TEST_TIMEOUT, client.write(put("k"))).await;
+    assert_eq!(written.unwrap().unwrap().revision, 1);
 }
 
 #[tokio::test]
