@@ -1,4 +1,4 @@
-# A closed cluster of three members. Build the image from the Containerfile, push it to your registry, and put
+# A secured cluster of three members. Build the image from the Containerfile, push it to your registry, and put
 # its name below. Then create the certificate authority of the cluster, and start it:
 #
 #   raftnoded ca new cluster.pem

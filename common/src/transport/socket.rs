@@ -515,7 +515,7 @@ pub async fn connect(address: &str, credentials: Option<&Credentials>) -> io::Re
     let socket = match credentials.encrypt(socket).await {
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
             return denied(format!(
-                "{address} does not speak TLS as a closed cluster does ({error}); if the cluster is open, \
+                "{address} does not speak TLS as a secured cluster does ({error}); if the cluster is open, \
                  connect without a token"
             ));
         }

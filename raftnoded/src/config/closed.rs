@@ -15,50 +15,55 @@ pub(super) fn is_closed(
     exposed: Option<SocketAddr>,
 ) -> Result<bool, Failure> {
     let exposed = exposed.filter(|_| !given.insecure);
+    let has_token = given.token.is_some() || given.token_file.is_some();
     match known {
         Some(known) if known.closed && given.insecure => Err(invalid(
             "insecure",
-            "the cluster in this data directory is closed, and stays closed; omit this setting",
+            "the cluster in this data directory is secured, and stays secured; omit this setting",
         )),
         Some(known) if known.closed => Ok(true),
+        // An open cluster has issued no token.
+        Some(known) if known.is_solitary() && known.log_begun && has_token => Err(invalid(
+            "token",
+            "this node cannot join, because an earlier start has created a cluster of one in its data \
+             directory. To join, give a new --data-dir. To start that cluster instead, omit --join and \
+             --token",
+        )),
         // A cluster of one has no other member that would have to change, too.
-        Some(known) if known.alone && known.peers.len() < 2 => {
-            Ok(exposed.is_some() || given.ca.is_some())
-        }
+        Some(known) if known.is_solitary() => Ok(exposed.is_some() || given.ca.is_some()),
         Some(_) => match exposed {
             Some(address) => Err(invalid(
                 "listen",
                 format!(
                     "others can reach {address}, and the cluster in this data directory is open: it has \
                      no TLS, and everybody has all rights. Listen on a loopback address, or give \
-                     --insecure if the network is trusted. For a closed cluster, restore a backup"
+                     --insecure if the network is trusted. For a secured cluster, restore a backup"
                 ),
             )),
             None => Ok(false),
         },
         None => {
-            let is_closed =
-                given.ca.is_some() || given.token.is_some() || given.token_file.is_some();
+            let is_closed = given.ca.is_some() || has_token;
             match exposed {
                 _ if is_closed && given.insecure => Err(invalid(
                     "insecure",
-                    "it creates or joins an open cluster, and --ca and --token are for closed ones",
+                    "it creates or joins an open cluster, and --ca and --token are for secured ones",
                 )),
                 Some(address) if !is_closed && given.peers.is_some() => Err(invalid(
                     "ca",
                     format!(
                         "others can reach {address}, so choose who may use the cluster.\n\
-                         For a closed cluster, with TLS and tokens, run `raftnoded ca new cluster.pem` \
+                         For a secured cluster, with TLS and tokens, run `raftnoded ca new cluster.pem` \
                          once, copy the file to each member, and give --ca cluster.pem.\n\
                          For an open cluster, give --insecure to each member. Everybody on the network \
-                         then has all rights. Programs for the original raftnode need an open cluster"
+                         then has all rights. Programs for the Python package need an open cluster"
                     ),
                 )),
                 Some(address) if !is_closed && (given.join.is_some() || given.wait) => {
                     Err(invalid(
                         "token",
                         format!(
-                            "others can reach {address}, so this node joins only a closed cluster. Run \
+                            "others can reach {address}, so this node joins only a secured cluster. Run \
                          `raftctl members invite` on a member, and give the token that it prints. If the \
                          cluster is open and the network is trusted, give --insecure"
                         ),

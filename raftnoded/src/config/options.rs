@@ -75,12 +75,12 @@ options! {
     /// Name of this member [default: the name in the data directory, or the host name]
     #[arg(value_name = "NAME")]
     name / "RAFTNODED_NAME": String,
-    /// Address for clients. If other machines can reach it, a new cluster is closed: it uses TLS and
+    /// Address for clients. If other machines can reach it, a new cluster is secured: it uses TLS and
     /// requires tokens [default: the addresses of the last start, or 127.0.0.1:7420; with --token, the
     /// address that reaches --join]
     #[arg(value_name = "HOST:PORT")]
     listen / "RAFTNODED_LISTEN": String = "127.0.0.1:7420".to_owned(),
-    /// Like --listen, for the command line of the original raftnode. --peers may then list the --ip of
+    /// Like --listen, for the command line of the Python package. --peers may then list the --ip of
     /// the others, without names. Members use the port that is 10000 higher
     #[arg(value_name = "HOST:PORT")]
     ip / "RAFTNODED_IP": String,
@@ -194,7 +194,7 @@ options! {
     /// Log level, or directives of tracing's EnvFilter [default: info]
     #[arg(value_name = "LEVEL")]
     log_level / "RAFTNODED_LOG_LEVEL": String = "info".to_owned(),
-    /// File for the audit lines of a closed cluster, instead of the log. If it cannot be written, this
+    /// File for the audit lines of a secured cluster, instead of the log. If it cannot be written, this
     /// member rejects changes of users, tokens, members, namespaces and backup schedules
     #[arg(value_name = "FILE")]
     audit_log / "RAFTNODED_AUDIT_LOG": PathBuf,
@@ -207,7 +207,7 @@ options! {
     /// File with the token
     #[arg(value_name = "FILE")]
     token_file / "RAFTNODED_TOKEN_FILE": PathBuf,
-    /// Create a closed cluster with this certificate authority, from "raftnoded ca new" or your own:
+    /// Create a secured cluster with this certificate authority, from "raftnoded ca new" or your own:
     /// key and certificate in PEM. With --peers, give the same file to each member. Ignored afterwards
     #[arg(value_name = "FILE")]
     ca / "RAFTNODED_CA": PathBuf,

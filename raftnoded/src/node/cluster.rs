@@ -111,7 +111,9 @@ impl Node {
         if let Some(reason) = discovery::stop_reason(own, self.info().boot, &nodes) {
             return Err(self.stopped_by(reason));
         }
-        if !membership.alone || membership.log_begun {
+        // A cluster that has run may serve clients, so only an explicit request to join another one stops it.
+        let should_join = self.config.join.is_some() && self.ignores_cluster_settings();
+        if !membership.alone || (membership.log_begun && !should_join) {
             return Ok(());
         }
         let others = self.other_members();
@@ -120,13 +122,20 @@ impl Node {
             return Ok(());
         };
         let message = format!(
-            "this data directory holds the new cluster {cluster_id:032x}, but {stranger}, and clients \
+            "this data directory holds its own cluster {cluster_id:032x}, but {stranger}, and clients \
              must not find two clusters. To add this node to that cluster, start it with a new --data-dir \
-             and --join {}{}. To start the new cluster anyway, omit --peers and --join",
+             and --join {}{}. To start its own cluster anyway, omit --peers and --join",
             stranger.address,
             self.token_advice()
         );
         Err(Failure::new(DATA, message))
+    }
+
+    /// Returns whether the settings ask for other members, although this node has run as a cluster of its own.
+    pub(crate) fn ignores_cluster_settings(&self) -> bool {
+        let has_run_alone = |it: &Membership| it.is_solitary() && it.log_begun && it.replaces == 0;
+        self.identity.membership.as_ref().is_some_and(has_run_alone)
+            && (self.config.wait || !self.other_members().is_empty())
     }
 
     pub(super) fn member_info(&self) -> MemberInfo {

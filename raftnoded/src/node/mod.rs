@@ -97,7 +97,7 @@ impl Node {
                  does not create a cluster unless you say so. If it had data before, check --data-dir. \
                  Otherwise choose one: --peers n1=HOST:PORT,n2=HOST:PORT,... creates a cluster of these \
                  members, --join HOST:PORT joins an existing one, --wait waits for `raftctl members \
-                 add`, and `raftnoded init {}` creates a new cluster of one. A new cluster is closed, \
+                 add`, and `raftnoded init {}` creates a new cluster of one. A new cluster is secured, \
                  with TLS and tokens, unless you start it with --insecure",
                 config.data_dir.display(),
                 new_member_flags(&config)
@@ -522,7 +522,8 @@ async fn listen(address: SocketAddr, setting: &str) -> Result<TcpListener, Failu
                 return bound.map_err(|error| {
                     let message = format!(
                         "cannot listen on {address}: {error}; is another raftnoded running? Give \
-                         another --{setting}"
+                         another --{setting}. {}",
+                        crate::data_dir::identity::SECOND_NODE
                     );
                     Failure::new(PORT, message)
                 });

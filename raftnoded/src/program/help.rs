@@ -61,7 +61,7 @@ const SUMMARIES: &[(&str, &str)] = &[
         "peers",
         "Create a cluster of these members: NAME=HOST:PORT,...",
     ),
-    ("ca", "Certificate authority for a new closed cluster"),
+    ("ca", "Certificate authority for a new secured cluster"),
     ("insecure", "Create an open cluster: no TLS, no tokens"),
     ("max_memory", "Memory for data [default: 50 to 75 % of all]"),
     ("backup_dir", "Shared folder for backups with file:// URLs"),

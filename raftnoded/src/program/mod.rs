@@ -56,7 +56,7 @@ struct Arguments {
     #[arg(long, global = true, value_name = "FILE", env = "RAFTNODED_CONFIG")]
     config: Option<PathBuf>,
 
-    /// Seconds between the pings of the original raftnode. It has no effect here: see --heartbeat
+    /// Seconds between the pings of the Python package. It has no effect here: see --heartbeat
     #[arg(short, long, global = true, value_name = "SECONDS")]
     timeout: Option<f64>,
 
@@ -92,7 +92,7 @@ enum Command {
     /// Create a new cluster of one in a new data directory
     #[command(after_help = maintenance::INIT_DETAILS)]
     Init(maintenance::InitArguments),
-    /// Create a certificate authority, for closed clusters with --peers
+    /// Create a certificate authority, for secured clusters with --peers
     #[command(subcommand)]
     Ca(CaCommand),
     /// Check or print the settings without starting
@@ -298,17 +298,27 @@ async fn serve(config: Config, mut stdout: NonBlocking) -> Result<(), Failure> {
     let data_dir = data_dir.display();
     tracing::info!(name, client, peer, %data_dir, "serving");
     let access = match closed {
-        true => "the cluster is closed: clients need a token\n",
+        true => "the cluster is secured: clients need a token\n",
         false => "",
     };
     let text = format!(
         "{name} serves clients on {client} and members on {peer}\ndata is in {data_dir}\n{access}"
     );
     print_nonblocking(&mut stdout, &text);
+    if node.ignores_cluster_settings() {
+        let text = "this node joins no other cluster, because its data directory holds a cluster of one; \
+                    to join, start it with a new --data-dir";
+        tracing::warn!("{text}");
+        print_nonblocking(&mut stdout, &format!("{text}\n"));
+    }
     let mut ready = node.ready();
     tokio::spawn(async move {
         if ready.wait_for(|ready| *ready).await.is_ok() {
-            let text = format!("try: raftctl {target} put default greeting hello\n");
+            let text = format!(
+                "try: raftctl {target} put default greeting hello\n\
+                 dashboard: raftctl {target} tui\n\
+                 the port for clients also speaks Redis, etcd and HTTP\n"
+            );
             print_nonblocking(&mut stdout, &text);
         }
     });

@@ -38,6 +38,39 @@ async fn nodes_join_through_any_address_and_become_voters() {
     cluster.assert_replicas_equal("default").await;
 }
 
+#[tokio::test]
+async fn a_node_that_has_run_alone_does_not_pretend_to_join() {
+    let mut cluster = Cluster::single(&[]).await;
+    let index = cluster.add_open(&[]);
+    cluster.member(index).start();
+    wait_for("the node leads its own cluster", async || {
+        cluster.status(index).await?.leader
+    })
+    .await;
+    cluster.member(index).kill();
+
+    let peer = cluster.members()[0].peer().to_owned();
+    cluster.member(index).set(&["--join", &peer]);
+    let (code, stderr) = cluster.member(index).refused().await;
+    assert_eq!(code, Some(3), "{stderr}");
+    assert!(stderr.contains("with a new --data-dir"), "{stderr}");
+
+    // It cannot tell a cluster that is down from members that have yet to join it.
+    cluster.member(0).kill();
+    cluster.member(index).start();
+    wait_for("the node says that it stays alone", async || {
+        let stdout = cluster.members()[index].stdout();
+        stdout.contains("joins no other cluster").then_some(())
+    })
+    .await;
+    cluster.member(index).kill();
+
+    cluster.member(index).set(&["--token-file", "token"]);
+    let (code, stderr) = cluster.member(index).refused().await;
+    assert_eq!(code, Some(2), "{stderr}");
+    assert!(stderr.contains("this node cannot join"), "{stderr}");
+}
+
 async fn a_waiting_node_can_be_added() {
     let mut cluster = Cluster::start(&[]).await;
     let index = cluster.add(&["--wait"]);

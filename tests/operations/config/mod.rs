@@ -268,7 +268,7 @@ async fn without_settings_it_starts_a_single_member_and_prints_the_next_command(
     let _killed = Killed(child);
     let message = wait_for("the startup message", async || {
         let message = fs::read_to_string(&output).expect("output");
-        (message.lines().count() >= 3).then_some(message)
+        (message.matches('\n').count() >= 5).then_some(message)
     })
     .await;
     let lines: Vec<&str> = message.lines().collect();
@@ -284,7 +284,11 @@ async fn without_settings_it_starts_a_single_member_and_prints_the_next_command(
     assert_eq!(lines[1], format!("data is in {}", data.display()));
     let next = format!("try: raftctl --endpoints {client} put default greeting hello");
     assert_eq!(lines[2], next);
-    assert_eq!(lines.len(), 3);
+    assert_eq!(
+        lines[3],
+        format!("dashboard: raftctl --endpoints {client} tui")
+    );
+    assert!(lines[4].contains("Redis, etcd and HTTP"), "{message}");
     let mode = fs::metadata(&data).expect("directory").permissions().mode();
     assert_eq!(mode & 0o777, 0o700);
 

@@ -101,7 +101,7 @@ fn errors_say_what_to_choose() {
     let volume = volume.path().to_str().expect("path in UTF-8");
     let exposed = "--ip 192.0.2.1:5000 --peers 192.0.2.2:5000";
     for (flags, setting, words) in [
-        (exposed, "ca", "For a closed cluster"),
+        (exposed, "ca", "For a secured cluster"),
         (exposed, "ca", "For an open cluster, give --insecure"),
         ("--peers a:1", "peers", "with --ip"),
         ("--ip a", "ip", "HOST:PORT"),

@@ -25,7 +25,7 @@ async fn strangers_get_an_error_that_says_what_to_do() {
         assert_eq!(run.code, 8, "{}", run.stderr);
         assert!(run.stderr.contains(words), "{}", run.stderr);
     };
-    rejected(None, "this cluster is closed: use TLS and a token");
+    rejected(None, "this cluster is secured: use TLS and a token");
     let foreign = Token::generate(TokenKind::Client, KeyHash::of(b"another CA"));
     rejected(Some(&foreign), "nothing was sent to it");
     let client = client_of(&address);
@@ -57,7 +57,7 @@ async fn strangers_get_an_error_that_says_what_to_do() {
             "GET /v1/ns HTTP/1.1\r\nHost: localhost\r\n\r\n",
             "401 Unauthorized",
         ),
-        (r#"{"type":"ping"}"#, "this cluster is closed"),
+        (r#"{"type":"ping"}"#, "this cluster is secured"),
         // The connection ends because no login follows.
         ("PING\r\n", "-NOAUTH"),
     ] {
@@ -79,7 +79,7 @@ async fn strangers_get_an_error_that_says_what_to_do() {
     let peer = cluster.members()[0].peer().to_owned();
     let mut nodes = Vec::new();
     for (token, words) in [
-        (None, "belongs to a closed cluster"),
+        (None, "belongs to a secured cluster"),
         (
             Some(Token::generate(TokenKind::Join, ca)),
             "raftctl members invite",

@@ -108,6 +108,10 @@ pub(crate) struct OwnAddresses {
     pub(crate) peer_advertise: Option<String>,
 }
 
+/// Advice for a node that collides with another one. It names all settings, so that one failed start is enough.
+pub(crate) const SECOND_NODE: &str = "A second node on this machine needs its own --name, --data-dir, --listen and \
+    --peer-listen; `raftctl members invite` prints a command that has them";
+
 /// The cluster that a member belongs to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -152,6 +156,11 @@ impl Membership {
             alone: true,
             ..Self::new(cluster_id, 1)
         }
+    }
+
+    /// Returns whether this member created its cluster, and is the only one in it.
+    pub(crate) fn is_solitary(&self) -> bool {
+        self.alone && self.peers.len() < 2
     }
 
     pub(crate) fn member_id(&self, incarnation: u64) -> MemberId {
@@ -256,7 +265,7 @@ impl DataDirectory {
             if Instant::now() >= deadline {
                 let message = format!(
                     "the data directory {} is in use by another process; stop that one, or give this \
-                     one a separate --data-dir",
+                     one a separate --data-dir. {SECOND_NODE}",
                     path.display()
                 );
                 return Err(Failure::new(DATA, message));

@@ -1,4 +1,4 @@
-//! The guards for the advisories of Redis that `docs/security.md` lists. The inputs are harmless.
+//! The guards for the advisories of Redis that `docs/internals/advisories.md` lists. The inputs are harmless.
 
 use super::{
     limits::Exceeded,

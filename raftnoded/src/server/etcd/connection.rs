@@ -131,7 +131,7 @@ impl Connection {
         match self.service().keys().is_some() && !self.peer.caller.is_encrypted() {
             true => Err(Status::own(
                 Code::FailedPrecondition,
-                "this cluster is closed: use https, with the CA of `raftctl ca show`",
+                "this cluster is secured: use https, with the CA of `raftctl ca show`",
             )),
             false => Ok(()),
         }

@@ -98,7 +98,7 @@ const ROUTES: &[(&str, &str, Route)] = &[
     ("/etcdserverpb.Cluster/*",                  "cluster/*",                      Instead("change the members with `raftctl members`")),
     ("/etcdserverpb.Auth/User*",                 "auth/user/*",                    Instead("manage users with `raftctl user`, and their passwords with `raftctl token`")),
     ("/etcdserverpb.Auth/Role*",                 "auth/role/*",                    Instead("manage roles with `raftctl role`")),
-    ("/etcdserverpb.Auth/*",                     "auth/*",                         Instead("a cluster is open or closed from its start; `raftctl whoami` shows which")),
+    ("/etcdserverpb.Auth/*",                     "auth/*",                         Instead("a cluster is open or secured from its start; `raftctl whoami` shows which")),
     ("/etcdserverpb.Maintenance/Snapshot",       "maintenance/snapshot",           Instead("save a backup with `raftctl snapshot save FILE`")),
     ("/etcdserverpb.Maintenance/Hash*",          "maintenance/hash*",              Instead("check the members with `raftctl health`")),
     ("/etcdserverpb.Maintenance/MoveLeader",     "maintenance/transfer-leadership", Instead("choose another leader with `raftctl leader transfer`")),

@@ -134,7 +134,7 @@ fn describe() -> serde_json::Result<Value> {
     document["components"]["securitySchemes"]["token"] = json!({
         "type": "http",
         "scheme": "bearer",
-        "description": "A token from `raftctl user add`. Only a closed cluster requires it.",
+        "description": "A token from `raftctl user add`. Only a secured cluster requires it.",
     });
     document["security"] = json!([{}, {"token": []}]);
     Ok(document)

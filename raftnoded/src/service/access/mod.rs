@@ -298,7 +298,7 @@ impl Service {
         // Without a token, it is not a failed login: probes look for a server.
         let closed = |message| Err(unauthenticated(message));
         if !caller.is_encrypted {
-            return closed("this cluster is closed: use TLS and a token");
+            return closed("this cluster is secured: use TLS and a token");
         }
         // A member that relays a connection sends the token of the client.
         let Some(token) = token else {
@@ -333,7 +333,7 @@ impl Service {
                 return Err(Error::NoLeader { reason });
             }
             return closed(
-                "this cluster is closed, and the request has no token; `raftctl token new USER` creates one",
+                "this cluster is secured, and the request has no token; `raftctl token new USER` creates one",
             );
         };
         let token = match &token {

@@ -89,7 +89,7 @@ impl From<FormationError> for Failure {
                      id, because it has forgotten its votes. Start it with the old directory if it still \
                      exists; if it is lost, start it with --rejoin to come back as a new member in its \
                      place, or start an empty node with --wait and run: raftctl members replace {name} \
-                     HOST:PORT. In a closed cluster, the new node also needs a token: `raftctl members \
+                     HOST:PORT. In a secured cluster, the new node also needs a token: `raftctl members \
                      invite --replace {name}` prints its command"
                 ),
             ),
@@ -180,7 +180,7 @@ fn adopt(
     match members.iter().find(|(_, info)| info.name == name) {
         None => Err(rejected(format!(
             "{name} is not among the members of the cluster {cluster_id:032x} that {from} belongs to; \
-             correct --peers, or give --join instead to make it a new member (in a closed cluster, with \
+             correct --peers, or give --join instead to make it a new member (in a secured cluster, with \
              the --token that `raftctl members invite` prints)"
         ))),
         Some((id, info)) if info.incarnation != own.incarnation => Err(FormationError::Wiped {

@@ -236,7 +236,7 @@ impl Consensus {
         let stranger = self.stranger.lock().clone()?;
         Some(format!(
             "this cluster has one member, and {stranger}: clients may write to both. Keep one cluster, \
-             and let the other node join it with a new --data-dir (in a closed cluster, with the --token that \
+             and let the other node join it with a new --data-dir (in a secured cluster, with the --token that \
              `raftctl members invite` prints); or correct --peers and --join"
         ))
     }

@@ -327,7 +327,7 @@ impl PeerServer {
         let name = &self.node.name;
         let Some(peer) = connection.get_ref().peer() else {
             return Some(format!(
-                "{name} belongs to a closed cluster, and the caller does not use TLS; to join it, give \
+                "{name} belongs to a secured cluster, and the caller does not use TLS; to join it, give \
                  --token with the token that `raftctl members invite` prints"
             ));
         };
