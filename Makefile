@@ -101,7 +101,6 @@ DEMO_PEERS := n1=127.0.0.1:7421,n2=127.0.0.1:7431,n3=127.0.0.1:7441
 demo: setup demo-stop ## Build quickly, start three members on loopback, store and read a key
 	@cargo build --locked --profile demo --no-default-features $(PROGRAMS)
 	mkdir -p $(DEMO)
-	ln -sfn $(abspath $(DEMO_BIN)) $(DEMO)/bin # for the tour in the README
 	for i in 1 2 3; do
 	  $(DEMO_BIN)/raftnoded --name n$$i --peers $(DEMO_PEERS) --listen 127.0.0.1:74$$((i + 1))0 \
 	    --data-dir $(DEMO)/n$$i >$(DEMO)/n$$i.out 2>$(DEMO)/n$$i.log </dev/null &
@@ -118,10 +117,11 @@ demo: setup demo-stop ## Build quickly, start three members on loopback, store a
 	echo "This build is not optimized. Measure speed with make bench."
 	echo "Type next:"
 	echo "  export PATH=$(DEMO_BIN):\$$PATH"
+	echo "  export RAFTCTL_ENDPOINTS=127.0.0.1:7420,127.0.0.1:7430,127.0.0.1:7440"
 	echo "  raftctl ls default"
 	echo "  kill -9 \$$(cat $(DEMO)/n1.pid)     # any of them, the leader too"
-	echo "  raftctl -e 127.0.0.1:7430 put default greeting again && raftctl -e 127.0.0.1:7430 status"
-	echo "  raftctl --help"
+	echo "  raftctl put default greeting again && raftctl status"
+	echo "  raftctl tui"
 	echo "  make demo-stop"
 
 demo-stop: ## Stop the members of the demo; their data stays
@@ -152,7 +152,7 @@ SKIP_ON_REQUEST := $(addprefix --skip ,benchmarks:: pictures:: soak:: on_request
 
 # Cargo repeats the warnings of a finished build. Denying them here lets `make test-one` use the same build.
 # The tests of the first tier mostly wait. Those of the second keep a core busy.
-test: $(if $(HAS_ROCKSDB),setup-rocksdb,setup) ## Check format and lints, and run the first tier of tests (no RocksDB, no root)
+test: $(if $(HAS_ROCKSDB),setup-all,setup) ## Check format and lints, and run the first tier of tests (no RocksDB, no root)
 	@command -v curl >/dev/null || { echo "please install curl" >&2; exit 1; }
 	$(if $(HAS_ROCKSDB),$(prebuilt-rocksdb))
 	cargo fmt --all --check
@@ -281,7 +281,7 @@ define recent-etcd
 	export PATH=$(CACHE)/etcd/usr/bin:$$PATH
 endef
 
-bench: setup-all ## Compare the throughput with the floor, Redis and etcd (BENCH_SUBJECTS, BENCH_LOADS; see docs/performance.md)
+bench: setup-all ## Compare the throughput with the floor, Redis and etcd (BENCH_SUBJECTS, BENCH_LOADS; see docs/reference/benchmarks.md)
 	@$(call install,command -v wrk,wrk)
 	$(prebuilt-rocksdb)
 	$(recent-etcd)
@@ -329,6 +329,9 @@ bench-collections: setup-rocksdb ## Compare collections and scripts with Redis, 
 	@$(prebuilt-rocksdb)
 	cargo build --locked --release $(PROGRAMS)
 	$(BENCHMARK) benchmarks::collections::$(BENCH_ONLY)
+
+reference: setup ## Update the pages on commands and settings from the help of the programs
+	@WRITE_REFERENCE=1 $(MAKE) --no-print-directory test-one NAME=cli::docs::reference
 
 screenshots: optimized ## Update the pictures of the README with the real program
 	@cargo test --locked --release -p tests -- --ignored --nocapture cli::pictures::

@@ -174,7 +174,7 @@ async fn a_follower_with_less_memory_lags_until_the_data_fits() {
 
 simulated!(a_follower_with_less_memory_lags_until_the_data_fits);
 
-/// The steps of docs/memory.md.
+/// The steps of docs/reference/operations.md.
 #[tokio::test]
 #[ignore = "test-all: needs RocksDB"]
 async fn a_full_cluster_moves_to_rocksdb_while_it_runs() {

@@ -17,7 +17,7 @@ use crate::{
     },
 };
 
-/// The grants that `docs/clients.md` gives to the examples.
+/// The grants that `docs/guides/http-and-rust.md` gives to the examples.
 const GRANTS: [&str; 2] = ["write:sessions", "write:jobs"];
 
 /// Adds a user to a closed cluster. Returns its token, and the path of the CA certificate.

@@ -1,13 +1,13 @@
-//! Runs the tour of the README, and all `console` blocks of every page. No command is repeated, so
-//! an example with a race fails.
+//! Runs all `console` blocks of every page. No command is repeated, so an example with a race fails.
 //!
 //! In a `console` block, a command starts with `$ ` and continues on lines that start with `> `. The
 //! lines below it are its output, stdout and stderr together. `...` matches any text in a line, or any
 //! number of lines if it is alone. A command without such lines must succeed.
 //!
-//! Each page gets a new shell, and a new cluster like that of `make demo`. The first guide starts its own.
+//! Each page gets a new shell, and a new cluster like that of `make demo`. The first two guides share a shell,
+//! and start their own members.
 
-use std::{env, fs, net::TcpListener, os::unix::fs::symlink, path::PathBuf, process::Command};
+use std::{env, net::TcpListener, process::Command};
 
 use futures::future::join_all;
 
@@ -20,11 +20,14 @@ use crate::harness::{
 /// The address of the demo in examples. Tests replace it, so they can run beside a real demo.
 const DEMO: &str = "127.0.0.1:7420";
 
-/// Where `make demo` leaves the programs, in the home directory.
-const DEMO_PROGRAMS: &str = ".cache/raftnode/demo/bin";
+/// The pages that start from nothing. The second continues the first.
+const FIRST_GUIDES: [&str; 2] = [
+    "docs/guides/getting-started.md",
+    "docs/guides/three-members.md",
+];
 
-/// The page that starts from nothing.
-const FIRST_GUIDE: &str = "docs/getting-started.md";
+/// The ports of the first guides are those of the demo. Tests add 300 to them.
+const FIRST_PORTS: [u16; 6] = [7420, 7421, 7430, 7431, 7440, 7441];
 
 /// A command, and what it prints.
 #[derive(Debug)]
@@ -117,15 +120,6 @@ fn matches(expected: &[String], output: &[String]) -> bool {
     }
 }
 
-fn lines(text: &str) -> Vec<String> {
-    text.lines().map(str::to_owned).collect()
-}
-
-/// Returns the directory with the programs under test.
-fn programs() -> PathBuf {
-    program("raftnoded").with_file_name("")
-}
-
 /// Starts a cluster like that of `make demo`.
 async fn demo() -> Cluster {
     let cluster = Cluster::start(&[]).await;
@@ -136,18 +130,21 @@ async fn demo() -> Cluster {
 
 /// Returns whether this machine has the other programs that a command needs.
 fn can_run(step: &Step) -> bool {
-    let lacks_curl =
-        step.command.contains("curl ") && Command::new("curl").arg("-V").output().is_err();
-    if lacks_curl {
-        skip(format!("{} needs curl", step.place));
-    }
-    !lacks_curl
+    ["curl", "redis-cli"].into_iter().all(|name| {
+        let is_missing = step.command.contains(&format!("{name} "))
+            && Command::new(name).arg("--version").output().is_err();
+        if is_missing {
+            skip(format!("{} needs {name}", step.place));
+        }
+        !is_missing
+    })
 }
 
 /// Returns the `PATH` of a reader who has installed the programs.
 fn installed() -> String {
     let system = env::var("PATH").expect("PATH");
-    format!("{}:{system}", programs().display())
+    let programs = program("raftnoded").with_file_name("");
+    format!("{}:{system}", programs.display())
 }
 
 fn assert_free(ports: [u16; 6]) {
@@ -158,15 +155,22 @@ fn assert_free(ports: [u16; 6]) {
 }
 
 #[test]
-fn the_first_guide_works_from_nothing_and_cleans_up() {
-    let steps = steps(&Page::read(FIRST_GUIDE));
+fn the_first_guides_work_from_nothing_and_clean_up() {
+    let pages = FIRST_GUIDES.map(Page::read);
+    let mut steps = Vec::from_iter(pages.iter().flat_map(steps));
     assert!(!steps.is_empty());
     if !steps.iter().all(can_run) {
         return;
     }
-    assert_free([7610, 7611, 7620, 7621, 7630, 7631]);
-    let mut shell = Shell::start(&installed(), None);
-    for step in steps {
+    assert_free(FIRST_PORTS.map(|port| port + 300));
+    let mut shell = Shell::start(&installed(), "127.0.0.1:7720");
+    shell.run("export RAFTNODED_LISTEN=127.0.0.1:7720 RAFTNODED_PEER_LISTEN=127.0.0.1:7721");
+    for step in &mut steps {
+        for text in step.expected.iter_mut().chain([&mut step.command]) {
+            for port in FIRST_PORTS {
+                *text = text.replace(&port.to_string(), &(port + 300).to_string());
+            }
+        }
         step.check(&mut shell);
     }
     let left = shell.run("ls ~; jobs -r; raftctl -q -o plain context ls");
@@ -177,7 +181,7 @@ fn the_first_guide_works_from_nothing_and_cleans_up() {
 async fn each_page_works_on_its_own() {
     let path = installed();
     let mut pages = Page::all();
-    pages.retain(|page| !page.path.ends_with(FIRST_GUIDE));
+    pages.retain(|page| !FIRST_GUIDES.iter().any(|it| page.path.ends_with(it)));
     let mut pages: Vec<_> = pages.iter().map(steps).collect();
     pages.retain(|steps| !steps.is_empty());
     assert!(!pages.is_empty());
@@ -186,53 +190,21 @@ async fn each_page_works_on_its_own() {
     for group in pages.chunks_mut(4) {
         let clusters = join_all(group.iter().map(|_| demo())).await;
         for (steps, cluster) in group.iter_mut().zip(&clusters) {
-            let mut shell = Shell::start(&path, Some(cluster.address(0)));
+            let mut shell = Shell::start(&path, cluster.address(0));
             for step in steps {
-                step.command = step.command.replace(DEMO, cluster.address(0));
+                let address = cluster.address(0);
+                let (_, port) = address.rsplit_once(':').expect("port");
+                let command = step.command.replace(DEMO, address);
+                step.command = command.replace("-p 7420", &format!("-p {port}"));
                 step.check(&mut shell);
             }
         }
     }
 }
 
-#[tokio::test]
-async fn the_tour_works_when_pasted_twice_after_the_demo() {
-    let mut blocks = Page::read("README.md").blocks;
-    blocks.retain(|block| block.section == "tour");
-    let [commands, output] = &blocks[..] else {
-        panic!("the tour is one block of commands, and one of output");
-    };
-    let tour = Step {
-        place: format!("README.md:{}", commands.line),
-        command: commands.text.clone(),
-        expected: lines(&output.text),
-    };
-    assert!(!tour.command.contains(":74"), "the demo uses these ports");
-    assert!(!tour.command.contains('#'), "zsh runs pasted comments");
-    if !can_run(&tour) {
-        return;
-    }
-    let demo = demo().await;
-    assert_free([7510, 7511, 7520, 7521, 7530, 7531]);
-    // The reader has installed nothing, and has not changed the PATH.
-    let system = env::var("PATH").expect("PATH");
-    let system = env::split_paths(&system).filter(|it| !it.join("raftctl").exists());
-    let path = env::join_paths(system).expect("PATH");
-    let mut shell = Shell::start(&path.to_string_lossy(), Some(demo.address(0)));
-    let link = shell.home().join(DEMO_PROGRAMS);
-    fs::create_dir_all(link.with_file_name("")).expect("directory");
-    symlink(programs(), link).expect("link");
-
-    tour.check(&mut shell);
-    tour.check(&mut shell);
-
-    // No file is left, the shell still uses the demo, and the demo has its data.
-    let after = shell.run(&format!("ls; {DEMO_PROGRAMS}/raftctl get default greeting"));
-    assert_eq!(after, (lines("hello"), 0));
-}
-
 #[test]
 fn examples_are_parsed_and_compared() {
+    let lines = |text: &str| Vec::from_iter(text.lines().map(str::to_owned));
     let text = "# T\n```sh\nmake\n```\n```console\n$ a \\\n> b\none\n$ c\n```\n```\n$ d\n```\n";
     let found = steps(&Page::parse("README.md", text));
     assert_eq!(found.len(), 2);

@@ -31,29 +31,20 @@ fn all_links_resolve() {
 }
 
 #[test]
-fn the_index_and_the_readme_list_every_page() {
-    let mut pages = Page::all();
-    pages.retain(|page| page.path.starts_with("docs") && !page.path.ends_with("README.md"));
-    // A newcomer would take this page for a guide to migrating from another store.
-    let old = "migrating-from-f312b31.md";
-    pages.retain(|page| !page.path.ends_with(old));
-    let upgrading = Page::read("docs/upgrading.md");
-    assert!(upgrading.links.iter().any(|link| link == old));
-    assert!(!pages.is_empty());
-    for index in ["docs/README.md", "README.md"] {
-        let links = Page::read(index).links;
-        let target = |link| Path::new(index).with_file_name(link);
-        let listed: Vec<_> = links.iter().map(target).collect();
-        let paths = pages.iter().map(|page| &page.path);
-        let missing: Vec<_> = paths.filter(|path| !listed.contains(path)).collect();
-        assert!(missing.is_empty(), "{index} does not list {missing:?}");
-    }
+fn the_index_lists_every_page() {
+    let links = Page::read("docs/README.md").links;
+    let listed = Vec::from_iter(links.iter().map(|link| Path::new("docs").join(link)));
+    let mut paths = Vec::from_iter(Page::all().into_iter().map(|page| page.path));
+    paths.retain(|path| path.starts_with("docs") && !path.ends_with("README.md"));
+    assert!(!paths.is_empty());
+    paths.retain(|path| !listed.contains(path));
+    assert!(paths.is_empty(), "the index does not list {paths:?}");
 }
 
 #[test]
 fn broken_links_are_found() {
     let text = "# If `finish` fails?\n\
-        [a](#if-finish-fails) [b](../README.md#tour) [c](../tests) [d](https://example.org/#none)\n\
+        [a](#if-finish-fails) [b](../README.md#limits) [c](../tests) [d](https://example.org/#none)\n\
         `[e](code)` [f](#none) [g](../README.md#none) ![h](none.svg) [i][reference]\n\n\
         [reference]: none.md\n";
     let page = Page::parse("docs/new.md", text);

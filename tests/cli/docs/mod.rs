@@ -1,7 +1,8 @@
-//! The manual: its examples run as written, and its links resolve.
+//! The manual: its examples run as written, its links resolve, and its generated pages are current.
 
 mod examples;
 mod links;
+mod reference;
 mod shell;
 
 use std::{
@@ -20,8 +21,6 @@ fn root() -> &'static Path {
 /// A fenced block of code.
 struct Block {
     language: String,
-    /// The anchor of the heading above it.
-    section: String,
     /// The number of its first line in the file.
     line: usize,
     text: String,
@@ -92,7 +91,6 @@ impl Page {
                 Event::End(TagEnd::Heading(_)) => page.anchors.push(anchor(&text)),
                 Event::End(TagEnd::CodeBlock) => page.blocks.push(Block {
                     language: language.clone(),
-                    section: page.anchors.last().cloned().unwrap_or_default(),
                     line: markdown[..range.start].matches('\n').count() + 2,
                     text: text.clone(),
                 }),

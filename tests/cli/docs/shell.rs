@@ -3,7 +3,6 @@
 use std::{
     io::{BufRead, BufReader, Write},
     os::unix::process::CommandExt,
-    path::Path,
     process::{Child, ChildStdin, Command, Stdio},
     sync::mpsc::{Receiver, channel},
     thread,
@@ -22,11 +21,11 @@ pub(super) struct Shell {
     child: Child,
     stdin: ChildStdin,
     lines: Receiver<String>,
-    home: TempDir,
+    _home: TempDir,
 }
 
 impl Shell {
-    pub(super) fn start(path: &str, endpoint: Option<&str>) -> Self {
+    pub(super) fn start(path: &str, endpoint: &str) -> Self {
         let home = tempfile::tempdir().expect("temporary directory");
         let mut child = Command::new("bash")
             .args(["--noprofile", "--norc"])
@@ -34,7 +33,7 @@ impl Shell {
             .env("PATH", path)
             .env("HOME", home.path())
             .env("TMPDIR", home.path())
-            .envs(endpoint.map(|endpoint| ("RAFTCTL_ENDPOINTS", endpoint)))
+            .env("RAFTCTL_ENDPOINTS", endpoint)
             .current_dir(home.path())
             .process_group(0)
             .stdin(Stdio::piped())
@@ -53,12 +52,8 @@ impl Shell {
             child,
             stdin,
             lines,
-            home,
+            _home: home,
         }
-    }
-
-    pub(super) fn home(&self) -> &Path {
-        self.home.path()
     }
 
     /// Runs commands once. Returns their stdout and stderr, and the last exit code.

@@ -172,7 +172,7 @@ async fn a_member_that_stores_nothing_is_not_fresh() {
         .await;
     assert!(!watched.expect("reply").expect("watch").in_contact);
 
-    // The steps of docs/memory.md. The leader still has the log that the member cannot store.
+    // The steps of docs/reference/operations.md. The leader still has the log that the member cannot store.
     client
         .namespace("default")
         .delete_prefix("")

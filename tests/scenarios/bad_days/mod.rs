@@ -1,4 +1,4 @@
-//! The promises of `docs/guarantees.md` hold on a bad day. A seed stands for one simulated run.
+//! The promises of `docs/reference/guarantees.md` hold on a bad day. A seed stands for one simulated run.
 //!
 //! Most seeds are a [`storm`] of faults. The others are a week that crosses operations with conditions: each day
 //! stores data in a closed cluster of three, begins one of the [`conditions`], and draws [`operations`] for a random

@@ -1,5 +1,5 @@
-//! The limits that clients can reach, and those on which several layers must agree. `docs/limits.md` describes them
-//! for users.
+//! The limits that clients can reach, and those on which several layers must agree. `docs/reference/limits.md`
+//! describes them for users.
 //!
 //! A limit that follows from others is calculated from them, and each other relation is an assertion. So a change
 //! that breaks a relation does not compile.

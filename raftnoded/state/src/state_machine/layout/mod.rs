@@ -1,4 +1,4 @@
-//! The stored form of the state. Released bytes never change; see `docs/compatibility.md`.
+//! The stored form of the state. Released bytes never change; see `docs/internals/compatibility.md`.
 
 pub(super) mod entry;
 pub(super) mod fields;
