@@ -33,6 +33,9 @@ const EXHAUSTED: u8 = 8;
 /// The client gives up, or the member does just before.
 const LATE: u8 = 14;
 
+/// The member gives up at the same time as the client. Either may be first.
+const DEADLINE_EXCEEDED: u8 = 4;
+
 /// A call, how many copies are sent at once, and the code of at least one of them.
 type Row = ((&'static str, Bytes), usize, u8);
 
@@ -193,6 +196,7 @@ async fn no_etcd_call_harms_a_cluster(store: &str) {
             .with_timeout(Duration::from_secs(seconds));
         let send = async |_| match client.send(path, body.clone()).await {
             Ok(_) => (OK, String::new()),
+            Err(Failed::Status(DEADLINE_EXCEEDED, message)) => (LATE, message),
             Err(Failed::Status(code, message)) => (code, message),
             Err(Failed::Cut(reason) | Failed::Unsent(reason)) => (LATE, reason),
         };
