@@ -211,3 +211,12 @@ async fn the_directory_of_local_may_follow_a_space() {
     let ambiguous = home.succeeds("ls default --local data").stderr;
     assert!(ambiguous.contains("write --local=data"), "{ambiguous}");
 }
+
+#[tokio::test]
+async fn a_cluster_that_is_down_is_named_by_its_context() {
+    let (mut cluster, home) = (Cluster::single(&[]).await, Home::new());
+    home.succeeds(&format!("login {} --name prod", cluster.address(0)));
+    cluster.member(0).kill();
+    home.fails("get default k", 5, "in the context \"prod\", no member");
+    home.fails("status --json", 5, "\"retryable\":true");
+}

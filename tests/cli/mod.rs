@@ -12,6 +12,7 @@ mod exits;
 mod export;
 mod health;
 mod help;
+mod hints;
 mod history;
 mod import;
 mod keys;

@@ -53,7 +53,7 @@ fn follow(cluster: &Cluster, text: &str) -> Run {
 }
 
 #[track_caller]
-fn has(text: &str, part: &str) {
+pub(super) fn has(text: &str, part: &str) {
     assert!(text.contains(part), "{part:?} is not in:\n{text}");
 }
 
@@ -63,7 +63,7 @@ fn contents(raftctl: &Raftctl, namespace: &str) -> Value {
 }
 
 /// Returns the lines of an import.
-fn lines(prefix: &str, count: usize, value: &str) -> String {
+pub(super) fn lines(prefix: &str, count: usize, value: &str) -> String {
     let line = |number| {
         format!(
             "{}\n",
@@ -73,7 +73,7 @@ fn lines(prefix: &str, count: usize, value: &str) -> String {
     (0..count).map(line).collect()
 }
 
-fn import(raftctl: &Raftctl, arguments: &str, input: &str) -> Run {
+pub(super) fn import(raftctl: &Raftctl, arguments: &str, input: &str) -> Run {
     let line = format!("import --format jsonl {arguments}");
     raftctl.run_with_input(input.as_bytes(), &Vec::from_iter(line.split(' ')))
 }

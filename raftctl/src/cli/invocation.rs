@@ -3,16 +3,17 @@
 use std::time::Duration;
 
 use common::{
-    Client, ClientConfig, Error, Rejection,
+    Client, ClientConfig, Error,
     client::{Observer, Route},
     transport::Credentials,
     types::{Activity, ActivityRequest, MemberStatus},
 };
 use futures::future::join_all;
 
+use super::args::KeyArgs;
 use crate::{
     cluster::{self, Health, MEMBER_TIMEOUT, MemberReport, Survey, label},
-    connection::{credentials::Access, endpoint::parse_endpoint, patience, saved::Saved},
+    connection::{credentials::Access, endpoint::parse_endpoint, folder, patience, saved::Saved},
     output::{Exit, Failure, Output, Record, Tone},
     system::prompt::Prompt,
 };
@@ -86,6 +87,13 @@ impl Invocation {
         self.connect_with(|_| {}).await
     }
 
+    /// Connects for a command that accepts a missing key, and notes if the key is a folder.
+    pub(crate) async fn connect_for(&self, at: &KeyArgs) -> Result<Client, Failure> {
+        let client = self.connect().await?;
+        folder::check(&at.namespace, &at.key, &client, &self.output).await;
+        Ok(client)
+    }
+
     /// Connects to the cluster with other settings.
     pub(crate) async fn connect_with(
         &self,
@@ -132,24 +140,6 @@ impl Invocation {
             }
         };
         self.output.spin(activity, Box::pin(read)).await
-    }
-
-    /// Creates the failure of a command in a missing namespace, and searches for a similar name. This
-    /// takes a second at most.
-    pub(crate) async fn namespace_not_found(&self, namespace: String) -> Failure {
-        let search = async {
-            let client = self.connect().await.ok()?;
-            crate::connection::typo::similar_namespace(&namespace, &client).await
-        };
-        let similar = tokio::time::timeout(MEMBER_TIMEOUT, search).await;
-        let error = Error::from(Rejection::NamespaceNotFound { namespace });
-        match similar.ok().flatten() {
-            Some(similar) => {
-                Failure::new(Exit::NOT_FOUND, error.code().as_str(), error.to_string())
-                    .with_hint(format!("did you mean {similar:?}?"))
-            }
-            None => error.into(),
-        }
     }
 
     /// Asks the endpoints, further addresses and all members for their status.

@@ -1,5 +1,6 @@
 //! The command line: global options, and a variant for each command.
 
+mod advice;
 pub(crate) mod args;
 mod format;
 mod guess;
@@ -15,7 +16,7 @@ use std::{
 
 use bytes::Bytes;
 use clap::{ColorChoice, CommandFactory, FromArgMatches, Parser, Subcommand, error::ErrorKind};
-use common::{Error, Rejection, transport::MAX_TIMEOUT};
+use common::transport::MAX_TIMEOUT;
 
 use crate::{
     commands::{
@@ -187,7 +188,7 @@ enum Command {
     /// Manage members
     #[command(subcommand)]
     Members(members::Command),
-    /// Manage users of a closed cluster
+    /// Manage users of a secured cluster
     #[command(subcommand)]
     User(user::Command),
     /// Manage roles, which are grants that users share
@@ -196,7 +197,7 @@ enum Command {
     /// Manage tokens, which identify users
     #[command(subcommand)]
     Token(token::Command),
-    /// Show the certificate authority of a closed cluster
+    /// Show the certificate authority of a secured cluster
     #[command(subcommand)]
     Ca(ca::Command),
     /// Log in to a cluster, and use it by default
@@ -358,8 +359,8 @@ impl Cli {
         let took = format!("took {}", milliseconds(began.elapsed()));
         invocation.output.verbose(&took);
         match result {
-            Err(Failure::Api(Error::Rejected(Rejection::NamespaceNotFound { namespace }))) => {
-                Err(invocation.namespace_not_found(namespace).await)
+            Err(Failure::Api(error)) => {
+                Err(advice::improve(error, self.command.keys(), invocation).await)
             }
             result => result,
         }
@@ -418,6 +419,21 @@ impl Command {
             Self::Man(args) => man::run(args, help::manual()),
             Self::Version => version::run(invocation),
         }
+    }
+
+    /// Returns the namespace and the key or prefix, if the command needs no other keys.
+    fn keys(&self) -> Option<(&str, &[u8])> {
+        let at = match self {
+            Self::Put(args) => &args.at,
+            Self::Get(args) => &args.at,
+            Self::Touch(args) => &args.at,
+            Self::Incr(args) => &args.at,
+            Self::Edit(args) => &args.at,
+            Self::Del(args) => return args.keys(),
+            Self::Ls(args) => return args.keys(),
+            _ => return None,
+        };
+        Some((&at.namespace, &at.key))
     }
 
     /// Returns the value that the command stores, if it is on the command line.

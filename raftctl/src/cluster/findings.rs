@@ -76,7 +76,7 @@ impl Survey {
             findings.extend(memory_waits(seen));
         }
         findings.extend(self.broken_links().map(broken_link));
-        let help = format!("`{}` adds another one", self.command_to_add());
+        let help = "`raftctl members invite` adds another one".to_owned();
         let even = even_voters(self.voters);
         findings.extend(even.map(|what| Finding::new(Weight::Notice, what, help)));
         findings.extend(self.versions());
@@ -89,14 +89,6 @@ impl Survey {
         // The sort is stable.
         findings.sort_by_key(|finding| Reverse(finding.weight));
         findings
-    }
-
-    /// Returns the command with which an operator starts to add a member.
-    pub(crate) fn command_to_add(&self) -> &'static str {
-        match self.is_closed {
-            true => "raftctl members invite",
-            false => "raftctl members add HOST:PORT",
-        }
     }
 
     fn command_to_replace(&self, seen: &MemberReport) -> String {

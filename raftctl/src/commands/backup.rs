@@ -23,7 +23,7 @@ use crate::{
         schedule::{STORAGE_TIMEOUT, message, retention, state, timing},
     },
     output::{
-        self, Exit, Failure, Record, Tone, Value,
+        self, Exit, Failure, Format, Record, Tone, Value,
         text::{escape, size},
     },
 };
@@ -237,6 +237,12 @@ async fn schedule(command: &ScheduleCommand, invocation: &Invocation) -> Result<
     let (name, done, wanted) = match command {
         ScheduleCommand::Ls => {
             let schedules = client.read(ListSchedules, Consistency::default()).await?;
+            if schedules.is_empty() && output.format() == Format::Table {
+                output.note(
+                    "there is no backup schedule; `raftctl backup schedule set NAME URL --every 1d` creates one, \
+                     and `raftctl snapshot save FILE` saves a backup now",
+                );
+            }
             let is_running = |it: &ScheduleInfo| it.schedule.running.is_some();
             let cluster = match schedules.iter().any(is_running) {
                 true => Some(invocation.survey().await?),

@@ -3,9 +3,13 @@
 use bytes::Bytes;
 use common::{BloomFilter, Error, Rejection};
 
-use super::{Invocation, idempotent::IfNotExists};
+use super::{
+    Invocation,
+    idempotent::{Differences, IfNotExists},
+};
 use crate::{
     cli::args::{KeyArgs, bytes},
+    connection::folder,
     output::{
         Exit, Failure, Record, Table, Tone, Value,
         text::{counted, grouped, percent},
@@ -116,10 +120,22 @@ fn describe(at: &KeyArgs, filter: &BloomFilter) -> Record {
         .title("size")
 }
 
+/// Compares a filter with the requested one.
+fn differences(found: &BloomFilter, wanted: &BloomFilter) -> Differences {
+    // Later layers come from growth.
+    let capacity = |it: &BloomFilter| it.layers.first().map_or(0, |layer| layer.capacity);
+    let mut differences = Differences::default();
+    differences.compare("capacity", capacity(found), capacity(wanted));
+    let rate = |it: &BloomFilter| percent(it.error_rate());
+    differences.compare("error rate", rate(found), rate(wanted));
+    differences.compare("expansion", found.expansion, wanted.expansion);
+    differences
+}
+
 pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let space = async |at: &KeyArgs| {
-        let client = invocation.connect().await?;
+        let client = invocation.connect_for(at).await?;
         Ok::<_, Failure>(client.namespace(&at.namespace))
     };
     match command {
@@ -140,9 +156,11 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
                     created,
                     Err(Error::Rejected(Rejection::ConditionFailed { .. }))
                 )
-                && space.bloom_info(at.key.clone()).await?.is_some()
+                && let Some(found) = space.bloom_info(at.key.clone()).await?
             {
                 output.remark("the filter already exists; nothing was changed");
+                let advice = "a filter cannot be changed, so use another key";
+                differences(&found, &filter).warn("the filter", advice, output);
                 return Ok(());
             }
             created?;
@@ -206,9 +224,13 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             }
             exit.result()
         }
-        Command::Info(at) => match space(at).await?.bloom_info(at.key.clone()).await? {
-            Some(filter) => output.print(&describe(at, &filter)),
-            None => Err(Failure::key_not_found(&at.namespace, &at.key)),
-        },
+        Command::Info(at) => {
+            let client = invocation.connect().await?;
+            let space = client.namespace(&at.namespace);
+            match space.bloom_info(at.key.clone()).await? {
+                Some(filter) => output.print(&describe(at, &filter)),
+                None => Err(folder::not_found(&at.namespace, &at.key, &client).await),
+            }
+        }
     }
 }

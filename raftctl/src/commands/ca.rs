@@ -1,6 +1,6 @@
-//! `raftctl ca`: the certificate authority of a closed cluster.
+//! `raftctl ca`: the certificate authority of a secured cluster.
 
-use common::{token::TokenKind, transport};
+use common::transport;
 use tokio::time::timeout;
 
 use super::{Invocation, token::authority};
@@ -28,7 +28,7 @@ pub(crate) async fn show(invocation: &Invocation) -> Result<(), Failure> {
 
 /// Returns the CA certificate as PEM.
 pub(super) async fn certificate(invocation: &Invocation) -> Result<String, Failure> {
-    let ca = authority(TokenKind::Client, invocation).await?;
+    let ca = authority(invocation).await?;
     let config = invocation.config();
     for address in &config.endpoints {
         let connecting = transport::connect(address, config.credentials.as_ref());

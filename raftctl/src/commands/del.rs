@@ -16,7 +16,10 @@ use super::{
 };
 use crate::{
     cli::args::{ConditionArgs, bytes},
-    connection::{large, typo},
+    connection::{
+        folder::{self, Takes},
+        large, typo,
+    },
     output::{
         Failure, Format, Record, Value,
         text::{counted, quote},
@@ -54,6 +57,21 @@ pub(crate) struct Args {
     prev: bool,
 }
 
+impl Args {
+    /// Returns the namespace and the prefix, or the only key.
+    pub(crate) fn keys(&self) -> Option<(&str, &[u8])> {
+        let only = self.keys.first().filter(|_| self.keys.len() == 1);
+        Some((&self.namespace, self.prefix.as_ref().or(only)?))
+    }
+
+    /// Returns a key that may be a folder, if fewer keys were deleted than named.
+    fn missed(&self, deleted: u64) -> Option<&Bytes> {
+        let folder = self.keys.iter().find(|key| folder::is_named_like(key));
+        let folder = folder.filter(|_| deleted < self.keys.len() as u64);
+        folder.or(self.keys.first().filter(|_| deleted == 0))
+    }
+}
+
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let client = invocation.connect().await?;
     let namespace = &args.namespace;
@@ -75,6 +93,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     };
     if let (0, Some(typed)) = (reply.deleted, args.prefix.as_ref().or(args.keys.first())) {
         typo::note_pattern(namespace, typed, &invocation.output);
+    }
+    if let Some(key) = args.missed(reply.deleted) {
+        folder::note(namespace, key, Takes::Prefix, &client, &invocation.output).await;
     }
     let record = Record::new()
         .json("namespace", namespace)

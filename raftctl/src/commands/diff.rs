@@ -16,6 +16,7 @@ use super::{
 };
 use crate::{
     cli::args::{bytes, parse_state},
+    connection::creation,
     output::{
         Failure, Format, Record, Table, Tone, Value, diff,
         text::{counted, escape},
@@ -26,7 +27,8 @@ const DETAILS: &str = "\
 Lists the keys that were added, changed or removed, or have expired, in order. Each has its last \
 change, and a diff of its value. A key that has its old value again is omitted.
 
-WHEN is a duration before now, a date in UTC, or a revision. The history must reach back to it.
+WHEN is a duration before now, a date in UTC, or a revision. The history must reach back to it. If a \
+duration reaches back further than the namespace, the namespace counts as empty then.
 
 Plain output: KIND, KEY, REVISION, TIME, USER, BEFORE, AFTER. With --keys-only: KIND, KEY.";
 
@@ -60,25 +62,32 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let client = invocation.connect().await?;
     let is_table = output.format() == Format::Table;
     let (mut table, mut printed, mut next) = (Table::default(), 0, None::<Bytes>);
+    let mut from = args.from;
     loop {
         let read = async |client: Client| {
             let mut request = client
                 .namespace(scope.namespace)
-                .diff_of(scope.target.clone(), args.from);
+                .diff_of(scope.target.clone(), from);
             if let Some(to) = args.to {
                 request = request.to(to);
             }
             if !args.keys_only {
                 request = request.with_values();
             }
-            if let Some(next) = next {
-                request = request.page(next);
+            if let Some(next) = &next {
+                request = request.page(next.clone());
             }
             request.await
         };
         let page = match invocation.scan(&client, "comparing", read).await {
             Ok(page) => page,
-            Err(error) => return Err(backup::advise(error, &scope, args.from, invocation).await),
+            Err(error) => match creation::empty_state(from, &error, &client, output).await {
+                Some(empty) => {
+                    from = empty;
+                    continue;
+                }
+                None => return Err(backup::advise(error, &scope, from, invocation).await),
+            },
         };
         if is_table && !args.keys_only {
             let color = output.style().color;
@@ -94,6 +103,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         printed += page.differences.len() as u64;
         next = page.next;
         if next.is_none() {
+            if printed == 0 {
+                scope.note_folder(&client, output).await;
+            }
             if is_table {
                 let (all, from, to) = (counted(printed, "difference"), page.from, page.to);
                 output.note(&format!("{all} between revisions {from} and {to}"));

@@ -42,13 +42,13 @@ Plain output: CHANGED (true or false), REVISION, VERSION.";
 #[command(after_help = DETAILS)]
 pub(crate) struct Args {
     #[command(flatten)]
-    at: KeyArgs,
+    pub(crate) at: KeyArgs,
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let KeyArgs { namespace, key } = &args.at;
-    let client = invocation.connect().await?;
+    let client = invocation.connect_for(&args.at).await?;
     let read = async || {
         let get = Get::new(namespace, key.clone());
         match client.get_typed(&get).await {

@@ -8,6 +8,7 @@ use common::{
 
 use crate::{
     cli::args::{KeyArgs, parse_page},
+    connection::folder,
     output::{
         Exit, Failure, Format, Output, Record, Table, Tone,
         text::{base64, escape, grouped, quote},
@@ -68,7 +69,7 @@ pub(super) async fn print(
         read.limit = u32::try_from(left.unwrap_or(0)).unwrap_or(u32::MAX);
         let page = client.elements(read.clone(), moment, consistency).await?;
         let Some(entry) = page.entry else {
-            return Err(Failure::key_not_found(namespace, key));
+            return Err(folder::not_found(namespace, key, client).await);
         };
         let Some(collection) = entry.collection() else {
             let message = format!("key {} is not a collection", quote(key));

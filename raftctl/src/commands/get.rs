@@ -17,8 +17,9 @@ use super::{
 };
 use crate::{
     cli::args::{KeyArgs, PastArgs, ReadArgs, bytes},
+    connection::folder,
     output::{
-        Exit, Failure, Format, Output, Record, Tone, Value,
+        Failure, Format, Output, Record, Tone, Value,
         text::{base64, escape_for_terminal, hex},
     },
 };
@@ -41,7 +42,7 @@ FIELD, VALUE in a stream.";
 #[command(after_help = DETAILS)]
 pub(crate) struct Args {
     #[command(flatten)]
-    at: KeyArgs,
+    pub(crate) at: KeyArgs,
     /// Print this text and succeed if the key or its namespace does not exist
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true, value_parser = bytes(), conflicts_with_all = ["meta", "hex", "base64", "limit", "page", "all"])]
     default: Option<Bytes>,
@@ -82,6 +83,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             // The name may be a typo.
             output.remark(&format!("{error}; using the default"));
         }
+        folder::check(namespace, key, &client, output).await;
         let record = args.at.record().json("value", default);
         return match output.format() {
             Format::Json => output.print(&record.json("default", json!(true))),
@@ -90,12 +92,12 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     }
     let reply = reply?;
     let Some(entry) = reply.entry else {
-        let failure = Failure::key_not_found(namespace, key);
+        let failure = folder::not_found(namespace, key, &client).await;
         if moment.is_none() {
             return Err(failure);
         }
         let message = format!("{failure} at revision {}", reply.revision);
-        return Err(Failure::new(Exit::NOT_FOUND, failure.code(), message));
+        return Err(failure.with_message(message));
     };
     if entry.collection().is_some() {
         return match (args.meta, args.hex || args.base64) {
@@ -163,8 +165,11 @@ fn entry_with(namespace: &str, entry: &Entry, name: &'static str, value: Value) 
         .field(name, value)
         .shown(summary.or_else(|| hll::summary(&entry.value)))
         .last()
+        .may_cut()
         .field("revision", Value::Id(entry.revision))
+        .rank(2)
         .field("version", entry.version)
+        .rank(1)
         .detail("create_revision", Value::Id(entry.create_revision))
         .field("ttl_ms", entry.ttl.map(Value::Millis))
         .field("lease", entry.lease.map(Value::Id))

@@ -11,6 +11,7 @@ use common::{
 use super::Invocation;
 use crate::{
     cli::args::{KeyArgs, ReadArgs, bytes},
+    connection::folder,
     output::{Exit, Failure, Format, Record, Table, Tone, Value, text::quote},
 };
 
@@ -46,9 +47,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         let page = client
             .groups((read.clone(), rows.clone()), None, consistency)
             .await?;
-        let entry = page
-            .entry
-            .ok_or_else(|| Failure::key_not_found(namespace, key))?;
+        let Some(entry) = page.entry else {
+            return Err(folder::not_found(namespace, key, &client).await);
+        };
         if entry
             .collection()
             .is_none_or(|it| it.kind != CollectionKind::Stream)

@@ -14,6 +14,10 @@ use common::{
 use super::Invocation;
 use crate::{
     cli::args::{ReadArgs, bytes, parse_page, parse_state},
+    connection::{
+        creation,
+        folder::{self, Takes},
+    },
     output::{
         self, Exit, Failure, Format, Record, Table, Tone, Value,
         diff::{self, Kind, Line},
@@ -26,7 +30,7 @@ const TERMINAL_LIMIT: u64 = 50;
 
 const DETAILS: &str = "\
 Lists changes, newest first. KIND is put, delete, expire, or change for a HyperLogLog or Bloom \
-filter. Only a closed cluster knows users. Times are in UTC.
+filter. Only a secured cluster knows users. Times are in UTC.
 
 If --limit leaves more changes, the token for --page is printed on stderr. For a namespace with \
 the name purge, write `raftctl history -- purge`.
@@ -167,8 +171,13 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
     loop {
         let left = limit.map_or(0, |limit| limit - printed);
         request = request.limit(u32::try_from(left).unwrap_or(u32::MAX));
-        let page = request.clone().await;
-        let mut page = page.map_err(|error| failure(error, args.revision))?;
+        let mut page = match request.clone().await {
+            Ok(page) => page,
+            Err(error) => {
+                let young = creation::explain(&error, &client).await;
+                return Err(young.unwrap_or_else(|| failure(error, args.revision)));
+            }
+        };
         if let Some(end) = page
             .changes
             .iter()
@@ -189,6 +198,9 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
         }
         output.flush()?;
         printed += page.changes.len() as u64;
+        if let (0, None, Some(key)) = (printed, &page.next, &args.key) {
+            folder::note(namespace, key, Takes::PastPrefix, &client, output).await;
+        }
         match page.next {
             Some(next) if limit.is_none_or(|limit| printed < limit) => request = request.page(next),
             Some(next) => {
@@ -270,10 +282,9 @@ async fn purge(
         && let Ok(page) = space.key_history(key.clone()).limit(1).await
         && page.changes.is_empty()
     {
-        let key = quote(key);
-        output::warning(&format!(
-            "the history has no change of key {key}; check its spelling"
-        ));
+        let hint = folder::hint(namespace, key, Takes::Key, &invocation.client()).await;
+        let (key, hint) = (quote(key), hint.as_deref().unwrap_or("check its spelling"));
+        output::warning(&format!("the history has no change of key {key}; {hint}"));
     }
     let what = match key {
         Some(key) => format!("the past values of key {} in", quote(key)),

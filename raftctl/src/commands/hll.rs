@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use common::{
     HyperLogLog,
+    client::Namespace,
     types::{Edit, ValueChange},
 };
 use serde_json::json;
@@ -10,6 +11,7 @@ use serde_json::json;
 use super::Invocation;
 use crate::{
     cli::args::{KeyArgs, bytes},
+    connection::folder,
     output::{Failure, Record, Value, text::counted},
     system::input,
 };
@@ -92,7 +94,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
                 key: at.key.clone(),
                 change: ValueChange::Merge(all.to_bytes().into()),
             };
-            let reply = invocation.connect().await?.write(edit).await?;
+            let reply = invocation.connect_for(at).await?.write(edit).await?;
             let record = at.record();
             let record = record
                 .field("elements", Value::Count(given))
@@ -102,7 +104,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             output.done_as(&record, text)
         }
         Command::Count { namespace, keys } => {
-            let space = invocation.connect().await?.namespace(namespace);
+            let space = space(namespace, keys, invocation).await?;
             let count = space.hll_count(keys.iter().cloned()).await?;
             let record = Record::new()
                 .json("namespace", namespace)
@@ -115,7 +117,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             to,
             from,
         } => {
-            let space = invocation.connect().await?.namespace(namespace);
+            let space = space(namespace, from.iter().chain([to]), invocation).await?;
             let reply = space.hll_merge(to.clone(), from.iter().cloned()).await?;
             let record = Record::new()
                 .json("namespace", namespace)
@@ -125,6 +127,19 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             output.done(&record)
         }
     }
+}
+
+/// Connects to a namespace. A missing key counts as empty, so a folder would go unnoticed.
+async fn space(
+    name: &str,
+    keys: impl IntoIterator<Item = &Bytes>,
+    invocation: &Invocation,
+) -> Result<Namespace, Failure> {
+    let client = invocation.connect().await?;
+    for key in keys {
+        folder::check(name, key, &client, &invocation.output).await;
+    }
+    Ok(client.namespace(name))
 }
 
 /// Describes a value in a list of keys, if it is a HyperLogLog.

@@ -1,8 +1,10 @@
 //! The options with which a script can repeat a creation or a removal.
 
+use std::fmt::Display;
+
 use common::ErrorCode;
 
-use crate::output::{Exit, Failure, Output};
+use crate::output::{Exit, Failure, Output, shell::option};
 
 #[derive(clap::Args, Clone, Copy, Debug, Default)]
 pub(crate) struct IfExists {
@@ -22,19 +24,77 @@ impl IfExists {
 
 #[derive(clap::Args, Clone, Copy, Debug, Default)]
 pub(crate) struct IfNotExists {
-    /// If it exists, succeed and leave it as it is
+    /// If it exists, succeed and leave it as it is; warn if its settings differ
     #[arg(long)]
     pub(super) if_not_exists: bool,
 }
 
 impl IfNotExists {
-    /// Converts the result of a creation.
-    pub(super) fn apply(self, result: Result<(), Failure>, output: &Output) -> Result<(), Failure> {
+    /// Converts the result of a creation. If it exists, `compare` warns of other settings.
+    pub(super) async fn apply(
+        self,
+        result: Result<(), Failure>,
+        output: &Output,
+        compare: impl AsyncFnOnce() -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
         let codes = [ErrorCode::NamespaceExists, ErrorCode::AccessExists];
-        tolerate(result, output, |failure| {
-            self.if_not_exists
-                && matches!(failure, Failure::Api(error) if codes.contains(&error.code()))
-        })
+        let exists = matches!(&result, Err(Failure::Api(error)) if codes.contains(&error.code()));
+        tolerate(result, output, |_| self.if_not_exists && exists)?;
+        if exists && let Err(failure) = compare().await {
+            let cause = failure.cause();
+            output.shortfall(&format!(
+                "its settings may differ, and cannot be read: {cause}"
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// The requested settings that something does not have, because it existed before.
+#[derive(Debug, Default)]
+pub(super) struct Differences(Vec<Difference>);
+
+#[derive(Debug)]
+struct Difference {
+    name: &'static str,
+    found: String,
+    wanted: String,
+}
+
+impl Differences {
+    pub(super) fn compare(
+        &mut self,
+        name: &'static str,
+        found: impl Display,
+        wanted: impl Display,
+    ) {
+        let (found, wanted) = (found.to_string(), wanted.to_string());
+        if found != wanted {
+            self.0.push(Difference {
+                name,
+                found,
+                wanted,
+            });
+        }
+    }
+
+    /// Returns the options that request these settings, each after a space.
+    pub(super) fn options(&self) -> String {
+        let options = self.0.iter().map(|it| option(it.name, &it.wanted));
+        options.collect()
+    }
+
+    /// Names the differences, if there are any.
+    pub(super) fn warn(&self, subject: &str, advice: &str, output: &Output) {
+        let describe =
+            |it: &Difference| format!("{} {} instead of {}", it.name, it.found, it.wanted);
+        let all: Vec<String> = self.0.iter().map(describe).collect();
+        if !all.is_empty() {
+            let all = all.join(", ");
+            output.shortfall(&format!(
+                "{subject} exists with other settings: {all}; {advice}"
+            ));
+        }
     }
 }
 

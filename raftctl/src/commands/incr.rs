@@ -24,7 +24,7 @@ Plain output: VALUE, REVISION, VERSION.";
 )]
 pub(crate) struct Args {
     #[command(flatten)]
-    at: KeyArgs,
+    pub(crate) at: KeyArgs,
     /// Number to add; may be negative
     #[arg(default_value_t = 1, allow_negative_numbers = true)]
     by: i64,
@@ -34,7 +34,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let KeyArgs { namespace, key } = &args.at;
-    let client = invocation.connect().await?;
+    let client = invocation.connect_for(&args.at).await?;
     let lifetime = match args.lifetime.lifetime() {
         None => Lifetime::Keep,
         Some(Lifetime::Ttl(ttl)) => Lifetime::Initial(ttl),

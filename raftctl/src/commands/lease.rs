@@ -157,7 +157,7 @@ async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failu
             }
             if shown < reply.lease.keys {
                 let (shown, all) = (grouped(shown), grouped(reply.lease.keys));
-                output.note(&format!("only the first {shown} of {all} keys are shown"));
+                output.shortfall(&format!("only the first {shown} of {all} keys are shown"));
             }
             Ok(())
         }

@@ -13,6 +13,9 @@ use crate::{
     output::{Failure, Format, Record, Table, Tone, Value, text::base64},
 };
 
+/// The default limit on a terminal, where nobody reads thousands of rows.
+const TERMINAL_LIMIT: u64 = 100;
+
 const DETAILS: &str = "\
 Lists keys in order. Keys written while a long list is printed may be missing, unless \
 --revision or --at names one state for the whole list. On a terminal, long lines are cut.
@@ -40,9 +43,12 @@ pub(crate) struct Args {
     /// Stop before this key
     #[arg(long, value_name = "KEY", allow_hyphen_values = true, value_parser = bytes())]
     end: Option<Bytes>,
-    /// Print at most this many keys
+    /// Print at most this many keys [default: 100 in a table on a terminal, else all]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
+    /// Print all keys, even on a terminal
+    #[arg(long, conflicts_with = "limit")]
+    all: bool,
     /// Continue a list that ended at --limit
     #[arg(long, value_name = "TOKEN", value_parser = parse_token)]
     page: Option<(Option<Revision>, Bytes)>,
@@ -56,6 +62,17 @@ pub(crate) struct Args {
     past: PastArgs,
     #[command(flatten)]
     read: ReadArgs,
+}
+
+impl Args {
+    /// Returns the namespace and the prefix, if there is one.
+    pub(crate) fn keys(&self) -> Option<(&str, &[u8])> {
+        Some((&self.namespace, self.prefix()?))
+    }
+
+    fn prefix(&self) -> Option<&Bytes> {
+        self.prefix.as_ref().or(self.prefix_option.as_ref())
+    }
 }
 
 /// Parses `POSITION`, or `REVISION.POSITION` in a list of a past state.
@@ -80,10 +97,12 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         (first, requested) => first.map(Moment::Revision).or(requested),
     };
     let client = invocation.connect().await?;
-    let prefix = args.prefix.as_ref().or(args.prefix_option.as_ref());
+    let is_terminal = output.format() == Format::Table && output.style().height.is_some();
+    let default_limit = (is_terminal && !args.all).then_some(TERMINAL_LIMIT);
+    let limit = args.limit.or(default_limit);
     let mut list = List {
         namespace: args.namespace.clone(),
-        prefix: prefix.cloned().unwrap_or_default(),
+        prefix: args.prefix().cloned().unwrap_or_default(),
         start: args.start.clone(),
         end: args.end.clone(),
         page,
@@ -94,7 +113,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let mut table = Table::default();
     let mut printed = 0;
     loop {
-        let left = args.limit.map_or(0, |limit| limit - printed);
+        let left = limit.map_or(0, |limit| limit - printed);
         list.limit = u32::try_from(left).unwrap_or(u32::MAX);
         let reply = read(&client, list.clone(), moment, consistency).await?;
         // More changes may still get a recent date.
@@ -114,9 +133,14 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         output.list(&mut table, &records.collect::<Vec<_>>())?;
         output.flush()?;
         printed += reply.entries.len() as u64;
-        let is_last = reply.next.is_none() || args.limit == Some(printed);
+        let is_last = reply.next.is_none() || limit == Some(printed);
         if is_last {
             if let Some(next) = reply.next {
+                if args.limit.is_none() {
+                    output.note(&format!(
+                        "a terminal shows {TERMINAL_LIMIT} keys; give a prefix for fewer, or --all for all"
+                    ));
+                }
                 output.next_page(&match moment {
                     Some(_) => format!("{}.{}", reply.revision, base64(&next)),
                     None => base64(&next),

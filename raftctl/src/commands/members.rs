@@ -8,12 +8,11 @@ use std::time::{Duration, Instant};
 
 use common::{
     Client, Error,
-    token::TokenKind,
     types::{AddMemberRequest, Member, RemoveMemberRequest, SetMemberRequest},
 };
 use serde_json::json;
 
-use super::{Invocation, idempotent::IfExists, token};
+use super::{Invocation, idempotent::IfExists, invite};
 use crate::{
     cli::args::parse_duration,
     cluster::{
@@ -24,13 +23,9 @@ use crate::{
     connection::endpoint::parse_endpoint,
     output::{
         self, Exit, Failure, PROGRESS, Record, Tone, Value,
-        shell::option,
         text::{escape, exact},
     },
 };
-
-/// How long the token of a new node is valid.
-const INVITATION: Duration = Duration::from_secs(3600);
 
 /// The subcommands of `raftctl members`.
 #[derive(clap::Subcommand, Debug)]
@@ -49,7 +44,7 @@ pub(crate) enum Command {
     /// shows the effect on the quorum, then waits. If the wait times out, the exit code is 7, and
     /// the cluster still completes the change.
     ///
-    /// In a closed cluster, the node also needs the --token that `raftctl members invite` prints.
+    /// In a secured cluster, the node also needs the --token that `raftctl members invite` prints.
     ///
     /// Plain output of all membership changes: NAME, ID, KIND, ADDRESS, PEER_ADDRESS, VOTERS,
     /// QUORUM, TOLERATES.
@@ -63,17 +58,13 @@ pub(crate) enum Command {
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Let a new node join a closed cluster
+    /// Print the command that starts a new member
     ///
-    /// Prints the command that starts the node on another machine. Its token is valid for 1 h, and for
-    /// several nodes.
+    /// Run it on the machine of the new member. In a secured cluster, it has a token that is valid for 1 h,
+    /// and for several nodes.
     ///
     /// Plain output: COMMAND.
-    Invite {
-        /// Let the node take the name and the place of a member that is lost
-        #[arg(long, value_name = "MEMBER")]
-        replace: Option<String>,
-    },
+    Invite(invite::Args),
     /// Remove a member
     ///
     /// Removing a working voter needs confirmation. A leader transfers its leadership first. A
@@ -113,7 +104,7 @@ pub(crate) enum Command {
     /// Start the new node with `raftnoded --wait`. Once it has caught up, it becomes a voter and the
     /// old member is removed, in one step.
     ///
-    /// In a closed cluster, the node also needs the --token that `raftctl members invite` prints.
+    /// In a secured cluster, the node also needs the --token that `raftctl members invite` prints.
     Replace {
         /// The old member: its name, or its id as id:2
         #[arg(value_name = "MEMBER")]
@@ -183,10 +174,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             let old = cluster.find(member)?;
             changes.add(address, false, Some(old), wait.time()).await
         }
-        Command::Invite { replace } => {
-            let old = replace.as_ref().map(|name| cluster.find(name));
-            changes.invite(old.transpose()?).await
-        }
+        Command::Invite(args) => invite::run(args, cluster, invocation).await,
         Command::Remove {
             member,
             force,
@@ -272,51 +260,6 @@ impl Changes<'_> {
             is_gone && cluster.member(id).is_some_and(is_ready)
         };
         self.finish(&action, id, wait, is_done).await
-    }
-
-    async fn invite(&self, old: Option<&MemberReport>) -> Result<(), Failure> {
-        let output = &self.invocation.output;
-        let mut contact = self.cluster.leader()?;
-        let mut replacement = String::new();
-        if let Some(old) = old {
-            let name = label(&old.member);
-            if contact.id == old.member.id {
-                let mut others = self.cluster.membership();
-                let other = others
-                    .find(|it| it.member.id != old.member.id && it.member.voter && it.is_up());
-                contact = other.map(|it| &it.member).ok_or_else(|| {
-                    let message = format!("{name} is the only voter");
-                    Failure::new(Exit::PRECONDITION, "only_voter", message)
-                        .with_hint("add another member first: `raftctl members invite`")
-                })?;
-            }
-            replacement = format!("{} --rejoin", option("name", name));
-            if old.member.stays_learner {
-                replacement += " --learner";
-            }
-            if old.is_up() {
-                output.note(&format!(
-                    "{name} is up; stop it before you start the new node"
-                ));
-            }
-        }
-        let mut command = format!(
-            "raftnoded{}{replacement}",
-            option("join", &contact.peer_address)
-        );
-        if old.is_some() && self.invocation.credentials.is_none() {
-            output.note(
-                "run this with an empty data directory, and add the node's --listen and --peer-listen; \
-                 beyond loopback, this open cluster also needs --insecure",
-            );
-        } else {
-            let ca = token::authority(TokenKind::Join, self.invocation).await?;
-            let token = token::create(ca, None, "", Some(INVITATION), self.invocation).await?;
-            command += &option("token", token.reveal());
-            output.note("run this on the machine of the new member within 1 h");
-        }
-        let record = Record::new().field("command", &command);
-        output.print_as(&record, || format!("{command}\n"))
     }
 
     async fn remove(&self, seen: &MemberReport, force: bool) -> Result<(), Failure> {
@@ -444,10 +387,7 @@ impl Changes<'_> {
         let effect = Effect::of(Change::Remove(seen), self.cluster);
         if effect.after.voters == 0 {
             let message = format!("{name} is the only voter; nothing was changed");
-            let hint = format!(
-                "add another member first: `{}`",
-                self.cluster.command_to_add()
-            );
+            let hint = "add another member first: `raftctl members invite`";
             return Err(Failure::new(Exit::PRECONDITION, "only_voter", message).with_hint(hint));
         }
         self.invocation.output.note(&effect.to_string());

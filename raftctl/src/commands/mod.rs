@@ -24,6 +24,7 @@ pub(crate) mod hll;
 mod idempotent;
 pub(crate) mod import;
 pub(crate) mod incr;
+pub(crate) mod invite;
 pub(crate) mod leader;
 pub(crate) mod lease;
 pub(crate) mod lock;

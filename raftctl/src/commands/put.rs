@@ -36,7 +36,7 @@ Plain output: REVISION, VERSION. With --prev, the previous entry follows as in `
 #[command(after_help = DETAILS)]
 pub(crate) struct Args {
     #[command(flatten)]
-    at: KeyArgs,
+    pub(crate) at: KeyArgs,
     /// Value; - reads stdin. By default, read a pipe or prompt on a terminal
     #[arg(allow_negative_numbers = true, value_parser = bytes())]
     pub(crate) value: Option<Bytes>,
@@ -78,7 +78,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             "correct the value, or omit --type",
         ));
     }
-    let client = invocation.connect().await?;
+    let client = invocation.connect_for(&args.at).await?;
     let keep = args.keep_ttl.then_some(Lifetime::Keep);
     let absent = args.if_absent.then_some(Condition::Absent);
     let put = Put {
@@ -90,6 +90,15 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let reply = client.put_typed(TypedPut { put, value_type }).await?;
     if reply.namespace_created {
         typo::note_created(namespace, &client, &invocation.output).await;
+        // etcdctl takes `put KEY VALUE`. In a loop, that swallows the rest of the input.
+        let has_value = args.value.is_some() || args.text.is_some() || args.file.is_some();
+        if !has_value && input::is_offered() {
+            let (namespace, key) = (quote(namespace), quote(key));
+            invocation.output.note(&format!(
+                "{namespace} is the namespace and {key} the key, so the value is all of standard input; \
+                 to give a value, use `raftctl put NS KEY VALUE`"
+            ));
+        }
     }
     let record = args.at.record();
     let record = record

@@ -56,7 +56,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
-    let client = invocation.connect().await?;
+    let client = invocation.connect_for(&args.at).await?;
     let mut signals = Signals::listen_to_all()?;
     let tenure = Tenure {
         kind: Kind::Registration,

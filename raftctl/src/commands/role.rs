@@ -1,4 +1,4 @@
-//! `raftctl role`: grants that several users of a closed cluster share.
+//! `raftctl role`: grants that several users of a secured cluster share.
 
 use common::types::Grantee;
 

@@ -95,6 +95,11 @@ fn heading(cluster: &Survey, style: Style) -> String {
         return format!("no cluster yet  {verdict}");
     }
     let leader = match &cluster.leader {
+        // It still calls itself the leader, but requests fail with "no leader".
+        Some(leader) if !cluster.has_quorum() => {
+            let text = format!("none ({} has no majority)", escape(label(leader)));
+            Tone::Bad.paint(&text, style.color)
+        }
         Some(leader) => {
             let star = if style.unicode { "\u{2605}" } else { "*" };
             Tone::Accent.paint(&format!("{star} {}", escape(label(leader))), style.color)

@@ -3,6 +3,7 @@
 use super::Invocation;
 use crate::{
     cli::args::{KeyArgs, LifetimeArgs},
+    connection::folder,
     output::{Failure, Value},
 };
 
@@ -18,18 +19,19 @@ exit code is 3. Plain output: REVISION.";
 )]
 pub(crate) struct Args {
     #[command(flatten)]
-    at: KeyArgs,
+    pub(crate) at: KeyArgs,
     #[command(flatten)]
     lifetime: LifetimeArgs,
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let KeyArgs { namespace, key } = &args.at;
-    let space = invocation.connect().await?.namespace(namespace);
+    let client = invocation.connect().await?;
+    let space = client.namespace(namespace);
     let lifetime = args.lifetime.lifetime().unwrap_or_default();
     let reply = space.touch(key.clone(), lifetime).await?;
     if !reply.found {
-        return Err(Failure::key_not_found(namespace, key));
+        return Err(folder::not_found(namespace, key, &client).await);
     }
     let record = args.at.record();
     let output = &invocation.output;

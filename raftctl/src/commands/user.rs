@@ -1,22 +1,21 @@
-//! `raftctl user`: the users of a closed cluster, and their grants.
+//! `raftctl user`: the users of a secured cluster, and their grants.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use common::{
     json::time::parse_ttl,
-    token::TokenKind,
     types::{ChangeAccess, Grant, GrantMode, Grantee, ListAccess, SetGrants},
 };
 use serde_json::json;
 
 use super::{
     Invocation,
-    idempotent::{IfExists, IfNotExists},
+    idempotent::{Differences, IfExists, IfNotExists},
     token,
 };
 use crate::{
     cli::args::{GRANTS, GrantsArgs},
-    output::{Failure, Record, Tone},
+    output::{Failure, Record, Tone, shell::word},
 };
 
 /// The subcommands of `raftctl user`.
@@ -67,7 +66,15 @@ pub(crate) enum Command {
 pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
     let result = execute(command, invocation).await;
     match command {
-        Command::Add { existing, .. } => existing.apply(result, &invocation.output),
+        Command::Add {
+            name,
+            grants,
+            existing,
+            ..
+        } => {
+            let compare = async || compare(name, grants, invocation).await;
+            existing.apply(result, &invocation.output, compare).await
+        }
         Command::Rm { missing, .. } => missing.apply(result, &invocation.output),
         _ => result,
     }
@@ -81,7 +88,7 @@ async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failu
             expires,
             ..
         } => {
-            let ca = token::authority(TokenKind::Client, invocation).await?;
+            let ca = token::authority(invocation).await?;
             let set = SetGrants {
                 to: Grantee::User(name.clone()),
                 grants: grants.clone(),
@@ -111,6 +118,25 @@ async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failu
             remove(user, " and revokes its tokens", invocation).await
         }
     }
+}
+
+/// Warns if a user has other grants than these.
+async fn compare(name: &str, wanted: &[Grant], invocation: &Invocation) -> Result<(), Failure> {
+    let client = invocation.connect().await?;
+    let list = client.read(ListAccess, Default::default()).await?;
+    let user = Grantee::User(name.to_owned());
+    let found = list.grantees.iter().find(|one| one.grantee == user);
+    let typed = |grants: &[Grant]| {
+        let sorted: BTreeSet<String> = grants.iter().map(|it| word(it.to_string())).collect();
+        Vec::from_iter(sorted).join(" ")
+    };
+    let (found, wanted) = (typed(found.map_or(&[], |it| &it.grants)), typed(wanted));
+    let mut differences = Differences::default();
+    differences.compare("grants", found, &wanted);
+    let (program, name) = (&invocation.program, word(name));
+    let advice = format!("to replace them: {program} user set {name} {wanted}");
+    differences.warn(&user.to_string(), &advice, &invocation.output);
+    Ok(())
 }
 
 /// Changes the grants of a user or a role.

@@ -18,7 +18,11 @@ use rustix::process::Signal;
 use super::Invocation;
 use crate::{
     cli::args::bytes,
-    connection::{follow::Follow, typo},
+    connection::{
+        folder::{self, Takes},
+        follow::Follow,
+        typo,
+    },
     output::{
         self, Exit, Failure, Output, Record, Table, Tone, Value,
         text::{base64, counted, quote},
@@ -109,6 +113,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let output = &invocation.output;
     let client = invocation.connect().await?;
     note_missing(&args.namespace, &client, output).await;
+    if let Some(key) = args.key.as_ref().filter(|key| folder::is_named_like(key)) {
+        folder::note(&args.namespace, key, Takes::Prefix, &client, output).await;
+    }
     let mut signals = Signals::listen()?;
     let mut follow = Follow::new(client.watch(args.options()), output);
     let mut table = Table::streaming(&[6, 9, 7, 16]);

@@ -1,4 +1,4 @@
-//! Chooses the endpoints, and the credentials for a closed cluster.
+//! Chooses the endpoints, and the credentials for a secured cluster.
 //!
 //! Options beat variables, and variables beat the current context. A context supplies the addresses or the token
 //! that they leave out, but only for its own cluster. A token names the CA of its cluster, and the client sends it
@@ -103,7 +103,7 @@ pub(crate) struct AccessArgs {
     #[arg(short, long, global = true, value_name = "HOST:PORT,...", value_delimiter = ',', value_parser = parse_endpoint)]
     pub(crate) endpoints: Vec<String>,
 
-    /// File with the token for a closed cluster [env: RAFTCTL_TOKEN has the token itself]
+    /// File with the token for a secured cluster [env: RAFTCTL_TOKEN has the token itself]
     #[arg(long, global = true, value_name = "FILE")]
     token_file: Option<PathBuf>,
 

@@ -1,4 +1,4 @@
-//! Finds out who is at an address of a closed cluster, by a TLS handshake alone. No token is sent.
+//! Finds out who is at an address of a secured cluster, by a TLS handshake alone. No token is sent.
 
 use std::{io, time::Duration};
 

@@ -34,8 +34,8 @@ pub(super) fn access(directory: Option<&Path>) -> Result<Access, Failure> {
                 failure.get_or_insert_with(|| {
                     Failure::usage(
                         message,
-                        "give the --data-dir of a closed member that has been started, as --local=DIR, \
-                         and run raftctl as the same user",
+                        "give the --data-dir of a secured cluster's member that has been started, as \
+                         --local=DIR, and run raftctl as the same user",
                     )
                 });
                 continue;

@@ -2,8 +2,10 @@
 
 pub(crate) mod browse;
 pub(crate) mod contexts;
+pub(crate) mod creation;
 pub(crate) mod credentials;
 pub(crate) mod endpoint;
+pub(crate) mod folder;
 pub(crate) mod follow;
 pub(crate) mod handshake;
 pub(crate) mod hold;

@@ -74,6 +74,7 @@ pub(crate) enum Failure {
         code: &'static str,
         message: String,
         hint: Option<String>,
+        is_retryable: bool,
         /// Further fields for JSON.
         details: Box<Record>,
     },
@@ -92,6 +93,7 @@ impl Failure {
             code,
             message: message.into(),
             hint: None,
+            is_retryable: false,
             details: Box::default(),
         }
     }
@@ -131,12 +133,28 @@ impl Failure {
 
     /// Replaces the hint, if the command knows a better one than the error.
     pub(crate) fn with_other_hint(self, hint: &str) -> Self {
-        let Self::Api(error) = &self else {
-            return self.with_hint(hint);
-        };
-        Self::new(self.exit(), error.code().as_str(), self.to_string())
-            .with_hint(hint)
-            .with_details(details(error))
+        let message = self.to_string();
+        self.with_message(message).with_hint(hint)
+    }
+
+    /// Replaces the message. Everything else that scripts read stays.
+    pub(crate) fn with_message(mut self, text: String) -> Self {
+        match &mut self {
+            Self::Api(error) => {
+                let (is_retryable, details) = (error.is_retryable(), Box::new(details(error)));
+                return Self::Other {
+                    exit: self.exit(),
+                    code: self.code(),
+                    message: text,
+                    hint: self.hint(),
+                    is_retryable,
+                    details,
+                };
+            }
+            Self::Other { message, .. } => *message = text,
+            Self::Output(_) | Self::Silent(_) => {}
+        }
+        self
     }
 
     /// Returns the message without its promise that nothing was changed. That holds only for one request.
@@ -188,9 +206,9 @@ impl Failure {
              after revision {oldest} up to {newest}, since {}",
             since(*since_ms)
         );
-        Self::new(Exit::PRECONDITION, error.code().as_str(), message)
+        Self::Api(error)
+            .with_message(message)
             .with_hint("only a backup has older values")
-            .with_details(details(&error))
     }
 
     pub(crate) fn exit(&self) -> Exit {
@@ -246,7 +264,11 @@ impl Failure {
 
     /// Returns the error as `-o json` prints it.
     pub(crate) fn record(&self) -> Record {
-        let retryable = matches!(self, Self::Api(error) if error.is_retryable());
+        let retryable = match self {
+            Self::Api(error) => error.is_retryable(),
+            Self::Other { is_retryable, .. } => *is_retryable,
+            Self::Output(_) | Self::Silent(_) => false,
+        };
         let record = Record::new()
             .json("code", self.code())
             .json("message", self.to_string())
@@ -455,7 +477,7 @@ fn hint(error: &Error) -> Option<String> {
         }
         Error::NodeUnavailable { .. } => {
             "start the new node with `raftnoded --wait` and a new data directory, and check that \
-             the leader can reach its --peer-listen address; a closed cluster also needs the --token of \
+             the leader can reach its --peer-listen address; a secured cluster also needs the --token of \
              `raftctl members invite`"
         }
         Error::QuorumAtRisk { .. } => {
@@ -480,7 +502,8 @@ fn hint(error: &Error) -> Option<String> {
              other members"
         }
         Error::Unauthenticated { .. } => {
-            "`raftctl --local token new USER` on a machine with a member creates a token; set RAFTCTL_TOKEN"
+            "`raftctl login HOST:PORT` saves your token, and scripts set RAFTCTL_TOKEN; \
+             `raftctl --local token new USER` on a machine with a member creates a token"
         }
         Error::UpgradeRequired { .. } | Error::UpgradeBlocked { .. } => {
             "`raftctl upgrade status` shows the versions of the members"
@@ -517,7 +540,9 @@ fn hint(error: &Error) -> Option<String> {
         Error::PreviewOutdated { .. } => {
             "stop that writer or narrow the prefix, then preview again"
         }
-        Error::Locked { .. } => "try again when it is complete; --timeout waits longer",
+        Error::Locked { .. } => {
+            "it locks its keys until it ends, which can take minutes; with --timeout 10m, this command waits for that"
+        }
         Error::InProgress { revision } => &format!(
             "do not repeat it; `raftctl history NS --revision {revision}` lists its changes when it is complete"
         ),
@@ -531,7 +556,7 @@ fn hint(error: &Error) -> Option<String> {
 }
 
 /// Returns the command that lists the history of a namespace, even if a subcommand has its name.
-fn history_command(namespace: &str, options: &str) -> String {
+pub(crate) fn history_command(namespace: &str, options: &str) -> String {
     let separator = if namespace == "purge" { " --" } else { "" };
     let name = argument(namespace, "NS");
     format!("raftctl history{options}{separator} {name}")

@@ -231,17 +231,25 @@ impl Output {
 
     /// Prints a note about a change on stderr. In JSON, it is an object.
     pub(crate) fn remark(&self, text: &str) {
-        self.labeled("note", text);
+        if !self.quiet {
+            self.labeled("note", text);
+        }
     }
 
     /// Prints a warning about a change on stderr. In JSON, it is an object. `--quiet` hides it.
     pub(crate) fn caution(&self, text: &str) {
+        if !self.quiet {
+            self.shortfall(text);
+        }
+    }
+
+    /// Warns that a command succeeds without doing all that was requested, even with `--quiet`.
+    pub(crate) fn shortfall(&self, text: &str) {
         self.labeled("warning", text);
     }
 
     fn labeled(&self, label: &str, text: &str) {
         to_stderr(&match self.format {
-            _ if self.quiet => return,
             Format::Json => format!("{}\n", serde_json::json!({ label: text })),
             Format::Table | Format::Plain => format!("{label}: {}\n", escape_for_terminal(text)),
         });

@@ -117,7 +117,7 @@ pub(super) const COMMAND_TIPS: &[(&str, &str)] = &[
     ("restore ...", RESTORE),
     ("backup|snapshot restore ...", RESTORE),
     // Access
-    ("auth enable|disable", "a cluster is open or closed from its start: see `raftnoded --help`"),
+    ("auth enable|disable", "a cluster is open or secured from its start: see `raftnoded --help`"),
     ("auth|connect|signin ...", LOGIN),
     ("config use-context|current-context|view ...", SWITCH),
     ("context switch|set|current|show ...", SWITCH),

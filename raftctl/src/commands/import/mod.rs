@@ -122,19 +122,10 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         let shown = preview::run(&mut reader, &client, args, output).await;
         reader.bar.finish_and_clear();
         return shown.map_err(|failure| match failure {
-            Failure::Other {
-                exit,
-                code,
-                message,
-                hint,
-                details,
-            } => Failure::Other {
-                message: format!("{name}, {message}"),
-                exit,
-                code,
-                hint,
-                details,
-            },
+            Failure::Other { .. } => {
+                let message = format!("{name}, {failure}");
+                failure.with_message(message)
+            }
             other => other,
         });
     }

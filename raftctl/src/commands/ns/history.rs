@@ -28,10 +28,10 @@ use crate::{
 pub(crate) struct HistoryArgs {
     /// How long to keep past values, such as 24h; off erases them
     #[arg(long, value_name = "DURATION", value_parser = parse_age)]
-    history: Option<Change<Duration>>,
+    pub(super) history: Option<Change<Duration>>,
     /// Maximum size of the history, from 64KiB to 1GiB, or default
     #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
-    history_bytes: Option<Change<u64>>,
+    pub(super) history_bytes: Option<Change<u64>>,
 }
 
 fn parse_age(text: &str) -> Result<Change<Duration>, String> {

@@ -1,5 +1,6 @@
 //! `raftctl ns`: manages namespaces.
 
+mod compare;
 mod history;
 
 use std::time::Duration;
@@ -184,7 +185,15 @@ fn parse<T>(text: &str, limit: impl Fn(&str) -> Result<T, String>) -> Result<Cha
 pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
     let result = execute(command, invocation).await;
     match command {
-        Command::Create { existing, .. } => existing.apply(result, &invocation.output),
+        Command::Create {
+            name,
+            settings,
+            existing,
+            ..
+        } => {
+            let compare = async || compare::warn(name, settings, invocation).await;
+            existing.apply(result, &invocation.output, compare).await
+        }
         Command::Delete { missing, .. } => missing.apply(result, &invocation.output),
         _ => result,
     }
@@ -513,12 +522,14 @@ fn namespace(info: &NamespaceInfo, histories: &Histories, caches: &[Cache]) -> R
         .field("name", &info.name)
         .tone(Tone::Accent)
         .field("id", Value::Id(info.id.into()))
+        .rank(1)
         .field("keys", Value::Count(info.keys))
         .field("bytes", Value::Size(info.bytes))
         .title("size")
         .table("used", used.map(|used| format!("{used} %")))
         .tone(tone)
         .field("create_revision", Value::Id(info.create_revision))
+        .rank(1)
         .detail("max_keys", settings.max_keys.map(Value::Count))
         .detail("max_bytes", settings.max_bytes.map(Value::Size))
         .detail("max_value_bytes", settings.max_value_bytes.map(Value::Size))

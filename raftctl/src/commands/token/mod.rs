@@ -1,4 +1,4 @@
-//! `raftctl token`: tokens of a closed cluster.
+//! `raftctl token`: tokens of a secured cluster.
 
 mod certificate;
 
@@ -78,7 +78,7 @@ async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failu
             etcd,
             certificate,
         } => {
-            let ca = authority(TokenKind::Client, invocation).await?;
+            let ca = authority(invocation).await?;
             let described = |hash| CreateToken {
                 hash,
                 user: Some(user.clone()),
@@ -164,20 +164,14 @@ pub(super) fn print(token: &Token, output: &Output) -> Result<(), Failure> {
     output.print_as(&record, || format!("{text}\n"))
 }
 
-/// Returns the CA key of a closed cluster, which is part of each token.
-pub(super) async fn authority(
-    kind: TokenKind,
-    invocation: &Invocation,
-) -> Result<KeyHash, Failure> {
+/// Returns the CA key of a secured cluster, which is part of each token.
+pub(super) async fn authority(invocation: &Invocation) -> Result<KeyHash, Failure> {
     let client = invocation.connect().await?;
     if let Some(credentials) = client.credentials() {
         return Ok(credentials.ca());
     }
     let message = "this cluster is open, and needs no tokens";
-    let hint = match kind {
-        TokenKind::Client => "clients need only the address of a member",
-        TokenKind::Join => "start the new member with `raftnoded --join HOST:PORT`",
-    };
+    let hint = "clients need only the address of a member";
     Err(Failure::new(Exit::PRECONDITION, "open_cluster", message).with_hint(hint))
 }
 

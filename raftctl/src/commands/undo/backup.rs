@@ -10,9 +10,12 @@ use common::{
 use futures::future::join_all;
 
 use super::{Invocation, Scope};
-use crate::output::{
-    Failure,
-    shell::{option, word},
+use crate::{
+    connection::creation,
+    output::{
+        Failure,
+        shell::{option, word},
+    },
 };
 
 /// A slow storage must not hold back the error for longer.
@@ -34,6 +37,9 @@ pub(crate) async fn advise(
             }
     ) {
         return super::failure(error, None);
+    }
+    if let Some(failure) = creation::explain(&error, &invocation.client()).await {
+        return failure;
     }
     // The user may lack the right to see them.
     let schedules = invocation

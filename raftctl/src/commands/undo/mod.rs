@@ -18,7 +18,11 @@ use common::{
 use super::Invocation;
 use crate::{
     cli::args::{bytes, parse_state},
-    connection::large,
+    connection::{
+        creation,
+        folder::{self, Takes},
+        large,
+    },
     output::{
         self, Exit, Failure, Format, Output, Record,
         shell::{option, word},
@@ -41,6 +45,9 @@ If one of the keys has changed again, nothing is written and the exit code is 4.
 shows their number, their authors and a sample, and asks. If a key changes after that preview, \
 nothing is written and the exit code is 4. --yes shows no preview, and has no such check. A script \
 gets it by passing UNDONE of a dry run to --to, and its REVISION to --unless-changed-since.
+
+If a duration reaches back further than the namespace, the namespace counts as empty then, so the \
+undo deletes the keys. That needs the preview: with --yes, the exit code is 4.
 
 A key is skipped if its previous value would have expired or was purged. So are collections and \
 Bloom filters, and with --to the keys of locks.
@@ -114,6 +121,13 @@ impl<'a> Scope<'a> {
             None => WatchTarget::Prefix(prefix.cloned().unwrap_or_default()),
         };
         Self { namespace, target }
+    }
+
+    /// Notes that the key is a folder, after a command has found no change of it.
+    pub(super) async fn note_folder(&self, client: &Client, output: &Output) {
+        if let WatchTarget::Key(key) = &self.target {
+            folder::note(self.namespace, key, Takes::PastPrefix, client, output).await;
+        }
     }
 
     /// Returns a subcommand for these keys, to be pasted into a shell.
@@ -219,7 +233,18 @@ impl Undo<'_> {
                 )))
             }
             (Err(error), Some(to)) => Err(backup::advise(error, &self.scope, to, invocation).await),
-            (Err(error), None) => Err(failure(error, self.revision)),
+            (Err(error), None) => {
+                let (namespace, client) = (self.scope.namespace, invocation.client());
+                if let (Error::ChangeNotFound { .. }, WatchTarget::Key(key)) =
+                    (&error, &self.scope.target)
+                    && let Some(hint) =
+                        folder::hint(namespace, key, Takes::PastPrefix, &client).await
+                {
+                    return Err(Failure::Api(error).with_other_hint(&hint));
+                }
+                let young = creation::explain(&error, &client).await;
+                Err(young.unwrap_or_else(|| failure(error, self.revision)))
+            }
         }
     }
 
@@ -330,13 +355,22 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let (mut keys, mut shown_skips) = (None, 0);
     // Nobody would see this preview, and a busy namespace would always outdate it.
     if !(is_confirmed && undo.to.is_some()) {
-        let plan = undo.plan(&client, invocation).await;
+        let mut plan = undo.plan(&client, invocation).await;
+        if let (Err(error), Some(to)) = (&plan, undo.to)
+            && let Some(empty) = creation::empty_state(to, error, &client, output).await
+        {
+            undo.to = Some(empty);
+            plan = undo.plan(&client, invocation).await;
+        }
         let plan = undo.explain(plan, invocation).await?;
         let effects = &plan.preview.effects;
         undo.require_effect(effects, output)?;
         undo.pin(&plan);
-        if changed(effects) == 0 && !args.dry_run {
-            return undo.print(effects, output);
+        if changed(effects) == 0 {
+            undo.scope.note_folder(&client, output).await;
+            if !args.dry_run {
+                return undo.print(effects, output);
+            }
         }
         if !is_confirmed {
             undo.show(&plan, args.dry_run, &client, invocation).await?;
@@ -384,6 +418,8 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             invocation,
         )
         .await;
+    } else {
+        undo.scope.note_folder(&client, output).await;
     }
     Ok(())
 }

@@ -45,6 +45,8 @@ struct Field {
     tone: Tone,
     /// Whether the column is the last one.
     last: bool,
+    /// Whether the start of the text is enough in a table that is too wide.
+    may_cut: bool,
     /// If a table is too wide, columns with the lowest rank are omitted first; 0 is always shown.
     rank: u8,
     in_json: bool,
@@ -121,6 +123,7 @@ impl Record {
             shown: None,
             tone: Tone::Normal,
             last: false,
+            may_cut: false,
             rank: 0,
             in_json: true,
         });
@@ -151,6 +154,11 @@ impl Record {
     /// Makes the field the last column, for text that may be long.
     pub(crate) fn last(self) -> Self {
         self.change(|field| field.last = true)
+    }
+
+    /// Cuts the text of the last column, rather than omit other columns for all of it.
+    pub(crate) fn may_cut(self) -> Self {
+        self.change(|field| field.may_cut = true)
     }
 
     /// Omits the column if the table is too wide, those with a lower rank first.

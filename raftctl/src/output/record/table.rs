@@ -5,6 +5,9 @@ use dialoguer::console::{measure_text_width, truncate_str};
 use super::{Field, GAP, Place, Record};
 use crate::output::{Style, Tone};
 
+/// How much of a text that may be cut is worth more than the columns with a rank.
+const CUT_WIDTH: usize = 24;
+
 /// A table that is printed in parts. Columns keep their width from one part to the next and only
 /// grow. The heading is printed again when a column is added.
 #[derive(Debug, Default)]
@@ -23,6 +26,7 @@ struct Column {
     is_number: bool,
     width: usize,
     rank: u8,
+    may_cut: bool,
 }
 
 impl Table {
@@ -66,6 +70,7 @@ impl Table {
                     is_number: self.widths.is_none()
                         && any(*index, |field| field.value.is_number()),
                     rank: field.rank,
+                    may_cut: field.may_cut,
                 }
             };
             self.columns = wanted.iter().enumerate().map(column).collect();
@@ -104,7 +109,11 @@ impl Table {
 
     /// Omits columns until a line fits into the terminal.
     fn fit(&mut self, width: usize) {
-        let total = |columns: &[Column]| columns.iter().map(|it| it.width + GAP).sum::<usize>();
+        let needed = |column: &Column| match column.may_cut {
+            true => column.width.min(CUT_WIDTH) + GAP,
+            false => column.width + GAP,
+        };
+        let total = |columns: &[Column]| columns.iter().map(needed).sum::<usize>();
         while total(&self.columns) > width.saturating_add(GAP) {
             let ranked = self.columns.iter().filter(|column| column.rank > 0);
             let Some(least) = ranked.map(|column| column.rank).min() else {

@@ -1,0 +1,85 @@
+//! Improves the error of a command with what the command line, the context or a further request tells.
+
+use common::{Error, Rejection, types::Grant};
+
+use super::Invocation;
+use crate::{
+    cluster::MEMBER_TIMEOUT,
+    connection::{creation, folder, typo},
+    output::{Failure, shell::word, text::quote},
+};
+
+/// Converts the error that ends a command. `keys` is the namespace and the key or prefix of the command.
+pub(super) async fn improve(
+    error: Error,
+    keys: Option<(&str, &[u8])>,
+    invocation: &Invocation,
+) -> Failure {
+    let better = async {
+        match &error {
+            Error::Rejected(Rejection::NamespaceNotFound { namespace }) => {
+                let client = invocation.connect().await.ok()?;
+                let similar = typo::similar_namespace(namespace, &client).await?;
+                let hint = format!("did you mean {similar:?}?");
+                Some(Failure::Api(error.clone()).with_other_hint(&hint))
+            }
+            Error::RevisionUnavailable { .. } => {
+                creation::explain(&error, &invocation.client()).await
+            }
+            Error::Forbidden { user, missing } => {
+                let (prefix, grant) = narrower(missing, keys?)?;
+                let message =
+                    format!("user {user} lacks the grant {missing}; a narrower one is enough");
+                let (prefix, user, grant) = (quote(prefix), word(user), word(grant));
+                let failure = Failure::Api(error.clone()).with_message(message);
+                Some(failure.with_hint(format!(
+                    "an admin can allow the keys that begin with {prefix}: `raftctl user set {user} --add {grant}`"
+                )))
+            }
+            Error::Unreachable { .. } => {
+                let name = &invocation.context.as_ref()?.name;
+                let message = format!("in the context {name:?}, {error}");
+                Some(Failure::Api(error.clone()).with_message(message).with_hint(
+                    "check that raftnoded is running there; for another cluster, see `raftctl context ls`, \
+                     or use --endpoints HOST:PORT",
+                ))
+            }
+            _ => None,
+        }
+    };
+    let better = tokio::time::timeout(MEMBER_TIMEOUT, better).await;
+    better.ok().flatten().unwrap_or_else(|| error.into())
+}
+
+/// Returns the folder of a key and the grant for it. The cluster always names the grant for the whole namespace.
+fn narrower<'a>(missing: &Grant, (namespace, key): (&str, &'a [u8])) -> Option<(&'a str, String)> {
+    let (Grant::Read(scope) | Grant::Write(scope)) = missing else {
+        return None;
+    };
+    let end = key.iter().rposition(folder::is_separator);
+    let prefix = str::from_utf8(key.get(..end.map_or(key.len(), |end| end + 1))?).ok()?;
+    (*scope == namespace.into() && !prefix.is_empty())
+        .then(|| (prefix, format!("{missing}/{prefix}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_advised_grant_covers_the_folder_of_the_key() {
+        let table: [(&str, &[u8], Option<&str>); 7] = [
+            ("write:shop", b"app/a/pool", Some("write:shop/app/a/")),
+            ("read:shop", b"user:1", Some("read:shop/user:")),
+            ("read:shop", b"pool", Some("read:shop/pool")),
+            ("read:shop", b"", None),
+            ("read:shop", b"\xff/a", None),
+            ("read:other", b"pool", None),
+            ("manage:shop", b"pool", None),
+        ];
+        for (missing, key, expected) in table {
+            let found = narrower(&missing.parse().unwrap(), ("shop", key));
+            assert_eq!(found.map(|it| it.1).as_deref(), expected, "{missing}");
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Points out a folder that was given as a key.
+//!
+//! Some commands take a prefix after the namespace, and others a key, so people mix them up. The cluster checks the
+//! lookups like any read, so a hint names only a key that the user may see.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use common::{
+    Client,
+    types::{Consistency, List},
+};
+
+use crate::output::{Failure, Output, error::argument, shell::option, text::quote};
+
+/// A hint must not hold back a command for longer.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What a command can do with a folder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Takes {
+    /// Nothing: it needs a key.
+    Key,
+    /// It has `--prefix`.
+    Prefix,
+    /// It has `--prefix`, and also finds keys that are deleted.
+    PastPrefix,
+}
+
+/// Whether a byte ends the name of a folder.
+pub(crate) fn is_separator(byte: &u8) -> bool {
+    matches!(byte, b'/' | b':')
+}
+
+/// Whether a key ends like a folder.
+pub(crate) fn is_named_like(key: &[u8]) -> bool {
+    key.last().is_some_and(is_separator)
+}
+
+/// Returns a hint if a key is missing, and other keys begin with it.
+pub(crate) async fn hint(
+    namespace: &str,
+    key: &Bytes,
+    takes: Takes,
+    client: &Client,
+) -> Option<String> {
+    let first = tokio::time::timeout(TIMEOUT, first(namespace, key, takes, client));
+    let first = first.await.ok()??;
+    let next = first.get(key.len())?;
+    // The prefix `app` would also select `apple`.
+    let prefix = first.get(..key.len() + usize::from(is_separator(next)))?;
+    let (name, shown) = (argument(namespace, "NS"), argument(prefix, "PREFIX"));
+    let list = format!("`raftctl ls {name} {shown}` lists them");
+    let select = format!("use{} instead of the key", option("prefix", prefix));
+    let advice = match takes {
+        Takes::Key => list,
+        Takes::Prefix => format!("{list}; for all of them, {select}"),
+        Takes::PastPrefix => select,
+    };
+    let (key, first) = (quote(key), quote(&first));
+    Some(format!(
+        "{key} is only the prefix of other keys, such as {first}; {advice}"
+    ))
+}
+
+/// Returns a key with a prefix. That is the prefix itself, if it exists as a key.
+async fn first(namespace: &str, prefix: &Bytes, takes: Takes, client: &Client) -> Option<Bytes> {
+    if prefix.is_empty() {
+        return None;
+    }
+    let list = List {
+        namespace: namespace.to_owned(),
+        prefix: prefix.clone(),
+        limit: 1,
+        keys_only: true,
+        ..List::default()
+    };
+    let entries = client.read(list, Consistency::STALE).await.ok()?.entries;
+    match entries.into_iter().next() {
+        None if takes == Takes::PastPrefix => {
+            let history = client.namespace(namespace).history(prefix.clone());
+            let change = history.limit(1).await.ok()?.changes.pop()?;
+            Some(change.event.key)
+        }
+        entry => entry.map(|entry| entry.key),
+    }
+}
+
+/// Prints the hint for a key that a command has not found, although it succeeds.
+pub(crate) async fn note(
+    namespace: &str,
+    key: &Bytes,
+    takes: Takes,
+    client: &Client,
+    output: &Output,
+) {
+    // A quiet script may well miss `job1` beside `job10`, but `jobs/` is a mistake.
+    let is_mistake = is_named_like(key);
+    if (is_mistake || !output.is_quiet())
+        && let Some(hint) = hint(namespace, key, takes, client).await
+    {
+        match is_mistake {
+            true => output.shortfall(&hint),
+            false => output.remark(&hint),
+        }
+    }
+}
+
+/// Prints the hint before a command that accepts a missing key, such as a write. Only the name can tell a mistake.
+pub(crate) async fn check(namespace: &str, key: &Bytes, client: &Client, output: &Output) {
+    if is_named_like(key)
+        && !output.is_quiet()
+        && let Some(hint) = hint(namespace, key, Takes::Key, client).await
+    {
+        output.remark(&hint);
+    }
+}
+
+/// Creates the failure for a missing key.
+pub(crate) async fn not_found(namespace: &str, key: &Bytes, client: &Client) -> Failure {
+    let hint = hint(namespace, key, Takes::Key, client).await;
+    Failure::key_not_found(namespace, key).with_hint(hint.unwrap_or_default())
+}

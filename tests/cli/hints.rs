@@ -1,0 +1,196 @@
+//! A command that does not do what its user means says so.
+
+use super::{
+    exec::done,
+    history::{fails, object, run, write},
+    single,
+    undo::{has, import, lines},
+};
+use crate::harness::cluster::{Access, Cluster, Raftctl, Terminal, wait_for};
+
+#[tokio::test]
+async fn a_namespace_is_empty_before_its_creation() {
+    let (_cluster, raftctl, _) = single().await;
+    done(&raftctl, "ns create ttl --default-ttl 1h --history 1h");
+    for name in ["config", "default", "ttl"] {
+        write(&raftctl, &format!("put {name} pool 10"));
+        let diff = run(
+            &raftctl,
+            &format!("-o plain diff {name} --from 10m --keys-only"),
+        );
+        assert_eq!(diff.text(), "added\tpool\n", "{diff:?}");
+        has(&diff.stderr, "counts as empty");
+    }
+    assert_eq!(
+        object(&raftctl, "undo config --to 10m --dry-run")["deleted"],
+        1
+    );
+    assert_eq!(run(&raftctl, "undo config --to 10m").code, 10);
+    for line in [
+        "undo config --to 10m --yes",
+        "undo config --to 2020-01-01",
+        "undo config --revision 1",
+        "diff config --from 1",
+        "history config --revision 1",
+        "get config pool --at 10m",
+        "ls config --at 10m",
+        "count config --at 10m",
+        "export config --at 10m",
+        "export config --format env --at 10m",
+    ] {
+        let error = fails(&raftctl, line, 4, "compacted").to_string();
+        has(&error, "did not exist yet");
+        assert!(!error.contains("backup"), "{line}: {error}");
+    }
+    done(&raftctl, "history purge config --all --yes");
+    has(&run(&raftctl, "diff config --from 10m").stderr, "backup");
+}
+
+#[tokio::test]
+async fn a_folder_in_the_place_of_a_key_gets_a_hint() {
+    let cluster = Access::Closed.start(1, &[]).await;
+    let raftctl = cluster.raftctl(0);
+    let first = write(&raftctl, "put config app/pool 10");
+    write(&raftctl, "put config old/pool 1");
+    write(&raftctl, "del config old/pool");
+    let (list, prefix) = ("`raftctl ls config app/`", "use --prefix app/ ");
+    for (line, code, hint) in [
+        ("get config app", 3, list),
+        ("get config app/ --all", 3, list),
+        ("get config app/ --default x", 0, list),
+        ("touch config app/ --no-ttl", 3, list),
+        ("groups config app/", 3, list),
+        ("bloom info config app/", 3, list),
+        ("hll count config app/", 0, list),
+        ("history purge config app/ --yes", 0, list),
+        ("del -q config app/", 0, prefix),
+        ("history config app", 0, prefix),
+        ("history config old/", 0, "use --prefix old/ "),
+        ("diff config app/ --from @", 0, prefix),
+        ("undo config app/", 3, prefix),
+        ("undo config app/ --to @", 0, prefix),
+        ("undo -q config app/ --to @ --yes", 0, prefix),
+        ("put config app/ v", 0, list),
+    ] {
+        let ran = run(&raftctl, &line.replace('@', &first.to_string()));
+        assert_eq!(ran.code, code, "{line}: {ran:?}");
+        assert_eq!(ran.stderr.matches(hint).count(), 1, "{line}: {ran:?}");
+    }
+    run(&raftctl, "del -q config app/po").prints("");
+
+    let token = done(&raftctl, "user add web read:config/app/x");
+    let web = raftctl.with_token(Some(&token.trim().parse().expect("token")));
+    let refused = run(&web, "get config app/po");
+    assert!(
+        refused.code == 8 && !refused.stderr.contains("pool"),
+        "{refused:?}"
+    );
+    has(
+        &refused.stderr,
+        "`raftctl user set web --add read:config/app/`",
+    );
+    let stranger = Raftctl::new(cluster.address(0));
+    has(&run(&stranger, "get config k").stderr, "`raftctl login ");
+}
+
+#[tokio::test]
+async fn a_repeated_creation_names_the_settings_that_differ() {
+    let cluster = Access::Closed.start(1, &[]).await;
+    let raftctl = cluster.raftctl(0);
+    let repeat = |line: &str| run(&raftctl, &format!("{line} --if-not-exists -q"));
+    for (first, second, difference) in [
+        (
+            "ns create web --max-value 4KiB",
+            "ns create web --max-value 4096 --default-ttl 90m --max-bytes 100001 --history 2h --evict",
+            "settings: max-bytes none instead of 100001, default-ttl none instead of 1h30m, history 1d instead of 2h, evict off instead of on;",
+        ),
+        (
+            "user add ada read:a",
+            "user add ada write:b read:a",
+            "grants read:a instead of read:a write:b",
+        ),
+        (
+            "bloom create default seen --capacity 9",
+            "bloom create default seen --capacity 99",
+            "capacity 9 instead of 99",
+        ),
+    ] {
+        done(&raftctl, first);
+        repeat(first).prints("");
+        let warned = repeat(second);
+        assert_eq!((warned.code, warned.text().as_str()), (0, ""));
+        has(&warned.stderr, difference);
+        if let Some((_, advised)) = warned.stderr.trim().split_once("them: raftctl ") {
+            done(&raftctl, advised);
+            repeat(second).prints("");
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_invitation_for_this_machine_has_what_is_free() {
+    for (access, line) in [
+        (Access::Open, "members invite"),
+        (Access::Closed, "members invite --same-machine"),
+    ] {
+        let cluster = access.start(1, &[]).await;
+        let printed = done(&cluster.raftctl(0), line);
+        let value = |name: &str| {
+            let mut words = printed.split_whitespace().skip_while(|it| *it != name);
+            words.nth(1).unwrap_or_else(|| panic!("{name}: {printed}"))
+        };
+        assert_eq!(value("--join"), cluster.members()[0].peer());
+        assert_eq!(
+            [value("--name"), value("--data-dir")],
+            ["n2", "raftnode-n2"]
+        );
+        let taken = [cluster.address(0), value("--join"), value("--listen")];
+        assert!(!taken[..2].contains(&taken[2]) && !taken.contains(&value("--peer-listen")));
+    }
+}
+
+#[tokio::test]
+async fn small_misunderstandings_get_a_note() {
+    let (_cluster, raftctl, _) = single().await;
+    let put = raftctl.run_with_input(b"rest\n", &["put", "greeting", "hello"]);
+    has(&put.stderr, "use `raftctl put NS KEY VALUE`");
+    run(&raftctl, "get greeting hello").prints("rest\n");
+    has(&run(&raftctl, "backup").stderr, "no backup schedule");
+    run(&raftctl, "backup -o plain").prints("");
+}
+
+#[tokio::test]
+async fn a_list_on_a_terminal_keeps_to_what_is_useful() {
+    let (cluster, raftctl, _) = single().await;
+    let keys = lines(&"k".repeat(64), 150, &"v".repeat(200));
+    import(&raftctl, "-q default", &keys).prints("");
+    let shown = |words: &[&str]| Terminal::raftctl(cluster.address(0), words).finish().0;
+    let rows = |text: &str| {
+        text.lines()
+            .filter(|it| it.contains(&"v".repeat(20)))
+            .count()
+    };
+    let first = shown(&["ls", "default"]);
+    assert_eq!(rows(&first), 100, "{first}");
+    has(&first, "--all");
+    assert_eq!(rows(&shown(&["ls", "default", "--all"])), 150);
+    assert_eq!(rows(&done(&raftctl, "ls default")), 150);
+
+    done(&raftctl, &format!("ns create {}", "n".repeat(45)));
+    let names = shown(&["ls"]);
+    assert!(!names.contains("CREATE") && !names.contains('…'), "{names}");
+}
+
+#[tokio::test]
+async fn without_a_majority_the_status_has_no_leader() {
+    let mut cluster = Cluster::start(&[]).await;
+    let leader = cluster.leader().await;
+    for index in (0..3).filter(|index| *index != leader) {
+        cluster.member(index).kill();
+    }
+    wait_for("the status agrees with a write", async || {
+        let status = run(&cluster.raftctl(leader), "status").text();
+        status.contains("has no majority)").then_some(())
+    })
+    .await;
+}
