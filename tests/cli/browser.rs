@@ -1,8 +1,8 @@
-//! Folders, searches and sorts in the dashboard, with real members.
+//! Folders, searches, sorts, elements and undo in the dashboard, with real members.
 
 use std::time::Duration;
 
-use common::types::{Operation, Put, Txn};
+use common::types::{CollectionKind, Element, LoadElements, Operation, Put, Score, StreamId, Txn};
 
 use super::tui::{answer, quit};
 use crate::harness::cluster::{Cluster, Kind, Screen};
@@ -76,4 +76,72 @@ async fn keys_are_browsed_searched_and_sorted_through_a_failover() {
     answer(&mut screen, "\t\r");
     assert_eq!(shop.count("cart:").await.expect("a count"), 2990);
     quit(screen);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn u_reverts_the_own_changes_from_the_last_to_the_first() {
+    let cluster = Cluster::single(&[]).await;
+    let shop = cluster.client().await.namespace("shop");
+    for key in ["a", "b", "c", "d"] {
+        shop.put(key, format!("old {key}")).await.expect("a put");
+    }
+    let mut screen = Screen::open(&cluster.endpoints(), &["shop"], &Kind::default());
+    screen.expect("old d");
+    for keys in ["\x04", "mm\x04"] {
+        screen.press(keys);
+        answer(&mut screen, "y");
+        screen.wait("the row is gone", |it| !it.text().contains("old a"));
+    }
+    // Two changes of one key: the first undo must not stand in the way of the second.
+    for value in ["first", "second"] {
+        screen.press("a");
+        answer(&mut screen, &format!("d\r{value}\r\ry"));
+    }
+    shop.put("e", "of another client").await.expect("a put");
+    for (title, value) in [
+        ("put of d", "+ first"),
+        ("put of d", "+ old d"),
+        ("delete of 2 keys", "+ old c"),
+        ("delete of a", "+ old a"),
+    ] {
+        screen.press("u");
+        screen.expect(title);
+        screen.expect(value);
+        answer(&mut screen, "y");
+    }
+    screen.press("u");
+    screen.expect("None of your changes is left");
+    answer(&mut screen, "n");
+    assert_eq!(shop.count("").await.expect("a count"), 5);
+    quit(screen);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_element_on_a_late_page_is_found_and_deleted() {
+    let cluster = Cluster::single(&[]).await;
+    let client = cluster.client().await;
+    for kind in ["list", "set", "zset", "hash", "stream"] {
+        let element = |number: u32| {
+            let job = format!("job-{number}").into();
+            match kind {
+                "zset" => Element::Scored(job, Score::default()),
+                "hash" => Element::Field(number.to_string().into(), job),
+                "stream" => Element::Item(StreamId::new(number.into(), 0), vec![("a".into(), job)]),
+                _ => Element::Plain(job),
+            }
+        };
+        let known = CollectionKind::from_name(kind).expect("a type");
+        let loader = client.load_elements(LoadElements::new(kind, "jobs", known));
+        let elements = (1..=1200).map(element).collect();
+        loader.finish(elements).await.expect("a load");
+        let mut screen = Screen::open(&cluster.endpoints(), &[kind], &Kind::default());
+        screen.expect("Enter opens it");
+        screen.press("\rfJOB-1111\r");
+        screen.expect("1 match ");
+        screen.press("\x04");
+        answer(&mut screen, "y");
+        screen.expect("No element matches.");
+        screen.expect("of 1 199");
+        quit(screen);
+    }
 }

@@ -107,7 +107,7 @@ const MOVE: &[Binding] = keys! {
     "Tab"           "" "" "next pane or screen"                  View(|it| it.next_pane(1));
     "Shift-Tab"     "" "" "next pane or previous screen"         View(|it| it.next_pane(Screen::ALL.len() - 1));
     "z"             "" "zoom" "enlarge or shrink the pane"       View(Dashboard::zoom);
-    "Esc"           "" "" "leave the pane, remove the filter"    View(Dashboard::back);
+    "Esc"           "" "" "go back, or remove the filter"        View(Dashboard::back);
 };
 
 const FIND: &[Binding] = keys! {

@@ -114,14 +114,14 @@ async fn suspend() {
 
 /// Opens a text in the user's editor. Returns None if it equals the current value.
 async fn edit_text(edit: Edit) -> Result<Option<Edit>, Failure> {
-    let shown = edit.text.as_ref().unwrap_or(&edit.original);
-    let text = match Draft::edit(&edit.key, shown).await? {
+    let shown = edit.shown();
+    let text = match Draft::edit(&edit.key, &shown).await? {
         Some(draft) => {
             let text = draft.text.clone();
             draft.discard();
-            Some(text)
+            text
         }
-        None => Some(shown.clone()),
+        None => shown,
     };
-    Ok((text.as_ref() != Some(&edit.original)).then_some(Edit { text, ..edit }))
+    Ok(edit.with_text(text))
 }

@@ -16,7 +16,7 @@ use super::{
     monitor::{Survey, Weight, label},
     screens::Screen,
     text::{cut, escape, rounded, span},
-    theme,
+    theme, trouble,
     widgets::put,
 };
 
@@ -225,7 +225,9 @@ fn state(shared: &Shared) -> Vec<Span<'static>> {
         parts.push(Span::styled(text, theme::LEADER));
     } else if let Some(heard) = monitor.heard {
         let live = monitor.silent.is_none() && monitor.since(heard).as_secs() == 0;
-        parts.push(if live {
+        parts.push(if live && trouble::is_outage(shared) {
+            Span::styled("outage", theme::BAD)
+        } else if live {
             Span::styled("live", theme::GOOD)
         } else {
             Span::styled(format!("{} old", age_of(heard)), theme::WARNING)

@@ -14,8 +14,8 @@ use common::{
     client::{Observer, Route, Start, Watch, WatchItem, WatchOptions},
     protocol::{Browse, BrowsePage, Cache},
     types::{
-        ActivityRequest, Consistency, Count, Cursor, ElementPage, Event, Get, HistoryInfo, Moment,
-        ReadElements, ReadQuery, Revision, ValueType, WatchTarget, WhoAmI,
+        ActivityRequest, Consistency, Count, Cursor, Event, Get, HistoryInfo, Moment, ReadQuery,
+        Revision, ValueType, WatchTarget, WhoAmI,
     },
 };
 use futures::{StreamExt, TryStreamExt};
@@ -26,7 +26,8 @@ use tokio::{
 
 use super::{
     Dashboard,
-    screens::{browser::elements, history::since},
+    screens::history::since,
+    widgets::value::{Form, OneLine},
 };
 use crate::{
     cluster::MEMBER_TIMEOUT, connection::browse, output::Failure, system::editor::not_text,
@@ -84,6 +85,23 @@ impl Edit {
     pub(crate) fn new_type(&self) -> Option<ValueType> {
         let text = self.text.as_deref().unwrap_or_default();
         self.value_type.filter(|it| it.admits(text))
+    }
+
+    /// Returns the text for the editor. JSON on one line is indented.
+    pub(crate) fn shown(&self) -> Bytes {
+        let text = self.text.as_ref().unwrap_or(&self.original);
+        let indented = OneLine::of(&self.original).and_then(|_| Form::Json.format(text));
+        indented.map_or_else(|| text.clone(), Bytes::from)
+    }
+
+    /// Takes the text from the editor, in the layout of the value. Returns None if it equals the value.
+    pub(crate) fn with_text(self, text: Bytes) -> Option<Self> {
+        let joined = OneLine::of(&self.original).and_then(|layout| layout.apply(&text));
+        let text = Some(joined.map_or(text, Bytes::from)).filter(|it| *it != self.original)?;
+        Some(Self {
+            text: Some(text),
+            ..self
+        })
     }
 }
 
@@ -243,20 +261,6 @@ impl Requests {
             async move { client.read(count, Consistency::STALE).await },
             |it, reply| {
                 apply(it, reply.map(|it| it.count).map_err(|error| reason(&error)));
-            },
-        );
-    }
-
-    /// Reads a page of a collection.
-    pub(crate) fn elements(&self, id: u64, read: ReadElements) {
-        let page = move |client: Client, consistency| {
-            elements::read_page(client, read.clone(), consistency)
-        };
-        self.run(
-            read_anywhere(self.client.clone(), page),
-            move |it, page: Result<ElementPage, _>| {
-                let page = page.map_err(|error| reason(&error));
-                it.browser.on_elements(id, page, it.shared.monitor.now);
             },
         );
     }

@@ -23,6 +23,8 @@ pub(crate) const BOLD: Style = Style::new().add_modifier(Modifier::BOLD);
 pub(crate) const DIM: Style = Style::new().add_modifier(Modifier::DIM);
 /// The selected row.
 pub(crate) const SELECTED: Style = Style::new().bg(Color::DarkGray);
+/// The text that a search has found. The line also shows without colours.
+pub(crate) const MATCH: Style = WARNING.add_modifier(Modifier::BOLD.union(Modifier::UNDERLINED));
 /// The banner of an outage.
 pub(crate) const BANNER: Style = BOLD.fg(Color::White).bg(Color::Red);
 /// The cursor of a text input, the focused button.

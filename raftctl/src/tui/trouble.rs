@@ -23,6 +23,9 @@ const NO_MEMBER: &str = "no member replies";
 
 const NO_LEADER: &str = "no leader replies";
 
+/// The requests that fail if the leader is full.
+const GROWING: &str = "Writes that add data";
+
 /// Returns everything that the user should know, outages first.
 pub(crate) fn findings(shared: &Shared) -> Vec<Finding> {
     let monitor = &shared.monitor;
@@ -102,7 +105,7 @@ fn outage(shared: &Shared) -> Option<(&'static str, String)> {
     let survey = monitor.survey.as_ref()?;
     let Some(since) = monitor.failing else {
         let reason = survey.leader_status()?.read_only.clone()?;
-        return Some(("Writes that add data", reason));
+        return Some((GROWING, reason));
     };
     if monitor.electing.is_some() && monitor.since(since) < ELECTION {
         return None;
@@ -110,6 +113,19 @@ fn outage(shared: &Shared) -> Option<(&'static str, String)> {
     let may_read = survey.leader.is_some() && survey.voters_up >= survey.quorum();
     let cause = survey.findings().into_iter().next()?.what;
     Some((if may_read { "Writes" } else { ORDERED }, cause))
+}
+
+/// Returns whether the cluster takes no writes at all. A member may then show old keys, so nothing is "live".
+pub(crate) fn is_outage(shared: &Shared) -> bool {
+    outage(shared).is_some_and(|(requests, _)| requests != GROWING)
+}
+
+/// Returns the state of a list that follows its keys. `live` is the text for a healthy cluster.
+pub(crate) fn liveness<'a>(shared: &Shared, live: &'a str) -> (&'a str, Style) {
+    match is_outage(shared) {
+        true => ("may be old", theme::WARNING),
+        false => (live, theme::GOOD),
+    }
 }
 
 /// Draws a banner during an outage, and returns the rest of the area.

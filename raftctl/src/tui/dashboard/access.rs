@@ -55,6 +55,8 @@ impl Dashboard {
         if let Some(place) = place {
             self.run_command(place);
         }
+        // The user has not seen the overview.
+        self.trail.retain(|it| *it != Screen::Overview);
     }
 
     /// Moves to the readable prefix of a namespace that was opened before the grants were known.
@@ -85,7 +87,9 @@ impl Dashboard {
         let namespace = match screen {
             _ if screen.tab() != self.screen.tab() => None,
             Screen::Namespaces => self.namespaces.current.as_deref(),
-            Screen::Browser | Screen::History => self.browser.namespace.as_deref(),
+            Screen::Browser | Screen::History | Screen::Elements => {
+                self.browser.namespace.as_deref()
+            }
             _ => None,
         };
         let plain = |grant: &Grant| rights.lacks(grant).then(|| grant.to_string());
@@ -100,7 +104,7 @@ impl Dashboard {
         let missing = match run {
             Run::View(_) | Run::Show(Screen::Namespaces) => None,
             Run::Show(Screen::Overview | Screen::Members | Screen::Raft) => plain(&Grant::Monitor),
-            Run::Show(Screen::Browser | Screen::History | Screen::Watch) => {
+            Run::Show(Screen::Browser | Screen::History | Screen::Elements | Screen::Watch) => {
                 scoped("read", Rights::reads_nothing, None)
             }
             Run::Show(Screen::Table) => of_view(need),
@@ -183,7 +187,7 @@ impl Dashboard {
         match self.screen {
             Screen::Overview | Screen::Members | Screen::Raft => grant(&Grant::Monitor),
             Screen::Namespaces => None,
-            Screen::Browser | Screen::History => {
+            Screen::Browser | Screen::History | Screen::Elements => {
                 let (namespace, prefix) = self.browsed()?;
                 keys(&namespace, &parse_prefix(&prefix))
             }

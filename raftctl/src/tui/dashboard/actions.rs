@@ -6,7 +6,7 @@ use bytes::Bytes;
 use common::types::Get;
 
 use super::Dashboard;
-use crate::tui::{Screen, TerminalAction, text};
+use crate::tui::{Screen, TerminalAction, screens::browser::elements::Listed, text};
 
 /// The refresh intervals that `+` and `-` select, in milliseconds.
 const INTERVALS: [u64; 7] = [100, 250, 500, 1000, 2000, 5000, 10_000];
@@ -41,6 +41,11 @@ impl Dashboard {
     }
 
     pub(crate) fn copy_value(&mut self) {
+        if self.screen == Screen::Browser
+            && let Some(reason) = self.browser.lacks_value()
+        {
+            return self.shared.show_error(reason);
+        }
         let (key, namespace) = match self.screen {
             Screen::Watch => (self.watch.key(&self.shared), &self.watch.namespace),
             _ => (self.browser.selected_key(), &self.browser.namespace),
@@ -56,6 +61,14 @@ impl Dashboard {
                 Ok(None) => it.shared.show_error("the key no longer exists"),
                 Err(reason) => it.shared.show_error(reason),
             });
+    }
+
+    /// Copies the name or the value of the selected element.
+    pub(crate) fn copy_element(&mut self, part: fn(&Listed) -> Bytes) {
+        match self.browser.elements.current().map(part) {
+            Some(bytes) => self.copy_bytes(bytes),
+            None => self.shared.show_error("no element is selected"),
+        }
     }
 
     pub(super) fn copy_bytes(&mut self, bytes: Bytes) {

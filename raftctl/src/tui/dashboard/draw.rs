@@ -61,6 +61,14 @@ impl Dashboard {
         let hints = match &self.overlay {
             Some(Overlay::Help(_)) => vec![("j/k", "scroll"), ("Esc", "close")],
             Some(Overlay::Question(it)) if it.dialog.only_informs() => vec![("Esc", "close")],
+            Some(Overlay::Question(it)) if it.dialog.takes_letters() => {
+                vec![
+                    ("y", "confirm"),
+                    ("n", "cancel"),
+                    ("Tab", "next"),
+                    ("Enter", "choose"),
+                ]
+            }
             Some(Overlay::Question(_)) => {
                 vec![("Tab", "next"), ("Enter", "choose"), ("Esc", "cancel")]
             }

@@ -13,6 +13,9 @@ impl Dashboard {
         let Some((namespace, key)) = self.browser.namespace.clone().zip(key) else {
             return self.shared.show_error("no key is selected");
         };
+        if let Some(reason) = self.browser.lacks_value() {
+            return self.shared.show_error(reason);
+        }
         if !self.check_write(&namespace, &key) {
             return;
         }

@@ -78,6 +78,10 @@ pub(crate) struct Dashboard {
     pub(crate) history: History,
     pub(crate) tables: Tables,
     pub(crate) overlay: Option<Overlay>,
+    /// The changes that `u` reverts.
+    pub(crate) undoable: dialogs::undo::Actions,
+    /// The screens to which Esc returns, the next one at the end.
+    trail: Vec<Screen>,
     tabs: Vec<(Rect, Screen)>,
     pub(crate) mouse: bool,
     pub(crate) quit: bool,
@@ -112,6 +116,8 @@ impl Dashboard {
             history: History::default(),
             tables: Tables::new(&leases::VIEW),
             overlay: None,
+            undoable: Default::default(),
+            trail: Vec::new(),
             tabs: Vec::new(),
             mouse: true,
             quit: false,
@@ -129,6 +135,7 @@ impl Dashboard {
             Screen::Browser => &mut self.browser,
             Screen::Watch => &mut self.watch,
             Screen::History => &mut self.history,
+            Screen::Elements => &mut self.browser.elements,
             Screen::Table => &mut self.tables,
         };
         (view, &mut self.shared)

@@ -5,6 +5,7 @@ use common::protocol::Window;
 use super::{Dashboard, Overlay};
 use crate::tui::{
     Screen,
+    bindings::Run,
     screens::{View, browser::Prompt},
     text,
     widgets::input::Input,
@@ -17,8 +18,7 @@ impl Dashboard {
         if let Some(pane) = view.focused_pane() {
             return pane.step(by);
         }
-        let rows = view.rows(shared);
-        view.table().step(&rows, by);
+        view.step(by, shared);
     }
 
     pub(crate) fn page(&mut self, pages: isize) {
@@ -66,11 +66,25 @@ impl Dashboard {
                 !filter.is_empty() || screen == Screen::Table && self.tables.ascend()
             }
         };
-        if !has_moved
-            && self.shared.notice.take().is_none()
-            && let (Screen::Table, Some(origin)) = (self.screen, self.tables.origin)
-        {
-            self.show_screen(origin);
+        self.shared.notice = None;
+        if !has_moved {
+            self.leave_screen();
+        }
+    }
+
+    /// Returns to the screen from which the user came, or else to the one above this one.
+    fn leave_screen(&mut self) {
+        let above = match self.screen {
+            Screen::Browser | Screen::Watch => Screen::Namespaces,
+            _ => Screen::Overview,
+        };
+        let mut screens = self.trail.iter().rev().copied().chain([above]);
+        let is_allowed = |to: &Screen| self.refusal(&Run::Show(*to), *to).is_none();
+        if let Some(screen) = screens.find(is_allowed) {
+            let left = self.screen;
+            self.show_screen(screen);
+            // Otherwise Esc would switch between two screens forever.
+            self.trail.retain(|it| *it != left);
         }
     }
 
@@ -110,7 +124,10 @@ impl Dashboard {
         }
         if screen != self.screen {
             self.view().0.leave();
+            self.trail.push(self.screen);
         }
+        // The parts of the browser end when it shows its keys again.
+        self.trail.retain(|it| *it != screen && it.tab() != screen);
         self.shared.frozen = None;
         self.screen = screen;
         let selected = self.namespaces.selected(&self.shared).map(|row| row.name);
@@ -135,6 +152,20 @@ impl Dashboard {
         let prefix = self.allowed_prefix(&namespace, prefix);
         self.browser.open(namespace, &prefix);
         self.show_screen(Screen::Browser);
+    }
+
+    /// Shows a key that another screen names. Esc returns there at once.
+    pub(crate) fn visit(&mut self, namespace: String, key: &str) {
+        self.browse(namespace, key);
+        self.browser.visited = Some(self.browser.table.filter.clone());
+    }
+
+    /// Opens the selected collection or folder, or moves the focus between the keys and the value.
+    pub(crate) fn open_row(&mut self) {
+        match self.browser.select_collection() {
+            true => self.show_screen(Screen::Elements),
+            false => self.browser.enter(),
+        }
     }
 
     pub(crate) fn watch_keys(&mut self, namespace: String, prefix: &str) {
@@ -174,7 +205,7 @@ impl Dashboard {
     /// Opens the key of the selected log entry.
     pub(crate) fn open_entry(&mut self) {
         match self.raft.key(&self.shared) {
-            Some((namespace, key)) => self.browse(namespace, &text::escape(&key)),
+            Some((namespace, key)) => self.visit(namespace, &text::escape(&key)),
             None => self.shared.show_error("this entry has no key"),
         }
     }
@@ -183,7 +214,7 @@ impl Dashboard {
     pub(crate) fn open_change(&mut self) {
         let key = self.watch.key(&self.shared);
         if let Some((namespace, key)) = self.watch.namespace.clone().zip(key) {
-            self.browse(namespace, &text::escape(&key));
+            self.visit(namespace, &text::escape(&key));
         }
     }
 }

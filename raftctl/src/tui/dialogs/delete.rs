@@ -14,6 +14,7 @@ use common::{
 use super::{
     Preview, Question, Sent, inform,
     selection::{Census, OUTDATED, Purpose, Selection, per_request},
+    undo::Action,
 };
 use crate::{
     connection::patience::for_many_keys,
@@ -132,19 +133,43 @@ fn send(it: &mut Dashboard, _: &mut Question, selection: &Rc<Selection>) -> Sent
         selection.title(),
     );
     let is_one_key = selection.targets.len() == 1 && selection.folders().next().is_none();
+    let (namespace, target) = (&selection.namespace, selection.cover());
+    let action = Action::new(format!("delete of {title}"), namespace, target);
+    it.undoable.begin(namespace);
     let delete = async move {
-        let (mut deleted, mut revision) = (0, 0);
+        let mut done: Vec<(u64, Revision)> = Vec::new();
         for step in steps {
-            let (keys, at) = step.run(&client).await.map_err(|error| (deleted, error))?;
-            (deleted, revision) = (deleted + keys, at);
+            match step.run(&client).await {
+                Ok((0, _)) => {}
+                Ok(step) => done.push(step),
+                Err(error) => return (done, Some(error)),
+            }
         }
-        Ok(match deleted {
-            0 => format!("{title} did not exist"),
-            _ if is_one_key => format!("deleted {title}  revision {revision}"),
-            _ => format!("deleted {}  revision {revision}", counted(deleted, "key")),
-        })
+        (done, None)
     };
-    Ok(Some(it.shared.requests.run_with_id(delete, on_deleted)))
+    let requests = &mut it.shared.requests;
+    Ok(Some(requests.run_with_id(
+        delete,
+        move |it, id, (done, error)| {
+            let mut deleted = 0;
+            for &(keys, revision) in &done {
+                deleted += keys;
+                it.undoable.push(action.clone().at(revision));
+            }
+            let result = match (error, done.last()) {
+                (Some(error), _) => Err((deleted, error)),
+                (_, None) => Ok(format!("{title} did not exist")),
+                (_, Some((_, revision))) if is_one_key => {
+                    Ok(format!("deleted {title}  revision {revision}"))
+                }
+                (_, Some((_, revision))) => Ok(format!(
+                    "deleted {}  revision {revision}",
+                    counted(deleted, "key")
+                )),
+            };
+            on_deleted(it, id, result);
+        },
+    )))
 }
 
 /// Shows the result. An error comes with the number of keys that were deleted before it.
@@ -181,7 +206,7 @@ fn effect(_: &Dashboard, _: &Dialog, selection: &Selection) -> Preview {
         Some(Err(_)) => warnings.push("! An undo may be impossible.".to_owned()),
         Some(Ok(census)) => {
             match obstacle(census) {
-                None => effect.push("This can be undone: D lists the deleted keys.".to_owned()),
+                None => effect.push("This can be undone: press u afterwards.".to_owned()),
                 Some(obstacle) => warnings.push(format!("! {obstacle}.")),
             }
             if let steps @ 2.. = steps(selection).len() {

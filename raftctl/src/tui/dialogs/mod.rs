@@ -3,6 +3,7 @@
 //! This file opens a dialog, and passes decisions and replies to it. Each other file has the dialogs of one subject.
 
 pub(crate) mod delete;
+pub(crate) mod element;
 pub(crate) mod export;
 mod member;
 pub(crate) mod moment;
@@ -93,6 +94,8 @@ fn open_with<T: 'static>(
     send: impl Fn(&mut Dashboard, &mut Question, &Rc<T>) -> Sent + 'static,
 ) {
     let same = subject.clone();
+    // The last result would hide the keys of the dialog in the footer.
+    it.shared.notice.take_if(|_| !dialog.only_informs());
     let cluster = match dialog.only_informs() {
         true => String::new(),
         false => format!("In cluster {}.\n", escape(&it.shared.settings.cluster)),

@@ -126,6 +126,19 @@ impl Selection {
         folders.map(WatchTarget::prefix)
     }
 
+    /// Returns the narrowest target that has all keys.
+    pub(super) fn cover(&self) -> WatchTarget {
+        match &self.targets[..] {
+            [] => WatchTarget::Prefix(Bytes::new()),
+            [only] => only.clone(),
+            [first, .., last] => {
+                let pairs = first.prefix().iter().zip(last.prefix());
+                let shared = pairs.take_while(|(one, other)| one == other).count();
+                WatchTarget::Prefix(first.prefix().slice(..shared))
+            }
+        }
+    }
+
     /// Returns the keys outside folders, in groups that fit one request.
     pub(super) fn batches(&self) -> Vec<Vec<Bytes>> {
         let keys = self.keys();

@@ -14,6 +14,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use super::{
     Preview, Question, Sent, field, optional_ttl,
     selection::{Purpose, Selection, per_request},
+    undo::Action,
 };
 use crate::{
     output::Failure,
@@ -64,9 +65,12 @@ fn effect(_: &Dashboard, dialog: &Dialog, selection: &Selection) -> Preview {
     (lines.join("\n"), warning.to_owned())
 }
 
-fn send(_: &mut Dashboard, question: &mut Question, selection: &Rc<Selection>) -> Sent {
+fn send(it: &mut Dashboard, question: &mut Question, selection: &Rc<Selection>) -> Sent {
     let (ttl, selection) = (typed(&question.dialog)?, selection.clone());
     selection.check_counted()?;
+    let name = format!("change of the TTL of {}", selection.title());
+    it.undoable
+        .push(Action::new(name, &selection.namespace, selection.cover()));
     question.dialog.cancelled = "stopped: some keys may have the new TTL";
     question.work = Some(Box::pin(async move {
         let result = touch_all(&selection, ttl.map_or(Lifetime::Forever, Lifetime::Ttl)).await;

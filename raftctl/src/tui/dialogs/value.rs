@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use common::{
     protocol::TypedPut,
-    types::{Condition, Lifetime, Put, ValueType},
+    types::{Condition, Lifetime, Put, ValueType, WatchTarget},
 };
 
-use super::{Preview, field, open, optional_ttl};
+use super::{Preview, field, open, optional_ttl, undo::Action};
 use crate::{
     output::diff::Line,
     system::editor::type_lost,
@@ -44,7 +44,7 @@ pub(crate) fn put(it: &mut Dashboard) {
                 lifetime: optional_ttl(dialog.text(2))?.map_or(Lifetime::Default, Lifetime::Ttl),
                 ..Put::new(namespace, key, dialog.text(1).to_owned())
             };
-            Ok(Some(send_put(it, put, None)))
+            Ok(Some(send_put(it, "put", put, None)))
         },
     );
     if let Some(question) = it.question() {
@@ -100,15 +100,23 @@ fn effect_of_put(it: &Dashboard, dialog: &Dialog, namespace: &str) -> Preview {
     }
 }
 
-fn send_put(it: &mut Dashboard, put: Put, value_type: Option<ValueType>) -> u64 {
-    it.shared.requests.change(|client| async move {
-        let name = text::key(&put.key, 40);
-        let reply = client.put_typed(TypedPut { put, value_type }).await?;
-        let (revision, version) = (reply.revision, reply.version);
-        Ok(format!(
-            "put {name}  revision {revision}  version {version}"
-        ))
-    })
+/// Sends a put. `verb` names it in the dialog of its undo.
+fn send_put(it: &mut Dashboard, verb: &str, put: Put, value_type: Option<ValueType>) -> u64 {
+    let (name, target) = (text::key(&put.key, 40), WatchTarget::Key(put.key.clone()));
+    let action = Action::new(format!("{verb} of {name}"), &put.namespace, target);
+    it.undoable.begin(&put.namespace);
+    let client = it.shared.requests.client.clone();
+    let request = async move { client.put_typed(TypedPut { put, value_type }).await };
+    it.shared
+        .requests
+        .run_with_id(request, move |it, id, result| {
+            let text = result.map(|reply| {
+                let (revision, version) = (reply.revision, reply.version);
+                it.undoable.push(action.at(revision));
+                format!("put {name}  revision {revision}  version {version}")
+            });
+            it.on_changed(id, text);
+        })
 }
 
 /// The message when an edited text is not written.
@@ -152,7 +160,7 @@ pub(crate) fn write(it: &mut Dashboard, edit: Edit) {
             lifetime,
             ..Put::new(&edit.namespace, edit.key.clone(), text)
         };
-        let request = Some(send_put(it, put, edit.new_type()));
+        let request = Some(send_put(it, "edit", put, edit.new_type()));
         it.browser.draft = Some((edit.clone(), request));
         Ok(request)
     });

@@ -33,6 +33,8 @@ pub(crate) enum Screen {
     Watch,
     /// A part of the browser. It has no number key.
     History,
+    /// The elements of a collection: a part of the browser, too.
+    Elements,
     /// One of the [`tables`]. It has no number key.
     Table,
 }
@@ -44,7 +46,7 @@ impl Screen {
     /// Returns the screen that the header marks.
     pub(crate) fn tab(self) -> Self {
         match self {
-            Self::History => Self::Browser,
+            Self::History | Self::Elements => Self::Browser,
             screen => screen,
         }
     }
@@ -60,6 +62,7 @@ impl Screen {
             Self::Browser => browser::KEYS,
             Self::Watch => watch::KEYS,
             Self::History => history::KEYS,
+            Self::Elements => browser::elements::KEYS,
             Self::Table => return (view.title, view.keys),
         };
         (self.into(), keys)
@@ -82,6 +85,12 @@ pub(crate) trait View {
 
     fn set_filter(&mut self, text: &str) {
         self.table().set_filter(text);
+    }
+
+    /// Moves the selection by this many rows.
+    fn step(&mut self, by: isize, shared: &Shared) {
+        let rows = self.rows(shared);
+        self.table().step(&rows, by);
     }
 
     /// Returns the selected row.

@@ -152,7 +152,7 @@ fn draw_charts(buffer: &mut Buffer, area: Rect, monitor: &Monitor) {
         }
         let [upper, lower] = Layout::vertical([3, 2].map(Constraint::Fill)).areas(area);
         draw_history(buffer, upper, monitor, panel, rate, "/s");
-        let millis = |it: &Sample| it.latency(kind)[1].unwrap_or_default().as_secs_f64() * 1e3;
+        let millis = |it: &Sample| it.latency(kind)[1].map(|it| it.as_secs_f64() * 1e3);
         let panel = Panel::new(lower_title).about("p99");
         draw_history(buffer, lower, monitor, panel, millis, " ms");
     }
@@ -166,26 +166,29 @@ fn style(monitor: &Monitor) -> Style {
     }
 }
 
-/// Draws values over time in a panel, with the newest and the highest one.
-pub(super) fn draw_history(
+/// Draws values over time in a panel, with the newest and the highest one. A second without requests has no latency.
+pub(super) fn draw_history<V: Into<Option<f64>>>(
     buffer: &mut Buffer,
     area: Rect,
     monitor: &Monitor,
     panel: Panel,
-    value: impl Fn(&Sample) -> f64,
+    value: impl Fn(&Sample) -> V,
     unit: &str,
 ) {
     let width = usize::from(area.width.saturating_sub(4));
     let hidden = monitor.samples.len().saturating_sub(width);
-    let values: Vec<f64> = monitor.samples.iter().skip(hidden).map(value).collect();
+    let shown = monitor.samples.iter().skip(hidden);
+    let values: Vec<f64> = shown.map(|it| value(it).into().unwrap_or(0.0)).collect();
     let peak = values.iter().copied().fold(0.0, f64::max);
-    let now = values.last().copied().unwrap_or(0.0);
-    let panel = panel
-        .right(format!("{}{unit}", text::rate(now)), theme::BOLD)
-        .bottom(
-            format!("{} s", values.len()),
-            format!("peak {}{unit}", text::rate(peak)),
-        );
+    let now = monitor
+        .samples
+        .back()
+        .map_or(Some(0.0), |it| value(it).into());
+    let now = now.map_or("-".to_owned(), |it| format!("{}{unit}", text::rate(it)));
+    let panel = panel.right(now, theme::BOLD).bottom(
+        format!("{} s", values.len()),
+        format!("peak {}{unit}", text::rate(peak)),
+    );
     let inner = inset(panel.draw(buffer, area), 1);
     chart::area(buffer, inner, &values, style(monitor));
 }

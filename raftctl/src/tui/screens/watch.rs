@@ -12,7 +12,7 @@ use crate::tui::{
     bindings::{Binding, Run, keys},
     requests::{Task, WatchReport},
     text::{self, counted, escape, parse_prefix, size},
-    theme,
+    theme, trouble,
     widgets::{
         Panel, message,
         table::{Cell, Column, Row, Table},
@@ -139,7 +139,7 @@ impl View for Watch {
         let live = format!("live, {}", counted(self.count, "change"));
         let (state, style) = match &self.state {
             _ if shared.frozen.is_some() => ("frozen", theme::WARNING),
-            Some(Ok(())) => (&*live, theme::GOOD),
+            Some(Ok(())) => trouble::liveness(shared, &live),
             Some(Err(reason)) => (&**reason, theme::WARNING),
             None => ("", theme::PLAIN),
         };

@@ -64,7 +64,7 @@ fn a_narrow_footer_keeps_the_useful_keys() {
     test(|it| {
         it.browse(entries(1039..1050), b"v");
         for (keys, hints) in [
-            ("", ["m mark", "e edit", ": command"]),
+            ("", ["m mark", "u undo", ": command"]),
             ("m", ["Ctrl-d delete", "t ttl", "x export"]),
         ] {
             it.press(keys);
@@ -126,6 +126,30 @@ fn an_edit_shows_its_diff_in_pages() {
         it.dashboard.event(Event::Key(KeyCode::PageDown.into()));
         it.shows("+ last");
     });
+}
+
+#[test]
+fn json_on_one_line_is_edited_with_indents_and_keeps_its_layout() {
+    for (original, lines) in [
+        (r#"{"a: ":[1,{}],"b":"x, \": ,"}"#, 7),
+        ("{\"a\": [1, 2], \"b\": []}\n", 7),
+        ("{ \"a\":1 }", 1),
+        ("1,2", 1),
+    ] {
+        let edit = Edit {
+            original: original.into(),
+            ..Edit::default()
+        };
+        let shown = String::from_utf8(edit.shown().into()).unwrap();
+        assert_eq!(shown.lines().count(), lines, "{shown}");
+        assert!(edit.clone().with_text(edit.shown()).is_none(), "{original}");
+        let written = |text: String| edit.clone().with_text(text.into()).unwrap().text.unwrap();
+        assert_eq!(
+            written(shown.replace('1', "1.50")),
+            original.replace('1', "1.50")
+        );
+        assert_eq!(written("{\n broken".to_owned()), "{\n broken");
+    }
 }
 
 #[test]

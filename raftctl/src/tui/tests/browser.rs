@@ -53,7 +53,7 @@ fn the_cursor_returns_to_the_folder_that_it_left() {
         assert_eq!(it.dashboard.browser.find(&"user:1".into()), (None, false));
         it.press("j<Enter>");
         it.page(entries(1039..1041), 900);
-        it.shows("▌user:1039");
+        it.shows("▌1039");
         it.press("<Esc>");
         rows(it, &top);
         assert_eq!(
@@ -143,5 +143,53 @@ fn a_view_returns_to_the_keys() {
         it.browse(entries(1039..1050), b"v");
         it.press("j!:locks<Enter><Esc>");
         it.shows("▌user:1040");
+    });
+}
+
+#[test]
+fn esc_retraces_the_screens_and_ends_at_the_overview() {
+    use Screen::*;
+    for (keys, screens) in [
+        ("4<Enter>", &[Namespaces, Overview, Overview][..]),
+        ("4<Enter>1<Enter>", &[Overview, Browser, Namespaces]),
+        ("3<Enter>", &[Raft, Overview]),
+        ("5H!", &[History, Browser, Overview]),
+        ("5H5", &[Overview]),
+    ] {
+        test(|it| {
+            it.work();
+            it.dashboard.namespaces.on_list(Ok(namespaces()));
+            it.press(keys);
+            for screen in screens {
+                it.press("<Esc>");
+                assert_eq!(it.dashboard.screen, *screen, "{keys}");
+            }
+        });
+    }
+    test(|it| {
+        it.dashboard.arrive(None, Some(("shop", b"")));
+        it.press("<Esc>");
+        assert_eq!(it.dashboard.screen, Namespaces);
+    });
+}
+
+#[test]
+fn an_empty_namespace_offers_a_put() {
+    test(|it| {
+        it.press(":ns sessions<Enter>");
+        rows(it, &[]);
+        it.shows("Press a to put a key.");
+        it.dashboard.shared.settings.read_only = true;
+        assert!(!it.text(SIZES[0]).contains("Press a"));
+    });
+}
+
+#[test]
+fn a_search_highlights_its_matches() {
+    test(|it| {
+        it.browse(entries(1039..1050), b"v");
+        it.press("fR:11<Enter>");
+        found(it, 1100..1102, true);
+        assert_eq!(it.highlighted(), "r:11r:11");
     });
 }

@@ -7,7 +7,7 @@ use common::types::{
 
 use super::*;
 use crate::tui::{
-    dialogs::undo::{self, Changes, Plan},
+    dialogs::undo::{self, Action, Changes, Plan},
     screens::history::{Scope, since},
 };
 
@@ -104,7 +104,7 @@ impl Tester {
     }
 
     pub(super) fn planned(&mut self, result: Result<UndoReply, Error>) {
-        self.reply(|it, id| undo::on_plan(it, id, result.clone().map(with_subject)));
+        self.reply(|it, id| undo::on_plan(it, id, result.clone().map(with_subject), None));
     }
 
     /// Opens the history of the first key of the browser.
@@ -141,6 +141,49 @@ fn a_change_is_shown_and_undone() {
         it.changes(Ok(page(vec![change(1000), change(999)])));
         it.shows("1 of 2 ");
         it.shows(" undid revision 999");
+    });
+}
+
+#[test]
+fn u_reverts_the_own_actions_and_then_no_other_key() {
+    let action = |name: &str| {
+        Action::new(
+            name.to_owned(),
+            "sessions",
+            WatchTarget::Key("user:1040".into()),
+        )
+    };
+    let delete = action("delete of user:1040").at(999);
+    let mut plan = with_subject(plan());
+    plan.sample = vec![difference(r#"{"a":1,"visits":7}"#, r#"{"a":1,"visits":8}"#)];
+    test(|it| {
+        it.browse(entries(1039..1060), b"v");
+        it.dashboard.undoable.push(delete.clone());
+        it.dashboard.undoable.push(action("change of the TTL"));
+        it.press("u");
+        it.shows("No history records your change of the TTL.");
+        it.press("nu");
+        it.reply(|it, id| undo::on_plan(it, id, Ok(plan.clone()), Some(delete.clone())));
+        it.shows("Undo your delete of user:1040");
+        it.shows(r#"+ "visits": 7"#);
+        // A cancelled undo keeps the action, and an impossible one forgets it.
+        it.press("nu");
+        let error = Error::NoHistory {
+            namespace: "sessions".to_owned(),
+        };
+        it.reply(|it, id| undo::on_plan(it, id, Err(error.clone()), Some(delete.clone())));
+        it.shows("Cannot undo");
+        it.press("nu");
+        it.shows("None of your changes is left to undo.");
+    });
+}
+
+#[test]
+fn u_ignores_the_cursor_while_a_delete_has_no_reply() {
+    test(|it| {
+        it.browse(entries(1039..1060), b"v");
+        it.press("<Ctrl-d>y<Esc>u");
+        it.shows("None of your changes is left to undo.");
     });
 }
 
@@ -237,7 +280,7 @@ fn esc_returns_from_a_deleted_key_to_its_list_and_then_to_the_keys() {
         it.shows("Deleted keys ─ sessions ─ prefix \"user:\"");
         it.shows("▌user:2");
         it.press("<Esc>");
-        it.shows("▌user:1039");
+        it.shows("▌1039");
     });
 }
 
@@ -277,7 +320,7 @@ fn going_back_shows_what_it_discards() {
         it.press("b<Enter><Enter>");
         it.shows("not a duration or a date");
         it.press("<Tab>10m<Enter><Enter>");
-        it.reply(|it, id| undo::on_plan(it, id, Ok(plan.clone())));
+        it.reply(|it, id| undo::on_plan(it, id, Ok(plan.clone()), None));
         it.snapshot("go_back");
     });
 }

@@ -26,7 +26,12 @@ use common::{
 };
 use crossterm::event::{Event, KeyCode, KeyEvent, KeyModifiers};
 use histogram::Histogram;
-use ratatui::{backend::TestBackend, buffer::Buffer, layout::Rect, style::Color};
+use ratatui::{
+    backend::TestBackend,
+    buffer::Buffer,
+    layout::Rect,
+    style::{Color, Modifier},
+};
 use requests::{Edit, Reply, Requests, WatchReport};
 use strum::VariantArray;
 use theme::Colors;
@@ -168,6 +173,13 @@ impl Tester {
     fn shows(&mut self, text: &str) {
         let frame = self.text(SIZES[0]);
         assert!(frame.contains(text), "no {text:?} in\n{frame}");
+    }
+
+    /// Returns the characters that a search has highlighted.
+    fn highlighted(&mut self) -> String {
+        let cells = self.frame(SIZES[0]).content.into_iter();
+        let cells = cells.filter(|it| it.modifier.contains(Modifier::UNDERLINED));
+        cells.map(|it| it.symbol().to_owned()).collect()
     }
 
     /// Compares frames of all sizes, and one without UTF-8, with `snapshots/NAME.snap`.

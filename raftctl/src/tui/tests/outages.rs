@@ -1,7 +1,6 @@
 //! The banner, the list of problems, and the warning signs on the overview.
 
 use common::types::{Disk, MemberDetails};
-use ratatui::style::Modifier;
 
 use super::*;
 use crate::tui::screens::tables::problems;
@@ -49,6 +48,24 @@ fn every_screen_has_a_banner_without_a_majority() {
         it.shows("▌✗ n3");
         it.poll(statuses(), &[]);
         assert!(!has_banner(it));
+    });
+}
+
+#[test]
+fn nothing_is_live_during_an_outage_and_no_latency_is_zero() {
+    test(|it| {
+        it.work();
+        it.browse(entries(1039..1050), b"v");
+        for _ in 0..3 {
+            it.wait(1000);
+            it.poll(vec![candidate(1)], &[2, 3]);
+        }
+        it.shows("may be old");
+        assert!(!it.text(SIZES[0]).contains("live"));
+        it.press("1");
+        let frame = it.text((160, 48));
+        let title = frame.lines().find(|it| it.contains("Put latency")).unwrap();
+        assert!(title.contains(" - ┐┌"), "{frame}");
     });
 }
 

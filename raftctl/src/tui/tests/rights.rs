@@ -21,9 +21,9 @@ fn a_user_with_a_prefix_starts_there_and_returns_there() {
         log_in(it, &["write:shop/cart/"]);
         it.shows("prod ── user shop ── write:shop/cart/");
         it.shows("prefix \"cart/\"");
-        it.press("/7<Enter><Esc><Esc>");
+        it.press("/7<Enter><Esc>");
         it.shows("prefix \"cart/\"");
-        it.press("4");
+        it.press("<Esc>");
         it.shows("▌shop/cart/");
         it.press("w");
         it.shows("prefix \"cart/\"");

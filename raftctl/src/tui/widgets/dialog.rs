@@ -1,6 +1,6 @@
 //! A dialog: an effect, fields to fill in, and two buttons.
 
-use crossterm::event::{KeyCode, KeyEvent};
+use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use ratatui::{
     buffer::Buffer,
     layout::{Position, Rect},
@@ -86,13 +86,21 @@ impl Dialog {
             .map_or("", |field| field.input.text())
     }
 
+    /// Returns whether `y` and `n` decide, because no field would get them.
+    pub(crate) fn takes_letters(&self) -> bool {
+        self.focus >= self.fields.len() && self.fields.iter().all(|it| it.expected.is_none())
+    }
+
     /// Applies a key.
     pub(crate) fn key(&mut self, key: &KeyEvent) -> Option<Decision> {
         let (fields, count) = (self.fields.len(), self.fields.len() + 2);
+        let decides = self.takes_letters() && key.modifiers == KeyModifiers::NONE;
         match key.code {
+            KeyCode::Char('n') if decides => return Some(Decision::Cancel),
             KeyCode::Esc => return Some(Decision::Cancel),
             KeyCode::Enter if self.only_informs() => return Some(Decision::Cancel),
             _ if self.working || self.only_informs() => {}
+            KeyCode::Char('y') if decides => return self.confirm(),
             KeyCode::PageDown => self.page += 1,
             KeyCode::PageUp => self.page = self.page.saturating_sub(1),
             KeyCode::Tab | KeyCode::Down => self.focus = (self.focus + 1) % count,
@@ -290,8 +298,6 @@ impl Dialog {
 
 #[cfg(test)]
 mod tests {
-    use crossterm::event::KeyModifiers;
-
     use super::*;
 
     fn press(dialog: &mut Dialog, codes: &[KeyCode]) -> Option<Decision> {
@@ -332,6 +338,19 @@ mod tests {
             press(&mut dialog, &[KeyCode::Up, KeyCode::Enter]),
             Some(Decision::Cancel)
         );
+    }
+
+    #[test]
+    fn y_and_n_decide_unless_they_are_text() {
+        let [yes, no] = ['y', 'n'].map(KeyCode::Char);
+        let mut dialog = Dialog::new("Put".to_owned(), "Put", vec![Field::default()]);
+        assert_eq!(press(&mut dialog, &[yes, no]), None);
+        assert_eq!(dialog.text(0), "yn");
+        assert_eq!(
+            press(&mut dialog, &[KeyCode::Tab, yes]),
+            Some(Decision::Confirm)
+        );
+        assert_eq!(press(&mut dialog, &[no]), Some(Decision::Cancel));
     }
 
     #[test]

@@ -14,6 +14,7 @@ use ratatui::{
     text::{Line, Span},
     widgets::{Block, Clear, Widget},
 };
+use regex::bytes::Regex;
 
 use super::{text, theme};
 
@@ -26,6 +27,25 @@ pub(crate) fn put<'a>(buffer: &mut Buffer, area: Rect, row: usize, line: impl In
     buffer.set_line(row.x, row.y, &line, row.width);
     if line.width() > usize::from(row.width) {
         buffer[(row.right() - 1, row.y)].set_symbol("…");
+    }
+}
+
+/// Highlights the matches in each row of an area that was drawn.
+fn highlight(buffer: &mut Buffer, area: Rect, pattern: &Regex) {
+    for row in area.intersection(buffer.area).rows() {
+        let (mut line, mut starts, mut x) = (String::new(), Vec::new(), row.x);
+        while x < row.right() {
+            let symbol = buffer[(x, row.y)].symbol();
+            starts.push((line.len(), x));
+            line.push_str(symbol);
+            // A wide character hides the next cell.
+            x = x.saturating_add(if text::width(symbol) > 1 { 2 } else { 1 });
+        }
+        for found in pattern.find_iter(line.trim_end().as_bytes()) {
+            for (_, x) in starts.iter().filter(|it| found.range().contains(&it.0)) {
+                buffer[(*x, row.y)].set_style(theme::MATCH);
+            }
+        }
     }
 }
 
@@ -243,6 +263,13 @@ impl Pane {
         };
         let [table, pane] = layout.areas(area);
         (Some(table), Some(pane))
+    }
+
+    /// Highlights the matches in the lines that were drawn, from the line `first` on.
+    pub(crate) fn highlight(&self, buffer: &mut Buffer, first: usize, pattern: &Regex) {
+        for row in self.area.rows().skip(first.saturating_sub(self.scroll)) {
+            highlight(buffer, row, pattern);
+        }
     }
 
     /// Draws the lines in a panel.

@@ -12,8 +12,9 @@ use ratatui::{
     style::Style,
     text::Span,
 };
+use regex::bytes::Regex;
 
-use super::put;
+use super::{highlight, put};
 use crate::tui::{
     text::{distinct, widest, width},
     theme,
@@ -144,6 +145,8 @@ pub(crate) struct Table {
     offset: usize,
     area: Rect,
     columns: &'static [Column],
+    /// The index, position and width of the columns on the screen.
+    places: Vec<(usize, u16, u16)>,
 }
 
 impl Table {
@@ -326,6 +329,19 @@ impl Table {
                 put(buffer, line, 0, "✓");
                 buffer.set_style(line, theme::WARNING);
             }
+        }
+        self.places = places;
+    }
+
+    /// Highlights the matches in a column that was drawn.
+    pub(crate) fn highlight(&self, buffer: &mut Buffer, column: usize, pattern: &Regex) {
+        if let Some(&(_, x, width)) = self.places.iter().find(|place| place.0 == column) {
+            let cells = Rect {
+                x: self.area.x + 1 + x,
+                width,
+                ..self.area
+            };
+            highlight(buffer, cells.intersection(self.area), pattern);
         }
     }
 

@@ -271,6 +271,46 @@ fn json(value: &[u8], is_cut: bool) -> Option<Vec<u8>> {
     Some(pretty)
 }
 
+/// The layout of JSON on one line.
+#[derive(Clone, Copy)]
+pub(crate) struct OneLine<'a> {
+    /// Whether a space follows each comma and colon, as in Python.
+    is_spaced: bool,
+    /// The white space after the value.
+    end: &'a [u8],
+}
+
+impl<'a> OneLine<'a> {
+    /// Returns the layout of a value, if applying it gives exactly that value.
+    pub(crate) fn of(value: &'a [u8]) -> Option<Self> {
+        let end = &value[value.trim_ascii_end().len()..];
+        let mut layouts = [false, true]
+            .into_iter()
+            .map(|is_spaced| Self { is_spaced, end });
+        layouts.find(|it| it.apply(value).is_some_and(|line| line == value))
+    }
+
+    /// Returns JSON in this layout, or `None` for other text.
+    pub(crate) fn apply(self, value: &[u8]) -> Option<Vec<u8>> {
+        let mut joined = Vec::with_capacity(value.len());
+        // No string has a line break. So each line has at most one name, and a comma only at its end.
+        for line in json(value, false)?.split(|it| *it == b'\n') {
+            let line = str::from_utf8(line).ok()?.trim_start_matches(' ');
+            let (first, rest) = line.split_at(token(line).0);
+            joined.extend(first.as_bytes());
+            match rest.strip_prefix(": ") {
+                Some(value) if !self.is_spaced => {
+                    joined.extend(b":".iter().chain(value.as_bytes()))
+                }
+                _ => joined.extend(rest.as_bytes()),
+            }
+            joined.extend((self.is_spaced && line.ends_with(',')).then_some(b' '));
+        }
+        joined.extend(self.end);
+        Some(joined)
+    }
+}
+
 /// `00000000  68 65 6c 6c 6f 00 ff 0a  hello...`
 fn hex(value: &[u8], columns: usize) -> Vec<String> {
     let line = |(number, bytes): (usize, &[u8])| {

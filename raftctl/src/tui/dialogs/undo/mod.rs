@@ -2,13 +2,17 @@
 //!
 //! The undo names a revision of the dry run, so it never reverts a change that the dialog has not shown.
 
+mod own;
 mod plan;
 mod wording;
 
 use common::{Error, types::WatchTarget};
 
 use super::{inform, open};
-use crate::tui::{Dashboard, screens::history::Scope, text::parse_prefix, widgets::dialog::Dialog};
+use crate::tui::{
+    Dashboard, Screen, screens::history::Scope, text::parse_prefix, widgets::dialog::Dialog,
+};
+pub(crate) use own::{Action, Actions};
 pub(crate) use plan::{Changes, Plan};
 
 /// The keys of an undo.
@@ -24,6 +28,30 @@ impl Subject {
         let (WatchTarget::Key(start) | WatchTarget::Prefix(start)) = &self.target;
         it.check_write(&self.namespace, start)
     }
+}
+
+/// Undoes the user's last action in the namespace. Only a user who has changed nothing there means the selected row:
+/// after a delete, the cursor is on another key.
+pub(crate) fn last(it: &mut Dashboard) {
+    const OTHERS: &str = "h lists the changes of a key, and u there reverts one.";
+    let namespace = it.browser.namespace.as_deref().unwrap_or_default();
+    let actions = it.undoable.of(namespace);
+    if actions.is_none() && it.screen == Screen::Browser {
+        return key(it);
+    }
+    let text = match actions.and_then(<[Action]>::last).cloned() {
+        Some(action) if action.revision.is_some() => {
+            let (subject, changes) = (action.subject.clone(), Changes::Revision(action.revision));
+            return start(it, subject, changes, Some(action));
+        }
+        Some(action) => {
+            it.undoable.forget(&action);
+            format!("No history records your {}.", action.name)
+        }
+        None => "None of your changes is left to undo.".to_owned(),
+    };
+    let text = format!("{text}\n{OTHERS}");
+    inform(it, "Nothing to undo", (text, String::new()));
 }
 
 /// Undoes the selected change or difference, or the latest change of the selected key or folder.
@@ -59,16 +87,19 @@ pub(crate) fn revision(it: &mut Dashboard) {
     plan(it, Subject { namespace, target }, changes);
 }
 
-/// Starts the dry run. A dialog stays open during it, so that further keys do not reach the screen.
 pub(super) fn plan(it: &mut Dashboard, subject: Subject, changes: Changes) {
+    start(it, subject, changes, None);
+}
+
+/// Starts the dry run. A dialog stays open during it, so that further keys do not reach the screen.
+fn start(it: &mut Dashboard, subject: Subject, changes: Changes, own: Option<Action>) {
     if !subject.check(it) {
         return;
     }
     let requests = &mut it.shared.requests;
-    let id = requests.run_with_id(
-        Plan::read(requests.client.clone(), subject, changes),
-        on_plan,
-    );
+    let cancelled = own.as_ref().map_or(0, |action| action.cancelled);
+    let read = Plan::read_past(requests.client.clone(), subject, changes, cancelled);
+    let id = requests.run_with_id(read, |it, id, result| on_plan(it, id, result, own));
     let text = "Checking what the undo would change…".to_owned();
     inform(it, "Undo", (text, String::new()));
     if let Some(question) = it.question() {
@@ -77,9 +108,20 @@ pub(super) fn plan(it: &mut Dashboard, subject: Subject, changes: Changes) {
 }
 
 /// Shows the result of a dry run, unless the user has closed its dialog.
-pub(crate) fn on_plan(it: &mut Dashboard, id: u64, result: Result<Plan, Error>) {
+pub(crate) fn on_plan(
+    it: &mut Dashboard,
+    id: u64,
+    result: Result<Plan, Error>,
+    own: Option<Action>,
+) {
     if !it.awaits(id) {
         return;
+    }
+    let is_futile = result
+        .as_ref()
+        .map_or_else(|error| !error.is_retryable(), Plan::is_empty);
+    if let Some(action) = own.as_ref().filter(|_| is_futile) {
+        it.undoable.forget(action);
     }
     let plan = match result {
         Ok(plan) => plan,
@@ -87,6 +129,7 @@ pub(crate) fn on_plan(it: &mut Dashboard, id: u64, result: Result<Plan, Error>) 
     };
     let mut preview = wording::effect(&plan, it.shared.monitor.clock());
     if matches!(plan.subject.target, WatchTarget::Prefix(_))
+        && own.is_none()
         && it.scope().is_none()
         && it.browser.is_narrowed()
     {
@@ -95,14 +138,14 @@ pub(crate) fn on_plan(it: &mut Dashboard, id: u64, result: Result<Plan, Error>) 
             "! The selected row, marks and searches do not limit this undo.\n",
         );
     }
-    let effects = &plan.preview.effects;
-    if effects.restored == 0 && effects.deleted == 0 {
+    if plan.is_empty() {
         return inform(it, "Nothing to undo", preview);
     }
-    let revision = effects.undone;
-    let (title, confirm) = match plan.changes {
+    let revision = plan.preview.effects.undone;
+    let (title, confirm) = match (plan.changes, &own) {
+        (_, Some(action)) => (format!("Undo your {}", action.name), "Undo"),
         // A small terminal hides the first lines, but not the title.
-        Changes::After(_) => (
+        (Changes::After(_), _) => (
             format!("Return {} to revision {revision}", plan.subject),
             "Go back",
         ),
@@ -111,17 +154,35 @@ pub(crate) fn on_plan(it: &mut Dashboard, id: u64, result: Result<Plan, Error>) 
     open(
         it,
         Dialog::new(title, confirm, Vec::new()),
-        (plan, preview),
-        |_, _, (_, preview)| preview.clone(),
-        |it, _, (plan, _)| {
-            let plan = plan.clone();
-            let id = it.shared.requests.change(|client| async move {
-                Ok(wording::result(plan.changes, &plan.run(&client).await?))
-            });
-            it.shared.progress.undo = Some(id);
-            Ok(Some(id))
-        },
+        (plan, preview, own),
+        |_, _, (_, preview, _)| preview.clone(),
+        |it, _, (plan, _, own)| Ok(Some(send(it, plan.clone(), own.clone()))),
     );
+}
+
+fn send(it: &mut Dashboard, plan: Plan, own: Option<Action>) -> u64 {
+    let (subject, changes) = (plan.subject.clone(), plan.changes);
+    it.undoable.begin(&subject.namespace);
+    let requests = &mut it.shared.requests;
+    let client = requests.client.clone();
+    let undo = async move { plan.run(&client).await };
+    let id = requests.run_with_id(undo, move |it, id, result| {
+        match (&result, own) {
+            (Err(_), _) => {}
+            (Ok(_), Some(action)) => it.undoable.undone(&action),
+            (Ok(reply), None) => {
+                let action = Action::new(
+                    wording::name(changes, reply),
+                    &subject.namespace,
+                    subject.target,
+                );
+                it.undoable.push(action.at(reply.revision));
+            }
+        }
+        it.on_changed(id, result.map(|reply| wording::result(changes, &reply)));
+    });
+    it.shared.progress.undo = Some(id);
+    id
 }
 
 /// Shows why there is no undo.

@@ -1,9 +1,12 @@
 //! The requests of an undo: its dry run, and the undo that does exactly that.
 
+use bytes::Bytes;
 use common::{
     Client, Error,
-    client::UndoRequest,
-    types::{Difference, Moment, Revision, UndoPreview, UndoReply},
+    client::{Namespace, UndoRequest},
+    types::{
+        DiffEntry, Difference, EventKind, Moment, Revision, UndoPreview, UndoReply, WatchTarget,
+    },
 };
 
 use super::Subject;
@@ -28,19 +31,32 @@ pub(crate) struct Plan {
     pub(crate) subject: Subject,
     pub(crate) changes: Changes,
     pub(crate) preview: UndoPreview,
-    /// The first differences since the moment of [`Changes::After`].
+    /// The first differences that the undo reverts.
     pub(crate) sample: Vec<Difference>,
 }
 
 impl Plan {
-    pub(super) async fn read(
+    /// Reads a plan that reaches past `cancelled` later changes. The undo of a revision would refuse to overwrite them.
+    pub(super) async fn read_past(
         client: Client,
         subject: Subject,
-        mut changes: Changes,
+        changes: Changes,
+        cancelled: u64,
     ) -> Result<Self, Error> {
+        if let (Changes::Revision(Some(revision)), 1..) = (changes, cancelled) {
+            let before = Changes::After(revision.saturating_sub(1).into());
+            let plan = Self::read(client.clone(), subject.clone(), before).await?;
+            // Any further change is that of another client.
+            if plan.preview.changes == 1 + cancelled {
+                return Ok(plan);
+            }
+        }
+        Self::read(client, subject, changes).await
+    }
+
+    async fn read(client: Client, subject: Subject, mut changes: Changes) -> Result<Self, Error> {
         let space = for_many_keys(&client).await?.namespace(&subject.namespace);
         let undo = space.undo_of(subject.target.clone());
-        let mut sample = Vec::new();
         let preview = match changes {
             Changes::Revision(revision) => of_revision(undo, revision).await?,
             Changes::Latest(revision) => match undo.preview().await {
@@ -51,23 +67,30 @@ impl Plan {
                 }
                 Err(error) => return Err(error),
             },
-            Changes::After(moment) => {
-                let preview = undo.to(moment).preview().await?;
-                let diff = space.diff_of(subject.target.clone(), preview.effects.undone);
-                let diff = diff
-                    .to(preview.effects.revision)
-                    .with_values()
-                    .limit(SAMPLE);
-                sample = diff.await?.differences;
-                preview
-            }
+            Changes::After(moment) => undo.to(moment).preview().await?,
+        };
+        let (target, effects) = (&subject.target, &preview.effects);
+        let between = |from: Revision, to: Revision| {
+            let diff = space.diff_of(target.clone(), from).to(to);
+            async { Ok(diff.with_values().limit(SAMPLE).await?.differences) }
+        };
+        let sample: Result<_, Error> = match changes {
+            Changes::Latest(_) => latest(&space, target, effects.undone).await,
+            Changes::Revision(_) => between(effects.undone.saturating_sub(1), effects.undone).await,
+            Changes::After(_) => between(effects.undone, effects.revision).await,
         };
         Ok(Self {
             subject,
             changes,
             preview,
-            sample,
+            // An older cluster can undo, but not compare.
+            sample: sample.unwrap_or_default(),
         })
+    }
+
+    /// Returns whether the undo would change no key.
+    pub(super) fn is_empty(&self) -> bool {
+        self.preview.effects.restored == 0 && self.preview.effects.deleted == 0
     }
 
     pub(super) async fn run(&self, client: &Client) -> Result<UndoReply, Error> {
@@ -82,6 +105,32 @@ impl Plan {
         };
         undo.await
     }
+}
+
+/// Reads the last change of a key in a revision. A diff would cover all of them.
+async fn latest(
+    space: &Namespace,
+    target: &WatchTarget,
+    revision: Revision,
+) -> Result<Vec<Difference>, Error> {
+    let entry = |value: Bytes, lacks_value: bool| {
+        let mut entry = DiffEntry::default();
+        (entry.value, entry.lacks_value) = (value, lacks_value);
+        entry
+    };
+    let history = space.history_of(target.clone()).revision(revision);
+    let changes = history.with_values().limit(1).await?.changes.into_iter();
+    let differences = changes.map(|change| {
+        let (event, mut difference) = (change.event, Difference::default());
+        difference.key = event.key;
+        difference.before = event
+            .previous
+            .map(|it| entry(it.value, change.lacks_previous));
+        difference.after =
+            (event.kind == EventKind::Put).then(|| entry(event.value, change.lacks_value));
+        difference
+    });
+    Ok(differences.collect())
 }
 
 /// Previews the undo of a revision. An older cluster reports only its effects.

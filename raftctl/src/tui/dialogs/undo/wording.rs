@@ -9,15 +9,14 @@ use common::{
 
 use super::{Changes, Plan, Subject};
 use crate::{
-    output::{
-        Failure,
-        diff::{self, Kind},
-        error::arguments,
-    },
+    output::{Failure, diff::Kind, error::arguments},
     tui::{
         dialogs::Preview,
         text::{self, counted, escape, grouped},
-        widgets::value::expand_tabs,
+        widgets::{
+            diff::compare,
+            value::{Form, expand_tabs},
+        },
     },
 };
 
@@ -65,6 +64,10 @@ pub(super) fn effect(plan: &Plan, now: u64) -> Preview {
             let user = effects.user.as_ref();
             let user = user.map_or_else(String::new, |user| format!(" by {}", escape(user)));
             lines.push(format!("Revision {revision} was made at {time} UTC{user}."));
+            if effects.deleted > 0 && matches!(plan.subject.target, WatchTarget::Key(_)) {
+                warnings
+                    .push("! This revision created the key, so the undo deletes it.".to_owned());
+            }
             if preview.changes > 1
                 && matches!(
                     (plan.changes, &plan.subject.target),
@@ -135,13 +138,16 @@ fn values(difference: &Difference) -> Vec<String> {
     fn kept(entry: Option<&DiffEntry>) -> Option<&[u8]> {
         entry.filter(|it| !it.lacks_value).map(|it| &it.value[..])
     }
-    let lines = diff::lines(
+    let (now, restored) = (
         kept(difference.after.as_ref()),
         kept(difference.before.as_ref()),
     );
+    // Indented JSON has the changed field on its own line. But a whole value would show only its bracket.
+    let form = now.and(restored).map_or(Form::Text, |_| Form::Json);
+    let lines = compare(now, restored, form);
     let first = |kind: Kind| {
         let mut all = lines.iter().filter(|line| line.kind == kind);
-        let line = text::cut(&expand_tabs(&all.next()?.text), 56);
+        let line = text::cut(expand_tabs(&all.next()?.text).trim_start(), 56);
         let more = all.next().map_or("", |_| " …");
         Some(format!("{:>13} {line}{more}", kind.sign()))
     };
@@ -149,6 +155,14 @@ fn values(difference: &Difference) -> Vec<String> {
         .into_iter()
         .filter_map(first)
         .collect()
+}
+
+/// Names an undo as an action of the user.
+pub(super) fn name(changes: Changes, reply: &UndoReply) -> String {
+    match changes {
+        Changes::After(_) => format!("return to revision {}", reply.undone),
+        _ => format!("undo of revision {}", reply.undone),
+    }
 }
 
 pub(super) fn result(changes: Changes, reply: &UndoReply) -> String {

@@ -1,4 +1,6 @@
 //! The pane beside the keys: the value of the selected key, or the first rows of the selected folder.
+//!
+//! It also shows the selected element of a collection.
 
 use std::time::{Duration, Instant};
 
@@ -12,6 +14,7 @@ use ratatui::{
     layout::Rect,
     text::{Line, Span},
 };
+use regex::bytes::Regex;
 
 use super::{elements::Elements, list::summary, pages::RETRY};
 use crate::tui::{
@@ -34,12 +37,22 @@ pub(super) enum Content {
 
 impl Content {
     pub(super) fn of_entry(entry: Option<Entry>) -> Self {
-        entry.map_or(Self::Missing, |Entry { value, .. }| {
-            // A slice of a large value would keep all of it.
-            let head = Bytes::copy_from_slice(&value[..value.len().min(PREVIEW)]);
-            Self::Value(head, value.len() as u64)
-        })
+        entry.map_or(Self::Missing, |it| Self::of_value(&it.value))
     }
+
+    fn of_value(value: &[u8]) -> Self {
+        // A slice of a large value would keep all of it.
+        let head = Bytes::copy_from_slice(&value[..value.len().min(PREVIEW)]);
+        Self::Value(head, value.len() as u64)
+    }
+}
+
+/// A row of the browser, and its state.
+pub(super) struct Key<'a> {
+    pub(super) item: &'a BrowseItem,
+    pub(super) ttl: Option<Duration>,
+    /// Whether a large change delays reads.
+    pub(super) is_locked: bool,
 }
 
 struct Loaded {
@@ -56,7 +69,6 @@ struct Loaded {
 #[derive(Default)]
 pub(super) struct Detail {
     pub(super) pane: Pane,
-    pub(super) elements: Elements,
     /// The form that the user has chosen for this key.
     chosen: Option<Form>,
     loaded: Option<Loaded>,
@@ -80,7 +92,6 @@ impl Detail {
     /// Forgets the requests, whose replies will be ignored.
     pub(super) fn leave(&mut self) {
         self.requested = None;
-        self.elements.leave();
     }
 
     /// Reads the content of a row, unless it is known. `listed` is the revision of its page.
@@ -93,15 +104,6 @@ impl Detail {
         shared: &Shared,
     ) {
         let (now, name) = (shared.monitor.now, item.name().clone());
-        if let Some(entry) = item.entry().filter(|it| it.collection().is_some()) {
-            if !self.elements.is_about(&name) {
-                self.pane.rewind();
-            }
-            if let Some(read) = self.elements.request(namespace, entry, now) {
-                shared.requests.elements(id, read);
-            }
-            return;
-        }
         let row = (name.clone(), item.entry().map_or(listed, |it| it.revision));
         let is_loaded = |it: &Loaded| it.row == row && (it.result.is_ok() || now < it.at + RETRY);
         if self.requested.is_some() || self.loaded.as_ref().is_some_and(is_loaded) {
@@ -111,8 +113,7 @@ impl Detail {
         if let BrowseItem::Key { entry, head, .. } = item
             && head.len() as u64 == entry.size
         {
-            self.requested = Some(row);
-            return self.on_content(&name, Ok(Content::Value(head.clone(), entry.size)), now);
+            return self.show(row, head, now);
         }
         match item.entry() {
             // A Bloom filter has no value, and the list describes it.
@@ -141,6 +142,18 @@ impl Detail {
             }
         }
         self.requested = Some(row);
+    }
+
+    /// Shows a value that needs no request. `row` has its name, and a number that changes with it.
+    pub(super) fn show(&mut self, row: (Bytes, Revision), value: &[u8], now: Instant) {
+        if self
+            .loaded
+            .as_ref()
+            .is_none_or(|it| it.row != row || it.result.is_err())
+        {
+            let name = self.requested.insert(row).0.clone();
+            self.on_content(&name, Ok(Content::of_value(value)), now);
+        }
     }
 
     pub(super) fn on_content(
@@ -177,11 +190,16 @@ impl Detail {
         &mut self,
         buffer: &mut Buffer,
         area: Rect,
-        item: Option<&BrowseItem>,
-        ttl: Option<Duration>,
-        is_locked: bool,
+        key: Option<Key>,
+        elements: &Elements,
+        pattern: Option<&Regex>,
     ) {
-        let Some(item) = item else {
+        let Some(Key {
+            item,
+            ttl,
+            is_locked,
+        }) = key
+        else {
             Panel::new("Value").draw(buffer, area);
             return;
         };
@@ -198,31 +216,51 @@ impl Detail {
                     .map(|it| Line::styled(it.to_owned(), theme::BOLD)),
             );
         }
-        let zoom = if self.pane.is_zoomed() {
-            "z shrink"
-        } else {
-            "z enlarge"
-        };
-        let mut panel = Panel::new(title).bottom(zoom, "");
+        let panel = self.panel(title);
         if let Some(entry) = item.entry() {
             top.extend(facts(entry, ttl, width));
             let elements = entry
                 .collection()
-                .map(|it| self.elements.lines(&entry.key, it, width));
+                .map(|it| elements.preview(&entry.key, it, width));
             if let Some(lines) = elements.or_else(|| bloom(entry)) {
                 top.extend(lines);
                 return self.pane.draw(buffer, area, panel, &top);
             }
         }
-        let is_shown =
-            |it: &&mut Loaded| it.row.0 == item.name() && (it.result.is_ok() || !is_locked);
-        let Some(loaded) = self.loaded.as_mut().filter(is_shown) else {
+        let is_shown = |it: &Loaded| it.row.0 == item.name() && (it.result.is_ok() || !is_locked);
+        if !self.loaded.as_ref().is_some_and(is_shown) {
             top.push(Line::styled(
                 if is_locked { WAITING } else { "…" },
                 theme::DIM,
             ));
             return self.pane.draw(buffer, area, panel, &top);
+        }
+        self.draw_content(buffer, area, panel, top, pattern);
+    }
+
+    /// Returns the frame of the pane.
+    pub(super) fn panel(&self, title: String) -> Panel {
+        let zoom = if self.pane.is_zoomed() {
+            "z shrink"
+        } else {
+            "z enlarge"
         };
+        Panel::new(title).bottom(zoom, "")
+    }
+
+    /// Draws the content below the lines `top`.
+    pub(super) fn draw_content(
+        &mut self,
+        buffer: &mut Buffer,
+        area: Rect,
+        mut panel: Panel,
+        top: Vec<Line<'static>>,
+        pattern: Option<&Regex>,
+    ) {
+        let Some(loaded) = &mut self.loaded else {
+            return;
+        };
+        let width = usize::from(area.width.saturating_sub(4));
         let form = self.chosen.unwrap_or(loaded.form);
         if let Ok(Content::Value(head, whole)) = &loaded.result {
             panel = panel.right(Line::from(form.tabs()).to_string().trim(), theme::PLAIN);
@@ -231,14 +269,20 @@ impl Detail {
             }
         }
         loaded.lines.take_if(|lines| lines.0 != width);
-        let (_, lines) = loaded
-            .lines
-            .get_or_insert_with(|| (width, lines(&loaded.result, &name, form, width)));
+        let (_, lines) = loaded.lines.get_or_insert_with(|| {
+            (
+                width,
+                lines(&loaded.result, &escape(&loaded.row.0), form, width),
+            )
+        });
         // A value has thousands of lines, which no frame should copy.
         let added = top.len();
         lines.splice(..0, top);
         self.pane.draw(buffer, area, panel, lines);
         lines.drain(..added);
+        if let Some(pattern) = pattern {
+            self.pane.highlight(buffer, added, pattern);
+        }
     }
 }
 

@@ -2,7 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use common::{protocol::BrowseItem, types::Revision};
+use common::{
+    protocol::{Browse, BrowseItem},
+    types::Revision,
+};
 use ratatui::{buffer::Buffer, layout::Rect};
 
 use super::{
@@ -13,7 +16,7 @@ use crate::tui::{
     Shared,
     progress::WAITING,
     text::{self, counted, escape, grouped, rounded, size},
-    theme,
+    theme, trouble,
     widgets::{
         Panel, message,
         table::{Cell, Column, Row},
@@ -82,7 +85,7 @@ impl Browser {
             _ if shared.frozen.is_some() => ("frozen", theme::WARNING),
             _ if is_locked => ("waiting", theme::DIM),
             (Some(reason), _) | (_, Some(Err(reason))) => (&**reason, theme::WARNING),
-            (_, Some(Ok(()))) => ("live", theme::GOOD),
+            (_, Some(Ok(()))) => trouble::liveness(shared, "live"),
             _ => ("…", theme::DIM),
         };
         let half = usize::from(area.width / 2);
@@ -91,6 +94,8 @@ impl Browser {
             .right(text::cut(state, half), style);
         let inner = panel.draw(buffer, area);
         if rows.is_empty() {
+            let may_put = !shared.settings.read_only
+                && !shared.rights.cannot_write(&namespace, &self.listing.prefix);
             let (text, details) = match (error, &self.search) {
                 _ if is_locked => (WAITING, ""),
                 (Some(reason), Some(_)) => ("The search cannot run.", &**reason),
@@ -104,7 +109,10 @@ impl Browser {
                     "f searches keys, F values. Esc ends the search.",
                 ),
                 _ if self.pages.read_at().is_none() => ("Reading the keys…", ""),
-                _ if self.listing.prefix.is_empty() => ("The namespace is empty.", ""),
+                _ if self.listing.prefix.is_empty() => (
+                    "The namespace is empty.",
+                    if may_put { "Press a to put a key." } else { "" },
+                ),
                 _ => ("No key has this prefix.", "Esc removes the prefix."),
             };
             return message(buffer, inner, text, details);
@@ -122,6 +130,12 @@ impl Browser {
             !self.detail.pane.focused,
             cells,
         );
+        // The columns of the keys and of the values.
+        for (column, pattern) in [0, 2].into_iter().zip(&self.patterns) {
+            if let Some(pattern) = pattern {
+                table.highlight(buffer, column, pattern);
+            }
+        }
         self.table = table;
     }
 
@@ -164,13 +178,23 @@ impl Browser {
         panel.bottom(left, right.unwrap_or_default())
     }
 
+    /// Returns a name without the folder that it is in, because the title has that.
+    fn short_name(&self, name: &[u8]) -> String {
+        let prefix = &self.listing.prefix;
+        let end = prefix
+            .iter()
+            .rposition(|it| Browse::SEPARATORS.contains(it));
+        let rest = end.and_then(|end| name.strip_prefix(&prefix[..=end]));
+        escape(rest.filter(|it| !it.is_empty()).unwrap_or(name))
+    }
+
     /// Returns a row. A change after the revision `since` is highlighted.
     fn cells(&self, row: &Row, since: Revision, now: Instant) -> Vec<Cell> {
         let item = &self.pages.items()[row.item];
-        let (kind, value) = summary(item);
+        let (name, (kind, value)) = (self.short_name(item.name()), summary(item));
         let kind = (kind.to_owned(), theme::DIM);
         let Some(entry) = item.entry() else {
-            let name = (row.name.clone(), theme::CHART.patch(theme::BOLD));
+            let name = (name, theme::CHART.patch(theme::BOLD));
             let mut cells = vec![name, kind, (folder_size(self.keys_in(item)), theme::DIM)];
             cells.resize(COLUMNS.len(), Cell::default());
             return cells;
@@ -192,7 +216,7 @@ impl Browser {
             None => ("-".to_owned(), theme::DIM),
         };
         vec![
-            (row.name.clone(), style),
+            (name, style),
             kind,
             (format!("{sign}{value}"), style),
             (size(entry.size), theme::PLAIN),

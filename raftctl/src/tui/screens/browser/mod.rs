@@ -5,6 +5,7 @@
 //! - [`pages`] holds the rows around the cursor, and [`counts`] the sizes of large folders.
 //! - A [`search`] replaces these rows by its results. A sort is a search, too, because it reads all keys.
 //! - [`detail`] shows the selected row, and [`list`] draws the table.
+//! - [`elements`] lists the elements of the selected collection.
 //! - [`selection`] moves between folders, and marks rows.
 
 mod counts;
@@ -24,9 +25,10 @@ use std::{
 use bytes::Bytes;
 use common::{
     protocol::{Browse, BrowseItem, BrowsePage, Window},
-    types::{Count, ElementPage, Entry},
+    types::{Count, Entry},
 };
 use ratatui::{buffer::Buffer, layout::Rect};
+use regex::bytes::Regex;
 
 use super::{View, history::Scope};
 use crate::tui::{
@@ -41,12 +43,13 @@ use crate::tui::{
     },
 };
 use counts::Counts;
-use detail::{Content, Detail};
+use detail::{Content, Detail, Key};
+use elements::Elements;
 use pages::Pages;
 use search::{Criteria, Report, Search};
 
 pub(super) const KEYS: &[Binding] = keys! {
-    "Enter"  "open"     ""            "open the folder, or scroll the value"    Run::View(|it| it.browser.enter());
+    "Enter"  "open"     ""            "open the folder, collection or value"    Run::View(|it| it.open_row());
     "/"      "prefix"   "prefix"      "list a prefix, or else search"           Run::View(|it| it.prompt(Prompt::Prefix));
     "f"      "find"     "find keys"   "find text, a*b or ~regex in keys"        Run::View(|it| it.prompt(Prompt::Keys));
     "F"      ""         "find values" "find text, a*b or ~regex in values"      Run::View(|it| it.prompt(Prompt::Values));
@@ -60,7 +63,7 @@ pub(super) const KEYS: &[Binding] = keys! {
     "h"      "history"  "history"     "show the history of the key"             Run::View(|it| it.open_key_history());
     "D"      "deleted"  "deleted keys" "list the deleted keys"                  Run::View(|it| it.open_history(Scope::Deleted));
     "H"      ""         "changes"     "list the changes of all keys"            Run::View(|it| it.open_history(Scope::Changes));
-    "u"      ""         "undo"        "undo the last change of the key"         Run::Write(dialogs::undo::key);
+    "u"      "undo"     "undo"        "undo your last change, else the key's"   Run::Write(dialogs::undo::last);
     "U"      ""         "undo revision" "undo the last revision of the prefix"  Run::Write(dialogs::undo::revision);
     "d"      ""         "diff"        "list the differences since a moment"     Run::View(dialogs::moment::diff);
     "b"      ""         "go back"     "undo all changes since a moment"         Run::Write(dialogs::moment::go_back);
@@ -68,7 +71,7 @@ pub(super) const KEYS: &[Binding] = keys! {
     "v"      "form"     "form"        "show the value as text, JSON or hex"     Run::View(|it| it.browser.detail.next_form());
     "Y"      ""         "copy value"  "copy the value"                          Run::View(|it| it.copy_value());
     "T"      ""         "tree"        "show folders, or all keys"               Run::View(|it| it.browser.is_flat ^= true);
-    "Right"  ""         ""            "open the folder or the value"            Run::View(|it| it.browser.enter());
+    "Right"  ""         ""            "open the folder, collection or value"    Run::View(|it| it.open_row());
     "Left"   ""         ""            "go to the parent folder"                 Run::View(|it| it.browser.go_to_parent());
     "g Home" ""         ""            "first key"                               Run::View(|it| it.jump(Window::First));
     "G End"  ""         ""            "last key"                                Run::View(|it| it.jump(Window::Last));
@@ -107,6 +110,8 @@ pub(crate) struct Browser {
     /// Whether no reply has arrived since the prefix was typed.
     is_just_typed: bool,
     is_flat: bool,
+    /// The prefix with which another screen has opened the browser.
+    pub(crate) visited: Option<String>,
     /// The shortest prefix that the user may read.
     root: String,
     /// The prefixes of the opened folders, with escapes. The innermost one is last.
@@ -117,11 +122,14 @@ pub(crate) struct Browser {
     pages: Pages,
     counts: Counts,
     search: Option<Search>,
+    /// The expressions of the search in keys, and of that in values.
+    patterns: [Option<Regex>; 2],
     /// Replies have the id of this watch, unless they belong to an earlier listing.
     watch: Option<Task>,
     /// Whether the watch follows, and why not.
     live: Option<Result<(), String>>,
     detail: Detail,
+    pub(crate) elements: Elements,
     /// A text that was edited and not written: the next edit of the key continues with it. With the id
     /// of the request that may still write it.
     pub(crate) draft: Option<(Edit, Option<u64>)>,
@@ -232,12 +240,6 @@ impl Browser {
         }
     }
 
-    pub(crate) fn on_elements(&mut self, id: u64, page: Result<ElementPage, String>, now: Instant) {
-        if self.is_current(id) {
-            self.detail.elements.on_page(page, now);
-        }
-    }
-
     pub(crate) fn on_report(&mut self, id: u64, report: &WatchReport) {
         if !self.is_current(id) {
             return;
@@ -317,6 +319,8 @@ impl Browser {
         self.pages.restart(|item| keeps && matches(item.name()));
         self.pages.goal = selected.filter(matches).map(Window::Around);
         self.search = searches.then(Search::default);
+        self.patterns =
+            [&wanted.criteria.in_keys, &wanted.criteria.in_values].map(|it| pattern::visible(it));
         self.listing = wanted;
         // An action must not reach rows that are hidden.
         self.unmark();
@@ -415,6 +419,7 @@ impl View for Browser {
         self.pages.leave();
         self.counts.leave();
         self.detail.leave();
+        self.elements.leave();
         if let Some(search) = &mut self.search {
             search.leave();
         }
@@ -435,9 +440,15 @@ impl View for Browser {
             search.update(&namespace, prefix, criteria, shared);
         }
         self.read_page(id, &namespace, shared);
-        if let Some(item) = self.selected_item() {
-            self.detail
-                .update(id, &namespace, &item, self.pages.revision(), shared);
+        let is_collection = self.select_collection();
+        match self.selected_item() {
+            Some(item) if is_collection => self
+                .elements
+                .read(item.entry().map(|it| it.revision), shared),
+            Some(item) => self
+                .detail
+                .update(id, &namespace, &item, self.pages.revision(), shared),
+            None => {}
         }
         self.count(id, &namespace, shared);
     }
@@ -459,8 +470,13 @@ impl View for Browser {
             let is_locked = item
                 .as_ref()
                 .is_some_and(|it| shared.progress.locks(namespace, it.name()));
-            self.detail
-                .draw(buffer, area, item.as_ref(), ttl, is_locked);
+            let key = item.as_ref().map(|item| Key {
+                item,
+                ttl,
+                is_locked,
+            });
+            let pattern = self.patterns[1].as_ref();
+            self.detail.draw(buffer, area, key, &self.elements, pattern);
         }
     }
 }

@@ -36,6 +36,13 @@ pub(super) fn compile(text: &str) -> Result<Regex, String> {
     })
 }
 
+/// Returns the expression whose matches are highlighted, if there is a search.
+pub(super) fn visible(text: &str) -> Option<Regex> {
+    Some(text)
+        .filter(|it| !it.is_empty())
+        .and_then(|it| compile(it).ok())
+}
+
 /// Returns the expression for a text with the escapes of a key.
 fn literal(text: &str) -> String {
     let mut expression = String::new();

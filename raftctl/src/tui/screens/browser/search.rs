@@ -37,7 +37,7 @@ const PAGE: u32 = 1000;
 const PAGE_REST: u32 = 2;
 
 /// The pause before another pass, as a multiple of the time of the last one.
-const PASS_REST: u32 = 10;
+pub(super) const PASS_REST: u32 = 10;
 
 /// The time between two reports, and the longest pause after a page.
 const REPORT: Duration = Duration::from_millis(100);

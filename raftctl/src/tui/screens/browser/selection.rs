@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use common::{
     protocol::{Browse, BrowseItem, Window},
-    types::{Revision, WatchTarget},
+    types::{CollectionKind, Revision, WatchTarget},
 };
 
 use super::{
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::tui::{
     Shared,
-    text::{escape, grouped, parse_prefix},
+    text::{self, escape, grouped, parse_prefix},
 };
 
 impl Browser {
@@ -27,6 +27,34 @@ impl Browser {
     /// Returns the selected key, unless a folder is selected.
     pub(crate) fn selected_key(&mut self) -> Option<Bytes> {
         Some(self.selected_item()?.entry()?.key.clone())
+    }
+
+    /// Points the elements at the selected row if it is a collection. Returns whether it is.
+    pub(crate) fn select_collection(&mut self) -> bool {
+        let item = self.selected_item();
+        let entry = item.as_ref().and_then(BrowseItem::entry);
+        let found = entry.and_then(|it| Some((&it.key, it.collection()?)));
+        let Some((namespace, (key, collection))) = self.namespace.as_ref().zip(found) else {
+            return false;
+        };
+        if !self.elements.is_about(key) {
+            self.detail.pane.rewind();
+        }
+        self.elements.open(namespace, key, collection);
+        true
+    }
+
+    /// Returns why the selected key has no value to edit or copy, if that is so.
+    pub(crate) fn lacks_value(&mut self) -> Option<String> {
+        let item = self.selected_item()?;
+        let (entry, name) = (item.entry()?, text::key(item.name(), 24));
+        if entry.bloom.is_some() {
+            return Some(format!("{name} is a Bloom filter, which has no value"));
+        }
+        // A get assembles the value of a hash.
+        let kind = entry.collection()?.kind;
+        (kind != CollectionKind::Hash)
+            .then(|| format!("{name} is a {}: Enter opens its elements", kind.as_str()))
     }
 
     /// Returns the marked rows, or else the selected one.
@@ -129,7 +157,8 @@ impl Browser {
     /// Shows the next or the previous page of the selected collection.
     pub(super) fn turn(&mut self, forward: bool) {
         if let Some(key) = self.selected_key()
-            && self.detail.elements.turn(&key, forward)
+            && self.elements.is_about(&key)
+            && self.elements.turn(forward)
         {
             self.detail.pane.rewind();
         }
@@ -144,7 +173,7 @@ impl Browser {
     }
 
     /// Opens the selected folder, or moves the focus between the keys and the value.
-    pub(super) fn enter(&mut self) {
+    pub(crate) fn enter(&mut self) {
         if !self.enter_folder() {
             self.detail.pane.focused ^= true;
         }
@@ -210,6 +239,12 @@ impl Browser {
             (self.in_keys, self.in_values) = Default::default();
         } else if self.table.column > 0 || self.table.descending {
             (self.table.column, self.table.descending) = (0, false);
+        } else if self
+            .visited
+            .take_if(|it| *it == self.table.filter)
+            .is_some()
+        {
+            return false;
         } else if self.table.filter != self.root {
             self.open_folder(self.origin().unwrap_or_else(|| self.root.clone()));
         } else {

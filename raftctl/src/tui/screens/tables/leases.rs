@@ -104,6 +104,6 @@ async fn load_keys(source: Source) -> Result<Listing, Failure> {
 
 fn browse(it: &mut Dashboard) {
     if let Some((namespace, key)) = it.subject::<(String, String)>() {
-        it.browse(namespace, &key);
+        it.visit(namespace, &key);
     }
 }

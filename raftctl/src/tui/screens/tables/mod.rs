@@ -81,8 +81,6 @@ pub(crate) struct Tables {
     argument: String,
     /// The view to which Esc returns.
     parent: Option<Box<Self>>,
-    /// The screen to which Esc returns.
-    pub(crate) origin: Option<Screen>,
     table: Table,
     /// None before the first reply.
     listing: Option<Listing>,
@@ -99,7 +97,6 @@ impl Tables {
             kind,
             argument: String::new(),
             parent: None,
-            origin: None,
             table: Table::default(),
             listing: None,
             error: None,
@@ -148,15 +145,8 @@ impl Tables {
 
 impl Dashboard {
     pub(crate) fn open_view(&mut self, kind: &'static Kind) {
-        let origin = match self.screen {
-            Screen::Table => self.tables.origin,
-            screen => Some(screen),
-        };
         self.show_screen(Screen::Table);
-        self.tables = Tables {
-            origin,
-            ..Tables::new(kind)
-        };
+        self.tables = Tables::new(kind);
     }
 
     /// Opens a view of something in the selected row. Its loader gets `argument`.

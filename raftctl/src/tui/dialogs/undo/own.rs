@@ -1,0 +1,88 @@
+//! The user's own changes, which `u` reverts from the last to the first.
+
+use std::collections::BTreeMap;
+
+use common::types::{Revision, WatchTarget};
+
+use super::Subject;
+
+/// The number of changes that are remembered for each namespace.
+const KEPT: usize = 100;
+
+/// A change that the user has made in this dashboard.
+#[derive(Clone)]
+pub(crate) struct Action {
+    /// Completes "your …", as in "your delete of host".
+    pub(super) name: String,
+    pub(super) subject: Subject,
+    /// None if no history records the change.
+    pub(super) revision: Option<Revision>,
+    /// The number of later changes of its key that cancel out: actions of the user, and their undos.
+    pub(super) cancelled: u64,
+}
+
+impl Action {
+    pub(crate) fn new(name: String, namespace: &str, target: WatchTarget) -> Self {
+        let namespace = namespace.to_owned();
+        Self {
+            name,
+            subject: Subject { namespace, target },
+            revision: None,
+            cancelled: 0,
+        }
+    }
+
+    /// Sets the revision at which the history has the change.
+    pub(crate) fn at(self, revision: Revision) -> Self {
+        Self {
+            revision: Some(revision),
+            ..self
+        }
+    }
+}
+
+/// The actions by namespace, the last one at the end.
+#[derive(Default)]
+pub(crate) struct Actions(BTreeMap<String, Vec<Action>>);
+
+impl Actions {
+    /// Notes that a change is sent. It may take effect without a reply, so `u` no longer means the selected key.
+    pub(crate) fn begin(&mut self, namespace: &str) -> &mut Vec<Action> {
+        self.0.entry(namespace.to_owned()).or_default()
+    }
+
+    pub(crate) fn push(&mut self, action: Action) {
+        let actions = self.begin(&action.subject.namespace);
+        if actions.len() == KEPT {
+            actions.remove(0);
+        }
+        actions.push(action);
+    }
+
+    /// Returns the actions that are left. None if the user has never changed the namespace.
+    pub(super) fn of(&self, namespace: &str) -> Option<&[Action]> {
+        self.0.get(namespace).map(Vec::as_slice)
+    }
+
+    /// Notes that an action was undone.
+    pub(super) fn undone(&mut self, action: &Action) {
+        self.forget(action);
+        let Subject { namespace, target } = &action.subject;
+        for earlier in self.begin(namespace) {
+            if matches!(target, WatchTarget::Key(_)) && earlier.subject.target == *target {
+                earlier.cancelled += 2;
+            }
+        }
+    }
+
+    /// Forgets an action, so that the next `u` reaches the one before it.
+    pub(super) fn forget(&mut self, action: &Action) {
+        let actions = self.begin(&action.subject.namespace);
+        if let Some(at) = actions
+            .iter()
+            .rposition(|it| it.revision == action.revision)
+        {
+            actions.remove(at);
+        }
+    }
+}
