@@ -125,6 +125,8 @@ async fn a_repeated_creation_names_the_settings_that_differ() {
             repeat(second).prints("");
         }
     }
+    let raised = run(&raftctl, "ns set web --max-value 4MiB");
+    has(&raised.stderr, "also needs a larger --max-value-bytes");
 }
 
 #[tokio::test]

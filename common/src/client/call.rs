@@ -275,7 +275,7 @@ impl Client {
         self.request(level).await
     }
 
-    /// Like [`Client::write`], for the payload of any command. Only `raftnoded` may use it.
+    /// Like [`Client::write`], for the payload of any command. Only `raftnoded` and `raftctl` may use it.
     #[doc(hidden)]
     pub async fn request<P: Payload<Command>>(&self, payload: P) -> Result<P::Reply, Error> {
         let command = payload.into_request();

@@ -64,13 +64,12 @@ pub(super) async fn run(
     } else if !is_loopback {
         command += " --insecure";
     }
-    let place = match (is_here, cluster.is_closed) {
+    let place = match (is_here, is_loopback) {
         (true, _) => "in another terminal on this machine",
-        (false, true) => "on the machine of the new member",
-        (false, false) if is_loopback => {
+        (false, true) => {
             "with an empty data directory, and add the node's --listen and --peer-listen"
         }
-        (false, false) => "on the machine of the new member, and add --listen with its address",
+        (false, false) => "on the machine of the new member",
     };
     let time = if cluster.is_closed { " within 1 h" } else { "" };
     output.note(&format!("run this{time} {place}"));

@@ -18,9 +18,9 @@ pub(super) fn is_loopback(address: &String) -> bool {
         .is_ok_and(|mut found| found.all(|address| address.ip().is_loopback()))
 }
 
-/// Derives addresses that are not given from those that are.
-pub(super) fn derive_addresses(given: &mut Options, joins_closed: bool) -> Result<(), Failure> {
-    if let (None, true, Some(Addresses(members))) = (&given.listen, joins_closed, &given.join) {
+/// Derives addresses that are not given from those that are. `is_invited` allows one that other machines can reach.
+pub(super) fn derive_addresses(given: &mut Options, is_invited: bool) -> Result<(), Failure> {
+    if let (None, true, Some(Addresses(members))) = (&given.listen, is_invited, &given.join) {
         let member = resolve("join", &members[0])?;
         given.listen = Some(SocketAddr::new(own_address(member), CLIENT_PORT).to_string());
     }

@@ -130,7 +130,8 @@ impl Config {
             Some(_) => None,
             None => join_token(&given)?,
         };
-        derive_addresses(&mut given, join_token.is_some())?;
+        let joins_open = membership.is_none() && given.insecure == Some(true);
+        derive_addresses(&mut given, join_token.is_some() || joins_open)?;
         let settings = Settings::from(given);
         check_cluster(&settings)?;
         for (setting, address) in [

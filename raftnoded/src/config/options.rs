@@ -76,8 +76,8 @@ options! {
     #[arg(value_name = "NAME")]
     name / "RAFTNODED_NAME": String,
     /// Address for clients. If other machines can reach it, a new cluster is secured: it uses TLS and
-    /// requires tokens [default: the addresses of the last start, or 127.0.0.1:7420; with --token, the
-    /// address that reaches --join]
+    /// requires tokens [default: the addresses of the last start, or 127.0.0.1:7420; with --token or
+    /// --insecure, the address that reaches --join]
     #[arg(value_name = "HOST:PORT")]
     listen / "RAFTNODED_LISTEN": String = "127.0.0.1:7420".to_owned(),
     /// Like --listen, for the command line of the Python package. --peers may then list the --ip of

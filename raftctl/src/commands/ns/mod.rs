@@ -11,8 +11,8 @@ use common::{
     json::time::parse_ttl,
     protocol::Cache,
     types::{
-        Change, Consistency, CreateNamespace, DeleteNamespace, DescribeNamespace, ListNamespaces,
-        NamespaceInfo, NamespaceSettings, SetNamespace,
+        Change, Consistency, CreateNamespace, DEFAULT_MAX_VALUE_BYTES, DeleteNamespace,
+        DescribeNamespace, ListNamespaces, NamespaceInfo, NamespaceSettings, SetNamespace,
     },
 };
 
@@ -203,6 +203,13 @@ async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failu
     let output = &invocation.output;
     if let Command::Create { settings, .. } | Command::Set { settings, .. } = command {
         settings.history.check()?;
+        let default = DEFAULT_MAX_VALUE_BYTES as u64;
+        if matches!(settings.max_value, Some(Change::Set(bytes)) if bytes > default) {
+            output.remark(&format!(
+                "a value above {} also needs a larger --max-value-bytes on each member",
+                size(default)
+            ));
+        }
     }
     let client = invocation.connect().await?;
     let histories = async |name: Option<&str>, consistency| {

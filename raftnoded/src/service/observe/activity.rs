@@ -268,7 +268,11 @@ fn line(entry: EntryInfo) -> LogLine {
     };
     let (operation, (namespace, key)) = match &decoded {
         Ok(command) => {
-            let label = commands::of_command(command).activity();
+            let mut label = commands::of_command(command).activity();
+            // Every write of a Redis client is a run, so its first step says more.
+            if let Place::Steps([first, ..]) = label.place {
+                label = commands::of_step(first).activity();
+            }
             (label.name, label.place.first())
         }
         Err(name) => (*name, (None, None)),
@@ -348,8 +352,12 @@ mod tests {
             then: vec![Operation::Put(Put::new("n", "k", secret))],
             ..Txn::default()
         };
-        let commands: [Command; 2] = [Put::new("n", "k", secret).into(), txn.into()];
-        for (command, operation) in commands.iter().zip(["put", "txn"]) {
+        let run = Command::Run(common::protocol::Run {
+            steps: vec![Step::Put(Put::new("n", "k", secret))],
+            ..Default::default()
+        });
+        let commands = [Put::new("n", "k", secret).into(), txn.into(), run];
+        for (command, operation) in commands.iter().zip(["put", "txn", "put"]) {
             let line = line(EntryInfo {
                 index: 7,
                 term: 2,
