@@ -87,7 +87,10 @@ async fn u_reverts_the_own_changes_from_the_last_to_the_first() {
     }
     let mut screen = Screen::open(&cluster.endpoints(), &["shop"], &Kind::default());
     screen.expect("old d");
-    for keys in ["\x04", "mm\x04"] {
+    screen.press("a");
+    answer(&mut screen, "c\rnew c\r\ry");
+    screen.expect("new c");
+    for keys in ["g\x04", "mm\x04"] {
         screen.press(keys);
         answer(&mut screen, "y");
         screen.wait("the row is gone", |it| !it.text().contains("old a"));
@@ -101,8 +104,9 @@ async fn u_reverts_the_own_changes_from_the_last_to_the_first() {
     for (title, value) in [
         ("put of d", "+ first"),
         ("put of d", "+ old d"),
-        ("delete of 2 keys", "+ old c"),
+        ("delete of 2 keys", "+ new c"),
         ("delete of a", "+ old a"),
+        ("put of c", "+ old c"),
     ] {
         screen.press("u");
         screen.expect(title);

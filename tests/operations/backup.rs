@@ -429,6 +429,7 @@ async fn a_backup_cannot_be_restored_on_several_members(access: Access) {
         data[0].display()
     );
     assert!(restored.text().contains(&start), "{restored:?}");
+    assert!(restored.text().contains("schedules are paused"));
     assert_eq!(restore_as("n2", &file, &data[1], &[]).code, 0);
 
     cluster.member(0).start();

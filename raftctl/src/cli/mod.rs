@@ -143,7 +143,7 @@ enum Command {
     History(history::Args),
     /// Show what has changed since a moment
     Diff(diff::Args),
-    /// Revert a change, or go back to a moment
+    /// Revert a change, or roll back to a moment
     Undo(undo::Args),
     /// Print changes as they happen
     Watch(watch::Args),

@@ -114,7 +114,7 @@ fn invalid_settings_are_named() {
             "raftctl members invite",
         ),
         ("listen = '192.0.2.1:1'\nwait = true", "token", "--insecure"),
-        ("ca = 'f'\ninsecure = true", "insecure", "closed"),
+        ("ca = 'f'\ninsecure = true", "insecure", "secured"),
         ("listen = 'nonsense'", "listen", "HOST:PORT"),
         (
             "listen = '0.0.0.0:1'\ninsecure = true",

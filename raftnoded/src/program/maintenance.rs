@@ -173,6 +173,13 @@ pub(super) fn create_authority(path: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Follows the command that starts a new cluster.
+const FIRST_START: &str = "the first start needs these settings, and later ones remember them\n";
+
+/// A restore and a recovery pause the schedules. Nobody should find that out when they need a backup.
+const PAUSED: &str =
+    "backup schedules are paused; `raftctl backup schedule resume NAME` continues one\n";
+
 /// Rejects settings that name other members.
 pub(super) fn check(config: &Config) -> Result<(), Failure> {
     let given = [
@@ -262,7 +269,7 @@ pub(super) fn run_init(
     };
     let advised = reachable(given, own_host);
     print(&format!(
-        "created the cluster {cluster_id:032x} with one member, {}, in {}\nstart it: raftnoded {}\n",
+        "created the cluster {cluster_id:032x} with one member, {}, in {}\nstart it: raftnoded {}\n{FIRST_START}",
         identity.name,
         config.data_dir.display(),
         settings(
@@ -330,7 +337,7 @@ pub(super) fn run_restore(
     print(&format!(
         "restored {} records ({} bytes) of cluster {:032x} at revision {} into {}\n\
          new cluster {:032x}, its revisions are beyond {}; its one member is {name}, id 1\n\
-         start it: raftnoded {}\n",
+         start it: raftnoded {}\n{PAUSED}",
         restored.records,
         restored.bytes,
         restored.from,
@@ -414,7 +421,7 @@ pub(super) fn run_recover(
     print(&format!(
         "recovered: new cluster {cluster_id:032x} in {}, its revisions are beyond {beyond}\n\
          the old directory is kept as {}\n\
-         start it: raftnoded {}\n",
+         start it: raftnoded {}\n{FIRST_START}{PAUSED}",
         config.data_dir.display(),
         kept.display(),
         settings(given, &config.data_dir, &name),

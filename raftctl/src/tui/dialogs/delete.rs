@@ -134,7 +134,8 @@ fn send(it: &mut Dashboard, _: &mut Question, selection: &Rc<Selection>) -> Sent
     );
     let is_one_key = selection.targets.len() == 1 && selection.folders().next().is_none();
     let (namespace, target) = (&selection.namespace, selection.cover());
-    let action = Action::new(format!("delete of {title}"), namespace, target);
+    let action =
+        Action::new(format!("delete of {title}"), namespace, target).of(&selection.targets);
     it.undoable.begin(namespace);
     let delete = async move {
         let mut done: Vec<(u64, Revision)> = Vec::new();
@@ -157,7 +158,10 @@ fn send(it: &mut Dashboard, _: &mut Question, selection: &Rc<Selection>) -> Sent
                 it.undoable.push(action.clone().at(revision));
             }
             let result = match (error, done.last()) {
-                (Some(error), _) => Err((deleted, error)),
+                (Some(error), _) => {
+                    it.undoable.failed(&action, &error);
+                    Err((deleted, error))
+                }
                 (_, None) => Ok(format!("{title} did not exist")),
                 (_, Some((_, revision))) if is_one_key => {
                     Ok(format!("deleted {title}  revision {revision}"))
@@ -199,13 +203,15 @@ pub(crate) fn on_deleted(it: &mut Dashboard, id: u64, result: Result<String, (u6
     }
 }
 
-fn effect(_: &Dashboard, _: &Dialog, selection: &Selection) -> Preview {
+fn effect(it: &Dashboard, _: &Dialog, selection: &Selection) -> Preview {
     let (mut effect, mut warnings) = (vec![selection.summary()], Vec::new());
     match selection.census.get() {
         None => effect.push("Checking whether this can be undone…".to_owned()),
         Some(Err(_)) => warnings.push("! An undo may be impossible.".to_owned()),
         Some(Ok(census)) => {
-            match obstacle(census) {
+            let grant = it.may_write(&selection.namespace, selection.cover().prefix());
+            let lacks_grant = grant.err().map(|it| format!("For an undo with u, {it}"));
+            match obstacle(census).or(lacks_grant) {
                 None => effect.push("This can be undone: press u afterwards.".to_owned()),
                 Some(obstacle) => warnings.push(format!("! {obstacle}.")),
             }

@@ -28,6 +28,11 @@ pub(crate) fn delete(it: &mut Dashboard) {
     let Some((listed, collection)) = listed.cloned().zip(elements.collection) else {
         return it.shared.show_error("no element is selected");
     };
+    if elements.is_repeat() {
+        let text =
+            "an earlier element has the same value, and only the first of them can be deleted";
+        return it.shared.show_error(text);
+    }
     let subject = Subject {
         namespace: elements.namespace.clone(),
         key: elements.key.clone(),

@@ -1,4 +1,4 @@
-//! Asks for a past moment, to compare with it or to go back to it.
+//! Asks for a past moment, to compare with it or to roll back to it.
 
 use common::{
     json::time::parse_past,
@@ -38,7 +38,7 @@ pub(crate) fn go_back(it: &mut Dashboard) {
     let subject = Subject { namespace, target };
     if subject.check(it) {
         let text = format!("Returns {subject} to a past state.");
-        ask(it, "Go back", "Preview", text, move |it, moment| {
+        ask(it, "Roll back", "Preview", text, move |it, moment| {
             undo::plan(it, subject.clone(), Changes::After(moment))
         });
     }

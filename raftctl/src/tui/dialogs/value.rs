@@ -110,6 +110,7 @@ fn send_put(it: &mut Dashboard, verb: &str, put: Put, value_type: Option<ValueTy
     it.shared
         .requests
         .run_with_id(request, move |it, id, result| {
+            let result = result.inspect_err(|error| it.undoable.failed(&action, error));
             let text = result.map(|reply| {
                 let (revision, version) = (reply.revision, reply.version);
                 it.undoable.push(action.at(revision));

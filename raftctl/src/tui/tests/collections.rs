@@ -107,6 +107,16 @@ fn a_collection_is_shown_a_page_at_a_time() {
 }
 
 #[test]
+fn a_repeated_value_is_not_deleted_in_another_place() {
+    test(|it| {
+        browse(it, CollectionKind::List);
+        reply(it, page(values(&["x", "a", "x"]), None));
+        it.press("<Enter>jj<Ctrl-d>");
+        it.shows("an earlier element has the same value");
+    });
+}
+
+#[test]
 fn a_job_is_opened_followed_and_found() {
     test(|it| {
         browse(it, CollectionKind::List);

@@ -160,7 +160,12 @@ fn u_reverts_the_own_actions_and_then_no_other_key() {
         it.browse(entries(1039..1060), b"v");
         it.dashboard.undoable.push(delete.clone());
         it.dashboard.undoable.push(action("change of the TTL"));
+        let reason = String::new();
+        let unknown = Error::OutcomeUnknown { reason };
+        it.dashboard.undoable.failed(&action("put"), &unknown);
         it.press("u");
+        it.shows("The outcome of your put is unknown.");
+        it.press("nu");
         it.shows("No history records your change of the TTL.");
         it.press("nu");
         it.reply(|it, id| undo::on_plan(it, id, Ok(plan.clone()), Some(delete.clone())));

@@ -46,7 +46,10 @@ pub(crate) fn last(it: &mut Dashboard) {
         }
         Some(action) => {
             it.undoable.forget(&action);
-            format!("No history records your {}.", action.name)
+            match action.is_in_doubt {
+                true => format!("The outcome of your {} is unknown.", action.name),
+                false => format!("No history records your {}.", action.name),
+            }
         }
         None => "None of your changes is left to undo.".to_owned(),
     };
@@ -94,6 +97,9 @@ pub(super) fn plan(it: &mut Dashboard, subject: Subject, changes: Changes) {
 /// Starts the dry run. A dialog stays open during it, so that further keys do not reach the screen.
 fn start(it: &mut Dashboard, subject: Subject, changes: Changes, own: Option<Action>) {
     if !subject.check(it) {
+        if let Some(action) = own {
+            it.undoable.forget(&action);
+        }
         return;
     }
     let requests = &mut it.shared.requests;
@@ -147,7 +153,7 @@ pub(crate) fn on_plan(
         // A small terminal hides the first lines, but not the title.
         (Changes::After(_), _) => (
             format!("Return {} to revision {revision}", plan.subject),
-            "Go back",
+            "Roll back",
         ),
         _ => (format!("Undo revision {revision}"), "Undo"),
     };

@@ -1,8 +1,11 @@
 //! The user's own changes, which `u` reverts from the last to the first.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
-use common::types::{Revision, WatchTarget};
+use common::{
+    Error, ErrorCode,
+    types::{Revision, WatchTarget},
+};
 
 use super::Subject;
 
@@ -15,8 +18,11 @@ pub(crate) struct Action {
     /// Completes "your …", as in "your delete of host".
     pub(super) name: String,
     pub(super) subject: Subject,
-    /// None if no history records the change.
+    /// The keys that it has changed, and the folders whose keys it has all changed.
+    changed: Arc<[WatchTarget]>,
+    /// None if no history records the change, or if its outcome is unknown.
     pub(super) revision: Option<Revision>,
+    pub(super) is_in_doubt: bool,
     /// The number of later changes of its key that cancel out: actions of the user, and their undos.
     pub(super) cancelled: u64,
 }
@@ -24,12 +30,28 @@ pub(crate) struct Action {
 impl Action {
     pub(crate) fn new(name: String, namespace: &str, target: WatchTarget) -> Self {
         let namespace = namespace.to_owned();
+        let key = Some(&target).filter(|it| matches!(it, WatchTarget::Key(_)));
         Self {
             name,
+            changed: key.into_iter().cloned().collect(),
             subject: Subject { namespace, target },
             revision: None,
+            is_in_doubt: false,
             cancelled: 0,
         }
+    }
+
+    /// Sets the keys and folders that the action changes.
+    pub(crate) fn of(self, targets: &[WatchTarget]) -> Self {
+        let changed = targets.into();
+        Self { changed, ..self }
+    }
+
+    fn has_changed(&self, key: &[u8]) -> bool {
+        self.changed.iter().any(|target| match target {
+            WatchTarget::Key(changed) => changed == key,
+            WatchTarget::Prefix(folder) => key.starts_with(folder),
+        })
     }
 
     /// Sets the revision at which the history has the change.
@@ -59,6 +81,16 @@ impl Actions {
         actions.push(action);
     }
 
+    /// Notes an action that has failed. If it may have taken effect anyway, `u` must not pass over it in silence.
+    pub(crate) fn failed(&mut self, action: &Action, error: &Error) {
+        if error.code() == ErrorCode::OutcomeUnknown {
+            self.push(Action {
+                is_in_doubt: true,
+                ..action.clone()
+            });
+        }
+    }
+
     /// Returns the actions that are left. None if the user has never changed the namespace.
     pub(super) fn of(&self, namespace: &str) -> Option<&[Action]> {
         self.0.get(namespace).map(Vec::as_slice)
@@ -67,9 +99,8 @@ impl Actions {
     /// Notes that an action was undone.
     pub(super) fn undone(&mut self, action: &Action) {
         self.forget(action);
-        let Subject { namespace, target } = &action.subject;
-        for earlier in self.begin(namespace) {
-            if matches!(target, WatchTarget::Key(_)) && earlier.subject.target == *target {
+        for earlier in self.begin(&action.subject.namespace) {
+            if matches!(&earlier.subject.target, WatchTarget::Key(key) if action.has_changed(key)) {
                 earlier.cancelled += 2;
             }
         }

@@ -167,7 +167,7 @@ pub(super) fn name(changes: Changes, reply: &UndoReply) -> String {
 
 pub(super) fn result(changes: Changes, reply: &UndoReply) -> String {
     let mut text = match changes {
-        Changes::After(_) => format!("went back to revision {}", reply.undone),
+        Changes::After(_) => format!("rolled back to revision {}", reply.undone),
         _ => format!("undid revision {}", reply.undone),
     };
     for (count, what) in [
@@ -221,7 +221,8 @@ pub(super) fn refusal(error: Error) -> String {
             oldest,
             ..
         } => format!(
-            "{error}.\nYou can go back to revision {oldest}. Only a backup has older states: :backups lists them."
+            "{error}.\nYou can roll back to revision {oldest}. If the namespace existed before that, only a backup \
+             has its older states: :backups lists them."
         ),
         error => Failure::Api(error).in_full(),
     }

@@ -205,6 +205,13 @@ impl Elements {
         let at = self.table.position(&self.list());
         self.listed().get(at)
     }
+
+    /// Returns whether an earlier row of the page is equal to the selected one. Only a list has such rows.
+    pub(crate) fn is_repeat(&mut self) -> bool {
+        let at = self.table.position(&self.list());
+        let rows = self.listed().get(..=at).and_then(<[Listed]>::split_last);
+        rows.is_some_and(|(last, earlier)| earlier.iter().any(|it| it.element == last.element))
+    }
 }
 
 impl View for Elements {
