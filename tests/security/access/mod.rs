@@ -124,7 +124,7 @@ async fn a_refusal_names_the_command_that_gives_the_right() {
     done(ada(&["put", "shop", "apple", "4"]));
     let me = ada(&["whoami", "-o", "plain"]).text();
     assert!(me.starts_with("ada\t"), "{me}");
-    assert!(me.contains("\tread:shop write:shop\t"), "{me}");
+    assert!(me.contains("\tread:shop write:shop/apple\t"), "{me}");
 
     // Nobody needs the token of an admin to get back in.
     for name in ["ada", "tests"] {
