@@ -131,7 +131,7 @@ impl Node {
         Err(Failure::new(DATA, message))
     }
 
-    /// Returns whether the settings ask for other members, although this node has run as a cluster of its own.
+    /// Returns whether the settings ask for other members, although this node has run as a single-member cluster.
     pub(crate) fn ignores_cluster_settings(&self) -> bool {
         let has_run_alone = |it: &Membership| it.is_solitary() && it.log_begun && it.replaces == 0;
         self.identity.membership.as_ref().is_some_and(has_run_alone)
