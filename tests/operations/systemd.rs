@@ -141,6 +141,14 @@ pub(crate) fn values(key: &str) -> Vec<String> {
 }
 
 #[test]
+fn the_unit_file_hides_no_memory_limit() {
+    assert_eq!(values("ProcSubset"), [""; 0]);
+    assert_eq!(values("BindReadOnlyPaths"), ["-/proc/meminfo"]);
+    // `private` and `strict` would hide the limit of the slice.
+    assert_eq!(values("ProtectControlGroups"), ["yes"]);
+}
+
+#[test]
 fn the_unit_file_starts_the_daemon() {
     assert_eq!(values("Type"), ["notify"]);
     assert_eq!(values("StateDirectory"), ["raftnoded"]);

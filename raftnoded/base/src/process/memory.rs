@@ -15,7 +15,7 @@ use rustix::{
     process::{Resource, getrlimit},
 };
 
-use super::simulated;
+use super::{container, simulated};
 
 /// The lowest `--max-memory`.
 pub const MIN_LIMIT: u64 = 16 << 20;
@@ -125,7 +125,7 @@ impl Pools {
 const _: () = assert!(Pools::SMALL.peak() + OWN_USE <= RESERVE as usize);
 const _: () = assert!(Pools::of(MAX_RESERVE).peak() + OWN_USE <= MAX_RESERVE as usize);
 
-/// Returns the lowest limit of the machine, the cgroups and the process, in bytes.
+/// Returns the lowest limit of the machine, the container and the process, in bytes.
 pub fn available() -> u64 {
     if let Some(machine) = simulated::machine() {
         return machine.available_memory;
@@ -134,8 +134,7 @@ pub fn available() -> u64 {
     #[allow(clippy::useless_conversion)] // It has 32 bits on some targets.
     let machine = u64::from(system.totalram).saturating_mul(system.mem_unit.into());
     let process = [Resource::Data, Resource::As].map(|resource| getrlimit(resource).current);
-    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let group = cgroup_limit(&groups, Path::new("/sys/fs/cgroup"));
+    let group = container::memory_limit(Path::new("/"));
     let limits = process.into_iter().flatten().chain(group);
     limits.fold(machine, u64::min)
 }
@@ -229,62 +228,9 @@ fn sizes() -> Option<[u64; 6]> {
     bytes.first_chunk().copied()
 }
 
-/// Returns the lowest limit of the groups in `/proc/self/cgroup` and of their parents.
-///
-/// In a container, `root` may be the group itself. It is found as a parent then.
-fn cgroup_limit(groups: &str, root: &Path) -> Option<u64> {
-    let limit = |line: &str| {
-        let mut parts = line.splitn(3, ':').skip(1);
-        let (controllers, group) = (parts.next()?, parts.next()?);
-        let (root, names): (_, &[&str]) = match controllers {
-            // Above `memory.high`, the kernel nearly stops the process.
-            "" => (root.to_owned(), &["memory.max", "memory.high"]),
-            _ if controllers.split(',').any(|name| name == "memory") => {
-                (root.join("memory"), &["memory.limit_in_bytes"])
-            }
-            _ => return None,
-        };
-        let groups = Path::new(group.trim_start_matches('/')).ancestors();
-        let files = groups.flat_map(|group| names.iter().map(move |name| group.join(name)));
-        let read = |file| {
-            fs::read_to_string(root.join(file))
-                .ok()?
-                .trim()
-                .parse()
-                .ok()
-        };
-        files.filter_map(read).min()
-    };
-    groups.lines().filter_map(limit).min()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_lowest_limit_of_a_group_and_its_parents_counts() {
-        let root = tempfile::tempdir().unwrap();
-        for (file, limit) in [
-            ("a/memory.max", "900\n"),
-            ("a/b/memory.max", "max\n"),
-            ("a/c/memory.high", "700\n"),
-            ("memory/memory.limit_in_bytes", "500\n"),
-        ] {
-            let file = root.path().join(file);
-            fs::create_dir_all(file.parent().unwrap()).unwrap();
-            fs::write(file, limit).unwrap();
-        }
-        for (groups, limit) in [
-            ("0::/a/b\n", Some(900)),
-            ("0::/a/c\n", Some(700)),
-            ("0::/\n", None),
-            ("3:cpu:/a\n4:memory:/docker/1f\n0::/\n", Some(500)),
-            ("nonsense", None),
-        ] {
-            assert_eq!(cgroup_limit(groups, root.path()), limit, "{groups}");
-        }
-    }
 
     #[test]
     fn the_pools_follow_the_reserve() {

@@ -4,6 +4,7 @@
 pub mod failpoint;
 
 pub mod connections;
+mod container;
 pub mod deadline;
 pub mod disk;
 pub mod failure;
