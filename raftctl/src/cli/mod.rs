@@ -44,7 +44,7 @@ Exit codes:
   5  no member responds
   6  no quorum: writes fail
 
-A cluster is degraded if a member is down, starting, read-only, more than 5 s behind or reports \
+A cluster is degraded if a member is down, starting, read-only, more than 2 s behind or reports \
 an alarm, or if a disk has less than 5 % and less than 10 GiB free.";
 
 /// Reads, writes and manages a raftnode cluster
