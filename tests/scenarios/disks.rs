@@ -1,14 +1,16 @@
 //! Scenarios 6 and 9: power cuts and full disks.
 
-use std::time::Duration;
+use std::{cell::Cell, time::Duration};
 
-use common::{Error, types::Put};
-use rand::seq::SliceRandom;
+use common::{Client, Error, types::Put};
+use futures::future::join_all;
+use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 use crate::harness::{
-    cluster::wait_for,
+    cluster::{Cluster, wait_for},
     faults::disks::Disks,
     run::{Plan, Run},
+    seed, skip, variable,
 };
 
 /// Number of acknowledged calls between two faults.
@@ -130,6 +132,157 @@ async fn refused(run: &Run) {
     .await;
 }
 
+/// The size of a disk that the cluster fills itself. Its members have the default settings.
+const SMALL_DISK: u64 = 96 << 20;
+
+/// The size of a value that fills it.
+const VALUE: usize = 64 << 10;
+
+/// The number of concurrent writers. Each has its own prefix.
+const WRITERS: usize = 8;
+
+/// The values of each writer that fill a quarter of a disk.
+const QUARTER: usize = SMALL_DISK as usize / 4 / VALUE / WRITERS;
+
+/// Scenario 9: imports and another program fill all disks, again and again. No member exits, and nothing that was
+/// acknowledged is lost. `RAFTNODE_FILLS=10` repeats it ten times.
+async fn s09_disks_fill_again_and_again(store: &'static str) {
+    let mut plan = Plan::new(store);
+    plan.settings.clear();
+    let mut cluster = plan.prepare();
+    let disks = match Disks::under(&mut cluster, SMALL_DISK) {
+        Ok(disks) => disks,
+        Err(why) => return skip(format!("no small file systems: {why}")),
+    };
+    // The members must end before their disks.
+    let mut cluster = cluster.started().await;
+    let client = cluster.client().await;
+    for round in 0..variable("RAFTNODE_FILLS", 1_usize) {
+        // The namespace has a history, which must not keep the deleted values.
+        let mut stored = [0; WRITERS];
+        wait_for("the disks are full of data", async || {
+            let before = stored;
+            import(&client, &mut stored).await;
+            assert_alive(&mut cluster);
+            (stored == before && stored.iter().sum::<usize>() >= WRITERS * QUARTER).then_some(())
+        })
+        .await;
+        eprintln!("round {round}: {stored:?} values fill the disks");
+        verify(&client, &stored).await;
+        clear(&mut cluster, &client).await;
+
+        // The space is free again. Another program takes its last byte during an import, and a member restarts.
+        let (mut stored, member) = ([0; WRITERS], round % 3);
+        let is_filled = Cell::new(false);
+        let imports = wait_for("the import ends", async || {
+            import(&client, &mut stored).await;
+            is_filled.get().then_some(())
+        });
+        let fill = async {
+            let (space, key) = (client.namespace("default"), format!("0/{QUARTER}"));
+            wait_for("new data fits", async || {
+                space.get(key.clone()).await.ok()?
+            })
+            .await;
+            is_filled.set(true);
+            Vec::from_iter(disks.volumes().iter().map(|it| it.fill(0)))
+        };
+        let ((), fillers) = tokio::join!(imports, fill);
+        assert_alive(&mut cluster);
+        cluster.member(member).kill();
+        // The end of the process may have freed some blocks.
+        let rest = disks.of(member).fill(0);
+        cluster.member(member).start();
+        wait_for("`health` names the full disk", async || {
+            assert_alive(&mut cluster);
+            let health = cluster.raftctl(member).run(&["health"]);
+            let name = cluster.members()[member].name();
+            let names_it = |line: &str| line.contains(name) && line.contains("disk");
+            (health.code != 0 && health.text().lines().any(names_it)).then_some(())
+        })
+        .await;
+        drop((fillers, rest));
+        wait_for("all members take part again", async || {
+            assert_alive(&mut cluster);
+            let status = cluster.status(member).await?;
+            status.leader.filter(|_| status.ready)
+        })
+        .await;
+        verify(&client, &stored).await;
+        cluster.assert_replicas_equal("default").await;
+        clear(&mut cluster, &client).await;
+    }
+}
+
+/// Returns bytes that do not compress.
+fn value(writer: usize, number: usize) -> Vec<u8> {
+    let mut value = vec![0; VALUE];
+    StdRng::seed_from_u64(seed() ^ (number * WRITERS + writer) as u64).fill_bytes(&mut value);
+    value
+}
+
+/// Stores values until each writer gets an error. `stored` counts the acknowledged ones of each.
+async fn import(client: &Client, stored: &mut [usize; WRITERS]) {
+    let space = &client
+        .with_timeout(Duration::from_secs(5))
+        .namespace("default");
+    let writers = stored
+        .iter_mut()
+        .enumerate()
+        .map(|(writer, count)| async move {
+            while space
+                .put(format!("{writer}/{count}"), value(writer, *count))
+                .await
+                .is_ok()
+            {
+                *count += 1;
+            }
+        });
+    join_all(writers).await;
+}
+
+/// Checks that all acknowledged values are there.
+async fn verify(client: &Client, stored: &[usize; WRITERS]) {
+    let space = client.namespace("default");
+    for (writer, count) in stored.iter().enumerate() {
+        for number in 0..*count {
+            let key = format!("{writer}/{number}");
+            let found = wait_for("a read", async || space.get(key.clone()).await.ok()).await;
+            assert!(
+                found.is_some_and(|it| it.value == value(writer, number)),
+                "{key}"
+            );
+        }
+    }
+}
+
+/// Deletes all values, and waits until all members take writes again.
+async fn clear(cluster: &mut Cluster, client: &Client) {
+    let space = client.namespace("default");
+    wait_for("a delete", async || space.delete_prefix("").await.ok()).await;
+    wait_for("all members have space", async || {
+        assert_alive(cluster);
+        for index in cluster.running() {
+            cluster
+                .status(index)
+                .await?
+                .read_only
+                .is_none()
+                .then_some(())?;
+        }
+        space.put("probe", "x").await.ok()
+    })
+    .await;
+}
+
+fn assert_alive(cluster: &mut Cluster) {
+    for member in cluster.members_mut() {
+        assert!(!member.has_exited(), "{} has exited", member.name());
+    }
+}
+
 scenario!(s06_power_is_cut);
 
 scenario!(s09_disks_are_full);
+
+scenario!(s09_disks_fill_again_and_again);

@@ -328,7 +328,7 @@ pub(crate) fn read_only_advice(reason: &str) -> &'static str {
     match (reason.contains("memory"), reason.contains("disk")) {
         (true, true) => "delete keys, or add space; `raftctl status` says what is full",
         (true, false) => "delete keys, and writes resume; or give the member more memory",
-        (false, _) => "free disk space; writes then resume without a restart",
+        (false, _) => "free disk space or delete keys; writes then resume without a restart",
     }
 }
 

@@ -177,8 +177,8 @@ options! {
     /// Size of a log file, 1MiB to 1GiB [default: 64MiB]
     #[arg(value_name = "SIZE")]
     log_segment / "RAFTNODED_LOG_SEGMENT": Size = Size(DEFAULT_LOG_SEGMENT),
-    /// Disk space to keep free. Below it, only deletes are accepted, and below a quarter of it, no
-    /// writes at all [default: 256MiB, or 5 % of a small disk]
+    /// Disk space to keep free, besides the room for snapshots and compactions. Below it, only deletes
+    /// are accepted, and below a quarter of it, no writes at all [default: 256MiB, or 5 % of a small disk]
     #[arg(value_name = "SIZE")]
     disk_reserve / "RAFTNODED_DISK_RESERVE": Size,
     /// Memory for data. The member warns at 80 %, and accepts only deletes at the limit [default: 50 to

@@ -12,11 +12,14 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use super::{Node, systemd};
+use super::{Node, SpaceWait, remember_settings, systemd};
 use crate::{
     config::{Addresses, Fsync, Peers},
     data_dir::identity::Membership,
-    process::failure::{DATA, Failure, REMOVED},
+    process::{
+        disk,
+        failure::{DATA, Failure, REMOVED},
+    },
     raft::{
         Admission, Consensus, JoinRequest, RequiredLevel, StopReason,
         log::LogStore,
@@ -70,7 +73,7 @@ impl Node {
         };
         membership.closed = self.keys.is_some();
         self.identity.membership = Some(membership.clone());
-        self.directory.write(&self.identity)?;
+        self.store_identity().await?;
         let cluster = format!("{:032x}", membership.cluster_id);
         tracing::info!(cluster, node = membership.node_id, "part of a cluster");
         Ok(membership)
@@ -202,17 +205,26 @@ impl Node {
         if let Some(entry) = membership.must_hold.filter(|entry| !log.holds(*entry)) {
             return Err(self.lacks_entry(entry, None));
         }
-        self.update_membership(|membership| membership.log_begun = true)
+        if self.update_membership(|membership| membership.log_begun = true) {
+            self.store_identity().await?;
+        }
+        Ok(())
     }
 
-    /// Changes the membership in the identity file, if `update` changes it.
-    fn update_membership(&mut self, update: impl FnOnce(&mut Membership)) -> Result<(), Failure> {
+    /// Writes the identity file, and waits while the disk has no space for it.
+    async fn store_identity(&mut self) -> Result<(), Failure> {
+        let mut wait = SpaceWait::new(&self.disk);
+        while let Err(failure) = self.directory.write(&self.identity) {
+            wait.after(failure).await?;
+        }
+        Ok(())
+    }
+
+    /// Changes the membership in memory. Returns whether it differs now.
+    fn update_membership(&mut self, update: impl FnOnce(&mut Membership)) -> bool {
         let before = self.identity.membership.clone();
         self.identity.membership.as_mut().map(update);
-        if self.identity.membership == before {
-            return Ok(());
-        }
-        self.directory.write(&self.identity)
+        self.identity.membership != before
     }
 
     /// Notes what the log must contain at the next start.
@@ -226,8 +238,11 @@ impl Node {
     }
 
     fn note(&mut self, update: impl FnOnce(&mut Membership)) {
-        if let Err(error) = self.update_membership(update) {
+        if self.update_membership(update)
+            && let Err(error) = self.directory.write(&self.identity)
+        {
             tracing::warn!(%error, "cannot update the identity file");
+            self.has_unsaved |= error.lacks_space();
         }
     }
 
@@ -240,7 +255,14 @@ impl Node {
                 let keys = consensus.member_keys();
                 self.note(|membership| (membership.peers, membership.keys) = (addresses, keys));
             }
-            consensus.membership_changed().await;
+            if self.has_unsaved {
+                tokio::time::sleep(disk::RETRY_EVERY).await;
+                let saved = self.directory.write(&self.identity);
+                let saved = saved.and_then(|()| remember_settings(&self.config));
+                self.has_unsaved = saved.is_err_and(|it| it.lacks_space());
+            } else {
+                consensus.membership_changed().await;
+            }
         }
     }
 

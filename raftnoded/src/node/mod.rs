@@ -35,7 +35,7 @@ use crate::{
     limits::Scale,
     process::{
         connections::Connections,
-        disk::Disk,
+        disk::{self, Capacity, Disk},
         failure::{Failure, PORT, SETTINGS},
         memory,
         open_files::Files,
@@ -76,6 +76,8 @@ pub(crate) struct Node {
     /// Whether the member has known a leader.
     ready: watch::Sender<bool>,
     disk: Arc<Disk>,
+    /// Whether a full disk has kept the identity or the settings from being stored.
+    has_unsaved: bool,
     /// Background tasks, which end with the node.
     tasks: Vec<AbortOnDropHandle<()>>,
 }
@@ -135,11 +137,18 @@ impl Node {
             peer_listen: given.peer_listen.clone(),
             peer_advertise: given.peer_advertise.clone(),
         });
+        let mut has_unsaved = false;
         if identity.addresses != addresses {
             identity.addresses = addresses;
-            directory.write(&identity)?;
+            match directory.write(&identity) {
+                Err(failure) if failure.lacks_space() => has_unsaved = true,
+                written => written?,
+            }
         }
-        remember_settings(&config);
+        if let Err(error) = remember_settings(&config) {
+            tracing::warn!(%error, "cannot store the settings for the next start");
+            has_unsaved |= error.lacks_space();
+        }
         let client_address = advertised(config.advertise.as_ref(), &client_listener);
         let peer_address = advertised(config.peer_advertise.as_ref(), &peer_listener);
         let redis_address = special_listeners
@@ -230,6 +239,7 @@ impl Node {
             service,
             tasks: certificate_watch.into_iter().chain([disk_watch]).collect(),
             disk,
+            has_unsaved,
         })
     }
 
@@ -311,7 +321,13 @@ impl Node {
         log_failure: watch::Sender<Option<String>>,
     ) -> Result<Consensus, Failure> {
         let membership = self.find_cluster().await?;
-        let Opened { log, engine, files } = self.open(membership.cluster_id, log_failure).await?;
+        let mut wait = SpaceWait::new(&self.disk);
+        let Opened { log, engine, files } = loop {
+            match self.open(membership.cluster_id, log_failure.clone()).await {
+                Ok(opened) => break opened,
+                Err(failure) => wait.after(failure).await?,
+            }
+        };
         self.check_log(&membership, &log).await?;
         if membership.alone {
             // A restored state has no members yet.
@@ -368,6 +384,13 @@ impl Node {
         let member = consensus.clone();
         let scrub = tasks::restarting("scrubbing files", move || member.clone().scrub_regularly());
         self.tasks.extend([sweep, scrub]);
+        let member = consensus.clone();
+        let measure = tasks::restarting("headroom", move || member.clone().measure_regularly());
+        let member = consensus.clone();
+        let shrink = tasks::restarting("freeing disk space", move || {
+            member.clone().reclaim_regularly()
+        });
+        self.tasks.extend([measure, shrink]);
         self.service.join(Replica {
             cluster_id: membership.cluster_id,
             consensus: consensus.clone(),
@@ -390,7 +413,7 @@ impl Node {
     }
 
     fn raft_settings(&self, membership: &Membership) -> Settings {
-        let config = &self.config;
+        let (config, capacity) = (&self.config, Capacity::of(self.directory.path()));
         Settings {
             member: membership.member_id(self.identity.incarnation),
             boot: self.info().boot,
@@ -405,8 +428,8 @@ impl Node {
             compaction: Compaction {
                 incremental: self.identity.store == Store::Rocksdb
                     || simulated::machine().is_some_and(|it| it.compacts_often),
-                snapshot_every: config.snapshot_every.0,
-                retain: config.log_retain.0,
+                snapshot_every: capacity.log(config.snapshot_every.0),
+                retain: capacity.log(config.log_retain.0),
             },
         }
     }
@@ -419,7 +442,7 @@ impl Node {
         let path = self.directory.path().to_owned();
         let (store, memory) = (self.identity.store, self.config.max_memory.0);
         let options = wal::Options {
-            segment_bytes: self.config.log_segment.0 as u32,
+            segment_bytes: Capacity::of(&path).file(self.config.log_segment.0) as u32,
             fsync: self.config.fsync == Fsync::Always,
         };
         let on_failure = Box::new(move |error: &io::Error| {
@@ -444,15 +467,46 @@ fn new_member_flags(config: &Config) -> String {
     flags.join(" ")
 }
 
-/// Stores the settings for a later start without any. A full disk must not prevent this start.
-fn remember_settings(config: &Config) {
-    match remembered::replace(&config.data_dir, &config.lasting) {
-        Ok(dropped) if dropped.is_empty() => {}
-        Ok(dropped) => {
-            let dropped = dropped.join(", ");
-            tracing::warn!(dropped, "this start lacks settings of the last one");
+/// Stores the settings for a later start without any.
+fn remember_settings(config: &Config) -> Result<(), Failure> {
+    let dropped = remembered::replace(&config.data_dir, &config.lasting)?.join(", ");
+    if !dropped.is_empty() {
+        tracing::warn!(dropped, "this start lacks settings of the last one");
+    }
+    Ok(())
+}
+
+/// Lets a start wait for disk space. A service manager would not repeat a start that has failed.
+struct SpaceWait {
+    disk: Arc<Disk>,
+    pause: Duration,
+}
+
+impl SpaceWait {
+    /// A failed attempt may leave small files. So attempts need some free space, and get rarer.
+    const MIN_FREE: u64 = 1 << 20;
+    const MAX_PAUSE: Duration = Duration::from_secs(30);
+
+    fn new(disk: &Arc<Disk>) -> Self {
+        Self {
+            disk: Arc::clone(disk),
+            pause: disk::RETRY_EVERY,
         }
-        Err(error) => tracing::warn!(%error, "cannot store the settings for the next start"),
+    }
+
+    /// Waits until another attempt may succeed. Returns the failure if it has another cause.
+    async fn after(&mut self, failure: Failure) -> Result<(), Failure> {
+        if !failure.lacks_space() {
+            return Err(failure);
+        }
+        tracing::warn!(error = %failure, "waiting for disk space");
+        systemd::status("waits for disk space");
+        tokio::time::sleep(self.pause).await;
+        self.pause = Self::MAX_PAUSE.min(self.pause * 2);
+        while self.disk.free() < Self::MIN_FREE {
+            tokio::time::sleep(disk::RETRY_EVERY).await;
+        }
+        Ok(())
     }
 }
 

@@ -28,6 +28,9 @@ const LARGE_BATCH: usize = 10_000;
 /// header of its value.
 const RECORD_BYTES: u64 = 128;
 
+/// The bytes of a record in a snapshot besides its key and value.
+const STORED_RECORD_BYTES: u64 = 8;
+
 /// A smaller state stays readable until it is replaced.
 const MIN_RELEASED_BYTES: u64 = 16 << 20;
 
@@ -36,6 +39,7 @@ pub struct Memory {
     content: RwLock<Content>,
     /// The memory of the records.
     bytes: AtomicU64,
+    records: AtomicU64,
 }
 
 /// The trees, by the first byte of their keys. The empty key is in the first one.
@@ -112,21 +116,23 @@ fn size(key: usize, value: &[u8]) -> u64 {
     memory_for(1, (key + value.len()) as u64)
 }
 
-/// Returns the bytes that were added and removed.
-fn apply(trees: &mut Trees, writes: Writes) -> (u64, u64) {
-    let (mut added, mut removed) = (0, 0);
+/// Returns the bytes that were added and removed, and the change in the number of records.
+fn apply(trees: &mut Trees, writes: Writes) -> (u64, u64, i64) {
+    let (mut added, mut removed, mut records) = (0, 0, 0);
     for (key, value) in writes {
         let length = key.len();
         let old = match value {
             Some(value) => {
                 added += size(length, &value);
+                records += 1;
                 trees.tree_for(&key).insert(&key, value)
             }
             None => trees.tree_for(&key).remove(&key),
         };
+        records -= i64::from(old.is_some());
         removed += old.map_or(0, |old| size(length, &old));
     }
-    (added, removed)
+    (added, removed, records)
 }
 
 impl Memory {
@@ -166,17 +172,19 @@ impl Engine for Memory {
     }
 
     fn write(&self, writes: Writes) -> Result<(), EngineError> {
-        let (added, removed) = if writes.len() > LARGE_BATCH {
+        let (added, removed, change) = if writes.len() > LARGE_BATCH {
             // Readers must not wait long. Small batches are cheaper in place.
             let mut trees = self.content.read().trees.clone();
-            let change = apply(&mut trees, writes);
+            let changes = apply(&mut trees, writes);
             self.set(trees, None);
-            change
+            changes
         } else {
             apply(&mut self.content.write().trees, writes)
         };
         self.bytes
             .store(self.memory_bytes() + added - removed, Relaxed);
+        let records = self.records.load(Relaxed).saturating_add_signed(change);
+        self.records.store(records, Relaxed);
         Ok(())
     }
 
@@ -192,14 +200,16 @@ impl Engine for Memory {
         &self,
         records: &mut dyn Iterator<Item = Result<Record, Aborted>>,
     ) -> Result<(), ReplaceError> {
-        let (mut trees, mut bytes) = (Trees::default(), 0);
+        let (mut trees, mut bytes, mut count) = (Trees::default(), 0, 0);
         for record in records {
             let (key, value) = record.map_err(|Aborted| ReplaceError::Aborted)?;
             bytes += size(key.len(), &value);
+            count += 1;
             trees.tree_for(&key).insert(&key, value);
         }
         self.set(trees, None);
         self.bytes.store(bytes, Relaxed);
+        self.records.store(count, Relaxed);
         Ok(())
     }
 
@@ -210,6 +220,13 @@ impl Engine for Memory {
         let mut kept = self.content.read().trees.clone();
         Arc::make_mut(&mut kept.0)[first_bytes.start.into()..first_bytes.end.into()].fill(None);
         self.set(kept, Some(first_bytes));
+    }
+
+    fn persist_bytes(&self) -> u64 {
+        let records = self.records.load(Relaxed);
+        let data = self.memory_bytes().saturating_sub(records * RECORD_BYTES);
+        // This undoes the rounding of `memory_for`, which adds nothing to fewer than eight bytes.
+        data / 9 * 8 + records * (STORED_RECORD_BYTES + 1)
     }
 
     fn memory_bytes(&self) -> u64 {

@@ -77,8 +77,8 @@ pub trait Engine: Reader {
     /// Returns the value of `--store`.
     fn name(&self) -> &'static str;
 
-    /// Writes all of `writes` or nothing. A crash may undo it. Errors are permanent: the member
-    /// must stop.
+    /// Writes all of `writes` or nothing. A crash may undo it. Errors other than
+    /// [`EngineError::Full`] are permanent: the member must stop.
     fn write(&self, writes: Writes) -> Result<(), EngineError>;
 
     /// Returns the current content, in constant time.
@@ -112,6 +112,22 @@ pub trait Engine: Reader {
     /// Starts to remove the values that were deleted or replaced so far from the files, if the engine has files.
     fn rewrite(&self) -> Option<Box<dyn Rewrite>> {
         None
+    }
+
+    /// Starts to free the disk space of the values that were deleted or replaced so far, if the engine has files.
+    /// Unlike a [`rewrite`](Self::rewrite), it skips the files that no change has touched.
+    fn compact(&self) -> Option<Box<dyn Rewrite>> {
+        None
+    }
+
+    /// Returns the free disk space that it takes to make the content survive a crash, approximately.
+    fn persist_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Returns the free disk space that the next compaction may take for a while. Blocks.
+    fn compaction_bytes(&self) -> u64 {
+        0
     }
 
     /// Returns the memory that the engine takes, approximately. Views may take more.
@@ -180,6 +196,9 @@ pub enum EngineError {
         action: &'static str,
         message: String,
     },
+    /// The disk has no space. The content is unchanged, and the call can be repeated.
+    #[error("the disk is full: {reason}; free some disk space")]
+    Full { reason: String },
     /// Stored bytes are invalid.
     #[error("damaged data in {what}: {reason}; restore this member from the others or a backup")]
     Corrupt { what: String, reason: String },
@@ -216,7 +235,7 @@ impl From<EngineError> for common::Error {
 
 impl From<EngineError> for Failure {
     fn from(error: EngineError) -> Self {
-        Self::new(DATA, error)
+        Self::new(DATA, &error).for_lack_of_space(matches!(error, EngineError::Full { .. }))
     }
 }
 

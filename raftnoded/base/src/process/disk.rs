@@ -1,13 +1,13 @@
 //! The free space of the data directory's file system.
 //!
-//! A member that runs out of space during a write must stop. So it keeps a reserve, and checks the
-//! free space one to ten times per second:
+//! A member needs space to free space. So it keeps a reserve, and the headroom that its store needs for the next
+//! snapshot or compaction. The free space beyond the headroom is spare:
 //!
 //! ```text
-//! free >= 2 x reserve    ok
-//! free <  2 x reserve    low         an alarm
-//! free <  reserve        full        only deletes are accepted
-//! free <  reserve / 4    exhausted   no writes are accepted
+//! spare >= 2 x reserve    ok
+//! spare <  2 x reserve    low         an alarm
+//! spare <  reserve        full        only deletes are accepted
+//! free  <  reserve / 4    exhausted   no writes are accepted
 //! ```
 //!
 //! To leave a level takes more space than the limit, so that the level does not flap.
@@ -27,6 +27,12 @@ use super::simulated;
 
 /// The shortest and the longest pause between two checks.
 const PAUSE: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(1);
+
+/// The shortest pause while the member writes.
+const BUSY_PAUSE: Duration = Duration::from_millis(20);
+
+/// The pause before a write that has found no space is repeated.
+pub const RETRY_EVERY: Duration = Duration::from_millis(500);
 
 /// The fastest that a disk can fill, in bytes per millisecond.
 const FASTEST: u64 = 4 << 20;
@@ -70,20 +76,21 @@ impl Level {
     }
 
     /// Returns the next level, for this many free bytes.
-    fn next(self, free: u64, reserve: u64) -> Self {
-        let below = |level: Self, bound: u64| {
+    fn next(self, free: u64, headroom: u64, reserve: u64) -> Self {
+        let spare = free.saturating_sub(headroom);
+        let below = |level: Self, bytes: u64, bound: u64| {
             let bound = if self >= level {
                 bound.saturating_add(MARGIN.min(bound / 4))
             } else {
                 bound
             };
-            free < bound
+            bytes < bound
         };
-        if below(Self::Exhausted, floor(reserve)) {
+        if below(Self::Exhausted, free, floor(reserve)) {
             Self::Exhausted
-        } else if below(Self::Full, reserve) {
+        } else if below(Self::Full, spare, reserve) {
             Self::Full
-        } else if below(Self::Low, reserve.saturating_mul(2)) {
+        } else if below(Self::Low, spare, reserve.saturating_mul(2)) {
             Self::Low
         } else {
             Self::Ok
@@ -95,6 +102,28 @@ fn floor(reserve: u64) -> u64 {
     reserve / 4
 }
 
+/// Limits the sizes of files, so that the reserve of a small disk holds as many of them as that of a large one.
+#[derive(Clone, Copy, Debug)]
+pub struct Capacity(u64);
+
+impl Capacity {
+    /// Returns the capacity of the file system of a directory. It has no limit if that is unknown.
+    pub fn of(directory: &Path) -> Self {
+        let total = ask(directory).ok().map(|(total, _)| total);
+        Self(total.filter(|it| *it > 0).unwrap_or(u64::MAX))
+    }
+
+    /// Limits the size of a file to a quarter of the default reserve of a small disk.
+    pub fn file(self, wanted: u64) -> u64 {
+        wanted.min((self.0 / 80).max(1 << 20))
+    }
+
+    /// Limits an amount of log that the member could do without.
+    pub fn log(self, wanted: u64) -> u64 {
+        wanted.min(self.0 / 16)
+    }
+}
+
 /// The file system of a data directory.
 #[derive(Debug)]
 pub struct Disk {
@@ -102,6 +131,7 @@ pub struct Disk {
     reserve: u64,
     total: AtomicU64,
     free: AtomicU64,
+    headroom: AtomicU64,
     level: AtomicU8,
 }
 
@@ -114,6 +144,7 @@ impl Disk {
             reserve: reserve.unwrap_or(DEFAULT_RESERVE.min(total / 20)),
             total: AtomicU64::new(total),
             free: AtomicU64::new(free),
+            headroom: AtomicU64::new(0),
             level: AtomicU8::new(0),
         };
         disk.note(free);
@@ -136,6 +167,22 @@ impl Disk {
         self.reserve
     }
 
+    /// Returns the free space that the store needs for its next snapshot or compaction.
+    pub fn headroom(&self) -> u64 {
+        self.headroom.load(Relaxed)
+    }
+
+    /// Changes the headroom, and checks the free space.
+    pub fn set_headroom(&self, bytes: u64) {
+        self.headroom.store(bytes, Relaxed);
+        self.look();
+    }
+
+    /// Returns the free space beyond the headroom.
+    pub fn spare(&self) -> u64 {
+        self.free().saturating_sub(self.headroom())
+    }
+
     /// Checks now whether this many more bytes fit.
     pub fn has_room(&self, bytes: u64) -> bool {
         self.look();
@@ -145,16 +192,18 @@ impl Disk {
     /// Checks the free space forever, more often when it is low.
     pub async fn watch(self: Arc<Self>) {
         loop {
-            tokio::time::sleep(self.pause()).await;
+            tokio::time::sleep(self.pause(false)).await;
             let disk = Arc::clone(&self);
             // A network file system may block.
             let _ = tokio::task::spawn_blocking(move || disk.look()).await;
         }
     }
 
-    fn pause(&self) -> Duration {
-        let ample = self.free().saturating_sub(self.reserve.saturating_mul(2));
-        Duration::from_millis(ample / FASTEST).clamp(*PAUSE.start(), *PAUSE.end())
+    /// Returns the pause before the next check. A member that is busy may use up a small reserve quickly.
+    pub fn pause(&self, is_busy: bool) -> Duration {
+        let ample = self.spare().saturating_sub(self.reserve.saturating_mul(2));
+        let shortest = if is_busy { BUSY_PAUSE } else { *PAUSE.start() };
+        Duration::from_millis(ample / FASTEST).clamp(shortest, *PAUSE.end())
     }
 
     fn look(&self) {
@@ -170,16 +219,17 @@ impl Disk {
     fn note(&self, free: u64) {
         self.free.store(free, Relaxed);
         let before = self.level();
-        let level = before.next(free, self.reserve);
+        let headroom = self.headroom();
+        let level = before.next(free, headroom, self.reserve);
         self.level.store(level as u8, Relaxed);
         if level == before {
             return;
         }
         let (reserve, directory) = (self.reserve, self.directory.display());
         if level > before {
-            tracing::warn!(%directory, free, reserve, ?level, "disk space is low");
+            tracing::warn!(%directory, free, headroom, reserve, ?level, "disk space is low");
         } else {
-            tracing::info!(%directory, free, reserve, ?level, "disk space is back");
+            tracing::info!(%directory, free, headroom, reserve, ?level, "disk space is back");
         }
     }
 }
@@ -199,9 +249,14 @@ fn ask(directory: &Path) -> io::Result<(u64, u64)> {
 
 /// Returns whether an error only means that there was no space.
 pub fn is_disk_full(error: &io::Error) -> bool {
+    may_get_space(error) || error.kind() == io::ErrorKind::FileTooLarge
+}
+
+/// Returns whether a write that has failed can succeed after other files are deleted.
+pub fn may_get_space(error: &io::Error) -> bool {
     matches!(
         error.kind(),
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::FileTooLarge
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
     )
 }
 
@@ -232,17 +287,33 @@ mod tests {
         ];
         let mut level = Level::Ok;
         for (free, expected) in way {
-            level = level.next(free, 100);
+            level = level.next(free, 0, 100);
             assert_eq!(level, expected, "at {free}");
         }
     }
 
     #[test]
+    fn the_headroom_stops_new_data_but_no_deletes() {
+        let levels = [1200, 1199, 1099, 25, 24].map(|free| Level::Ok.next(free, 1000, 100));
+        let (ok, low, full) = (Level::Ok, Level::Low, Level::Full);
+        assert_eq!(levels, [ok, low, full, full, Level::Exhausted]);
+    }
+
+    #[test]
+    fn only_a_small_disk_gets_smaller_files() {
+        let sizes = |total: u64| {
+            let capacity = Capacity(total << 20);
+            [capacity.file(64 << 20), capacity.log(64 << 20)].map(|it| it >> 20)
+        };
+        assert_eq!([5120, 400, 32].map(sizes), [[64, 64], [5, 25], [1, 2]]);
+    }
+
+    #[test]
     fn without_a_reserve_there_is_always_room() {
         for free in [0, 1, u64::MAX] {
-            assert_eq!(Level::Ok.next(free, 0), Level::Ok);
+            assert_eq!(Level::Ok.next(free, 7, 0), Level::Ok);
         }
-        assert_eq!(Level::Ok.next(5, u64::MAX), Level::Exhausted);
+        assert_eq!(Level::Ok.next(5, 0, u64::MAX), Level::Exhausted);
     }
 
     #[test]

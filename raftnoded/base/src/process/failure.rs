@@ -2,6 +2,8 @@
 
 use std::{fmt::Display, io, path::Path};
 
+use super::disk::may_get_space;
+
 /// A settings or command line error.
 pub const SETTINGS: u8 = 2;
 /// A file or directory cannot be used.
@@ -18,6 +20,7 @@ pub const REMOVED: u8 = 6;
 pub struct Failure {
     message: String,
     pub exit_code: u8,
+    lacks_space: bool,
 }
 
 impl Failure {
@@ -25,16 +28,34 @@ impl Failure {
         Self {
             message: message.to_string(),
             exit_code,
+            lacks_space: false,
         }
+    }
+
+    /// Notes whether only a full disk has caused the failure.
+    pub fn for_lack_of_space(self, lacks_space: bool) -> Self {
+        Self {
+            lacks_space,
+            ..self
+        }
+    }
+
+    /// Returns whether another attempt can succeed once the disk has space.
+    pub fn lacks_space(&self) -> bool {
+        self.lacks_space
     }
 
     /// Returns a function that adds to an I/O error what failed, as in "cannot `action` `path`".
     pub fn io<'a>(action: &'a str, path: &'a Path) -> impl FnOnce(io::Error) -> Self + use<'a> {
         move |error| {
             let path = path.display();
-            let message =
-                format!("cannot {action} {path}: {error}; check that it exists and is yours");
-            Self::new(DATA, message)
+            let lacks_space = may_get_space(&error);
+            let advice = match lacks_space {
+                true => "free some disk space",
+                false => "check that it exists and is yours",
+            };
+            Self::new(DATA, format!("cannot {action} {path}: {error}; {advice}"))
+                .for_lack_of_space(lacks_space)
         }
     }
 

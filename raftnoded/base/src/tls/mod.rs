@@ -143,7 +143,7 @@ impl Keys {
         let certificate = Arc::new(Certificate::new(&member, certificate)?);
         let local = Token::generate(TokenKind::Client, ca);
         let text = format!("{}\n{address}\n{}\n", local.reveal(), ca::hash_of(&member));
-        write(&directory.join("local.token"), &text)?;
+        write_local_token(&directory.join("local.token"), &text)?;
         let keys = Self {
             directory,
             member,
@@ -324,6 +324,26 @@ fn read(path: &Path) -> Result<Option<String>, Failure> {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(Failure::io("read", path)(error)),
+    }
+}
+
+/// Stores the local token. A full disk must not prevent a start, so it then takes the place of the old one.
+fn write_local_token(path: &Path, text: &str) -> Result<(), Failure> {
+    match write(path, text) {
+        Err(failure) if failure.lacks_space() => {
+            let overwritten = fs::File::options()
+                .write(true)
+                .open(path)
+                .and_then(|mut file| {
+                    file.write_all(text.as_bytes())?;
+                    file.set_len(text.len() as u64)
+                });
+            if overwritten.is_err() {
+                tracing::warn!(error = %failure, "there is no local token until the next start");
+            }
+            Ok(())
+        }
+        written => written,
     }
 }
 

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use crate::process::disk::may_get_space;
+
 /// The advice for a member that cannot continue with its data.
 pub const REPLACE: &str = "replace the member: keep this data directory, and start the member \
                                   with a new --data-dir, --join and --rejoin, so that it gets its \
@@ -45,6 +47,11 @@ pub enum OpenError {
 }
 
 impl OpenError {
+    /// Returns whether the log can be opened once the disk has space.
+    pub fn lacks_space(&self) -> bool {
+        matches!(self, Self::Io { source, .. } if may_get_space(source))
+    }
+
     pub(super) fn io(
         action: &'static str,
         path: impl Into<PathBuf>,

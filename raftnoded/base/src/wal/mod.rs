@@ -17,7 +17,7 @@
 //!
 //! A full disk is no failed write. The next file is created ahead of time. If that fails,
 //! [`Wal::is_space_low`] says so while the active file still has room. A writer that reaches the
-//! end of that file waits for space.
+//! end of that file waits for space, and so does one whose blocks could not be reserved.
 //!
 //! # Files
 //!

@@ -224,9 +224,11 @@ impl Space {
             };
             failpoint!(WalReleaseBefore);
             let mut reserve = self.reserve.lock();
-            if reserve.spares.len() < SPARES && oldest.sequence >= reserve.retired_before {
-                let spare = spare_path(&self.dir, oldest.sequence);
-                std::fs::rename(&oldest.path, &spare)?;
+            let is_wanted =
+                reserve.spares.len() < SPARES && oldest.sequence >= reserve.retired_before;
+            let spare = spare_path(&self.dir, oldest.sequence);
+            // A full disk may have no room for the new name.
+            if is_wanted && std::fs::rename(&oldest.path, &spare).is_ok() {
                 sync_dir(&self.dir)?;
                 reserve.spares.push(spare);
             } else {

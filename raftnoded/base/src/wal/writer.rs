@@ -24,12 +24,12 @@ use super::{
     space::Space,
     stats::Stats,
 };
-use crate::process::disk::is_disk_full;
+use crate::process::disk::{is_disk_full, may_get_space};
 
 /// Records without a callback are written, unsynced, when there are this many bytes.
 const LAZY_BYTES: usize = 1 << 20;
 
-/// The pause before the writer tries again to create a segment on a full disk.
+/// The pause before the writer tries again on a full disk.
 const DISK_FULL_PAUSE: Duration = Duration::from_millis(50);
 
 /// The shared state of callers, the writer thread and the preallocator thread.
@@ -279,13 +279,20 @@ impl Writer {
                 .stats
                 .calling(|| self.shared.space.roll(sequence))
             {
-                Err(error) if is_disk_full(&error) && !self.shared.lock().closing => {
-                    self.shared.space.set_low();
-                    std::thread::sleep(DISK_FULL_PAUSE);
-                }
+                Err(error) => self.wait_for_space(is_disk_full(&error), error)?,
                 rolled => return rolled,
             }
         }
+    }
+
+    /// Pauses before another attempt. Returns the error if waiting cannot help.
+    fn wait_for_space(&self, lacks_space: bool, error: io::Error) -> io::Result<()> {
+        if !lacks_space || self.shared.lock().closing {
+            return Err(error);
+        }
+        self.shared.space.set_low();
+        std::thread::sleep(DISK_FULL_PAUSE);
+        Ok(())
     }
 
     /// Completes and writes a range of the flight.
@@ -299,11 +306,15 @@ impl Writer {
             let records = &mut flight.bytes[range.clone()];
             record::stamp(records, self.active.seed, offset, self.synced_upto);
         }
-        let flight = self.shared.flight.read();
         failpoint!(WalWriteBefore);
-        let bytes = &flight.bytes[range.clone()];
-        let stats = &self.shared.stats;
-        stats.calling(|| self.active.write_at(bytes, offset))?;
+        let write = || {
+            let flight = self.shared.flight.read();
+            self.active.write_at(&flight.bytes[range.clone()], offset)
+        };
+        // Unlike a failed sync, a failed write drops nothing that was written before. So it can be repeated.
+        while let Err(error) = self.shared.stats.calling(write) {
+            self.wait_for_space(may_get_space(&error), error)?;
+        }
         failpoint!(WalWriteAfter);
         self.dirty = true;
         self.active.set_end(end);
@@ -348,7 +359,11 @@ impl Writer {
         let mut bytes = Vec::with_capacity(HEADER);
         record::encode(&mut bytes, Role::Close, &mark, 0);
         record::stamp(&mut bytes, self.active.seed, end, self.synced_upto);
-        self.active.write_at(&bytes, end)?;
+        match self.active.write_at(&bytes, end) {
+            // The log is complete without the mark.
+            Err(error) if may_get_space(&error) => return Ok(()),
+            written => written?,
+        }
         self.active.set_end(end + HEADER as u32);
         self.dirty = true;
         self.sync()

@@ -10,7 +10,7 @@ use common::{
 use crate::{
     config::Fsync,
     data_dir::formats::formats,
-    process::{connections::Places, tasks},
+    process::{connections::Places, disk::Level, tasks},
     raft::UpgradeStep,
     service::{Identity, Replica, Service, Unfit, access::Need, backup::schedules},
     state_machine::SUPPORTED_LEVEL,
@@ -113,6 +113,9 @@ impl Service {
         if let Some(replica) = self.replica.get() {
             fill(&mut status, replica);
             status.alarms.extend(contact_alarm(&status));
+        } else if node.disk.level() == Level::Exhausted {
+            let alarm = "the disk is full, and the start may wait for space: free some disk space";
+            status.alarms.push(alarm.to_owned());
         }
         let given = self.certificate().map(|it| it.warnings());
         let authority = self.keys().map(|it| it.warnings());

@@ -104,7 +104,8 @@ impl Volume {
 
     /// Allocates all free space except `leave` bytes.
     pub(crate) fn fill(&self, leave: u64) -> Filler {
-        let path = self.root.join("filler");
+        let mut paths = (0..).map(|number| self.root.join(format!("filler-{number}")));
+        let path = paths.find(|it| !it.exists()).expect("name");
         let mut file = File::create(&path).expect("file");
         let mut length = 0;
         let mut piece = PIECE;

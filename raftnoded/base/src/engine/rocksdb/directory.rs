@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use super::EngineError;
+use crate::process::disk::may_get_space;
 
 const POINTER: &str = "CURRENT";
 const TEMPORARY: &str = "CURRENT.new";
@@ -18,7 +19,7 @@ pub struct Directory {
 impl Directory {
     /// Opens the directory, or creates it.
     pub fn open(path: &Path) -> Result<Self, EngineError> {
-        fs::create_dir_all(path).map_err(failed("create", path))?;
+        fs::create_dir_all(path).map_err(failed_cleanly("create", path))?;
         Ok(Self {
             path: path.to_owned(),
         })
@@ -66,7 +67,7 @@ impl Directory {
             writeln!(file, "{DATABASE}{generation}")?;
             file.sync_all()
         };
-        write().map_err(failed("write", &temporary))?;
+        write().map_err(failed_cleanly("write", &temporary))?;
         failpoint!(SnapshotRenameBefore, failed("replace", &pointer));
         fs::rename(&temporary, &pointer).map_err(failed("replace", &pointer))?;
         failpoint!(SnapshotRenameAfter, failed("replace", &pointer));
@@ -138,6 +139,28 @@ impl Directory {
             found.extend(number.and_then(|number| number.parse::<u64>().ok()));
         }
         Ok(found)
+    }
+}
+
+/// Returns the bytes of all tables of a database, including those that are being written.
+pub fn table_bytes(database: &Path) -> u64 {
+    let files = fs::read_dir(database).into_iter().flatten().flatten();
+    let tables = files.filter(|file| file.path().extension().is_some_and(|it| it == "sst"));
+    tables
+        .filter_map(|it| Some(it.metadata().ok()?.len()))
+        .sum()
+}
+
+/// Like [`failed`], for a step that changes nothing if it fails. It can be repeated when the disk has space.
+fn failed_cleanly<'a>(
+    action: &'static str,
+    path: &'a Path,
+) -> impl Fn(io::Error) -> EngineError + 'a {
+    move |source| match may_get_space(&source) {
+        true => EngineError::Full {
+            reason: format!("cannot {action} {}: {source}", path.display()),
+        },
+        false => failed(action, path)(source),
     }
 }
 

@@ -100,19 +100,31 @@ impl Handle {
         self.db.flush().map_err(|error| fault("flush", error))
     }
 
-    /// Fails if a flush or compaction in the background has ever failed.
+    /// Fails if a flush or compaction in the background has failed, and RocksDB takes no writes because of that.
     pub fn check_background(&self) -> Result<(), EngineError> {
-        let errors = self
-            .db
-            .property_int_value(rdb::properties::BACKGROUND_ERRORS)
-            .map_err(|error| fault("report its health", error))?;
-        match errors {
-            None | Some(0) => Ok(()),
-            Some(count) => Err(EngineError::RocksDb {
-                action: "flush or compact in the background",
-                message: format!("{count} errors, told in {}/LOG", self.files.path.display()),
-            }),
-        }
+        self.write(rdb::WriteBatch::default())
+    }
+
+    /// Returns a property that is a number, or 0 if it is unknown.
+    pub fn number(&self, name: &rdb::properties::PropName) -> u64 {
+        let number = self.db.property_int_value(name);
+        number.ok().flatten().unwrap_or(0)
+    }
+
+    /// Returns the bytes of level 0 and of the level that it is merged into, rounded up.
+    pub fn level_0_merge_bytes(&self) -> u64 {
+        let base = self.number(rdb::properties::BASE_LEVEL);
+        let table = self.db.property_value(rdb::properties::LEVELSTATS);
+        // A row has a level, its number of files, and their size in MiB.
+        let mebibytes = |row: &str| {
+            let mut numbers = row
+                .split_whitespace()
+                .map_while(|it| it.parse::<u64>().ok());
+            let (level, size) = (numbers.next()?, numbers.nth(1)?);
+            (level == 0 || level == base).then_some(size)
+        };
+        let table = table.ok().flatten().unwrap_or_default();
+        (table.lines().filter_map(mebibytes).sum::<u64>() + 1) << 20
     }
 
     /// Returns the bytes in memtables and table readers.
@@ -320,6 +332,11 @@ pub fn fault(action: &'static str, error: rdb::Error) -> EngineError {
             what: "the RocksDB files".into(),
             reason: error.into_string(),
         };
+    }
+    // The crate has no kind for it.
+    if error.as_ref().contains("No space left on device") {
+        let reason = format!("rocksdb failed to {action}: {error}");
+        return EngineError::Full { reason };
     }
     EngineError::RocksDb {
         action,

@@ -22,6 +22,14 @@
 //! Here it does not retry, and an error in the background fails the next write. After a failed
 //! write, the engine rejects all others.
 //!
+//! A full disk is the exception. A compaction that finds no space is repeated later. After such a flush, writes fail
+//! with [`EngineError::Full`], and RocksDB checks every 5 s whether a memtable fits again.
+//!
+//! # Disk space
+//!
+//! Memtables, tables and levels shrink with a small disk. So a compaction needs about as much room as the default
+//! reserve has.
+//!
 //! # Memory
 //!
 //! The limits do not depend on the size of the data: `MEMTABLES` memtables of `MEMTABLE_BYTES`, a
@@ -49,10 +57,10 @@ use super::{
     Aborted, Engine, EngineError, Reader, Record, ReplaceError, Rewrite, Scan, Slice, View, Writes,
     is_empty_range,
 };
-use crate::process::open_files::Files;
+use crate::process::{disk::Capacity, open_files::Files};
 use directory::Directory;
 use handle::{Handle, Pinned, Rows, Usage};
-use rewrite::Compactor;
+use rewrite::{Compactor, Goal};
 
 /// The most memtables: one is written to, the others are being flushed.
 const MEMTABLES: i32 = 3;
@@ -73,8 +81,10 @@ const MEMTABLE_BLOOM: f64 = 0.05;
 const LEVEL_0_TABLES: i32 = 8;
 /// The size of level 1. A merge from level 0 rewrites all of it.
 const LEVEL_1_BYTES: u64 = 64 << 20;
-/// The size of a table. A sync of the Raft log may wait while one is synced or deleted.
-const TABLE_BYTES: u64 = 16 << 20;
+/// The number of tables in level 1. A sync of the Raft log may wait while one is synced or deleted.
+const LEVEL_1_TABLES: u64 = 4;
+/// The size of a compaction below level 0, in tables.
+const COMPACTION_TABLES: u64 = 16;
 /// The maximum size of the header of a batch, and of the header of each record.
 const BATCH_OVERHEAD: usize = 12;
 /// The size of a batch when a snapshot is loaded.
@@ -90,12 +100,13 @@ pub struct RocksDb {
     stopped: AtomicBool,
 }
 
-/// The bytes of a memtable and of the caches.
+/// The bytes of a memtable, of the caches and of level 1.
 #[derive(Clone, Copy)]
 struct Sizes {
     memtable: usize,
     cache: usize,
     recent: usize,
+    level_1: u64,
 }
 
 impl Sizes {
@@ -103,16 +114,23 @@ impl Sizes {
         memtable: MEMTABLE_BYTES,
         cache: CACHE_BYTES,
         recent: RECENT_BYTES,
+        level_1: LEVEL_1_BYTES,
     };
 
-    fn within(memory: u64) -> Self {
+    fn within(memory: u64, disk: Capacity) -> Self {
+        let level_1 = disk.file(LEVEL_1_BYTES);
         let full = Self::FULL.total();
         let shrink = |size: usize| (size as u64 * full.min(memory / 4) / full) as usize;
         Self {
-            memtable: shrink(MEMTABLE_BYTES),
+            memtable: shrink(MEMTABLE_BYTES).min(level_1 as usize / 2),
             cache: shrink(CACHE_BYTES),
             recent: shrink(RECENT_BYTES),
+            level_1,
         }
+    }
+
+    fn table(self) -> u64 {
+        self.level_1 / LEVEL_1_TABLES
     }
 
     fn total(self) -> u64 {
@@ -132,8 +150,8 @@ impl RocksDb {
 
     /// Opens the engine in a directory, or creates it. No other process may use the directory.
     pub fn open_within(path: &Path, memory: u64) -> Result<Self, EngineError> {
-        let sizes = Sizes::within(memory);
         let directory = Directory::open(path)?;
+        let sizes = Sizes::within(memory, Capacity::of(path));
         let generation = directory.current()?;
         directory.remove_all_but(generation)?;
         let cache = block_cache(sizes.cache);
@@ -166,7 +184,7 @@ impl RocksDb {
 
     /// Stops the engine after a failed change, because the state on disk is unknown.
     fn stop_on_error<T>(&self, result: Result<T, EngineError>) -> Result<T, EngineError> {
-        if result.is_err() {
+        if !matches!(result, Ok(_) | Err(EngineError::Full { .. })) {
             self.stopped.store(true, Ordering::Release);
         }
         result
@@ -250,7 +268,7 @@ impl Engine for RocksDb {
             }
         }
         let handle = self.handle();
-        let write = || handle.check_background().and_then(|()| handle.write(batch));
+        let write = || handle.write(batch);
         self.stop_on_error(handle.recent.write(writes.iter(), write))
     }
 
@@ -296,10 +314,37 @@ impl Engine for RocksDb {
     }
 
     fn rewrite(&self) -> Option<Box<dyn Rewrite>> {
+        let directory = self.directory.clone();
         Some(Box::new(Compactor::new(
             self.handle(),
-            self.directory.clone(),
+            directory,
+            Goal::Erase,
         )))
+    }
+
+    fn compact(&self) -> Option<Box<dyn Rewrite>> {
+        let directory = self.directory.clone();
+        Some(Box::new(Compactor::new(
+            self.handle(),
+            directory,
+            Goal::Shrink,
+        )))
+    }
+
+    fn persist_bytes(&self) -> u64 {
+        self.handle()
+            .number(rdb::properties::CUR_SIZE_ALL_MEM_TABLES)
+    }
+
+    fn compaction_bytes(&self) -> u64 {
+        let handle = self.handle();
+        let largest = handle
+            .level_0_merge_bytes()
+            .max(COMPACTION_TABLES * self.sizes.table());
+        let tables = handle.number(rdb::properties::TOTAL_SST_FILES_SIZE);
+        // A compaction in progress has taken a part of its room already.
+        let taken = directory::table_bytes(handle.path()).saturating_sub(tables);
+        largest.min(tables).saturating_sub(taken)
     }
 
     fn memory_bytes(&self) -> u64 {
@@ -336,8 +381,11 @@ fn options(cache: &rdb::Cache, sizes: Sizes) -> Result<rdb::Options, EngineError
     options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM);
     options.set_memtable_whole_key_filtering(true);
     options.set_level_zero_file_num_compaction_trigger(LEVEL_0_TABLES);
-    options.set_max_bytes_for_level_base(LEVEL_1_BYTES);
-    options.set_target_file_size_base(TABLE_BYTES);
+    options.set_max_bytes_for_level_base(sizes.level_1);
+    options.set_target_file_size_base(sizes.table());
+    options.set_max_compaction_bytes(COMPACTION_TABLES * sizes.table());
+    options.set_max_manifest_file_size(sizes.table() as usize);
+    options.set_manifest_preallocation_size(sizes.table() as usize / 4);
     // Otherwise the scan that last used a table deletes it, which may be in `apply`.
     options.set_avoid_unnecessary_blocking_io(true);
     options.set_max_background_jobs(2);
@@ -349,7 +397,7 @@ fn options(cache: &rdb::Cache, sizes: Sizes) -> Result<rdb::Options, EngineError
     // of them are compacted at once.
     options.add_compact_on_deletion_collector_factory(8192, 4096, 0.5);
     options.set_log_level(rdb::LogLevel::Warn);
-    options.set_max_log_file_size(4 << 20);
+    options.set_max_log_file_size(sizes.table() as usize / 4);
     options.set_keep_log_file_num(3);
     options.set_stats_dump_period_sec(0);
     options.set_stats_persist_period_sec(0);

@@ -138,7 +138,7 @@ impl Recent {
         Ok(value)
     }
 
-    /// Updates the cache, and runs `write` to store the changes. Writes must not overlap, and must stop after an error.
+    /// Updates the cache, and runs `write` to store the changes. Writes must not overlap.
     pub(super) fn write<'a>(
         &self,
         changes: impl Iterator<Item = (&'a [u8], Option<&'a Slice>)>,
@@ -148,9 +148,17 @@ impl Recent {
         for (key, value) in changes {
             self.shard(key).lock().update(key, value, end);
         }
-        write()?;
+        let written = write();
+        if written.is_err() {
+            // The changed records must never count.
+            for shard in &self.shards {
+                let mut shard = shard.lock();
+                shard.records.clear();
+                shard.bytes = 0;
+            }
+        }
         self.version.store(end, SeqCst);
-        Ok(())
+        written
     }
 }
 
@@ -188,6 +196,20 @@ mod tests {
             assert_eq!(get(&recent, b"k", 1), value(1))
         });
         assert_eq!(get(&recent, b"k", 0), value(2));
+    }
+
+    #[test]
+    fn a_failed_write_never_counts() {
+        let recent = Recent::new(1 << 20);
+        get(&recent, b"k", 1);
+        let changed = value(2);
+        let changes = [(&b"k"[..], changed.as_ref())].into_iter();
+        let reason = String::new();
+        recent
+            .write(changes, || Err(EngineError::Full { reason }))
+            .unwrap_err();
+        put(&recent, b"other", 3, || {});
+        assert_eq!(get(&recent, b"k", 1), value(1));
     }
 
     #[test]

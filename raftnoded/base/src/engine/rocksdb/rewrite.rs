@@ -1,4 +1,4 @@
-//! Rewrites all tables, so that no file has a value that was deleted or replaced before.
+//! Rewrites tables, to remove the values that were deleted or replaced before.
 //!
 //! A compaction keeps the values that a view can see, so the rewrite first waits for the older views. It then compacts
 //! one range of keys after the other. That needs little free space, and the member can stop between two ranges.
@@ -13,7 +13,16 @@ use super::{
 };
 use crate::engine::{EngineError, Rewrite, Rewritten};
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Goal {
+    /// No file has an old value. All tables are rewritten.
+    Erase,
+    /// Old values take no space. Only the tables that newer ones overlap are rewritten.
+    Shrink,
+}
+
 pub struct Compactor {
+    goal: Goal,
     handle: Arc<Handle>,
     directory: Directory,
     /// Views before this sequence number may show an old value.
@@ -30,8 +39,9 @@ struct Plan {
 }
 
 impl Compactor {
-    pub fn new(handle: Arc<Handle>, directory: Directory) -> Self {
+    pub fn new(handle: Arc<Handle>, directory: Directory, goal: Goal) -> Self {
         Self {
+            goal,
             sequence: handle.db.latest_sequence_number(),
             handle,
             directory,
@@ -81,6 +91,9 @@ impl Rewrite for Compactor {
             return Ok(Rewritten::Percent(0));
         };
         let ranges = plan.ends.len() + 1;
+        if plan.done == ranges && self.goal == Goal::Shrink {
+            return Ok(Rewritten::All);
+        }
         if plan.done == ranges {
             // A compaction reports no result, and a scan keeps its files. So only their absence proves success.
             if plan.files.iter().any(|it| it.try_exists().unwrap_or(true)) {
@@ -91,7 +104,10 @@ impl Rewrite for Compactor {
         }
         let mut options = rdb::CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
-        options.set_bottommost_level_compaction(rdb::BottommostLevelCompaction::Force);
+        options.set_bottommost_level_compaction(match self.goal {
+            Goal::Erase => rdb::BottommostLevelCompaction::Force,
+            Goal::Shrink => rdb::BottommostLevelCompaction::Skip,
+        });
         let start = plan.ends[..plan.done]
             .last()
             .map(|end| [end, &[0][..]].concat());

@@ -17,6 +17,8 @@ struct Disk {
     fail_sync: AtomicBool,
     /// No space for new files.
     full: AtomicBool,
+    /// No space in any file.
+    unreserved: AtomicBool,
 }
 
 impl Disk {
@@ -46,6 +48,9 @@ impl IoHook for Disk {
     fn write(&self, path: &Path) -> io::Result<()> {
         let name = path.file_name().and_then(|n| n.to_str());
         if self.full.load(Ordering::SeqCst) && name.is_some_and(|n| n.starts_with("spare-")) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        if self.unreserved.load(Ordering::SeqCst) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         fault(&self.fail_write)
@@ -288,6 +293,29 @@ fn a_full_disk_shows_before_the_log_fails() {
     }
     assert!(!wal.is_space_low());
     assert!(wal.failure().is_none());
+    drop(failing.wal);
+    assert_eq!(open(failing.dir.path(), SMALL).1, model);
+}
+
+#[test]
+fn a_write_without_reserved_blocks_waits_for_room() {
+    let failing = failing();
+    let Failing { wal, disk, .. } = &failing;
+    disk.unreserved.store(true, Ordering::SeqCst);
+    let (sender, receiver) = mpsc::channel();
+    let done: Done = Box::new(move |result| sender.send(result).expect("the test waits"));
+    let record = Owned::sample(1000, 500);
+    let positions = wal.append(&[record.borrow()], Some(done)).expect("fits");
+    while !wal.is_space_low() {
+        assert!(wal.failure().is_none());
+        std::thread::yield_now();
+    }
+    assert!(receiver.try_recv().is_err(), "nothing is answered unsynced");
+    disk.unreserved.store(false, Ordering::SeqCst);
+    let result = receiver.recv_timeout(DEADLINE).expect("answered");
+    result.expect("durable");
+    let mut model = failing.kept.clone();
+    model.push((positions[0], record));
     drop(failing.wal);
     assert_eq!(open(failing.dir.path(), SMALL).1, model);
 }

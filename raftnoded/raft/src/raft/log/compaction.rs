@@ -131,17 +131,12 @@ impl Consensus {
             before = durable;
             let size = self.state_bytes();
             let behind = self.log.bytes_from(durable);
-            if asked.is_none() && self.applied() >= durable && behind >= compaction.due(size) {
-                let needed = if compaction.incremental {
-                    behind
-                } else {
-                    size.max(behind)
-                };
-                let fits = self.space.has(needed);
-                self.space.set_snapshot_postponed(!fits);
-                if fits && self.raft.trigger().snapshot().await.is_ok() {
-                    asked = Some(Instant::now());
-                }
+            let is_due =
+                asked.is_none() && self.applied() >= durable && behind >= compaction.due(size);
+            let fits = is_due && self.space.has(self.engine.persist_bytes());
+            self.space.set_snapshot_postponed(is_due && !fits);
+            if fits && self.raft.trigger().snapshot().await.is_ok() {
+                asked = Some(Instant::now());
             }
             if !self.is_running() || self.purge(compaction.retain).await.is_err() {
                 return;

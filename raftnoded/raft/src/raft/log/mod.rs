@@ -129,7 +129,7 @@ impl LogStore {
                     format!("log segment {path} is damaged at offset {offset}: {fault}; {REPLACE}");
                 Failure::new(DATA, message)
             }
-            error => Failure::new(DATA, error),
+            error => Failure::new(DATA, &error).for_lack_of_space(error.lacks_space()),
         })?;
         index.check().map_err(|reason| {
             let directory = directory.display();

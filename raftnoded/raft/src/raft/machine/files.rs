@@ -135,6 +135,18 @@ impl SnapshotFiles {
         Ok(Incoming { file, unsynced: 0 })
     }
 
+    /// Returns the bytes of the temporary files.
+    pub(crate) fn incoming_bytes(&self) -> u64 {
+        let files = fs::read_dir(&self.directory)
+            .into_iter()
+            .flatten()
+            .flatten();
+        let incoming = files.filter(|it| it.file_name().to_string_lossy().starts_with(TEMPORARY));
+        incoming
+            .filter_map(|it| Some(it.metadata().ok()?.len()))
+            .sum()
+    }
+
     /// Writes a view to a temporary file and syncs it.
     pub(super) fn write(&self, view: View, cluster_id: u128) -> io::Result<TempPath> {
         let mut file = self.incoming()?;

@@ -13,6 +13,7 @@
 
 pub(super) mod backlog;
 pub mod files;
+mod full;
 pub(super) mod replay;
 
 use std::{
@@ -21,7 +22,7 @@ use std::{
     io::{self, BufReader},
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Instant,
 };
@@ -48,7 +49,7 @@ use super::{
 };
 use crate::{
     engine::{Engine, EngineError, Reader, View},
-    process::{disk::is_disk_full, metrics::Durations},
+    process::metrics::Durations,
     state_machine::{
         self, Action, Applied, Applier, Erased, Event, JobEvents, Popped, Proposal, Purge, Upkeep,
     },
@@ -103,6 +104,8 @@ pub struct Progress {
     /// The access revision of the state. While it changes, this is ahead of the state, so that nobody reads new
     /// data with old rights.
     pub access: AtomicU64,
+    /// Whether the state cannot change until the disk has space.
+    pub lacks_space: AtomicBool,
     announced: AtomicU64,
     pub members: Mutex<AppliedMembers>,
     pub apply_durations: Durations,
@@ -290,7 +293,9 @@ impl Machine {
         let (engine, progress) = (Arc::clone(&self.engine), Arc::clone(&self.progress));
         let mut rest = std::mem::take(steps);
         let applying = run_blocking(move || {
-            let done = apply_batch(&*engine, &mut rest, &progress.access, audience, u64::MAX);
+            let done = progress.with_space(|| {
+                apply_batch(&*engine, &mut rest, &progress.access, audience, u64::MAX)
+            });
             (done, rest)
         });
         let done;
@@ -563,7 +568,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         let _turn = self.snapshotting.lock().await;
         let started = Instant::now();
         let engine = Arc::clone(&self.engine);
-        let files = self.files.clone();
+        let (files, progress) = (self.files.clone(), self.progress());
         let (cluster_id, volatile) = (self.cluster_id, self.volatile);
         let covered = meta.last_log_id.map_or(0, |id| id.index() + 1);
         failpoint!(async SnapshotInstallBefore);
@@ -575,10 +580,12 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 SnapshotData::File(file) => file,
                 SnapshotData::View(view) => files.write(view, cluster_id)?,
             };
-            let stream = BufReader::with_capacity(READ_BUFFER, File::open(&file)?);
             // The file is verified, and an error stops the member.
             engine.release(state_machine::layout::keys::BULK);
-            state_machine::restore(stream, &*engine, Some(cluster_id)).map_err(io::Error::other)?;
+            progress.with_space(|| {
+                let stream = BufReader::with_capacity(READ_BUFFER, File::open(&file)?);
+                state_machine::restore(stream, &*engine, Some(cluster_id)).map_err(io::Error::other)
+            })?;
             if volatile {
                 files.adopt(file, covered)?;
                 Ok(files.bytes())
@@ -644,7 +651,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             Ok(bytes) => bytes,
             // An error would stop the member. `durable` stays, so the log is kept and another
             // snapshot follows.
-            Err(error) if is_disk_full(&error) => {
+            Err(error) if full::lacks_space(&error) => {
                 tracing::warn!(%error, "snapshot not taken");
                 return Ok(snapshot);
             }

@@ -86,6 +86,8 @@ pub struct FreeSpace {
     /// The writes that this member accepts as a leader, and why it rejects others.
     accepts: Mutex<(Accepts, String)>,
     snapshot_postponed: AtomicBool,
+    /// Whether the store waits for disk space.
+    store_waits: AtomicBool,
 }
 
 impl FreeSpace {
@@ -102,11 +104,16 @@ impl FreeSpace {
             adds_data,
             accepts: Mutex::new((Accepts::All, String::new())),
             snapshot_postponed: AtomicBool::new(false),
+            store_waits: AtomicBool::new(false),
         })
     }
 
     pub fn memory(&self) -> &MemorySpace {
         &self.memory
+    }
+
+    pub(super) fn disk(&self) -> Arc<Disk> {
+        Arc::clone(&self.disk)
     }
 
     /// Returns the memory that a history or an undo may take for the next write.
@@ -175,10 +182,10 @@ impl FreeSpace {
         }
     }
 
-    /// Returns how full this member's disk is. A log that could not allocate its next file counts
+    /// Returns how full this member's disk is. If the log or the store has found no space, it counts
     /// as exhausted, whatever the file system reports.
-    fn disk_level(&self) -> Level {
-        if self.log.is_space_low() {
+    pub(super) fn disk_level(&self) -> Level {
+        if self.log.is_space_low() || self.store_waits.load(Relaxed) {
             Level::Exhausted
         } else {
             self.disk.level()
@@ -203,7 +210,12 @@ impl FreeSpace {
         claim: Claim,
     ) -> Result<Option<Reservation<'_>>, Error> {
         let reserved = bytes.map(|it| self.memory.reserve(it, claim)).transpose()?;
-        self.accepts(claim).map(|()| reserved)
+        self.accepts(claim)?;
+        // A fast writer could use up a small reserve before the next decision.
+        if claim == Claim::Data && self.disk.spare() < self.disk.reserve() / 4 * 3 {
+            return Err(about_to_hand_over());
+        }
+        Ok(reserved)
     }
 
     /// Checks the last decision of the leader, and its own disk.
@@ -218,10 +230,7 @@ impl FreeSpace {
         let (accepts, reason) = &*self.accepts.lock();
         match accepts {
             Accepts::All if has_space => Ok(()),
-            Accepts::All | Accepts::HandingOver => Err(Error::Overloaded {
-                reason: "its disk is full, and another member is about to lead".to_owned(),
-                retry_after: HANDING_OVER,
-            }),
+            Accepts::All | Accepts::HandingOver => Err(about_to_hand_over()),
             Accepts::Deletes if has_space && has_reserve() => Ok(()),
             Accepts::Deletes | Accepts::Nothing => Err(Error::ReadOnly {
                 reason: match reason.is_empty() {
@@ -280,6 +289,11 @@ impl FreeSpace {
     fn describe(&self) -> String {
         if self.log.is_space_low() {
             format!("the log has no space for its next file: {}", self.figures())
+        } else if self.store_waits.load(Relaxed) {
+            format!(
+                "the disk is full, and the store waits for space: {}",
+                self.figures()
+            )
         } else {
             format!("the disk is full: {}", self.figures())
         }
@@ -287,9 +301,11 @@ impl FreeSpace {
 
     fn figures(&self) -> String {
         format!(
-            "{} of {} are free, and {} are kept in reserve (--disk-reserve)",
+            "{} of {} are free, {} are needed for snapshots and compactions, and {} are kept in reserve \
+             (--disk-reserve)",
             ByteSize(self.disk.free()),
             ByteSize(self.disk.total()),
+            ByteSize(self.disk.headroom()),
             ByteSize(self.disk.reserve())
         )
     }
@@ -305,6 +321,13 @@ impl FreeSpace {
         }
         *current = (accepts, reason);
         self.memory.set_cluster_full(rejects);
+    }
+}
+
+fn about_to_hand_over() -> Error {
+    Error::Overloaded {
+        reason: "its disk is full, and another member is about to lead".to_owned(),
+        retry_after: HANDING_OVER,
     }
 }
 
@@ -328,6 +351,8 @@ impl Consensus {
             if self.log.is_space_low() {
                 self.log.make_room();
             }
+            let store_waits = self.progress.lacks_space.load(Relaxed);
+            self.space.store_waits.store(store_waits, Relaxed);
             self.space.memory.check();
             if self.space.memory.level() < Level::Full {
                 had_memory = Instant::now();

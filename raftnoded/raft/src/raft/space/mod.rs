@@ -2,6 +2,7 @@
 
 pub(super) mod free;
 pub(super) mod memory;
+mod reclaim;
 
 /// How much of the reserve of a full cluster a write may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

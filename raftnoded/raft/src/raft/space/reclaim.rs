@@ -1,0 +1,142 @@
+//! Keeps room for the files that the store is going to write, and frees disk space when it is short.
+//!
+//! A delete alone frees nothing: the value stays in the log, and in a snapshot or a table. The store must first write
+//! new files. So the room for them is [measured](Consensus::measure_regularly), and does not count as free. While
+//! space is low, each member [writes them](Consensus::reclaim_regularly) without waiting for more log.
+
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering},
+    time::{Duration, Instant},
+};
+
+use tokio::time::sleep;
+
+use crate::{
+    engine::Rewritten,
+    process::disk::Level,
+    raft::{Consensus, run_blocking},
+};
+
+/// The pause after a measurement, as a multiple of its duration.
+const MEASURE_PAUSE: u32 = 5;
+
+/// How often the need for a pass is checked, and how often a step that waits is checked.
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+const POLL_EVERY: Duration = Duration::from_millis(20);
+
+/// How long a step may wait. The next pass tries again.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// A whole snapshot is not worth less space than this.
+const MIN_GAIN: u64 = 1 << 20;
+
+/// Returns the pause after a pass that took this long. While writes still work, passes must not slow them.
+fn pause(level: Level, took: Duration) -> Duration {
+    let seconds = Duration::from_secs;
+    match level {
+        Level::Ok => Duration::MAX,
+        Level::Low => (took * 20).clamp(seconds(2), seconds(3600)),
+        Level::Full | Level::Exhausted => (took * 2).clamp(seconds(1), seconds(60)),
+    }
+}
+
+impl Consensus {
+    /// Tells the disk how much room the store needs.
+    pub async fn measure_regularly(self) {
+        let mut last = 0;
+        loop {
+            let (engine, files) = (Arc::clone(&self.engine), self.files.clone());
+            let (disk, is_incremental) = (self.space.disk(), self.settings.compaction.incremental);
+            let measuring = run_blocking(move || {
+                let began = Instant::now();
+                // A snapshot that is being written has taken a part of its room already.
+                let taken = if is_incremental {
+                    0
+                } else {
+                    files.incoming_bytes()
+                };
+                let needed = engine.persist_bytes() + engine.compaction_bytes();
+                disk.set_headroom(needed.saturating_sub(taken));
+                began.elapsed()
+            });
+            let took = measuring.await.unwrap_or_default();
+            let before = std::mem::replace(&mut last, self.log.last_index());
+            let pause = self.space.disk().pause(before != last);
+            sleep(pause.max(PATIENCE.min(took * MEASURE_PAUSE))).await;
+        }
+    }
+
+    /// Frees the space of old entries and deleted values while the disk is low on space.
+    pub async fn reclaim_regularly(self) {
+        // The applied index and the size of the state before the last complete pass.
+        let mut reclaimed = None;
+        let (mut ended, mut took) = (Instant::now(), Duration::ZERO);
+        loop {
+            sleep(CHECK_EVERY).await;
+            if ended.elapsed() < pause(self.space.disk_level(), took) {
+                continue;
+            }
+            let (applied, size) = (self.applied(), self.engine.persist_bytes());
+            let durable = self.progress.durable.load(Ordering::Acquire);
+            let may_gain = reclaimed.is_none_or(|(index, bytes): (u64, u64)| {
+                let gain = self.log.bytes_from(durable) + bytes.saturating_sub(size);
+                applied > index && (self.settings.compaction.incremental || gain >= MIN_GAIN)
+            });
+            if !may_gain || self.space.disk().free() < size + MIN_GAIN {
+                continue;
+            }
+            let began = Instant::now();
+            match self.reclaim(applied).await {
+                Ok(()) => reclaimed = Some((applied, size)),
+                // The alarm for the disk stays, and a fault of the store stops the member at its next write.
+                Err(error) => tracing::debug!(%error, "disk space not reclaimed"),
+            }
+            (ended, took) = (Instant::now(), began.elapsed());
+        }
+    }
+
+    /// Takes a snapshot, after which the log is purged, and compacts the store.
+    async fn reclaim(&self, applied: u64) -> io::Result<()> {
+        let is_durable = || self.progress.durable.load(Ordering::Acquire) > applied;
+        if !is_durable() {
+            let asked = self.raft.trigger().snapshot().await;
+            asked.map_err(io::Error::other)?;
+        }
+        let mut since = Instant::now();
+        while !is_durable() {
+            // A large snapshot takes long, but one that has failed leaves no file.
+            let files = self.files.clone();
+            if run_blocking(move || files.incoming_bytes()).await? > 0 {
+                since = Instant::now();
+            }
+            wait(since, "the snapshot").await?;
+        }
+        let (mut next, mut since) = (self.engine.compact(), Instant::now());
+        while let Some(mut compaction) = next {
+            if self.space.disk().level() == Level::Exhausted {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+            let step;
+            (step, next) = run_blocking(move || (compaction.step(), Some(compaction))).await?;
+            match step.map_err(io::Error::other)? {
+                Rewritten::Blocked => wait(since, "an older view").await?,
+                Rewritten::Percent(_) => since = Instant::now(),
+                // The last user of a replaced store deletes its files.
+                Rewritten::Replaced | Rewritten::All => {
+                    return run_blocking(move || drop(next)).await;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Pauses before the next check, or fails if the wait has taken too long.
+async fn wait(since: Instant, what: &str) -> io::Result<()> {
+    if since.elapsed() > PATIENCE {
+        return Err(io::Error::other(format!("{what} takes too long")));
+    }
+    sleep(POLL_EVERY).await;
+    Ok(())
+}
