@@ -316,9 +316,9 @@ bench-dashboard: setup-rocksdb ## Measure what a dashboard costs, and how it cop
 	$(BENCHMARK) benchmarks::dashboard::
 	cargo test --locked --release --no-default-features -p raftctl -- --ignored --nocapture --test-threads 1 tui::tests::figures
 
-bench-large: setup-rocksdb ## Measure import, memory and restart with up to 10,000,000 keys (BENCH_SUBJECTS=rocksdb, BENCH_KEYS="10000 1000000")
+bench-large: setup-rocksdb ## Measure import, memory, restart and the comparison of members with up to 10,000,000 keys (BENCH_ONLY=speed or comparison, BENCH_SUBJECTS=rocksdb, BENCH_KEYS="10000 1000000")
 	@cargo build --locked --release $(PROGRAMS)
-	$(BENCHMARK) benchmarks::large::
+	$(BENCHMARK) benchmarks::large::$(BENCH_ONLY)
 
 bench-history: setup-rocksdb ## Measure what a history costs, and the undo of a million deletes (BENCH_ONLY=memory or undo, BENCH_KEYS, BENCH_SUBJECTS)
 	@$(prebuilt-rocksdb)

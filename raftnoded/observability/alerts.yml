@@ -18,6 +18,14 @@ groups:
           summary: Disks or memory are full, so the cluster rejects writes
           description: Delete keys, or add space. `raftctl status` says what is full.
 
+      - alert: RaftnodeDataDiffers
+        expr: max by (job, peer) (raftnode_peer_data_differs) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.peer }} holds other data than other members"
+          description: >
+            Keep its data directory, which may have writes that the others lack. `raftctl health` names the remedy.
+
       - alert: RaftnodeMemberDown
         expr: up{job="raftnode"} == 0
         for: 2m

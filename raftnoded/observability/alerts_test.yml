@@ -54,6 +54,7 @@ tests:
       - { series: 'raftnode_backup_overdue{job="raftnode", instance="a", schedule="s"}', values: "1x1600" }
       - { series: 'raftnode_backup_retention_failed{job="raftnode", instance="a", schedule="s"}', values: "1x1600" }
       - { series: 'raftnode_peer_lag_seconds{job="raftnode", instance="a", peer="b"}', values: "31x1600" }
+      - { series: 'raftnode_peer_data_differs{job="raftnode", instance="a", peer="b"}', values: "1x1600" }
       - { series: 'raftnode_disk_free_bytes{job="raftnode", instance="a"}', values: "1000000-600x1600" }
       - { series: 'raftnode_build_info{job="raftnode", instance="a", version="1"}', values: "1x1600" }
       - { series: 'raftnode_build_info{job="raftnode", instance="b", version="2"}', values: "1x1600" }
@@ -74,6 +75,7 @@ tests:
           - { labels: '{alertname="RaftnodeBackupOverdue"}', value: 1 }
           - { labels: '{alertname="RaftnodeBackupRetentionFailed"}', value: 1 }
           - { labels: '{alertname="RaftnodeCertificateExpiresSoon"}', value: 1 }
+          - { labels: '{alertname="RaftnodeDataDiffers"}', value: 1 }
           - { labels: '{alertname="RaftnodeDiskFullSoon"}', value: 1 }
           - { labels: '{alertname="RaftnodeErrors"}', value: 1 }
           - { labels: '{alertname="RaftnodeMemberBehind"}', value: 1 }

@@ -1,15 +1,15 @@
-//! Import speed, memory and restart time by number of keys.
+//! Import speed, memory, restart time and the cost of a comparison, by number of keys.
 
 use std::{
     io::{BufWriter, Write},
     process::Stdio,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use common::types::{Consistency, Get};
 
 use super::{
-    list, mix, resident_mib,
+    await_idle, list, mix, quartiles, resident_mib,
     setup::{NAMESPACE, Raftnode},
 };
 use crate::harness::cluster::{Cluster, wait_for};
@@ -140,6 +140,80 @@ async fn speed_memory_and_restart_by_number_of_keys() {
                     "| {values} | {keys} | {name} | {speed:.0} | {slowest:.0} | {memory:.0} | {restart:.2} |"
                 );
             }
+        }
+    }
+}
+
+/// Returns the puts per second of many clients.
+fn put_rate(subject: &Raftnode) -> f64 {
+    let line = "bench put --exactly-once --namespace load --clients 64 --keys 10000 --warmup 1s --duration 10s -o json";
+    let raftctl = subject.raftctl(subject.cluster.address(0));
+    let run = raftctl.run(&Vec::from_iter(line.split(' ')));
+    assert_eq!(run.code, 0, "{run:?}");
+    run.objects()[0]["per_second"].as_f64().expect("rate")
+}
+
+/// Returns the put rate during a slow comparison, as a share of that without one.
+async fn share_while_comparing(subject: &Raftnode) -> f64 {
+    let raftctl = subject.raftctl(subject.cluster.address(0));
+    let members = subject.cluster.members().iter();
+    let processes = Vec::from_iter(members.map(|member| member.process_id()));
+    // This replaces a slow comparison that still runs, and the next regular one is minutes away.
+    let run = raftctl.run(&["members", "compare"]);
+    assert_eq!(run.code, 0, "{run:?}");
+    await_idle(&processes).await;
+    let without = put_rate(subject);
+    await_idle(&processes).await;
+    let mut command = raftctl.command();
+    let command = command.args(["members", "compare", "--slow"]);
+    let mut comparing = command.stdout(Stdio::null()).spawn().expect("raftctl");
+    let with = put_rate(subject);
+    let has_ended = comparing.try_wait().expect("status").is_some();
+    let _ = comparing.kill();
+    comparing.wait().expect("raftctl ends");
+    assert!(!has_ended, "the comparison was too short; raise BENCH_KEYS");
+    with / without
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a benchmark: run `make bench-large BENCH_ONLY=comparison`"]
+async fn comparison_by_number_of_keys() {
+    const TURNS: usize = 5;
+
+    println!(
+        "\n| keys | server | seconds of `members compare` | most MiB that a member adds | put rate during the regular \
+         comparison, in % (quartiles) |"
+    );
+    println!("|{}", " --- |".repeat(5));
+    for keys in list("BENCH_KEYS", "10000000") {
+        let keys = keys.parse().expect("BENCH_KEYS has numbers");
+        for name in list("BENCH_SUBJECTS", SUBJECTS) {
+            let subject = Raftnode::start(&name).await;
+            import(&subject, keys, &Values::parse("random:20"));
+            let members = subject.cluster.members().iter();
+            let processes = Vec::from_iter(members.map(|member| member.process_id()));
+            await_idle(&processes).await;
+            let before = Vec::from_iter(processes.iter().copied().map(resident_mib));
+            let (began, mut added) = (Instant::now(), 0.0_f64);
+            let mut command = subject.raftctl(subject.cluster.address(0)).command();
+            let command = command.args(["members", "compare"]).stdout(Stdio::null());
+            let mut comparing = command.spawn().expect("raftctl");
+            while comparing.try_wait().expect("status").is_none() {
+                for (process, before) in processes.iter().zip(&before) {
+                    added = added.max(resident_mib(*process) - before);
+                }
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+            assert!(comparing.wait().expect("raftctl ends").success());
+            let seconds = began.elapsed().as_secs_f64();
+            let mut shares = Vec::new();
+            for _ in 0..TURNS {
+                shares.push(100.0 * share_while_comparing(&subject).await);
+            }
+            let [low, median, high] = quartiles(shares.into_iter());
+            println!(
+                "| {keys} | {name} | {seconds:.1} | {added:.0} | {median:.1} ({low:.1} to {high:.1}) |"
+            );
         }
     }
 }

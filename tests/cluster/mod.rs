@@ -1,5 +1,6 @@
 //! Formation, membership, failover, and members with full or failing resources.
 
+mod comparison;
 mod disk;
 mod durability;
 mod failover;

@@ -1,16 +1,16 @@
-//! Changes of the membership.
+//! Changes of the membership, and the comparison of the members.
 //!
-//! They use a separate connection to the control service of the leader. Other members reply with the
+//! Changes use a separate connection to the control service of the leader. Other members reply with the
 //! address of the leader.
 
 use std::time::Instant;
 
 use tarpc::{client::RpcError, context::Context};
 
-use super::{Client, Route, link};
+use super::{Client, Route, backup::reply, link};
 use crate::{
     error::Error,
-    protocol::ControlClient,
+    protocol::{Compare, Comparison, ControlClient, Feature},
     transport::context_until,
     types::{
         AddMemberRequest, Leader, Member, RemoveMemberRequest, SetMemberRequest,
@@ -63,6 +63,19 @@ impl Client {
             |control, context| async move { control.transfer_leader(context, request).await },
         )
         .await
+    }
+
+    /// Asks a member for its comparison of all members. Only `raftctl` may use it.
+    #[doc(hidden)]
+    pub async fn compare_at(&self, route: Route, request: Compare) -> Result<Comparison, Error> {
+        let context = context_until(Instant::now() + self.timeout);
+        let control = link::control(&route, self.credentials(), self.timeout).await?;
+        if !Feature::Comparisons.in_protocol(control.protocol) {
+            let message = "the member runs a release that cannot compare data; upgrade all members";
+            let message = message.to_owned();
+            return Err(Error::Invalid { message });
+        }
+        reply(control.client.compare(context, request).await, self.timeout)
     }
 
     // Not an `AsyncFn`, because its future could not be `Send`.

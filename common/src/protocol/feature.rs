@@ -104,10 +104,12 @@ features! {
         /// All members learn the cursors of scans.
         Bookmarks,
     }
-    protocol 10, level 3 {
+    protocol 11, level 3 {
         /// An undo skips all keys with a lease, and no key expires while a large undo has locked it. The lease of another
         /// user is refused, not reported as gone.
         Owners,
+        /// An operator can start a comparison of the members' data.
+        Comparisons,
     }
 }
 

@@ -27,6 +27,7 @@
 mod browse;
 mod cache;
 mod collection;
+mod comparison;
 pub mod etcd;
 mod feature;
 mod generate;
@@ -50,6 +51,7 @@ use crate::transport::Welcome;
 pub use browse::*;
 pub use cache::*;
 pub use collection::*;
+pub use comparison::*;
 pub use feature::*;
 pub(crate) use generate::mismatch;
 pub use generate::{FromPayload, Payload, Request, Retry};

@@ -3,7 +3,10 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Command, HistoryQuery, HistoryReply, ListTopics, Outcome, Query, QueryReply};
+use super::{
+    Command, Compare, Comparison, HistoryQuery, HistoryReply, ListTopics, Outcome, Query,
+    QueryReply,
+};
 use crate::{
     error::Error,
     token::TokenId,
@@ -80,6 +83,8 @@ pub trait Control {
     async fn clients() -> Result<String, Error>;
     /// Returns the channels or patterns that have subscribers on this member, with their number.
     async fn topics(request: ListTopics) -> Result<Vec<(Bytes, u64)>, Error>;
+    /// Returns the progress of this member's comparison of all members.
+    async fn compare(request: Compare) -> Result<Comparison, Error>;
 }
 
 /// Implements what all methods of a service share: each returns a `Result`.
@@ -119,5 +124,5 @@ methods!(DataRequest -> DataResponse: Write, Read, Watch, Greet, History, ReadIn
 methods!(
     ControlRequest -> ControlResponse: Status, AddMember, SetMember, RemoveMember, TransferLeader,
     OpenBackup, ReadBackup, CloseBackup, TestStorage, ListBackups, VerifyBackup, TriggerSnapshot,
-    Activity, SetLogLevel, Details, Clients, Topics
+    Activity, SetLogLevel, Details, Clients, Topics, Compare
 );

@@ -174,6 +174,10 @@ pub struct MemberDetails {
     pub unfit: Option<String>,
     /// The address of its port for Redis clients only, if it has one.
     pub redis_address: Option<String>,
+    /// The ids of the members that were stopped, because their data differs from that of a majority.
+    pub differing: Vec<u64>,
+    /// The ids of members whose data differs, while no majority tells which is right.
+    pub disputing: Vec<u64>,
 }
 
 /// A file system.

@@ -168,6 +168,10 @@ impl Survey {
                 return Some(Finding::new(Weight::Notice, what, help).about(seen));
             }
             Health::Waiting if self.waits_to_be_added().is_some() => return None,
+            Health::Unreachable if self.differs(seen.member.id) => format!(
+                "keep its data directory, which may have writes that the others lack, and replace it: `{}`",
+                self.command_to_replace(seen)
+            ),
             // Without a quorum, no member can be replaced.
             Health::Unreachable if self.has_quorum() => format!(
                 "start it again; if it is permanently lost, `{}`",

@@ -274,6 +274,18 @@ impl Survey {
         details.flat_map(|it| it.dead_tokens.clone()).collect()
     }
 
+    /// Whether a majority has found that a member holds other data.
+    pub(crate) fn differs(&self, id: u64) -> bool {
+        let mut details = self.members.iter().filter_map(|it| it.details.as_ref());
+        details.any(|it| it.differing.contains(&id))
+    }
+
+    /// Whether a member differs from others, while no majority tells which is right.
+    pub(crate) fn is_in_dispute(&self, id: u64) -> bool {
+        let mut details = self.members.iter().filter_map(|it| it.details.as_ref());
+        details.any(|it| it.disputing.contains(&id))
+    }
+
     /// Returns the number of voters that a decision needs; 0 if there are no voters yet.
     pub(crate) fn quorum(&self) -> usize {
         quorum(self.voters)

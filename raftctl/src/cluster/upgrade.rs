@@ -75,6 +75,15 @@ impl Survey {
         if let Some(seen) = members.find(|seen| seen.status() == Some(status)) {
             seen.details = Some(details.clone());
         }
+        for seen in &mut self.members {
+            if let Err(reason) = &mut seen.answer
+                && status.cluster_id == self.cluster_id
+                && details.differing.contains(&seen.member.id)
+            {
+                "it has stopped, because its data differs from that of the majority"
+                    .clone_into(reason);
+            }
+        }
     }
 
     pub(crate) fn upgrade(&self) -> Upgrade {

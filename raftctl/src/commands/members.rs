@@ -12,7 +12,7 @@ use common::{
 };
 use serde_json::json;
 
-use super::{Invocation, idempotent::IfExists, invite};
+use super::{Invocation, compare, idempotent::IfExists, invite};
 use crate::{
     cli::args::parse_duration,
     cluster::{
@@ -38,6 +38,14 @@ pub(crate) enum Command {
     /// VERSION, HEALTH, CAUGHT_UP_PERCENT, REPLACES.
     #[command(visible_alias = "list")]
     Ls,
+    /// Check that all members hold the same data
+    ///
+    /// Members also compare themselves at each start, and regularly. One that differs from a majority
+    /// stops, and keeps its files. The exit code is 1 if a member differs or was not compared. The
+    /// comparison continues if you interrupt the command.
+    ///
+    /// Plain output: MEMBERS, RECORDS, BYTES.
+    Compare(compare::Args),
     /// Add a node that was started with `raftnoded --wait`
     ///
     /// The node joins as a learner and becomes a voter once it has caught up. The command first
@@ -174,6 +182,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             let old = cluster.find(member)?;
             changes.add(address, false, Some(old), wait.time()).await
         }
+        Command::Compare(args) => compare::run(args, cluster, invocation).await,
         Command::Invite(args) => invite::run(args, cluster, invocation).await,
         Command::Remove {
             member,

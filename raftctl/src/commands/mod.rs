@@ -5,6 +5,7 @@ pub(crate) mod bench;
 pub(crate) mod bloom;
 pub(crate) mod ca;
 pub(crate) mod clients;
+pub(crate) mod compare;
 pub(crate) mod completion;
 pub(crate) mod context;
 pub(crate) mod count;

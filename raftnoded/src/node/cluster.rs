@@ -21,7 +21,7 @@ use crate::{
         failure::{DATA, Failure, REMOVED},
     },
     raft::{
-        Admission, Consensus, JoinRequest, RequiredLevel, StopReason,
+        Admission, Consensus, JoinRequest, RequiredLevel, StopReason, announce_difference,
         log::LogStore,
         membership::formation::{self, FormationError},
         peer::discovery,
@@ -40,6 +40,12 @@ impl Node {
         if let Some(membership) = self.identity.membership.clone() {
             if membership.removed {
                 return Err(self.stopped_by(StopReason::Removed { by: None }));
+            }
+            if membership.differs {
+                // The others forget it if all of them restart.
+                let own = membership.member_id(self.identity.incarnation);
+                announce_difference(self.keys.as_deref(), own, &self.hints(&membership)).await;
+                return Err(self.stopped_by(StopReason::Differs));
             }
             self.check_membership(&membership).await?;
             return Ok(membership);
@@ -286,6 +292,15 @@ impl Node {
             StopReason::LogLost { by, acknowledged } => {
                 self.note(|membership| membership.must_hold = Some(acknowledged));
                 self.lacks_entry(acknowledged, Some(&by))
+            }
+            StopReason::Differs => {
+                self.note(|membership| membership.differs = true);
+                let message = format!(
+                    "member {id} holds other data than the majority of its cluster, for example because \
+                     disks were rolled back. {path} may have the only copy of some writes. The member \
+                     must not come back under its old id, so {REPLACE}"
+                );
+                Failure::new(DATA, message)
             }
             StopReason::Copied {
                 client_address,

@@ -20,6 +20,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures::FutureExt;
 use tokio::{net::TcpListener, sync::watch};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -356,6 +357,9 @@ impl Node {
         let space = FreeSpace::new(Arc::clone(&self.disk), log.clone(), memory, adds_data);
         let settings = self.raft_settings(&membership);
         let consensus = Consensus::start(settings, log, machine, files, space, &self.peers).await?;
+        if let Some(reason) = consensus.must_stop().now_or_never() {
+            return Err(self.stopped_by(reason));
+        }
         let founders = match membership.alone {
             true => vec![self.member_info()],
             false => membership.founders,
@@ -391,6 +395,10 @@ impl Node {
             member.clone().reclaim_regularly()
         });
         self.tasks.extend([measure, shrink]);
+        let member = consensus.clone();
+        let compare =
+            tasks::restarting("comparing data", move || member.clone().compare_regularly());
+        self.tasks.push(compare);
         self.service.join(Replica {
             cluster_id: membership.cluster_id,
             consensus: consensus.clone(),

@@ -8,7 +8,10 @@ use std::{
 use bytes::Bytes;
 use common::{
     Error,
-    protocol::{Control, ControlRequest, ControlResponse, Feature, ListTopics, Query, QueryReply},
+    protocol::{
+        Compare, Comparison, Control, ControlRequest, ControlResponse, Feature, ListTopics, Query,
+        QueryReply,
+    },
     token::TokenId,
     transport::Welcome,
     types::{
@@ -29,7 +32,7 @@ use super::{
         Need,
         audit::{Audit, Line},
     },
-    backup::{Pinned, Stream, pin, schedules::verify},
+    backup::{PER_KEY, Pinned, Stream, pin, schedules::verify},
     budget::Account,
     commands::control::{self, ControlRules},
     internal,
@@ -137,6 +140,14 @@ impl Control for Allowed {
 
     async fn topics(self, _: Context, request: ListTopics) -> Result<Vec<(Bytes, u64)>, Error> {
         Ok(self.0.service.hub()?.channels().topics(&request))
+    }
+
+    async fn compare(self, _: Context, request: Compare) -> Result<Comparison, Error> {
+        let usage = self.0.service.usage.get();
+        Ok(Comparison {
+            expected_bytes: usage.bytes + usage.keys * PER_KEY,
+            ..self.0.service.replica()?.consensus.compare(request)
+        })
     }
 
     async fn add_member(self, _: Context, request: AddMemberRequest) -> Result<Member, Error> {

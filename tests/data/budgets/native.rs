@@ -410,6 +410,7 @@ fn calls(backup: BackupId) -> Vec<ControlRequest> {
         ListBackups { schedule: long() },
         VerifyBackup { request: VerifyBackupRequest { schedule: long(), file: Some(long()) } },
         TriggerSnapshot {},
+        Compare { request: common::protocol::Compare::Start },
         Activity { request: ActivityRequest { log_tail: u32::MAX, namespaces: true, slow: true, diagnostics: true } },
         SetLogLevel { request: SetLogLevelRequest { level: Some("=".repeat(100_000)), duration: None } },
     ]

@@ -6,6 +6,7 @@
 
 mod conditions;
 mod dates;
+mod differences;
 mod erasure;
 mod etcd;
 mod green;

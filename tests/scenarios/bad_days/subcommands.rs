@@ -14,7 +14,7 @@ const READS: &str = "get, ls, count, hll count, bloom check, bloom info, watch, 
     ns ls, ns describe, status, health, members ls, user ls, role ls, token ls, ca show, login, logout, context ls, \
     context use, context rm, whoami, leader show, upgrade status, snapshot save, snapshot verify, \
     backup schedule ls, backup ls, backup verify, slow, clients, debug bundle, completion, version, diff, \
-    groups";
+    groups, members compare";
 
 /// The subcommands with one change, after which no request can be refused. So is each action of `tui`.
 const ONE_CHANGE: &str = "put, touch, incr, hll add, hll merge, bloom create, edit, history purge, txn, lease grant, \

@@ -502,6 +502,7 @@ pub(super) fn control() -> Vec<(&'static str, Need, Control)> {
         row!("remove a member", Operate, remove_member(RemoveMemberRequest { id: 99, force: false })),
         row!("transfer leadership", Operate, transfer_leader(TransferLeaderRequest { to: Some(99) })),
         row!("take a snapshot", Operate, trigger_snapshot()),
+        row!("compare the members", Operate, compare(protocol::Compare::Progress)),
         row!("open a backup", Backup, open_backup(OpenBackupRequest { consistency: Consistency::STALE })),
         row!("read a backup", Backup, read_backup(ReadBackupRequest { backup: 99, offset: 0 })),
         row!("close a backup", Backup, close_backup(CloseBackupRequest { backup: 99 })),

@@ -269,6 +269,9 @@ fn role(monitor: &Monitor, survey: &Survey, seen: &MemberReport) -> (String, Sty
         _ if seen.leads() && !survey.has_quorum() => ("no quorum".to_owned(), theme::BAD),
         (Health::Ok, _) if seen.leads() => (word.to_owned(), theme::LEADER),
         (Health::Ok, _) => (word.to_owned(), theme::PLAIN),
+        (Health::Unreachable, _) if survey.differs(seen.member.id) => {
+            ("differs".to_owned(), theme::BAD)
+        }
         (Health::Unreachable, _) => {
             let probe = monitor.probe(seen.member.id);
             let probe = probe.or_else(|| monitor.probes.get(&seen.member.client_address));

@@ -25,6 +25,7 @@
 //!   is never reused.
 //! - A member votes only after it has caught up ([`membership`]).
 //! - The log has only entries that every member can apply ([`upgrade`]).
+//! - A member whose data differs from that of a majority stops ([`comparison`]).
 //!
 //! # Caveats
 //!
@@ -34,6 +35,7 @@
 mod batching;
 pub mod clock;
 mod codec;
+mod comparison;
 mod date;
 mod election;
 mod freshness;
@@ -89,6 +91,7 @@ use crate::{
 };
 use batching::Batcher;
 use clock::Clock;
+use comparison::Comparisons;
 use election::{failover::VoteRequests, leader::Leadership};
 use log::LogStore;
 use machine::{Machine, Progress, files::SnapshotFiles};
@@ -109,6 +112,7 @@ use witness::Witnesses;
 
 pub use batching::LateAnswer;
 pub use codec::is_closed;
+pub use comparison::announce_difference;
 pub use date::Date;
 pub use log::{Content, EntryInfo, compaction::Compaction};
 pub use peer::protocol::{is_from_node, redirect};
@@ -234,6 +238,7 @@ pub struct Consensus {
     changes: Arc<Changes>,
     levels: Arc<Levels>,
     scrub: Arc<Mutex<scrub::Progress>>,
+    comparisons: Arc<Comparisons>,
     vote_requests: Arc<VoteRequests>,
     /// The keys of members that this one does not have in its membership yet. Other members named them.
     new_keys: Arc<Mutex<BTreeMap<u64, KeyHash>>>,
@@ -245,7 +250,7 @@ pub struct Consensus {
 
 impl Consensus {
     /// Starts consensus with an open log and state machine, and answers other members through
-    /// `server`.
+    /// `server`, unless it [must stop](Self::must_stop) at once.
     pub async fn start(
         settings: Settings,
         log: LogStore,
@@ -304,6 +309,7 @@ impl Consensus {
             read_index: ReadIndex::start(raft.clone(), Arc::clone(&leadership), witnesses),
             settings: Arc::new(settings),
             server_metrics: ServerMetrics::start(raft.server_metrics()),
+            comparisons: Arc::new(Comparisons::new(log.last_index())),
             raft,
             log,
             files,
@@ -325,8 +331,10 @@ impl Consensus {
             engine,
             stop,
         };
-        server.set_phase(Phase::Member(Arc::new(consensus.clone())));
         consensus.spawn_tasks();
+        if consensus.check_before_start().await {
+            server.set_phase(Phase::Member(Arc::new(consensus.clone())));
+        }
         Ok(consensus)
     }
 

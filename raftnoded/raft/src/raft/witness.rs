@@ -197,7 +197,7 @@ fn leading(raft: &RaftHandle) -> Option<(u64, Arc<StoredMembership>)> {
 }
 
 /// Returns whether every election needs the vote of one of these members.
-fn is_majority(membership: &StoredMembership, members: &[u64]) -> bool {
+pub(super) fn is_majority(membership: &StoredMembership, members: &[u64]) -> bool {
     let configs = membership.membership().get_joint_config();
     configs.iter().all(|voters| {
         let present = voters.iter().filter(|id| members.contains(id));

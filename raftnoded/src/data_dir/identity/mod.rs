@@ -128,6 +128,9 @@ pub(crate) struct Membership {
     pub(crate) replaces: u128,
     /// Whether the member was removed from the cluster, and must not start.
     pub(crate) removed: bool,
+    /// Whether its data differs from that of a majority, so it must not start. Earlier releases reject the field.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) differs: bool,
     /// Whether the cluster is closed: it uses TLS and requires tokens.
     pub(crate) closed: bool,
     /// The peer addresses of all members, as last known.

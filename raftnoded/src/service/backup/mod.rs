@@ -21,7 +21,7 @@ const MAX_BACKUPS: usize = 4;
 const PIECE_BYTES: usize = 768 << 10;
 
 /// The estimated overhead of the stream for each key.
-const PER_KEY: u64 = 48;
+pub(super) const PER_KEY: u64 = 48;
 
 /// Returns the pool of open backups.
 pub(super) fn backups() -> Pool<Arc<Mutex<Stream>>> {

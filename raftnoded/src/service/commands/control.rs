@@ -74,7 +74,7 @@ pub(crate) fn rules(request: &ControlRequest) -> ControlRules {
                 None => Audit::before("transfer leadership", "any member"),
             }),
         },
-        ControlRequest::TriggerSnapshot {} => ControlRules {
+        ControlRequest::TriggerSnapshot {} | ControlRequest::Compare { .. } => ControlRules {
             grant: Grant::Operate,
             needs_cluster: true,
             limits: Ok(()),

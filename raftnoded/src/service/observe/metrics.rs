@@ -262,6 +262,14 @@ impl Service {
             let entries = status.last_log.saturating_sub(peer.matched.unwrap_or(0));
             lag.add(&[("peer", name(peer.id))], entries);
         }
+        let mut differs = metrics.gauge(
+            "raftnode_peer_data_differs",
+            "1 for each member whose data is known to differ from that of others.",
+        );
+        let known = replica.map(|it| [it.consensus.differing(), it.consensus.disputing()].concat());
+        for id in known.unwrap_or_default() {
+            differs.add(&[("peer", name(id))], 1);
+        }
         let applies = replica.map(|replica| replica.consensus.apply_durations());
         metrics
             .histogram(

@@ -49,6 +49,10 @@ impl Service {
             details.scrubbed = scrub.scrubbed;
             (details.scrub_stage, details.scrub_problem) = (scrub.stage, scrub.problem);
         }
+        if let Some(replica) = self.replica.get() {
+            details.differing = replica.consensus.differing();
+            details.disputing = replica.consensus.disputing();
+        }
         details.dead_tokens = self
             .replica
             .get()
@@ -217,6 +221,7 @@ fn fill(status: &mut MemberStatus, replica: &Replica) {
     status.alarms.extend(replica.consensus.alarms());
     status.alarms.extend(replica.consensus.upgrade_alarm());
     status.alarms.extend(replica.consensus.stranger_alarm());
+    status.alarms.extend(replica.consensus.comparison_alarms());
     let scrub = replica.consensus.scrub_status();
     match (scrub.problem, scrub.stage) {
         (Some(problem), _) => status.alarms.push(format!(

@@ -1,7 +1,7 @@
 //! The state machine: namespaces of ordered keys, changed only by the replicated log.
 //!
 //! It is a function of the log: it reads no clock, no random numbers and no files. All members that
-//! apply the same log have the same bytes, whichever engine they use; `hash` compares them.
+//! apply the same log have the same bytes, whichever engine they use; [`digest()`] compares them.
 //!
 //! # Invariants
 //!
@@ -42,6 +42,7 @@ mod collections;
 mod commands;
 pub mod cost;
 mod date;
+mod digest;
 mod erase;
 pub mod etcd;
 mod event;
@@ -93,6 +94,7 @@ pub use common::{
     types::{EventKind, Rejection},
 };
 pub use date::{due_jump, is_date_outdated};
+pub use digest::{Digest, digest, hash, hash_bytes};
 pub use erase::{Erased, Erasure, due_sweep};
 pub use event::Event;
 pub use history::{
@@ -232,30 +234,6 @@ pub fn membership(reader: &dyn Reader) -> Result<Option<Slice>, EngineError> {
 pub fn count_leases_and_sessions(reader: &dyn Reader) -> [usize; 2] {
     [layout::keys::leases(None), layout::keys::sessions()]
         .map(|range| scan(reader, range, false).map_while(Result::ok).count())
-}
-
-/// Returns a hash of the replicated data, without the applied position and the membership. Members
-/// that applied the same log entries have the same hash.
-///
-/// It is FNV-1a with 64 bits over the records in key order, each part with its length. It finds
-/// members that differ by accident, and does not resist an attacker. It reads all data.
-pub fn hash(reader: &dyn Reader) -> Result<u64, EngineError> {
-    const OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
-    const PRIME: u64 = 0x0000_0100_0000_01b3;
-    fn feed(hash: u64, bytes: &[u8]) -> u64 {
-        bytes.iter().fold(hash, |hash, byte| {
-            (hash ^ u64::from(*byte)).wrapping_mul(PRIME)
-        })
-    }
-    let mut hash = OFFSET_BASIS;
-    for record in scan(reader, layout::keys::data(), false) {
-        let (key, value) = record?;
-        for part in [&key[..], &value] {
-            hash = feed(hash, &(part.len() as u64).to_le_bytes());
-            hash = feed(hash, part);
-        }
-    }
-    Ok(hash)
 }
 
 fn scan(

@@ -2,11 +2,7 @@
 //!
 //! A run that shows only these passes. `make simulate KNOWN=fail` lets it fail.
 
-use super::{
-    Promise, Violation,
-    faults::Fault::*,
-    plan::{Disaster, Plan},
-};
+use super::{Promise, Violation, faults::Fault::*, plan::Plan};
 
 /// Returns the name of the known failure that explains a violation.
 pub(super) fn name(violation: &Violation, plan: &Plan) -> Option<&'static str> {
@@ -19,9 +15,6 @@ pub(super) fn name(violation: &Violation, plan: &Plan) -> Option<&'static str> {
             if violation.what.ends_with("is still no voter") && plan.compacts_often =>
         {
             "a new member never catches up under steady writes"
-        }
-        (Promise::SameData, None) if plan.disaster == Some(Disaster::Rollback) => {
-            "members differ after a rollback, and nobody notices"
         }
         _ => return None,
     })

@@ -169,6 +169,7 @@ impl Storm {
         if self.is_over {
             return;
         }
+        let explained = self.differences().len();
         let mut kinds = self.plan.clients.clone();
         if matches!(
             self.plan.task,
@@ -200,6 +201,12 @@ impl Storm {
         }
         if !self.is_over {
             self.check_safety(workloads, &recorder).await;
+        }
+        // Only a rollback and lost syncs make members differ.
+        let alarms = self.differences();
+        if alarms.len() > explained && !self.plan.skips_syncs {
+            let what = format!("a false alarm among {alarms:?}");
+            self.violated(Promise::SameData, None, None, what);
         }
     }
 
@@ -456,6 +463,18 @@ impl Storm {
     fn snapshots_received(&self, member: usize) -> usize {
         let log = self.cluster.members()[member].stderr();
         log.matches("receiving a snapshot").count()
+    }
+
+    /// Returns the lines in which members have logged a difference.
+    fn differences(&self) -> Vec<String> {
+        let logs: String = self
+            .cluster
+            .members()
+            .iter()
+            .map(|it| it.stderr())
+            .collect();
+        let lines = logs.lines().filter(|it| it.contains("members differ in"));
+        lines.map(str::to_owned).collect()
     }
 
     fn panic(&self) -> Option<String> {

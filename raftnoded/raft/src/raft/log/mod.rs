@@ -33,6 +33,7 @@ use std::{
 use common::types::Latencies;
 use openraft::{
     EntryPayload, LogState, OptionalSend,
+    raft::AppendEntriesRequest,
     storage::{IOFlushed, RaftLogStorage},
 };
 use parking_lot::{Mutex, MutexGuard};
@@ -247,6 +248,21 @@ impl LogStore {
         let purged = index.purged.map(|purged| purged.index());
         purged >= Some(entry.index)
             || index.id(entry.index) == Some(log_id(entry.term, entry.index))
+    }
+
+    /// Returns whether a current leader has other entries in the place of committed ones. Raft rules that out, unless
+    /// disks have lost data, and openraft would take them for equal.
+    pub(super) fn is_contradicted_by(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
+        let index = &self.state().index;
+        let is_outdated = |own: Vote| request.vote.leader_id.term < own.leader_id.term;
+        let committed = index.committed.max(index.purged);
+        let Some(committed) = committed.filter(|_| !index.vote.is_some_and(is_outdated)) else {
+            return false;
+        };
+        let entries = request.entries.iter().map(|entry| entry.log_id);
+        let ids = request.prev_log_id.into_iter().chain(entries);
+        ids.take_while(|id| id.index() <= committed.index())
+            .any(|id| id > committed || index.id(id.index()).is_some_and(|own| own != id))
     }
 
     /// Returns the last entry that is known to be committed.

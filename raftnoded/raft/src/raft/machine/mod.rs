@@ -14,6 +14,7 @@
 pub(super) mod backlog;
 pub mod files;
 mod full;
+mod pins;
 pub(super) mod replay;
 
 use std::{
@@ -109,6 +110,7 @@ pub struct Progress {
     announced: AtomicU64,
     pub members: Mutex<AppliedMembers>,
     pub apply_durations: Durations,
+    pub(super) pins: pins::Pins,
 }
 
 impl Progress {
@@ -537,17 +539,21 @@ impl RaftStateMachine<TypeConfig> for Machine {
             let mut first = first?;
             backlog.complete(&mut first.0).await?;
             let mut bytes = size_of(&first.0);
+            let (mut last, limit) = (first.0.log_id.index(), self.progress.pins.limit());
             let mut run = vec![first];
             while run.len() < MAX_RUN
+                && last < limit
                 && bytes < MAX_RUN_BYTES
                 && let Some(Some(entry)) = entries.next().now_or_never()
             {
                 let mut entry = entry?;
                 backlog.complete(&mut entry.0).await?;
                 bytes += size_of(&entry.0);
+                last = entry.0.log_id.index();
                 run.push(entry);
             }
             self.apply_run(run).await?;
+            self.progress.pins.serve(&*self.engine, last);
         }
         Ok(())
     }

@@ -61,6 +61,8 @@ pub enum StopReason {
     Removed { by: Option<String> },
     /// Its log lacks an entry that it has acknowledged.
     LogLost { by: String, acknowledged: Position },
+    /// Its data differs from that of a majority.
+    Differs,
     /// Another process uses a copy of its data directory.
     Copied {
         client_address: String,

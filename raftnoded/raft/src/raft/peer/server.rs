@@ -202,7 +202,7 @@ impl PeerServer {
         if let Some(message) = fault.or_else(|| self.refusal(&connection, &hello.request)) {
             let reply = match hello.request {
                 // A refusal would mean that this release is too old.
-                Request::Level(_) => Reply::Later { message },
+                Request::Level(_) | Request::Compare { .. } => Reply::Later { message },
                 _ => Reply::Refused { message },
             };
             return connection.send(reply).await;
@@ -243,6 +243,13 @@ impl PeerServer {
                 if (cluster, to) == (consensus.id.cluster, consensus.id.node) =>
             {
                 consensus.answer_check()
+            }
+            (Request::Compare { to, question }, Phase::Member(consensus)) if to == consensus.id => {
+                Reply::Compared(consensus.answer_question(question).await)
+            }
+            (Request::Differs(member), Phase::Member(consensus)) => {
+                consensus.note_difference(member);
+                Reply::Done
             }
             (Request::Join(request), Phase::Member(consensus)) => consensus.join(&request).await,
             (Request::UpdateAddresses(update), Phase::Member(consensus)) => {
@@ -342,7 +349,10 @@ impl PeerServer {
                 peer.is_certified_by(keys.ca())
             }
             Request::UpdateAddresses(update) => is_member(update.member.node),
-            Request::Dismiss(_) | Request::LogLost { .. } => match self.phase() {
+            Request::Dismiss(_)
+            | Request::LogLost { .. }
+            | Request::Compare { .. }
+            | Request::Differs(_) => match self.phase() {
                 Phase::Member(consensus) => consensus.is_member_key(peer.key()),
                 _ => false,
             },
@@ -476,6 +486,11 @@ impl Consensus {
             })
             .filter_map(|request| ready(request.ok().map(|append| append.0)))
             .take_while(move |request| {
+                // The leader pauses as for a full disk, while the comparison finds out who differs.
+                if log.is_contradicted_by(request) {
+                    full.store(true, Ordering::Relaxed);
+                    return ready(false);
+                }
                 let committed = request.leader_commit.map(|id| id.index());
                 if let Some(index) = committed {
                     let (term, applied) = (request.vote.leader_id.term, *progress.applied.borrow());

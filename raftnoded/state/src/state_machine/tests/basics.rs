@@ -132,6 +132,46 @@ fn hashes_tell_data_apart_and_ignore_the_position_on_every_engine() {
 }
 
 #[test]
+fn the_parts_of_the_data_cover_each_record_once_on_every_engine() {
+    use crate::state_machine::digest::digest_up_to;
+
+    let parts = |store: &Store| {
+        let (mut all, mut next) = (Vec::new(), Some(Vec::new()));
+        while let Some(start) = next {
+            let part = digest_up_to(&**store.engine(), &start, 1).unwrap();
+            next = part.next.clone();
+            all.push(part);
+        }
+        all
+    };
+    let write = |store: &Store, key: keys::Key<'_>| {
+        let mut batch = Batch::new(&**store.engine());
+        batch.put(key.encode(), record::encode(&7_u64));
+        store.engine().write(batch.into_writes()).unwrap();
+    };
+    let mut results = Vec::new();
+    for mut store in Store::on_every_engine() {
+        store.apply(&[
+            put("default", b"a", b"1"),
+            put("default", b"ab", b"2"),
+            put("default", b"abcd", b"3"),
+        ]);
+        let before = parts(&store);
+        let records = scan(&**store.engine(), keys::data(), false).count();
+        assert_eq!(before.len(), records);
+        assert!(before.iter().all(|part| part.records == 1));
+        write(&store, keys::Key::Swept);
+        assert_eq!(parts(&store), before);
+        write(&store, keys::Key::NextNamespaceId);
+        assert_ne!(parts(&store)[0], before[0]);
+        results.push(before);
+    }
+    assert!(results.iter().all(|it| *it == results[0]));
+    // Other releases compute the same.
+    assert_eq!(hash_bytes(b"a"), 0x529a_4ddc_8ff5_6bbf);
+}
+
+#[test]
 fn replies_with_entries_have_a_limit() {
     let mut store = Store::new(TestEngine::memory());
     let large = vec![0; 3 << 20];

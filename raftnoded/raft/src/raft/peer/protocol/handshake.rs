@@ -10,6 +10,7 @@ use common::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::{Answer, Question};
 use crate::{
     raft::{
         codec::WireLogId,
@@ -20,7 +21,7 @@ use crate::{
 
 /// The highest version of this protocol. A hello has the lowest version that knows its request, so members
 /// of different releases work together.
-pub const PEER_PROTOCOL: u32 = 7;
+pub const PEER_PROTOCOL: u32 = 8;
 
 /// The versions that this program accepts.
 const VERSIONS: RangeInclusive<u32> = 5..=PEER_PROTOCOL;
@@ -110,6 +111,10 @@ pub enum Request {
     Level(LevelRequest),
     /// Checks the link to a member of a cluster.
     Check { cluster: u128, to: u64 },
+    /// Asks a member about its log or its state.
+    Compare { to: MemberId, question: Question },
+    /// Tells any member that the data of this one differs from that of a majority.
+    Differs(MemberId),
     /// Stands for any request of another protocol version.
     #[serde(skip)]
     Unknown,
@@ -129,6 +134,7 @@ impl Request {
             | Self::Unknown => 5,
             Self::Level(_) => 6,
             Self::Check { .. } => 7,
+            Self::Compare { .. } | Self::Differs(_) => 8,
         }
     }
 }
@@ -190,6 +196,7 @@ pub enum Reply {
         /// The voters to which it cannot connect.
         unreachable: Vec<u64>,
     },
+    Compared(Answer),
 }
 
 /// Makes a node a member.

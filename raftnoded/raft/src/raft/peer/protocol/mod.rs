@@ -11,11 +11,13 @@
 //! [`MemberId`]: crate::raft::types::MemberId
 
 mod calls;
+mod comparison;
 mod handshake;
 mod messages;
 mod redirect;
 
 pub(crate) use calls::{Expected, Found, ask, call, connect, identify, no_peer_port, open};
+pub(crate) use comparison::{Answer, Mark, Question};
 pub(crate) use handshake::{AddressUpdate, Channel, Hello, LevelRequest, Reply, Request};
 pub use handshake::{Admission, JoinRequest, NodeInfo, NodeState, PEER_PROTOCOL};
 pub(crate) use messages::{

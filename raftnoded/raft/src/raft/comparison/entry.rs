@@ -1,0 +1,141 @@
+//! Checks that the log with which this member has started is a part of the cluster's log.
+//!
+//! Raft takes entries with the same term and index for equal. But members whose disks were rolled back use those
+//! numbers again, for other writes. A command has its date, so one entry tells two such logs apart.
+
+use std::{collections::BTreeSet, io, time::Duration};
+
+use openraft::EntryPayload;
+use tokio::time::sleep;
+
+use crate::{
+    raft::{
+        Consensus,
+        peer::protocol::{Answer, Mark, Question},
+        types::position,
+    },
+    state_machine,
+};
+
+/// The pause between two checks.
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+
+/// How long a member may take to answer. The first check delays the start, so it waits less.
+const TIMEOUT: Duration = Duration::from_secs(4);
+const FIRST_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// Returns whether two marks of one index may stand for the same entry.
+fn matches(one: Mark, other: Mark) -> bool {
+    one.term == other.term && one.hash.zip(other.hash).is_none_or(|(a, b)| a == b)
+}
+
+impl Consensus {
+    /// Checks once, before the leader can send anything. Returns whether this member may take part.
+    pub(in crate::raft) async fn check_before_start(&self) -> bool {
+        self.check_entry(FIRST_TIMEOUT).await;
+        self.stop.borrow().is_none()
+    }
+
+    /// Checks until a majority has confirmed all of that log. Its end may not be applied yet.
+    pub(super) async fn check_entries(&self) {
+        loop {
+            let is_applied =
+                self.applied() >= self.comparisons.started_with.min(self.log.last_index());
+            if self.check_entry(TIMEOUT).await && is_applied {
+                return;
+            }
+            sleep(CHECK_EVERY).await;
+        }
+    }
+
+    /// Returns whether nothing speaks against the last applied entry of that log.
+    async fn check_entry(&self, timeout: Duration) -> bool {
+        let index = self.applied().min(self.comparisons.started_with);
+        let Ok(Some(mark)) = self.mark(index).await else {
+            // Only a scan can tell now.
+            self.comparisons.update(|it| it.entry_dispute.clear());
+            return true;
+        };
+        let (members, question) = (self.comparable_members(), Question::Entry(mark));
+        let (mut content, mut lacking) = (vec![self.id.node], Vec::new());
+        let mut opponents = BTreeSet::new();
+        for (id, answer) in self.ask_all(&members, &question, timeout).await {
+            match answer {
+                Answer::Holds | Answer::Purged | Answer::Unsupported => content.push(id),
+                Answer::Lacks { leads, applied } => {
+                    lacking.push(id);
+                    // Any other member may only lag.
+                    if leads || self.contradicts(applied).await {
+                        opponents.insert(id);
+                    }
+                }
+                _ => {}
+            }
+        }
+        if opponents.is_empty() {
+            let is_confirmed = self.are_majority(&content);
+            if is_confirmed {
+                self.comparisons.update(|it| it.entry_dispute.clear());
+            }
+            return is_confirmed;
+        }
+        opponents.insert(self.id.node);
+        if self.comparisons.state.borrow().entry_dispute != opponents {
+            tracing::error!(index, members = ?opponents, "members differ in their logs");
+        }
+        self.comparisons.update(|it| it.entry_dispute = opponents);
+        if self.are_majority(&lacking) {
+            self.condemn(vec![self.id.node]).await;
+        }
+        false
+    }
+
+    /// Returns whether another member has applied another entry than this one. Both have applied that index.
+    async fn contradicts(&self, theirs: Option<Mark>) -> bool {
+        let Some(theirs) = theirs else { return false };
+        matches!(self.mark(theirs.index).await, Ok(Some(own)) if !matches(own, theirs))
+    }
+
+    pub(super) async fn answer_entry(&self, mark: Mark) -> io::Result<Answer> {
+        let mut leads = false;
+        loop {
+            // An entry that is not applied yet may be replaced while it is read.
+            let applied = self.applied().min(mark.index);
+            match self.mark(mark.index).await? {
+                Some(own) if matches(own, mark) => return Ok(Answer::Holds),
+                None if self.log.purged().is_some_and(|it| it.index >= mark.index) => {
+                    return Ok(Answer::Purged);
+                }
+                // The log counts only after the confirmation.
+                _ if !leads && self.leads() && self.confirm_leadership().await.is_ok() => {
+                    leads = true;
+                }
+                _ => {
+                    let applied = self.mark(applied).await?;
+                    return Ok(Answer::Lacks { leads, applied });
+                }
+            }
+        }
+    }
+
+    /// Returns the mark of an entry, if the log has it. Index 0 also stands for no entry.
+    async fn mark(&self, index: u64) -> io::Result<Option<Mark>> {
+        if index == 0 {
+            return Ok(None);
+        }
+        let entry = self
+            .log
+            .read(index, index.saturating_add(1), 0)
+            .await?
+            .pop();
+        let (found, hash) = match entry.map(|it| (position(it.log_id), it.payload)) {
+            Some((at, EntryPayload::Normal(command))) => {
+                (Some(at), Some(state_machine::hash_bytes(&command.0)))
+            }
+            Some((at, _)) => (Some(at), None),
+            None => (self.log.purged(), None),
+        };
+        let term = found.filter(|it| it.index == index).map(|it| it.term);
+        Ok(term.map(|term| Mark { index, term, hash }))
+    }
+}

@@ -1,0 +1,49 @@
+//! The messages by which members [compare](crate::raft::comparison) themselves.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::state_machine::Digest;
+
+/// Identifies a log entry by its content, too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mark {
+    pub index: u64,
+    pub term: u64,
+    /// The hash of its command, unless it has none or was purged.
+    pub hash: Option<u64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Question {
+    /// Asks whether the log has an entry that the sender has applied.
+    Entry(Mark),
+    /// Asks for the digest of a part of the state, as it is after the entry `index`.
+    Digest { index: u64, start: Vec<u8> },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Answer {
+    Holds,
+    Lacks {
+        /// Whether a majority has confirmed that the member leads. Then it has all committed entries.
+        leads: bool,
+        /// Its last applied entry, but no later one than that in question.
+        applied: Option<Mark>,
+    },
+    /// The log no longer reaches back to the entry.
+    Purged,
+    Digest {
+        digest: Digest,
+        took: Duration,
+    },
+    /// The state is already beyond the index.
+    Passed,
+    /// The state has not reached the index in time.
+    Behind,
+    /// Stands for the refusal of a release without comparisons.
+    Unsupported,
+    /// The reason follows the name of the member.
+    Failed(String),
+}

@@ -1,0 +1,213 @@
+//! Members hold the same data, or say so.
+
+use std::{fs, time::Duration};
+
+use common::{
+    snapshot::{SnapshotEncoder, SnapshotReader},
+    types::TransferLeaderRequest,
+};
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::harness::cluster::{
+    Access, Cluster, DEFAULT_TIMEOUT, FAST_ELECTIONS, client_of, copy_directory, wait_at_most,
+    wait_for,
+};
+
+const RIGHT: &str = "the right value";
+const WRONG: &str = "the wrong value";
+
+/// Waits until `raftctl health` reports a problem with this text.
+async fn await_problem(cluster: &Cluster, text: &str) {
+    let addresses = Vec::from_iter(cluster.members().iter().map(|it| it.client().to_owned()));
+    let client = client_of(cluster.address(cluster.running()[0]));
+    wait_for(text, async || {
+        let problems = raftctl::problems(&client, &addresses).await.ok()?;
+        problems.iter().any(|it| it.contains(text)).then_some(())
+    })
+    .await;
+}
+
+/// Waits until a member has exited because it differs, and until `health` says so.
+async fn await_verdict(cluster: &mut Cluster, odd: usize) {
+    let member = cluster.member(odd);
+    assert_eq!(member.exited().await.code(), Some(3));
+    assert!(member.stderr().contains("holds other data"));
+    let text = format!(
+        "n{} unreachable (it has stopped, because its data differs",
+        odd + 1
+    );
+    await_problem(cluster, &text).await;
+}
+
+async fn put(cluster: &Cluster, value: &'static str) {
+    let space = cluster.client().await.namespace("default");
+    space.put("z", value).await.expect("put");
+}
+
+/// Kills a member, and changes a value in its state as a bug would: all checksums match.
+async fn falsify(cluster: &mut Cluster, index: usize) {
+    put(cluster, RIGHT).await;
+    cluster.settled().await;
+    let client = cluster.client().await;
+    let saved = client.trigger_snapshot_of(cluster.address(index), DEFAULT_TIMEOUT);
+    saved.await.expect("snapshot");
+    cluster.member(index).kill();
+    let path = cluster.member(index).data().join("snapshot/current.snap");
+    let bytes = fs::read(&path).expect("file");
+    let reader = SnapshotReader::new(&bytes[..]).expect("header");
+    let (mut encoder, mut file) = SnapshotEncoder::new(reader.header()).expect("header");
+    for record in reader {
+        let (key, value) = record.expect("record");
+        let value = match value.strip_suffix(RIGHT.as_bytes()) {
+            Some(head) => [head, WRONG.as_bytes()].concat(),
+            None => value.to_vec(),
+        };
+        file.extend(
+            encoder
+                .push(&key, &value)
+                .expect("block")
+                .unwrap_or_default(),
+        );
+    }
+    let ending = encoder.finish().expect("trailer");
+    file.extend(ending.block.unwrap_or_default());
+    file.extend(ending.trailer);
+    assert!(file != bytes, "the snapshot lacks the value");
+    fs::write(path, file).expect("file");
+}
+
+/// Rolls the first two members back, so that only the third one has some writes. Starts the two.
+async fn roll_back_a_majority(cluster: &mut Cluster) {
+    cluster.kill_all();
+    for member in cluster.members() {
+        member.copy_data(&member.data().with_extension("image"));
+    }
+    cluster.start_all();
+    for _ in 0..5 {
+        put(cluster, WRONG).await;
+    }
+    cluster.synced(2).await;
+    cluster.kill_all();
+    for member in &mut cluster.members_mut()[..2] {
+        member.wipe();
+        copy_directory(&member.data().with_extension("image"), member.data());
+        member.start();
+    }
+    cluster.leader().await;
+}
+
+async fn a_member_that_missed_a_rollback_stops_and_keeps_its_files() {
+    // The log of the others is shorter than its own, or longer.
+    for (access, writes) in [(Access::Open, 0), (Access::Closed, 20)] {
+        let mut cluster = access.start(3, &FAST_ELECTIONS).await;
+        cluster.settled().await;
+        roll_back_a_majority(&mut cluster).await;
+        for _ in 0..writes {
+            put(&cluster, RIGHT).await;
+        }
+        cluster.member(2).start();
+        await_verdict(&mut cluster, 2).await;
+        let log = fs::read_dir(cluster.member(2).data().join("wal")).expect("log");
+        let log = log.flat_map(|it| fs::read(it.expect("file").path()).expect("file"));
+        let log = Vec::from_iter(log);
+        let log = String::from_utf8_lossy(&log);
+        assert!(log.contains(WRONG) && !log.contains(RIGHT));
+
+        // Its directory remembers the verdict, and reminds the others.
+        cluster.kill_all();
+        assert_eq!(cluster.member(2).refused().await.0, Some(3));
+        (0..2).for_each(|it| cluster.member(it).start());
+        put(&cluster, RIGHT).await;
+        cluster.member(2).start();
+        await_verdict(&mut cluster, 2).await;
+
+        let peer = cluster.members()[0].peer().to_owned();
+        cluster.member(2).wipe();
+        cluster.member(2).forget_settings();
+        cluster.member(2).set(&["--join", &peer]);
+        cluster.allow_rejoin(2);
+        cluster.member(2).start();
+        wait_for("the replacement ends the report", async || {
+            let details = cluster.details(0).await?;
+            details.differing.is_empty().then_some(())
+        })
+        .await;
+    }
+}
+
+simulated!(a_member_that_missed_a_rollback_stops_and_keeps_its_files);
+
+async fn a_rollback_needs_a_majority_to_stop_a_member() {
+    let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
+    cluster.settled().await;
+    roll_back_a_majority(&mut cluster).await;
+    put(&cluster, RIGHT).await;
+    cluster.settled().await;
+    cluster.member(1).kill();
+    cluster.member(2).start();
+    await_problem(&cluster, "the data of n1, n3 differs, and no majority").await;
+    assert!(!cluster.member(0).has_exited() && !cluster.member(2).has_exited());
+    cluster.member(1).start();
+    await_verdict(&mut cluster, 2).await;
+}
+
+simulated!(a_rollback_needs_a_majority_to_stop_a_member);
+
+async fn one_wrong_record_in_a_later_part_is_found_under_steady_writes() {
+    let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
+    let space = cluster.client().await.namespace("default");
+    for number in 0..18 {
+        let put = space.put(format!("large/{number}"), vec![1; 1_000_000]);
+        put.await.expect("put");
+    }
+    let odd = cluster.follower().await;
+    falsify(&mut cluster, odd).await;
+    let _writer = AbortOnDropHandle::new(tokio::spawn(async move {
+        loop {
+            let _ = space.put("busy", "value").await;
+            sleep(Duration::from_millis(2)).await;
+        }
+    }));
+    cluster.member(odd).start();
+    await_verdict(&mut cluster, odd).await;
+}
+
+simulated!(one_wrong_record_in_a_later_part_is_found_under_steady_writes);
+
+async fn a_leader_that_differs_stops_once_a_majority_can_tell() {
+    let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
+    falsify(&mut cluster, 0).await;
+    cluster.member(2).kill();
+    cluster.member(0).start();
+    await_problem(&cluster, "the data of n1, n2 differs, and no majority").await;
+    let to = cluster.status(0).await.map(|it| it.id);
+    let client = cluster.client().await;
+    let transfer = client.transfer_leader(TransferLeaderRequest { to });
+    transfer.await.expect("transfer");
+    assert_eq!(cluster.leader().await, 0);
+    cluster.member(2).start();
+    await_verdict(&mut cluster, 0).await;
+    let found = cluster.replica(cluster.leader().await, "default").await;
+    assert_eq!(found[&b"z"[..]], RIGHT);
+}
+
+simulated!(a_leader_that_differs_stops_once_a_majority_can_tell);
+
+async fn an_idle_cluster_is_compared_regularly_without_a_write() {
+    let cluster = Cluster::single(&[]).await;
+    let compared = || cluster.members()[0].events("data compared").len();
+    wait_for("the first comparison", async || {
+        (compared() == 1).then_some(())
+    })
+    .await;
+    let before = cluster.status(0).await.expect("status").last_log;
+    wait_at_most(Duration::from_secs(700), "the next one", async || {
+        sleep(Duration::from_secs(10)).await;
+        (compared() == 2).then_some(())
+    })
+    .await;
+    assert_eq!(cluster.status(0).await.expect("status").last_log, before);
+}
+
+simulated!(an_idle_cluster_is_compared_regularly_without_a_write);
