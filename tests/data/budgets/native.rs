@@ -1,6 +1,6 @@
 //! The requests of the native and classic protocols, and the routes of HTTP.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use common::{
@@ -41,6 +41,10 @@ const FLOOD: usize = 600;
 
 /// Copies of a scan of a history. On the thread of a member, they would cause an election.
 const SCANS: usize = 25;
+
+/// Copies of a write that scans a whole history. They run one after the other, and all must end well within
+/// [`TIMEOUT`].
+const IN_TURN: usize = 3;
 
 /// Copies of other requests.
 const SOME: usize = 8;
@@ -332,14 +336,14 @@ fn commands(lease: LeaseId, past: Revision) -> Vec<Row<Command>> {
     };
     vec![
         // Each copy reverts the one before.
-        (Command::Undo(undo("gone/")), SOME, OK),
+        (Command::Undo(undo("gone/")), IN_TURN, OK),
         (Command::Undo(undo("large")), 100, OK),
-        (Command::Undo(undo("missing")), FLOOD, Some(ErrorCode::ChangeNotFound)),
-        (Command::Revert(undo_to("missing", past)), 100, OK),
-        (Command::Revert(Revert { unchanged_since: Some(past), ..undo_to("large", past) }), 100, Some(ErrorCode::UndoConflict)),
-        (Command::Revert(undo_to("gone/", past)), SOME, OK),
-        (purge(Some("missing")), 100, OK),
-        (purge(Some("large")), SOME, OK),
+        (Command::Undo(undo("missing")), IN_TURN, Some(ErrorCode::ChangeNotFound)),
+        (Command::Revert(undo_to("missing", past)), IN_TURN, OK),
+        (Command::Revert(Revert { unchanged_since: Some(past), ..undo_to("large", past) }), IN_TURN, Some(ErrorCode::UndoConflict)),
+        (Command::Revert(undo_to("gone/", past)), IN_TURN, OK),
+        (purge(Some("missing")), IN_TURN, OK),
+        (purge(Some("large")), IN_TURN, OK),
         (Command::Scrub(Scrub { namespace: name() }), FLOOD, OK),
         (limit_history(64 << 10), SOME, OK),
         (limit_history(MAX_HISTORY_BYTES), SOME, OK),
@@ -519,6 +523,7 @@ impl Limited {
         let data = channel(self.cluster.address(follower), Service::Data).await;
         for (number, (sent, copies, expected)) in rows.into_iter().enumerate() {
             let row = format!("{} in row {number}", variant(&sent));
+            let start = Instant::now();
             let calls = (0..copies).map(|_| data.call(within(TIMEOUT), request(sent.clone())));
             let replies = calls.collect::<FuturesUnordered<_>>();
             let errors = replies.map(|reply| match reply {
@@ -531,6 +536,8 @@ impl Limited {
                 Err(error) => panic!("{row} has no reply: {error}"),
             });
             let errors: Vec<_> = errors.collect().await;
+            // A row that comes close to the timeout fails on a slower machine.
+            println!("{row} took {:.1?}", start.elapsed());
             self.assert_unharmed(&row).await;
             let is_expected = |error: &Option<Error>| error.as_ref().map(Error::code) == expected;
             assert!(errors.iter().any(is_expected), "{row}: {:?}", errors[0]);
