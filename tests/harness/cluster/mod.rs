@@ -9,6 +9,7 @@ mod access;
 mod direct;
 mod http;
 mod member;
+mod panics;
 mod ports;
 mod process;
 mod pty;
@@ -122,6 +123,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Prepares members n1, n2, ... without starting them.
     pub(crate) fn prepare(count: usize, settings: &[&str]) -> Self {
+        panics::remember();
         let slot = Slot::shared();
         let directory = tempfile::tempdir().expect("temporary directory");
         let addresses: Vec<(String, String)> = (0..count)
@@ -518,6 +520,7 @@ impl Drop for Cluster {
             for member in &self.members {
                 member.print_output();
             }
+            panics::repeat();
             return;
         }
         for member in &self.members {
