@@ -325,6 +325,11 @@ bench-history: setup-rocksdb ## Measure what a history costs, and the undo of a 
 	cargo build --locked --release $(PROGRAMS)
 	$(BENCHMARK) benchmarks::history::$(BENCH_ONLY)
 
+bench-repair: setup-rocksdb ## Measure how long a damaged member with a million keys takes to heal (BENCH_KEYS, BENCH_SUBJECTS)
+	@$(prebuilt-rocksdb)
+	cargo build --locked --release $(PROGRAMS)
+	$(BENCHMARK) benchmarks::repair::
+
 bench-collections: setup-rocksdb ## Compare collections and scripts with Redis, age a queue, and fill a cache
 	@$(prebuilt-rocksdb)
 	cargo build --locked --release $(PROGRAMS)

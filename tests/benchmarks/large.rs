@@ -32,13 +32,13 @@ fn key(number: u64) -> String {
 }
 
 /// The type of the values.
-struct Values {
+pub(super) struct Values {
     random: bool,
     length: usize,
 }
 
 impl Values {
-    fn parse(text: &str) -> Self {
+    pub(super) fn parse(text: &str) -> Self {
         let parsed = text.split_once(':').and_then(|(kind, length)| {
             let random = match kind {
                 "random" => true,
@@ -69,7 +69,7 @@ impl Values {
 }
 
 /// Imports keys with `raftctl import`. Returns the average and the slowest speed in keys per second.
-fn import(subject: &Raftnode, keys: u64, values: &Values) -> (f64, f64) {
+pub(super) fn import(subject: &Raftnode, keys: u64, values: &Values) -> (f64, f64) {
     let mut child = subject
         .raftctl(subject.cluster.address(0))
         .command()

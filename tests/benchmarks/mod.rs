@@ -8,6 +8,7 @@ mod history;
 mod instructions;
 mod large;
 mod leader;
+mod repair;
 mod setup;
 mod throughput;
 

@@ -8,4 +8,5 @@ mod formation;
 mod identity;
 pub(crate) mod membership;
 mod memory;
+mod repair;
 mod snapshot;

@@ -6,13 +6,15 @@
 //! | elsewhere in the log | exit code 3; the message names file and offset |
 //! | missing entries after an orderly stop | exit code 3; the message names entry and directory |
 //! | missing entries after a kill | the leader detects it; exit code 3, also at further starts |
-//! | the snapshot of the memory store | exit code 3; the message names the file |
-//! | a RocksDB table | exit code 3, or an error for every read of the damaged block |
+//! | the snapshot of the memory store, or a RocksDB table | the member repairs its state, at the latest after a read |
 //! | the identity file | exit code 3; the message names the file |
 //!
 //! The other members continue. Then the files are restored, or the member is replaced.
+//!
+//! Damage at random places must end in one of the [outcomes](Outcome), and no client may get a wrong value.
 
 use std::{
+    collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
     time::Duration,
@@ -28,7 +30,7 @@ use crate::harness::{
     cluster::{client_of, copy_directory, wait_for},
     faults::disks::{
         log::Segment,
-        sections::{self, flip},
+        state::{self, flip},
     },
     run::{Plan, Run},
 };
@@ -43,6 +45,18 @@ const READ_WITHIN: Duration = Duration::from_secs(5);
 
 /// Exit code for an unusable data directory.
 const UNUSABLE: Option<i32> = Some(3);
+
+/// The messages that name a remedy have one of these.
+const REMEDIES: [&str; 3] = ["replace the member", "start again", "run the newer program"];
+
+/// How a start with a damaged file may end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Outcome {
+    Healed,
+    Unharmed,
+    /// The member has exited, and has named a remedy.
+    Refused,
+}
 
 /// A run, and the member with damaged files.
 struct Damaged {
@@ -104,6 +118,41 @@ impl Damaged {
         self.run.wait_for_calls(CALLS).await;
         self.run.restart(self.index).await;
         self.run.recover().await;
+    }
+
+    /// Starts the member, and reads all its data. Restores its files if it exits. Then waits until all members are
+    /// equal.
+    async fn outcome(&mut self) -> Outcome {
+        // The limit of repairs is for a real disk.
+        let _ = fs::remove_file(self.data.join("snapshot/repairs"));
+        let (cluster, index) = (&mut self.run.cluster, self.index);
+        let before = cluster.members()[index].stderr().len();
+        cluster.member(index).start();
+        let has_exited = wait_for("the member serves all its data, or exits", async || {
+            if cluster.member(index).has_exited() {
+                return Some(true);
+            }
+            let (address, consistency) = (cluster.address(index), Consistency::Linearizable);
+            let client = client_of(address);
+            let backup = Backup::open(&client, address, consistency, READ_WITHIN).await;
+            backup.ok()?.write_to(&mut tokio::io::sink()).await.ok()?;
+            cluster.status(index).await?.ready.then_some(false)
+        })
+        .await;
+        let stderr = cluster.members()[index].stderr().split_off(before);
+        self.run.confirm_fault(DAMAGE);
+        if has_exited {
+            assert!(REMEDIES.iter().any(|it| stderr.contains(it)), "{stderr}");
+            self.restore_files();
+            self.restart().await;
+            return Outcome::Refused;
+        }
+        self.run.recover().await;
+        let stderr = self.run.cluster.members()[index].stderr();
+        match stderr[before..].contains("state repaired") {
+            true => Outcome::Healed,
+            false => Outcome::Unharmed,
+        }
     }
 
     /// Damages files, asserts that the member does not start, and restores the files.
@@ -201,28 +250,21 @@ async fn lose_log_after_kill(member: &mut Damaged) {
     member.restart().await;
 }
 
-async fn damage_snapshot(member: &mut Damaged) {
+async fn damage_state(member: &mut Damaged) {
     compact(&member.run).await;
-    member.stop(false).await;
-    let path = sections::snapshot(&member.data);
-    let name = path.to_string_lossy().into_owned();
-    for (section, offset) in sections::offsets(&path) {
-        member
-            .rejects(
-                section,
-                |data| flip(&sections::snapshot(data), offset),
-                &[&*name, "cannot be used", "replace the member"],
-            )
-            .await;
+    for what in ["a damaged state", "a missing state"] {
+        member.stop(false).await;
+        member.run.start_fault(DAMAGE, what);
+        // A single table or block might never be read again.
+        for (path, size) in state::of_state(&member.data) {
+            match what {
+                "a damaged state" => flip(&path, size.saturating_sub(5)),
+                _ => fs::remove_file(path).expect("file"),
+            }
+        }
+        member.run.wait_for_calls(CALLS).await;
+        assert_eq!(member.outcome().await, Outcome::Healed, "{what}");
     }
-    member
-        .rejects(
-            "a missing snapshot",
-            |data| fs::remove_file(sections::snapshot(data)).expect("snapshot"),
-            &[&*name, "is missing", "replace the member"],
-        )
-        .await;
-    member.restart().await;
 }
 
 /// Waits until every member has purged its log.
@@ -241,67 +283,6 @@ async fn compact(run: &Run) {
         Some(())
     })
     .await;
-}
-
-async fn damage_table(member: &mut Damaged) {
-    compact(&member.run).await;
-    member.stop(false).await;
-    let tables = tables(&member.data.join("db"));
-    let table = tables.last().expect("table");
-    let length = fs::metadata(table).expect("table").len() as usize;
-    let name = table.file_name().expect("name").to_string_lossy();
-    for (part, offset) in [
-        ("the first block of a table", 10),
-        ("the footer of a table", length - 5),
-    ] {
-        flip(table, offset);
-        member.run.start_fault(DAMAGE, part);
-        let error = table_error(member, &name).await;
-        assert_contains(part, &error, &["damaged", &name]);
-        member.run.confirm_fault(DAMAGE);
-        member.run.cluster.member(member.index).kill();
-        member.restore_files();
-    }
-    member.restart().await;
-}
-
-/// Starts the member and reads all data. Returns the error of the member or of the read.
-async fn table_error(member: &mut Damaged, table: &str) -> String {
-    let (run, index) = (&mut member.run, member.index);
-    let before = run.cluster.members()[index].stderr().len();
-    run.cluster.member(index).start();
-    wait_for("the damaged table is detected", async || {
-        if run.cluster.member(index).has_exited() {
-            return Some(run.cluster.members()[index].stderr()[before..].to_owned());
-        }
-        let address = run.cluster.address(index);
-        let backup = Backup::open(
-            &client_of(address),
-            address,
-            Consistency::STALE,
-            READ_WITHIN,
-        )
-        .await;
-        let read = backup.ok()?.write_to(&mut tokio::io::sink()).await;
-        // Ignore errors of a closed connection.
-        let error = read.err().map(|error| error.to_string());
-        error.filter(|error| error.contains(table))
-    })
-    .await
-}
-
-fn tables(directory: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(directory).expect("directory") {
-        let path = entry.expect("entry").path();
-        if path.is_dir() {
-            found.extend(tables(&path));
-        } else if path.extension().is_some_and(|end| end == "sst") {
-            found.push(path);
-        }
-    }
-    found.sort();
-    found
 }
 
 async fn damage_identity(member: &mut Damaged) {
@@ -351,13 +332,77 @@ async fn s10_files_are_damaged(store: &'static str) {
     damage_log(&mut member).await;
     lose_log_after_kill(&mut member).await;
     lose_log_after_stop(&mut member).await;
-    match store {
-        "memory" => damage_snapshot(&mut member).await,
-        _ => damage_table(&mut member).await,
-    }
+    damage_state(&mut member).await;
     damage_identity(&mut member).await;
     replace(&mut member).await;
     member.run.finish(10 * CALLS).await;
 }
 
 scenario!(s10_files_are_damaged);
+
+/// Returns the files of a data directory that have content, by their kind.
+fn files_by_kind(data: &Path) -> BTreeMap<String, Vec<PathBuf>> {
+    let mut kinds = BTreeMap::<_, Vec<_>>::new();
+    for path in state::files(data) {
+        let name = path.strip_prefix(data).expect("below").to_string_lossy();
+        let kind = name.replace(|it: char| it.is_ascii_digit(), "");
+        if !kind.starts_with("damaged/") && used_bytes(&path) > 0 {
+            kinds.entry(kind).or_default().push(path);
+        }
+    }
+    kinds
+}
+
+/// Returns the size of a file without the zeros at its end.
+fn used_bytes(path: &Path) -> usize {
+    let bytes = fs::read(path).expect("file");
+    bytes.iter().rposition(|it| *it != 0).map_or(0, |at| at + 1)
+}
+
+/// Flips a bit at a random place in each trial. The state gets every other trial, and all files share the rest.
+async fn damage_at_random(store: &'static str, trials: usize) {
+    let mut member = Damaged::new(store).await;
+    compact(&member.run).await;
+    let mut outcomes = BTreeMap::<_, usize>::new();
+    let first: usize = member.run.rng.random_range(0..100);
+    for trial in 0..trials {
+        member.stop(true).await;
+        let kinds = Vec::from_iter(files_by_kind(&member.data));
+        let is_state = |kind: &str| kind.ends_with(".sst") || kind.ends_with(".snap");
+        let (kind, files) = match trial % 2 {
+            0 => kinds.iter().find(|it| is_state(&it.0)).expect("state"),
+            _ => &kinds[(first + trial / 2) % kinds.len()],
+        };
+        let path = &files[member.run.rng.random_range(0..files.len())];
+        let offset = member.run.rng.random_range(0..used_bytes(path));
+        let what = format!("offset {offset} of {}", path.display());
+        member.run.start_fault(DAMAGE, &what);
+        flip(path, offset);
+        let outcome = member.outcome().await;
+        eprintln!("{what}: {outcome:?}");
+        *outcomes.entry((kind.clone(), outcome)).or_default() += 1;
+        if trial % 20 == 19 {
+            member.run.restart_workloads().await;
+        }
+    }
+    for ((kind, outcome), count) in outcomes {
+        eprintln!("{count:4} {kind}: {outcome:?}");
+    }
+    member.run.finish(CALLS).await;
+}
+
+async fn s10_random_places_are_damaged(store: &'static str) {
+    damage_at_random(store, 4).await;
+}
+
+scenario!(s10_random_places_are_damaged);
+
+mod on_request {
+    use crate::harness::variable;
+
+    async fn random_places(store: &'static str) {
+        super::damage_at_random(store, variable("DAMAGE_TRIALS", 100)).await;
+    }
+
+    on_both_stores!(random_places, "on request: 100 trials for each store");
+}

@@ -11,7 +11,6 @@ use crate::{
     process::failure::{DATA, Failure, SETTINGS},
     raft::{log::LogStore, machine::files::SnapshotFiles},
     state_machine,
-    wal::REPLACE,
 };
 
 pub(crate) struct Opened {
@@ -53,7 +52,7 @@ fn no_rocksdb() -> Failure {
     )
 }
 
-/// Opens everything. `open_log` gets the directory of the log.
+/// Opens everything, without a repair. `open_log` gets the directory of the log.
 pub(crate) fn open(
     path: &Path,
     store: Store,
@@ -61,8 +60,32 @@ pub(crate) fn open(
     cluster_id: u128,
     open_log: impl FnOnce(PathBuf) -> Result<LogStore, Failure>,
 ) -> Result<Opened, Failure> {
+    let (files, log) = (snapshot_files(path)?, open_log(path.join("wal"))?);
+    match state(path, store, memory, cluster_id, &files, &log) {
+        Ok(engine) => Ok(Opened { log, engine, files }),
+        Err(failure) if failure.is_damage => {
+            let message = format!("{failure}; use the directory of another member, or a backup");
+            Err(Failure::new(DATA, message))
+        }
+        Err(failure) => Err(failure),
+    }
+}
+
+/// Opens the directory of the snapshots.
+pub(crate) fn snapshot_files(path: &Path) -> Result<SnapshotFiles, Failure> {
     let snapshot = path.join("snapshot");
-    let files = SnapshotFiles::open(snapshot.clone()).map_err(Failure::io("use", &snapshot))?;
+    SnapshotFiles::open(snapshot.clone()).map_err(Failure::io("use", &snapshot))
+}
+
+/// Opens the state, and checks that the log continues it.
+pub(crate) fn state(
+    path: &Path,
+    store: Store,
+    memory: u64,
+    cluster_id: u128,
+    files: &SnapshotFiles,
+    log: &LogStore,
+) -> Result<Arc<dyn Engine>, Failure> {
     let engine = engine(path, store, memory)?;
     if store == Store::Memory {
         files.load(&*engine, cluster_id)?;
@@ -73,25 +96,22 @@ pub(crate) fn open(
     if !writes.is_empty() {
         engine.write(writes)?;
     }
-    let log = open_log(path.join("wal"))?;
     let applied = state_machine::applied(&*engine)?.map(|entry| entry.index);
     let purged = log.purged().map(|entry| entry.index);
     if applied >= purged {
-        return Ok(Opened { log, engine, files });
+        return Ok(engine);
     }
     let path = match store {
         Store::Memory => files.path(),
         Store::Rocksdb => path.join("db"),
     };
-    let path = path.display();
     let found = applied.map_or_else(
         || "is missing or empty".to_owned(),
         |index| format!("shows the state of entry {index}"),
     );
-    let message = format!(
-        "{path} {found}, and the log begins after entry {}: the entries between them are lost. Put \
-         {path} back as it was, or {REPLACE}",
+    Err(Failure::damage(format!(
+        "{} {found}, and the log begins after entry {}",
+        path.display(),
         purged.unwrap_or(0)
-    );
-    Err(Failure::new(DATA, message))
+    )))
 }

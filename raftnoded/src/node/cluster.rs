@@ -110,16 +110,27 @@ impl Node {
         })
     }
 
-    /// Asks other nodes whether this member may take part.
-    async fn check_membership(&mut self, membership: &Membership) -> Result<(), Failure> {
+    /// Returns the nodes that answer, with their addresses, unless they say that this member must stop.
+    pub(super) async fn survey(
+        &mut self,
+        membership: &Membership,
+        timeout: Duration,
+    ) -> Result<Vec<(String, crate::raft::NodeInfo)>, Failure> {
         let cluster_id = membership.cluster_id;
         let is_member = |key| membership.keys.iter().any(|(_, known)| *known == key);
         let (keys, hints) = (self.keys.as_deref(), self.hints(membership));
-        let nodes = discovery::survey(keys, is_member, cluster_id, hints, SURVEY_TIMEOUT).await;
+        let nodes = discovery::survey(keys, is_member, cluster_id, hints, timeout).await;
         let own = membership.member_id(self.identity.incarnation);
-        if let Some(reason) = discovery::stop_reason(own, self.info().boot, &nodes) {
-            return Err(self.stopped_by(reason));
+        match discovery::stop_reason(own, self.info().boot, &nodes) {
+            Some(reason) => Err(self.stopped_by(reason)),
+            None => Ok(nodes),
         }
+    }
+
+    /// Asks other nodes whether this member may take part.
+    async fn check_membership(&mut self, membership: &Membership) -> Result<(), Failure> {
+        let cluster_id = membership.cluster_id;
+        self.survey(membership, SURVEY_TIMEOUT).await?;
         // A cluster that has run may serve clients, so only an explicit request to join another one stops it.
         let should_join = self.config.join.is_some() && self.ignores_cluster_settings();
         if !membership.alone || (membership.log_begun && !should_join) {

@@ -6,9 +6,11 @@
 //! when it knows a leader.
 //!
 //! Stop: send waiting clients away, reject new requests, hand leadership over, finish the current requests, stop consensus,
-//! and close the files. The member stays in the membership.
+//! and close the files. The member stays in the membership. One that has found damage stops in the same way, and
+//! [repairs](repair) its state at the next start.
 
 mod cluster;
+mod repair;
 mod systemd;
 mod tokens;
 mod upkeep;
@@ -33,6 +35,7 @@ use crate::{
         migrate,
         open::{self, Opened},
     },
+    engine::Engine,
     limits::Scale,
     process::{
         connections::Connections,
@@ -44,7 +47,9 @@ use crate::{
     },
     raft::{
         Compaction, Consensus, FreeSpace, MemorySpace, NodeInfo, NodeState, PeerServer, Settings,
-        clock, log::LogStore, machine::Machine,
+        clock,
+        log::LogStore,
+        machine::{Machine, files::SnapshotFiles},
     },
     server::Server,
     service::{
@@ -61,6 +66,14 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the handover of leadership may take when the member stops.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Why a node has ended without a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ending {
+    Stopped,
+    /// It has found damage, and must start again to repair its state.
+    Damaged,
+}
 
 /// A node with open ports.
 pub(crate) struct Node {
@@ -79,6 +92,8 @@ pub(crate) struct Node {
     disk: Arc<Disk>,
     /// Whether a full disk has kept the identity or the settings from being stored.
     has_unsaved: bool,
+    /// The state, once it is open.
+    engine: Option<Arc<dyn Engine>>,
     /// Background tasks, which end with the node.
     tasks: Vec<AbortOnDropHandle<()>>,
 }
@@ -238,6 +253,7 @@ impl Node {
             directory,
             identity,
             service,
+            engine: None,
             tasks: certificate_watch.into_iter().chain([disk_watch]).collect(),
             disk,
             has_unsaved,
@@ -255,7 +271,11 @@ impl Node {
     }
 
     /// Runs until `shutdown` is true, or until a fault.
-    pub(crate) async fn run(mut self, mut shutdown: watch::Receiver<bool>) -> Result<(), Failure> {
+    pub(crate) async fn run(
+        mut self,
+        mut shutdown: watch::Receiver<bool>,
+    ) -> Result<Ending, Failure> {
+        let is_stopped = shutdown.clone();
         let stop = async move {
             if shutdown.wait_for(|stop| *stop).await.is_err() {
                 std::future::pending::<()>().await;
@@ -263,13 +283,22 @@ impl Node {
         };
         tokio::pin!(stop);
         let (log_failure, mut log_failed) = watch::channel(None);
-        let consensus = tokio::select! {
+        let started = tokio::select! {
             () = &mut stop => {
                 self.service.drain(Duration::ZERO).await;
                 self.close().await;
-                return Ok(());
+                return Ok(Ending::Stopped);
             }
-            consensus = self.start(log_failure) => consensus?,
+            started = self.start(log_failure) => started,
+        };
+        let engine = self.engine.clone();
+        let damage = || engine.as_ref()?.damage();
+        let consensus = match started {
+            Ok(consensus) => consensus,
+            Err(failure) => {
+                self.damage_files().begin(&damage().ok_or(failure)?)?;
+                return Ok(Ending::Damaged);
+            }
         };
         let (observed, ready) = (consensus.clone(), self.ready.clone());
         let observer = tasks::restarting("logging elections", move || {
@@ -286,8 +315,9 @@ impl Node {
             reason = consensus.must_stop() => Some(self.stopped_by(reason)),
             never = self.note_members(&consensus) => match never {},
             reason = consensus.stopped() => {
-                Some(Failure::new(1, format!("consensus stopped: {reason}")))
+                damage().is_none().then(|| Failure::new(1, format!("consensus stopped: {reason}")))
             }
+            () = repair::damage_found(engine.as_deref()) => None,
             Ok(_) = log_failed.wait_for(Option::is_some) => None,
         };
         drop((observer, measured));
@@ -298,16 +328,33 @@ impl Node {
         if let Some(failure) = failure {
             return Err(failure);
         }
-        tracing::info!("stopping");
-        systemd::stopping();
+        let damage = damage();
+        if let Some(damage) = &damage {
+            tracing::error!(damage, "stopping for a repair");
+        } else {
+            tracing::info!("stopping");
+            systemd::stopping();
+        }
         let draining = self.service.drain(DRAIN_TIMEOUT);
-        let handing_over = consensus.hand_over(None, HAND_OVER_TIMEOUT);
+        let handing_over = async {
+            consensus.hand_over(None, HAND_OVER_TIMEOUT).await;
+            // The damage may have stopped consensus. The others elect a leader as soon as this port is closed.
+            if damage.is_some() {
+                self.peers.shutdown().await;
+            }
+        };
         tokio::join!(draining, handing_over);
         self.close().await;
         consensus.shutdown().await.map_err(Failure::log)?;
         self.note_end(consensus.log());
+        if let Some(damage) = damage {
+            self.damage_files().begin(&damage)?;
+            if !*is_stopped.borrow() {
+                return Ok(Ending::Damaged);
+            }
+        }
         tracing::info!("stopped");
-        Ok(())
+        Ok(Ending::Stopped)
     }
 
     async fn close(&self) {
@@ -322,14 +369,7 @@ impl Node {
         log_failure: watch::Sender<Option<String>>,
     ) -> Result<Consensus, Failure> {
         let membership = self.find_cluster().await?;
-        let mut wait = SpaceWait::new(&self.disk);
-        let Opened { log, engine, files } = loop {
-            match self.open(membership.cluster_id, log_failure.clone()).await {
-                Ok(opened) => break opened,
-                Err(failure) => wait.after(failure).await?,
-            }
-        };
-        self.check_log(&membership, &log).await?;
+        let Opened { log, engine, files } = self.open(&membership, log_failure).await?;
         if membership.alone {
             // A restored state has no members yet.
             let is_new = state_machine::membership(&*engine)?.is_none() && !log.has_entries();
@@ -385,9 +425,19 @@ impl Node {
         self.tasks.extend([reclaim, expire, trim, evict]);
         let member = consensus.clone();
         let sweep = tasks::restarting("sweeping replies", move || member.clone().sweep_regularly());
+        let (member, aside) = (consensus.clone(), self.damage_files().aside());
+        let scrub = tasks::restarting("scrubbing files", move || {
+            member.clone().scrub_regularly(aside.clone())
+        });
+        let (damaged, disk) = (self.damage_files(), Arc::clone(&self.disk));
+        let discard = tasks::restarting("deleting damaged files", move || {
+            repair::discard_later(damaged.clone(), Arc::clone(&disk))
+        });
         let member = consensus.clone();
-        let scrub = tasks::restarting("scrubbing files", move || member.clone().scrub_regularly());
-        self.tasks.extend([sweep, scrub]);
+        let check = tasks::restarting("checking files", move || {
+            member.clone().check_files_regularly()
+        });
+        self.tasks.extend([sweep, scrub, discard, check]);
         let member = consensus.clone();
         let measure = tasks::restarting("headroom", move || member.clone().measure_regularly());
         let member = consensus.clone();
@@ -442,13 +492,36 @@ impl Node {
         }
     }
 
+    /// Opens log and state. It waits while the disk has no space for that.
     async fn open(
-        &self,
-        cluster_id: u128,
+        &mut self,
+        membership: &Membership,
         log_failure: watch::Sender<Option<String>>,
     ) -> Result<Opened, Failure> {
+        let mut wait = SpaceWait::new(&self.disk);
+        let (files, log) = loop {
+            match self.open_log(log_failure.clone()).await {
+                Ok(opened) => break opened,
+                Err(failure) => wait.after(failure).await?,
+            }
+        };
+        // Before a repair, which could hide that entries are missing.
+        self.check_log(membership, &log).await?;
+        let engine = loop {
+            match self.open_state(membership, &files, &log).await {
+                Ok(engine) => break engine,
+                Err(failure) => wait.after(failure).await?,
+            }
+        };
+        self.engine = Some(Arc::clone(&engine));
+        Ok(Opened { log, engine, files })
+    }
+
+    async fn open_log(
+        &self,
+        log_failure: watch::Sender<Option<String>>,
+    ) -> Result<(SnapshotFiles, LogStore), Failure> {
         let path = self.directory.path().to_owned();
-        let (store, memory) = (self.identity.store, self.config.max_memory.0);
         let options = wal::Options {
             segment_bytes: Capacity::of(&path).file(self.config.log_segment.0) as u32,
             fsync: self.config.fsync == Fsync::Always,
@@ -456,14 +529,23 @@ impl Node {
         let on_failure = Box::new(move |error: &io::Error| {
             log_failure.send_replace(Some(error.to_string()));
         });
-        let opening = tokio::task::spawn_blocking(move || {
-            open::open(&path, store, memory, cluster_id, |log| {
-                LogStore::open(log, options, on_failure)
-            })
-        });
-        opening
-            .await
-            .map_err(|error| Failure::io("open", self.directory.path())(error.into()))?
+        self.blocking(move || {
+            let files = open::snapshot_files(&path)?;
+            Ok((
+                files,
+                LogStore::open(path.join("wal"), options, on_failure)?,
+            ))
+        })
+        .await
+    }
+
+    /// Works on the data directory on a thread that may block.
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+    ) -> Result<T, Failure> {
+        let done = tokio::task::spawn_blocking(work).await;
+        done.map_err(|error| Failure::io("open", self.directory.path())(error.into()))?
     }
 }
 

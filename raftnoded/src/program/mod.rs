@@ -15,9 +15,10 @@ pub mod simulated;
 use std::{
     backtrace::{Backtrace, BacktraceStatus},
     io::Write,
+    os::unix::process::CommandExt,
     panic,
     path::PathBuf,
-    process::ExitCode,
+    process::{self, ExitCode},
     time::Duration,
 };
 
@@ -32,7 +33,7 @@ use tracing_appender::non_blocking::NonBlocking;
 
 use crate::{
     config::{Config, LogFormat, Options, Store, expand_home},
-    node::Node,
+    node::{Ending, Node},
     process::{
         failure::{Failure, SETTINGS},
         logging, memory, shell, tasks,
@@ -262,6 +263,10 @@ fn run(config: Config) -> Result<(), Failure> {
             result = serve(config, output.stdout.clone()) => result,
         }
     });
+    if let Ok(Ending::Damaged) = result {
+        output.close();
+        return Err(start_again());
+    }
     runtime.shutdown_timeout(EXIT_TIMEOUT);
     let code = result.as_ref().err().map_or(0, |failure| failure.exit_code);
     if let Err(failure) = result {
@@ -273,7 +278,21 @@ fn run(config: Config) -> Result<(), Failure> {
         }
     }
     output.close();
-    std::process::exit(code.into())
+    process::exit(code.into())
+}
+
+/// Replaces this process by a new one with the same id and command line. That frees all files and memory, and needs no
+/// service manager. It returns only if it fails.
+fn start_again() -> Failure {
+    // The path keeps the name of the process. It is gone if a package has replaced the program.
+    let program = std::env::current_exe().ok().filter(|it| it.exists());
+    let mut command = process::Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()));
+    let mut words = std::env::args_os();
+    let name = words.next().unwrap_or_default();
+    let error = command.arg0(name).args(words).exec();
+    let message =
+        format!("cannot restart to repair the damaged state: {error}; start the member again");
+    Failure::new(1, message)
 }
 
 /// Prints without blocking.
@@ -281,13 +300,13 @@ fn print_nonblocking(stream: &mut NonBlocking, text: &str) {
     let _ = stream.write_all(text.as_bytes());
 }
 
-async fn serve(config: Config, mut stdout: NonBlocking) -> Result<(), Failure> {
+async fn serve(config: Config, mut stdout: NonBlocking) -> Result<Ending, Failure> {
     let (stop, mut shutdown) = watch::channel(false);
     handle_signals(stop);
     let (data_dir, closed) = (config.data_dir.clone(), config.closed);
     let node = tokio::select! {
         node = Node::bind(config) => node?,
-        Ok(_) = shutdown.wait_for(|stop| *stop) => return Ok(()),
+        Ok(_) = shutdown.wait_for(|stop| *stop) => return Ok(Ending::Stopped),
     };
     let info = node.info().clone();
     let (name, client, peer) = (info.name, info.client_address, info.peer_address);
@@ -366,7 +385,7 @@ fn handle_signals(stop: watch::Sender<bool>) {
         next().await;
         stop.send_replace(true);
         next().await;
-        std::process::exit(1);
+        process::exit(1);
     });
 }
 

@@ -227,6 +227,8 @@ pub struct Service {
     ready: AtomicBool,
     /// Whether the member waits to join an existing cluster.
     joining: AtomicBool,
+    /// The cause and the progress of a repair of the state.
+    repair: Mutex<Option<String>>,
     /// Cancelled when the member starts to drain.
     stopping: CancellationToken,
 }
@@ -265,6 +267,7 @@ impl Service {
             stopping: CancellationToken::new(),
             ready: AtomicBool::new(false),
             joining: AtomicBool::new(false),
+            repair: Mutex::default(),
             node,
         })
     }
@@ -292,6 +295,19 @@ impl Service {
         self.joining.store(true, Ordering::Release);
     }
 
+    /// Notes the progress of a repair, or its end.
+    pub fn set_repair(&self, progress: Option<String>) {
+        *self.repair.lock() = progress;
+    }
+
+    /// Fails if the state is damaged. A token or a feature level that seems to be missing may only be unreadable.
+    fn check_damage(&self) -> Result<(), Error> {
+        match self.replica()?.engine.damage() {
+            Some(_) => Err(Error::ShuttingDown),
+            None => Ok(()),
+        }
+    }
+
     /// Notes that the member has read its data.
     pub fn set_ready(&self) {
         self.ready.store(true, Ordering::Release);
@@ -300,7 +316,9 @@ impl Service {
     fn replica(&self) -> Result<&Arc<Replica>, Error> {
         self.replica.get().ok_or_else(|| {
             let name = &self.node.name;
-            let reason = if self.joining.load(Ordering::Acquire) {
+            let reason = if self.repair.lock().is_some() {
+                format!("{name} repairs its damaged state from the other members")
+            } else if self.joining.load(Ordering::Acquire) {
                 format!("{name} has no cluster yet: it is waiting to join one")
             } else {
                 format!("{name} is waiting for the other members of --peers to form the cluster")

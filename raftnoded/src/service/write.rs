@@ -14,7 +14,6 @@ use super::{
     access::{Need, Permit},
     budget::RETRY_AFTER,
     commands::{self, Cost},
-    internal,
     observe::activity::Work,
 };
 use crate::{
@@ -141,6 +140,7 @@ impl Service {
         if consensus.has_level(needed) {
             return Ok(());
         }
+        self.check_damage()?;
         let level = consensus.level();
         let reason =
             format!("the request needs feature level {needed}, and the cluster has {level}");
@@ -283,7 +283,7 @@ fn reserve<'a>(
     space.accepts(Claim::Control)?;
     // A retry only fetches its reply.
     if let Some(tag) = tag
-        && state_machine::has_reply(&*replica.engine.snapshot(), tag).map_err(internal)?
+        && state_machine::has_reply(&*replica.engine.snapshot(), tag)?
     {
         return Ok(Ok(None));
     }

@@ -140,6 +140,11 @@ pub trait Engine: Reader {
         self.memory_bytes()
     }
 
+    /// Returns the first [`EngineError::Damaged`] that any reader, the writer or a compaction has met.
+    fn damage(&self) -> Option<String> {
+        None
+    }
+
     /// Returns whether reads and writes may wait for a disk.
     fn may_block(&self) -> bool;
 
@@ -199,7 +204,10 @@ pub enum EngineError {
     /// The disk has no space. The content is unchanged, and the call can be repeated.
     #[error("the disk is full: {reason}; free some disk space")]
     Full { reason: String },
-    /// Stored bytes are invalid.
+    /// A file does not match its checksums, is missing, or has an unreadable sector. Other members have sound copies.
+    #[error("{what} is damaged: {reason}")]
+    Damaged { what: String, reason: String },
+    /// A record is invalid, although its file is sound. All members may have it, so a repair would not help.
     #[error("damaged data in {what}: {reason}; restore this member from the others or a backup")]
     Corrupt { what: String, reason: String },
     /// The records make room for a snapshot. Only readers get this error, and it is not permanent.
@@ -221,6 +229,10 @@ impl From<EngineError> for common::Error {
         if let EngineError::Locked { revision } = error {
             return Self::Locked { revision };
         }
+        // The member restarts for a repair, so the client should ask another one.
+        if let EngineError::Damaged { .. } = error {
+            return Self::ShuttingDown;
+        }
         if let EngineError::Released = error {
             return Self::Overloaded {
                 reason: error.to_string(),
@@ -235,7 +247,11 @@ impl From<EngineError> for common::Error {
 
 impl From<EngineError> for Failure {
     fn from(error: EngineError) -> Self {
-        Self::new(DATA, &error).for_lack_of_space(matches!(error, EngineError::Full { .. }))
+        match error {
+            EngineError::Damaged { .. } => Self::damage(error),
+            EngineError::Full { .. } => Self::new(DATA, error).for_lack_of_space(true),
+            _ => Self::new(DATA, error),
+        }
     }
 }
 

@@ -21,6 +21,8 @@ pub struct Failure {
     message: String,
     pub exit_code: u8,
     lacks_space: bool,
+    /// Whether the files of the state are damaged. The message then has no remedy, because a repair may follow.
+    pub is_damage: bool,
 }
 
 impl Failure {
@@ -29,6 +31,15 @@ impl Failure {
             message: message.to_string(),
             exit_code,
             lacks_space: false,
+            is_damage: false,
+        }
+    }
+
+    /// Returns damage to the files of the state.
+    pub fn damage(message: impl Display) -> Self {
+        Self {
+            is_damage: true,
+            ..Self::new(DATA, message)
         }
     }
 

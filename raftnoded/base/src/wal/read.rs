@@ -5,12 +5,15 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::record::{HEADER, Header, Record, RecordPosition, Role};
-use super::segment::{PAGE, Segment};
+use super::record::{HEADER, Header, Record, RecordPosition, Role, encoded_size};
+use super::segment::{NoHook, PAGE, Segment};
 use super::{Journal, Wal};
 
 /// The smallest read.
 const MIN_READ: usize = 4096;
+
+/// The size of a read that verifies a segment.
+const VERIFY_READ: usize = 1 << 20;
 
 /// Bytes of a segment from a position on.
 struct Chunk {
@@ -54,6 +57,36 @@ impl Chunk {
 }
 
 impl Wal {
+    /// Verifies the first segment after a sequence number, and returns its own number. Blocks.
+    pub fn verify_after(&self, sequence: u32) -> io::Result<Option<u32>> {
+        let space = &self.shared.space;
+        let Some(segment) = space.list().into_iter().find(|it| it.sequence > sequence) else {
+            return Ok(None);
+        };
+        match self.verify(&segment) {
+            // A segment may be released and recycled during the read.
+            Err(error) if space.get(segment.sequence).is_some() => Err(error),
+            _ => Ok(Some(segment.sequence)),
+        }
+    }
+
+    fn verify(&self, segment: &Segment) -> io::Result<()> {
+        let hook = std::sync::Arc::new(NoHook);
+        if Segment::open(&self.shared.space.dir, segment.sequence, hook).is_err() {
+            let message = format!("the header of {} cannot be read", segment.path.display());
+            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+        }
+        let (mut at, end) = (RecordPosition::new(segment.sequence, PAGE), segment.end());
+        while at.segment() == segment.sequence
+            && at.offset() < end
+            && let Some((last, record)) = self.read_records(at, VERIFY_READ)?.pop()
+        {
+            let size = encoded_size(record.payload.len()) as u32;
+            at = RecordPosition::new(last.segment(), last.offset() + size);
+        }
+        Ok(())
+    }
+
     /// See [`Journal::read_range`].
     pub(super) fn read_records(
         &self,

@@ -48,6 +48,7 @@ pub mod peer;
 mod reads;
 #[cfg(test)]
 mod released;
+pub mod repair;
 #[cfg(not(test))]
 mod runtime;
 pub mod salvage;
@@ -246,6 +247,7 @@ pub struct Consensus {
     stranger: Arc<Mutex<Option<peer::discovery::Stranger>>>,
     engine: Arc<dyn Engine>,
     stop: StopSender,
+    file_check: Arc<repair::FileCheck>,
 }
 
 impl Consensus {
@@ -299,6 +301,7 @@ impl Consensus {
         );
         let consensus = Self {
             id,
+            file_check: Arc::default(),
             batcher: Batcher::start(
                 raft.clone(),
                 clock.clone(),

@@ -75,7 +75,7 @@ impl Rehearsals {
         });
         let failed = |message: String| ProposeError::Rejected(Error::Internal { message });
         match tokio::time::timeout(patience, running).await {
-            Ok(Ok(entries)) => entries.map_err(|error| failed(error.to_string())),
+            Ok(Ok(entries)) => entries.map_err(|error| ProposeError::Rejected(error.into())),
             Ok(Err(error)) => Err(failed(format!("a script crashed: {error}"))),
             Err(_) => {
                 tracing::warn!("a script does not stop, and is abandoned");

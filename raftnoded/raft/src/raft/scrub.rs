@@ -7,10 +7,11 @@
 //! 1. The log continues in a new file that is not a recycled one.
 //! 2. A snapshot covers the entries in the older files. For the memory store, it replaces the old snapshot.
 //! 3. Those entries are purged, and their files are deleted.
-//! 4. The engine rewrites its files.
+//! 4. The engine rewrites its files, and those that a repair has set aside are deleted.
 
 use std::{
-    io,
+    fs, io,
+    path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
@@ -111,8 +112,8 @@ impl Consensus {
         }
     }
 
-    /// Scrubs the files whenever the state asks for it.
-    pub async fn scrub_regularly(self) {
+    /// Scrubs the files whenever the state asks for it. `set_aside` is the directory for damaged files.
+    pub async fn scrub_regularly(self, set_aside: PathBuf) {
         let mut scrubbed = self.files.scrubbed(self.id.cluster);
         self.scrub.lock().scrubbed = scrubbed;
         loop {
@@ -122,7 +123,7 @@ impl Consensus {
                 continue;
             }
             let began = Instant::now();
-            let result = self.scrub_files(revision).await;
+            let result = self.scrub_files(revision, &set_aside).await;
             let mut pause = began.elapsed().saturating_sub(self.scrub.lock().waited) * PAUSE;
             match &result {
                 Ok(()) => {
@@ -147,7 +148,7 @@ impl Consensus {
         }
     }
 
-    async fn scrub_files(&self, revision: u64) -> io::Result<()> {
+    async fn scrub_files(&self, revision: u64, set_aside: &Path) -> io::Result<()> {
         let needed = self.log.segment_bytes()
             + match self.settings.compaction.incremental {
                 true => self.state_bytes().min(REWRITE_BYTES),
@@ -164,6 +165,8 @@ impl Consensus {
         run_blocking(move || files.incoming().map(drop)).await??;
         self.scrub_log().await?;
         self.scrub_engine().await?;
+        let set_aside = set_aside.to_owned();
+        run_blocking(move || remove_durably(&set_aside)).await??;
         // An older snapshot may be arriving in a temporary file.
         let since = Instant::now();
         while self
@@ -175,6 +178,13 @@ impl Consensus {
         }
         let (files, cluster) = (self.files.clone(), self.id.cluster);
         run_blocking(move || files.set_scrubbed(cluster, revision)).await?
+    }
+
+    /// Replaces all files of the log, without reading them.
+    pub(super) async fn renew_log(&self) -> io::Result<()> {
+        let renewed = self.scrub_log().await;
+        self.scrub.lock().stage = None;
+        renewed
     }
 
     async fn scrub_log(&self) -> io::Result<()> {
@@ -269,5 +279,13 @@ impl Consensus {
         sleep(POLL_EVERY).await;
         self.scrub.lock().waited += began.elapsed();
         Ok(())
+    }
+}
+
+/// Removes a directory, if it exists.
+fn remove_durably(directory: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.and_then(|()| fs::File::open(directory.with_file_name("."))?.sync_all()),
     }
 }

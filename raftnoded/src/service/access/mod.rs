@@ -252,7 +252,7 @@ impl Accounts {
             Some(account) => account,
             None => {
                 let found = state_machine::account(&*replica.engine.snapshot(), token);
-                let Some(account) = found.map_err(internal)?.map(Arc::new) else {
+                let Some(account) = found?.map(Arc::new) else {
                     return Err(unauthenticated("the token was revoked or has expired"));
                 };
                 let mut known = self.0.write();
@@ -352,6 +352,7 @@ impl Service {
             // It may be new.
             self.catch_up().await?;
             if !consensus.has_token(token, TokenKind::Client) {
+                self.check_damage()?;
                 return rejected("the token has expired, or this member does not know it");
             }
         }

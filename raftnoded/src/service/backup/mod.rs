@@ -12,7 +12,7 @@ use common::{Error, types::BACKUP_IDLE};
 use parking_lot::Mutex;
 
 use super::{Replica, budget::pool::Pool, internal, job::POLL_EVERY, read::applied};
-use crate::state_machine::{self, SnapshotWriter};
+use crate::state_machine::{self, SnapshotError, SnapshotWriter};
 
 /// The maximum number of open backups. Each keeps old data that was overwritten or deleted.
 const MAX_BACKUPS: usize = 4;
@@ -26,6 +26,14 @@ pub(super) const PER_KEY: u64 = 48;
 /// Returns the pool of open backups.
 pub(super) fn backups() -> Pool<Arc<Mutex<Stream>>> {
     Pool::new(MAX_BACKUPS, BACKUP_IDLE, "backups")
+}
+
+/// Converts an error of a stream, so that a client tries another member if this one is damaged.
+fn unreadable(error: SnapshotError) -> Error {
+    match error {
+        SnapshotError::Engine(error) => error.into(),
+        SnapshotError::Format(_) | SnapshotError::ForeignCluster { .. } => internal(error),
+    }
 }
 
 /// A stream and its last piece.
@@ -60,7 +68,7 @@ impl Stream {
         }
         let mut piece = Vec::new();
         while piece.len() < PIECE_BYTES
-            && let Some(chunk) = self.writer.next_chunk().map_err(internal)?
+            && let Some(chunk) = self.writer.next_chunk().map_err(unreadable)?
         {
             if piece.is_empty() {
                 piece = chunk;
@@ -107,7 +115,7 @@ pub(super) async fn pin(replica: &Replica, until: Instant) -> Result<Pinned, Err
             estimated_bytes: bytes + keys * PER_KEY,
             revision: applied(&*view)?,
             writer: SnapshotWriter::new(view, cluster_id)
-                .map_err(internal)?
+                .map_err(unreadable)?
                 .for_backup(),
         })
     });

@@ -129,6 +129,7 @@ impl Service {
                 Warning::Notice(notice) => status.notices.push(notice),
             }
         }
+        status.alarms.extend(self.repair.lock().clone());
         status.alarms.extend(tasks::alarm());
         status.alarms.extend(self.connections_alarm());
         // One member is enough to report them.
@@ -218,6 +219,7 @@ fn fill(status: &mut MemberStatus, replica: &Replica) {
     let space = replica.consensus.free_space();
     status.read_only = space.read_only();
     status.alarms.extend(space.alarms());
+    status.alarms.extend(replica.consensus.file_alarm());
     status.alarms.extend(replica.consensus.alarms());
     status.alarms.extend(replica.consensus.upgrade_alarm());
     status.alarms.extend(replica.consensus.stranger_alarm());

@@ -9,7 +9,7 @@
 //! place        the directory for file systems, and cleanup after killed runs
 //! injected     disk faults of a run
 //! log          damage to the log of a stopped member
-//! sections     offsets in a snapshot file
+//! state        damage to tables and snapshots
 //! ```
 //!
 //! Torn sectors and disks that ignore flushes are not simulated.
@@ -20,7 +20,7 @@
 mod injected;
 pub(crate) mod log;
 mod place;
-pub(crate) mod sections;
+pub(crate) mod state;
 mod tests;
 mod volume;
 

@@ -34,8 +34,8 @@ impl Directory {
     /// pointer is written before the database, so a database without a pointer means damage.
     pub fn current(&self) -> Result<u64, EngineError> {
         let pointer = self.path.join(POINTER);
-        let text = match fs::read_to_string(&pointer) {
-            Ok(text) => text,
+        let bytes = match fs::read(&pointer) {
+            Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 if !self.databases()?.is_empty() {
                     return Err(damaged(&pointer, "it is missing, although databases exist"));
@@ -45,14 +45,21 @@ impl Directory {
             }
             Err(error) => return Err(failed("read", &pointer)(error)),
         };
-        let generation = text
+        let generation = String::from_utf8_lossy(&bytes)
             .trim()
             .strip_prefix(DATABASE)
             .and_then(|number| number.parse().ok())
             .ok_or_else(|| damaged(&pointer, "it does not name a database"))?;
+        let database = self.database(generation);
         // After a crash between pointer and database, the first one may be missing.
-        if generation != 1 && !self.database(generation).is_dir() {
+        if !database.is_dir() && (generation != 1 || !self.databases()?.is_empty()) {
             return Err(damaged(&pointer, "the database it names is missing"));
+        }
+        // RocksDB would start empty, and delete the tables.
+        let is_table = |file: fs::DirEntry| file.path().extension().is_some_and(|it| it == "sst");
+        let mut files = fs::read_dir(&database).into_iter().flatten().flatten();
+        if !database.join(POINTER).exists() && files.any(is_table) {
+            return Err(damaged(&database, "its file CURRENT is missing"));
         }
         Ok(generation)
     }
@@ -173,7 +180,7 @@ fn failed<'a>(action: &'static str, path: &'a Path) -> impl Fn(io::Error) -> Eng
 }
 
 fn damaged(path: &Path, reason: &str) -> EngineError {
-    EngineError::Corrupt {
+    EngineError::Damaged {
         what: path.display().to_string(),
         reason: reason.into(),
     }

@@ -7,8 +7,8 @@ use std::fs;
 use std::mem;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use ::rocksdb as rdb;
 
@@ -25,6 +25,22 @@ pub struct Handle {
     pub(super) db: rdb::DB,
     files: Files,
     pub(super) recent: Recent,
+    damage: Damage,
+}
+
+/// The first damage that was found in a database.
+#[derive(Clone, Default)]
+struct Damage(Arc<OnceLock<String>>);
+
+impl Damage {
+    /// Converts an error, and remembers it if it is damage. Many callers drop their errors.
+    fn note(&self, action: &'static str, error: rdb::Error) -> EngineError {
+        let error = fault(action, error);
+        if let EngineError::Damaged { .. } = error {
+            self.0.get_or_init(|| error.to_string());
+        }
+        error
+    }
 }
 
 /// The directory of a database. If the database is obsolete, it is deleted at the end.
@@ -54,6 +70,7 @@ impl Handle {
             db,
             files: Files { path, obsolete },
             recent: Recent::new(recent_bytes),
+            damage: Damage::default(),
         })
     }
 
@@ -76,7 +93,7 @@ impl Handle {
         options: &rdb::ReadOptions,
     ) -> Result<Option<Slice>, EngineError> {
         let found = self.db.get_pinned_opt(key, options);
-        let found = found.map_err(|error| fault("read", error))?;
+        let found = found.map_err(|error| self.damage.note("read", error))?;
         Ok(found.map(|value| Slice::from(&*value)))
     }
 
@@ -84,20 +101,20 @@ impl Handle {
     pub fn is_vacant(&self, first: &[u8], last: &[u8], mut options: rdb::ReadOptions) -> bool {
         options.set_max_skippable_internal_keys(MAX_TOMBSTONES);
         let (start, end) = (Bound::Included(first), Bound::Included(last));
-        Rows::new(&self.db, options, start, end, false)
-            .next()
-            .is_none()
+        Rows::new(self, options, start, end, false).next().is_none()
     }
 
     pub fn write(&self, batch: rdb::WriteBatch) -> Result<(), EngineError> {
         self.db
             .write_without_wal(batch)
-            .map_err(|error| fault("write", error))
+            .map_err(|error| self.damage.note("write", error))
     }
 
     /// Writes the memtables to disk.
     pub fn flush(&self) -> Result<(), EngineError> {
-        self.db.flush().map_err(|error| fault("flush", error))
+        self.db
+            .flush()
+            .map_err(|error| self.damage.note("flush", error))
     }
 
     /// Fails if a flush or compaction in the background has failed, and RocksDB takes no writes because of that.
@@ -125,6 +142,20 @@ impl Handle {
         };
         let table = table.ok().flatten().unwrap_or_default();
         (table.lines().filter_map(mebibytes).sum::<u64>() + 1) << 20
+    }
+
+    /// See [`Engine::damage`](super::Engine::damage).
+    pub fn damage(&self) -> Option<String> {
+        if self.number(rdb::properties::BACKGROUND_ERRORS) > 0 {
+            // Only a write tells why a compaction has failed. This one must not wait for a flush.
+            let mut options = rdb::WriteOptions::new();
+            options.disable_wal(true);
+            options.set_no_slowdown(true);
+            if let Err(error) = self.db.write_opt(rdb::WriteBatch::default(), &options) {
+                self.damage.note("compact", error);
+            }
+        }
+        self.damage.0.get().cloned()
     }
 
     /// Returns the bytes in memtables and table readers.
@@ -213,7 +244,7 @@ impl Reader for Pinned {
         let mut options = self.options();
         // A snapshot stream reads everything once. It must not evict the blocks of requests, whose scans are narrow.
         options.fill_cache(self.usage != Usage::Bulk && is_narrow(start, end));
-        Box::new(Rows::new(&self.handle.db, options, start, end, reverse))
+        Box::new(Rows::new(&self.handle, options, start, end, reverse))
     }
 
     fn is_vacant(&self, first: &[u8], last: &[u8]) -> bool {
@@ -235,6 +266,7 @@ pub struct Rows<'a> {
     rows: rdb::DBRawIteratorWithThreadMode<'a, rdb::DB>,
     reverse: bool,
     place: Place,
+    damage: Damage,
     _owner: Option<Arc<Handle>>,
 }
 
@@ -257,8 +289,9 @@ impl Rows<'static> {
             rows,
             reverse,
             place,
+            damage,
             ..
-        } = Rows::new(&handle.db, rdb::ReadOptions::default(), start, end, reverse);
+        } = Rows::new(&handle, rdb::ReadOptions::default(), start, end, reverse);
         // SAFETY: the iterator borrows from the database in `handle`. `_owner` keeps it alive and
         // in place, and is dropped later. Records are copied, so nothing else borrows from it.
         let rows = unsafe {
@@ -271,6 +304,7 @@ impl Rows<'static> {
             rows,
             reverse,
             place,
+            damage,
             _owner: Some(handle),
         }
     }
@@ -278,7 +312,7 @@ impl Rows<'static> {
 
 impl<'a> Rows<'a> {
     fn new(
-        db: &'a rdb::DB,
+        handle: &'a Handle,
         mut options: rdb::ReadOptions,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
@@ -297,9 +331,10 @@ impl<'a> Rows<'a> {
             Bound::Excluded(key) => options.set_iterate_upper_bound(key),
         }
         Rows {
-            rows: db.raw_iterator_opt(options),
+            rows: handle.db.raw_iterator_opt(options),
             reverse,
             place: Place::Before,
+            damage: handle.damage.clone(),
             _owner: None,
         }
     }
@@ -322,14 +357,29 @@ impl Iterator for Rows<'_> {
         }
         self.place = Place::End;
         let status = self.rows.status().err();
-        status.map(|error| Err(fault("scan", error)))
+        status.map(|error| Err(self.damage.note("scan", error)))
     }
 }
 
+/// Returns whether a message of RocksDB says that a file is gone, or that the disk cannot read it.
+pub(super) fn is_unreadable(message: &str) -> bool {
+    let has = |words: &[&str]| words.iter().any(|it| message.contains(it));
+    has(&[
+        "While pread",
+        "While reading",
+        "for random read:",
+        "for sequentially reading:",
+    ]) && has(&[
+        "Input/output error",
+        "I/O error",
+        "No such file or directory",
+    ])
+}
+
 pub fn fault(action: &'static str, error: rdb::Error) -> EngineError {
-    if error.kind() == rdb::ErrorKind::Corruption {
-        return EngineError::Corrupt {
-            what: "the RocksDB files".into(),
+    if error.kind() == rdb::ErrorKind::Corruption || is_unreadable(error.as_ref()) {
+        return EngineError::Damaged {
+            what: "a file of RocksDB".into(),
             reason: error.into_string(),
         };
     }

@@ -351,6 +351,10 @@ impl Engine for RocksDb {
         self.sizes.total()
     }
 
+    fn damage(&self) -> Option<String> {
+        self.handle().damage()
+    }
+
     fn may_block(&self) -> bool {
         true
     }

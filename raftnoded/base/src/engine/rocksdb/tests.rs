@@ -129,7 +129,7 @@ fn a_damaged_pointer_is_refused_by_name() {
     put(&RocksDb::open(dir.path()).unwrap(), "a", "1").unwrap();
     let pointer = dir.path().join("CURRENT");
     let refusal = || match RocksDb::open(dir.path()) {
-        Err(error @ EngineError::Corrupt { .. }) => error.to_string(),
+        Err(error @ EngineError::Damaged { .. }) => error.to_string(),
         Err(other) => panic!("another error: {other}"),
         Ok(_) => panic!("opened"),
     };
@@ -144,6 +144,103 @@ fn a_damaged_pointer_is_refused_by_name() {
         get(&RocksDb::open(dir.path()).unwrap(), "a").as_deref(),
         Some("1")
     );
+}
+
+/// Opens an engine that has a table with a damaged block.
+fn with_damaged_table(path: &Path) -> RocksDb {
+    let engine = RocksDb::open(path).unwrap();
+    for number in 0..2000_u64 {
+        let value = format!("{:x}", number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        put(&engine, &format!("k{number:04}"), &value).unwrap();
+    }
+    engine.persist().unwrap();
+    drop(engine);
+    let database = path.join("db-1");
+    let table = names(&database).into_iter().find(|it| it.ends_with(".sst"));
+    let table = database.join(table.unwrap());
+    let mut bytes = fs::read(&table).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    fs::write(table, bytes).unwrap();
+    RocksDb::open(path).unwrap()
+}
+
+#[test]
+fn the_engine_tells_of_damage_whoever_has_met_it() {
+    let finders: [fn(&RocksDb); 4] = [
+        |engine| (0..2000).for_each(|it| drop(engine.get(format!("k{it:04}").as_bytes()))),
+        |engine| {
+            engine
+                .scan(Bound::Unbounded, Bound::Unbounded, true)
+                .for_each(drop)
+        },
+        |engine| {
+            let view = engine.bulk_snapshot();
+            view.scan(Bound::Unbounded, Bound::Unbounded, false)
+                .for_each(drop);
+        },
+        |engine| {
+            put(engine, "k1000", "overlaps the table").unwrap();
+            engine
+                .handle()
+                .db
+                .compact_range(None::<&[u8]>, None::<&[u8]>);
+        },
+    ];
+    for (number, find) in finders.into_iter().enumerate() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = with_damaged_table(dir.path());
+        assert_eq!(engine.damage(), None, "{number}");
+        find(&engine);
+        let damage = engine.damage().unwrap_or_default();
+        assert!(damage.contains(".sst"), "{number}: {damage}");
+    }
+}
+
+#[test]
+fn a_missing_file_is_damage_and_costs_no_other_file() {
+    for part in [".sst", "MANIFEST", "CURRENT"] {
+        let dir = tempfile::tempdir().unwrap();
+        drop(with_damaged_table(dir.path()));
+        let database = dir.path().join("db-1");
+        let tables = || {
+            names(&database)
+                .iter()
+                .filter(|it| it.ends_with(".sst"))
+                .count()
+        };
+        for name in names(&database).iter().filter(|it| it.contains(part)) {
+            fs::remove_file(database.join(name)).unwrap();
+        }
+        let before = tables();
+        let error = RocksDb::open(dir.path()).err();
+        assert!(
+            matches!(error, Some(EngineError::Damaged { .. })),
+            "{part}: {error:?}"
+        );
+        assert_eq!(tables(), before, "{part}");
+    }
+}
+
+#[test]
+fn a_bad_sector_is_damage_but_a_failed_write_or_a_lack_of_rights_is_not() {
+    for (message, expected) in [
+        (
+            "While pread offset 7 len 9: 8.sst: Input/output error",
+            true,
+        ),
+        ("While appending to file: 8.sst: Input/output error", false),
+        (
+            "While open a file for random read: 8.sst: Permission denied",
+            false,
+        ),
+        (
+            "While open a file for random read: 8.sst: Too many open files",
+            false,
+        ),
+    ] {
+        assert_eq!(handle::is_unreadable(message), expected, "{message}");
+    }
 }
 
 #[test]

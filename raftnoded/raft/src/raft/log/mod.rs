@@ -310,6 +310,43 @@ impl LogStore {
         self.append_synced(&[])?.await
     }
 
+    /// Returns whether the log has every entry since the cluster was created.
+    pub fn is_complete(&self) -> bool {
+        self.purged().is_none() && self.has_entries()
+    }
+
+    /// Raises the term of the vote, as a lost election would. A member that takes over the state of that term must
+    /// not acknowledge the entries of an earlier leader.
+    pub async fn raise_term(&self, term: u64, node_id: u64) -> io::Result<()> {
+        if self.vote().is_some_and(|vote| vote.leader_id.term >= term) {
+            return Ok(());
+        }
+        self.clone().save_vote(&Vote::new(term, node_id)).await
+    }
+
+    /// Lets the log continue after a state that came from another member. If it lacks the last entry of that state,
+    /// the state covers all its committed entries, and the others can never be committed.
+    pub async fn continue_after(&self, applied: state_machine::Position) -> io::Result<()> {
+        if self.holds(applied) {
+            return Ok(());
+        }
+        let (mut log, id) = (self.clone(), log_id(applied.term, applied.index));
+        log.truncate_after(Some(id)).await?;
+        log.purge(id).await?;
+        self.append_synced(&[])?.await
+    }
+
+    /// Returns the number of the segment that gets the next records.
+    pub(super) fn active_segment(&self) -> u32 {
+        self.shared.journal.end().segment()
+    }
+
+    /// See [`Wal::verify_after`].
+    pub(super) fn verify_after(&self, segment: u32) -> io::Result<Option<u32>> {
+        let wal = self.shared.journal.wal();
+        wal.map_or(Ok(None), |wal| wal.verify_after(segment))
+    }
+
     pub(super) fn segment_bytes(&self) -> u64 {
         self.shared.segment_bytes
     }

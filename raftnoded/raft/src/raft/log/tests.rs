@@ -164,3 +164,35 @@ async fn the_tail_has_few_large_entries_but_always_the_last() {
     log.close().unwrap();
     assert_eq!(indexes(&open(directory.path(), 8 << 20), 500), [7]);
 }
+
+#[tokio::test]
+async fn the_log_continues_after_the_state_of_another_member() {
+    // The state is within the log, contradicts its end in an earlier or a later term, or is beyond it.
+    for ((term, index), last) in [
+        ((3, 6), (3, 9)),
+        ((2, 7), (2, 7)),
+        ((4, 7), (4, 7)),
+        ((4, 20), (4, 20)),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let mut log = open(directory.path(), 16 << 10);
+        log.save_vote(&Vote::new_committed(3, 2)).await.unwrap();
+        let entries = (0..10).map(|index| Entry {
+            log_id: log_id(if index < 5 { 1 } else { 3 }, index),
+            payload: Payload::Blank,
+        });
+        log.append(entries, IOFlushed::noop()).await.unwrap();
+        log.raise_term(term, 1).await.unwrap();
+        let applied = state_machine::Position { term, index };
+        log.continue_after(applied).await.unwrap();
+        log.close().unwrap();
+
+        let log = open(directory.path(), 16 << 10);
+        assert_eq!(log.state().index.last(), Some(log_id(last.0, last.1)));
+        let vote = match term {
+            4 => Vote::new(4, 1),
+            _ => Vote::new_committed(3, 2),
+        };
+        assert_eq!(log.vote(), Some(vote));
+    }
+}

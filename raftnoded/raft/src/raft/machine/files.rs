@@ -88,6 +88,11 @@ impl SnapshotFiles {
         self.directory.join(CURRENT)
     }
 
+    /// Returns whether there should be a current file.
+    pub(crate) fn has_current(&self) -> bool {
+        *self.current.lock() > 0
+    }
+
     /// Returns the size of the current file; 0 if there is none.
     pub fn bytes(&self) -> u64 {
         fs::metadata(self.path()).map_or(0, |file| file.len())
@@ -106,7 +111,13 @@ impl SnapshotFiles {
         let (header, _) = restored.map_err(|error| {
             let message = format!("the snapshot {} cannot be used: {error}", path.display());
             match error {
-                SnapshotError::Format(FormatError::Newer { .. }) => Failure::new(DATA, message),
+                // No checksum covers the version before it is known.
+                SnapshotError::Format(FormatError::Newer { .. }) => {
+                    let advice = "If no newer program has used this directory, the file is damaged: move it \
+                                  elsewhere and start again, so that the member repairs its state";
+                    Failure::new(DATA, format!("{message}. {advice}"))
+                }
+                SnapshotError::Format(_) => Failure::damage(message),
                 _ => Failure::new(DATA, format!("{message}; {REPLACE}")),
             }
         })?;

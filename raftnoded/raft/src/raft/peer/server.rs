@@ -71,6 +71,8 @@ const CHECK_SPACE_EVERY: usize = 8 << 20;
 #[derive(Clone)]
 pub(crate) enum Phase {
     Starting,
+    /// Has a damaged state, and waits for that of another member.
+    Damaged,
     /// Waits for the other founders in the list.
     Founding(Vec<(String, String)>),
     /// Waits to be added to a cluster.
@@ -144,6 +146,14 @@ impl PeerServer {
         *self.phase.write() = phase;
     }
 
+    /// Says whether a member that is starting waits for the state of another one.
+    pub fn set_damaged(&self, is_damaged: bool) {
+        self.set_phase(match is_damaged {
+            true => Phase::Damaged,
+            false => Phase::Starting,
+        });
+    }
+
     fn phase(&self) -> Phase {
         self.phase.read().clone()
     }
@@ -158,7 +168,7 @@ impl PeerServer {
     pub(crate) fn node_info(&self) -> NodeInfo {
         let mut node = NodeInfo::clone(&self.node);
         match self.phase() {
-            Phase::Starting => {}
+            Phase::Starting | Phase::Damaged => {}
             Phase::Founding(list) => node.state = NodeState::Founding { list },
             Phase::Waiting(_) => {
                 node.state = NodeState::Waiting;
@@ -212,9 +222,19 @@ impl PeerServer {
             (Request::Identify, _) => Reply::Node(Box::new(self.node_info())),
             (Request::Level(request), _) => upgrade::answer(self, request).await,
             (Request::Admit(admission), phase) => self.admit(admission, &phase),
+            (
+                Request::Open {
+                    channel: Channel::State { .. },
+                    ..
+                },
+                Phase::Damaged,
+            ) => Reply::Refused {
+                message: "its state is damaged, too".to_owned(),
+            },
             (Request::Open { from, to, channel }, Phase::Member(consensus)) => {
                 let peer = connection.get_ref().peer();
-                match consensus.rejection(from, peer.as_ref(), to, &self.node.name) {
+                let rejection = consensus.rejection(from, peer.as_ref(), to, &self.node.name);
+                match rejection.or_else(|| consensus.lacks_state(channel)) {
                     Some(rejection) => rejection,
                     None if channel == Channel::Standby
                         && self.standby_slots.available_permits() == 0 =>
@@ -300,6 +320,11 @@ impl PeerServer {
                 let (name, connection) = (&self.node.name, protocol::open(connection));
                 consensus.serve_control(from, name, connection).await
             }
+            Channel::State { .. } => {
+                consensus
+                    .serve_state(from, protocol::open(connection))
+                    .await
+            }
             Channel::Standby => {
                 let Ok(slot) = self.standby_slots.try_acquire() else {
                     return Ok(());
@@ -379,7 +404,7 @@ impl PeerServer {
                 Reply::Done
             }
             Phase::Member(consensus) if consensus.id == admission.member => Reply::Done,
-            Phase::Starting => Reply::NotReady,
+            Phase::Starting | Phase::Damaged => Reply::NotReady,
             _ => Reply::Refused {
                 message: format!("{} is not waiting for this admission", self.node.name),
             },

@@ -42,6 +42,8 @@ pub enum Channel {
     Watch,
     /// Another [`Hello`], at any later time. See [`standby`](crate::raft::peer::standby).
     Standby,
+    /// One snapshot for the caller, which [repairs](crate::raft::repair) its state. It must have the entry `index`.
+    State { index: u64 },
 }
 
 /// The first frame of a connection.
@@ -124,6 +126,10 @@ impl Request {
     /// Returns the first protocol version that has this request.
     fn version(&self) -> u32 {
         match self {
+            Self::Open {
+                channel: Channel::State { .. },
+                ..
+            } => 8,
             Self::Open { .. }
             | Self::Identify
             | Self::Join(_)

@@ -1,0 +1,200 @@
+//! Both sides of [`Channel::State`].
+
+use std::{
+    fs::File,
+    io::{self, BufReader, Write},
+    sync::Arc,
+    time::Duration,
+};
+
+use common::transport::{Connection, describe_io_error};
+use futures::{SinkExt, StreamExt};
+use tempfile::TempPath;
+use tokio::time::timeout;
+
+use crate::{
+    process::disk::Disk,
+    raft::{
+        Consensus, MemorySpace, NodeInfo,
+        machine::files::SnapshotFiles,
+        peer::protocol::{self, Channel, Expected, Reply, Request, SnapshotFrame, SnapshotReply},
+        run_blocking,
+        types::{MemberId, Vote},
+    },
+    state_machine::{self, Position, SnapshotWriter},
+    tls::Keys,
+};
+
+/// How long the sender may take to answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a frame may take. It may have a large value, and the link may be slow.
+const FRAME_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A member that needs the state of another one.
+pub struct Fetch<'a> {
+    pub member: MemberId,
+    pub keys: Option<&'a Keys>,
+    /// The last entry that was purged from its log.
+    pub purged: u64,
+    pub files: &'a SnapshotFiles,
+    pub disk: &'a Arc<Disk>,
+    /// Its memory, if that must hold the state.
+    pub memory: Option<MemorySpace>,
+}
+
+/// A verified snapshot in a synced file.
+pub struct Fetched {
+    pub file: TempPath,
+    pub applied: Position,
+    pub bytes: u64,
+    /// The term of the sender.
+    pub term: u64,
+}
+
+/// Why the state of a member was not fetched.
+pub struct Obstacle {
+    pub reason: String,
+    /// Whether only an operator can remove it.
+    pub is_lasting: bool,
+}
+
+impl Obstacle {
+    fn lasting(reason: String) -> Self {
+        let is_lasting = true;
+        Self { reason, is_lasting }
+    }
+
+    fn passing(reason: impl Into<String>) -> Self {
+        let (reason, is_lasting) = (reason.into(), false);
+        Self { reason, is_lasting }
+    }
+}
+
+impl From<io::Error> for Obstacle {
+    fn from(error: io::Error) -> Self {
+        Self::passing(describe_io_error(&error))
+    }
+}
+
+impl Fetch<'_> {
+    /// Fetches the state of the member `to`. `report` gets the bytes received so far.
+    pub async fn ask(
+        &self,
+        to: u64,
+        address: &str,
+        node: &NodeInfo,
+        report: impl Fn(u64),
+    ) -> Result<Fetched, Obstacle> {
+        let (from, index) = (self.member, self.purged);
+        let channel = Channel::State { index };
+        let request = Request::Open { from, to, channel };
+        let expected = node.key.map_or(Expected::Certified, Expected::Key);
+        let called = protocol::call(self.keys, address, expected, request, ANSWER_TIMEOUT);
+        let mut connection = match called.await? {
+            (connection, Reply::Welcome { .. }) => protocol::open(connection),
+            (_, Reply::Refused { message }) => return Err(Obstacle::lasting(message)),
+            (_, Reply::Later { message }) => return Err(Obstacle::passing(message)),
+            _ => return Err(Obstacle::passing("it is not ready")),
+        };
+        let SnapshotFrame::Begin { vote, bytes } = next_frame(&mut connection).await? else {
+            return Err(Obstacle::passing("the first frame is not a header"));
+        };
+        let file = self.receive(&mut connection, bytes, report).await?;
+        let verify = move || {
+            let stream = BufReader::new(File::open(&file)?);
+            let verified = state_machine::verify(stream).map_err(io::Error::other)?;
+            io::Result::Ok((file, verified))
+        };
+        let (file, (header, size)) = run_blocking(verify).await??;
+        let is_usable = |it: &Position| header.cluster_id == from.cluster && it.index >= index;
+        let Some(applied) = header.applied.filter(is_usable) else {
+            return Err(Obstacle::passing(
+                "it has sent another state than requested",
+            ));
+        };
+        if let Some(memory) = &self.memory {
+            let admitted = memory.admit_snapshot(size.records, size.bytes);
+            admitted.map_err(Obstacle::lasting)?;
+        }
+        Ok(Fetched {
+            file,
+            applied,
+            bytes: size.bytes,
+            term: Vote::from(vote).leader_id.term.max(applied.term),
+        })
+    }
+
+    /// Writes a snapshot of about `expected` bytes to a file.
+    async fn receive(
+        &self,
+        connection: &mut Connection<SnapshotFrame, SnapshotReply>,
+        expected: u64,
+        report: impl Fn(u64),
+    ) -> io::Result<TempPath> {
+        let files = self.files.clone();
+        let mut file = run_blocking(move || files.incoming()).await??;
+        let mut received = 0;
+        while let SnapshotFrame::Chunk(chunk) = next_frame(connection).await? {
+            let (disk, rest) = (Arc::clone(self.disk), expected.saturating_sub(received));
+            received += chunk.len() as u64;
+            let write = move || match disk.has_room(rest) {
+                true => file.write_all(&chunk).map(|()| file),
+                false => Err(io::Error::other(
+                    "this member's disk has no room for the snapshot",
+                )),
+            };
+            file = run_blocking(write).await??;
+            report(received);
+        }
+        run_blocking(move || file.finish()).await?
+    }
+}
+
+async fn next_frame(
+    connection: &mut Connection<SnapshotFrame, SnapshotReply>,
+) -> io::Result<SnapshotFrame> {
+    let frame = timeout(FRAME_TIMEOUT, connection.next()).await?;
+    frame.unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()))
+}
+
+impl Consensus {
+    /// Returns a refusal if a channel asks for a later state than this member has.
+    pub(in crate::raft) fn lacks_state(&self, channel: Channel) -> Option<Reply> {
+        let Channel::State { index } = channel else {
+            return None;
+        };
+        let applied = self.applied();
+        (applied < index).then(|| Reply::Later {
+            message: format!("it has applied only entry {applied}, and entry {index} is needed"),
+        })
+    }
+
+    /// Sends the state to a member.
+    pub(in crate::raft) async fn serve_state(
+        &self,
+        to: u64,
+        mut connection: Connection<SnapshotReply, SnapshotFrame>,
+    ) -> io::Result<()> {
+        tracing::info!(peer = to, "sending the state to a damaged member");
+        let (view, cluster_id) = (self.engine.bulk_snapshot(), self.id.cluster);
+        // After the view, so that its term is at least that of the leader that committed the state.
+        let vote = self.log.vote().ok_or(io::ErrorKind::NotFound)?.into();
+        let bytes = self.state_bytes();
+        let writer = run_blocking(move || SnapshotWriter::new(view, cluster_id)).await?;
+        let mut writer = writer.map_err(io::Error::other)?;
+        let mut frame = Some(SnapshotFrame::Begin { vote, bytes });
+        while let Some(current) = frame {
+            let sending = timeout(FRAME_TIMEOUT, connection.send(current));
+            let (sent, encoded) =
+                tokio::join!(sending, run_blocking(move || (writer.next_chunk(), writer)));
+            sent??;
+            let chunk;
+            (chunk, writer) = encoded?;
+            frame = chunk
+                .map_err(io::Error::other)?
+                .map(|it| SnapshotFrame::Chunk(it.into()));
+        }
+        timeout(FRAME_TIMEOUT, connection.send(SnapshotFrame::End)).await?
+    }
+}

@@ -1,0 +1,132 @@
+//! The files of a repair.
+//!
+//! ```text
+//! snapshot/damage    why the state needs a repair; it exists until the repair ends
+//! snapshot/repairs   the wall-clock times of the latest repairs
+//! damaged/           the files of the state before the last repair
+//! ```
+
+use std::{
+    fs::{self, File},
+    io,
+    path::{Path, PathBuf},
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use super::identity::Store;
+use crate::{process::failure::Failure, tls};
+
+/// How long a repair is remembered, and how long its damaged files are kept.
+pub(crate) const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// The files of a repair in a data directory. All methods may block.
+#[derive(Clone)]
+pub(crate) struct DamageFiles(pub(crate) PathBuf);
+
+impl DamageFiles {
+    fn mark(&self) -> PathBuf {
+        self.0.join("snapshot/damage")
+    }
+
+    /// Returns the file with the times of the latest repairs.
+    pub(crate) fn repairs(&self) -> PathBuf {
+        self.0.join("snapshot/repairs")
+    }
+
+    /// Returns the directory for damaged files.
+    pub(crate) fn aside(&self) -> PathBuf {
+        self.0.join("damaged")
+    }
+
+    /// Returns the damage, if a repair has begun.
+    pub(crate) fn pending(&self) -> Option<String> {
+        let bytes = fs::read(self.mark()).ok()?;
+        Some(String::from_utf8_lossy(&bytes).into_owned())
+    }
+
+    /// Begins a repair. Each start continues it, and does not open the state.
+    pub(crate) fn begin(&self, damage: &str) -> Result<(), Failure> {
+        tls::write(&self.mark(), damage).map_err(|error| {
+            let message = format!("{damage}. The repair cannot begin: {error}");
+            Failure::new(error.exit_code, message).for_lack_of_space(error.lacks_space())
+        })
+    }
+
+    /// Ends a repair. The next start opens the state.
+    pub(crate) fn end(&self) -> Result<(), Failure> {
+        let mark = self.mark();
+        let removed = fs::remove_file(&mark).and_then(|()| sync(&self.0.join("snapshot")));
+        removed.map_err(Failure::io("remove", &mark))
+    }
+
+    /// Returns the repairs of the last day, in seconds since 1970.
+    pub(crate) fn recent(&self) -> Vec<u64> {
+        let text = fs::read_to_string(self.repairs()).unwrap_or_default();
+        let times = text.lines().filter_map(|line| line.parse().ok());
+        times
+            .filter(|at| now().abs_diff(*at) < DAY.as_secs())
+            .collect()
+    }
+
+    /// Counts a repair.
+    pub(crate) fn count(&self) -> Result<(), Failure> {
+        let times = self.recent().into_iter().chain([now()]);
+        let lines = Vec::from_iter(times.map(|at| at.to_string()));
+        tls::write(&self.repairs(), &lines.join("\n"))
+    }
+
+    /// Moves the files of the state aside, in place of those of the last repair. The caller has a replacement, so
+    /// they are deleted if they must not stay, or cannot be moved.
+    pub(crate) fn set_aside(&self, store: Store, keeps: bool) -> Result<(), Failure> {
+        let aside = self.aside();
+        let directory = self.0.join(match store {
+            Store::Memory => "snapshot",
+            Store::Rocksdb => "db",
+        });
+        let work = || {
+            remove(&aside)?;
+            fs::create_dir(&aside)?;
+            fs::create_dir_all(&directory)?;
+            // One by one, because the directory may be a link or a mount point.
+            for entry in fs::read_dir(&directory)? {
+                let name = entry?.file_name();
+                let text = name.to_string_lossy();
+                let is_state = ["current.snap", "CURRENT", "db-"]
+                    .iter()
+                    .any(|it| text.starts_with(it));
+                let path = directory.join(&name);
+                if is_state && (!keeps || fs::rename(&path, aside.join(&name)).is_err()) {
+                    remove(&path)?;
+                }
+            }
+            sync(&aside).and_then(|()| sync(&directory))
+        };
+        work().map_err(Failure::io("set aside the files in", &directory))
+    }
+
+    /// Deletes the files that were set aside.
+    pub(crate) fn discard(&self) -> io::Result<()> {
+        remove(&self.aside())
+    }
+}
+
+fn now() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH);
+    since.map_or(0, |it| it.as_secs())
+}
+
+fn sync(directory: &Path) -> io::Result<()> {
+    File::open(directory)?.sync_all()
+}
+
+/// Removes a file or a directory, if it exists.
+fn remove(path: &Path) -> io::Result<()> {
+    let removed = match path.is_dir() {
+        true => fs::remove_dir_all(path),
+        false => fs::remove_file(path),
+    };
+    match removed {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}

@@ -1,0 +1,286 @@
+//! Repairs a damaged state while the member starts. A member that finds damage later stops in order, and starts again.
+//!
+//! The log and the vote stay. If the log has all entries, they rebuild the state. Otherwise the state of another
+//! member [replaces it](crate::raft::repair).
+//!
+//! # Invariants
+//!
+//! - The damaged files stay in place until their replacement is on disk. So a member that cannot be repaired is as it
+//!   was, and its next start tries the same files again.
+//! - The member takes no part in consensus until the repair has ended.
+
+use std::{
+    collections::BTreeMap,
+    fs::File,
+    io::BufReader,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytesize::ByteSize;
+use tokio::{task::spawn_blocking, time::sleep};
+
+use super::{Node, systemd};
+use crate::{
+    config::Store,
+    data_dir::{
+        damage::{DAY, DamageFiles},
+        identity::Membership,
+        open,
+    },
+    engine::{Engine, Memory},
+    process::{
+        disk::{Disk, Level},
+        failure::{DATA, Failure},
+        memory,
+    },
+    raft::{
+        MemorySpace, NodeState,
+        log::LogStore,
+        machine::files::SnapshotFiles,
+        repair::{Fetch, Fetched, Obstacle},
+    },
+    state_machine,
+    wal::REPLACE,
+};
+
+/// The most repairs in a day. A disk that needs more must be replaced.
+const MAX_REPAIRS: usize = 5;
+
+/// How often the engine is asked for damage.
+const WATCH_EVERY: Duration = Duration::from_millis(100);
+
+/// How long another member may take to identify itself.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The shortest pause between two attempts to fetch the state.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// How long a member waits for others that are down or behind.
+const PATIENCE: Duration = Duration::from_secs(600);
+
+/// How long it waits after all others have refused. If they are damaged too, they must learn that from it.
+const GRACE: Duration = Duration::from_secs(10);
+
+/// Waits until an engine has met damage.
+pub(super) async fn damage_found(engine: Option<&dyn Engine>) {
+    // Only an engine with files can find any.
+    let Some(engine) = engine.filter(|it| it.may_block()) else {
+        return std::future::pending().await;
+    };
+    while engine.damage().is_none() {
+        sleep(WATCH_EVERY).await;
+    }
+}
+
+/// Deletes the files that were set aside, after a day or when the disk fills up.
+pub(super) async fn discard_later(files: DamageFiles, disk: Arc<Disk>) {
+    let began = Instant::now();
+    if !files.aside().exists() {
+        return;
+    }
+    while began.elapsed() < DAY && disk.level() == Level::Ok {
+        sleep(PAUSE).await;
+    }
+    if let Ok(Err(error)) = spawn_blocking(move || files.discard()).await {
+        tracing::warn!(%error, "cannot delete the damaged files of the last repair");
+    }
+}
+
+impl Node {
+    pub(super) fn damage_files(&self) -> DamageFiles {
+        DamageFiles(self.directory.path().to_owned())
+    }
+
+    /// Opens the state, and repairs it first if it is damaged.
+    pub(super) async fn open_state(
+        &mut self,
+        membership: &Membership,
+        files: &SnapshotFiles,
+        log: &LogStore,
+    ) -> Result<Arc<dyn Engine>, Failure> {
+        let (store, memory) = (self.identity.store, self.config.max_memory.0);
+        let (marks, cluster_id) = (self.damage_files(), membership.cluster_id);
+        loop {
+            if let Some(damage) = marks.pending() {
+                self.repair(&damage, membership, files, log).await?;
+            }
+            let (path, files, log) = (marks.0.clone(), files.clone(), log.clone());
+            let open = move || open::state(&path, store, memory, cluster_id, &files, &log);
+            match self.blocking(open).await {
+                Err(failure) if failure.is_damage => marks.begin(&failure.to_string())?,
+                opened => {
+                    self.service.set_repair(None);
+                    return opened;
+                }
+            }
+        }
+    }
+
+    async fn repair(
+        &mut self,
+        damage: &str,
+        membership: &Membership,
+        files: &SnapshotFiles,
+        log: &LogStore,
+    ) -> Result<(), Failure> {
+        let (marks, began) = (self.damage_files(), Instant::now());
+        tracing::error!(damage, "repairing the state: check the disk");
+        if marks.recent().len() >= MAX_REPAIRS {
+            marks.end()?;
+            let message = format!(
+                "{damage}. The member has repaired its state {MAX_REPAIRS} times within a day, so its disk or \
+                 memory is probably failing. Repair the machine, then delete {} and start again. Or {REPLACE}",
+                marks.repairs().display()
+            );
+            return Err(Failure::new(DATA, message));
+        }
+        let (store, memory) = (self.identity.store, self.config.max_memory.0);
+        let (aside, disk) = (marks.clone(), Arc::clone(&self.disk));
+        if log.is_complete() {
+            let bytes = log.disk_bytes();
+            self.blocking(move || aside.set_aside(store, has_ample_room(&disk, bytes)))
+                .await?;
+        } else {
+            self.peers.set_damaged(true);
+            let fetched = self.fetch(damage, membership, files, log).await?;
+            self.peers.set_damaged(false);
+            self.report(damage, "loading the state of another member");
+            let (applied, files) = (fetched.applied, files.clone());
+            let raised = log.raise_term(fetched.term, membership.node_id).await;
+            raised.map_err(Failure::log)?;
+            let replace = move || {
+                aside.set_aside(store, has_ample_room(&disk, fetched.bytes))?;
+                load(fetched, &aside, store, memory, &files)
+            };
+            self.blocking(replace).await?;
+            log.continue_after(applied).await.map_err(Failure::log)?;
+        }
+        marks.count()?;
+        marks.end()?;
+        let (aside, elapsed_ms) = (marks.aside(), began.elapsed().as_millis() as u64);
+        tracing::warn!(set_aside = %aside.display(), elapsed_ms, "state repaired");
+        Ok(())
+    }
+
+    /// Asks all other members for their state, until one sends it or none can.
+    async fn fetch(
+        &mut self,
+        damage: &str,
+        membership: &Membership,
+        files: &SnapshotFiles,
+        log: &LogStore,
+    ) -> Result<Fetched, Failure> {
+        let (keys, disk) = (self.keys.clone(), Arc::clone(&self.disk));
+        let limit = self.config.max_memory.0;
+        let space = || MemorySpace::new(Arc::new(Memory::new()), limit, memory::available());
+        let fetch = Fetch {
+            member: membership.member_id(self.identity.incarnation),
+            keys: keys.as_deref(),
+            purged: log.purged().map_or(0, |entry| entry.index),
+            files,
+            disk: &disk,
+            memory: (self.identity.store == Store::Memory).then(space),
+        };
+        let others = membership.peers.len().saturating_sub(1);
+        // The last answer of each member. One that has given up no longer answers.
+        let mut obstacles = BTreeMap::<String, Obstacle>::new();
+        let (began, mut hopeful_at) = (Instant::now(), Instant::now());
+        self.report(damage, "asking the other members");
+        loop {
+            let nodes = self.survey(membership, SURVEY_TIMEOUT).await?;
+            let asked = Instant::now();
+            for (address, node) in &nodes {
+                let NodeState::Member { cluster_id, id, .. } = node.state else {
+                    continue;
+                };
+                if cluster_id != membership.cluster_id || id == membership.node_id {
+                    continue;
+                }
+                let report = |bytes| {
+                    let stage = format!("has received {} from {}", ByteSize(bytes), node.name);
+                    self.report(damage, &stage);
+                };
+                match fetch.ask(id, address, node, report).await {
+                    Ok(fetched) => return Ok(fetched),
+                    Err(obstacle) => obstacles.insert(node.name.clone(), obstacle),
+                };
+            }
+            let reasons = describe(&obstacles, others);
+            if obstacles.values().filter(|it| it.is_lasting).count() < others {
+                hopeful_at = Instant::now();
+            }
+            let is_alone = others == 0 && obstacles.is_empty();
+            if is_alone || hopeful_at.elapsed() > GRACE || began.elapsed() > PATIENCE {
+                self.damage_files().end()?;
+                return Err(unrepaired(damage, (!is_alone).then_some(&*reasons)));
+            }
+            self.report(damage, &format!("waits for another member ({reasons})"));
+            // A transfer that fails must not keep its sender busy.
+            sleep(PAUSE.max(asked.elapsed())).await;
+        }
+    }
+
+    fn report(&self, damage: &str, stage: &str) {
+        let words = format!("repairs its state, because {damage}; {stage}");
+        systemd::status(&words);
+        self.service.set_repair(Some(words));
+    }
+}
+
+/// Returns whether the damaged files can stay next to a new state of this size.
+fn has_ample_room(disk: &Disk, bytes: u64) -> bool {
+    disk.has_room(bytes.saturating_add(2 * disk.reserve()))
+}
+
+/// Makes a snapshot the state of a data directory that has none.
+fn load(
+    fetched: Fetched,
+    directory: &DamageFiles,
+    store: Store,
+    memory: u64,
+    files: &SnapshotFiles,
+) -> Result<(), Failure> {
+    if store == Store::Memory {
+        let adopted = files.adopt(fetched.file, fetched.applied.index + 1);
+        return adopted.map_err(Failure::io("write", &files.path()));
+    }
+    let engine = open::engine(&directory.0, store, memory)?;
+    let file = File::open(&fetched.file).map_err(Failure::io("read", &fetched.file))?;
+    let loaded = state_machine::restore(BufReader::new(file), &*engine, None);
+    loaded.map(drop).map_err(|error| {
+        let message =
+            format!("cannot load the state of another member: {error}. A restart tries again");
+        Failure::new(DATA, message)
+    })
+}
+
+/// Says why each of the `others` has not sent its state.
+fn describe(obstacles: &BTreeMap<String, Obstacle>, others: usize) -> String {
+    let known = obstacles.iter();
+    let mut reasons = Vec::from_iter(known.map(|(name, it)| format!("{name}: {}", it.reason)));
+    if obstacles.len() < others {
+        reasons.push(format!(
+            "{} of {others} do not answer",
+            others - obstacles.len()
+        ));
+    }
+    reasons.join("; ")
+}
+
+/// Returns the failure of a member that has given up. It has `reasons`, unless there is no other member.
+fn unrepaired(damage: &str, reasons: Option<&str>) -> Failure {
+    let restore = "put back a copy of the file, or restore a backup into a new --data-dir with `raftnoded restore`";
+    let message = match reasons {
+        None => format!(
+            "{damage}. There is no other member to repair the state from. The files are unchanged: keep them, \
+             and {restore}"
+        ),
+        Some(reasons) => format!(
+            "{damage}. The repair has failed, because no other member has sent its state ({reasons}). The \
+             files are unchanged. Start again when another member works, or {REPLACE}. If all members are \
+             damaged, keep their files, and {restore}"
+        ),
+    };
+    Failure::new(DATA, message)
+}

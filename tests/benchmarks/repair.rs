@@ -1,0 +1,49 @@
+//! The time that a damaged member takes to repair its state.
+
+use std::time::{Duration, Instant};
+
+use super::{
+    large::{Values, import},
+    list,
+    setup::Raftnode,
+};
+use crate::harness::{cluster::wait_at_most, faults::disks::state};
+
+/// The goal is a minute for a million keys.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a benchmark: run `make bench-repair`"]
+async fn repair_of_a_damaged_member() {
+    const PATIENCE: Duration = Duration::from_secs(1800);
+
+    println!(
+        "\n| keys | server | seconds from the start of a damaged member until it serves all keys |"
+    );
+    println!("|{}", " --- |".repeat(3));
+    for keys in list("BENCH_KEYS", "1000000") {
+        let keys = keys.parse().expect("BENCH_KEYS has numbers");
+        for name in list("BENCH_SUBJECTS", "memory rocksdb") {
+            let mut subject = Raftnode::start(&name).await;
+            import(&subject, keys, &Values::parse("random:100"));
+            let cluster = &mut subject.cluster;
+            let (hurt, client) = (cluster.follower().await, cluster.client().await);
+            let snapshot = client.trigger_snapshot_of(cluster.address(hurt), PATIENCE);
+            snapshot.await.expect("snapshot");
+            let revision = client.revision().await.expect("revision");
+            cluster.member(hurt).kill();
+            // The member finds a missing file at once, so the time has no search in it.
+            for (file, _) in state::of_state(cluster.members()[hurt].data()) {
+                std::fs::remove_file(file).expect("file is removed");
+            }
+            let began = Instant::now();
+            cluster.member(hurt).start();
+            wait_at_most(PATIENCE, "the member has healed", async || {
+                let status = cluster.status(hurt).await?;
+                (status.leader.is_some() && status.applied >= revision).then_some(())
+            })
+            .await;
+            let seconds = began.elapsed().as_secs_f64();
+            assert_eq!(cluster.members()[hurt].events("state repaired").len(), 1);
+            println!("| {keys} | {name} | {seconds:.1} |");
+        }
+    }
+}
