@@ -53,7 +53,10 @@ Plain output: NAME, URL, WHEN, KEEP, STATE, LAST, BYTES, NEXT, MESSAGE.";
 
 const RUN: &str = "\
 Waits until the backup is verified. Ctrl-C ends only the waiting. Plain output: FILE, DATE, REVISION, BYTES, \
-MEMBER.";
+MEMBER.
+
+A manual backup never displaces a scheduled one. Only later manual backups displace it: the --keep options apply to \
+them separately, and also keep as many of the latest as their numbers add up to.";
 
 /// The subcommands of `raftctl backup`.
 #[derive(clap::Subcommand, Debug)]

@@ -2,7 +2,8 @@
 //!
 //! A schedule has the folder `URL/CLUSTER/SCHEDULE`. The name of a file says when the backup began, its
 //! revision, and the member that made it: `20260101T030000Z-r1204-n2.snap`. So the storage needs no index,
-//! and a restore needs nothing but the URL.
+//! and a restore needs nothing but the URL. The name of a requested backup ends with `.manual.snap`. Earlier
+//! releases take that for a part of the member's name, so they find the file, too.
 //!
 //! The revision orders the backups of a cluster. The date does not, because a clock may have been wrong.
 //!
@@ -20,17 +21,25 @@ pub(crate) use retention::expired;
 pub(crate) use storage::{Folders, Storage, StorageError};
 
 const EXTENSION: &str = ".snap";
+const MANUAL: &str = ".manual.snap";
 const DATE: &str = "%Y%m%dT%H%M%SZ";
 
 /// Returns the name of the file for a backup that began at a date.
-pub(crate) fn file_name(date: u64, revision: u64, member: &str) -> String {
+pub(crate) fn file_name(date: u64, revision: u64, member: &str, is_manual: bool) -> String {
     let date = utc(date).format(DATE);
-    format!("{date}-r{revision}-{member}{EXTENSION}")
+    let extension = if is_manual { MANUAL } else { EXTENSION };
+    format!("{date}-r{revision}-{member}{extension}")
+}
+
+/// Returns whether somebody requested the backup with this name.
+fn is_manual(name: &str) -> bool {
+    name.ends_with(MANUAL)
 }
 
 /// Parses a name from [`file_name`]. Returns `None` for all other files.
 fn parse_file_name(name: &str, bytes: u64) -> Option<BackupFile> {
-    let mut parts = name.strip_suffix(EXTENSION)?.splitn(3, '-');
+    let stem = name.strip_suffix(MANUAL).or(name.strip_suffix(EXTENSION))?;
+    let mut parts = stem.splitn(3, '-');
     let date = NaiveDateTime::parse_from_str(parts.next()?, DATE).ok()?;
     let file = BackupFile {
         name: name.to_owned(),
@@ -39,7 +48,7 @@ fn parse_file_name(name: &str, bytes: u64) -> Option<BackupFile> {
         member: parts.next()?.to_owned(),
         bytes,
     };
-    let is_exact = file_name(file.date, file.revision, &file.member) == name;
+    let is_exact = file_name(file.date, file.revision, &file.member, is_manual(name)) == name;
     (is_exact && is_name(&file.member)).then_some(file)
 }
 
@@ -66,11 +75,14 @@ mod tests {
 
     #[test]
     fn the_name_of_a_file_describes_the_backup() {
-        let name = file_name(1_767_236_400_123, 1204, "n-2");
+        let name = file_name(1_767_236_400_123, 1204, "n-2", false);
         assert_eq!(name, "20260101T030000Z-r1204-n-2.snap");
         let file = parse_file_name(&name, 7).unwrap();
         assert_eq!((file.date, file.revision), (1_767_236_400_000, 1204));
         assert_eq!((file.member.as_str(), file.bytes), ("n-2", 7));
+        let manual = file_name(file.date, 1204, "n-2", true);
+        assert_eq!(manual, "20260101T030000Z-r1204-n-2.manual.snap");
+        assert_eq!(parse_file_name(&manual, 7).unwrap().member, "n-2");
         for other in [
             "a.snap",
             "20260101T030000Z-r1204-n2",

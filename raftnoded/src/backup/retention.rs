@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use chrono::{DateTime, Datelike, Utc};
 use common::types::{BackupFile, Retention};
 
-use super::utc;
+use super::{is_manual, utc};
 
 /// Returns the number of the day, week or month of a date.
 type Period<'a> = &'a dyn Fn(DateTime<Utc>) -> i32;
@@ -14,6 +14,9 @@ type Period<'a> = &'a dyn Fn(DateTime<Utc>) -> i32;
 ///
 /// `verified` is the revision of the backup that was just verified, which is always kept. Files with later
 /// revisions may be damaged or foreign, so they stay and do not count.
+///
+/// Manual and scheduled backups count separately. People make manual ones around an accident, often several in an
+/// hour. So as many of the latest stay as all rules together name.
 pub(crate) fn expired(
     keep: Retention,
     mut files: Vec<BackupFile>,
@@ -23,6 +26,16 @@ pub(crate) fn expired(
         return Vec::new();
     }
     files.retain(|file| file.revision <= verified);
+    let (manual, scheduled) = files.into_iter().partition(|file| is_manual(&file.name));
+    let periods = [keep.daily, keep.weekly, keep.monthly];
+    let last = periods.into_iter().fold(keep.last, u32::saturating_add);
+    let mut expired = unkept(keep, scheduled, verified);
+    expired.extend(unkept(Retention { last, ..keep }, manual, verified));
+    expired
+}
+
+/// Applies the rules to backups of one kind.
+fn unkept(keep: Retention, files: Vec<BackupFile>, verified: u64) -> Vec<BackupFile> {
     // Two backups belong to the same period if they have the same number.
     let day = |date: DateTime<Utc>| date.num_days_from_ce();
     let rules: [(u32, Period<'_>); 3] = [
@@ -111,6 +124,28 @@ mod tests {
         let files = [(99, 5), (7, 900), (7, 5), (6, 900), (5, 4)];
         assert_eq!(expired_of(1, 0, &files, 7), [6, 5]);
         assert_eq!(expired_of(0, 1, &files, 7), [6, 5]);
+    }
+
+    #[test]
+    fn manual_and_scheduled_backups_do_not_displace_each_other() {
+        // All are from one day. Those with odd revisions are manual.
+        let files = (1..=9).rev().map(|revision| {
+            let name = super::super::file_name(0, revision, "n1", revision % 2 == 1);
+            super::super::parse_file_name(&name, 0).unwrap()
+        });
+        let expired_by = |last, daily, weekly| {
+            let keep = Retention {
+                last,
+                daily,
+                weekly,
+                monthly: 0,
+            };
+            let expired = expired(keep, files.clone().collect(), 9);
+            Vec::from_iter(expired.iter().map(|file| file.revision))
+        };
+        assert_eq!(expired_by(1, 0, 0), [6, 4, 2, 7, 5, 3, 1]);
+        assert_eq!(expired_by(3, 0, 0), [2, 3, 1]);
+        assert_eq!(expired_by(0, 3, 1), [6, 4, 2, 1]);
     }
 
     #[test]

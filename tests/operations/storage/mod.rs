@@ -222,6 +222,37 @@ async fn a_damaged_backup_does_not_count() {
     assert!(refused.stderr.contains("members cannot use"), "{refused:?}");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "test-all: needs Python"]
+async fn the_bucket_encrypts_with_the_key_of_the_environment() {
+    let server = Server::start().await;
+    let mut variables = s3_environment(server.port);
+    variables.extend([
+        ("AWS_SERVER_SIDE_ENCRYPTION", "aws:kms".to_owned()),
+        ("AWS_SSE_KMS_KEY_ID", "the-key".to_owned()),
+    ]);
+    let cluster = start(1, &[], &variables).await;
+    fill(&cluster.client().await, 3, 10).await;
+    let (raftctl, url) = (cluster.raftctl(0), format!("s3://{BUCKET}"));
+    let set = [
+        "backup", "schedule", "set", "nightly", &url, "--every", "1d",
+    ];
+    ok(&raftctl, &set);
+    let made = ok(&raftctl, &["backup", "run", "nightly", "-o", "json"]).objects();
+    let (port, file) = (server.port, made[0]["file"].as_str().expect("name"));
+    let cluster_id = cluster.status(0).await.expect("status").cluster_id;
+    let mut head = Command::new("curl");
+    head.args(["--silent", "--head", "--user", "test:test"]);
+    head.args(["--aws-sigv4", "aws:amz:us-east-1:s3"]);
+    head.arg(format!(
+        "http://127.0.0.1:{port}/{BUCKET}/{cluster_id}/nightly/{file}"
+    ));
+    let headers = finish(&mut head, None).text();
+    assert!(headers.contains("aws-kms-key-id: the-key"), "{headers}");
+    let restored = restore(&url, &s3_environment(port)).await;
+    assert_equal(&cluster, 0, &restored).await;
+}
+
 /// The XML API of Google is that of S3, with another authentication.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "test-all: needs Python"]
@@ -341,6 +372,10 @@ async fn a_schedule_makes_backups_and_reports_when_they_are_overdue() {
     .await;
     let list = ok(&raftctl, &["backup", "ls", "often", "-o", "json"]).objects();
     assert_eq!(list.len(), 1, "{list:?}");
+    // A manual backup leaves the scheduled one.
+    let manual = ok(&raftctl, &["backup", "run", "often", "-o", "json"]).objects();
+    let both = ok(&raftctl, &["backup", "ls", "often", "-o", "json"]).objects();
+    assert_eq!(both, [manual, list].concat());
 
     extract(&shared, &cluster).await;
 }

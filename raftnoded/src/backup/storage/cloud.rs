@@ -68,7 +68,10 @@ pub(super) fn open(
         }};
     }
     Ok(match scheme {
-        "s3" => store!(AmazonS3Builder, with_bucket_name, ["AWS_"]),
+        "s3" => {
+            check_encryption(environment)?;
+            store!(AmazonS3Builder, with_bucket_name, ["AWS_"])
+        }
         "gs" => store!(
             GoogleCloudStorageBuilder,
             with_bucket_name,
@@ -80,6 +83,26 @@ pub(super) fn open(
             ["AZURE_", "IDENTITY_ENDPOINT"]
         ),
     })
+}
+
+/// Rejects a key that `object_store` would ignore. The backups would lack the encryption that the operator wants.
+fn check_encryption(environment: &[(String, String)]) -> Result<(), StorageError> {
+    const KIND: &str = "AWS_SERVER_SIDE_ENCRYPTION";
+    let value = |wanted: &str| {
+        let found = environment.iter().find(|(name, _)| name == wanted);
+        found.map_or("", |(_, value)| value.trim())
+    };
+    for (key, kind) in [
+        ("AWS_SSE_KMS_KEY_ID", "aws:kms"),
+        ("AWS_SSE_CUSTOMER_KEY_BASE64", "sse-c"),
+    ] {
+        if !value(key).is_empty() && !value(KIND).starts_with(kind) {
+            return Err(StorageError::new(format!(
+                "the environment variable {key} has no effect without {KIND}={kind}; set both, or neither"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Checks the value of a variable. The error omits the value, which may be a secret.
@@ -142,6 +165,8 @@ mod tests {
             ("s3", "AWS_ENDPOINT", "http://127.0.0.1/a b"),
             ("s3", "AWS_REGION", "us east"),
             ("s3", "AWS_TIMEOUT", "45"),
+            ("s3", "AWS_SSE_KMS_KEY_ID", "alias/backups"),
+            ("s3", "AWS_SSE_CUSTOMER_KEY_BASE64", "dGVzdA=="),
             ("gs", "GOOGLE_BASE_URL", "localhost"),
             ("az", "AZURE_STORAGE_ENDPOINT", "localhost:10000"),
             ("az", "AZURE_STORAGE_TOKEN", "two\nlines"),

@@ -211,7 +211,8 @@ impl Service {
             .map_err(|error| error.to_string())?;
         // They may take the space that this backup needs.
         let cleaned = storage.remove_unfinished(revision).await;
-        let name = backup::file_name(running.began, revision, &self.node.name);
+        let is_manual = schedule.requested == Some(running.due);
+        let name = backup::file_name(running.began, revision, &self.node.name, is_manual);
         let (sender, chunks) = mpsc::channel(CHUNKS);
         let encoding = tokio::task::spawn_blocking(move || {
             while let Some(chunk) = writer.next_chunk()? {
