@@ -16,6 +16,7 @@ use std::{
 };
 
 use data_encoding::BASE64;
+use parking_lot::RwLock;
 use rustls::{
     ClientConfig, DigitallySignedStruct, DistinguishedName, RootCertStore, ServerConfig,
     SignatureScheme,
@@ -390,6 +391,8 @@ pub struct Credentials {
     token: Option<Token>,
     /// The address and the key of the only member that knows the token. It may not have a certificate yet.
     only: Option<(String, KeyHash)>,
+    /// The keys of the members that a member knows. All clones share them.
+    members: Arc<RwLock<Vec<KeyHash>>>,
     pub(super) rotation: Option<Arc<Rotation>>,
 }
 
@@ -401,6 +404,7 @@ impl Credentials {
             ca: token.ca(),
             token: Some(token),
             only: None,
+            members: Arc::default(),
             rotation: None,
         }
     }
@@ -428,6 +432,7 @@ impl Credentials {
             ca,
             token: None,
             only: None,
+            members: Arc::default(),
             rotation: None,
         }
     }
@@ -453,9 +458,18 @@ impl Credentials {
         self.only().filter(|only| *only != address)
     }
 
-    fn belongs(&self, server: &Peer) -> bool {
+    /// Also trusts the members with these keys, whatever their CA is. They differ while the CA is being replaced.
+    #[doc(hidden)]
+    pub fn set_members(&self, keys: impl IntoIterator<Item = KeyHash>) {
+        *self.members.write() = Vec::from_iter(keys);
+    }
+
+    /// Returns whether the other side of a connection belongs to the cluster.
+    #[doc(hidden)]
+    pub fn belongs(&self, peer: &Peer) -> bool {
         let only = self.only.as_ref().map(|(_, key)| *key);
-        only == Some(server.key()) || server.is_certified_by(self.ca)
+        let is_known = only == Some(peer.key()) || self.members.read().contains(&peer.key());
+        is_known || peer.is_certified_by(self.ca)
     }
 
     /// Performs the handshake and accepts any server. The caller must check [`Socket::peer`] before it

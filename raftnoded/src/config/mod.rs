@@ -27,7 +27,7 @@ use std::{
 use common::token::Token;
 
 use crate::{
-    data_dir::migrate,
+    data_dir::{identity::OwnAddresses, migrate},
     process::failure::{Failure, SETTINGS},
 };
 use addresses::{derive_addresses, is_loopback, resolve};
@@ -197,6 +197,17 @@ impl Config {
             || (self.listen.ip().is_loopback()
                 && self.peer_listen.ip().is_loopback()
                 && advertised.into_iter().flatten().all(is_loopback))
+    }
+
+    /// Returns the addresses for the identity file.
+    pub(crate) fn addresses(&self) -> OwnAddresses {
+        let given = &self.settings;
+        OwnAddresses {
+            listen: given.listen.clone(),
+            advertise: given.advertise.clone(),
+            peer_listen: given.peer_listen.clone(),
+            peer_advertise: given.peer_advertise.clone(),
+        }
     }
 
     /// Returns all settings as TOML.

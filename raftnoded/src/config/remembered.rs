@@ -13,7 +13,7 @@ pub(crate) const FILE: &str = "settings.toml";
 const HEADER: &str = "# The settings of the last start. A start without settings uses them.\n";
 
 /// Returns the stored settings, or none.
-pub(super) fn read(data_dir: &Path) -> Result<Options, Failure> {
+pub(crate) fn read(data_dir: &Path) -> Result<Options, Failure> {
     let path = data_dir.join(FILE);
     match path.exists() {
         true => Ok(lasting(&Options::read(&path)?.with_home()?)),
@@ -35,7 +35,7 @@ pub(super) fn is_bare(given: &Options) -> bool {
 }
 
 /// Returns the settings to store.
-pub(super) fn lasting(given: &Options) -> Options {
+pub(crate) fn lasting(given: &Options) -> Options {
     let absolute = |path: &Option<PathBuf>| path::absolute(path.as_ref()?).ok();
     Options {
         // The identity has these.

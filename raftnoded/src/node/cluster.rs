@@ -270,6 +270,9 @@ impl Node {
             let addresses: Vec<String> = members.map(|member| member.peer_address).collect();
             if !addresses.is_empty() {
                 let keys = consensus.member_keys();
+                if let Some(own) = &self.keys {
+                    own.credentials().set_members(keys.iter().map(|it| it.1));
+                }
                 self.note(|membership| (membership.peers, membership.keys) = (addresses, keys));
             }
             if self.has_unsaved {

@@ -27,11 +27,9 @@ use tokio::{net::TcpListener, sync::watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
-    config::{self, Config, Fsync, Settings as Given, Store, remembered},
+    config::{self, Config, Fsync, Store, remembered},
     data_dir::{
-        identity::{
-            DataDirectory, Identity, Membership, OwnAddresses, RELEASE_TIMEOUT, RETRY_EVERY,
-        },
+        identity::{DataDirectory, Identity, Membership, RELEASE_TIMEOUT, RETRY_EVERY},
         migrate,
         open::{self, Opened},
     },
@@ -56,7 +54,7 @@ use crate::{
         Bounds, LocalNode, Protocol, Replica, Service, adds_data, check_name, open_audit_log,
     },
     state_machine,
-    tls::{GivenCertificate, Keys, Origin},
+    tls::{self, GivenCertificate, Keys, Origin},
     wal,
     watch::Hub,
 };
@@ -146,13 +144,7 @@ impl Node {
             }
         }
         let peer_listener = listen(config.peer_listen, "peer-listen").await?;
-        let given: &Given = &config;
-        let addresses = Some(OwnAddresses {
-            listen: given.listen.clone(),
-            advertise: given.advertise.clone(),
-            peer_listen: given.peer_listen.clone(),
-            peer_advertise: given.peer_advertise.clone(),
-        });
+        let addresses = Some(config.addresses());
         let mut has_unsaved = false;
         if identity.addresses != addresses {
             identity.addresses = addresses;
@@ -642,6 +634,17 @@ fn open_keys(
     names.dedup();
     let token = config.join_token.clone();
     let keys = Keys::open(directory.path(), origin, token, client_address, names)?;
+    let members = identity.membership.iter().flat_map(|it| &it.keys);
+    keys.credentials().set_members(members.map(|it| it.1));
+    // An operator who replaces a leaked CA must not believe that this setting has done it.
+    if let Some(path) = config.ca.as_ref().filter(|it| is_stored && it.is_file())
+        && tls::read_authority(path, &[]).is_ok_and(|(ca, _)| ca != keys.ca())
+    {
+        tracing::warn!(
+            file = %path.display(),
+            "--ca is ignored, because this member has another CA in tls/ca.key; to change the CA, replace that file"
+        );
+    }
     if let Some(membership) = identity.membership.as_mut().filter(|it| !it.closed) {
         membership.closed = true;
         directory.write(identity)?;

@@ -1,6 +1,7 @@
 //! Closed clusters, as operators and strangers meet them.
 
 mod audit;
+mod authority;
 mod certificates;
 mod members;
 mod secrets;

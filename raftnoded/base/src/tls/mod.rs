@@ -119,19 +119,8 @@ impl Keys {
                 (authority.hash(), Some(file))
             }
             Origin::File(path) => {
-                let file = pem::read_file(&path).map_err(Failure::io("read", &path))?;
-                let file = AuthorityFile(file);
-                let authority = Authority::read_new(&file)
-                    .and_then(|authority| authority.check(&names).map(|()| authority));
-                let authority = authority.map_err(|error| {
-                    let message = format!(
-                        "--ca: cannot use {}: {error}. The file needs the private key and the certificate \
-                         of a CA; `raftnoded ca new` creates one",
-                        path.display()
-                    );
-                    Failure::new(SETTINGS, message)
-                })?;
-                (authority.hash(), Some(file))
+                let (ca, file) = read_authority(&path, &names)?;
+                (ca, Some(file))
             }
             Origin::New => {
                 let file = AuthorityFile::generate().map_err(broken)?;
@@ -166,6 +155,13 @@ impl Keys {
         data_dir.join("tls/ca.key").exists()
     }
 
+    /// Stores the CA for the first start of a new cluster.
+    pub fn store_authority(data_dir: &Path, file: &AuthorityFile) -> Result<(), Failure> {
+        let directory = data_dir.join("tls");
+        fs::create_dir_all(&directory).map_err(Failure::io("create", &directory))?;
+        write(&directory.join("ca.key"), &file.0)
+    }
+
     /// Stores the CA of the cluster, and uses a certificate of it from now on.
     pub fn adopt(&self, file: AuthorityFile) -> Result<(), Failure> {
         let path = self.directory.join("ca.key");
@@ -198,8 +194,7 @@ impl Keys {
             tracing::warn!(
                 file = %path.display(),
                 "removed the private key of the CA from the file for clients. Everybody with an older copy \
-                 can pose as a member. If you gave one away, restore a backup into a new cluster with \
-                 another CA"
+                 can pose as a member. If you gave one away, replace the CA"
             );
         }
         Ok(())
@@ -255,6 +250,22 @@ impl Keys {
     pub fn credentials(&self) -> &Credentials {
         &self.credentials
     }
+}
+
+/// Reads the file of `--ca`, and checks that it can certify these names. Returns the hash of its key, too.
+pub fn read_authority(path: &Path, names: &[String]) -> Result<(KeyHash, AuthorityFile), Failure> {
+    let file = AuthorityFile(pem::read_file(path).map_err(Failure::io("read", path))?);
+    let authority =
+        Authority::read_new(&file).and_then(|authority| authority.check(names).map(|()| authority));
+    let authority = authority.map_err(|error| {
+        let message = format!(
+            "--ca: cannot use {}: {error}. The file needs the private key and the certificate of a CA; \
+             `raftnoded ca new` creates one",
+            path.display()
+        );
+        Failure::new(SETTINGS, message)
+    })?;
+    Ok((authority.hash(), file))
 }
 
 /// The certificate that this member presents.

@@ -93,7 +93,7 @@ pub(crate) struct Identity {
     pub(crate) store: Store,
     /// See [`MemberId::incarnation`]. It has 63 bits, because TOML's integers are signed.
     pub(crate) incarnation: u64,
-    /// `None` until the first start.
+    /// `None` until the first start, unless the command that created the cluster had some.
     pub(crate) addresses: Option<OwnAddresses>,
     /// `None` until the node belongs to a cluster.
     pub(crate) membership: Option<Membership>,

@@ -224,6 +224,7 @@ fn fill(status: &mut MemberStatus, replica: &Replica) {
     status.alarms.extend(replica.consensus.upgrade_alarm());
     status.alarms.extend(replica.consensus.stranger_alarm());
     status.alarms.extend(replica.consensus.comparison_alarms());
+    status.alarms.extend(replica.consensus.authority_alarm());
     let scrub = replica.consensus.scrub_status();
     match (scrub.problem, scrub.stage) {
         (Some(problem), _) => status.alarms.push(format!(

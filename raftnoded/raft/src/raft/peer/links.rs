@@ -31,6 +31,8 @@ pub(super) struct Checks {
     address: String,
     /// The voters to which that voter could not connect.
     reported: Vec<u64>,
+    /// Whether that voter has another CA than this member.
+    has_other_ca: bool,
 }
 
 impl Consensus {
@@ -64,37 +66,45 @@ impl Consensus {
     }
 
     async fn check_link(&self, id: u64, info: &MemberInfo) -> bool {
-        let mut checks = Checks::default();
-        match self.try_ports(id, info).await {
-            Ok(reported) => checks.reported = reported,
-            Err(address) => {
-                checks.failures = self.peers.checks(id).failures.saturating_add(1);
-                checks.address = address;
-            }
-        }
+        let checks = self
+            .try_ports(id, info)
+            .await
+            .unwrap_or_else(|address| Checks {
+                failures: self.peers.checks(id).failures.saturating_add(1),
+                address,
+                ..Checks::default()
+            });
         let is_well = checks.failures == 0 && checks.reported.is_empty();
         self.peers.set_checks(id, checks);
         is_well
     }
 
-    /// Returns the voters to which a voter cannot connect, or else its address that does not work.
-    async fn try_ports(&self, to: u64, info: &MemberInfo) -> Result<Vec<u64>, String> {
+    /// Returns the result of a successful check, or else the address of the voter that does not work.
+    async fn try_ports(&self, to: u64, info: &MemberInfo) -> Result<Checks, String> {
         let address = self
             .peers
             .address(to)
             .unwrap_or_else(|| info.peer_address.clone());
         let (cluster, asked) = (self.id.cluster, Instant::now());
         let (expected, request) = (Expected::member(info), Request::Check { cluster, to });
-        let (date, reported) =
-            match protocol::ask(self.keys(), &address, expected, request, INTERVAL).await {
-                Ok(Reply::Checked { date, unreachable }) => (Some(date), unreachable),
+        let called = protocol::call(self.keys(), &address, expected, request, INTERVAL).await;
+        let (peer, date, reported) =
+            match called.map(|(connection, reply)| (connection.get_ref().peer(), reply)) {
+                Ok((peer, Reply::Checked { date, unreachable })) => (peer, Some(date), unreachable),
                 // It runs an earlier release.
-                Ok(Reply::Refused { .. }) => (None, Vec::new()),
+                Ok((peer, Reply::Refused { .. })) => (peer, None, Vec::new()),
                 Ok(_) | Err(_) => return Err(address),
             };
+        let has_other_ca = peer
+            .zip(self.keys())
+            .is_some_and(|(peer, keys)| peer.ca_certificate(keys.ca()).is_none());
         self.date.note(to, asked, date);
         match protocol::connect(&info.client_address).await {
-            Ok(_) => Ok(reported),
+            Ok(_) => Ok(Checks {
+                reported,
+                has_other_ca,
+                ..Checks::default()
+            }),
             Err(_) => Err(info.client_address.clone()),
         }
     }
@@ -112,6 +122,21 @@ impl Consensus {
         let all = membership.voter_ids().map(|id| (id, self.peers.checks(id)));
         let broken = all.filter(|(_, checks)| checks.failures >= FAILURES);
         broken.map(|(id, checks)| (id, checks.address)).collect()
+    }
+
+    /// Returns an alarm while the replacement of the CA is not complete.
+    pub fn authority_alarm(&self) -> Option<String> {
+        let membership = self.metrics().membership_config;
+        let voters = membership.voter_ids();
+        let others = voters.filter(|id| self.peers.checks(*id).has_other_ca);
+        let names = Vec::from_iter(others.filter_map(|id| Some(&*membership.get_node(&id)?.name)));
+        (!names.is_empty()).then(|| {
+            format!(
+                "has another CA than {}, so each client can use only some members; give all the new tls/ca.key, \
+                 and restart them one by one",
+                names.join(", ")
+            )
+        })
     }
 
     /// Returns whether one of these voters cannot connect to another one.

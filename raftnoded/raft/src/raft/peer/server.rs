@@ -370,9 +370,8 @@ impl PeerServer {
         let is_allowed = match request {
             // The reply to `Open` says if the caller was removed.
             Request::Open { from, .. } => is_member(from.node) || peer.is_certified_by(keys.ca()),
-            Request::Identify | Request::Admit(_) | Request::Check { .. } => {
-                peer.is_certified_by(keys.ca())
-            }
+            Request::Identify | Request::Check { .. } => keys.credentials().belongs(&peer),
+            Request::Admit(_) => peer.is_certified_by(keys.ca()),
             Request::UpdateAddresses(update) => is_member(update.member.node),
             Request::Dismiss(_)
             | Request::LogLost { .. }

@@ -30,7 +30,7 @@ static LOOKUPS: Semaphore = Semaphore::const_new(8);
 pub enum Expected {
     /// The node with this key.
     Key(KeyHash),
-    /// A node with a certificate of the cluster. It may have been removed.
+    /// A known member, or a node with a certificate of the cluster. That one may have been removed.
     Certified,
     Anyone,
 }
@@ -48,7 +48,7 @@ impl Expected {
             Self::Key(key) if peer.key() != key => {
                 format!("the node at {address} does not have the key of the expected member")
             }
-            Self::Certified if !peer.is_certified_by(keys.ca()) => {
+            Self::Certified if !keys.credentials().belongs(&peer) => {
                 format!("the node at {address} does not belong to this cluster")
             }
             _ => return Ok(socket),

@@ -1,0 +1,91 @@
+//! The CA is replaced as the manual describes it, while clients keep working.
+
+use std::{fs, path::Path, time::Duration};
+
+use common::{Client, ClientConfig, token::Token, transport::Credentials};
+
+use super::{invite, local};
+use crate::harness::{
+    background::BackgroundClient,
+    cluster::{Access, Cluster, Member, daemon, finish, wait_for},
+    curl::curl,
+};
+
+/// Repeats a command on a member until it succeeds, and returns its output.
+async fn succeed(cluster: &Cluster, index: usize, arguments: &[&str]) -> String {
+    wait_for(&arguments.join(" "), async || {
+        let run = local(cluster, index, arguments);
+        (run.code == 0).then(|| run.text())
+    })
+    .await
+}
+
+async fn replace_authority(cluster: &mut Cluster, index: usize, new: &Path) {
+    let member = cluster.member(index);
+    fs::copy(new, member.data().join("tls/ca.key")).expect("copy");
+    member.terminate();
+    member.exited().await;
+    member.start();
+    succeed(cluster, index, &["ns", "ls"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_leaked_authority_is_replaced_without_an_outage() {
+    let mut cluster = Access::Closed.start(3, &[]).await;
+    let client = cluster.client().await;
+    let old_token = client.credentials().and_then(Credentials::token).cloned();
+    let invitation = invite(&cluster, 0);
+    let [new, old_ca] = ["new.pem", "old-ca.pem"].map(|it| cluster.directory().join(it));
+    let published = cluster.members()[0].data().join("tls/ca.pem");
+    fs::copy(&published, &old_ca).expect("copy");
+    assert_eq!(finish(daemon().args(["ca", "new"]).arg(&new), None).code, 0);
+    let unmoved = BackgroundClient::start(client);
+
+    replace_authority(&mut cluster, 0, &new).await;
+    let token = succeed(&cluster, 0, &["token", "new", "tests"]).await;
+    let token: Token = token.parse().expect("token");
+    let mut config = ClientConfig::new(cluster.members().iter().map(Member::client));
+    config.credentials = Some(Credentials::new(token.clone()));
+    config.timeout = Duration::from_secs(30);
+    let moved = BackgroundClient::start_in("moved", Client::new(config));
+    for leader in ["n1", "n2"] {
+        succeed(&cluster, 0, &["leader", "transfer", leader]).await;
+        unmoved.makes_progress().await;
+        moved.makes_progress().await;
+    }
+    wait_for("health names the other members", async || {
+        let health = local(&cluster, 0, &["health"]);
+        (health.code == 1 && health.text().contains("has another CA than n2, n3")).then_some(())
+    })
+    .await;
+    unmoved.finish().await;
+
+    for index in [1, 2] {
+        replace_authority(&mut cluster, index, &new).await;
+        moved.makes_progress().await;
+    }
+    moved.finish().await;
+    succeed(&cluster, 0, &["health"]).await;
+
+    let (new_ca, old_token) = (published.to_str().unwrap(), old_token.expect("token"));
+    for member in cluster.members() {
+        let url = format!("https://{}/v1/ns", member.client());
+        let get = |ca: &str, token: &Token| {
+            curl(&["--cacert", ca, "--oauth2-bearer", &token.reveal(), &url])
+        };
+        get(new_ca, &token).expect("response").expect(200);
+        let refused = get(new_ca, &old_token).expect("response");
+        refused.fails(401, "unauthenticated");
+        assert!(get(old_ca.to_str().unwrap(), &token).is_none());
+        // Its settings still name the old file.
+        assert!(member.stderr().contains("--ca is ignored"));
+    }
+    let invited = cluster.add_open(&Vec::from_iter(invitation.iter().map(String::as_str)));
+    cluster.member(invited).start();
+    wait_for("an old invitation fails", async || {
+        let log = cluster.members()[invited].stderr();
+        log.contains("does not belong to this cluster")
+            .then_some(())
+    })
+    .await;
+}
