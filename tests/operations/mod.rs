@@ -4,6 +4,7 @@ mod activity;
 mod backup;
 mod config;
 mod erase;
+mod large_backups;
 mod metrics;
 pub(crate) mod packaging;
 mod recovery;

@@ -7,7 +7,10 @@ use std::{
     time::Duration,
 };
 
-use common::types::{Consistency, Put};
+use common::{
+    Error,
+    types::{Consistency, Put},
+};
 
 use crate::harness::cluster::{Access, Cluster, Run, Terminal, contents, daemon, finish, wait_for};
 
@@ -43,6 +46,9 @@ async fn a_survivor_becomes_a_new_cluster(access: Access, store: &str) {
         let put = Put::new("default", format!("k{number:03}"), number.to_string());
         client.write(put).await.expect("put");
     }
+    let space = client.namespace("default");
+    let replaced = space.put("k007", "replaced").await.expect("put").revision;
+    space.put("k007", "7").await.expect("put");
     cluster.settled().await;
     let survivor = cluster.leader().await;
     let others: Vec<usize> = (0..3).filter(|index| *index != survivor).collect();
@@ -129,6 +135,19 @@ async fn a_survivor_becomes_a_new_cluster(access: Access, store: &str) {
     }
     let written = direct.put("default", "new", "1").await.expect("put");
     assert!(written.revision > before.last_log + 1_000_000_000);
+
+    let space = cluster.client_of(survivor).await.namespace("default");
+    let past = space
+        .get("k007")
+        .at(replaced)
+        .await
+        .expect("the history is kept");
+    assert_eq!(past.expect("key").value, "replaced");
+    let lost = space.get("k007").at(before.last_log + 1000).await;
+    assert!(
+        matches!(lost, Err(Error::RevisionUnavailable { .. })),
+        "{lost:?}"
+    );
 
     // Members of the old cluster are rejected.
     let (code, stderr) = cluster.member(others[0]).refused().await;

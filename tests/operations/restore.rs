@@ -41,7 +41,7 @@ async fn revisions_grow_through_backups_of_any_generation() {
         backups.push(cluster.save_backup().await);
         cluster.restore(&backups[generation]).await;
         let revision = space.put("key", "value").await.expect("put").revision;
-        assert!((highest + 1..1 << 53).contains(&revision));
+        assert!((highest + 1..10_u64.pow(14)).contains(&revision));
         highest = revision;
     }
 }

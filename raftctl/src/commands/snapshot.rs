@@ -191,7 +191,11 @@ async fn copy(
             // The verifier found damage.
             break;
         }
-        file.write(bytes).await?;
+        file.write(bytes).await.map_err(|failure| match failure {
+            // For other output, a reader that leaves early is no error.
+            Failure::Output(error) => Failure::io("the backup on stdout is incomplete", &error),
+            other => other,
+        })?;
         bar.set_length(bar.length().unwrap_or(0).max(backup.offset()));
         bar.set_position(backup.offset());
     }

@@ -1,8 +1,7 @@
 //! The commands `init`, `restore` and `recover`, which prepare the data directory of a cluster of
 //! one.
 //!
-//! Of the settings they use `--data-dir`, `--name` and `--store`, and repeat the others in the
-//! command that starts the member.
+//! They store the given settings as a start would, and repeat them in the command that starts the member.
 
 use std::{
     fmt::Write as _,
@@ -19,13 +18,13 @@ use tokio::runtime::Builder;
 
 use super::{
     offline::{
-        Bump, Choice, Folder, Recovery, Source, extract, init, init_beyond, restore,
+        Bump, Choice, Folder, Recovery, Source, extract, init, init_beyond, remember, restore,
         resume_recovery,
     },
     print,
 };
 use crate::{
-    config::{Config, Options, host_name, invalid},
+    config::{Config, Options, host_name, invalid, remembered},
     data_dir::identity::OwnAddresses,
     process::{
         failure::{Failure, SETTINGS},
@@ -54,10 +53,12 @@ ones, and watchers must read again. Leases keep their remaining time, which star
 Backup schedules are paused; `raftctl backup schedule resume` continues them. Old tokens no longer work, \
 unless you give --ca with the old tls/ca.key.
 
+A backup that exceeds --max-memory needs --store rocksdb. One from a pipe needs disk space for a second copy.
+
 With a URL, give the credentials in the environment, as for `raftctl backup schedule`.";
 
 const EXTRACT_DETAILS: &str = "\
-Use it to bring back one namespace into a running cluster. The program reads the whole backup into memory. \
+Use it to bring back one namespace into a running cluster. A large namespace needs room in $TMPDIR. \
 Expired keys are omitted, and other keys have their remaining TTL. Keys of a lease get its TTL, because leases \
 belong to the old cluster.";
 
@@ -71,8 +72,8 @@ among those the highest index. Then let the others join with new data directorie
 
 #[derive(Args)]
 pub(super) struct SourceArguments {
-    /// File from `raftctl snapshot save`, or the URL of a backup. With --latest or --before, the URL of a
-    /// backup schedule
+    /// File from `raftctl snapshot save`, - for stdin, or the URL of a backup. With --latest or --before, the
+    /// URL of a backup schedule
     #[arg(value_name = "FILE|URL")]
     place: String,
 
@@ -173,9 +174,6 @@ pub(super) fn create_authority(path: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Follows the command that starts a new cluster.
-const FIRST_START: &str = "the first start needs these settings, and later ones remember them\n";
-
 /// A restore and a recovery pause the schedules. Nobody should find that out when they need a backup.
 const PAUSED: &str =
     "backup schedules are paused; `raftctl backup schedule resume NAME` continues one\n";
@@ -218,18 +216,41 @@ fn settings(given: &Options, directory: &Path, name: &str) -> String {
     flags.join(" ")
 }
 
-/// Adds the addresses and settings that a start of the survivor would have used. Its new identity has no
-/// addresses, and a start with flags uses no stored settings.
-fn of_survivor(given: &Options, config: &Config, last: Option<OwnAddresses>) -> Options {
-    let mut all = given.clone().or(config.lasting.clone());
+fn has_address(given: &Options) -> bool {
     let addresses = [
-        &all.ip,
-        &all.listen,
-        &all.advertise,
-        &all.peer_listen,
-        &all.peer_advertise,
+        &given.ip,
+        &given.listen,
+        &given.advertise,
+        &given.peer_listen,
+        &given.peer_advertise,
     ];
-    if let Some(last) = last.filter(|_| addresses.iter().all(|address| address.is_none())) {
+    addresses.iter().any(|address| address.is_some())
+}
+
+/// Reads the file of `--ca`. A wrong one must fail before the cluster is created.
+fn given_authority(config: &Config) -> Result<Option<AuthorityFile>, Failure> {
+    let read = config.ca.as_ref().map(|it| tls::read_authority(it, &[]));
+    Ok(read.transpose()?.map(|(_, file)| file))
+}
+
+/// Stores the given settings in the data directory of a new cluster.
+fn store_settings(
+    given: &Options,
+    config: &Config,
+    authority: Option<&AuthorityFile>,
+) -> Result<(), Failure> {
+    let lasting = remembered::lasting(given);
+    let addresses = has_address(given).then(|| config.addresses());
+    remember(&config.data_dir, addresses, &lasting, authority)
+}
+
+/// Adds the addresses and settings that a start of the survivor would have used. A start with flags uses no stored
+/// settings.
+fn of_survivor(given: &Options, config: &Config, last: Option<OwnAddresses>) -> Options {
+    // A damaged file must not prevent a recovery.
+    let stored = remembered::read(&config.data_dir).unwrap_or_default();
+    let mut all = given.clone().or(stored);
+    if let Some(last) = last.filter(|_| !has_address(&all)) {
         (all.listen, all.advertise) = (Some(last.listen), last.advertise);
         (all.peer_listen, all.peer_advertise) = (Some(last.peer_listen), last.peer_advertise);
     }
@@ -257,33 +278,38 @@ fn own_host() -> String {
     name.unwrap_or_else(|| "127.0.0.1".to_owned())
 }
 
+/// Prints the command that starts a new cluster. Nobody has asked for `advised` addresses, so they are not stored.
+fn print_start(given: &Options, advised: Option<&Options>, config: &Config, name: &str) {
+    let settings = settings(advised.unwrap_or(given), &config.data_dir, name);
+    print(&format!("start it: raftnoded {settings}\n"));
+    let Some(advised) = advised else { return };
+    print("the first start needs these settings, and later ones remember them\n");
+    if let (Some(address), None) = (&advised.advertise, &given.advertise) {
+        print(&format!(
+            "if other machines cannot reach this one at {address}, give its IP address to --advertise\n"
+        ));
+    }
+}
+
 pub(super) fn run_init(
     arguments: &InitArguments,
     given: &Options,
     config: &Config,
 ) -> Result<(), Failure> {
     let name = config.name.as_ref().unwrap_or(&config.default_name);
+    let authority = given_authority(config)?;
     let (identity, cluster_id) = match arguments.bump_revision {
         None => init(&config.data_dir, name, config.store)?,
         bump => init_beyond(&config.data_dir, name, config.store, Bump::now(bump))?,
     };
-    let advised = reachable(given, own_host);
+    store_settings(given, config, authority.as_ref())?;
     print(&format!(
-        "created the cluster {cluster_id:032x} with one member, {}, in {}\nstart it: raftnoded {}\n{FIRST_START}",
+        "created the cluster {cluster_id:032x} with one member, {}, in {}\n",
         identity.name,
         config.data_dir.display(),
-        settings(
-            advised.as_ref().unwrap_or(given),
-            &config.data_dir,
-            &identity.name
-        ),
     ));
-    let address = advised.as_ref().and_then(|it| it.advertise.as_ref());
-    if let (Some(address), None) = (address, &given.advertise) {
-        print(&format!(
-            "if other machines cannot reach this one at {address}, give its IP address to --advertise\n"
-        ));
-    }
+    let advised = reachable(given, own_host);
+    print_start(given, advised.as_ref(), config, &identity.name);
     if advised.is_some() || config.closed {
         let local = shell::local(&config.data_dir);
         print(&format!(
@@ -319,25 +345,32 @@ pub(super) fn run_restore(
     config: &Config,
 ) -> Result<(), Failure> {
     let name = config.name.as_ref().unwrap_or(&config.default_name);
-    let source = arguments.source.find()?.buffered(&config.data_dir)?;
+    let (source, authority) = (arguments.source.find()?, given_authority(config)?);
     let bump = Bump::now(arguments.bump_revision);
     let restored = restore(
         &source,
         &config.data_dir,
         name,
         config.store.unwrap_or_default(),
+        config.max_memory.0,
         bump,
     )?;
-    print(bump.warning(restored.saved));
     // A closed cluster stays closed.
-    let given = &Options {
+    let mut given = Options {
         insecure: given.insecure.filter(|_| !restored.closed),
         ..given.clone()
     };
+    store_settings(&given, config, authority.as_ref())?;
+    print(&bump.warning(restored.saved));
+    if restored.may_fall {
+        print(
+            "note: if raftnode 0.3 has restored this backup before, that cluster had revisions with 16 digits. If \
+             clients remember those, start over with --bump-revision and one of them\n",
+        );
+    }
     print(&format!(
         "restored {} records ({} bytes) of cluster {:032x} at revision {} into {}\n\
-         new cluster {:032x}, its revisions are beyond {}; its one member is {name}, id 1\n\
-         start it: raftnoded {}\n{PAUSED}",
+         new cluster {:032x}, its revisions are beyond {}; its one member is {name}, id 1\n",
         restored.records,
         restored.bytes,
         restored.from,
@@ -345,8 +378,23 @@ pub(super) fn run_restore(
         config.data_dir.display(),
         restored.cluster_id,
         restored.beyond,
-        settings(given, &config.data_dir, name),
     ));
+    // On an address that others can reach, an open cluster would become closed.
+    let is_closed = restored.closed || config.closed;
+    let advised = reachable(&given, own_host).filter(|_| is_closed);
+    let is_local = advised.is_none() && given.listen.is_none() && given.ip.is_none();
+    if is_local {
+        given.listen = Some(config.addresses().listen);
+    }
+    print_start(&given, advised.as_ref(), config, name);
+    if is_local {
+        print(
+            "only this machine can reach that address; for others, change --listen, and give --insecure to keep \
+             the cluster open\n",
+        );
+    }
+    print(PAUSED);
+    let local = shell::local(&config.data_dir);
     if restored.closed {
         let unless = match given.ca {
             Some(_) => "unless --ca has the CA of the old cluster",
@@ -355,8 +403,12 @@ pub(super) fn run_restore(
         print(&format!(
             "old tokens no longer work, {unless}\n\
              `raftctl token ls` lists them until you remove them with `raftctl token rm`\n\
-             users keep their rights; create a token for each user: raftctl {} token new USER\n",
-            shell::local(&config.data_dir),
+             users keep their rights; create a token for each user: raftctl {local} token new USER\n",
+        ));
+    } else if is_closed {
+        print(&format!(
+            "the old cluster was open, but these settings secure the new one; create an administrator: \
+             raftctl {local} user add root admin\n"
         ));
     }
     Ok(())
@@ -381,7 +433,7 @@ pub(super) fn run_recover(
     let recovery = runtime.block_on(examined)?;
     let bump = Bump::now(arguments.bump_revision);
     print(&describe(&recovery, bump.beyond(recovery.salvaged.last)?));
-    print(bump.warning(recovery.salvaged.last));
+    print(&bump.warning(recovery.salvaged.last));
     let name = recovery.identity.name.clone();
     match &arguments.confirm {
         Some(given) if *given == name => {}
@@ -418,10 +470,12 @@ pub(super) fn run_recover(
     }
     let given = &of_survivor(given, config, recovery.identity.addresses.clone());
     let (cluster_id, beyond, kept) = recovery.create_cluster(bump)?;
+    // The survivor keeps its CA.
+    store_settings(given, config, None)?;
     print(&format!(
         "recovered: new cluster {cluster_id:032x} in {}, its revisions are beyond {beyond}\n\
          the old directory is kept as {}\n\
-         start it: raftnoded {}\n{FIRST_START}{PAUSED}",
+         start it: raftnoded {}\n{PAUSED}",
         config.data_dir.display(),
         kept.display(),
         settings(given, &config.data_dir, &name),
@@ -474,6 +528,7 @@ fn describe(recovery: &Recovery, beyond: u64) -> String {
          - Acknowledged writes that never reached {name} are lost. If another member survives whose last \
          log entry has a higher term or index, recover that one.\n\
          - The other members are rejected from then on. They can join again with empty directories.\n\
+         - Histories are kept, and large deletes and undos continue.\n\
          - Watchers of the old cluster must read again: revisions continue beyond {beyond}.\n\n\
          The command creates a new cluster of one, {name} with id 1, in this directory. It keeps the \
          old files.\n",

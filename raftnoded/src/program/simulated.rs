@@ -40,7 +40,7 @@ pub fn init(data_dir: &Path, name: &str) -> Result<(), String> {
 /// The message of `raftnoded restore`.
 pub fn restore(backup: &Path, data_dir: &Path, name: &str) -> Result<(), String> {
     let (source, bump) = (Source::from(backup), Bump::now(None));
-    let restored = offline::restore(&source, data_dir, name, Store::Memory, bump);
+    let restored = offline::restore(&source, data_dir, name, Store::Memory, u64::MAX, bump);
     restored.map(drop).map_err(|failure| failure.to_string())
 }
 

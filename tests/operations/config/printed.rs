@@ -145,7 +145,39 @@ async fn a_recovered_member_has_its_addresses_and_settings() {
     for flag in [" --listen ", " --peer-listen ", " --heartbeat 50ms"] {
         assert!(start.contains(flag), "{start}");
     }
-    let new = Running::start(home, &start);
+    // A service manager may give it no settings.
+    let new = Running::start(home, "raftnoded --data-dir 'my data'");
     paste(home, &new.suggestion().await);
     assert_eq!(new.output(), output);
+}
+
+#[tokio::test]
+async fn a_first_start_without_settings_has_those_of_init_or_restore() {
+    let _slot = Slot::shared();
+    let home = tempfile::tempdir().expect("temporary directory");
+    let (home, addresses) = (home.path(), addresses());
+    let endpoint = addresses.split(' ').nth(1).expect("address");
+    paste(home, "raftnoded ca new ca.pem");
+    let settings = format!("--ca ca.pem {addresses} --heartbeat 50ms");
+    paste(home, &format!("raftnoded init --data-dir old {settings}"));
+    let old = Running::start(home, "raftnoded --data-dir old");
+    paste(home, &old.suggestion().await);
+    let token = paste(home, "raftctl --local=old user add ada admin -o plain");
+    fs::write(home.join("token"), token).expect("file");
+    let raftctl = format!("raftctl -e {endpoint} --token-file token");
+    paste(home, &format!("{raftctl} snapshot save backup"));
+    drop(old);
+
+    let advised = paste(home, "raftnoded restore backup --data-dir trial");
+    assert!(advised.contains(" --listen 0.0.0.0:7420"), "{advised}");
+    let wrong = "raftnoded restore backup --data-dir new --ca token";
+    assert_eq!(finish(&mut shell(home, wrong), None).code, 2);
+    let restore = format!("raftnoded restore backup --data-dir new {settings}");
+    paste(home, &restore);
+    let shown = paste(home, "raftnoded config show --data-dir new");
+    assert!(shown.contains("heartbeat = \"50ms\""), "{shown}");
+    let new = Running::start(home, "raftnoded --data-dir new");
+    new.suggestion().await;
+    let value = paste(home, &format!("{raftctl} get default greeting"));
+    assert_eq!(value.trim(), "hello");
 }

@@ -370,7 +370,7 @@ fn shorten(rows: &mut [Vec<Cell>], column: usize, cells: usize) {
     }
 }
 
-/// Widens the columns whose names or numbers do not fit. After a restore, revisions and leases have 16 digits.
+/// Widens the columns whose names or numbers do not fit. After a restore, revisions and leases have up to 16 digits.
 fn widened(columns: &[Column], rows: &[Vec<Cell>], room: u16) -> Vec<Column> {
     let mut columns = columns.to_vec();
     for (at, column) in columns.iter_mut().enumerate().filter(|it| it.1.is_name) {

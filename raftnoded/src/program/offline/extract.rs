@@ -1,7 +1,7 @@
 //! Prints a namespace of a backup in the format of `raftctl export`.
 //!
-//! The whole state is restored in memory, so that keys have the TTLs of their leases and expired ones are
-//! omitted.
+//! The namespace is [loaded](super::scratch) into an engine, so that keys have the TTLs of their leases and expired
+//! ones are omitted. Nothing is printed before the whole backup is verified.
 
 use std::io::{self, Write};
 
@@ -12,9 +12,8 @@ use common::{
 };
 use serde::Serialize;
 
-use super::{Source, rejected};
+use super::{Source, rejected, scratch::Scratch};
 use crate::{
-    engine::Memory,
     limits::PAGE_BYTES,
     process::failure::{DATA, Failure},
     state_machine,
@@ -26,25 +25,24 @@ pub(crate) fn extract(
     namespace: &str,
     output: &mut impl Write,
 ) -> Result<(), Failure> {
-    let state = Memory::new();
-    let restored = state_machine::restore(source.open()?, &state, None);
-    let (header, _) = restored.map_err(|error| rejected(error, source))?;
-    if !state_machine::exists(&state, namespace)? {
-        let all = state_machine::namespaces(&state)?;
+    let scratch = Scratch::load(source, namespace)?;
+    let state = &*scratch.engine;
+    if !state_machine::exists(state, namespace)? {
+        let all = state_machine::namespaces(state)?;
         let names: Vec<&str> = all.iter().map(|space| space.name.as_str()).collect();
         let names = names.join(", ");
         let message = format!("{source} has no namespace {namespace:?}; it has {names}");
         return Err(Failure::new(DATA, message));
     }
     // Unlike a backup, the snapshot of a member may have half of a change.
-    if state_machine::require_unlocked(&state, namespace, state_machine::KeyRange::ALL).is_err() {
+    if state_machine::require_unlocked(state, namespace, state_machine::KeyRange::ALL).is_err() {
         let message = format!(
             "{source} was taken during a large delete or undo; use a backup, or restore it and export the namespace"
         );
         return Err(Failure::new(DATA, message));
     }
     let unwritable = |error: io::Error| Failure::new(1, format!("cannot write the keys: {error}"));
-    let revision = header.applied.map_or(0, |applied| applied.index);
+    let revision = state_machine::applied(state)?.map_or(0, |applied| applied.index);
     write_sorted(output, &Line::header(namespace, None, revision)).map_err(unwritable)?;
     let mut list = List {
         namespace: namespace.to_owned(),
@@ -52,15 +50,15 @@ pub(crate) fn extract(
     };
     let mut keys = 0;
     loop {
-        let now = state_machine::clock(&state)?;
-        let typed = state_machine::list_typed(&state, &list, PAGE_BYTES, now);
+        let now = state_machine::clock(state)?;
+        let typed = state_machine::list_typed(state, &list, PAGE_BYTES, now);
         let typed = typed.map_err(|error| rejected(error, source))?;
         keys += typed.page.entries.len() as u64;
         for (entry, value_type) in typed.entries() {
             if entry.collection().is_some() {
                 let mut read = ReadElements::new(namespace, entry.key.clone());
                 loop {
-                    let page = state_machine::read_elements(&state, &read, now);
+                    let page = state_machine::read_elements(state, &read, now);
                     let page = page.map_err(|error| rejected(error, source))?;
                     if read.page.is_none() {
                         write(output, &Line::collection(entry, page.last_id))
@@ -79,7 +77,7 @@ pub(crate) fn extract(
                     rows: Rows::All,
                 };
                 loop {
-                    let page = state_machine::read_groups(&state, &groups, now);
+                    let page = state_machine::read_groups(state, &groups, now);
                     let page = page.map_err(|error| rejected(error, source))?;
                     for row in &page.elements {
                         write(output, &Line::element(row)).map_err(unwritable)?;
@@ -98,7 +96,7 @@ pub(crate) fn extract(
                 ..ReadBlocks::default()
             };
             while entry.bloom.is_some() {
-                let blocks = state_machine::read_blocks(&state, &read, PAGE_BYTES);
+                let blocks = state_machine::read_blocks(state, &read, PAGE_BYTES);
                 let blocks = blocks.map_err(|error| rejected(error, source))?;
                 let Some(last) = blocks.last() else { break };
                 read.after = Some((last.layer, last.block));

@@ -11,15 +11,16 @@
 //!   later revisions of the old cluster gets `Compacted`, and no condition on such a revision holds
 //!   by accident.
 //! - *Schedules of backups* are paused, so that a test does not write to the storage of the old cluster.
-//! - *Histories* begin now, because the old cluster may have made later changes.
+//! - *Histories* begin now after a restore, because a backup has none.
 //! - *The membership* is empty. The first start writes an entry that names the member.
 //!
 //! This stays:
 //!
 //! - *The cluster's clock.* Keys and leases keep their remaining time, which starts with the first
 //!   start.
-//! - *A closed cluster* stays closed. A restored one gets a new CA, so that tokens and members of the old
-//!   one are not valid for it.
+//! - *Histories and large changes* of a survivor.
+//! - *A closed cluster* stays closed. A restored one gets a new CA unless it is given one, so that tokens and
+//!   members of the old one are not valid for it.
 //! - *Sessions.* A client of the old cluster that retries a write gets the first reply, if the
 //!   state has it.
 //!
@@ -34,6 +35,7 @@
 mod extract;
 mod recovery;
 mod revision;
+mod scratch;
 mod source;
 mod swap;
 #[cfg(test)]
@@ -48,7 +50,8 @@ use std::{
     path::Path,
 };
 
-use common::protocol::Lineage;
+use bytesize::ByteSize;
+use common::{protocol::Lineage, types::FeatureLevel};
 
 pub(crate) use extract::extract;
 pub(crate) use recovery::Recovery;
@@ -57,20 +60,26 @@ pub(crate) use source::{Choice, Folder, Source};
 pub(crate) use swap::resume_recovery;
 
 use crate::{
-    config::Store,
+    config::{Options, Store, remembered},
     data_dir::{
-        identity::{DataDirectory, Identity, LOST_AND_FOUND, Membership, is_vacant},
+        identity::{DataDirectory, Identity, LOST_AND_FOUND, Membership, OwnAddresses, is_vacant},
         migrate, open,
     },
     engine::{Batch, Engine, Memory},
-    process::failure::{DATA, Failure},
+    limits::MIN_OVERSHOOT,
+    process::failure::{DATA, Failure, SETTINGS},
     raft::{Date, RequiredLevel, is_closed, machine::files::SnapshotFiles},
     state_machine::{
-        self, CopyError, Header, LAYOUT_VERSION, Position, SUPPORTED_LEVEL, SnapshotWriter, Summary,
+        self, CopyError, Header, LAYOUT_VERSION, Position, SUPPORTED_LEVEL, SnapshotWriter,
+        Successor, Summary,
     },
+    tls::{Keys, ca::AuthorityFile},
 };
 
 const BUFFER: usize = 1 << 20;
+
+/// The highest feature level of the backups that raftnode 0.3 can restore.
+const LEVEL_OF_0_3: FeatureLevel = 2;
 
 /// A directory inside the data directory, for files that are not complete.
 const DRAFT: &str = ".draft";
@@ -133,7 +142,14 @@ pub(crate) fn init_beyond(
         )
     })?;
     let source = Source::from(empty.path());
-    let restored = restore(&source, data_dir, name, store.unwrap_or_default(), bump)?;
+    let restored = restore(
+        &source,
+        data_dir,
+        name,
+        store.unwrap_or_default(),
+        u64::MAX,
+        bump,
+    )?;
     let identity = DataDirectory::open(data_dir)?.identity(Some(name), name, store)?;
     Ok((identity, restored.cluster_id))
 }
@@ -142,7 +158,8 @@ pub(crate) fn init_beyond(
 struct Plan<'a> {
     name: &'a str,
     store: Store,
-    header: Header,
+    successor: Successor,
+    addresses: Option<OwnAddresses>,
     /// The cluster that this one replaces; 0 if none.
     replaces: u128,
     /// Whether the cluster is closed.
@@ -159,33 +176,37 @@ impl<'a> Plan<'a> {
         bump: Bump,
     ) -> Result<Self, Failure> {
         let index = bump.beyond(saved)?;
+        let header = Header {
+            cluster_id: Lineage::descendant(parent, index),
+            layout: LAYOUT_VERSION,
+            applied: Some(Position {
+                term: saved.map_or(1, |saved| saved.term),
+                index,
+            }),
+            membership: None,
+        };
         Ok(Self {
             name,
             store,
-            header: Header {
-                cluster_id: Lineage::descendant(parent, index),
-                layout: LAYOUT_VERSION,
-                applied: Some(Position {
-                    term: saved.map_or(1, |saved| saved.term),
-                    index,
-                }),
-                membership: None,
+            successor: Successor {
+                header,
+                date: Date::default().millis(),
+                survived: None,
             },
+            addresses: None,
             replaces: 0,
             closed: false,
         })
     }
 
-    /// Returns the highest revision that the new cluster never uses.
-    fn beyond(&self) -> u64 {
-        self.header.applied.map_or(0, |applied| applied.index)
+    fn cluster_id(&self) -> u128 {
+        self.successor.header.cluster_id
     }
 
     /// Creates a data directory at `path` from a snapshot, and syncs it. `from` names the snapshot
     /// in errors.
     fn fill(&self, path: &Path, stream: impl Read, from: &dyn Display) -> Result<Summary, Failure> {
         let directory = DataDirectory::open(path)?;
-        let date = Date::default().millis();
         let summary = match self.store {
             Store::Memory => {
                 let write = || -> io::Result<_> {
@@ -194,7 +215,7 @@ impl<'a> Plan<'a> {
                     Ok((files, file))
                 };
                 let (files, mut file) = write().map_err(Failure::io("write", path))?;
-                let summary = state_machine::copy_as(stream, &self.header, date, &mut file);
+                let summary = state_machine::copy_as(stream, &self.successor, &mut file);
                 let summary = summary.map_err(|error| match error {
                     CopyError::Source(error) => rejected(error, from),
                     CopyError::Write(error) => Failure::io("write", path)(error),
@@ -202,14 +223,14 @@ impl<'a> Plan<'a> {
                 let adopt = || -> io::Result<()> {
                     file.flush()?;
                     let file = file.into_inner().map_err(io::IntoInnerError::into_error)?;
-                    files.adopt(file.finish()?, self.beyond() + 1)
+                    files.adopt(file.finish()?, self.successor.beyond() + 1)
                 };
                 adopt().map_err(Failure::io("write", path))?;
                 summary
             }
             Store::Rocksdb => {
                 let engine = open::engine(path, self.store, crate::process::memory::available())?;
-                let filled = state_machine::restore_as(stream, &*engine, &self.header, date);
+                let filled = state_machine::restore_as(stream, &*engine, &self.successor);
                 filled.map_err(|error| rejected(error, from))?
             }
         };
@@ -217,8 +238,9 @@ impl<'a> Plan<'a> {
         identity.membership = Some(Membership {
             replaces: self.replaces,
             closed: self.closed,
-            ..Membership::alone(self.header.cluster_id)
+            ..Membership::alone(self.cluster_id())
         });
+        identity.addresses.clone_from(&self.addresses);
         directory.raise(SUPPORTED_LEVEL)?;
         directory.write(&identity)?;
         sync_all(path).map_err(Failure::io("sync", path))?;
@@ -242,14 +264,18 @@ pub(crate) struct Restored {
     pub(crate) records: u64,
     pub(crate) bytes: u64,
     pub(crate) closed: bool,
+    /// Whether a restore of the same backup by raftnode 0.3 would have had higher revisions.
+    pub(crate) may_fall: bool,
 }
 
-/// Creates a new cluster of one from a backup, in an empty or missing data directory. Blocks.
+/// Creates a new cluster of one from a backup, in an empty or missing data directory. `max_memory` is the limit of
+/// its member. Blocks.
 pub(crate) fn restore(
     source: &Source,
     data_dir: &Path,
     name: &str,
     store: Store,
+    max_memory: u64,
     bump: Bump,
 ) -> Result<Restored, Failure> {
     // The volume of a container may be the only place for the backup.
@@ -268,12 +294,21 @@ pub(crate) fn restore(
             return Err(Failure::new(DATA, message));
         }
     }
+    open::check_store(store)?;
+    let buffered = source.buffered(data_dir)?;
+    let source = buffered.as_ref().unwrap_or(source);
     let verified = state_machine::verify(source.open()?);
-    let (saved, _) = verified.map_err(|error| rejected(error, source))?;
+    let (saved, size) = verified.map_err(|error| rejected(error, source))?;
+    if store == Store::Memory {
+        check_memory(size, max_memory, source)?;
+    }
     let mut plan = Plan::new(name, store, saved.cluster_id, saved.applied, bump)?;
     plan.closed = saved
         .membership
         .is_some_and(|membership| is_closed(&membership));
+    let level = state_machine::level_of_snapshot(source.open()?);
+    let may_fall = plan.successor.beyond() < revision::LONG
+        && level.map_err(|error| rejected(error, source))? <= LEVEL_OF_0_3;
     if backup.is_some() {
         // This file marks a data directory.
         let lock = data_dir.join("LOCK");
@@ -302,14 +337,52 @@ pub(crate) fn restore(
     place().map_err(Failure::io("write", data_dir))?;
     give_to_owner(data_dir)?;
     Ok(Restored {
-        cluster_id: plan.header.cluster_id,
+        cluster_id: plan.cluster_id(),
         from: saved.cluster_id,
         saved: saved.applied,
-        beyond: plan.beyond(),
+        beyond: plan.successor.beyond(),
         records: summary.records,
         bytes: summary.bytes,
         closed: plan.closed,
+        may_fall,
     })
+}
+
+/// Fails if the memory store cannot hold a backup. That of a full cluster may exceed the limit a little.
+fn check_memory(backup: Summary, limit: u64, source: &Source) -> Result<(), Failure> {
+    let needed = Memory::new().memory_for(backup.records, backup.bytes);
+    if needed <= limit.saturating_add(MIN_OVERSHOOT.max(limit / 8)) {
+        return Ok(());
+    }
+    let message = format!(
+        "{source} needs {} in the memory store, and --max-memory is {} here; nothing was written. Add --store rocksdb, \
+         which keeps the data on disk, or a higher --max-memory if the member will have that much",
+        ByteSize(needed),
+        ByteSize(limit)
+    );
+    Err(Failure::new(SETTINGS, message))
+}
+
+/// Stores what a start would store, so that the first start of a new cluster needs no settings.
+pub(crate) fn remember(
+    data_dir: &Path,
+    addresses: Option<OwnAddresses>,
+    lasting: &Options,
+    authority: Option<&AuthorityFile>,
+) -> Result<(), Failure> {
+    let directory = DataDirectory::open(data_dir)?;
+    remembered::replace(data_dir, lasting)?;
+    if let Some(authority) = authority {
+        Keys::store_authority(data_dir, authority)?;
+    }
+    if let Some(mut identity) = directory.existing()? {
+        identity.addresses = addresses.or(identity.addresses);
+        if let Some(membership) = &mut identity.membership {
+            membership.closed |= authority.is_some();
+        }
+        directory.write(&identity)?;
+    }
+    give_to_owner(data_dir)
 }
 
 fn remove(path: &Path) -> Result<(), Failure> {

@@ -133,6 +133,8 @@ impl Recovery {
         let parent = self.membership.cluster_id;
         let mut plan = Plan::new(name, store, parent, self.salvaged.last, bump)?;
         plan.replaces = parent;
+        plan.successor.survived = Some(self.salvaged.last.map_or(0, |last| last.index));
+        plan.addresses.clone_from(&self.identity.addresses);
         plan.closed = self.membership.closed;
         let original = &self.original;
         let writer = SnapshotWriter::new(self.opened.engine.snapshot(), plan.replaces);
@@ -150,7 +152,7 @@ impl Recovery {
             copied.map_err(Failure::io("copy", &keys))?;
         }
         let kept = swap::replace(original, &self.workspace.0)?;
-        Ok((plan.header.cluster_id, plan.beyond(), kept))
+        Ok((plan.cluster_id(), plan.successor.beyond(), kept))
     }
 }
 

@@ -1,4 +1,4 @@
-//! The source of a backup: a file, or external storage.
+//! The source of a backup: a file, a pipe, or external storage.
 
 use std::{
     cmp::Reverse,
@@ -6,9 +6,9 @@ use std::{
     ffi::{OsStr, OsString},
     fmt,
     fs::{self, File},
-    io::{self, BufReader, Read, Seek},
+    io::{self, BufReader, IsTerminal, Read, Seek, Write},
     os::unix::fs::FileTypeExt,
-    path::{Path, PathBuf},
+    path::{self, Path, PathBuf},
     time::Duration,
 };
 
@@ -39,8 +39,10 @@ pub(crate) enum Choice {
 pub(crate) enum Source {
     /// A file on this machine.
     File(PathBuf),
-    /// A pipe, and a temporary file with its content.
-    Piped(PathBuf, File),
+    /// Standard input.
+    Input,
+    /// The name of a pipe, and a temporary file with its content.
+    Piped(String, File),
     /// A file in external storage.
     Stored {
         /// Its URL.
@@ -54,8 +56,9 @@ pub(crate) enum Source {
 impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::File(path) | Self::Piped(path, _) => path.display().fmt(f),
-            Self::Stored { url, .. } => f.write_str(url),
+            Self::File(path) => path.display().fmt(f),
+            Self::Input => f.write_str("standard input"),
+            Self::Piped(name, _) | Self::Stored { url: name, .. } => f.write_str(name),
         }
     }
 }
@@ -67,8 +70,18 @@ impl From<&Path> for Source {
 }
 
 impl Source {
-    /// Finds a backup. `place` is a path or a URL. With a `choice`, it is a folder.
+    /// Finds a backup. `place` is a path, a URL or `-`. With a `choice`, it is a folder.
     pub(crate) fn find(place: &str, choice: Option<Choice>) -> Result<Self, Failure> {
+        if place == "-" {
+            let message = match choice {
+                Some(_) => "standard input has one backup; omit --latest and --before",
+                None if io::stdin().is_terminal() => {
+                    "standard input is a terminal; name a file, or pipe a backup into this command"
+                }
+                None => return Ok(Self::Input),
+            };
+            return Err(Failure::new(SETTINGS, message));
+        }
         let is_folder = !place.contains("://") && Path::new(place).is_dir();
         if !place.contains("://") && !is_folder && choice.is_none() {
             return Ok(Self::File(place.into()));
@@ -99,34 +112,32 @@ impl Source {
         })
     }
 
-    /// Copies a pipe to a temporary file, so that it can be opened twice. In a container, only the data
-    /// directory may be writable.
-    pub(crate) fn buffered(self, data_dir: &Path) -> Result<Self, Failure> {
+    /// Copies a pipe to a file without a name, so that it can be opened twice. Returns `None` for other sources.
+    ///
+    /// The file is on the disk of the data directory. The directory for temporary files may be in memory, or lack the
+    /// protection that a decrypted backup needs.
+    pub(super) fn buffered(&self, data_dir: &Path) -> Result<Option<Self>, Failure> {
         let is_pipe = |path: &Path| path.metadata().is_ok_and(|it| it.file_type().is_fifo());
-        let path = match self {
-            Self::File(path) if is_pipe(&path) => path,
-            other => return Ok(other),
-        };
-        let mut pipe = File::open(&path).map_err(Failure::io("read", &path))?;
-        let copy = tempfile::tempfile()
-            .or_else(|error| tempfile::tempfile_in(data_dir).map_err(|_| error))
-            .and_then(|mut file| io::copy(&mut pipe, &mut file).map(|_| file));
-        let copy = copy.map_err(|error| {
-            let message = format!(
-                "cannot copy {} to a temporary file: {error}; set $TMPDIR to a directory with room \
-                 for the backup",
-                path.display()
-            );
-            Failure::new(DATA, message)
-        })?;
-        Ok(Self::Piped(path, copy))
+        match self {
+            Self::Input => {}
+            Self::File(path) if is_pipe(path) => {}
+            Self::File(_) | Self::Piped(..) | Self::Stored { .. } => return Ok(None),
+        }
+        let data_dir = path::absolute(data_dir).map_err(Failure::io("find", data_dir))?;
+        let existing = data_dir.ancestors().find(|it| it.exists());
+        let copy = tempfile::tempfile_in(existing.unwrap_or(&data_dir));
+        let copy = copy.map_err(Failure::io("create", &data_dir))?;
+        // Anything but a backup fails at once, instead of filling the disk.
+        let verified = common::snapshot::verify(Copying(self.open_file()?, &copy));
+        verified.map_err(|error| rejected(error, self))?;
+        Ok(Some(Self::Piped(self.to_string(), copy)))
     }
 
     /// Returns the name of the entry of a directory that is or contains this backup.
     pub(super) fn entry_in(&self, directory: &Path) -> Option<OsString> {
         let path = match self {
             Self::File(path) => path,
-            Self::Piped(..) => return None,
+            Self::Input | Self::Piped(..) => return None,
             Self::Stored { url, .. } => Path::new(url.strip_prefix("file://")?),
         };
         let path = fs::canonicalize(path).ok()?;
@@ -145,9 +156,10 @@ impl Source {
                 let file = File::open(path).map_err(Failure::io("read", path))?;
                 Ok(Box::new(BufReader::with_capacity(BUFFER, file)))
             }
-            Self::Piped(path, copy) => {
+            Self::Input => Ok(Box::new(io::stdin().lock())),
+            Self::Piped(_, copy) => {
                 let mut reader = BufReader::with_capacity(BUFFER, copy);
-                reader.rewind().map_err(Failure::io("read", path))?;
+                reader.rewind().map_err(|error| rejected(error, self))?;
                 Ok(Box::new(reader))
             }
             Self::Stored {
@@ -162,6 +174,19 @@ impl Source {
                 Ok(Box::new(SyncIoBridge::new_with_handle(file, handle)))
             }
         }
+    }
+}
+
+/// A stream that copies what is read to a file.
+struct Copying<'a, R>(R, &'a File);
+
+impl<R: Read> Read for Copying<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.0.read(buffer)?;
+        self.1.write_all(&buffer[..length]).map_err(|error| {
+            io::Error::other(format!("its temporary copy cannot be written: {error}"))
+        })?;
+        Ok(length)
     }
 }
 

@@ -50,9 +50,17 @@ fn a_restored_state_equals_the_saved_one_on_every_engine() {
         let saved = Position { term: 3, index: 20 };
         let hash = backup(&file, Some(saved));
         let data_dir = directory.path().join("data");
-        let restored = restore(&Source::from(&*file), &data_dir, "n1", kind, by(100)).unwrap();
+        let restored = restore(
+            &Source::from(&*file),
+            &data_dir,
+            "n1",
+            kind,
+            u64::MAX,
+            by(100),
+        )
+        .unwrap();
         assert_eq!((restored.from, restored.saved), (7, Some(saved)));
-        assert_eq!(restored.beyond, 120);
+        assert_eq!((restored.beyond, restored.may_fall), (120, true));
 
         let data = DataDirectory::open(&data_dir).unwrap();
         let identity = data.existing().unwrap().unwrap();
@@ -90,5 +98,8 @@ fn a_bump_leaves_enough_revisions() {
         assert_eq!(rejected.exit_code, 2);
     }
     let empty = Plan::new("n1", Store::Memory, 7, None, by(10)).unwrap();
-    assert_eq!(empty.header.applied, Some(Position { term: 1, index: 10 }));
+    assert_eq!(
+        empty.successor.header.applied,
+        Some(Position { term: 1, index: 10 })
+    );
 }

@@ -122,8 +122,8 @@ pub use refusal::{Refusal, Reply, StoredReply};
 pub use rehearsal::{Halt, Interpreter, Rehearsal, Stage};
 pub use retry::has_reply;
 pub use snapshot::{
-    CopyError, FormatError, Header, SnapshotError, SnapshotWriter, Summary, copy_as, records_of,
-    restore, restore_as, verify,
+    CopyError, Excerpt, FormatError, Header, SnapshotError, SnapshotWriter, Successor, Summary,
+    copy_as, level_of_snapshot, records_of, restore, restore_as, verify,
 };
 
 use crate::engine::{Batch, EngineError, Reader, Slice};

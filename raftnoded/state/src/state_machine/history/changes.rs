@@ -164,6 +164,11 @@ pub fn events(
 ) -> Result<(Vec<(Event, Cursor)>, Cursor), StoreError> {
     require_unlocked(view, namespace, range)?;
     let log = Log::of_view(view, namespace)?;
+    if let Some(last) = log.history.breaks.last()
+        && from.revision <= last.resumed
+    {
+        return Err(log.interrupted(from.revision, last));
+    }
     if from.revision <= log.history.floor {
         return Err(log.unavailable(from.revision.into(), false));
     }

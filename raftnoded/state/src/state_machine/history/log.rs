@@ -19,7 +19,7 @@ use common::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::HistoryRecord;
+use super::{Break, HistoryRecord};
 use crate::{
     engine::{Batch, EngineError, Reader, Slice},
     state_machine::{
@@ -280,8 +280,24 @@ impl<'a> Log<'a> {
         })
     }
 
+    /// Returns the error for a revision that a client of the cluster before a recovery may have named.
+    pub(super) fn interrupted(&self, wanted: u64, by: &Break) -> StoreError {
+        StoreError::from(Error::RevisionUnavailable {
+            namespace: self.name.to_owned(),
+            wanted: wanted.into(),
+            is_future: false,
+            oldest: by.resumed,
+            since_ms: by.date,
+            newest: self.newest,
+        })
+    }
+
     /// Fails unless the state after a revision can be read.
     pub(super) fn check_state(&self, revision: u64) -> Result<(), StoreError> {
+        let mut breaks = self.history.breaks.iter();
+        if let Some(found) = breaks.find(|it| it.last < revision && revision < it.resumed) {
+            return Err(self.interrupted(revision, found));
+        }
         match (self.history.floor..=self.newest).contains(&revision) {
             true => Ok(()),
             false => Err(self.unavailable(revision.into(), revision > self.newest)),

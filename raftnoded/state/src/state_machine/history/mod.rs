@@ -24,6 +24,7 @@
 //!   be left, and are ignored.
 //! - The state at a revision `R >= floor` has the current and the replaced entries that were written at or before
 //!   `R` and not replaced until then. A key has at most one of them.
+//! - A recovery leaves a [`Break`] in the revisions. No state within it can be read, and no watch passes it.
 //! - Recording never rejects a write. If the changes of a revision do not fit, the floor rises to that revision.
 //! - The records depend only on the log entries, not on their batches.
 //! - Only a state at feature level 1 or higher has these records.
@@ -84,10 +85,28 @@ pub(super) struct HistoryRecord {
     /// It follows the other fields unless it is empty, so that the records of earlier levels keep their bytes.
     #[serde(skip)]
     pub jobs: large::JobState,
+    /// The breaks above the floor, oldest first. They follow `jobs` unless there are none.
+    #[serde(skip)]
+    pub breaks: Vec<Break>,
+}
+
+/// The revisions that a recovery has skipped. The old cluster may have used some for changes that are lost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Break {
+    /// The last revision of the survivor.
+    pub last: u64,
+    /// The revision of the first state of the new cluster.
+    pub resumed: u64,
+    /// The date of the recovery.
+    pub date: u64,
 }
 
 impl HistoryRecord {
     fn encode(&self) -> Slice {
+        if !self.breaks.is_empty() {
+            let tail = record::encode_with_tail(&self.jobs, &record::encode(&self.breaks));
+            return record::encode_with_tail(self, &tail);
+        }
         match self.jobs == large::JobState::default() {
             true => record::encode(self),
             false => record::encode_with_tail(self, &record::encode(&self.jobs)),
@@ -95,9 +114,12 @@ impl HistoryRecord {
     }
 
     pub(super) fn decode(key: Key<'_>, stored: &[u8]) -> Result<Self, EngineError> {
-        let (mut history, tail): (Self, _) = record::split(key, stored)?;
+        let (mut history, mut tail): (Self, _) = record::split(key, stored)?;
         if !tail.is_empty() {
-            history.jobs = record::decode(key, tail)?;
+            (history.jobs, tail) = record::split(key, tail)?;
+        }
+        if !tail.is_empty() {
+            history.breaks = record::decode(key, tail)?;
         }
         Ok(history)
     }
@@ -164,6 +186,7 @@ impl HistoryRecord {
             (self.floor, self.floor_ms) = (floor, date);
             self.large.retain(|(revision, _)| *revision > floor);
             self.jobs.spared.retain(|it| it.revision > floor);
+            self.breaks.retain(|it| it.resumed > floor);
         }
     }
 
@@ -246,15 +269,29 @@ pub(super) fn for_backup(place: &[u8], stored: Slice, revision: u64) -> Result<S
 }
 
 /// Returns a record for a new cluster that starts at this revision and date. The old cluster may have made changes that
-/// the history lacks, so its watches must not resume, and no earlier time can be read.
-pub(super) fn for_new_cluster((place, stored): Record, revision: u64, date: u64) -> Record {
+/// the history lacks, so its watches must not resume. The history starts again, unless it is that of a survivor, whose
+/// last revision is given.
+pub(super) fn for_new_cluster(
+    (place, stored): Record,
+    revision: u64,
+    date: u64,
+    survived: Option<u64>,
+) -> Record {
     // A damaged record stays as it is. It is reported when it is used.
     if let Ok(key @ Key::History(_)) = Key::decode(&place)
         && let Ok(mut history) = HistoryRecord::decode(key, &stored)
     {
-        (history.floor, history.floor_ms, history.newest_ms) = (revision, date, date);
-        history.large.clear();
-        history.jobs.spared.clear();
+        match survived {
+            Some(last) => history.breaks.push(Break {
+                last,
+                resumed: revision,
+                date,
+            }),
+            None => {
+                history.raise_floor(revision, date);
+                history.newest_ms = date;
+            }
+        }
         return (place, history.encode());
     }
     (place, stored)

@@ -39,18 +39,41 @@ enum Parts {
     Collection(Record),
 }
 
+impl Parts {
+    #[inline]
+    fn decode(
+        key: Key<'_>,
+        head: &EntryHead,
+        value: &[u8],
+    ) -> Result<Option<Box<Self>>, EngineError> {
+        Ok(match head.sketch {
+            Some(_) if !value.is_empty() => Some(Box::new(match Record::decode(key, value)? {
+                Some(collection) => Self::Collection(collection),
+                None => Self::Filter(bloom::decode(key, value)?),
+            })),
+            _ => None,
+        })
+    }
+
+    fn id(&self) -> u64 {
+        match self {
+            Self::Filter(filter) => filter.id,
+            Self::Collection(collection) => collection.id,
+        }
+    }
+}
+
+/// Returns the id of the Bloom filter or collection in the record of an entry, if it is one.
+pub(crate) fn parts_id(key: Key<'_>, stored: &[u8]) -> Result<Option<u64>, EngineError> {
+    let (head, value) = record::decode_entry(key, stored)?;
+    Ok(Parts::decode(key, &head, value)?.map(|parts| parts.id()))
+}
+
 impl Found {
     pub fn read(reader: &dyn Reader, key: Key<'_>, stored: Slice) -> Result<Self, EngineError> {
         let (head, value) = record::decode_entry(key, &stored)?;
-        let parts = match head.sketch {
-            Some(_) if !value.is_empty() => Some(Box::new(match Record::decode(key, value)? {
-                Some(collection) => Parts::Collection(collection),
-                None => Parts::Filter(bloom::decode(key, value)?),
-            })),
-            _ => None,
-        };
         Ok(Self {
-            parts,
+            parts: Parts::decode(key, &head, value)?,
             value_at: stored.len() - value.len(),
             end: expiry::end_of(reader, head.life)?,
             head,
@@ -125,10 +148,7 @@ impl Found {
 
     /// Returns the id of the Bloom filter or collection, if it is one.
     pub(crate) fn parts_id(&self) -> Option<u64> {
-        self.parts.as_deref().map(|parts| match parts {
-            Parts::Filter(filter) => filter.id,
-            Parts::Collection(collection) => collection.id,
-        })
+        self.parts.as_deref().map(Parts::id)
     }
 
     /// Returns the size of the value, or of all blocks or elements.

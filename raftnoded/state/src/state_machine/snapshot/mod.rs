@@ -9,14 +9,22 @@
 //! - [`restore`] and [`restore_as`] change the engine only if the whole snapshot is valid.
 //! - A record with an unknown key is an error, even if its checksum matches.
 
+mod excerpt;
 mod writer;
 
-use std::io::{self, Read, Write};
+use std::{
+    cmp::Ordering,
+    io::{self, Read, Write},
+};
 
 use bytes::Bytes;
 pub use common::snapshot::{FormatError, Header, Summary};
-use common::snapshot::{SnapshotEncoder, SnapshotReader};
+use common::{
+    snapshot::{SnapshotEncoder, SnapshotReader},
+    types::FeatureLevel,
+};
 
+pub use excerpt::Excerpt;
 pub use writer::SnapshotWriter;
 
 use super::{
@@ -102,6 +110,23 @@ pub fn verify(stream: impl Read) -> Result<(Header, Summary), SnapshotError> {
     Ok(reader.finish()?)
 }
 
+/// Returns the feature level of a snapshot. It reads only the first records.
+///
+/// # Errors
+/// [`SnapshotError`]
+pub fn level_of_snapshot(stream: impl Read) -> Result<FeatureLevel, SnapshotError> {
+    let wanted = Key::Level.encode();
+    for found in read(stream)? {
+        let (key, value) = found?;
+        match key[..].cmp(&wanted[..]) {
+            Ordering::Less => {}
+            Ordering::Equal => return Ok(record::decode(Key::Level, &value)?),
+            Ordering::Greater => break,
+        }
+    }
+    Ok(0)
+}
+
 /// Replaces the content of `engine` with a snapshot, durably. If `expected_cluster` is given, the
 /// snapshot must belong to that cluster.
 ///
@@ -123,27 +148,39 @@ pub fn restore(
     fill(reader, engine, &header, |record| record)
 }
 
-/// Replaces the content of `engine` with a snapshot, as the first state of another cluster: with another
-/// header, paused schedules and no past before `date`. See [`restore`].
+/// A new cluster that starts with the state of another one. Its schedules are paused.
+pub struct Successor {
+    /// The header of its first state.
+    pub header: Header,
+    /// The date at which it starts.
+    pub date: u64,
+    /// The last revision of the survivor whose histories it continues. Otherwise it has no past before `date`.
+    pub survived: Option<u64>,
+}
+
+impl Successor {
+    /// Returns the highest revision that it never uses.
+    pub fn beyond(&self) -> u64 {
+        self.header.applied.map_or(0, |position| position.index)
+    }
+
+    fn adapt(&self, record: Record) -> Record {
+        let record = schedule::paused(record);
+        history::for_new_cluster(record, self.beyond(), self.date, self.survived)
+    }
+}
+
+/// Replaces the content of `engine` with a snapshot, as the first state of another cluster. See [`restore`].
 ///
 /// # Errors
 /// The engine keeps its old content on all errors.
 pub fn restore_as(
     stream: impl Read,
     engine: &dyn Engine,
-    header: &Header,
-    date: u64,
+    successor: &Successor,
 ) -> Result<Summary, SnapshotError> {
-    fill(read(stream)?, engine, header, |record| {
-        for_new_cluster(record, header, date)
-    })
-    .map(|(_, summary)| summary)
-}
-
-/// Pauses a schedule, and raises the floor of a history.
-fn for_new_cluster(record: Record, header: &Header, date: u64) -> Record {
-    let revision = header.applied.map_or(0, |position| position.index);
-    history::for_new_cluster(schedule::paused(record), revision, date)
+    let change = |record| successor.adapt(record);
+    fill(read(stream)?, engine, &successor.header, change).map(|(_, summary)| summary)
 }
 
 fn fill(
@@ -194,17 +231,16 @@ pub enum CopyError {
 /// [`CopyError`]. The output is then useless.
 pub fn copy_as(
     stream: impl Read,
-    header: &Header,
-    date: u64,
+    successor: &Successor,
     output: &mut impl Write,
 ) -> Result<Summary, CopyError> {
     let format = |error: FormatError| CopyError::Source(error.into());
     let mut reader = read(stream).map_err(format)?;
-    let (mut encoder, first) = SnapshotEncoder::new(header).map_err(format)?;
+    let (mut encoder, first) = SnapshotEncoder::new(&successor.header).map_err(format)?;
     output.write_all(&first)?;
     for record in &mut reader {
         let (key, value) = record.map_err(format)?;
-        let (key, value) = for_new_cluster((key[..].into(), value), header, date);
+        let (key, value) = successor.adapt((key[..].into(), value));
         if let Some(block) = encoder.push(&key, &value).map_err(format)? {
             output.write_all(&block)?;
         }

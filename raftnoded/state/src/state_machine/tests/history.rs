@@ -281,13 +281,8 @@ fn purged_values_and_backups_have_no_past_bytes() {
     store.one(work(Command::PurgeHistory(PurgeHistory { namespace, key })));
     assert!(contains(&store.save(), b"public") && !contains(&store.save(), b"secret"));
 
-    let (mut header, _) = verify(&backup[..]).unwrap();
-    header.applied = Some(Position {
-        term: 1,
-        index: 900,
-    });
     for stream in [store.save(), backup] {
-        restore_as(&stream[..], &**store.engine(), &header, 0).unwrap();
+        restore_as(&stream[..], &**store.engine(), &successor(900, 0)).unwrap();
         assert_eq!(store.history(DEFAULT).unwrap().oldest, 900);
         invariants::check(&**store.engine());
     }

@@ -517,3 +517,39 @@ fn a_piece_of_a_delete_ends_at_a_fixed_size() {
     let space = crate::state_machine::commands::namespace::find(&**store.engine(), SPACE);
     assert_eq!(KEYS - space.unwrap().unwrap().keys, 502);
 }
+
+#[test]
+fn a_recovery_at_any_step_keeps_the_job_and_the_history() {
+    let recover = |store: &mut Store| {
+        let mut new = successor(store.index + 1000, 0);
+        new.survived = Some(store.index);
+        restore_as(&store.save()[..], &**store.engine(), &new).unwrap();
+        store.index = new.beyond();
+    };
+    for steps in 0..3 {
+        let mut store = filled();
+        let interrupted = |store: &mut Store, command| {
+            let job = store.start_job(command);
+            for _ in 0..steps {
+                assert_eq!(store.step_job(job, 100), None);
+            }
+            let last = store.index;
+            recover(store);
+            store.finish_job(job).unwrap();
+            (job, last)
+        };
+        let (deleted, last) = interrupted(&mut store, delete_prefix("a/"));
+        assert_eq!(store.keys_with(""), Ok(0));
+        let (_, later) = interrupted(&mut store, undo("a/", deleted));
+        assert_eq!(store.keys_with(""), Ok(KEYS));
+
+        // Clients of the old clusters may know changes that are lost.
+        let engine = &**store.engine();
+        let revisions = [deleted - 1, last, last + 1, last + 1000, later + 999];
+        let can_read = revisions.map(|it| Past::new(engine, SPACE, it.into(), 0).is_ok());
+        assert_eq!(can_read, [true, true, false, true, false]);
+        let watch = |from| events(engine, SPACE, KeyRange::ALL, Cursor::at(from), 1);
+        let can_watch = [deleted, later + 1000, later + 1001].map(|it| watch(it).is_ok());
+        assert_eq!(can_watch, [false, false, true]);
+    }
+}

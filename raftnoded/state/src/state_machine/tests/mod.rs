@@ -229,6 +229,20 @@ fn check_untouched(before: &Writes, after: &Writes) {
     }
 }
 
+/// Returns a cluster that starts after a revision, at a date, without histories.
+fn successor(index: u64, date: u64) -> Successor {
+    Successor {
+        header: Header {
+            cluster_id: CLUSTER,
+            layout: LAYOUT_VERSION,
+            applied: Some(Position { term: 1, index }),
+            membership: None,
+        },
+        date,
+        survived: None,
+    }
+}
+
 fn work(command: impl Into<Command>) -> Work {
     Work::Command(command.into())
 }

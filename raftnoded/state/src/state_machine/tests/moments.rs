@@ -134,16 +134,16 @@ fn the_times_before_forgotten_jumps_are_unknown() {
 fn a_new_cluster_knows_no_earlier_time() {
     let mut time = Timeline::new();
     time.write_at(1010);
-    // Like the state of a survivor, it has changes and a jump.
+    // Like the snapshot of a member, it has changes and a jump.
     time.jump_to(1005);
     time.write_at(1006);
     let stream = time.0.save();
-    let (mut header, _) = verify(&stream[..]).unwrap();
-    header.applied = Some(Position {
-        term: 1,
-        index: 100,
-    });
-    restore_as(&stream[..], &**time.0.engine(), &header, 1100 * MINUTE).unwrap();
+    restore_as(
+        &stream[..],
+        &**time.0.engine(),
+        &successor(100, 1100 * MINUTE),
+    )
+    .unwrap();
     time.0.index = 100;
     time.stop_until(1100);
     time.write_at(1110);

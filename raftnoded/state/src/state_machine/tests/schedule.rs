@@ -142,13 +142,12 @@ fn another_cluster_starts_with_paused_schedules() {
     let mut store = Store::new(TestEngine::memory());
     change(&mut store, 5, set("s3://a")).unwrap();
     let stream = store.save();
-    let (header, _) = verify(&stream[..]).unwrap();
     let mut copy = Vec::new();
-    copy_as(&stream[..], &header, 0, &mut copy).unwrap();
+    copy_as(&stream[..], &successor(100, 0), &mut copy).unwrap();
     let copied = Store::new(TestEngine::memory());
     restore(&copy[..], &**copied.engine(), None).unwrap();
     let moved = Store::new(TestEngine::memory());
-    restore_as(&stream[..], &**moved.engine(), &header, 0).unwrap();
+    restore_as(&stream[..], &**moved.engine(), &successor(100, 0)).unwrap();
     for (store, paused) in [(store, false), (copied, true), (moved, true)] {
         let schedules = schedules(&**store.engine()).unwrap();
         assert_eq!(schedules[0].paused, paused);

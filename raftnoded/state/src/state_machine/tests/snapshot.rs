@@ -415,3 +415,22 @@ fn records_that_no_engine_holds_are_refused() {
         assert!(error.contains(reason), "{what}: {error}");
     }
 }
+
+#[test]
+fn an_excerpt_has_only_the_keys_of_its_namespace() {
+    let mut store = large(Store::new(TestEngine::memory()));
+    store.apply(&[put("default", b"a", b"1")]);
+    let stream = store.save();
+    let records = Excerpt::new(&stream[..], "default").unwrap();
+    let excerpt = Store::new(TestEngine::memory());
+    let engine = &**excerpt.engine();
+    engine
+        .replace(&mut records.map(|it| Ok(it.unwrap())))
+        .unwrap();
+    assert!(engine.memory_bytes() < 10_000);
+    let found = get(engine, &Get::new("default", "a"), 0).unwrap();
+    assert_eq!(found.unwrap().value, "1");
+    assert_eq!(namespaces(engine).unwrap().len(), 3);
+    let mut truncated = Excerpt::new(&stream[..stream.len() - 1], "default").unwrap();
+    assert!(truncated.any(|it| it.is_err()));
+}
