@@ -130,7 +130,7 @@ async fn demo() -> Cluster {
 
 /// Returns whether this machine has the other programs that a command needs.
 fn can_run(step: &Step) -> bool {
-    ["curl", "redis-cli"].into_iter().all(|name| {
+    ["curl", "gpg", "redis-cli"].into_iter().all(|name| {
         let is_missing = step.command.contains(&format!("{name} "))
             && Command::new(name).arg("--version").output().is_err();
         if is_missing {
