@@ -2,11 +2,14 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use common::types::{Consistency, Get, Put};
+use common::{
+    protocol::Compare,
+    types::{Consistency, Get, Put},
+};
 use hyper::Method;
 
 use crate::harness::{
-    cluster::{Access, Cluster, DEFAULT_TIMEOUT, Http, Raftctl, wait_at_most, wait_for},
+    cluster::{Access, Cluster, DEFAULT_TIMEOUT, Http, Raftctl, wait_for},
     faults::disks::state::{self, damage_state},
     resp,
 };
@@ -198,8 +201,10 @@ async fn a_running_member_replaces_a_damaged_snapshot_and_log() {
     damage_state(&data);
     // The first records begin here.
     state::flip(&data.join("wal/segment-0000000001.wal"), 4096 + 100);
-    wait_at_most(Duration::from_secs(1000), "both are replaced", async || {
-        tokio::time::sleep(Duration::from_secs(5)).await;
+    let client = cluster.client().await;
+    let compared = client.compare_at(cluster.address(0).into(), Compare::Start);
+    compared.await.expect("comparison");
+    wait_for("both are replaced", async || {
         cluster.members()[0].events("damaged log replaced").pop()
     })
     .await;
@@ -242,11 +247,10 @@ async fn no_client_fails_when_it_meets_damage_on_the_leader() {
     let mut cluster = filled(Access::Open, 3, "rocksdb", "0").await;
     let mut repairs = [0; 3];
     for protocol in ["native", "stale", "backup", "redis", "http"] {
-        // A member that was started last has the emptiest caches. Its own check may still be faster than the client.
+        // A restart empties the caches.
         let hurt = cluster.follower().await;
         stop(&mut cluster, hurt).await;
-        cluster.member(hurt).start();
-        await_start(&cluster, hurt).await;
+        start_and_scan(&mut cluster, hurt).await;
         let (name, raftctl) = (format!("n{}", hurt + 1), cluster.raftctl(hurt));
         wait_for("it leads", async || {
             (raftctl.run(&["leader", "transfer", &name, "--yes"]).code == 0).then_some(())
@@ -273,9 +277,13 @@ async fn no_client_fails_when_it_meets_damage_on_the_leader() {
     }
 }
 
-async fn await_start(cluster: &Cluster, index: usize) {
-    wait_for("the member knows the leader", async || {
-        cluster.status(index).await?.leader
+/// Starts a member, and waits for the scan that follows.
+async fn start_and_scan(cluster: &mut Cluster, index: usize) {
+    let member = cluster.member(index);
+    let before = member.events("data compared").len();
+    member.start();
+    wait_for("the scan after the start", async || {
+        (member.events("data compared").len() > before).then_some(())
     })
     .await;
 }

@@ -136,7 +136,9 @@ impl Damaged {
             let client = client_of(address);
             let backup = Backup::open(&client, address, consistency, READ_WITHIN).await;
             backup.ok()?.write_to(&mut tokio::io::sink()).await.ok()?;
-            cluster.status(index).await?.ready.then_some(false)
+            // A backup omits the histories, but the scan after the start reads them.
+            let stderr = cluster.members()[index].stderr();
+            stderr[before..].contains("data compared").then_some(false)
         })
         .await;
         let stderr = cluster.members()[index].stderr().split_off(before);

@@ -288,6 +288,10 @@ impl Consensus {
     }
 
     pub(super) async fn answer_digest(&self, index: u64, start: Vec<u8>) -> io::Result<Answer> {
+        if start.is_empty() {
+            // A scan reads only the engine.
+            self.file_check.wanted.notify_one();
+        }
         let pinned = self.progress.pins.add(index);
         self.progress.pins.serve(&*self.engine, self.applied());
         let Ok(Ok(view)) = timeout(REVISION_TIMEOUT, pinned).await else {

@@ -159,11 +159,16 @@ async fn next_frame(
 }
 
 impl Consensus {
-    /// Returns a refusal if a channel asks for a later state than this member has.
+    /// Returns a refusal if a channel asks for a state that this member cannot give.
     pub(in crate::raft) fn lacks_state(&self, channel: Channel) -> Option<Reply> {
         let Channel::State { index } = channel else {
             return None;
         };
+        // A copy would make a majority for one side.
+        if !self.disputing().is_empty() || self.stop.borrow().is_some() {
+            let message = "its data may differ from that of the others".to_owned();
+            return Some(Reply::Later { message });
+        }
         let applied = self.applied();
         (applied < index).then(|| Reply::Later {
             message: format!("it has applied only entry {applied}, and entry {index} is needed"),

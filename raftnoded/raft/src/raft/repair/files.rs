@@ -24,7 +24,8 @@ const PIECE_BYTES: u64 = 4 << 20;
 /// The pause after a piece, as a multiple of its work.
 const PAUSE: u32 = 50;
 
-/// The longest pause between two checks, and the pause after a failure.
+/// Each comparison of the members starts a check. These are the longest pause without one, and the pause after a
+/// failure.
 const INTERVAL: Duration = Duration::from_secs(900);
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
