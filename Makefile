@@ -241,8 +241,8 @@ test-upgrade: previous-release ## Upgrade clusters of the previous release under
 
 MINUTES ?= 10
 
-simulate: setup ## Simulate clusters with new seeds on all cores (MINUTES=10), or repeat one (SEED=17, TRACE=1, KNOWN=fail)
-	@export SIMULATE_MINUTES=$(MINUTES) RAFTNODE_KNOWN=$(KNOWN) $(SEED:%=RAFTNODE_SEED=%) $(TRACE:%=RAFTNODE_TRACE=%)
+simulate: setup ## Simulate clusters with new seeds on all cores (MINUTES=10), or repeat one (SEED=17, TRACE=1)
+	@export SIMULATE_MINUTES=$(MINUTES) $(SEED:%=RAFTNODE_SEED=%) $(TRACE:%=RAFTNODE_TRACE=%)
 	$(CARGO) build $(FIRST_TIER) --bins
 	$(CARGO) test --quiet $(FIRST_TIER) --test tests -- --ignored --nocapture on_request::$(if $(SEED),one_seed,new_seeds)
 

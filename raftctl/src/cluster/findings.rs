@@ -301,7 +301,10 @@ fn progress(seen: &MemberReport) -> Option<Finding> {
             let of = total.map_or_else(String::new, |total| format!(" of {}", size(total)));
             format!("receives a snapshot, {}{of}", size(bytes))
         }
-        Some(CatchUp::Entries { .. }) if joins => "receives the log".to_owned(),
+        Some(CatchUp::Entries { .. }) if joins => match seen.time_behind.and(behind(seen)) {
+            Some(behind) => format!("receives the log, {behind}"),
+            None => "receives the log".to_owned(),
+        },
         _ if joins => "has not caught up yet".to_owned(),
         _ => return None,
     };

@@ -293,7 +293,7 @@ impl Control for Allowed {
         let replica = self.0.service.replica()?;
         let consensus = &replica.consensus;
         let until = self.0.call(None, &context).reply_deadline();
-        let (index, purged) = consensus.compact(until).await?;
+        let (index, purged) = consensus.trigger_snapshot(until).await?;
         Ok(TriggerSnapshotReply {
             index,
             state_bytes: consensus.state_bytes(),

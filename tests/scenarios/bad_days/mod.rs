@@ -4,6 +4,7 @@
 //! stores data in a closed cluster of three, begins one of the [`conditions`], and draws [`operations`] for a random
 //! member. It checks the [`promises`] after each.
 
+mod catch_up;
 mod conditions;
 mod dates;
 mod differences;
@@ -153,6 +154,11 @@ fn the_checks_notice_members_that_never_sync() {
             assert!(story.contains(&broken), "{story}");
         },
     );
+}
+
+#[test]
+fn the_checks_allow_for_keys_that_expired_before_an_undo() {
+    simulation::run(storm::undo_after_an_outage);
 }
 
 mod on_request {

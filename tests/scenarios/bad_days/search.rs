@@ -1,14 +1,13 @@
 //! Runs many seeds at once, and reports what they find.
 
-use std::{collections::BTreeMap, fmt, thread, time::Duration};
+use std::{fmt, thread, time::Duration};
 
 use parking_lot::Mutex;
 
 use crate::harness::simulation::{Launcher, Outcome};
 
-/// These start the lines of a story that report a broken promise.
+/// This starts the lines of a story that report a broken promise.
 pub(super) const BROKEN: &str = "BROKEN PROMISE: ";
-pub(super) const KNOWN: &str = "known failure: ";
 
 /// A search ends after this many failed seeds. More would bury their stories.
 const MOST_FAILURES: usize = 10;
@@ -19,8 +18,6 @@ pub(super) struct Findings {
     runs: usize,
     /// The simulated time of each run that passed, divided by its real time.
     speeds: Vec<f64>,
-    /// For each known failure: the seeds that show it, and the number of runs until the first.
-    known: BTreeMap<String, (Vec<u64>, usize)>,
     /// The seeds that failed, each with its first broken promise.
     pub(super) failed: Vec<(u64, String)>,
 }
@@ -52,13 +49,6 @@ impl Findings {
                 .lines()
                 .filter_map(move |line| Some(line.split_once(start)?.1))
         };
-        for (name, _) in after(KNOWN).filter_map(|it| it.split_once(": ")) {
-            let (seeds, _) = self
-                .known
-                .entry(name.to_owned())
-                .or_insert((Vec::new(), self.runs));
-            seeds.extend(Some(seed).filter(|_| !seeds.contains(&seed)));
-        }
         if outcome.has_passed {
             let simulated = outcome.simulated().unwrap_or(Duration::ZERO);
             self.speeds.push(simulated.div_duration_f64(outcome.took));
@@ -83,13 +73,6 @@ impl fmt::Display for Findings {
             write!(
                 f,
                 "; the median runs {median:.0} times as fast as real time, and the best {best:.0} times"
-            )?;
-        }
-        for (name, (seeds, runs)) in &self.known {
-            let (count, first) = (seeds.len(), seeds[0]);
-            write!(
-                f,
-                "\n{KNOWN}{name}: in {count} seeds, first in {first}, after {runs} runs"
             )?;
         }
         for (seed, reason) in &self.failed {

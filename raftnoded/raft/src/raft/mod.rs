@@ -240,6 +240,7 @@ pub struct Consensus {
     levels: Arc<Levels>,
     scrub: Arc<Mutex<scrub::Progress>>,
     comparisons: Arc<Comparisons>,
+    refusal: Arc<Mutex<Option<peer::snapshot::Refusal>>>,
     vote_requests: Arc<VoteRequests>,
     /// The keys of members that this one does not have in its membership yet. Other members named them.
     new_keys: Arc<Mutex<BTreeMap<u64, KeyHash>>>,
@@ -276,6 +277,7 @@ impl Consensus {
             standby: Arc::clone(&standby),
             leadership: Arc::clone(&leadership),
             progress: Arc::clone(&progress),
+            engine: machine.engine(),
             stop: stop.clone(),
             snapshot_slot: Semaphore::new(1),
         });
@@ -328,6 +330,7 @@ impl Consensus {
             changes: Arc::default(),
             levels: Arc::new(Levels::new(Arc::clone(&server.required))),
             scrub: Arc::default(),
+            refusal: Arc::default(),
             vote_requests: Arc::default(),
             new_keys: Arc::new(Mutex::new(new_keys)),
             stranger: Arc::default(),

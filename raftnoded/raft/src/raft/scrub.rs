@@ -217,7 +217,7 @@ impl Consensus {
         let is_close =
             |lag: &Lag| lag.matched < Some(last) && lag.keeps_up(self.settings.silence());
         let since = Instant::now();
-        while self.lags().iter().any(is_close) {
+        while self.lags().iter().any(is_close) || self.spare_needed(Some(last)) < Some(last) {
             self.wait_for("the followers", since).await?;
         }
         while !self.log.release_retired(last, segment)? {

@@ -227,6 +227,9 @@ impl Consensus {
                 last.map_or(0, |last| last.index())
             )
         });
+        let alarms = alarms
+            .chain(self.catch_up_alarms())
+            .chain(self.refusal_alarm());
         alarms.chain(self.date.alarm()).collect()
     }
 

@@ -90,7 +90,7 @@ impl Storm {
         loop {
             sleep(Duration::from_secs(5)).await;
             if let Some(panic) = self.panic() {
-                return self.violated(Promise::SameData, None, None, panic);
+                return self.violated(Promise::SameData, None, panic);
             }
             self.tend().await;
             let _ = self.client().namespace("default").put("probe", "").await;
@@ -99,7 +99,7 @@ impl Storm {
                 Err(_) if Instant::now() < deadline => {}
                 Err(difference) => {
                     let what = format!("{difference}; health says {:?}", self.problems().await);
-                    return self.violated(Promise::SameData, None, None, what);
+                    return self.violated(Promise::SameData, None, what);
                 }
             }
         }

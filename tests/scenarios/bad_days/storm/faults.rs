@@ -303,7 +303,7 @@ impl Storm {
                     let log = self.cluster.members()[index].stderr();
                     let last = log.lines().last().unwrap_or_default();
                     let what = format!("n{} exits with {code}: {last}", index + 1);
-                    self.violated(Promise::KeepsRunning, Some(index), None, what);
+                    self.violated(Promise::KeepsRunning, Some(index), what);
                 }
                 _ => {}
             }

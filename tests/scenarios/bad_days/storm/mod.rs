@@ -8,7 +8,6 @@
 mod clients;
 mod disasters;
 mod faults;
-mod known;
 mod operator;
 mod plan;
 
@@ -25,13 +24,12 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::search::{BROKEN, KNOWN};
+use super::search::BROKEN;
 use crate::harness::{
     cluster::{Cluster, client_config},
     history::Recorder,
     run::{panicked, state},
-    simulation::{compact_often, tell},
-    variable,
+    simulation::{compact_often, machine, tell},
     workload::Workloads,
 };
 use clients::{Clients, Kind};
@@ -78,14 +76,6 @@ impl Promise {
     }
 }
 
-struct Violation {
-    promise: Promise,
-    client: Option<Kind>,
-    /// The faults of the member in question.
-    faults: Vec<Fault>,
-    what: String,
-}
-
 struct Storm {
     plan: Plan,
     rng: StdRng,
@@ -96,7 +86,7 @@ struct Storm {
     active: Vec<Active>,
     /// The members whose disk was damaged, replaced or rolled back.
     doubtful: BTreeSet<usize>,
-    /// Whether a promise was broken, and by a failure that is not known.
+    /// Whether a promise was broken.
     has_failed: bool,
     /// Whether the cluster is so broken that further checks would say nothing.
     is_over: bool,
@@ -117,6 +107,25 @@ pub(super) async fn run_without_syncs(seed: u64) {
     run_plan(plan, rng).await;
 }
 
+/// Begins a large undo while full disks keep the clients from creating the keys that they renew.
+pub(super) async fn undo_after_an_outage() {
+    let mut rng = StdRng::seed_from_u64(0);
+    let plan = Plan::draw(&mut rng);
+    let undo = async {
+        let mut storm = Storm::start(plan, rng).await;
+        storm.clients = Clients::start(&storm.cluster, &[Kind::KeyRenewer], false).await;
+        let machines = Vec::from_iter(storm.cluster.members().iter().map(machine));
+        machines.iter().for_each(|it| it.set_free_space(0));
+        storm.pass(Duration::from_secs(4)).await;
+        storm.clients.demand_progress(false);
+        storm.apply_faults();
+        storm.large_change(2000, true).await;
+        storm.pass(Duration::from_secs(2)).await;
+        assert!(!storm.has_failed, "a promise is broken");
+    };
+    LocalSet::new().run_until(Box::pin(undo)).await;
+}
+
 async fn run_plan(plan: Plan, rng: StdRng) {
     let tasks = LocalSet::new();
     let storm = tasks
@@ -124,7 +133,7 @@ async fn run_plan(plan: Plan, rng: StdRng) {
             let mut storm = Storm::start(plan, rng).await;
             storm.phases().await;
             if let Some(panic) = storm.panic().filter(|_| !storm.is_over) {
-                storm.violated(Promise::KeepsRunning, None, None, panic);
+                storm.violated(Promise::KeepsRunning, None, panic);
             }
             storm
         }))
@@ -206,7 +215,7 @@ impl Storm {
         let alarms = self.differences();
         if alarms.len() > explained && !self.plan.skips_syncs {
             let what = format!("a false alarm among {alarms:?}");
-            self.violated(Promise::SameData, None, None, what);
+            self.violated(Promise::SameData, None, what);
         }
     }
 
@@ -306,7 +315,7 @@ impl Storm {
                     let what = format!(
                         "a write returns {written:?}, n{name} has applied {applied:?}, and health says {health:?}"
                     );
-                    self.violated(Promise::Progress, None, None, what);
+                    self.violated(Promise::Progress, None, what);
                     self.is_over = true;
                 }
                 sleep(TICK).await;
@@ -338,7 +347,7 @@ impl Storm {
                         member + 1,
                         began.elapsed()
                     );
-                    return self.violated(Promise::LoopsEnd, Some(member), None, what);
+                    return self.violated(Promise::LoopsEnd, Some(member), what);
                 }
             }
             if began.elapsed() >= CALM {
@@ -350,7 +359,7 @@ impl Storm {
             let name = format!("n{}", member + 1);
             if fault.must_be_named() && !problems.iter().any(|it| it.contains(&name)) {
                 let what = format!("{name} is {fault:?}, but health says {problems:?}");
-                self.violated(Promise::Health, Some(member), None, what);
+                self.violated(Promise::Health, Some(member), what);
             }
         }
     }
@@ -366,7 +375,7 @@ impl Storm {
         while let problems @ [_, ..] = &self.problems().await[..] {
             if began.elapsed() > SOUND_WITHIN {
                 let what = format!("nothing is wrong, but health says {problems:?}");
-                return self.violated(Promise::Health, None, None, what);
+                return self.violated(Promise::Health, None, what);
             }
             sleep(TICK).await;
         }
@@ -384,11 +393,11 @@ impl Storm {
         wrong.extend(checked.violations);
         wrong.extend(recorder.progress().take_unexpected());
         for what in wrong {
-            self.violated(Promise::Safety, None, None, what);
+            self.violated(Promise::Safety, None, what);
         }
         match state::equal(&self.cluster, SOUND_WITHIN).await {
             Ok(state) => tell(format_args!("all members have {} records", state.records)),
-            Err(what) => self.violated(Promise::Safety, None, None, what),
+            Err(what) => self.violated(Promise::Safety, None, what),
         }
     }
 
@@ -398,12 +407,7 @@ impl Storm {
         loop {
             self.tend().await;
             for complaint in self.clients.complaints() {
-                self.violated(
-                    complaint.promise,
-                    complaint.member,
-                    Some(complaint.kind),
-                    complaint.what,
-                );
+                self.violated(complaint.promise, complaint.member, complaint.what);
             }
             if Instant::now() >= end {
                 return;
@@ -413,35 +417,16 @@ impl Storm {
     }
 
     /// Reports a broken promise. Without a `member`, all active faults may explain it.
-    fn violated(
-        &mut self,
-        promise: Promise,
-        member: Option<usize>,
-        client: Option<Kind>,
-        what: String,
-    ) {
+    fn violated(&mut self, promise: Promise, member: Option<usize>, what: String) {
         let faults = self
             .active
             .iter()
             .filter(|it| member.is_none_or(|member| self.hurts(it, member)));
-        let faults = faults.map(|it| it.fault).collect();
-        let violation = Violation {
-            promise,
-            client,
-            faults,
-            what,
-        };
-        let Violation { faults, what, .. } = &violation;
-        let known = known::name(&violation, &self.plan)
-            .filter(|_| variable("RAFTNODE_KNOWN", String::new()) != "fail");
-        tell(match known {
-            Some(name) => format!("{KNOWN}{name}: {what}"),
-            None => format!(
-                "{BROKEN}{}: {what}; the faults: {faults:?}",
-                promise.words()
-            ),
-        });
-        self.has_failed |= known.is_none();
+        let (words, faults) = (promise.words(), Vec::from_iter(faults.map(|it| it.fault)));
+        tell(format_args!(
+            "{BROKEN}{words}: {what}; the faults: {faults:?}"
+        ));
+        self.has_failed = true;
         self.is_over |= promise == Promise::SameData;
     }
 

@@ -13,7 +13,7 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Promise, Storm, clients::RENEWED};
+use super::{Promise, SOUND_WITHIN, Storm, TICK, clients::RENEWED};
 use crate::harness::simulation::{change_link, tell};
 
 /// The namespace of large values. It has no history.
@@ -104,7 +104,7 @@ impl Storm {
                     "the members are still {members:?}; health says {:?}",
                     self.problems().await
                 );
-                return self.violated(Promise::LoopsEnd, None, None, what);
+                return self.violated(Promise::LoopsEnd, None, what);
             }
             sleep(Duration::from_millis(500)).await;
         }
@@ -153,7 +153,7 @@ impl Storm {
             if began.elapsed() > ENDS_WITHIN {
                 let count = self.snapshots_received(index);
                 let what = format!("{name} has received {count} snapshots, and is still no voter");
-                return self.violated(Promise::LoopsEnd, Some(index), None, what);
+                return self.violated(Promise::LoopsEnd, Some(index), what);
             }
             self.pass(Duration::from_secs(1)).await;
         }
@@ -162,6 +162,15 @@ impl Storm {
 
     /// Imports keys beside those that clients renew, and takes them back with an undo or a delete.
     pub(super) async fn large_change(&mut self, keys: usize, is_undo: bool) {
+        // The faults may have let those keys expire, and an undo rightly deletes a key that is younger than its target.
+        let began = Instant::now();
+        while !self.clients.have_renewed(began) {
+            if began.elapsed() > SOUND_WITHIN {
+                let what = "a client cannot renew its key".to_owned();
+                return self.violated(Promise::Progress, None, what);
+            }
+            self.pass(TICK).await;
+        }
         let client = self.cluster.client().await;
         let before = client.revision().await.expect("revision");
         for first in (0..keys).step_by(1000) {

@@ -1,5 +1,6 @@
 //! Limits the log in bytes: takes a snapshot when enough log has been written since the last one,
-//! and purges the entries that it covers, except some for members that lag a little.
+//! and purges the entries that it covers, except some for members that lag a little, and those that a member
+//! needs [after its snapshot](super::retention).
 //!
 //! openraft's own policies count entries, and an entry has between 60 bytes and some megabytes.
 //!
@@ -16,7 +17,11 @@ use std::{
 use common::{Error, types::Lag};
 use openraft::async_runtime::WatchReceiver;
 
-use crate::{process::disk::Level, raft::Consensus};
+use super::retention::Retention;
+use crate::{
+    process::disk::Level,
+    raft::{Consensus, peer::catch_up::CatchUp},
+};
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 
@@ -60,9 +65,19 @@ impl Compaction {
 }
 
 impl Consensus {
+    /// [Compacts](Self::compact) for an operator. Members whose last snapshot has failed get another one at once.
+    pub async fn trigger_snapshot(&self, until: Instant) -> Result<(u64, Option<u64>), Error> {
+        let compacted = self.compact(until).await?;
+        self.peers.all_catch_ups(|it| it.resume(Instant::now()));
+        Ok(compacted)
+    }
+
     /// Takes a snapshot and purges the log. Returns the last index in the snapshot, and the last
     /// one purged.
-    pub async fn compact(&self, until: Instant) -> Result<(u64, Option<u64>), Error> {
+    pub(in crate::raft) async fn compact(
+        &self,
+        until: Instant,
+    ) -> Result<(u64, Option<u64>), Error> {
         let (began, goal) = (Instant::now(), self.applied());
         let durable = || self.progress.durable.load(Ordering::Acquire);
         while durable() <= goal {
@@ -86,27 +101,33 @@ impl Consensus {
             tokio::time::sleep(POLL_EVERY).await;
         }
         let wait_until = until.min(Instant::now() + FAST_RETRY_INTERVAL);
-        let retain = match self.lags().iter().any(is_stuck) {
-            true => 0,
-            false => self.settings.compaction.retain,
-        };
-        while self.purge(retain).await? && Instant::now() < wait_until {
+        let mut retain = self.settings.compaction.retain;
+        for lag in self.lags().into_iter().filter(is_stuck) {
+            self.peers.catch_up(lag.id, CatchUp::release_log);
+            retain = 0;
+        }
+        let upto = || self.spare_needed(self.purgeable(retain));
+        while self.purge(upto()).await? && Instant::now() < wait_until {
             tokio::time::sleep(POLL_EVERY).await;
         }
         Ok((durable().saturating_sub(1), self.purged()))
     }
 
-    fn purged(&self) -> Option<u64> {
+    pub(super) fn purged(&self) -> Option<u64> {
         let metrics = self.raft.metrics();
         let purged = metrics.borrow_watched().purged;
         purged.map(|id| id.index())
     }
 
-    /// Requests the purge of what a snapshot covers, except for `retain` bytes. Returns whether there was anything.
-    async fn purge(&self, retain: u64) -> Result<bool, Error> {
+    /// Returns the last index that a snapshot covers, except for the last `retain` bytes of the log.
+    fn purgeable(&self, retain: u64) -> Option<u64> {
         let durable = self.progress.durable.load(Ordering::Acquire);
-        let upto = self.log.purgeable(retain);
-        let Some(upto) = upto.min(durable.checked_sub(1)) else {
+        self.log.purgeable(retain).min(durable.checked_sub(1))
+    }
+
+    /// Requests a purge up to an index. Returns whether there was anything.
+    async fn purge(&self, upto: Option<u64>) -> Result<bool, Error> {
+        let Some(upto) = upto else {
             return Ok(false);
         };
         if self.purged() >= Some(upto) {
@@ -122,6 +143,7 @@ impl Consensus {
         let compaction = self.settings.compaction;
         let mut asked: Option<Instant> = None;
         let mut before = 0;
+        let mut retention = Retention::default();
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
             let durable = self.progress.durable.load(Ordering::Acquire);
@@ -138,7 +160,8 @@ impl Consensus {
             if fits && self.raft.trigger().snapshot().await.is_ok() {
                 asked = Some(Instant::now());
             }
-            if !self.is_running() || self.purge(compaction.retain).await.is_err() {
+            let upto = self.retain(&mut retention, self.purgeable(compaction.retain));
+            if !self.is_running() || self.purge(upto).await.is_err() {
                 return;
             }
         }

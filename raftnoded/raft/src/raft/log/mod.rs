@@ -18,6 +18,7 @@ pub(super) mod compaction;
 mod fuzz;
 pub(super) mod index;
 mod read;
+mod retention;
 #[cfg(test)]
 mod tests;
 
@@ -167,6 +168,11 @@ impl LogStore {
                 .saturating_sub(self.linear(start)),
             None => 0,
         }
+    }
+
+    /// Returns the bytes that the log has ever had, approximately.
+    fn written(&self) -> u64 {
+        self.linear(self.shared.journal.end())
     }
 
     /// Converts a position to the number of bytes before it.

@@ -114,6 +114,20 @@ pub struct Progress {
 }
 
 impl Progress {
+    /// Returns a figure that follows the size of the data.
+    pub(super) fn data_bytes(&self, engine: &dyn Engine) -> u64 {
+        match engine.may_block() {
+            true => self.snapshot_bytes.load(Ordering::Relaxed),
+            false => engine.memory_bytes(),
+        }
+    }
+
+    /// Returns the approximate size of a snapshot. Keys may have been deleted since the last one.
+    pub(super) fn offered_bytes(&self, engine: &dyn Engine) -> u64 {
+        let last = self.snapshot_bytes.load(Ordering::Relaxed);
+        last.min(self.data_bytes(engine))
+    }
+
     /// Notes a commit index before it is sent to another member.
     pub(super) fn announce(&self, committed: Option<LogId>) {
         let index = committed.map_or(0, |id| id.index());

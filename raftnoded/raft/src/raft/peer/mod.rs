@@ -1,5 +1,6 @@
 //! Communication between members: the protocol, both of its sides, and the state of each peer.
 
+pub(super) mod catch_up;
 mod dialer;
 pub mod discovery;
 mod links;
@@ -8,6 +9,7 @@ mod pace;
 mod patience;
 pub(super) mod protocol;
 pub(super) mod server;
+pub(super) mod snapshot;
 pub(super) mod standby;
 pub(super) mod table;
 pub(super) mod terms;

@@ -9,15 +9,11 @@ use std::{
     future::Future,
     io,
     pin::Pin,
-    sync::{Arc, atomic::Ordering},
+    sync::Arc,
     time::Duration,
 };
 
-use bytes::Bytes;
-use common::{
-    transport::{Connection, Wire, exchange},
-    types::TransferDirection,
-};
+use common::transport::{Connection, Wire, exchange};
 use futures::{FutureExt, SinkExt, Stream, StreamExt, stream, stream::Fuse};
 use openraft::{
     base::{BoxFuture, BoxStream},
@@ -38,38 +34,31 @@ use super::{
     patience::Patience,
     protocol::{
         self, AppendConnection, Channel, ControlConnection, ControlReply, ControlRequest, Expected,
-        Reply, Request, SnapshotFrame, SnapshotReply,
+        Reply, Request,
     },
     standby::Standby,
     table::Peers,
 };
 use crate::{
+    engine::Engine,
     raft::{
         StopReason, StopSender,
         codec::{Append, AppendReply, AppendResult},
         election::leader::{LeaderTerm, Leadership},
         log::size_of,
         machine::{Progress, SnapshotData},
-        run_blocking,
         types::{LogId, MemberId, MemberInfo, TypeConfig, Vote},
     },
-    state_machine::SnapshotWriter,
     tls::Keys,
 };
 
 /// How long opening a connection may take.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The usual [`Patience`] with entries. A follower's disk may be slow.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long the receiver of a snapshot may accept no data. Other members wait for their turn.
-const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// How long installing a snapshot may take.
-const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
-
-type RaftSnapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
+pub(super) type RaftSnapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
 type Appended = raft::AppendResult<TypeConfig>;
 type RpcError = RPCError<TypeConfig>;
 
@@ -86,6 +75,7 @@ pub struct Context {
     pub(crate) standby: Arc<Standby>,
     pub leadership: Arc<Leadership>,
     pub progress: Arc<Progress>,
+    pub(crate) engine: Arc<dyn Engine>,
     pub stop: StopSender,
     /// Lets one snapshot be sent at a time.
     pub(crate) snapshot_slot: Semaphore,
@@ -132,9 +122,9 @@ impl RaftNetworkFactory<TypeConfig> for Factory {
 
 /// The shared state of the clients of one member.
 pub(super) struct Link {
-    context: Arc<Context>,
-    id: u64,
-    info: MemberInfo,
+    pub(super) context: Arc<Context>,
+    pub(super) id: u64,
+    pub(super) info: MemberInfo,
     control: Mutex<Option<ControlConnection>>,
 }
 
@@ -174,7 +164,8 @@ impl Link {
         peers.log_reachable(self.id, name, called.as_ref().err());
         let (connection, reply) = called?;
         let rejection = match reply {
-            Reply::Welcome { incarnation, .. } if incarnation == self.info.incarnation => {
+            Reply::Welcome { incarnation, boot } if incarnation == self.info.incarnation => {
+                peers.catch_up(self.id, |it| it.answers(boot));
                 return Ok(protocol::open(connection));
             }
             Reply::Welcome { .. } => format!(
@@ -208,14 +199,21 @@ impl Link {
         clippy::result_large_err,
         reason = "openraft's error has room for a member"
     )]
-    fn replied(&self, term: u64, reply: AppendReply) -> Result<Appended, RpcError> {
+    fn replied(
+        &self,
+        term: u64,
+        had_entries: bool,
+        reply: AppendReply,
+    ) -> Result<Appended, RpcError> {
         let peers = &self.context.peers;
         peers.replied(self.id, reply.disk);
         Ok(match reply.result {
             AppendResult::Matching(matching) => {
                 let matching: Option<LogId> = matching.map(Into::into);
-                if let Some(last) = matching {
-                    peers.acknowledged(self.id, term, last);
+                let is_cut = matching.is_some_and(|last| peers.acknowledged(self.id, term, last));
+                if is_cut && had_entries {
+                    // openraft purges no entry that a stream still needs.
+                    return Err(unreachable(&io::Error::other("it is too far behind")));
                 }
                 Ok(matching)
             }
@@ -334,72 +332,6 @@ impl Link {
             _ => Err(broken(&io::ErrorKind::InvalidData.into())),
         }
     }
-
-    /// Streams a snapshot and waits until it is installed. Returns the member's vote.
-    async fn send_snapshot(&self, vote: Vote, snapshot: RaftSnapshot) -> io::Result<Vote> {
-        let context = &self.context;
-        let slot = context.snapshot_slot.acquire().await;
-        let _slot = slot.map_err(io::Error::other)?;
-        let SnapshotData::View(view) = snapshot.snapshot else {
-            return Err(io::Error::other("only a view can be sent"));
-        };
-        let mut connection: Connection<SnapshotReply, SnapshotFrame> =
-            self.connect(Channel::Snapshot).await?;
-        let covered = snapshot.meta.last_log_id;
-        tracing::info!(
-            peer = self.id,
-            name = self.info.name,
-            index = covered.map(|id| id.index()),
-            "sending a snapshot"
-        );
-        let bytes = context.progress.snapshot_bytes.load(Ordering::Relaxed);
-        let direction = TransferDirection::Sending;
-        let transfer = context.peers.begin_transfer(self.id, direction, bytes);
-        let begin = SnapshotFrame::Begin {
-            vote: vote.into(),
-            bytes,
-        };
-        send_in_time(&mut connection, begin).await?;
-
-        let cluster_id = context.id.cluster;
-        let writer = run_blocking(move || SnapshotWriter::new(view, cluster_id)).await?;
-        let mut next = encode_chunk(writer.map_err(io::Error::other)?).await?;
-        while let (writer, Some(chunk)) = next {
-            let bytes = chunk.len();
-            let sending = send_in_time(&mut connection, SnapshotFrame::Chunk(chunk));
-            ((), next) = tokio::try_join!(sending, encode_chunk(writer))?;
-            transfer.add(bytes);
-        }
-        send_in_time(&mut connection, SnapshotFrame::End).await?;
-        let reply = tokio::time::timeout(INSTALL_TIMEOUT, connection.next()).await;
-        match reply?.unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()))? {
-            SnapshotReply::Installed(answer) => {
-                let answer: Vote = answer.into();
-                if let Some(covered) = covered.filter(|_| answer == vote) {
-                    let term = vote.leader_id.term;
-                    context.peers.acknowledged(self.id, term, covered);
-                }
-                Ok(answer)
-            }
-            SnapshotReply::Failed { message } => Err(io::Error::other(message)),
-        }
-    }
-}
-
-/// Encodes the next chunk of a snapshot on another thread: reading may block, and encoding keeps a core busy.
-async fn encode_chunk(mut writer: SnapshotWriter) -> io::Result<(SnapshotWriter, Option<Bytes>)> {
-    let encode = move || {
-        let chunk = writer.next_chunk().map_err(io::Error::other)?;
-        Ok((writer, chunk.map(Bytes::from)))
-    };
-    run_blocking(encode).await?
-}
-
-async fn send_in_time(
-    connection: &mut Connection<SnapshotReply, SnapshotFrame>,
-    frame: SnapshotFrame,
-) -> io::Result<()> {
-    tokio::time::timeout(CHUNK_TIMEOUT, connection.send(frame)).await?
 }
 
 fn unreachable(error: &io::Error) -> RpcError {
@@ -499,10 +431,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         tokio::select! {
             sent = self.link.send_snapshot(vote, snapshot) => match sent {
                 Ok(answer) => Ok(SnapshotResponse::new(answer)),
-                Err(error) => {
-                    tracing::warn!(peer = self.link.id, %error, "snapshot not sent");
-                    Err(StreamingError::Unreachable(Unreachable::new(&error)))
-                }
+                Err(error) => Err(StreamingError::Unreachable(Unreachable::new(&error))),
             },
             closed = cancel => Err(StreamingError::Closed(closed)),
         }
@@ -610,11 +539,11 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
                 biased;
                 reply = connection.next(), if !self.unanswered.is_empty() => {
                     let reply = reply.unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()));
+                    let had_entries = self.unanswered.pop_front() > Some(0);
                     let result = match reply {
-                        Ok(reply) => self.link.replied(self.term, reply),
+                        Ok(reply) => self.link.replied(self.term, had_entries, reply),
                         Err(error) => Err(broken(&error)),
                     };
-                    self.unanswered.pop_front();
                     self.restart_timeout();
                     if matches!(result, Ok(Ok(_))) {
                         self.connection = Some(connection);

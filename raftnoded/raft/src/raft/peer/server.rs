@@ -7,8 +7,7 @@
 //! Strangers can only ask to join, with a token.
 
 use std::{
-    fs::File,
-    io::{self, BufReader, Write},
+    io,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -16,28 +15,18 @@ use std::{
     time::Duration,
 };
 
-use common::{
-    transport::{self, Connection, MAX_HANDSHAKE_BYTES, Peer, framed},
-    types::TransferDirection,
-};
+use common::transport::{self, Connection, MAX_HANDSHAKE_BYTES, Peer, framed};
 use futures::{FutureExt, SinkExt, StreamExt, future::ready};
-use openraft::{
-    raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest},
-    storage::Snapshot,
-};
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use parking_lot::RwLock;
-use tempfile::TempPath;
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::{Semaphore, watch},
 };
 
-use super::{
-    protocol::{
-        self, Admission, Channel, ControlReply, ControlRequest, Hello, NodeInfo, NodeState, Reply,
-        Request, SnapshotFrame, SnapshotReply,
-    },
-    table::TransferGuard,
+use super::protocol::{
+    self, Admission, Channel, ControlReply, ControlRequest, Hello, NodeInfo, NodeState, Reply,
+    Request,
 };
 use crate::{
     process::{
@@ -47,25 +36,18 @@ use crate::{
     },
     raft::{
         Consensus, RequiredLevel, StopReason,
-        codec::{Append, AppendReply, AppendResult, decode_applied_members},
+        codec::{Append, AppendReply, AppendResult},
         election::leader::LeaderTerm,
-        machine::SnapshotData,
-        run_blocking,
         types::{
-            AppliedMembers, Entry, LogId, MemberId, SnapshotMeta, StoredMembership, TypeConfig,
-            Vote, log_id, position,
+            AppliedMembers, Entry, LogId, MemberId, StoredMembership, TypeConfig, Vote, position,
         },
         upgrade,
     },
-    state_machine,
     tls::{Handshakes, Keys},
 };
 
 /// How long a caller may take to send its hello.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The disk space is checked after this many bytes of a snapshot.
-const CHECK_SPACE_EVERY: usize = 8 << 20;
 
 /// The state of this node.
 #[derive(Clone)]
@@ -615,107 +597,6 @@ impl Consensus {
             connection.send(reply).await?;
         }
         Ok(())
-    }
-
-    async fn serve_snapshot(
-        &self,
-        from: u64,
-        mut connection: Connection<SnapshotFrame, SnapshotReply>,
-    ) -> io::Result<()> {
-        let reply = match self.receive_snapshot(from, &mut connection).await {
-            Ok(vote) => SnapshotReply::Installed(vote.into()),
-            Err(error) => {
-                tracing::warn!(%error, "snapshot not installed");
-                SnapshotReply::Failed {
-                    message: error.to_string(),
-                }
-            }
-        };
-        connection.send(reply).await
-    }
-
-    /// Receives a snapshot into a file, verifies and installs it.
-    async fn receive_snapshot(
-        &self,
-        from: u64,
-        connection: &mut Connection<SnapshotFrame, SnapshotReply>,
-    ) -> io::Result<Vote> {
-        let begin = connection.next().await.transpose()?;
-        let Some(SnapshotFrame::Begin { vote, bytes }) = begin else {
-            return Err(io::Error::other("the first frame is not a header"));
-        };
-        tracing::info!(bytes, "receiving a snapshot");
-        self.check_space(bytes)?;
-        let direction = TransferDirection::Receiving;
-        let transfer = self.peers.begin_transfer(from, direction, bytes);
-        let path = self.receive_chunks(connection, transfer).await?;
-        let (path, meta) = self.verify(path).await?;
-        let snapshot = Snapshot {
-            meta,
-            snapshot: SnapshotData::File(path),
-        };
-        let installed = self.raft.install_full_snapshot(vote.into(), snapshot);
-        Ok(installed.await.map_err(io::Error::other)?.vote)
-    }
-
-    fn check_space(&self, bytes: u64) -> io::Result<()> {
-        if self.space.has(bytes) {
-            return Ok(());
-        }
-        let message = "the disk has no space for the snapshot";
-        Err(io::Error::new(io::ErrorKind::StorageFull, message))
-    }
-
-    /// Writes chunks to a file, each while the next one arrives. No thread waits for the network.
-    async fn receive_chunks(
-        &self,
-        connection: &mut Connection<SnapshotFrame, SnapshotReply>,
-        transfer: TransferGuard,
-    ) -> io::Result<TempPath> {
-        let files = self.files.clone();
-        let mut file = run_blocking(move || files.incoming()).await??;
-        let mut frame = connection.next().await.transpose()?;
-        let mut unchecked = 0;
-        while let Some(SnapshotFrame::Chunk(chunk)) = frame {
-            let bytes = chunk.len();
-            unchecked += bytes;
-            if unchecked >= CHECK_SPACE_EVERY {
-                unchecked = 0;
-                let consensus = self.clone();
-                run_blocking(move || consensus.check_space(0)).await??;
-            }
-            let writing = run_blocking(move || file.write_all(&chunk).map(|()| file));
-            let receiving = connection.next().map(Option::transpose);
-            (file, frame) = tokio::try_join!(async { writing.await? }, receiving)?;
-            transfer.add(bytes);
-        }
-        if !matches!(frame, Some(SnapshotFrame::End)) {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        run_blocking(move || file.finish()).await?
-    }
-
-    /// Checks a snapshot before openraft sees it, which trusts it.
-    async fn verify(&self, path: TempPath) -> io::Result<(TempPath, SnapshotMeta)> {
-        let (cluster_id, space) = (self.id.cluster, Arc::clone(&self.space));
-        let verify = move || {
-            let stream = BufReader::new(File::open(&path)?);
-            let (header, size) = state_machine::verify(stream).map_err(io::Error::other)?;
-            let admitted = space.memory().admit_snapshot(size.records, size.bytes);
-            admitted.map_err(io::Error::other)?;
-            let Some(membership) = header
-                .membership
-                .filter(|_| header.cluster_id == cluster_id)
-            else {
-                return Err(io::Error::other("the snapshot is of another cluster"));
-            };
-            let meta = SnapshotMeta {
-                last_log_id: header.applied.map(|at| log_id(at.term, at.index)),
-                last_membership: decode_applied_members(&membership)?.membership,
-            };
-            Ok((path, meta))
-        };
-        run_blocking(verify).await?
     }
 }
 

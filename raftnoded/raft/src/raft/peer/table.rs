@@ -14,7 +14,7 @@ use common::types::{SnapshotTransfer, TransferDirection};
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 
-use super::links::Checks;
+use super::{catch_up::CatchUp, links::Checks};
 use crate::{
     process::{connections::LogLimit, disk::Level},
     raft::{
@@ -50,6 +50,7 @@ struct Peer {
     lost_log: bool,
     disk: Level,
     transfer: Option<SnapshotTransfer>,
+    catch_up: CatchUp,
     unreachable: bool,
     checks: Checks,
     rejections: LogLimit,
@@ -142,8 +143,8 @@ impl Peers {
         self.read(id, |peer| peer.disk)
     }
 
-    /// Notes that a follower has every entry up to `last` on disk.
-    pub fn acknowledged(&self, id: u64, term: u64, last: LogId) {
+    /// Notes that a follower has every entry up to `last` on disk. Returns whether it is [cut](CatchUp::cut).
+    pub fn acknowledged(&self, id: u64, term: u64, last: LogId) -> bool {
         self.update(id, |peer| {
             if term > peer.term {
                 (peer.term, peer.matched, peer.lost_log) = (term, None, false);
@@ -154,7 +155,8 @@ impl Peers {
                 // Somebody restored the log.
                 peer.lost_log = false;
             }
-        });
+            peer.catch_up.is_cut(Some(last.index()))
+        })
     }
 
     /// Checks a follower's reply that it lacks an entry.
@@ -179,6 +181,26 @@ impl Peers {
 
     pub(crate) fn has_lost_log(&self, id: u64, term: u64) -> bool {
         self.read(id, |peer| peer.lost_log && peer.term == term)
+    }
+
+    pub(crate) fn catch_up<T>(&self, id: u64, update: impl FnOnce(&mut CatchUp) -> T) -> T {
+        self.update(id, |peer| update(&mut peer.catch_up))
+    }
+
+    pub(crate) fn all_catch_ups(&self, update: impl FnMut(&mut CatchUp)) {
+        let mut peers = self.0.lock();
+        let all = peers.values_mut().map(|peer| &mut peer.catch_up);
+        all.for_each(update);
+    }
+
+    pub(crate) fn catch_up_problem(&self, id: u64) -> Option<String> {
+        self.read(id, |peer| peer.catch_up.problem())
+    }
+
+    /// Returns the first index that a member needs after its snapshot.
+    pub(crate) fn first_needed(&self) -> Option<u64> {
+        let peers = self.0.lock();
+        peers.values().filter_map(|it| it.catch_up.needs()).min()
     }
 
     /// Notes the start of a snapshot transfer. It ends when the result is dropped.

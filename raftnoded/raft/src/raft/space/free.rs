@@ -192,6 +192,14 @@ impl FreeSpace {
         }
     }
 
+    /// Returns the bytes that fit on the disk before it counts as low.
+    pub(crate) fn spare_disk(&self) -> u64 {
+        match self.disk_level() {
+            Level::Ok => (self.disk.spare()).saturating_sub(self.disk.reserve().saturating_mul(2)),
+            _ => 0,
+        }
+    }
+
     /// Asks the file system whether this many more bytes fit.
     pub fn has(&self, bytes: u64) -> bool {
         self.disk.has_room(bytes)

@@ -71,8 +71,6 @@ pub struct MemorySpace {
     peak: AtomicU64,
     /// When the data was last seen above [`urgent_at`](Self::urgent_at).
     crowded: Mutex<Option<Instant>>,
-    /// The size of a snapshot that was too large, or 0.
-    refused: AtomicU64,
     /// The index of the last uncommitted entry that did not fit, and when it first arrived.
     waiting: Mutex<Option<(u64, Instant)>>,
 }
@@ -100,7 +98,6 @@ impl MemorySpace {
             full_at: Mutex::default(),
             peak: AtomicU64::new(0),
             crowded: Mutex::default(),
-            refused: AtomicU64::new(0),
             waiting: Mutex::default(),
         }
     }
@@ -267,20 +264,15 @@ impl MemorySpace {
     /// Checks whether a snapshot with this many records and bytes fits.
     pub(crate) fn admit_snapshot(&self, records: u64, bytes: u64) -> Result<(), String> {
         let needed = self.engine.memory_for(records, bytes);
-        let fits = needed <= self.ceiling();
-        self.refused.store(if fits { 0 } else { needed }, Relaxed);
-        self.refusal().map_or(Ok(()), Err)
-    }
-
-    fn refusal(&self) -> Option<String> {
-        let needed = self.refused.load(Relaxed);
-        (needed > 0).then(|| {
-            let (needed, limit) = (ByteSize(needed), ByteSize(self.limit));
-            format!(
-                "the leader's snapshot needs {needed} of memory, and --max-memory is {limit}; delete \
-                 keys, or give this member more memory"
-            )
-        })
+        if needed <= self.ceiling() {
+            return Ok(());
+        }
+        let (needed, limit) = (ByteSize(needed), ByteSize(self.limit));
+        // The leader recognizes this refusal by the name of the setting.
+        Err(format!(
+            "the leader's snapshot needs {needed} of memory, and --max-memory is {limit}; delete \
+             keys, or give this member more memory"
+        ))
     }
 
     /// Notes whether the cluster rejects new data, for whatever reason.
@@ -342,7 +334,7 @@ impl MemorySpace {
             let figures = self.figures();
             format!("memory is low: {figures}; delete keys, or give this member more memory")
         });
-        low.into_iter().chain(self.refusal())
+        low.into_iter()
     }
 
     fn figures(&self) -> String {
@@ -477,11 +469,10 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_that_is_too_large_causes_an_alarm_until_one_fits() {
+    fn a_snapshot_may_fill_the_memory_up_to_the_ceiling() {
         let space = space();
-        assert!(space.admit_snapshot(1_000_000, MIB).is_err());
-        assert_eq!(space.alarms().count(), 1);
+        let refusal = space.admit_snapshot(1_000_000, MIB).unwrap_err();
+        assert!(refusal.contains("--max-memory"), "{refusal}");
         assert_eq!(space.admit_snapshot(10, 10 * MIB), Ok(()));
-        assert_eq!(space.alarms().count(), 0);
     }
 }

@@ -94,7 +94,6 @@ impl Kind {
 /// A promise that was broken for a client.
 pub(super) struct Complaint {
     pub(super) promise: Promise,
-    pub(super) kind: Kind,
     /// Its member. The native client chooses its own.
     pub(super) member: Option<usize>,
     pub(super) what: String,
@@ -121,6 +120,8 @@ struct Seat {
     /// `None` once it has starved.
     progress: Cell<Option<Instant>>,
     demand: Cell<Option<Demand>>,
+    /// When it sent the last renewal of its key that succeeded.
+    renewed: Cell<Option<Instant>>,
     /// Why it last left a member.
     last_error: RefCell<String>,
     /// The version of the watched key.
@@ -254,13 +255,8 @@ impl Seat {
     }
 
     fn complain(&self, promise: Promise, what: String) {
-        let (kind, member) = (
-            self.kind,
-            self.kept_by
-                .get()
-                .filter(|_| self.kind.waits())
-                .or(self.member.get()),
-        );
+        let kept_by = self.kept_by.get().filter(|_| self.kind.waits());
+        let member = kept_by.or(self.member.get());
         let place = member.map_or_else(String::new, |it| format!(" at n{}", it + 1));
         let what = format!(
             "{}{place} {what}; its last error: {:?}",
@@ -269,7 +265,6 @@ impl Seat {
         );
         self.complaints.borrow_mut().push(Complaint {
             promise,
-            kind,
             member,
             what,
         });
@@ -332,6 +327,7 @@ impl Clients {
                     kept_by: Cell::default(),
                     progress: Cell::new(Some(Instant::now())),
                     demand: Cell::default(),
+                    renewed: Cell::default(),
                     last_error: RefCell::default(),
                     version: Cell::default(),
                     sent: RefCell::default(),
@@ -367,6 +363,12 @@ impl Clients {
             }));
             seat.make_progress();
         }
+    }
+
+    /// Returns whether each client that renews a key has done so since then.
+    pub(super) fn have_renewed(&self, since: Instant) -> bool {
+        let mut renewers = self.seats.iter().filter(|seat| seat.kind == KeyRenewer);
+        renewers.all(|seat| seat.renewed.get() >= Some(since))
     }
 
     /// Ends that demand.

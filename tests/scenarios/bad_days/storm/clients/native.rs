@@ -105,7 +105,10 @@ pub(super) async fn renew_key(seat: &Seat) {
             sleep(KEY_TTL / 5).await;
             let sent = Instant::now();
             match space.touch(key(), Lifetime::Ttl(KEY_TTL)).await {
-                Ok(touched) if touched.found => renewed = sent,
+                Ok(touched) if touched.found => {
+                    renewed = sent;
+                    seat.renewed.set(Some(sent));
+                }
                 Ok(_) | Err(Error::Rejected(_)) => break seat.lose(renewed, KEY_TTL),
                 Err(error) => seat.back_off(error).await,
             }

@@ -1,0 +1,183 @@
+//! Sends a snapshot to a member.
+
+use std::{
+    io, iter,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use common::{transport::Connection, types::TransferDirection};
+use futures::{SinkExt, StreamExt, stream::SplitSink};
+use tokio::time::{sleep, timeout};
+
+use crate::{
+    engine::View,
+    raft::{
+        machine::SnapshotData,
+        peer::{
+            catch_up::{CatchUp, Obstacle},
+            network::{CONNECT_TIMEOUT, Link, RaftSnapshot},
+            patience::Patience,
+            protocol::{Channel, SnapshotFrame, SnapshotReply},
+            table::TransferGuard,
+        },
+        run_blocking,
+        types::{LogId, Vote},
+    },
+    state_machine::SnapshotWriter,
+};
+
+/// How long the receiver may accept no data, beyond the time of a chunk on a slow link. Other members wait for their
+/// turn.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long installing a snapshot may take, and the bytes for which it gets another second.
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
+const MIN_INSTALL_RATE: u64 = 1 << 20;
+
+type SnapshotConnection = Connection<SnapshotReply, SnapshotFrame>;
+type Frames = SplitSink<SnapshotConnection, SnapshotFrame>;
+
+/// Releases the log behind a snapshot, unless that was installed. openraft may cancel a transfer at any time.
+struct Hold<'a>(&'a Link);
+
+impl Drop for Hold<'_> {
+    fn drop(&mut self) {
+        self.0.catch_up(CatchUp::cancel_transfer);
+    }
+}
+
+impl Link {
+    fn catch_up<T>(&self, update: impl FnOnce(&mut CatchUp) -> T) -> T {
+        self.context.peers.catch_up(self.id, update)
+    }
+
+    /// Streams a snapshot and waits until it is installed. Returns the member's vote.
+    ///
+    /// It fails instead of waiting for its turn, and openraft soon calls it again. A view that waited would keep old
+    /// values in memory, and be outdated.
+    pub(in crate::raft::peer) async fn send_snapshot(
+        &self,
+        vote: Vote,
+        snapshot: RaftSnapshot,
+    ) -> io::Result<Vote> {
+        let (context, covered) = (&self.context, snapshot.meta.last_log_id);
+        let SnapshotData::View(view) = snapshot.snapshot else {
+            return Err(io::Error::other("only a view can be sent"));
+        };
+        let next = covered.map_or(0, |id| id.index() + 1);
+        if context.snapshot_slot.available_permits() == 0
+            || !self.catch_up(|it| it.begin_transfer(next, Instant::now()))
+        {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        let _hold = Hold(self);
+        let connection = self.connect(Channel::Snapshot).await?;
+        let slot = context.snapshot_slot.try_acquire();
+        let _slot = slot.map_err(io::Error::other)?;
+        let size = context.progress.data_bytes(&*context.engine);
+        let (obstacle, error) = match self.exchange(connection, vote, view, covered).await {
+            Ok(SnapshotReply::Installed(answer)) => {
+                let answer: Vote = answer.into();
+                if let Some(covered) = covered.filter(|_| answer == vote) {
+                    let term = vote.leader_id.term;
+                    context.peers.acknowledged(self.id, term, covered);
+                    self.catch_up(|it| it.installed(Instant::now()));
+                }
+                return Ok(answer);
+            }
+            Ok(SnapshotReply::Failed { message }) => (
+                self.catch_up(|it| it.refusal(&message)),
+                io::Error::other(message),
+            ),
+            Err(error) => (Obstacle::Broken(error.to_string()), error),
+        };
+        if obstacle != Obstacle::Declined {
+            tracing::warn!(peer = self.id, name = self.info.name, %error, "snapshot not sent");
+        }
+        self.catch_up(|it| it.fail(obstacle, size, Instant::now()));
+        Err(error)
+    }
+
+    /// Sends the frames of a snapshot until the member replies.
+    async fn exchange(
+        &self,
+        connection: SnapshotConnection,
+        vote: Vote,
+        view: View,
+        covered: Option<LogId>,
+    ) -> io::Result<SnapshotReply> {
+        let context = &self.context;
+        let (mut frames, mut replies) = connection.split();
+        let bytes = context.progress.offered_bytes(&*context.engine);
+        let vote = vote.into();
+        send_in_time(&mut frames, SnapshotFrame::Begin { vote, bytes }).await?;
+        let sending = async {
+            if self.catch_up(|it| it.has_failed()) {
+                // The member may decline. It has answered the hello within this time.
+                sleep(CONNECT_TIMEOUT).await;
+            }
+            tracing::info!(
+                peer = self.id,
+                name = self.info.name,
+                index = covered.map(|id| id.index()),
+                "sending a snapshot"
+            );
+            let direction = TransferDirection::Sending;
+            let transfer = context.peers.begin_transfer(self.id, direction, bytes);
+            let sent = self.send_chunks(&mut frames, view, &transfer).await?;
+            self.catch_up(|it| it.await_install(Instant::now()));
+            sleep(INSTALL_TIMEOUT + Duration::from_secs(sent / MIN_INSTALL_RATE)).await;
+            io::Result::Ok(())
+        };
+        tokio::select! {
+            biased;
+            reply = replies.next() => reply.unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into())),
+            sent = sending => sent.and(Err(io::ErrorKind::TimedOut.into())),
+        }
+    }
+
+    /// Sends the data and the last frame. Returns the bytes.
+    async fn send_chunks(
+        &self,
+        frames: &mut Frames,
+        view: View,
+        transfer: &TransferGuard,
+    ) -> io::Result<u64> {
+        let cluster_id = self.context.id.cluster;
+        let writer = run_blocking(move || SnapshotWriter::new(view, cluster_id)).await?;
+        let mut next = encode_chunk(writer.map_err(io::Error::other)?).await?;
+        let mut sent = 0;
+        while let (writer, Some(chunk)) = next {
+            let bytes = chunk.len();
+            sent += bytes as u64;
+            if !self.catch_up(|it| it.sends(sent, Instant::now())) {
+                return Err(io::Error::other("the leader has given up the transfer"));
+            }
+            let sending = send_in_time(frames, SnapshotFrame::Chunk(chunk));
+            ((), next) = tokio::try_join!(sending, encode_chunk(writer))?;
+            transfer.add(bytes);
+        }
+        send_in_time(frames, SnapshotFrame::End).await?;
+        Ok(sent)
+    }
+}
+
+/// Encodes the next chunk of a snapshot on another thread: reading may block, and encoding keeps a core busy.
+async fn encode_chunk(mut writer: SnapshotWriter) -> io::Result<(SnapshotWriter, Option<Bytes>)> {
+    let encode = move || {
+        let chunk = writer.next_chunk().map_err(io::Error::other)?;
+        Ok((writer, chunk.map(Bytes::from)))
+    };
+    run_blocking(encode).await?
+}
+
+async fn send_in_time(frames: &mut Frames, frame: SnapshotFrame) -> io::Result<()> {
+    let bytes = match &frame {
+        SnapshotFrame::Chunk(chunk) => chunk.len(),
+        _ => 0,
+    };
+    let mut patience = Patience::new(CHUNK_TIMEOUT);
+    patience.is_link_slow = true;
+    timeout(patience.with(iter::once(bytes)), frames.send(frame)).await?
+}
