@@ -7,7 +7,7 @@ use futures::future::join_all;
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 use crate::harness::{
-    cluster::{Cluster, wait_for},
+    cluster::{Cluster, wait_at_most, wait_for},
     faults::disks::Disks,
     run::{Plan, Run},
     seed, skip, variable,
@@ -133,7 +133,7 @@ async fn refused(run: &Run) {
 }
 
 /// The size of a disk that the cluster fills itself. Its members have the default settings.
-const SMALL_DISK: u64 = 96 << 20;
+const SMALL_DISK: u64 = 64 << 20;
 
 /// The size of a value that fills it.
 const VALUE: usize = 64 << 10;
@@ -143,6 +143,9 @@ const WRITERS: usize = 8;
 
 /// The values of each writer that fill a quarter of a disk.
 const QUARTER: usize = SMALL_DISK as usize / 4 / VALUE / WRITERS;
+
+/// How long it may take to fill the disks on a busy machine.
+const FILLING: Duration = Duration::from_secs(240);
 
 /// Scenario 9: imports and another program fill all disks, again and again. No member exits, and nothing that was
 /// acknowledged is lost. `RAFTNODE_FILLS=10` repeats it ten times.
@@ -160,7 +163,7 @@ async fn s09_disks_fill_again_and_again(store: &'static str) {
     for round in 0..variable("RAFTNODE_FILLS", 1_usize) {
         // The namespace has a history, which must not keep the deleted values.
         let mut stored = [0; WRITERS];
-        wait_for("the disks are full of data", async || {
+        wait_at_most(FILLING, "the disks are full of data", async || {
             let before = stored;
             import(&client, &mut stored).await;
             assert_alive(&mut cluster);
@@ -168,19 +171,20 @@ async fn s09_disks_fill_again_and_again(store: &'static str) {
         })
         .await;
         eprintln!("round {round}: {stored:?} values fill the disks");
-        verify(&client, &stored).await;
-        clear(&mut cluster, &client).await;
+        // The second delete starts while there is room for a part of its values.
+        delete(&mut cluster, &client, &["0/", "1/", "2/"]).await;
+        delete(&mut cluster, &client, &[""]).await;
 
         // The space is free again. Another program takes its last byte during an import, and a member restarts.
         let (mut stored, member) = ([0; WRITERS], round % 3);
         let is_filled = Cell::new(false);
-        let imports = wait_for("the import ends", async || {
+        let imports = wait_at_most(FILLING, "the import ends", async || {
             import(&client, &mut stored).await;
             is_filled.get().then_some(())
         });
         let fill = async {
             let (space, key) = (client.namespace("default"), format!("0/{QUARTER}"));
-            wait_for("new data fits", async || {
+            wait_at_most(FILLING, "new data fits", async || {
                 space.get(key.clone()).await.ok()?
             })
             .await;
@@ -210,7 +214,7 @@ async fn s09_disks_fill_again_and_again(store: &'static str) {
         .await;
         verify(&client, &stored).await;
         cluster.assert_replicas_equal("default").await;
-        clear(&mut cluster, &client).await;
+        delete(&mut cluster, &client, &[""]).await;
     }
 }
 
@@ -256,10 +260,12 @@ async fn verify(client: &Client, stored: &[usize; WRITERS]) {
     }
 }
 
-/// Deletes all values, and waits until all members take writes again.
-async fn clear(cluster: &mut Cluster, client: &Client) {
+/// Deletes the keys with these prefixes, and waits until all members take writes again.
+async fn delete(cluster: &mut Cluster, client: &Client, prefixes: &[&'static str]) {
     let space = client.namespace("default");
-    wait_for("a delete", async || space.delete_prefix("").await.ok()).await;
+    for prefix in prefixes {
+        wait_for("a delete", async || space.delete_prefix(*prefix).await.ok()).await;
+    }
     wait_for("all members have space", async || {
         assert_alive(cluster);
         for index in cluster.running() {

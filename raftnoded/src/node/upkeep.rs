@@ -78,8 +78,9 @@ pub(crate) async fn trim(consensus: Consensus, engine: Arc<dyn Engine>) {
             let Ok(Ok(due)) = tokio::task::spawn_blocking(search).await else {
                 break;
             };
-            // A spared revision must go before writes fill the memory.
-            let least = if shortage.bytes > 0 { BUSY } else { IDLE };
+            // A spared revision must go before writes fill the memory or the disk.
+            let is_short = shortage.bytes > 0 || !consensus.free_space().can_keep(0);
+            let least = if is_short { BUSY } else { IDLE };
             pause = least.max(began.elapsed() * SEARCH_PAUSE);
             let mut is_trimming = !due.is_empty();
             for upkeep in due {

@@ -90,7 +90,7 @@ impl Read for HistoryQuery {
                     delete,
                     room,
                     shortage,
-                    |bytes| view.space.has(bytes),
+                    |bytes| view.space.can_keep(bytes),
                 )?)
             }
             Self::Diff(diff) => {

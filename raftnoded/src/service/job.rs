@@ -25,7 +25,7 @@ use super::{
 };
 use crate::{
     limits::PIECE_KEYS,
-    state_machine::{self, Decision, Job, KeyRange, Upkeep},
+    state_machine::{self, Decision, Job, KeyRange, Shortage, Upkeep},
 };
 
 /// How often a member looks for the jobs of an earlier leader, and retries a step.
@@ -56,9 +56,17 @@ struct Shared {
 
 /// Runs a job until it is complete, or another member leads. Returns its revision.
 async fn run_job(replica: &Replica, job: u64, shared: &Shared) -> u64 {
-    let mut restoring = None;
+    let (mut restoring, mut may_copy) = (None, true);
     while let Some(current) = due(replica).into_iter().find(|it| it.revision == job) {
         let step = match current.unplanned() {
+            // A delete copies its values to the history faster than compactions free them.
+            None if may_copy && !replica.consensus.free_space().can_keep(0) => {
+                let Some(step) = stop_recording(replica, job) else {
+                    may_copy = false;
+                    continue;
+                };
+                step
+            }
             None => Upkeep::Advance {
                 job,
                 limit: PIECE_KEYS,
@@ -88,6 +96,19 @@ async fn run_job(replica: &Replica, job: u64, shared: &Shared) -> u64 {
         }
     }
     job
+}
+
+/// Returns the step after which the history keeps no values of a delete, unless it keeps none already.
+fn stop_recording(replica: &Replica, job: u64) -> Option<Upkeep> {
+    let shortage = Shortage {
+        bytes: 0,
+        is_urgent: true,
+    };
+    let date = replica.consensus.date().millis();
+    let mut steps = state_machine::due_trims(&*replica.engine, date, shortage)
+        .ok()?
+        .into_iter();
+    steps.find(|step| matches!(step, Upkeep::Unspare { revision, .. } if *revision == job))
 }
 
 /// Plans an undo, and admits it when it is its turn.

@@ -121,8 +121,15 @@ impl FreeSpace {
         if self.is_full() {
             0
         } else {
-            self.memory.room()
+            let disk = self.disk.spare().saturating_sub(self.disk.reserve() / 2);
+            self.memory.room().min(disk)
         }
+    }
+
+    /// Returns whether the disk has room for a copy of this many deleted bytes, without becoming low.
+    pub fn can_keep(&self, bytes: u64) -> bool {
+        let needed = bytes.saturating_add(self.disk.reserve().saturating_mul(2));
+        !self.is_full() && self.disk.spare() >= needed
     }
 
     /// Returns the bytes that histories should give up, so that they make no write fail.
@@ -143,7 +150,8 @@ impl FreeSpace {
             return Ok(true);
         }
         self.accepts(Claim::Data)?;
-        if !self.has(needs.value_bytes.saturating_add(needs.recorded)) {
+        let bytes = needs.value_bytes.saturating_add(needs.recorded);
+        if self.disk.spare() < bytes.saturating_add(self.disk.reserve() / 2) {
             let reason = "its disk has no room for the values of this undo".to_owned();
             return Err(Error::ReadOnly { reason });
         }
@@ -281,7 +289,7 @@ impl FreeSpace {
                 waiting.as_secs()
             ));
         }
-        if self.snapshot_postponed.load(Relaxed) {
+        if self.snapshot_postponed.load(Relaxed) && self.disk_level() < Level::Full {
             alarms.push(format!(
                 "no space for a snapshot, so the log grows: {}",
                 self.figures()

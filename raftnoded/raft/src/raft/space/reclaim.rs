@@ -28,6 +28,9 @@ const POLL_EVERY: Duration = Duration::from_millis(20);
 /// How long a step may wait. The next pass tries again.
 const PATIENCE: Duration = Duration::from_secs(10);
 
+/// A compaction does not report that it has failed. So it is repeated after this time, even without new entries.
+const REPEAT_AFTER: Duration = Duration::from_secs(30);
+
 /// A whole snapshot is not worth less space than this.
 const MIN_GAIN: u64 = 1 << 20;
 
@@ -37,7 +40,7 @@ fn pause(level: Level, took: Duration) -> Duration {
     match level {
         Level::Ok => Duration::MAX,
         Level::Low => (took * 20).clamp(seconds(2), seconds(3600)),
-        Level::Full | Level::Exhausted => (took * 2).clamp(seconds(1), seconds(60)),
+        Level::Full | Level::Exhausted => took.clamp(seconds(1), seconds(5)),
     }
 }
 
@@ -79,20 +82,38 @@ impl Consensus {
             }
             let (applied, size) = (self.applied(), self.engine.persist_bytes());
             let durable = self.progress.durable.load(Ordering::Acquire);
+            if self.space.disk().spare() == 0 {
+                self.shorten_log(durable).await;
+            }
             let may_gain = reclaimed.is_none_or(|(index, bytes): (u64, u64)| {
                 let gain = self.log.bytes_from(durable) + bytes.saturating_sub(size);
-                applied > index && (self.settings.compaction.incremental || gain >= MIN_GAIN)
+                match self.settings.compaction.incremental {
+                    true => applied > index || ended.elapsed() > REPEAT_AFTER,
+                    false => applied > index && gain >= MIN_GAIN,
+                }
             });
             if !may_gain || self.space.disk().free() < size + MIN_GAIN {
                 continue;
             }
             let began = Instant::now();
+            took = Duration::ZERO;
             match self.reclaim(applied).await {
-                Ok(()) => reclaimed = Some((applied, size)),
+                Ok(()) => (reclaimed, took) = (Some((applied, size)), began.elapsed()),
                 // The alarm for the disk stays, and a fault of the store stops the member at its next write.
                 Err(error) => tracing::debug!(%error, "disk space not reclaimed"),
             }
-            (ended, took) = (Instant::now(), began.elapsed());
+            ended = Instant::now();
+        }
+    }
+
+    /// Purges most of the log that is kept for members that lag. No other space can be freed without writing a file.
+    async fn shorten_log(&self, durable: u64) {
+        let upto = self.log.purgeable(self.settings.compaction.retain / 4);
+        if let Some(upto) = upto.min(durable.checked_sub(1))
+            && self.log.purged().is_none_or(|it| it.index < upto)
+        {
+            // It fails only if consensus has stopped.
+            let _ = self.raft.trigger().purge_log(upto).await;
         }
     }
 
