@@ -177,7 +177,7 @@ impl Node {
         let fetch = Fetch {
             member: membership.member_id(self.identity.incarnation),
             keys: keys.as_deref(),
-            purged: log.purged().map_or(0, |entry| entry.index),
+            log,
             files,
             disk: &disk,
             memory: (self.identity.store == Store::Memory).then(space),
@@ -190,13 +190,23 @@ impl Node {
         loop {
             let nodes = self.survey(membership, SURVEY_TIMEOUT).await?;
             let asked = Instant::now();
+            let (mut donors, mut objections) = (Vec::new(), Vec::new());
             for (address, node) in &nodes {
-                let NodeState::Member { cluster_id, id, .. } = node.state else {
-                    continue;
-                };
-                if cluster_id != membership.cluster_id || id == membership.node_id {
-                    continue;
+                if let NodeState::Member { cluster_id, id, .. } = node.state
+                    && cluster_id == membership.cluster_id
+                    && id != membership.node_id
+                {
+                    donors.push((id, address, node));
+                    let objection = fetch.objection(id, address, node).await;
+                    objections.extend(objection.map(|it| (node.name.clone(), it)));
                 }
+            }
+            let is_contradicted = objections.iter().any(|(_, it)| it.is_lasting);
+            if !objections.is_empty() {
+                donors.clear();
+                obstacles.extend(objections);
+            }
+            for (id, address, node) in donors {
                 let report = |bytes| {
                     let stage = format!("has received {} from {}", ByteSize(bytes), node.name);
                     self.report(damage, &stage);
@@ -207,7 +217,7 @@ impl Node {
                 };
             }
             let reasons = describe(&obstacles, others);
-            if obstacles.values().filter(|it| it.is_lasting).count() < others {
+            if !is_contradicted && obstacles.values().filter(|it| it.is_lasting).count() < others {
                 hopeful_at = Instant::now();
             }
             let is_alone = others == 0 && obstacles.is_empty();

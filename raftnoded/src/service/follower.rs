@@ -56,6 +56,7 @@ async fn run_rounds(
     while waiting.recv_many(&mut round, usize::MAX).await > 0 {
         // A member that lags delays no further reads until it has reached the index that it missed.
         if consensus.applied() >= missed
+            && !consensus.is_contradicted()
             && let Some(ReadIndex { index, clock }) = ask(&consensus, &forwarder).await
         {
             if consensus

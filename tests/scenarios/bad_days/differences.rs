@@ -9,9 +9,12 @@ use common::{
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::harness::cluster::{
-    Access, Cluster, DEFAULT_TIMEOUT, FAST_ELECTIONS, client_of, copy_directory, wait_at_most,
-    wait_for,
+use crate::harness::{
+    cluster::{
+        Access, Cluster, DEFAULT_TIMEOUT, FAST_ELECTIONS, client_of, copy_directory, wait_at_most,
+        wait_for,
+    },
+    faults::disks::state::damage_state,
 };
 
 const RIGHT: &str = "the right value";
@@ -79,6 +82,13 @@ async fn falsify(cluster: &mut Cluster, index: usize) {
 
 /// Rolls the first two members back, so that only the third one has some writes. Starts the two.
 async fn roll_back_a_majority(cluster: &mut Cluster) {
+    write_after_an_image(cluster).await;
+    cluster.member(2).kill();
+    roll_back(cluster).await;
+}
+
+/// Copies all data directories, and then writes.
+async fn write_after_an_image(cluster: &mut Cluster) {
     cluster.kill_all();
     for member in cluster.members() {
         member.copy_data(&member.data().with_extension("image"));
@@ -88,7 +98,11 @@ async fn roll_back_a_majority(cluster: &mut Cluster) {
         put(cluster, WRONG).await;
     }
     cluster.synced(2).await;
-    cluster.kill_all();
+}
+
+/// Starts the first two members from their images.
+async fn roll_back(cluster: &mut Cluster) {
+    (0..2).for_each(|it| _ = cluster.member(it).kill());
     for member in &mut cluster.members_mut()[..2] {
         member.wipe();
         copy_directory(&member.data().with_extension("image"), member.data());
@@ -137,6 +151,53 @@ async fn a_member_that_missed_a_rollback_stops_and_keeps_its_files() {
 }
 
 simulated!(a_member_that_missed_a_rollback_stops_and_keeps_its_files);
+
+async fn a_member_that_runs_through_a_rollback_stops() {
+    let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
+    cluster.settled().await;
+    write_after_an_image(&mut cluster).await;
+    cluster.settled().await;
+    // The checks after its start end.
+    sleep(Duration::from_secs(5)).await;
+    let term = cluster.status(2).await.expect("status").term;
+    cluster.member(2).pause();
+    roll_back(&mut cluster).await;
+    // It follows only a leader with a higher term.
+    while cluster.status(0).await.is_none_or(|it| it.term <= term) {
+        (0..2).for_each(|it| _ = cluster.member(it).kill());
+        (0..2).for_each(|it| cluster.member(it).start());
+        cluster.leader().await;
+    }
+    cluster.member(2).resume();
+    await_verdict(&mut cluster, 2).await;
+}
+
+simulated!(a_member_that_runs_through_a_rollback_stops);
+
+async fn a_repair_keeps_a_log_that_the_others_contradict() {
+    let mut cluster = Cluster::start(&["--log-retain", "0"]).await;
+    cluster.settled().await;
+    write_after_an_image(&mut cluster).await;
+    cluster.settled().await;
+    let client = cluster.client().await;
+    wait_for("a purge", async || {
+        let saved = client.trigger_snapshot_of(cluster.address(2), DEFAULT_TIMEOUT);
+        saved.await.ok()?.purged
+    })
+    .await;
+    put(&cluster, WRONG).await;
+    cluster.synced(2).await;
+    cluster.member(2).kill();
+    damage_state(cluster.members()[2].data());
+    roll_back(&mut cluster).await;
+    put(&cluster, RIGHT).await;
+    let member = cluster.member(2);
+    member.start();
+    assert_eq!(member.exited().await.code(), Some(3));
+    assert!(member.stderr().contains("contradicts that of this member"));
+}
+
+simulated!(a_repair_keeps_a_log_that_the_others_contradict);
 
 async fn a_rollback_needs_a_majority_to_stop_a_member() {
     let mut cluster = Cluster::start(&FAST_ELECTIONS).await;

@@ -1,4 +1,4 @@
-//! Checks that the log with which this member has started is a part of the cluster's log.
+//! Checks that the log of this member is a part of the cluster's log: at the start, and if a leader contradicts it.
 //!
 //! Raft takes entries with the same term and index for equal. But members whose disks were rolled back use those
 //! numbers again, for other writes. A command has its date, so one entry tells two such logs apart.
@@ -11,6 +11,7 @@ use tokio::time::sleep;
 use crate::{
     raft::{
         Consensus,
+        log::LogStore,
         peer::protocol::{Answer, Mark, Question},
         types::position,
     },
@@ -36,13 +37,17 @@ impl Consensus {
         self.stop.borrow().is_none()
     }
 
-    /// Checks until a majority has confirmed all of that log. Its end may not be applied yet.
+    /// Checks until a majority has confirmed all of that log, whose end may not be applied yet. Begins again after
+    /// each contradiction.
     pub(super) async fn check_entries(&self) {
+        let mut state = self.comparisons.state.subscribe();
         loop {
             let is_applied =
                 self.applied() >= self.comparisons.started_with.min(self.log.last_index());
             if self.check_entry(TIMEOUT).await && is_applied {
-                return;
+                self.comparisons.update(|it| it.is_contradicted = false);
+                // The sender is in `self`.
+                let _ = state.wait_for(|it| it.is_contradicted).await;
             }
             sleep(CHECK_EVERY).await;
         }
@@ -50,8 +55,11 @@ impl Consensus {
 
     /// Returns whether nothing speaks against the last applied entry of that log.
     async fn check_entry(&self, timeout: Duration) -> bool {
-        let index = self.applied().min(self.comparisons.started_with);
-        let Ok(Some(mark)) = self.mark(index).await else {
+        let index = match self.is_contradicted() {
+            true => self.applied(),
+            false => self.applied().min(self.comparisons.started_with),
+        };
+        let Ok(Some(mark)) = self.log.mark(index).await else {
             // Only a scan can tell now.
             self.comparisons.update(|it| it.entry_dispute.clear());
             return true;
@@ -65,7 +73,7 @@ impl Consensus {
                 Answer::Lacks { leads, applied } => {
                     lacking.push(id);
                     // Any other member may only lag.
-                    if leads || self.contradicts(applied).await {
+                    if leads || self.log.contradicts(applied).await {
                         opponents.insert(id);
                     }
                 }
@@ -90,18 +98,12 @@ impl Consensus {
         false
     }
 
-    /// Returns whether another member has applied another entry than this one. Both have applied that index.
-    async fn contradicts(&self, theirs: Option<Mark>) -> bool {
-        let Some(theirs) = theirs else { return false };
-        matches!(self.mark(theirs.index).await, Ok(Some(own)) if !matches(own, theirs))
-    }
-
     pub(super) async fn answer_entry(&self, mark: Mark) -> io::Result<Answer> {
         let mut leads = false;
         loop {
             // An entry that is not applied yet may be replaced while it is read.
             let applied = self.applied().min(mark.index);
-            match self.mark(mark.index).await? {
+            match self.log.mark(mark.index).await? {
                 Some(own) if matches(own, mark) => return Ok(Answer::Holds),
                 None if self.log.purged().is_some_and(|it| it.index >= mark.index) => {
                     return Ok(Answer::Purged);
@@ -111,20 +113,27 @@ impl Consensus {
                     leads = true;
                 }
                 _ => {
-                    let applied = self.mark(applied).await?;
+                    let applied = self.log.mark(applied).await?;
                     return Ok(Answer::Lacks { leads, applied });
                 }
             }
         }
     }
+}
+
+impl LogStore {
+    /// Returns whether another member has applied another entry than this one. Both have applied that index.
+    pub(in crate::raft) async fn contradicts(&self, theirs: Option<Mark>) -> bool {
+        let Some(theirs) = theirs else { return false };
+        matches!(self.mark(theirs.index).await, Ok(Some(own)) if !matches(own, theirs))
+    }
 
     /// Returns the mark of an entry, if the log has it. Index 0 also stands for no entry.
-    async fn mark(&self, index: u64) -> io::Result<Option<Mark>> {
+    pub(in crate::raft) async fn mark(&self, index: u64) -> io::Result<Option<Mark>> {
         if index == 0 {
             return Ok(None);
         }
         let entry = self
-            .log
             .read(index, index.saturating_add(1), 0)
             .await?
             .pop();
@@ -133,7 +142,7 @@ impl Consensus {
                 (Some(at), Some(state_machine::hash_bytes(&command.0)))
             }
             Some((at, _)) => (Some(at), None),
-            None => (self.log.purged(), None),
+            None => (self.purged(), None),
         };
         let term = found.filter(|it| it.index == index).map(|it| it.term);
         Ok(term.map(|term| Mark { index, term, hash }))

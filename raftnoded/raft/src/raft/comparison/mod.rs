@@ -57,6 +57,8 @@ pub(super) struct Comparisons {
 #[derive(Default)]
 struct State {
     differing: BTreeSet<u64>,
+    /// Whether a leader has sent other entries in the place of committed ones, and no check has cleared that since.
+    is_contradicted: bool,
     /// The members in dispute over the log, and over the records.
     entry_dispute: BTreeSet<u64>,
     scan_dispute: BTreeSet<u64>,
@@ -123,6 +125,16 @@ impl Consensus {
         };
         let open: BTreeSet<u64> = disputes.into_iter().filter(is_open).flatten().collect();
         Vec::from_iter(open)
+    }
+
+    /// Returns whether this member may have applied entries that the leader lacks.
+    pub fn is_contradicted(&self) -> bool {
+        self.comparisons.state.borrow().is_contradicted
+    }
+
+    /// Notes that the leader has other entries in the place of committed ones.
+    pub(super) fn note_contradiction(&self) {
+        self.comparisons.update(|it| it.is_contradicted = true);
     }
 
     /// Returns the problems that an operator should solve. Clients report the members that are known to differ.
@@ -193,6 +205,7 @@ impl Consensus {
         let answer = match question {
             Question::Entry(mark) => self.answer_entry(mark).await,
             Question::Digest { index, start } => self.answer_digest(index, start).await,
+            Question::Disputes => Ok(Answer::Disputes(!self.disputing().is_empty())),
         };
         answer.unwrap_or_else(|error| Answer::Failed(format!("cannot read its data ({error})")))
     }

@@ -483,6 +483,7 @@ impl Consensus {
         let disk_full = Arc::new(AtomicBool::new(false));
         let (space, log, full) = (self.space.clone(), self.log.clone(), disk_full.clone());
         let (freshness, progress) = (self.freshness.clone(), self.progress.clone());
+        let consensus = self.clone();
         let requests = requests
             .take_while(|request| {
                 if let Err(error) = request {
@@ -494,6 +495,7 @@ impl Consensus {
             .take_while(move |request| {
                 // The leader pauses as for a full disk, while the comparison finds out who differs.
                 if log.is_contradicted_by(request) {
+                    consensus.note_contradiction();
                     full.store(true, Ordering::Relaxed);
                     return ready(false);
                 }

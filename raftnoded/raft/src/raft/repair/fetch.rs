@@ -16,8 +16,11 @@ use crate::{
     process::disk::Disk,
     raft::{
         Consensus, MemorySpace, NodeInfo,
+        log::LogStore,
         machine::files::SnapshotFiles,
-        peer::protocol::{self, Channel, Expected, Reply, Request, SnapshotFrame, SnapshotReply},
+        peer::protocol::{
+            self, Answer, Channel, Expected, Question, Reply, Request, SnapshotFrame, SnapshotReply,
+        },
         run_blocking,
         types::{MemberId, Vote},
     },
@@ -35,8 +38,7 @@ const FRAME_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Fetch<'a> {
     pub member: MemberId,
     pub keys: Option<&'a Keys>,
-    /// The last entry that was purged from its log.
-    pub purged: u64,
+    pub log: &'a LogStore,
     pub files: &'a SnapshotFiles,
     pub disk: &'a Arc<Disk>,
     /// Its memory, if that must hold the state.
@@ -78,6 +80,35 @@ impl From<io::Error> for Obstacle {
 }
 
 impl Fetch<'_> {
+    /// Returns why no member's state may be fetched now, if the member `to` knows a reason.
+    ///
+    /// A copy would make a majority for one side of a dispute. And it would replace a log that may have the only copy
+    /// of acknowledged writes.
+    pub async fn objection(&self, to: u64, address: &str, node: &NodeInfo) -> Option<Obstacle> {
+        let to = MemberId {
+            cluster: self.member.cluster,
+            node: to,
+            incarnation: node.incarnation,
+        };
+        let ask = |question| {
+            let expected = node.key.map_or(Expected::Certified, Expected::Key);
+            let request = Request::Compare { to, question };
+            protocol::ask(self.keys, address, expected, request, ANSWER_TIMEOUT)
+        };
+        if let Ok(Reply::Compared(Answer::Disputes(true))) = ask(Question::Disputes).await {
+            return Some(Obstacle::passing("the members differ in their data"));
+        }
+        let committed = self.log.committed().map(|it| it.index);
+        let index = committed.max(self.log.purged().map(|it| it.index))?;
+        let mark = self.log.mark(index).await.ok()??;
+        let Ok(Reply::Compared(Answer::Lacks { leads, applied })) = ask(Question::Entry(mark)).await
+        else {
+            return None;
+        };
+        let reason = "its log contradicts that of this member, which may have the only copy of some writes";
+        (leads || self.log.contradicts(applied).await).then(|| Obstacle::lasting(reason.to_owned()))
+    }
+
     /// Fetches the state of the member `to`. `report` gets the bytes received so far.
     pub async fn ask(
         &self,
@@ -86,7 +117,7 @@ impl Fetch<'_> {
         node: &NodeInfo,
         report: impl Fn(u64),
     ) -> Result<Fetched, Obstacle> {
-        let (from, index) = (self.member, self.purged);
+        let (from, index) = (self.member, self.log.purged().map_or(0, |it| it.index));
         let channel = Channel::State { index };
         let request = Request::Open { from, to, channel };
         let expected = node.key.map_or(Expected::Certified, Expected::Key);
@@ -164,8 +195,7 @@ impl Consensus {
         let Channel::State { index } = channel else {
             return None;
         };
-        // A copy would make a majority for one side.
-        if !self.disputing().is_empty() || self.stop.borrow().is_some() {
+        if self.is_contradicted() || !self.disputing().is_empty() || self.stop.borrow().is_some() {
             let message = "its data may differ from that of the others".to_owned();
             return Some(Reply::Later { message });
         }

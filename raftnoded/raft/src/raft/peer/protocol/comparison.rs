@@ -21,6 +21,8 @@ pub enum Question {
     Entry(Mark),
     /// Asks for the digest of a part of the state, as it is after the entry `index`.
     Digest { index: u64, start: Vec<u8> },
+    /// Asks whether the member knows of a dispute.
+    Disputes,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,4 +48,5 @@ pub enum Answer {
     Unsupported,
     /// The reason follows the name of the member.
     Failed(String),
+    Disputes(bool),
 }
