@@ -101,6 +101,8 @@ async fn one_sound_member_repairs_the_others_when_it_returns() {
     stop(&mut cluster, 2).await;
     let data = cluster.members()[0].data().to_owned();
     let damaged = snapshot_of(&data);
+    let copy = data.join("snapshot/current.snap.copy");
+    fs::write(&copy, &damaged).expect("copy");
     cluster.member(0).start();
     cluster.member(1).start();
     // This is longer than a member waits if all others refuse.
@@ -119,7 +121,8 @@ async fn one_sound_member_repairs_the_others_when_it_returns() {
     .await;
     await_repair(&cluster, 0, 1).await;
     assert_eq!(cluster.status(0).await.expect("status").id, id);
-    assert!(fs::read(data.join("damaged/current.snap")).expect("old file") == damaged);
+    assert!(fs::read(data.join("damaged-state/current.snap")).expect("old file") == damaged);
+    assert!(copy.exists());
 }
 
 simulated!(members_that_are_all_damaged_say_so_and_keep_their_files);
@@ -273,7 +276,7 @@ async fn no_client_fails_when_it_meets_damage_on_the_leader() {
     let erased = admin.run(&["history", "purge", "default", "--all", "--wait", "--yes"]);
     assert_eq!(erased.code, 0, "{erased:?}");
     for member in cluster.members() {
-        assert!(!member.data().join("damaged").exists());
+        assert!(!member.data().join("damaged-state").exists());
     }
 }
 

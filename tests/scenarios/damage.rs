@@ -348,7 +348,7 @@ fn files_by_kind(data: &Path) -> BTreeMap<String, Vec<PathBuf>> {
     for path in state::files(data) {
         let name = path.strip_prefix(data).expect("below").to_string_lossy();
         let kind = name.replace(|it: char| it.is_ascii_digit(), "");
-        if !kind.starts_with("damaged/") && used_bytes(&path) > 0 {
+        if !kind.starts_with("damaged-state/") && used_bytes(&path) > 0 {
             kinds.entry(kind).or_default().push(path);
         }
     }

@@ -3,7 +3,7 @@
 //! ```text
 //! snapshot/damage    why the state needs a repair; it exists until the repair ends
 //! snapshot/repairs   the wall-clock times of the latest repairs
-//! damaged/           the files of the state before the last repair
+//! damaged-state/     the files of the state before the last repair
 //! ```
 
 use std::{
@@ -35,7 +35,7 @@ impl DamageFiles {
 
     /// Returns the directory for damaged files.
     pub(crate) fn aside(&self) -> PathBuf {
-        self.0.join("damaged")
+        self.0.join("damaged-state")
     }
 
     /// Returns the damage, if a repair has begun.
@@ -90,10 +90,7 @@ impl DamageFiles {
             // One by one, because the directory may be a link or a mount point.
             for entry in fs::read_dir(&directory)? {
                 let name = entry?.file_name();
-                let text = name.to_string_lossy();
-                let is_state = ["current.snap", "CURRENT", "db-"]
-                    .iter()
-                    .any(|it| text.starts_with(it));
+                let is_state = name.to_str().is_some_and(is_state_file);
                 let path = directory.join(&name);
                 if is_state && (!keeps || fs::rename(&path, aside.join(&name)).is_err()) {
                     remove(&path)?;
@@ -108,6 +105,13 @@ impl DamageFiles {
     pub(crate) fn discard(&self) -> io::Result<()> {
         remove(&self.aside())
     }
+}
+
+/// Returns whether a store has given a file this name. An operator may keep copies next to it.
+fn is_state_file(name: &str) -> bool {
+    let number = name.strip_prefix("db-");
+    ["current.snap", "CURRENT", "CURRENT.new"].contains(&name)
+        || number.is_some_and(|it| it.parse::<u64>().is_ok())
 }
 
 fn now() -> u64 {

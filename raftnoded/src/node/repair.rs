@@ -28,7 +28,7 @@ use crate::{
         identity::Membership,
         open,
     },
-    engine::{Engine, Memory},
+    engine::{Engine, EngineError, Memory},
     process::{
         disk::{Disk, Level},
         failure::{DATA, Failure},
@@ -40,7 +40,7 @@ use crate::{
         machine::files::SnapshotFiles,
         repair::{Fetch, Fetched, Obstacle},
     },
-    state_machine,
+    state_machine::{self, SnapshotError},
     wal::REPLACE,
 };
 
@@ -261,7 +261,8 @@ fn load(
     loaded.map(drop).map_err(|error| {
         let message =
             format!("cannot load the state of another member: {error}. A restart tries again");
-        Failure::new(DATA, message)
+        let lacks_space = matches!(error, SnapshotError::Engine(EngineError::Full { .. }));
+        Failure::new(DATA, message).for_lack_of_space(lacks_space)
     })
 }
 

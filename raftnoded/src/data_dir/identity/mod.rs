@@ -8,7 +8,7 @@
 //! wal/            the Raft log
 //! snapshot/       the state of the memory store, and snapshots being received
 //! db/             the RocksDB store
-//! damaged/        the files of the state before its last repair, see [`damage`](super::damage)
+//! damaged-state/  the files of the state before its last repair, see [`damage`](super::damage)
 //! recovery/       the files that `raftnoded recover` is exchanging
 //! ```
 //!
