@@ -364,8 +364,8 @@ pub(super) fn run_restore(
     print(&bump.warning(restored.saved));
     if restored.may_fall {
         print(
-            "note: if raftnode 0.3 has restored this backup before, that cluster had revisions with 16 digits. If \
-             clients remember those, start over with --bump-revision and one of them\n",
+            "note: if raftnode 0.3 has restored or recovered the cluster since this backup, its revisions had 16 \
+             digits. If clients remember those, start over with --bump-revision and one of them\n",
         );
     }
     print(&format!(

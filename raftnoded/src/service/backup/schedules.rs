@@ -104,7 +104,10 @@ impl Service {
                     && let Some(due) = turn(replica, &schedule)
                 {
                     let (service, name) = (Arc::clone(&self), schedule.name.clone());
-                    let task = tokio::spawn(async move { service.back_up(&name, due).await });
+                    // A second request may replace this one before the claim.
+                    let is_manual = schedule.requested == Some(due);
+                    let backup = async move { service.back_up(&name, due, is_manual).await };
+                    let task = tokio::spawn(backup);
                     running.insert(schedule.name, AbortOnDropHandle::new(task));
                 }
             }
@@ -112,7 +115,7 @@ impl Service {
     }
 
     /// Claims a backup and makes it, unless another member was faster.
-    async fn back_up(&self, name: &str, due: u64) {
+    async fn back_up(&self, name: &str, due: u64, is_manual: bool) {
         // A member that stops waits until the upload is aborted.
         let (Ok(_admitted), Some(replica)) = (self.admit(), self.replica.get()) else {
             return;
@@ -128,7 +131,8 @@ impl Service {
         tracing::info!(schedule = name, "backup started");
         let (sent, stop) = (AtomicU64::new(0), self.stopping.child_token());
         // `object_store` panics at some replies and credentials.
-        let making = AssertUnwindSafe(self.make(replica, &schedule, &running, &sent, &stop));
+        let making =
+            AssertUnwindSafe(self.make(replica, &schedule, &running, is_manual, &sent, &stop));
         let panicked = |_| Err("an internal error occurred; see the log of the member".to_owned());
         let mut making =
             std::pin::pin!(making.catch_unwind().map(|it| it.unwrap_or_else(panicked)));
@@ -186,6 +190,7 @@ impl Service {
         replica: &Replica,
         schedule: &Schedule,
         running: &RunningBackup,
+        is_manual: bool,
         sent: &AtomicU64,
         stop: &CancellationToken,
     ) -> Result<(BackupFile, Option<String>), String> {
@@ -211,7 +216,6 @@ impl Service {
             .map_err(|error| error.to_string())?;
         // They may take the space that this backup needs.
         let cleaned = storage.remove_unfinished(revision).await;
-        let is_manual = schedule.requested == Some(running.due);
         let name = backup::file_name(running.began, revision, &self.node.name, is_manual);
         let (sender, chunks) = mpsc::channel(CHUNKS);
         let encoding = tokio::task::spawn_blocking(move || {

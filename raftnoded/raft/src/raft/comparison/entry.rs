@@ -133,10 +133,7 @@ impl LogStore {
         if index == 0 {
             return Ok(None);
         }
-        let entry = self
-            .read(index, index.saturating_add(1), 0)
-            .await?
-            .pop();
+        let entry = self.read(index, index.saturating_add(1), 0).await?.pop();
         let (found, hash) = match entry.map(|it| (position(it.log_id), it.payload)) {
             Some((at, EntryPayload::Normal(command))) => {
                 (Some(at), Some(state_machine::hash_bytes(&command.0)))

@@ -122,10 +122,12 @@ impl Progress {
         }
     }
 
-    /// Returns the approximate size of a snapshot. Keys may have been deleted since the last one.
+    /// Returns the approximate size of a snapshot. The data may have grown or shrunk since the last one.
     pub(super) fn offered_bytes(&self, engine: &dyn Engine) -> u64 {
-        let last = self.snapshot_bytes.load(Ordering::Relaxed);
-        last.min(self.data_bytes(engine))
+        match engine.may_block() {
+            true => self.snapshot_bytes.load(Ordering::Relaxed),
+            false => engine.persist_bytes(),
+        }
     }
 
     /// Notes a commit index before it is sent to another member.

@@ -101,11 +101,13 @@ impl Fetch<'_> {
         let committed = self.log.committed().map(|it| it.index);
         let index = committed.max(self.log.purged().map(|it| it.index))?;
         let mark = self.log.mark(index).await.ok()??;
-        let Ok(Reply::Compared(Answer::Lacks { leads, applied })) = ask(Question::Entry(mark)).await
+        let Ok(Reply::Compared(Answer::Lacks { leads, applied })) =
+            ask(Question::Entry(mark)).await
         else {
             return None;
         };
-        let reason = "its log contradicts that of this member, which may have the only copy of some writes";
+        let reason =
+            "its log contradicts that of this member, which may have the only copy of some writes";
         (leads || self.log.contradicts(applied).await).then(|| Obstacle::lasting(reason.to_owned()))
     }
 

@@ -77,11 +77,18 @@ impl Consensus {
         let (mut ended, mut took) = (Instant::now(), Duration::ZERO);
         loop {
             sleep(CHECK_EVERY).await;
-            if ended.elapsed() < pause(self.space.disk_level(), took) {
+            let durable = self.progress.durable.load(Ordering::Acquire);
+            // The log must not fill the disk during a long pause.
+            let level = match self.space.disk_level() {
+                Level::Low if self.log.bytes_from(durable) > self.space.disk().reserve() => {
+                    Level::Full
+                }
+                level => level,
+            };
+            if ended.elapsed() < pause(level, took) {
                 continue;
             }
             let (applied, size) = (self.applied(), self.engine.persist_bytes());
-            let durable = self.progress.durable.load(Ordering::Acquire);
             if self.space.disk().spare() == 0 {
                 self.shorten_log(durable).await;
             }
