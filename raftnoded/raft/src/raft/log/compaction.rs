@@ -67,9 +67,8 @@ impl Compaction {
 impl Consensus {
     /// [Compacts](Self::compact) for an operator. Members whose last snapshot has failed get another one at once.
     pub async fn trigger_snapshot(&self, until: Instant) -> Result<(u64, Option<u64>), Error> {
-        let compacted = self.compact(until).await?;
         self.peers.all_catch_ups(|it| it.resume(Instant::now()));
-        Ok(compacted)
+        self.compact(until).await
     }
 
     /// Takes a snapshot and purges the log. Returns the last index in the snapshot, and the last

@@ -174,6 +174,8 @@ pub(crate) struct CatchUp {
     setback: Option<Setback>,
     /// The last index that the member had at the last look.
     matched: Option<u64>,
+    /// The size of the leader's data at the last look before a transfer.
+    data_bytes: u64,
     /// The member gets no more entries if it lacks this one.
     cut: Option<u64>,
     /// Identifies the process of the member.
@@ -235,6 +237,7 @@ impl CatchUp {
     /// Ends the attempt, if there is one, and begins a pause.
     pub fn fail(&mut self, obstacle: Obstacle, data_bytes: u64, now: Instant) {
         if let Some(attempt) = self.attempt.take() {
+            let data_bytes = data_bytes.max(self.data_bytes);
             let (before, had_snapshot) = (self.setback.take(), attempt.stage != Stage::Lagging);
             self.setback = Some(Setback::new(
                 obstacle,
@@ -283,8 +286,12 @@ impl CatchUp {
         leader: &Outlook,
         backlog: impl FnOnce(u64) -> u64,
     ) -> Option<Obstacle> {
-        if let Some(setback) = &mut self.setback {
-            setback.review(leader);
+        // A transfer has the data from before its start, so a delete since then counts only afterwards.
+        if !self.attempt.as_ref().is_some_and(Attempt::is_transfer) {
+            self.data_bytes = leader.data_bytes;
+            if let Some(setback) = &mut self.setback {
+                setback.review(leader);
+            }
         }
         let has_moved = mem::replace(&mut self.matched, lag.matched) < lag.matched;
         let next = lag.matched.map_or(0, |index| index + 1);

@@ -91,7 +91,9 @@ impl Setback {
         data_bytes: u64,
         now: Instant,
     ) -> Self {
-        let (earlier, least) = before.map_or((0, u64::MAX), |it| (it.failures, it.data_bytes));
+        let earlier = before.as_ref().map_or(0, |it| it.failures);
+        let same = before.filter(|it| it.obstacle == obstacle);
+        let least = same.map_or(u64::MAX, |it| it.data_bytes);
         let grown = |first: Duration| MAX_PAUSE.min(first * GROWTH.saturating_pow(earlier));
         let (pause, failures) = match obstacle {
             Obstacle::Declined => (PAUSE, 0),

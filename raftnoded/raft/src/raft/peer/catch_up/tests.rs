@@ -149,3 +149,14 @@ fn only_less_data_than_ever_ends_the_pause_after_a_refusal() {
         assert_eq!(world.pause(1), seconds, "{mebibytes} MiB");
     }
 }
+
+#[test]
+fn a_delete_during_a_refused_transfer_ends_the_pause() {
+    let mut world = World::new();
+    world.fail(Obstacle::TooLarge);
+    assert_eq!(world.pause(0), 3600);
+    world.leader.data_bytes = MIB;
+    assert_eq!(world.pass(3, 0, 0), None);
+    world.fail(Obstacle::TooLarge);
+    assert_eq!(world.pause(0), 2);
+}

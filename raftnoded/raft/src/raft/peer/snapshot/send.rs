@@ -72,10 +72,10 @@ impl Link {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         let _hold = Hold(self);
+        let size = context.progress.data_bytes(&*context.engine);
         let connection = self.connect(Channel::Snapshot).await?;
         let slot = context.snapshot_slot.try_acquire();
         let _slot = slot.map_err(io::Error::other)?;
-        let size = context.progress.data_bytes(&*context.engine);
         let (obstacle, error) = match self.exchange(connection, vote, view, covered).await {
             Ok(SnapshotReply::Installed(answer)) => {
                 let answer: Vote = answer.into();
