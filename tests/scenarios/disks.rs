@@ -141,8 +141,11 @@ const VALUE: usize = 64 << 10;
 /// The number of concurrent writers. Each has its own prefix.
 const WRITERS: usize = 8;
 
-/// The values of each writer that fill a quarter of a disk.
-const QUARTER: usize = SMALL_DISK as usize / 4 / VALUE / WRITERS;
+/// The number of values that fill a quarter of a disk.
+const QUARTER: usize = SMALL_DISK as usize / 4 / VALUE;
+
+/// The number of acknowledged values of each writer.
+type Stored = [Cell<usize>; WRITERS];
 
 /// How long it may take to fill the disks on a busy machine.
 const FILLING: Duration = Duration::from_secs(240);
@@ -162,32 +165,29 @@ async fn s09_disks_fill_again_and_again(store: &'static str) {
     let client = cluster.client().await;
     for round in 0..variable("RAFTNODE_FILLS", 1_usize) {
         // The namespace has a history, which must not keep the deleted values.
-        let mut stored = [0; WRITERS];
+        let stored = Stored::default();
         wait_at_most(FILLING, "the disks are full of data", async || {
-            let before = stored;
-            import(&client, &mut stored).await;
+            let before = total(&stored);
+            import(&client, &stored).await;
             assert_alive(&mut cluster);
-            (stored == before && stored.iter().sum::<usize>() >= WRITERS * QUARTER).then_some(())
+            (total(&stored) == before && before >= QUARTER).then_some(())
         })
         .await;
-        eprintln!("round {round}: {stored:?} values fill the disks");
+        eprintln!("round {round}: {} values fill the disks", total(&stored));
         // The second delete starts while there is room for a part of its values.
         delete(&mut cluster, &client, &["0/", "1/", "2/"]).await;
         delete(&mut cluster, &client, &[""]).await;
 
         // The space is free again. Another program takes its last byte during an import, and a member restarts.
-        let (mut stored, member) = ([0; WRITERS], round % 3);
+        let (stored, member) = (Stored::default(), round % 3);
         let is_filled = Cell::new(false);
         let imports = wait_at_most(FILLING, "the import ends", async || {
-            import(&client, &mut stored).await;
+            import(&client, &stored).await;
             is_filled.get().then_some(())
         });
         let fill = async {
-            let (space, key) = (client.namespace("default"), format!("0/{QUARTER}"));
-            wait_at_most(FILLING, "new data fits", async || {
-                space.get(key.clone()).await.ok()?
-            })
-            .await;
+            let fits = async || (total(&stored) >= QUARTER).then_some(());
+            wait_at_most(FILLING, "new data fits", fits).await;
             is_filled.set(true);
             Vec::from_iter(disks.volumes().iter().map(|it| it.fill(0)))
         };
@@ -218,6 +218,10 @@ async fn s09_disks_fill_again_and_again(store: &'static str) {
     }
 }
 
+fn total(stored: &Stored) -> usize {
+    stored.iter().map(Cell::get).sum()
+}
+
 /// Returns bytes that do not compress.
 fn value(writer: usize, number: usize) -> Vec<u8> {
     let mut value = vec![0; VALUE];
@@ -225,31 +229,31 @@ fn value(writer: usize, number: usize) -> Vec<u8> {
     value
 }
 
-/// Stores values until each writer gets an error. `stored` counts the acknowledged ones of each.
-async fn import(client: &Client, stored: &mut [usize; WRITERS]) {
+/// Stores values until each writer gets an error.
+async fn import(client: &Client, stored: &Stored) {
     let space = &client
         .with_timeout(Duration::from_secs(5))
         .namespace("default");
-    let writers = stored
-        .iter_mut()
-        .enumerate()
-        .map(|(writer, count)| async move {
-            while space
-                .put(format!("{writer}/{count}"), value(writer, *count))
-                .await
-                .is_ok()
-            {
-                *count += 1;
-            }
-        });
+    let writers = stored.iter().enumerate().map(|(writer, count)| async move {
+        while space
+            .put(
+                format!("{writer}/{}", count.get()),
+                value(writer, count.get()),
+            )
+            .await
+            .is_ok()
+        {
+            count.set(count.get() + 1);
+        }
+    });
     join_all(writers).await;
 }
 
 /// Checks that all acknowledged values are there.
-async fn verify(client: &Client, stored: &[usize; WRITERS]) {
+async fn verify(client: &Client, stored: &Stored) {
     let space = client.namespace("default");
     for (writer, count) in stored.iter().enumerate() {
-        for number in 0..*count {
+        for number in 0..count.get() {
             let key = format!("{writer}/{number}");
             let found = wait_for("a read", async || space.get(key.clone()).await.ok()).await;
             assert!(
