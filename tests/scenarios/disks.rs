@@ -8,7 +8,7 @@ use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 use crate::harness::{
     cluster::{Cluster, wait_at_most, wait_for},
-    faults::disks::Disks,
+    faults::disks::{Disks, Filler},
     run::{Plan, Run},
     seed, skip, variable,
 };
@@ -194,18 +194,19 @@ async fn s09_disks_fill_again_and_again(store: &'static str) {
         let ((), fillers) = tokio::join!(imports, fill);
         assert_alive(&mut cluster);
         cluster.member(member).kill();
-        // The end of the process may have freed some blocks.
-        let rest = disks.of(member).fill(0);
+        fillers[member].grow();
         cluster.member(member).start();
         wait_for("`health` names the full disk", async || {
             assert_alive(&mut cluster);
+            // The members free some space themselves.
+            fillers.iter().for_each(Filler::grow);
             let health = cluster.raftctl(member).run(&["health"]);
             let name = cluster.members()[member].name();
             let names_it = |line: &str| line.contains(name) && line.contains("disk");
             (health.code != 0 && health.text().lines().any(names_it)).then_some(())
         })
         .await;
-        drop((fillers, rest));
+        drop(fillers);
         wait_for("all members take part again", async || {
             assert_alive(&mut cluster);
             let status = cluster.status(member).await?;

@@ -104,8 +104,7 @@ impl Volume {
 
     /// Allocates all free space except `leave` bytes.
     pub(crate) fn fill(&self, leave: u64) -> Filler {
-        let mut paths = (0..).map(|number| self.root.join(format!("filler-{number}")));
-        let path = paths.find(|it| !it.exists()).expect("name");
+        let path = self.root.join("filler");
         let mut file = File::create(&path).expect("file");
         let mut length = 0;
         let mut piece = PIECE;
@@ -155,6 +154,14 @@ impl Drop for Volume {
 
 /// A file that fills a disk. Deleted when dropped.
 pub(crate) struct Filler(PathBuf);
+
+impl Filler {
+    /// Takes the space that has become free.
+    pub(crate) fn grow(&self) {
+        let mut file = File::options().append(true).open(&self.0).expect("file");
+        while file.write_all(&[1; BLOCK as usize]).is_ok() {}
+    }
+}
 
 impl Drop for Filler {
     fn drop(&mut self) {
