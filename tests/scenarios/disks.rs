@@ -168,7 +168,7 @@ async fn s09_disks_fill_again_and_again(store: &'static str) {
         let stored = Stored::default();
         wait_at_most(FILLING, "the disks are full of data", async || {
             let before = total(&stored);
-            import(&client, &stored).await;
+            import(&client, &stored, &Cell::new(false)).await;
             assert_alive(&mut cluster);
             (total(&stored) == before && before >= QUARTER).then_some(())
         })
@@ -182,7 +182,8 @@ async fn s09_disks_fill_again_and_again(store: &'static str) {
         let (stored, member) = (Stored::default(), round % 3);
         let is_filled = Cell::new(false);
         let imports = wait_at_most(FILLING, "the import ends", async || {
-            import(&client, &stored).await;
+            // Later values could leave a member so far behind that its disk has no room for a snapshot.
+            import(&client, &stored, &is_filled).await;
             is_filled.get().then_some(())
         });
         let fill = async {
@@ -230,19 +231,20 @@ fn value(writer: usize, number: usize) -> Vec<u8> {
     value
 }
 
-/// Stores values until each writer gets an error.
-async fn import(client: &Client, stored: &Stored) {
+/// Stores values until each writer gets an error, or until `stop` is set.
+async fn import(client: &Client, stored: &Stored, stop: &Cell<bool>) {
     let space = &client
         .with_timeout(Duration::from_secs(5))
         .namespace("default");
     let writers = stored.iter().enumerate().map(|(writer, count)| async move {
-        while space
-            .put(
-                format!("{writer}/{}", count.get()),
-                value(writer, count.get()),
-            )
-            .await
-            .is_ok()
+        while !stop.get()
+            && space
+                .put(
+                    format!("{writer}/{}", count.get()),
+                    value(writer, count.get()),
+                )
+                .await
+                .is_ok()
         {
             count.set(count.get() + 1);
         }
