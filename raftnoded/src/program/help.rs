@@ -101,7 +101,6 @@ const PAGES: &[(&str, &str, &str)] = &[
         "restore",
         "name data_dir store config listen ca max_memory",
         "raftnoded restore monday.snap --data-dir restored --name n1\n\
-         gpg --decrypt monday.snap.gpg | raftnoded restore - --name n1\n\
          raftnoded restore s3://backups/raftnode --list\n\
          raftnoded restore s3://backups/raftnode --latest --name n1",
     ),

@@ -49,7 +49,7 @@ async fn a_leaked_authority_is_replaced_without_an_outage() {
     config.timeout = Duration::from_secs(30);
     let moved = BackgroundClient::start_in("moved", Client::new(config));
     for leader in ["n1", "n2"] {
-        succeed(&cluster, 0, &["leader", "transfer", leader]).await;
+        succeed(&cluster, 0, &["leader", "transfer", leader, "--yes"]).await;
         unmoved.makes_progress().await;
         moved.makes_progress().await;
     }

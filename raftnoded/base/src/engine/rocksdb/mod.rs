@@ -382,6 +382,8 @@ fn options(cache: &rdb::Cache, sizes: Sizes) -> Result<rdb::Options, EngineError
     options.set_max_write_buffer_number(MEMTABLES);
     let open_files = i32::try_from(Files::of_process().tables).unwrap_or(i32::MAX);
     options.set_max_open_files(open_files);
+    // The stacks of the default 16 threads take 128 MiB of `ulimit -d`, and RocksDB aborts if one is refused.
+    options.set_max_file_opening_threads(1);
     options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM);
     options.set_memtable_whole_key_filtering(true);
     options.set_level_zero_file_num_compaction_trigger(LEVEL_0_TABLES);
