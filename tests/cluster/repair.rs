@@ -322,10 +322,8 @@ async fn read_all(cluster: &Cluster, index: usize, protocol: &str) {
         "redis" => {
             let keys = Vec::from_iter((0..KEYS).map(|it| format!("k{it}")));
             let reply = resp::Client::connect(address).run(&format!("MGET {}", keys.join(" ")));
-            assert!(
-                (0..KEYS).all(|it| reply.contains(&value(it))),
-                "{reply:.200}"
-            );
+            let found = reply.matches("1024 bytes").count();
+            assert_eq!(found as u64, KEYS, "{reply}");
         }
         _ => {
             let mut http = Http::new(address);

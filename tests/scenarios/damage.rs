@@ -47,7 +47,12 @@ const READ_WITHIN: Duration = Duration::from_secs(5);
 const UNUSABLE: Option<i32> = Some(3);
 
 /// The messages that name a remedy have one of these.
-const REMEDIES: [&str; 3] = ["replace the member", "start again", "run the newer program"];
+const REMEDIES: [&str; 4] = [
+    "put a copy of it back",
+    "replace the member",
+    "start again",
+    "run the newer program",
+];
 
 /// How a start with a damaged file may end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -132,13 +137,14 @@ impl Damaged {
             if cluster.member(index).has_exited() {
                 return Some(true);
             }
+            // The scan after the start reads all records.
+            let stderr = cluster.members()[index].stderr();
+            stderr[before..].contains("data compared").then_some(())?;
             let (address, consistency) = (cluster.address(index), Consistency::Linearizable);
             let client = client_of(address);
             let backup = Backup::open(&client, address, consistency, READ_WITHIN).await;
             backup.ok()?.write_to(&mut tokio::io::sink()).await.ok()?;
-            // A backup omits the histories, but the scan after the start reads them.
-            let stderr = cluster.members()[index].stderr();
-            stderr[before..].contains("data compared").then_some(false)
+            Some(false)
         })
         .await;
         let stderr = cluster.members()[index].stderr().split_off(before);
@@ -362,14 +368,17 @@ fn used_bytes(path: &Path) -> usize {
 }
 
 /// Flips a bit at a random place in each trial. The state gets every other trial, and all files share the rest.
-async fn damage_at_random(store: &'static str, trials: usize) {
+///
+/// Only files whose paths begin with one of the `parts` are damaged.
+async fn damage_at_random(store: &'static str, trials: usize, parts: &[&str]) {
     let mut member = Damaged::new(store).await;
     compact(&member.run).await;
     let mut outcomes = BTreeMap::<_, usize>::new();
     let first: usize = member.run.rng.random_range(0..100);
     for trial in 0..trials {
         member.stop(true).await;
-        let kinds = Vec::from_iter(files_by_kind(&member.data));
+        let mut kinds = Vec::from_iter(files_by_kind(&member.data));
+        kinds.retain(|(kind, _)| parts.iter().any(|part| kind.starts_with(part)));
         let is_state = |kind: &str| kind.ends_with(".sst") || kind.ends_with(".snap");
         let (kind, files) = match trial % 2 {
             0 => kinds.iter().find(|it| is_state(&it.0)).expect("state"),
@@ -394,7 +403,7 @@ async fn damage_at_random(store: &'static str, trials: usize) {
 }
 
 async fn s10_random_places_are_damaged(store: &'static str) {
-    damage_at_random(store, 4).await;
+    damage_at_random(store, 4, &["db/", "snapshot/", "wal/"]).await;
 }
 
 scenario!(s10_random_places_are_damaged);
@@ -403,7 +412,7 @@ mod on_request {
     use crate::harness::variable;
 
     async fn random_places(store: &'static str) {
-        super::damage_at_random(store, variable("DAMAGE_TRIALS", 100)).await;
+        super::damage_at_random(store, variable("DAMAGE_TRIALS", 100), &[""]).await;
     }
 
     on_both_stores!(random_places, "on request: 100 trials for each store");
