@@ -201,8 +201,12 @@ async fn s09_disks_fill_again_and_again(store: &'static str) {
             assert_alive(&mut cluster);
             // The members free some space themselves.
             fillers.iter().for_each(Filler::grow);
-            let health = cluster.raftctl(member).run(&["health"]);
-            let name = cluster.members()[member].name();
+            // A member that waits at its start cannot check a token yet, so another one is asked.
+            let (restarted, other) = (&cluster.members()[member], (member + 1) % 3);
+            let waits = !restarted.events("waiting for disk space").is_empty();
+            (waits || cluster.status(member).await?.ready).then_some(())?;
+            let health = cluster.raftctl(other).run(&["health"]);
+            let name = cluster.members()[other].name();
             let names_it = |line: &str| line.contains(name) && line.contains("disk");
             (health.code != 0 && health.text().lines().any(names_it)).then_some(())
         })
