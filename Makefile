@@ -54,6 +54,7 @@ setup-all: setup-rocksdb
 	$(call install,command -v go,golang-go)
 	$(call install,command -v tclsh,tcl)
 	$(call install,command -v openssl,openssl)
+	$(call install,command -v gpg && command -v gpg-agent,gpg gpg-agent)
 	$(call install,command -v systemd-analyze,systemd)
 	$(call install,test -x /usr/sbin/haproxy,haproxy)
 	$(call install,command -v redis-server,redis-server)
