@@ -174,6 +174,7 @@ async fn s09_disks_fill_again_and_again(store: &'static str) {
         })
         .await;
         eprintln!("round {round}: {} values fill the disks", total(&stored));
+        verify(&client, &stored).await;
         // The second delete starts while there is room for a part of its values.
         delete(&mut cluster, &client, &["0/", "1/", "2/"]).await;
         delete(&mut cluster, &client, &[""]).await;

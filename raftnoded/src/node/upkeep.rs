@@ -79,7 +79,7 @@ pub(crate) async fn trim(consensus: Consensus, engine: Arc<dyn Engine>) {
                 break;
             };
             // A spared revision must go before writes fill the memory or the disk.
-            let is_short = shortage.bytes > 0 || !consensus.free_space().can_keep(0);
+            let is_short = shortage.bytes > 0 || consensus.free_space().is_low_after(0);
             let least = if is_short { BUSY } else { IDLE };
             pause = least.max(began.elapsed() * SEARCH_PAUSE);
             let mut is_trimming = !due.is_empty();

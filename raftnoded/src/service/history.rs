@@ -90,7 +90,7 @@ impl Read for HistoryQuery {
                     delete,
                     room,
                     shortage,
-                    |bytes| view.space.can_keep(bytes),
+                    |bytes| view.space.can_keep(0, bytes),
                 )?)
             }
             Self::Diff(diff) => {

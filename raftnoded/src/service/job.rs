@@ -58,13 +58,18 @@ struct Shared {
 async fn run_job(replica: &Replica, job: u64, shared: &Shared) -> u64 {
     let (mut restoring, mut may_copy) = (None, true);
     while let Some(current) = due(replica).into_iter().find(|it| it.revision == job) {
+        let space = replica.consensus.free_space();
         let step = match current.unplanned() {
             // A delete copies its values to the history faster than compactions free them.
-            None if may_copy && !replica.consensus.free_space().can_keep(0) => {
+            None if may_copy && !space.can_keep(current.removed_bytes(), 0) => {
                 let Some(step) = stop_recording(replica, job) else {
                     may_copy = false;
                     continue;
                 };
+                tracing::warn!(
+                    revision = job,
+                    "no space to keep a large delete: its history ends"
+                );
                 step
             }
             None => Upkeep::Advance {

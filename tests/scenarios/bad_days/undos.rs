@@ -21,7 +21,7 @@ use super::{
     conditions::Condition,
     world::{MAX_VALUE, OTHER, Redis, SHOP, World},
 };
-use crate::harness::seed;
+use crate::harness::{cluster::Cluster, seed};
 
 /// The prefix of so many keys that their delete and its undo run in pieces.
 const BULK: &str = "a:bulk/";
@@ -320,3 +320,23 @@ async fn an_offered_undo_works_after_the_memory_has_nearly_filled() {
 }
 
 simulated!(an_offered_undo_works_after_the_memory_has_nearly_filled);
+
+async fn a_low_disk_keeps_a_delete_of_many_small_keys() {
+    // The simulated disk has 100 GiB.
+    let cluster = Cluster::single(&["--disk-reserve", "60GiB"]).await;
+    let alarms = cluster.status(0).await.expect("status").alarms.concat();
+    assert!(alarms.contains("disk space is low"), "{alarms}");
+    let client = cluster.client().await;
+    let puts = (0..BULK_KEYS).map(|it| Step::Put(Put::new(SHOP, format!("{BULK}{it}"), "v")));
+    let run = Run {
+        steps: puts.collect(),
+        ..Run::default()
+    };
+    client.write(run).await.expect("bulk");
+    let space = client.namespace(SHOP);
+    space.delete_prefix(BULK).await.expect("delete");
+    let undone = space.undo_prefix(BULK).await.expect("undo");
+    assert_eq!(undone.restored, BULK_KEYS as u64);
+}
+
+simulated!(a_low_disk_keeps_a_delete_of_many_small_keys);

@@ -126,10 +126,17 @@ impl FreeSpace {
         }
     }
 
-    /// Returns whether the disk has room for a copy of this many deleted bytes, without becoming low.
-    pub fn can_keep(&self, bytes: u64) -> bool {
-        let needed = bytes.saturating_add(self.disk.reserve().saturating_mul(2));
-        !self.is_full() && self.disk.spare() >= needed
+    /// Returns whether a delete that has `copied` some bytes to a history may copy `more`.
+    ///
+    /// A large one must not make the disk low. A small one always may, because the history ends where copying stops.
+    pub fn can_keep(&self, copied: u64, more: u64) -> bool {
+        let is_small = copied.saturating_add(more) <= self.disk.reserve() / 8;
+        !self.is_full() && (is_small || !self.is_low_after(more))
+    }
+
+    /// Returns whether the disk would be low after this many more bytes.
+    pub fn is_low_after(&self, bytes: u64) -> bool {
+        self.disk.spare() < bytes.saturating_add(self.disk.reserve().saturating_mul(2))
     }
 
     /// Returns the bytes that histories should give up, so that they make no write fail.

@@ -99,6 +99,11 @@ impl Job {
         matches!(self.task, Task::Delete(_))
     }
 
+    /// Returns the bytes that its pieces have removed from the namespace.
+    pub fn removed_bytes(&self) -> u64 {
+        self.growth.1.min(0).unsigned_abs()
+    }
+
     /// Returns whether it has locked keys of a range.
     pub fn locks(&self, namespace: &str, keys: KeyRange<'_>) -> bool {
         self.namespace == namespace && self.keys().overlaps(keys)
