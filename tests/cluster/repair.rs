@@ -244,6 +244,18 @@ async fn a_single_member_exits_and_keeps_its_files(store: &'static str) {
     await_repair(&cluster, 0, 0).await;
 }
 
+#[tokio::test]
+#[ignore = "test-all: needs RocksDB"]
+async fn damage_to_the_first_records_that_a_start_reads_is_repaired() {
+    let mut cluster = filled(Access::Open, 3, "rocksdb", "0").await;
+    stop(&mut cluster, 0).await;
+    for (table, _) in state::of_state(cluster.members()[0].data()) {
+        state::flip(&table, 10);
+    }
+    cluster.member(0).start();
+    await_repair(&cluster, 0, 1).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "test-all: needs RocksDB"]
 async fn no_client_fails_when_it_meets_damage_on_the_leader() {

@@ -168,7 +168,10 @@ impl From<StoreError> for common::Error {
 
 impl From<OpenError> for Failure {
     fn from(error: OpenError) -> Self {
-        Self::new(DATA, error)
+        match error {
+            OpenError::Engine(error) => error.into(),
+            OpenError::OtherLayout { .. } => Self::new(DATA, error),
+        }
     }
 }
 
