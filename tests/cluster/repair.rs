@@ -105,7 +105,7 @@ async fn one_sound_member_repairs_the_others_when_it_returns() {
     fs::write(&copy, &damaged).expect("copy");
     cluster.member(0).start();
     cluster.member(1).start();
-    // This is longer than a member waits if all others refuse.
+    // It must outlast the wait that applies if all others refuse. The time is simulated.
     tokio::time::sleep(Duration::from_secs(15)).await;
     assert!(!cluster.member(0).has_exited() && snapshot_of(&data) == damaged);
 

@@ -19,7 +19,7 @@
 //! - *The cluster's clock.* Keys and leases keep their remaining time, which starts with the first
 //!   start.
 //! - *Histories and large changes* of a survivor.
-//! - *A closed cluster* stays closed. A restored one gets a new CA unless it is given one, so that tokens and
+//! - *A secured cluster* stays secured. A restored one gets a new CA unless it is given one, so that tokens and
 //!   members of the old one are not valid for it.
 //! - *Sessions.* A client of the old cluster that retries a write gets the first reply, if the
 //!   state has it.

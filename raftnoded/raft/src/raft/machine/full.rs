@@ -1,6 +1,6 @@
 //! Waits while the engine finds no disk space.
 //!
-//! The member must not skip an entry, and openraft stops at an error. The log has the entries meanwhile, and the
+//! The member must not skip an entry, and openraft stops at an error. During the wait, the log keeps the entries. The
 //! member counts as exhausted, so that it gets no more of them.
 
 use std::{io, sync::atomic::Ordering, thread};

@@ -1,4 +1,4 @@
-//! The transfer of a snapshot, on a connection of its own.
+//! The transfer of a snapshot, on a separate connection.
 //!
 //! The first frame is an offer, with the approximate size. The receiver may refuse at any time, and says why in its
 //! reply. It declines an offer at once while its disk has no room. So the leader repeats only the offer, which costs
