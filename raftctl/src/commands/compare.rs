@@ -54,7 +54,9 @@ pub(crate) async fn run(
         let failure = Failure::new(Exit::ERROR, "data_differs", message);
         return Err(failure.with_hint("`raftctl health` names the remedy"));
     }
-    let comparison = latest?;
+    // The error is about one member, although its text may speak of all.
+    let lost = |_| incomplete(&[format!("{} no longer answers", label(leader))]);
+    let comparison = latest.map_err(lost)?;
     check_complete(&comparison, label(leader))?;
     let members = cluster.membership().count() as u64;
     let record = Record::new()
@@ -84,7 +86,11 @@ fn check_complete(comparison: &Comparison, leader: &str) -> Result<(), Failure> 
     if reasons.is_empty() {
         return Ok(());
     }
+    Err(incomplete(&reasons))
+}
+
+fn incomplete(reasons: &[String]) -> Failure {
     let message = format!("the comparison is incomplete: {}", reasons.join("; "));
     let failure = Failure::new(Exit::ERROR, "incomplete", message);
-    Err(failure.with_hint("try again when `raftctl health` succeeds, and all members are upgraded"))
+    failure.with_hint("try again when `raftctl health` succeeds, and all members are upgraded")
 }
