@@ -26,9 +26,14 @@ const VALUES: &str = "random:20 equal:256";
 /// Number of keys over which the slowest speed is measured.
 const INTERVAL: u64 = 100_000;
 
-/// Returns a key. Keys are imported in random order.
-fn key(number: u64) -> String {
+/// Returns a key, so that keys are imported in random order.
+fn random_key(number: u64) -> String {
     format!("{:016x}", mix(number))
+}
+
+/// Returns a key, so that keys are imported in ascending order. RocksDB takes them faster.
+pub(super) fn ascending_key(number: u64) -> String {
+    format!("{number:016x}")
 }
 
 /// The type of the values.
@@ -69,7 +74,12 @@ impl Values {
 }
 
 /// Imports keys with `raftctl import`. Returns the average and the slowest speed in keys per second.
-pub(super) fn import(subject: &Raftnode, keys: u64, values: &Values) -> (f64, f64) {
+pub(super) fn import(
+    subject: &Raftnode,
+    keys: u64,
+    key: fn(u64) -> String,
+    values: &Values,
+) -> (f64, f64) {
     let mut child = subject
         .raftctl(subject.cluster.address(0))
         .command()
@@ -111,7 +121,7 @@ async fn restart(cluster: &mut Cluster) -> f64 {
     cluster.start_all();
     let client = cluster.client().await;
     let read = wait_for("the first read", async || {
-        let request = Get::new(NAMESPACE, key(0));
+        let request = Get::new(NAMESPACE, random_key(0));
         client.read(request, Consistency::Linearizable).await.ok()
     })
     .await;
@@ -131,7 +141,7 @@ async fn speed_memory_and_restart_by_number_of_keys() {
             let keys = keys.parse().expect("BENCH_KEYS has numbers");
             for name in list("BENCH_SUBJECTS", SUBJECTS) {
                 let mut subject = Raftnode::start(&name).await;
-                let (speed, slowest) = import(&subject, keys, &Values::parse(&values));
+                let (speed, slowest) = import(&subject, keys, random_key, &Values::parse(&values));
                 let members = subject.cluster.members().iter();
                 let memory = members.map(|member| resident_mib(member.process_id()));
                 let memory = memory.fold(0.0, f64::max);
@@ -189,7 +199,7 @@ async fn comparison_by_number_of_keys() {
         let keys = keys.parse().expect("BENCH_KEYS has numbers");
         for name in list("BENCH_SUBJECTS", SUBJECTS) {
             let subject = Raftnode::start(&name).await;
-            import(&subject, keys, &Values::parse("random:20"));
+            import(&subject, keys, ascending_key, &Values::parse("random:20"));
             let members = subject.cluster.members().iter();
             let processes = Vec::from_iter(members.map(|member| member.process_id()));
             await_idle(&processes).await;

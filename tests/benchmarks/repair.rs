@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::{
-    large::{Values, import},
+    large::{Values, ascending_key, import},
     list,
     setup::Raftnode,
 };
@@ -23,7 +23,7 @@ async fn repair_of_a_damaged_member() {
         let keys = keys.parse().expect("BENCH_KEYS has numbers");
         for name in list("BENCH_SUBJECTS", "memory rocksdb") {
             let mut subject = Raftnode::start(&name).await;
-            import(&subject, keys, &Values::parse("random:100"));
+            import(&subject, keys, ascending_key, &Values::parse("random:100"));
             let cluster = &mut subject.cluster;
             let (hurt, client) = (cluster.follower().await, cluster.client().await);
             let snapshot = client.trigger_snapshot_of(cluster.address(hurt), PATIENCE);
