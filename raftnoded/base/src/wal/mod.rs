@@ -13,7 +13,8 @@
 //! A failed write or sync is permanent. After a failed `fdatasync`, the kernel may have dropped the
 //! dirty pages, and a second call would succeed (Rebello et al., "Can Applications Recover from
 //! fsync Failures?", USENIX ATC 2020). So every later callback gets an error, and the failure hook
-//! ends the process.
+//! ends the process, or restarts it if the sync has found no space. The next open may still read
+//! such pages from the cache. So it writes each record again that no later one proves to be durable.
 //!
 //! A full disk is no failed write. The next file is created ahead of time. If that fails,
 //! [`Wal::is_space_low`] says so while the active file still has room. A writer that reaches the

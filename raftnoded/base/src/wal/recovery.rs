@@ -37,7 +37,7 @@ pub(super) fn recover(
             .map_err(OpenError::io("create", segment_path(dir, 1)))?;
         segments.push(made);
     }
-    let active = scan(&segments, visit)?;
+    let (active, proven) = scan(&segments, visit)?;
 
     // Newest first, so that a crash in between changes nothing.
     let dead = segments.split_off(active + 1);
@@ -54,6 +54,7 @@ pub(super) fn recover(
         std::fs::remove_file(&path).map_err(OpenError::io("remove", &path))?;
     }
     if fsync {
+        write_again(&segments[active], proven)?;
         // A killed process leaves records that are only in the page cache.
         for segment in &segments {
             segment
@@ -74,6 +75,32 @@ pub(super) fn recover(
         spares,
         end,
     })
+}
+
+/// Writes the records from an offset on again. After a failed sync, they may be in the page cache only, and count as
+/// clean. Another sync would then succeed without storing them.
+fn write_again(segment: &Segment, mut offset: u32) -> Result<(), OpenError> {
+    let mut window = Window::new(segment);
+    while offset < segment.end() {
+        // The kernel may have dropped the pages since the scan.
+        let header = window.header(offset)?;
+        let record = match &header {
+            Some(header) => window.get(offset, header.size())?,
+            None => None,
+        };
+        let Some((header, record)) = header
+            .zip(record)
+            .filter(|(it, bytes)| it.payload_matches(bytes))
+        else {
+            let source = std::io::Error::other("its end has changed while it was read");
+            return Err(OpenError::io("read", &segment.path)(source));
+        };
+        segment
+            .overwrite(&record[..header.size()], offset)
+            .map_err(OpenError::io("write", &segment.path))?;
+        offset += header.size() as u32;
+    }
+    Ok(())
 }
 
 /// Calls `visit` with each record that opening the log would keep, and changes nothing. Blocks.
@@ -107,10 +134,11 @@ fn list(dir: &Path) -> Result<(Vec<u32>, Vec<PathBuf>), OpenError> {
     Ok((sequences, spares))
 }
 
-/// Visits every record, sets each segment's end, and returns the index of the active segment.
-fn scan(segments: &[Segment], visit: &mut Visit<'_>) -> Result<usize, OpenError> {
+/// Visits every record, sets each segment's end, and returns the index of the active segment. With it comes the
+/// offset up to which that segment is proven to be durable.
+fn scan(segments: &[Segment], visit: &mut Visit<'_>) -> Result<(usize, u32), OpenError> {
     for (at, segment) in segments.iter().enumerate() {
-        let end = scan_segment(segment, visit)?;
+        let (end, proven) = scan_segment(segment, visit)?;
         segment.set_end(end);
         if at == 0 && segment.sequence > 1 && end == PAGE {
             // Older segments were released only when this one's link was durable.
@@ -122,7 +150,7 @@ fn scan(segments: &[Segment], visit: &mut Visit<'_>) -> Result<usize, OpenError>
         }
         let Some(next) = segments.get(at + 1) else {
             classify_damage(segment, end, &[], segment, end)?;
-            return Ok(at);
+            return Ok((at, proven));
         };
         let link = next
             .link()
@@ -137,15 +165,15 @@ fn scan(segments: &[Segment], visit: &mut Visit<'_>) -> Result<usize, OpenError>
             None => (next, PAGE),
         };
         classify_damage(segment, end, &segments[at + 1..], bad, offset)?;
-        return Ok(at);
+        return Ok((at, proven));
     }
-    Ok(0)
+    Ok((0, PAGE))
 }
 
-/// Visits the records of one segment and returns where they end.
-fn scan_segment(segment: &Segment, visit: &mut Visit<'_>) -> Result<u32, OpenError> {
+/// Visits the records of one segment and returns where they end, and up to where they prove to be durable.
+fn scan_segment(segment: &Segment, visit: &mut Visit<'_>) -> Result<(u32, u32), OpenError> {
     let mut window = Window::new(segment);
-    let mut offset = PAGE;
+    let (mut offset, mut proven) = (PAGE, PAGE);
     while let Some(header) = window.header(offset)? {
         let Some(rest) = window.get(offset, header.size())? else {
             break;
@@ -163,9 +191,10 @@ fn scan_segment(segment: &Segment, visit: &mut Visit<'_>) -> Result<u32, OpenErr
                 });
             }
         }
+        proven = proven.max(header.synced_upto);
         offset += header.size() as u32;
     }
-    Ok(offset)
+    Ok((offset, proven))
 }
 
 /// Decides whether a log that stops at `end` of `segment` has a torn write there (`Ok`) or damage.

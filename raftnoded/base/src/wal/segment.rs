@@ -250,6 +250,12 @@ impl Segment {
         Ok(())
     }
 
+    /// Writes records again that are in the file already.
+    pub fn overwrite(&self, bytes: &[u8], offset: u32) -> io::Result<()> {
+        self.hook.write(&self.path)?;
+        self.file.write_all_at(bytes, u64::from(offset))
+    }
+
     pub fn sync(&self) -> io::Result<()> {
         self.hook.sync(&self.path)?;
         #[cfg(feature = "failpoints")]

@@ -195,6 +195,20 @@ fn a_failed_sync_ends_the_log() {
 }
 
 #[test]
+fn an_open_writes_the_records_of_a_failed_sync_again() {
+    let Failing { wal, disk, dir, .. } = failing();
+    disk.fail_sync.store(true, Ordering::SeqCst);
+    assert!(append(&wal, &[Owned::sample(2, 100)]).is_err());
+    drop(wal);
+    // A sync alone would succeed now.
+    disk.fail_sync.store(false, Ordering::SeqCst);
+    disk.unreserved.store(true, Ordering::SeqCst);
+    let refused = try_open(dir.path(), SMALL, disk.clone()).err();
+    assert!(refused.is_some_and(|it| it.lacks_space()));
+    assert_eq!(open(dir.path(), SMALL).1.len(), 2);
+}
+
+#[test]
 fn a_failed_write_ends_the_log() {
     let failing = failing();
     failing.disk.fail_write.store(true, Ordering::SeqCst);
