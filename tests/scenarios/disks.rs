@@ -7,7 +7,7 @@ use futures::future::join_all;
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 use crate::harness::{
-    cluster::{Cluster, wait_at_most, wait_for},
+    cluster::{Cluster, Member, wait_at_most, wait_for},
     faults::disks::{Disks, Filler},
     run::{Plan, Run},
     seed, skip, variable,
@@ -150,8 +150,11 @@ type Stored = [Cell<usize>; WRITERS];
 /// How long it may take to fill the disks on a busy machine.
 const FILLING: Duration = Duration::from_secs(240);
 
+/// How long a member may take to come back after the deletes. The leader pauses between its compactions.
+const RETURNING: Duration = Duration::from_secs(120);
+
 /// Scenario 9: imports and another program fill all disks, again and again. No member exits, and nothing that was
-/// acknowledged is lost.
+/// acknowledged is lost. `RAFTNODE_FILLS` sets the number of rounds.
 async fn s09_disks_fill_again_and_again(store: &'static str) {
     let mut plan = Plan::new(store);
     plan.settings.clear();
@@ -163,7 +166,7 @@ async fn s09_disks_fill_again_and_again(store: &'static str) {
     // The members must end before their disks.
     let mut cluster = cluster.started().await;
     let client = cluster.client().await;
-    for round in 0..variable("RAFTNODE_FILLS", 10_usize) {
+    for round in 0..variable("RAFTNODE_FILLS", 1_usize) {
         // The namespace has a history, which must not keep the deleted values.
         let stored = Stored::default();
         wait_at_most(FILLING, "the disks are full of data", async || {
@@ -177,7 +180,7 @@ async fn s09_disks_fill_again_and_again(store: &'static str) {
         verify(&client, &stored).await;
         // The second delete starts while there is room for a part of its values.
         delete(&mut cluster, &client, &["0/", "1/", "2/"]).await;
-        delete(&mut cluster, &client, &[""]).await;
+        delete_all(&mut cluster, &client).await;
 
         // The space is free again. Another program takes its last byte during an import, and a member restarts.
         let (stored, member) = (Stored::default(), round % 3);
@@ -202,14 +205,16 @@ async fn s09_disks_fill_again_and_again(store: &'static str) {
             assert_alive(&mut cluster);
             // The members free some space themselves.
             fillers.iter().for_each(Filler::grow);
-            // A member that waits at its start cannot check a token yet, so another one is asked.
             let (restarted, other) = (&cluster.members()[member], (member + 1) % 3);
             let waits = !restarted.events("waiting for disk space").is_empty();
             (waits || cluster.status(member).await?.ready).then_some(())?;
             let health = cluster.raftctl(other).run(&["health"]);
-            let name = cluster.members()[other].name();
-            let names_it = |line: &str| line.contains(name) && line.contains("disk");
-            (health.code != 0 && health.text().lines().any(names_it)).then_some(())
+            let text = health.text();
+            let names_it = |member: &Member| {
+                let mut lines = text.lines();
+                lines.any(|line| line.contains(member.name()) && line.contains("disk"))
+            };
+            (health.code != 0 && cluster.members().iter().all(names_it)).then_some(())
         })
         .await;
         drop(fillers);
@@ -221,8 +226,52 @@ async fn s09_disks_fill_again_and_again(store: &'static str) {
         .await;
         verify(&client, &stored).await;
         cluster.assert_replicas_equal("default").await;
-        delete(&mut cluster, &client, &[""]).await;
+        delete_all(&mut cluster, &client).await;
     }
+}
+
+/// Scenario 9: the data outgrows the disk of one follower, while the others have plenty. Deletes bring it back.
+async fn s09_a_follower_has_the_smallest_disk(store: &'static str) {
+    let mut plan = Plan::new(store);
+    plan.settings = vec!["--disk-reserve".to_owned(), "8MiB".to_owned()];
+    let mut cluster = plan.prepare();
+    let disks = match Disks::under(&mut cluster, DISK) {
+        Ok(disks) => disks,
+        Err(why) => return skip(format!("no small file systems: {why}")),
+    };
+    // The members must end before their disks.
+    let mut cluster = cluster.started().await;
+    let (client, small) = (cluster.client().await, cluster.follower().await);
+    let _filler = disks.of(small).fill(24 << 20);
+    let (stored, is_stuck) = (Stored::default(), Cell::new(false));
+    let imports = wait_at_most(FILLING, "the import ends", async || {
+        import(&client, &stored, &is_stuck).await;
+        is_stuck.get().then_some(())
+    });
+    let watch = async {
+        // This much cannot fit, and the leader still has the log that the follower lacks.
+        let most = if store == "memory" {
+            11 << 20
+        } else {
+            21 << 20
+        };
+        let has_outgrown = async || (total(&stored) * VALUE >= most).then_some(());
+        wait_at_most(FILLING, "the data outgrows the disk", has_outgrown).await;
+        is_stuck.set(true);
+    };
+    tokio::join!(imports, watch);
+    wait_for("the follower is full", async || {
+        cluster.status(small).await?.read_only
+    })
+    .await;
+    // RocksDB needs the room for a snapshot twice, next to its old state.
+    let prefixes: &[_] = match store {
+        "memory" => &["0/", "1/", "2/", "3/", "4/", "5/", "6/"],
+        _ => &[""],
+    };
+    delete(&mut cluster, &client, prefixes).await;
+    await_all(&mut cluster).await;
+    cluster.assert_replicas_equal("default").await;
 }
 
 fn total(stored: &Stored) -> usize {
@@ -272,23 +321,36 @@ async fn verify(client: &Client, stored: &Stored) {
     }
 }
 
-/// Deletes the keys with these prefixes, and waits until all members take writes again.
+/// Deletes the keys with these prefixes, and waits until the cluster takes writes again.
 async fn delete(cluster: &mut Cluster, client: &Client, prefixes: &[&'static str]) {
     let space = client.namespace("default");
     for prefix in prefixes {
         wait_for("a delete", async || space.delete_prefix(*prefix).await.ok()).await;
     }
-    wait_for("all members have space", async || {
+    wait_for("writes resume", async || {
+        assert_alive(cluster);
+        space.put("probe", "x").await.ok()
+    })
+    .await;
+}
+
+/// Deletes all keys, and waits until all members are back.
+async fn delete_all(cluster: &mut Cluster, client: &Client) {
+    delete(cluster, client, &[""]).await;
+    await_all(cluster).await;
+}
+
+/// Waits until all members have caught up, and have space.
+async fn await_all(cluster: &mut Cluster) {
+    let leader = cluster.leader().await;
+    let applied = cluster.status(leader).await.expect("status").applied;
+    wait_at_most(RETURNING, "all members are back", async || {
         assert_alive(cluster);
         for index in cluster.running() {
-            cluster
-                .status(index)
-                .await?
-                .read_only
-                .is_none()
-                .then_some(())?;
+            let status = cluster.status(index).await?;
+            (status.read_only.is_none() && status.applied >= applied).then_some(())?;
         }
-        space.put("probe", "x").await.ok()
+        Some(())
     })
     .await;
 }
@@ -303,12 +365,6 @@ scenario!(s06_power_is_cut);
 
 scenario!(s09_disks_are_full);
 
-/// A follower that is fuller than the leader can stay full after the deletes. So this fails at times.
-mod on_request {
-    use super::s09_disks_fill_again_and_again;
+scenario!(s09_disks_fill_again_and_again);
 
-    on_both_stores!(
-        s09_disks_fill_again_and_again,
-        "on request: a follower can stay full"
-    );
-}
+scenario!(s09_a_follower_has_the_smallest_disk);

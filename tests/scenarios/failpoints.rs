@@ -18,6 +18,7 @@ use crate::harness::{
 };
 
 const SYNC_FAILS: &str = "EIO from fdatasync";
+const NO_SPACE: &str = "ENOSPC from fdatasync";
 
 /// A member is killed at a failpoint.
 const KILLED: &str = "killed at a failpoint";
@@ -215,6 +216,29 @@ async fn s08_log_sync_fails(store: &'static str) {
     run.finish(500).await;
 }
 
+/// Scenario 8: a sync of the leader finds no space. It restarts itself, and loses no acknowledged write.
+async fn s08_log_sync_finds_no_space(store: &'static str) {
+    let mut run = start(store).await;
+    let victim = run.cluster.follower().await;
+    run.start_fault(NO_SPACE, format!("n{}", victim + 1));
+    run.restart_with(victim, &[UNSYNCED, "wal.sync.before=enospc@200"])
+        .await;
+    promote(&run, victim).await;
+    wait_for("the member has restarted itself", async || {
+        assert!(!run.cluster.member(victim).has_exited());
+        let member = &run.cluster.members()[victim];
+        member.events("restarting for lack of disk space").pop()?;
+        run.cluster.status(victim).await?.leader
+    })
+    .await;
+    run.confirm_fault(NO_SPACE);
+    run.restart_with(victim, &[UNSYNCED]).await;
+    run.recover().await;
+    run.finish(100).await;
+}
+
 scenario!(s08_log_sync_fails);
+
+scenario!(s08_log_sync_finds_no_space);
 
 scenario!(s14_killed_at_failpoints);

@@ -105,6 +105,16 @@ impl Survey {
                     "the node belongs to no cluster".to_owned(),
                     format!("`raftctl -e MEMBER members add {address}` adds it to a cluster"),
                 ),
+                None if self
+                    .members
+                    .iter()
+                    .any(|seen| seen.health == Health::Starting) =>
+                {
+                    outage(
+                        "no member that responds has finished its start".to_owned(),
+                        "name the other members in --endpoints, if there are any".to_owned(),
+                    )
+                }
                 None => outage(
                     "the cluster is not formed yet".to_owned(),
                     "start the other nodes of --peers".to_owned(),
@@ -168,6 +178,11 @@ impl Survey {
                 return Some(Finding::new(Weight::Notice, what, help).about(seen));
             }
             Health::Waiting if self.waits_to_be_added().is_some() => return None,
+            Health::Starting | Health::Unreachable
+                if seen.detail().contains("waits for disk space") =>
+            {
+                "free some space on its disk; it then continues by itself".to_owned()
+            }
             Health::Unreachable if self.differs(seen.member.id) => format!(
                 "keep its data directory, which may have writes that the others lack, and replace it: `{}`",
                 self.command_to_replace(seen)

@@ -325,6 +325,26 @@ fn members_that_wait_for_each_other_are_forming() {
 }
 
 #[test]
+fn a_member_that_waits_for_disk_space_is_starting() {
+    let waiting = MemberStatus {
+        cluster_id: String::new(),
+        id: 0,
+        members: Vec::new(),
+        ready: false,
+        alarms: vec!["waits for disk space to start".to_owned()],
+        ..status(1, Role::Forming, None)
+    };
+    let survey = survey(vec![waiting], &[]);
+    let expected = [
+        "no member that responds has finished its start",
+        "n1 starting (waits for disk space to start)",
+    ];
+    assert_eq!(survey.reasons(), expected);
+    let help = survey.findings().swap_remove(1).help.unwrap();
+    assert!(help.contains("free some space"), "{help}");
+}
+
+#[test]
 fn if_no_member_responds_every_attempt_is_named() {
     let reason = || "Connection refused".to_owned();
     let error = assemble(vec![

@@ -230,7 +230,7 @@ impl Node {
 
     /// Writes the identity file, and waits while the disk has no space for it.
     async fn store_identity(&mut self) -> Result<(), Failure> {
-        let mut wait = SpaceWait::new(&self.disk);
+        let mut wait = SpaceWait::new(self);
         while let Err(failure) = self.directory.write(&self.identity) {
             wait.after(failure).await?;
         }

@@ -65,12 +65,17 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the handover of leadership may take when the member stops.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The pause before a restart for lack of space, which may be needed again at once.
+const RESTART_PAUSE: Duration = Duration::from_secs(1);
+
 /// Why a node has ended without a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ending {
     Stopped,
     /// It has found damage, and must start again to repair its state.
     Damaged,
+    /// A sync or RocksDB has found no space, and can only continue after the files are opened again.
+    OutOfSpace,
 }
 
 /// A node with open ports.
@@ -263,10 +268,22 @@ impl Node {
     }
 
     /// Runs until `shutdown` is true, or until a fault.
-    pub(crate) async fn run(
-        mut self,
-        mut shutdown: watch::Receiver<bool>,
-    ) -> Result<Ending, Failure> {
+    pub(crate) async fn run(mut self, shutdown: watch::Receiver<bool>) -> Result<Ending, Failure> {
+        match self.serve(shutdown.clone()).await {
+            // openraft and the log pass on only the message of an error.
+            Err(failure) if disk::names_lack_of_space(&failure.to_string()) => {
+                tracing::warn!(error = %failure, "restarting for lack of disk space");
+                self.service.drain(Duration::ZERO).await;
+                self.close().await;
+                tokio::time::sleep(RESTART_PAUSE).await;
+                let is_stopped = *shutdown.borrow();
+                (!is_stopped).then_some(Ending::OutOfSpace).ok_or(failure)
+            }
+            ended => ended,
+        }
+    }
+
+    async fn serve(&mut self, mut shutdown: watch::Receiver<bool>) -> Result<Ending, Failure> {
         let is_stopped = shutdown.clone();
         let stop = async move {
             if shutdown.wait_for(|stop| *stop).await.is_err() {
@@ -310,6 +327,10 @@ impl Node {
                 damage().is_none().then(|| Failure::new(1, format!("consensus stopped: {reason}")))
             }
             () = repair::damage_found(engine.as_deref()) => None,
+            () = consensus.resume_store() => {
+                consensus.hand_over(None, HAND_OVER_TIMEOUT).await;
+                Some(Failure::new(1, "RocksDB has stopped: disk quota exceeded"))
+            }
             Ok(_) = log_failed.wait_for(Option::is_some) => None,
         };
         drop((observer, measured));
@@ -490,7 +511,7 @@ impl Node {
         membership: &Membership,
         log_failure: watch::Sender<Option<String>>,
     ) -> Result<Opened, Failure> {
-        let mut wait = SpaceWait::new(&self.disk);
+        let mut wait = SpaceWait::new(self);
         let (files, log) = loop {
             match self.open_log(log_failure.clone()).await {
                 Ok(opened) => break opened,
@@ -561,6 +582,7 @@ fn remember_settings(config: &Config) -> Result<(), Failure> {
 /// Lets a start wait for disk space. A service manager would not repeat a start that has failed.
 struct SpaceWait {
     disk: Arc<Disk>,
+    service: Arc<Service>,
     pause: Duration,
 }
 
@@ -569,9 +591,10 @@ impl SpaceWait {
     const MIN_FREE: u64 = 1 << 20;
     const MAX_PAUSE: Duration = Duration::from_secs(30);
 
-    fn new(disk: &Arc<Disk>) -> Self {
+    fn new(node: &Node) -> Self {
         Self {
-            disk: Arc::clone(disk),
+            disk: Arc::clone(&node.disk),
+            service: Arc::clone(&node.service),
             pause: disk::RETRY_EVERY,
         }
     }
@@ -583,11 +606,13 @@ impl SpaceWait {
         }
         tracing::warn!(error = %failure, "waiting for disk space");
         systemd::status("waits for disk space");
+        self.service.set_waits_for_space(true);
         tokio::time::sleep(self.pause).await;
         self.pause = Self::MAX_PAUSE.min(self.pause * 2);
         while self.disk.free() < Self::MIN_FREE {
             tokio::time::sleep(disk::RETRY_EVERY).await;
         }
+        self.service.set_waits_for_space(false);
         Ok(())
     }
 }

@@ -263,7 +263,7 @@ fn run(config: Config) -> Result<(), Failure> {
             result = serve(config, output.stdout.clone()) => result,
         }
     });
-    if let Ok(Ending::Damaged) = result {
+    if let Ok(Ending::Damaged | Ending::OutOfSpace) = result {
         output.close();
         return Err(start_again());
     }
@@ -290,8 +290,7 @@ fn start_again() -> Failure {
     let mut words = std::env::args_os();
     let name = words.next().unwrap_or_default();
     let error = command.arg0(name).args(words).exec();
-    let message =
-        format!("cannot restart to repair the damaged state: {error}; start the member again");
+    let message = format!("cannot restart itself: {error}; start the member again");
     Failure::new(1, message)
 }
 

@@ -84,7 +84,7 @@ impl Read for HistoryQuery {
                 HistoryReply::UndoPreview(preview_undo(state, view, revert)?)
             }
             Self::PreviewDelete(delete) => {
-                let (room, shortage) = (view.space.room(), view.space.shortage());
+                let (room, shortage) = (view.space.room_for_delete(), view.space.shortage());
                 HistoryReply::DeletePreview(state_machine::preview_delete(
                     state,
                     delete,

@@ -229,6 +229,8 @@ pub struct Service {
     joining: AtomicBool,
     /// The cause and the progress of a repair of the state.
     repair: Mutex<Option<String>>,
+    /// Whether the start waits for disk space.
+    waits_for_space: AtomicBool,
     /// Cancelled when the member starts to drain.
     stopping: CancellationToken,
 }
@@ -268,6 +270,7 @@ impl Service {
             ready: AtomicBool::new(false),
             joining: AtomicBool::new(false),
             repair: Mutex::default(),
+            waits_for_space: AtomicBool::new(false),
             node,
         })
     }
@@ -300,6 +303,11 @@ impl Service {
         *self.repair.lock() = progress;
     }
 
+    /// Notes whether the start waits for disk space.
+    pub fn set_waits_for_space(&self, waits: bool) {
+        self.waits_for_space.store(waits, Ordering::Release);
+    }
+
     /// Fails if the state is damaged. A token or a feature level that seems to be missing may only be unreadable.
     fn check_damage(&self) -> Result<(), Error> {
         match self.replica()?.engine.damage() {
@@ -316,7 +324,10 @@ impl Service {
     fn replica(&self) -> Result<&Arc<Replica>, Error> {
         self.replica.get().ok_or_else(|| {
             let name = &self.node.name;
-            let reason = if self.repair.lock().is_some() {
+            let reason = if self.waits_for_space.load(Ordering::Acquire) {
+                // A secured member cannot check a token yet, so this is all that `health` learns.
+                format!("{name} waits for disk space to start")
+            } else if self.repair.lock().is_some() {
                 format!("{name} repairs its damaged state from the other members")
             } else if self.joining.load(Ordering::Acquire) {
                 format!("{name} has no cluster yet: it is waiting to join one")

@@ -51,7 +51,10 @@ impl Service {
                     room: replica
                         .consensus
                         .has(Feature::Histories)
-                        .then(|| space.room()),
+                        .then(|| match cost.growth {
+                            Some(_) => space.room(),
+                            None => space.room_for_delete(),
+                        }),
                     scale: self.scale(),
                 };
                 let mut line = None;

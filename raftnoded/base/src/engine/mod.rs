@@ -120,6 +120,12 @@ pub trait Engine: Reader {
         None
     }
 
+    /// Repeats the work in the background that has failed for lack of space. Returns `false` if the engine must be
+    /// opened again for that. Blocks.
+    fn resume(&self) -> bool {
+        true
+    }
+
     /// Returns the free disk space that it takes to make the content survive a crash, approximately.
     fn persist_bytes(&self) -> u64 {
         0

@@ -260,9 +260,31 @@ pub fn may_get_space(error: &io::Error) -> bool {
     )
 }
 
+/// Like [`may_get_space`], for an error of which only the message is known.
+pub fn names_lack_of_space(message: &str) -> bool {
+    message.contains("No space left on device") || names_quota(message)
+}
+
+/// Returns whether a message has the words of glibc, musl or macOS for `EDQUOT`.
+pub fn names_quota(message: &str) -> bool {
+    message.contains("Quota exceeded") || message.contains(" quota exceeded")
+}
+
 #[cfg(test)]
 mod tests {
+    use rustix::io::Errno;
+
     use super::*;
+
+    #[test]
+    fn a_message_tells_a_lack_of_space_as_its_error_does() {
+        for code in [Errno::NOSPC, Errno::DQUOT, Errno::IO, Errno::FBIG] {
+            let error = io::Error::from(code);
+            let message = error.to_string();
+            assert_eq!(names_lack_of_space(&message), may_get_space(&error));
+            assert_eq!(names_quota(&message), code == Errno::DQUOT);
+        }
+    }
 
     #[test]
     fn the_way_back_has_a_margin() {

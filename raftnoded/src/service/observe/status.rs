@@ -117,6 +117,10 @@ impl Service {
         if let Some(replica) = self.replica.get() {
             fill(&mut status, replica);
             status.alarms.extend(contact_alarm(&status));
+        } else if self.waits_for_space.load(Ordering::Acquire) {
+            status
+                .alarms
+                .push("waits for disk space to start".to_owned());
         } else if node.disk.level() == Level::Exhausted {
             let alarm = "the disk is full, and the start may wait for space: free some disk space";
             status.alarms.push(alarm.to_owned());

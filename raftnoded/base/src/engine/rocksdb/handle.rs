@@ -11,8 +11,12 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use ::rocksdb as rdb;
+use parking_lot::Mutex;
 
-use super::{EngineError, Reader, Record, Scan, Slice, is_empty_range, recent::Recent};
+use super::{
+    EngineError, Reader, Record, Scan, Slice, is_empty_range, recent::Recent, resume::Attempts,
+};
+use crate::process::disk::names_lack_of_space;
 
 /// The number of tombstones after which [`Handle::is_vacant`] gives up.
 const MAX_TOMBSTONES: u64 = 100;
@@ -25,6 +29,7 @@ pub struct Handle {
     pub(super) db: rdb::DB,
     files: Files,
     pub(super) recent: Recent,
+    pub(super) attempts: Mutex<Attempts>,
     damage: Damage,
 }
 
@@ -70,6 +75,7 @@ impl Handle {
             db,
             files: Files { path, obsolete },
             recent: Recent::new(recent_bytes),
+            attempts: Mutex::default(),
             damage: Damage::default(),
         })
     }
@@ -144,16 +150,25 @@ impl Handle {
         (table.lines().filter_map(mebibytes).sum::<u64>() + 1) << 20
     }
 
+    /// Returns the error of a flush or compaction because of which RocksDB takes no writes.
+    pub fn background_error(&self) -> Option<rdb::Error> {
+        if self.number(rdb::properties::BACKGROUND_ERRORS) == 0 {
+            return None;
+        }
+        // Only a write tells why a compaction has failed. This one must not wait for a flush.
+        let mut options = rdb::WriteOptions::new();
+        options.disable_wal(true);
+        options.set_no_slowdown(true);
+        let written = self.db.write_opt(rdb::WriteBatch::default(), &options);
+        written
+            .err()
+            .filter(|it| it.kind() != rdb::ErrorKind::Incomplete)
+    }
+
     /// See [`Engine::damage`](super::Engine::damage).
     pub fn damage(&self) -> Option<String> {
-        if self.number(rdb::properties::BACKGROUND_ERRORS) > 0 {
-            // Only a write tells why a compaction has failed. This one must not wait for a flush.
-            let mut options = rdb::WriteOptions::new();
-            options.disable_wal(true);
-            options.set_no_slowdown(true);
-            if let Err(error) = self.db.write_opt(rdb::WriteBatch::default(), &options) {
-                self.damage.note("compact", error);
-            }
+        if let Some(error) = self.background_error() {
+            self.damage.note("compact", error);
         }
         self.damage.0.get().cloned()
     }
@@ -384,7 +399,7 @@ pub fn fault(action: &'static str, error: rdb::Error) -> EngineError {
         };
     }
     // The crate has no kind for it.
-    if error.as_ref().contains("No space left on device") {
+    if names_lack_of_space(error.as_ref()) {
         let reason = format!("rocksdb failed to {action}: {error}");
         return EngineError::Full { reason };
     }

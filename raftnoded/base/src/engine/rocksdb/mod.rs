@@ -22,8 +22,8 @@
 //! Here it does not retry, and an error in the background fails the next write. After a failed
 //! write, the engine rejects all others.
 //!
-//! A full disk is the exception. A compaction that finds no space is repeated later. After such a flush, writes fail
-//! with [`EngineError::Full`], and RocksDB checks every 5 s whether a memtable fits again.
+//! A full disk is the exception. After a flush that finds no space, writes fail with [`EngineError::Full`], and RocksDB
+//! checks every 5 s whether a memtable fits again. A compaction or an exceeded quota needs more help, see [`resume`].
 //!
 //! # Disk space
 //!
@@ -43,6 +43,7 @@
 mod directory;
 mod handle;
 mod recent;
+mod resume;
 mod rewrite;
 
 use std::ops::Bound;
@@ -329,6 +330,10 @@ impl Engine for RocksDb {
             directory,
             Goal::Shrink,
         )))
+    }
+
+    fn resume(&self) -> bool {
+        self.handle().resume()
     }
 
     fn persist_bytes(&self) -> u64 {

@@ -604,7 +604,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
             };
             // The file is verified, and an error stops the member.
             engine.release(state_machine::layout::keys::BULK);
-            progress.with_space(|| {
+            progress.with_space_after(full::install_pauses(), || {
                 let stream = BufReader::with_capacity(READ_BUFFER, File::open(&file)?);
                 state_machine::restore(stream, &*engine, Some(cluster_id)).map_err(io::Error::other)
             })?;

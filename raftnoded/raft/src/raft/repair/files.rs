@@ -3,6 +3,7 @@
 use std::{
     fs::File,
     io,
+    sync::atomic::Ordering,
     time::{Duration, Instant},
 };
 
@@ -85,8 +86,11 @@ impl Consensus {
             let read = || SnapshotReader::new(File::open(files.path())?).map_err(io::Error::other);
             files.has_current().then(read).transpose()
         };
+        let durable = || self.progress.durable.load(Ordering::Acquire);
+        let before = durable();
         let mut next = run_blocking(open).await?.map_err(named)?;
-        while let Some(reader) = next {
+        // A snapshot that is replaced keeps its disk space while it is open.
+        while let Some(reader) = next.filter(|_| durable() == before) {
             let began = Instant::now();
             let read = run_blocking(move || read_piece(reader)).await?;
             next = read.map_err(io::Error::other).map_err(named)?;

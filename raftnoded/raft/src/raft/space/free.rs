@@ -13,6 +13,12 @@
 //! them again later. Votes, heartbeats and membership changes go into the log file that is
 //! allocated already.
 //!
+//! A follower may have less space than the leader. Deletes must still bring it back:
+//!
+//! - It rejects entries that add data a little earlier, so that it keeps room for a snapshot.
+//! - The leader's deletes keep no values in a history.
+//! - When the data has shrunk, the leader [sends a snapshot](super::reclaim) in place of the entries that do not fit.
+//!
 //! Full memory counts as a full disk, see [`MemorySpace`].
 //!
 //! A disk that hangs does not fail a write; it never returns. A leader whose log write takes longer
@@ -21,13 +27,13 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::{Duration, Instant},
 };
 
 use bytesize::ByteSize;
-use common::{Error, protocol::Command};
+use common::{Error, protocol::Command, types::Lag};
 use openraft::EntryPayload;
 use parking_lot::Mutex;
 
@@ -88,6 +94,10 @@ pub struct FreeSpace {
     snapshot_postponed: AtomicBool,
     /// Whether the store waits for disk space.
     store_waits: AtomicBool,
+    /// The disk space that the next snapshot or flush takes.
+    pub(super) persist_bytes: AtomicU64,
+    /// Whether this member leads, and another one [lacks room](Consensus::lacks_room).
+    follower_lacks_room: AtomicBool,
 }
 
 impl FreeSpace {
@@ -105,6 +115,8 @@ impl FreeSpace {
             accepts: Mutex::new((Accepts::All, String::new())),
             snapshot_postponed: AtomicBool::new(false),
             store_waits: AtomicBool::new(false),
+            persist_bytes: AtomicU64::new(0),
+            follower_lacks_room: AtomicBool::new(false),
         })
     }
 
@@ -126,12 +138,21 @@ impl FreeSpace {
         }
     }
 
+    /// Like [`room`](Self::room), for a write that adds no data. It must also free space on a full follower.
+    pub fn room_for_delete(&self) -> u64 {
+        match self.follower_lacks_room.load(Relaxed) {
+            true => 0,
+            false => self.room(),
+        }
+    }
+
     /// Returns whether a delete that has `copied` some bytes to a history may copy `more`.
     ///
     /// A large one must not make the disk low. A small one always may, because the history ends where copying stops.
     pub fn can_keep(&self, copied: u64, more: u64) -> bool {
         let is_small = copied.saturating_add(more) <= self.disk.reserve() / 8;
-        !self.is_full() && (is_small || !self.is_low_after(more))
+        let must_free = self.is_full() || self.follower_lacks_room.load(Relaxed);
+        !must_free && (is_small || !self.is_low_after(more))
     }
 
     /// Returns whether the disk would be low after this many more bytes.
@@ -183,7 +204,10 @@ impl FreeSpace {
         if self.disk_level() == Level::Exhausted {
             return commands.next().is_none();
         }
-        if !self.memory.is_above_ceiling() {
+        // A compaction may wait, but a member without room for a snapshot could never free space again.
+        let kept = self.persist_bytes.load(Relaxed) + self.disk.reserve() / 2;
+        let has_disk = self.disk.level() < Level::Full || self.disk.free() >= kept;
+        if has_disk && !self.memory.is_above_ceiling() {
             return true;
         }
         let first = commands.find(|(_, command)| self.grows_with(command));
@@ -366,6 +390,18 @@ impl Consensus {
         self.log.waiting() >= HANG_TIMEOUT
     }
 
+    /// Returns whether a follower lacks room for the data, so that deletes can help it. An exhausted one cannot store
+    /// even the smallest snapshot.
+    pub(super) fn lacks_room(&self, lag: &Lag) -> bool {
+        let silence = self.settings.silence();
+        lag.last_contact.is_some_and(|since| since < silence)
+            && match self.peers.disk(lag.id) {
+                Level::Ok | Level::Low => self.peers.catch_up(lag.id, |it| it.has_declined()),
+                Level::Full => true,
+                Level::Exhausted => false,
+            }
+    }
+
     /// Decides regularly what this member accepts, until consensus stops.
     pub(crate) async fn watch_free_space(self) {
         let mut backoff = Backoff::default();
@@ -397,6 +433,8 @@ impl Consensus {
                 (Accepts::All, String::new())
             };
             self.space.set(accepts, reason);
+            let lacks_room = self.lags().iter().any(|lag| self.lacks_room(lag));
+            self.space.follower_lacks_room.store(lacks_room, Relaxed);
             tokio::time::sleep(DECIDE_EVERY).await;
         }
     }

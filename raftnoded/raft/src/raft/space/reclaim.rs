@@ -3,13 +3,17 @@
 //! A delete alone frees nothing: the value stays in the log, and in a snapshot or a table. The store must first write
 //! new files. So the room for them is [measured](Consensus::measure_regularly), and does not count as free. While
 //! space is low, each member [writes them](Consensus::reclaim_regularly) without waiting for more log.
+//!
+//! A follower that lacks room stops at an entry that adds data, and never reaches the deletes behind it. So the leader
+//! compacts for it, too, and purges its log when the data has shrunk. The follower then gets a snapshot.
 
 use std::{
-    io,
+    io::{self, Read},
     sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
 
+use common::types::Lag;
 use tokio::time::sleep;
 
 use crate::{
@@ -31,6 +35,12 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// A compaction does not report that it has failed. So it is repeated after this time, even without new entries.
 const REPEAT_AFTER: Duration = Duration::from_secs(30);
 
+/// How often a store that has run out of space is resumed. RocksDB itself checks the disk as often.
+const RESUME_EVERY: Duration = Duration::from_secs(5);
+
+/// How long the leader's snapshot for a follower that lacks room may take.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
+
 /// A whole snapshot is not worth less space than this.
 const MIN_GAIN: u64 = 1 << 20;
 
@@ -44,13 +54,22 @@ fn pause(level: Level, took: Duration) -> Duration {
     }
 }
 
+/// Returns whether the data has shrunk so far that a follower may have room for its snapshot. RocksDB needs the room
+/// twice, next to its old state. So the log is its better chance for longer.
+fn has_shrunk(bytes: u64, largest: u64, is_incremental: bool) -> bool {
+    bytes < largest - largest / if is_incremental { 2 } else { 32 }
+}
+
 impl Consensus {
     /// Tells the disk how much room the store needs.
     pub async fn measure_regularly(self) {
         let mut last = 0;
         loop {
             let (engine, files) = (Arc::clone(&self.engine), self.files.clone());
-            let (disk, is_incremental) = (self.space.disk(), self.settings.compaction.incremental);
+            let (space, is_incremental) = (
+                Arc::clone(&self.space),
+                self.settings.compaction.incremental,
+            );
             let measuring = run_blocking(move || {
                 let began = Instant::now();
                 // A snapshot that is being written has taken a part of its room already.
@@ -59,8 +78,9 @@ impl Consensus {
                 } else {
                     files.incoming_bytes()
                 };
-                let needed = engine.persist_bytes() + engine.compaction_bytes();
-                disk.set_headroom(needed.saturating_sub(taken));
+                let bytes = engine.persist_bytes().saturating_sub(taken);
+                space.persist_bytes.store(bytes, Ordering::Relaxed);
+                space.disk().set_headroom(bytes + engine.compaction_bytes());
                 began.elapsed()
             });
             let took = measuring.await.unwrap_or_default();
@@ -75,14 +95,18 @@ impl Consensus {
         // The applied index and the size of the state before the last complete pass.
         let mut reclaimed = None;
         let (mut ended, mut took) = (Instant::now(), Duration::ZERO);
+        let mut largest = 0;
         loop {
             sleep(CHECK_EVERY).await;
+            let is_needed = self.relieve_followers(&mut largest).await;
             let durable = self.progress.durable.load(Ordering::Acquire);
             // The log must not fill the disk during a long pause.
             let level = match self.space.disk_level() {
                 Level::Low if self.log.bytes_from(durable) > self.space.disk().reserve() => {
                     Level::Full
                 }
+                // The size of the files is the size of the snapshot that the leader offers.
+                Level::Ok if is_needed && self.settings.compaction.incremental => Level::Low,
                 level => level,
             };
             if ended.elapsed() < pause(level, took) {
@@ -110,6 +134,63 @@ impl Consensus {
                 Err(error) => tracing::debug!(%error, "disk space not reclaimed"),
             }
             ended = Instant::now();
+        }
+    }
+
+    /// Lets followers that lack room for the log continue with a snapshot, once the data has shrunk from its `largest`
+    /// size. Returns whether there is such a follower.
+    async fn relieve_followers(&self, largest: &mut u64) -> bool {
+        let mut stuck = self.lags();
+        stuck.retain(|lag| self.lacks_room(lag));
+        if stuck.is_empty() && self.leads() {
+            *largest = 0;
+        }
+        stuck.retain(|lag| lag.behind > Lag::MAX_BEHIND);
+        if !stuck.is_empty() && self.engine.may_block() {
+            let engine = Arc::clone(&self.engine);
+            if let Ok(bytes) = run_blocking(move || engine.disk_bytes()).await {
+                self.progress.snapshot_bytes.store(bytes, Ordering::Relaxed);
+            }
+        }
+        let bytes = self.progress.offered_bytes(&*self.engine);
+        *largest = bytes.max(*largest);
+        let purged = self.log.purged().map(|it| it.index);
+        if stuck.iter().any(|lag| lag.matched >= purged)
+            && has_shrunk(bytes, *largest, self.settings.compaction.incremental)
+            && self.space.disk().spare() > 0
+            && self
+                .compact(Instant::now() + SNAPSHOT_TIMEOUT)
+                .await
+                .is_ok()
+        {
+            *largest = bytes;
+        }
+        !stuck.is_empty()
+    }
+
+    /// Resumes the store whenever it has run out of space. Returns when it must be opened again for that.
+    pub async fn resume_store(&self) {
+        // Only an engine with files needs space.
+        if !self.engine.may_block() {
+            return std::future::pending().await;
+        }
+        loop {
+            sleep(RESUME_EVERY).await;
+            let (engine, files) = (Arc::clone(&self.engine), self.files.clone());
+            let disk = self.space.disk();
+            let resume = move || -> io::Result<bool> {
+                let bytes = engine.persist_bytes() + MIN_GAIN;
+                if disk.free() < bytes || engine.resume() {
+                    return Ok(false);
+                }
+                // The file system does not report a quota, so only a write shows that there is room.
+                let mut probe = files.incoming()?;
+                io::copy(&mut io::repeat(1).take(bytes), &mut probe)?;
+                probe.finish().map(|_| true)
+            };
+            if let Ok(Ok(true)) = run_blocking(resume).await {
+                return;
+            }
         }
     }
 

@@ -253,6 +253,11 @@ impl CatchUp {
         self.setback.is_some()
     }
 
+    /// Returns whether the member has declined the last offer, because its disk has no room for the snapshot.
+    pub fn has_declined(&self) -> bool {
+        self.setback.as_ref().is_some_and(Setback::is_declined)
+    }
+
     /// Ends a pause.
     pub fn resume(&mut self, now: Instant) {
         if let Some(setback) = &mut self.setback {

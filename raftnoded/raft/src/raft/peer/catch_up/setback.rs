@@ -124,6 +124,10 @@ impl Setback {
         matches!(self.obstacle, Obstacle::Broken(_))
     }
 
+    pub(super) fn is_declined(&self) -> bool {
+        self.obstacle == Obstacle::Declined
+    }
+
     /// Shortens the pause if the situation has improved.
     pub(super) fn review(&mut self, leader: &Outlook) {
         if self.obstacle.is_refusal() {

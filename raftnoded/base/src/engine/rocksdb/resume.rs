@@ -1,0 +1,92 @@
+//! Gets compactions going again after one has found no space.
+//!
+//! RocksDB then refuses each compaction whose input would not fit on the disk. That includes those that would drop
+//! deleted values, so deletes never free space. It ends this state only when the input of the last compaction that it
+//! has started fits. So a tiny compaction ends it. The crate has no other way, except to open the database again.
+//!
+//! That is the only way after an exceeded quota, which RocksDB takes for a fatal error.
+
+use ::rocksdb as rdb;
+
+use super::{EngineError, LEVEL_0_TABLES, handle::Handle};
+use crate::process::disk::names_quota;
+
+/// No record has this key, and all are before it. So a table with its tombstone overlaps no other.
+const UNUSED_KEY: [u8; 16] = [0xff; 16];
+
+/// The numbers of level 0 tables at which writes and flushes slow down and stop: RocksDB's defaults, and no limit.
+const THROTTLED: [&str; 2] = ["20", "36"];
+const UNTHROTTLED: [&str; 2] = ["1000000"; 2];
+
+/// The state between two calls of [`Handle::resume`].
+#[derive(Default)]
+pub struct Attempts {
+    /// The number of errors in the background. Each refused compaction is one.
+    errors: u64,
+    /// The sequence number after the last attempt. Another one can only succeed after further writes.
+    sequence: u64,
+    is_unthrottled: bool,
+}
+
+impl Handle {
+    /// See [`Engine::resume`](super::Engine::resume).
+    pub fn resume(&self) -> bool {
+        match self.background_error() {
+            Some(error) if names_quota(error.as_ref()) => return false,
+            // RocksDB repeats a flush by itself.
+            Some(_) => return true,
+            None => {}
+        }
+        let attempts = &mut *self.attempts.lock();
+        let errors = self.number(rdb::properties::BACKGROUND_ERRORS);
+        let has_failed = std::mem::replace(&mut attempts.errors, errors) < errors;
+        if has_failed && !attempts.is_unthrottled {
+            // Deletes must reach the tables, although level 0 does not shrink.
+            attempts.is_unthrottled = true;
+            self.throttle(UNTHROTTLED);
+        } else if !has_failed && attempts.is_unthrottled && self.is_level_0_small() {
+            attempts.is_unthrottled = false;
+            self.throttle(THROTTLED);
+        }
+        let sequence = self.db.latest_sequence_number();
+        if has_failed && sequence > attempts.sequence {
+            tracing::info!("repeating a compaction that has found no space");
+            match self.compact_nothing() {
+                Ok(()) => attempts.sequence = sequence + 1,
+                Err(error) => tracing::debug!(%error, "compactions not resumed"),
+            }
+        }
+        true
+    }
+
+    fn is_level_0_small(&self) -> bool {
+        let tables = self.db.property_int_value("rocksdb.num-files-at-level0");
+        let tables = tables.ok().flatten().unwrap_or(0);
+        tables <= LEVEL_0_TABLES as u64
+    }
+
+    fn throttle(&self, [slowdown, stop]: [&str; 2]) {
+        let options = [
+            ("level0_slowdown_writes_trigger", slowdown),
+            ("level0_stop_writes_trigger", stop),
+        ];
+        // They apply even if the disk has no room for their file.
+        if let Err(error) = self.db.set_options(&options) {
+            tracing::debug!(%error, "options of RocksDB not stored");
+        }
+    }
+
+    /// Compacts a table that has only one tombstone.
+    fn compact_nothing(&self) -> Result<(), EngineError> {
+        self.flush()?;
+        let mut batch = rdb::WriteBatch::default();
+        batch.delete(UNUSED_KEY);
+        self.write(batch)?;
+        self.flush()?;
+        let mut options = rdb::CompactOptions::default();
+        options.set_exclusive_manual_compaction(false);
+        self.db
+            .compact_range_opt(Some(UNUSED_KEY), Some(UNUSED_KEY), &options);
+        Ok(())
+    }
+}
