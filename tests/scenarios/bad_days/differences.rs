@@ -152,6 +152,53 @@ async fn a_member_that_missed_a_rollback_stops_and_keeps_its_files() {
 
 simulated!(a_member_that_missed_a_rollback_stops_and_keeps_its_files);
 
+/// Waits until a member has purged all entries that it has applied.
+async fn purge_log(cluster: &Cluster, index: usize) {
+    let client = cluster.client().await;
+    wait_for("a purge", async || {
+        let saved = client.trigger_snapshot_of(cluster.address(index), DEFAULT_TIMEOUT);
+        let saved = saved.await.ok()?;
+        (saved.purged >= Some(saved.index)).then_some(())
+    })
+    .await;
+}
+
+async fn no_snapshot_overwrites_a_member_that_missed_a_rollback() {
+    let mut cluster = Cluster::start(&["--log-retain", "0"]).await;
+    cluster.settled().await;
+    write_after_an_image(&mut cluster).await;
+    purge_log(&cluster, 2).await;
+    cluster.member(2).kill();
+    let path = cluster.member(2).data().join("snapshot/current.snap");
+    let before = fs::read(&path).expect("file");
+    roll_back(&mut cluster).await;
+    for _ in 0..20 {
+        put(&cluster, RIGHT).await;
+    }
+    cluster.settled().await;
+    for index in 0..2 {
+        purge_log(&cluster, index).await;
+    }
+    (0..2).for_each(|it| _ = cluster.member(it).kill());
+    (0..2).for_each(|it| cluster.member(it).start());
+
+    // The leader alone cannot stop it, and offers a snapshot.
+    let follower = cluster.follower().await;
+    cluster.member(follower).kill();
+    cluster.member(2).start();
+    wait_for("the refusal", async || {
+        let refusals = cluster.members()[2].events("snapshot not installed");
+        let mut texts = refusals.iter().map(ToString::to_string);
+        texts.find(|it| it.contains("keeps its files"))
+    })
+    .await;
+    cluster.member(follower).start();
+    await_verdict(&mut cluster, 2).await;
+    assert!(fs::read(&path).expect("file") == before);
+}
+
+simulated!(no_snapshot_overwrites_a_member_that_missed_a_rollback);
+
 async fn a_member_that_runs_through_a_rollback_stops() {
     let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
     cluster.settled().await;
@@ -179,12 +226,7 @@ async fn a_repair_keeps_a_log_that_the_others_contradict() {
     cluster.settled().await;
     write_after_an_image(&mut cluster).await;
     cluster.settled().await;
-    let client = cluster.client().await;
-    wait_for("a purge", async || {
-        let saved = client.trigger_snapshot_of(cluster.address(2), DEFAULT_TIMEOUT);
-        saved.await.ok()?.purged
-    })
-    .await;
+    purge_log(&cluster, 2).await;
     put(&cluster, WRONG).await;
     cluster.synced(2).await;
     cluster.member(2).kill();

@@ -1,4 +1,5 @@
-//! Checks that the log of this member is a part of the cluster's log: at the start, and if a leader contradicts it.
+//! Checks that the log of this member is a part of the cluster's log: at the start, if a leader contradicts it, and
+//! before a snapshot replaces it.
 //!
 //! Raft takes entries with the same term and index for equal. But members whose disks were rolled back use those
 //! numbers again, for other writes. A command has its date, so one entry tells two such logs apart.
@@ -27,7 +28,8 @@ const FIRST_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Returns whether two marks of one index may stand for the same entry.
 fn matches(one: Mark, other: Mark) -> bool {
-    one.term == other.term && one.hash.zip(other.hash).is_none_or(|(a, b)| a == b)
+    let agree = |a: Option<u64>, b: Option<u64>| a.zip(b).is_none_or(|(a, b)| a == b);
+    one.term == other.term && agree(one.hash, other.hash) && agree(one.origin, other.origin)
 }
 
 impl Consensus {
@@ -98,6 +100,28 @@ impl Consensus {
         false
     }
 
+    /// Returns whether a snapshot of the `leader` might destroy writes that only this member has.
+    pub(in crate::raft) async fn would_lose_writes(&self, leader: u64) -> bool {
+        let Ok(Some(mark)) = self.log.mark(self.applied()).await else {
+            return false;
+        };
+        let (mut members, question) = (self.effective_members(), Question::Entry(mark));
+        members.retain(|id, _| *id == leader);
+        let mut answers = self.ask_all(&members, &question, TIMEOUT).await;
+        match answers.remove(&leader) {
+            Some(Answer::Holds) => return false,
+            Some(Answer::Lacks { leads, applied }) => {
+                if leads || self.log.contradicts(applied).await {
+                    self.note_contradiction();
+                    return true;
+                }
+            }
+            _ => {}
+        }
+        // The leader cannot tell, but another member may have.
+        self.disputing().contains(&self.id.node)
+    }
+
     pub(super) async fn answer_entry(&self, mark: Mark) -> io::Result<Answer> {
         let mut leads = false;
         loop {
@@ -128,7 +152,7 @@ impl LogStore {
         matches!(self.mark(theirs.index).await, Ok(Some(own)) if !matches(own, theirs))
     }
 
-    /// Returns the mark of an entry, if the log has it. Index 0 also stands for no entry.
+    /// Returns the mark of an entry, if the log has or remembers it. Index 0 also stands for no entry.
     pub(in crate::raft) async fn mark(&self, index: u64) -> io::Result<Option<Mark>> {
         if index == 0 {
             return Ok(None);
@@ -142,6 +166,13 @@ impl LogStore {
             None => (self.purged(), None),
         };
         let term = found.filter(|it| it.index == index).map(|it| it.term);
-        Ok(term.map(|term| Mark { index, term, hash }))
+        let lineage = self.lineage_of(index);
+        Ok(term.or(lineage.map(|it| it.0)).map(|term| Mark {
+            index,
+            term,
+            hash,
+            // The entry may have been replaced since it was read.
+            origin: lineage.filter(|it| it.0 == term).and_then(|it| it.1),
+        }))
     }
 }

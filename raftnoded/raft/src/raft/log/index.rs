@@ -7,9 +7,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::super::{
-    codec::{self, kind},
-    types::{LogId, MemberId, Vote, log_id},
+use super::{
+    super::{
+        codec::{self, kind},
+        types::{LogId, MemberId, Vote, log_id},
+    },
+    lineage::Lineage,
 };
 use crate::wal::{RecordPosition, RecordRef};
 
@@ -19,6 +22,7 @@ pub(in crate::raft) mod record {
     pub(in crate::raft) const COMMITTED: u8 = 17;
     /// Voids the entries after `index`, or all entries if there is a payload.
     pub(in crate::raft) const TRUNCATE: u8 = 18;
+    /// Drops the entries up to `index`. The payload is the [lineage](crate::raft::log::lineage) at that time.
     pub(in crate::raft) const PURGE: u8 = 19;
     /// Names the member that the log belongs to. It is the first record, and every purge repeats
     /// it.
@@ -31,6 +35,7 @@ pub(super) struct Index {
     pub(super) vote: Option<Vote>,
     pub(super) committed: Option<LogId>,
     pub(super) purged: Option<LogId>,
+    pub(super) lineage: Lineage,
     /// The index of the first entry, or of the next one if there is none.
     first: u64,
     /// The packed [`RecordPosition`]s of the entries: 8 bytes each, because there are millions.
@@ -84,7 +89,8 @@ impl Index {
         self.first + before as u64
     }
 
-    pub(super) fn push(&mut self, id: LogId, position: RecordPosition) {
+    pub(super) fn push(&mut self, id: LogId, position: RecordPosition, command: Option<&[u8]>) {
+        self.lineage.push(self.last(), id, command);
         let index = id.index();
         let term = id.committed_leader_id().term;
         if self.positions.is_empty() {
@@ -101,6 +107,7 @@ impl Index {
 
     /// Drops the entries after `last`, or all of them.
     pub(super) fn truncate_after(&mut self, last: Option<u64>) {
+        self.lineage.truncate_after(last);
         let keep = last.map_or(0, |last| (last + 1).saturating_sub(self.first));
         self.positions
             .truncate(usize::try_from(keep).unwrap_or(usize::MAX));
@@ -112,6 +119,10 @@ impl Index {
 
     /// Drops the entries up to `id`, which may be after the last one.
     pub(super) fn purge(&mut self, id: LogId) {
+        if self.purged < Some(id) && self.id(id.index()) != Some(id) {
+            // A snapshot replaces the log, whose last entries may never have been committed.
+            self.lineage = Lineage::default();
+        }
         let first = id.index() + 1;
         if first >= self.next() {
             self.positions.clear();
@@ -169,7 +180,8 @@ impl Index {
                 if !self.positions.is_empty() && found.index != next {
                     return Err(format!("entry {} follows entry {}", found.index, next - 1));
                 }
-                self.push(log_id(found.term, found.index), position);
+                let command = (found.kind == kind::COMMAND).then_some(payload);
+                self.push(log_id(found.term, found.index), position, command);
             }
             record::VOTE => {
                 let vote = codec::decode_vote(payload);
@@ -181,7 +193,10 @@ impl Index {
                 let owner = codec::decode(payload);
                 self.owner = Some(owner.map_err(|error| error.to_string())?);
             }
-            record::PURGE => self.purge(log_id(found.term, found.index)),
+            record::PURGE => {
+                self.purge(log_id(found.term, found.index));
+                self.lineage.restore(payload);
+            }
             other => return Err(format!("a record of unknown kind {other}")),
         }
         Ok(())
@@ -225,6 +240,7 @@ mod tests {
             index.push(
                 log_id(*term, i as u64),
                 at(i as u32 / 3, 4096 + i as u32 * 8),
+                None,
             );
         }
         index
@@ -241,7 +257,7 @@ mod tests {
         );
         index.truncate_after(Some(3));
         assert_eq!(index.last(), Some(log_id(2, 3)));
-        index.push(log_id(6, 4), at(9, 4096));
+        index.push(log_id(6, 4), at(9, 4096), None);
         index.purge(log_id(1, 1));
         assert_eq!((index.first(), index.next()), (2, 5));
         assert_eq!(index.id(1), None);

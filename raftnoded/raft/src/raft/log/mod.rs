@@ -17,6 +17,7 @@ pub(super) mod compaction;
 #[cfg(test)]
 mod fuzz;
 pub(super) mod index;
+mod lineage;
 mod read;
 mod retention;
 #[cfg(test)]
@@ -256,6 +257,11 @@ impl LogStore {
             || index.id(entry.index) == Some(log_id(entry.term, entry.index))
     }
 
+    /// Returns the term of an entry that may be purged, and a hash of how that term began. See [`lineage`].
+    pub(super) fn lineage_of(&self, index: u64) -> Option<(u64, Option<u64>)> {
+        self.state().index.lineage.find(index)
+    }
+
     /// Returns whether a current leader has other entries in the place of committed ones. Raft rules that out, unless
     /// disks have lost data, and openraft would take them for equal.
     pub(super) fn is_contradicted_by(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
@@ -383,7 +389,11 @@ impl LogStore {
         let owner = state.index.owner.map(|owner| codec::encode(&owner));
         let vote = state.index.vote;
         let vote = vote.map(|vote| (vote.leader_id.term, codec::encode_vote(vote)));
-        let mut records = vec![mark(record::PURGE, id)];
+        let lineage = state.index.lineage.encode();
+        let mut records = vec![RecordRef {
+            payload: &lineage,
+            ..mark(record::PURGE, id)
+        }];
         records.extend(owner.as_ref().map(|owner| data(record::OWNER, 0, owner)));
         records.extend(
             vote.as_ref()
@@ -486,7 +496,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let appended = self.shared.journal.append(&records, Some(done));
         let positions = appended.map_err(io::Error::other)?;
         for (entry, position) in entries.into_iter().zip(positions) {
-            state.index.push(entry.log_id, position);
+            let command = match &entry.payload {
+                EntryPayload::Normal(command) => Some(&command.0[..]),
+                _ => None,
+            };
+            state.index.push(entry.log_id, position, command);
             state.cached_bytes += size_of(&entry);
             state.cache.push_back(entry);
         }

@@ -196,3 +196,32 @@ async fn the_log_continues_after_the_state_of_another_member() {
         assert_eq!(log.vote(), Some(vote));
     }
 }
+
+#[tokio::test]
+async fn the_lineage_outlasts_its_entries_but_not_a_snapshot() {
+    let mut origins = Vec::new();
+    for (first_command, later_ones) in [(1, 5000), (1, 6000), (2, 5000)] {
+        let directory = TempDir::new().unwrap();
+        let mut log = open(directory.path(), 16 << 10);
+        for index in 0..=10 {
+            append(&mut log, index, 0).await;
+        }
+        append(&mut log, 11, 7 + later_ones).await;
+        log.truncate_after(Some(log_id(2, 10))).await.unwrap();
+        append(&mut log, 11, first_command).await;
+        for index in 12..35 {
+            append(&mut log, index, later_ones).await;
+        }
+        log.purge(log_id(4, 32)).await.unwrap();
+        log.save_vote(&Vote::new(5, 1)).await.unwrap();
+        log.close().unwrap();
+
+        let mut log = open(directory.path(), 16 << 10);
+        let (term, origin) = log.lineage_of(15).unwrap();
+        assert_eq!((term, log.lineage_of(35)), (2, None));
+        origins.push(origin.unwrap());
+        log.purge(log_id(5, 50)).await.unwrap();
+        assert_eq!(log.lineage_of(34), None);
+    }
+    assert!(origins[0] == origins[1] && origins[0] != origins[2]);
+}

@@ -13,6 +13,8 @@ pub struct Mark {
     pub term: u64,
     /// The hash of its command, unless it has none or was purged.
     pub hash: Option<u64>,
+    /// A hash of how its term began, if that is known. It outlasts a purge.
+    pub origin: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +36,7 @@ pub enum Answer {
         /// Its last applied entry, but no later one than that in question.
         applied: Option<Mark>,
     },
-    /// The log no longer reaches back to the entry.
+    /// The log no longer knows anything of the entry.
     Purged,
     Digest {
         digest: Digest,

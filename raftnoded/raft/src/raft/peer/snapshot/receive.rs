@@ -74,6 +74,8 @@ enum Failure {
     NoSpace(u64),
     #[error("{0}")]
     NoMemory(String),
+    #[error("its log contradicts that of the others, so it keeps its files")]
+    Differs,
     #[error("the leader's snapshot is not installed: {0}")]
     Other(#[from] io::Error),
 }
@@ -169,6 +171,9 @@ impl Consensus {
         let needed = shortfall.map_or(bytes, |it| it.space_for(bytes));
         if !self.has_space(needed).await? {
             return Err(Failure::NoSpace(needed));
+        }
+        if self.would_lose_writes(arrival.from).await {
+            return Err(Failure::Differs);
         }
         let files = self.files.clone();
         let file = run_blocking(move || files.incoming()).await??;
