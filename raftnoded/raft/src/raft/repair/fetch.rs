@@ -1,14 +1,9 @@
 //! Both sides of [`Channel::State`].
 
-use std::{
-    fs::File,
-    io::{self, BufReader, Write},
-    sync::Arc,
-    time::Duration,
-};
+use std::{io, sync::Arc, time::Duration};
 
 use common::transport::{Connection, describe_io_error};
-use futures::{SinkExt, StreamExt};
+use futures::StreamExt;
 use tempfile::TempPath;
 use tokio::time::timeout;
 
@@ -21,10 +16,11 @@ use crate::{
         peer::protocol::{
             self, Answer, Channel, Expected, Question, Reply, Request, SnapshotFrame, SnapshotReply,
         },
+        peer::snapshot::chunks::{self, Broken},
         run_blocking,
         types::{MemberId, Vote},
     },
-    state_machine::{self, Position, SnapshotWriter},
+    state_machine::Position,
     tls::Keys,
 };
 
@@ -79,6 +75,17 @@ impl From<io::Error> for Obstacle {
     }
 }
 
+impl From<Broken> for Obstacle {
+    fn from(broken: Broken) -> Self {
+        match broken {
+            Broken::Connection(error) => error.into(),
+            Broken::File(error) => {
+                Self::passing(format!("this member cannot store the snapshot: {error}"))
+            }
+        }
+    }
+}
+
 impl Fetch<'_> {
     /// Returns why no member's state may be fetched now, if the member `to` knows a reason.
     ///
@@ -124,21 +131,25 @@ impl Fetch<'_> {
         let request = Request::Open { from, to, channel };
         let expected = node.key.map_or(Expected::Certified, Expected::Key);
         let called = protocol::call(self.keys, address, expected, request, ANSWER_TIMEOUT);
-        let mut connection = match called.await? {
+        let mut connection: Connection<SnapshotFrame, SnapshotReply> = match called.await? {
             (connection, Reply::Welcome { .. }) => protocol::open(connection),
             (_, Reply::Refused { message }) => return Err(Obstacle::lasting(message)),
             (_, Reply::Later { message }) => return Err(Obstacle::passing(message)),
             _ => return Err(Obstacle::passing("it is not ready")),
         };
-        let SnapshotFrame::Begin { vote, bytes } = next_frame(&mut connection).await? else {
-            return Err(Obstacle::passing("the first frame is not a header"));
+        let first = timeout(FRAME_TIMEOUT, connection.next()).await;
+        let first = first.map_err(io::Error::from)?.transpose()?;
+        let Some(SnapshotFrame::Begin { vote, bytes }) = first else {
+            return Err(Obstacle::passing("it has sent no header"));
         };
-        let file = self.receive(&mut connection, bytes, report).await?;
-        let verify = move || {
-            let stream = BufReader::new(File::open(&file)?);
-            let verified = state_machine::verify(stream).map_err(io::Error::other)?;
-            io::Result::Ok((file, verified))
+        let (files, disk, mut received) = (self.files.clone(), Arc::clone(self.disk), 0);
+        let has_room = move |written: u64| disk.has_room(bytes.saturating_sub(written));
+        let count = |chunk: usize| {
+            received += chunk as u64;
+            report(received);
         };
+        let file = chunks::receive(&mut connection, files, FRAME_TIMEOUT, has_room, count).await?;
+        let verify = move || chunks::verify(&file).map(|verified| (file, verified));
         let (file, (header, size)) = run_blocking(verify).await??;
         let is_usable = |it: &Position| header.cluster_id == from.cluster && it.index >= index;
         let Some(applied) = header.applied.filter(is_usable) else {
@@ -157,38 +168,6 @@ impl Fetch<'_> {
             term: Vote::from(vote).leader_id.term.max(applied.term),
         })
     }
-
-    /// Writes a snapshot of about `expected` bytes to a file.
-    async fn receive(
-        &self,
-        connection: &mut Connection<SnapshotFrame, SnapshotReply>,
-        expected: u64,
-        report: impl Fn(u64),
-    ) -> io::Result<TempPath> {
-        let files = self.files.clone();
-        let mut file = run_blocking(move || files.incoming()).await??;
-        let mut received = 0;
-        while let SnapshotFrame::Chunk(chunk) = next_frame(connection).await? {
-            let (disk, rest) = (Arc::clone(self.disk), expected.saturating_sub(received));
-            received += chunk.len() as u64;
-            let write = move || match disk.has_room(rest) {
-                true => file.write_all(&chunk).map(|()| file),
-                false => Err(io::Error::other(
-                    "this member's disk has no room for the snapshot",
-                )),
-            };
-            file = run_blocking(write).await??;
-            report(received);
-        }
-        run_blocking(move || file.finish()).await?
-    }
-}
-
-async fn next_frame(
-    connection: &mut Connection<SnapshotFrame, SnapshotReply>,
-) -> io::Result<SnapshotFrame> {
-    let frame = timeout(FRAME_TIMEOUT, connection.next()).await?;
-    frame.unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()))
 }
 
 impl Consensus {
@@ -218,20 +197,7 @@ impl Consensus {
         // After the view, so that its term is at least that of the leader that committed the state.
         let vote = self.log.vote().ok_or(io::ErrorKind::NotFound)?.into();
         let bytes = self.state_bytes();
-        let writer = run_blocking(move || SnapshotWriter::new(view, cluster_id)).await?;
-        let mut writer = writer.map_err(io::Error::other)?;
-        let mut frame = Some(SnapshotFrame::Begin { vote, bytes });
-        while let Some(current) = frame {
-            let sending = timeout(FRAME_TIMEOUT, connection.send(current));
-            let (sent, encoded) =
-                tokio::join!(sending, run_blocking(move || (writer.next_chunk(), writer)));
-            sent??;
-            let chunk;
-            (chunk, writer) = encoded?;
-            frame = chunk
-                .map_err(io::Error::other)?
-                .map(|it| SnapshotFrame::Chunk(it.into()));
-        }
-        timeout(FRAME_TIMEOUT, connection.send(SnapshotFrame::End)).await?
+        chunks::send_in_time(&mut connection, SnapshotFrame::Begin { vote, bytes }).await?;
+        chunks::send(&mut connection, view, cluster_id, |_| Ok(())).await
     }
 }

@@ -5,6 +5,7 @@
 //! nearly nothing, and the data follows as soon as there is room. [`catch_up`](super::catch_up) has the pauses after
 //! all other failures.
 
+pub(in crate::raft) mod chunks;
 mod receive;
 mod send;
 

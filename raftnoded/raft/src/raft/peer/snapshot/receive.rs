@@ -1,34 +1,25 @@
 //! Receives a snapshot from the leader, or refuses it.
 
-use std::{
-    fs::File,
-    io::{self, BufReader, Write},
-    sync::Arc,
-    time::Duration,
-};
+use std::{io, sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use bytesize::ByteSize;
 use common::{transport::Connection, types::TransferDirection};
 use futures::{SinkExt, StreamExt};
 use openraft::storage::Snapshot;
 use tempfile::TempPath;
 
+use super::chunks::{self, Broken};
 use crate::{
     process::disk::is_disk_full,
     raft::{
         Consensus,
         codec::decode_applied_members,
-        machine::{SnapshotData, files::Incoming},
+        machine::SnapshotData,
         peer::protocol::{SnapshotFrame, SnapshotReply},
         run_blocking,
         types::{SnapshotMeta, Vote, log_id},
     },
-    state_machine,
 };
-
-/// The disk space is checked after this many bytes of a snapshot.
-const CHECK_SPACE_EVERY: usize = 8 << 20;
 
 /// How long the connection stays open after a refusal. Closing it with unread data could discard the reply.
 const LINGER: Duration = Duration::from_secs(1);
@@ -175,10 +166,8 @@ impl Consensus {
         if self.would_lose_writes(arrival.from).await {
             return Err(Failure::Differs);
         }
-        let files = self.files.clone();
-        let file = run_blocking(move || files.incoming()).await??;
         tracing::info!(bytes, "receiving a snapshot");
-        let path = self.receive_chunks(arrival, connection, file).await?;
+        let path = self.receive_chunks(arrival, connection).await?;
         let (path, meta) = self.verify(path).await?;
         // A store on disk is built while the file exists. It may compress as well as that of the leader.
         let store = arrival.received.min(bytes);
@@ -198,41 +187,32 @@ impl Consensus {
         run_blocking(move || space.has(bytes)).await
     }
 
-    /// Writes chunks to a file, each while the next one arrives. No thread waits for the network.
     async fn receive_chunks(
         &self,
         arrival: &mut Arrival,
         connection: &mut SnapshotConnection,
-        mut file: Incoming,
     ) -> Result<TempPath, Failure> {
         let (from, direction) = (arrival.from, TransferDirection::Receiving);
         let transfer = self.peers.begin_transfer(from, direction, arrival.offered);
-        let mut next = next_chunk(connection).await?;
-        let mut unchecked = 0;
-        while let Some(chunk) = next {
-            let bytes = chunk.len();
+        let count = |bytes: usize| {
             arrival.received += bytes as u64;
-            unchecked += bytes;
-            if unchecked >= CHECK_SPACE_EVERY {
-                unchecked = 0;
-                if !self.has_space(0).await? {
-                    return Err(arrival.overflow());
-                }
-            }
-            let writing = run_blocking(move || file.write_all(&chunk).map(|()| file));
-            let writing = async { Ok::<_, Failure>(writing.await??) };
-            (file, next) = tokio::try_join!(writing, next_chunk(connection))?;
             transfer.add(bytes);
-        }
-        Ok(run_blocking(move || file.finish()).await??)
+        };
+        let (files, space) = (self.files.clone(), Arc::clone(&self.space));
+        // The leader decides when a transfer takes too long.
+        let has_room = move |_: u64| space.has(0);
+        let received = chunks::receive(connection, files, Duration::MAX, has_room, count).await;
+        received.map_err(|broken| match broken {
+            Broken::Connection(error) => Failure::Connection(error),
+            Broken::File(error) => Failure::Other(error),
+        })
     }
 
     /// Checks a snapshot before openraft sees it, which trusts it.
     async fn verify(&self, path: TempPath) -> Result<(TempPath, SnapshotMeta), Failure> {
         let (cluster_id, space) = (self.id.cluster, Arc::clone(&self.space));
         let verify = move || -> Result<_, Failure> {
-            let stream = BufReader::new(File::open(&path)?);
-            let (header, size) = state_machine::verify(stream).map_err(io::Error::other)?;
+            let (header, size) = chunks::verify(&path)?;
             let admitted = space.memory().admit_snapshot(size.records, size.bytes);
             admitted.map_err(Failure::NoMemory)?;
             let Some(membership) = header
@@ -248,16 +228,6 @@ impl Consensus {
             Ok((path, meta))
         };
         run_blocking(verify).await?
-    }
-}
-
-/// Returns the next chunk, or `None` at the end.
-async fn next_chunk(connection: &mut SnapshotConnection) -> Result<Option<Bytes>, Failure> {
-    match connection.next().await {
-        Some(Ok(SnapshotFrame::Chunk(chunk))) => Ok(Some(chunk)),
-        Some(Ok(SnapshotFrame::End)) => Ok(None),
-        Some(Err(error)) => Err(Failure::Connection(error)),
-        _ => Err(Failure::Connection(io::ErrorKind::UnexpectedEof.into())),
     }
 }
 

@@ -1,15 +1,15 @@
 //! Sends a snapshot to a member.
 
 use std::{
-    io, iter,
+    io,
     time::{Duration, Instant},
 };
 
-use bytes::Bytes;
 use common::{transport::Connection, types::TransferDirection};
-use futures::{SinkExt, StreamExt, stream::SplitSink};
-use tokio::time::{sleep, timeout};
+use futures::StreamExt;
+use tokio::time::sleep;
 
+use super::chunks;
 use crate::{
     engine::View,
     raft::{
@@ -17,26 +17,17 @@ use crate::{
         peer::{
             catch_up::{CatchUp, Obstacle},
             network::{CONNECT_TIMEOUT, Link, RaftSnapshot},
-            patience::Patience,
             protocol::{Channel, SnapshotFrame, SnapshotReply},
-            table::TransferGuard,
         },
-        run_blocking,
         types::{LogId, Vote},
     },
-    state_machine::SnapshotWriter,
 };
-
-/// How long the receiver may accept no data, beyond the time of a chunk on a slow link. Other members wait for their
-/// turn.
-const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long installing a snapshot may take, and the bytes for which it gets another second.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 const MIN_INSTALL_RATE: u64 = 1 << 20;
 
 type SnapshotConnection = Connection<SnapshotReply, SnapshotFrame>;
-type Frames = SplitSink<SnapshotConnection, SnapshotFrame>;
 
 /// Releases the log behind a snapshot, unless that was installed. openraft may cancel a transfer at any time.
 struct Hold<'a>(&'a Link);
@@ -111,7 +102,7 @@ impl Link {
         let (mut frames, mut replies) = connection.split();
         let bytes = context.progress.offered_bytes(&*context.engine);
         let vote = vote.into();
-        send_in_time(&mut frames, SnapshotFrame::Begin { vote, bytes }).await?;
+        chunks::send_in_time(&mut frames, SnapshotFrame::Begin { vote, bytes }).await?;
         let sending = async {
             if self.catch_up(|it| it.has_failed()) {
                 // The member may decline. It has answered the hello within this time.
@@ -125,7 +116,16 @@ impl Link {
             );
             let direction = TransferDirection::Sending;
             let transfer = context.peers.begin_transfer(self.id, direction, bytes);
-            let sent = self.send_chunks(&mut frames, view, &transfer).await?;
+            let mut sent = 0;
+            let admit = |bytes: usize| {
+                sent += bytes as u64;
+                transfer.add(bytes);
+                match self.catch_up(|it| it.sends(sent, Instant::now())) {
+                    true => Ok(()),
+                    false => Err(io::Error::other("the leader has given up the transfer")),
+                }
+            };
+            chunks::send(&mut frames, view, context.id.cluster, admit).await?;
             self.catch_up(|it| it.await_install(Instant::now()));
             sleep(INSTALL_TIMEOUT + Duration::from_secs(sent / MIN_INSTALL_RATE)).await;
             io::Result::Ok(())
@@ -136,48 +136,4 @@ impl Link {
             sent = sending => sent.and(Err(io::ErrorKind::TimedOut.into())),
         }
     }
-
-    /// Sends the data and the last frame. Returns the bytes.
-    async fn send_chunks(
-        &self,
-        frames: &mut Frames,
-        view: View,
-        transfer: &TransferGuard,
-    ) -> io::Result<u64> {
-        let cluster_id = self.context.id.cluster;
-        let writer = run_blocking(move || SnapshotWriter::new(view, cluster_id)).await?;
-        let mut next = encode_chunk(writer.map_err(io::Error::other)?).await?;
-        let mut sent = 0;
-        while let (writer, Some(chunk)) = next {
-            let bytes = chunk.len();
-            sent += bytes as u64;
-            if !self.catch_up(|it| it.sends(sent, Instant::now())) {
-                return Err(io::Error::other("the leader has given up the transfer"));
-            }
-            let sending = send_in_time(frames, SnapshotFrame::Chunk(chunk));
-            ((), next) = tokio::try_join!(sending, encode_chunk(writer))?;
-            transfer.add(bytes);
-        }
-        send_in_time(frames, SnapshotFrame::End).await?;
-        Ok(sent)
-    }
-}
-
-/// Encodes the next chunk of a snapshot on another thread: reading may block, and encoding keeps a core busy.
-async fn encode_chunk(mut writer: SnapshotWriter) -> io::Result<(SnapshotWriter, Option<Bytes>)> {
-    let encode = move || {
-        let chunk = writer.next_chunk().map_err(io::Error::other)?;
-        Ok((writer, chunk.map(Bytes::from)))
-    };
-    run_blocking(encode).await?
-}
-
-async fn send_in_time(frames: &mut Frames, frame: SnapshotFrame) -> io::Result<()> {
-    let bytes = match &frame {
-        SnapshotFrame::Chunk(chunk) => chunk.len(),
-        _ => 0,
-    };
-    let mut patience = Patience::new(CHUNK_TIMEOUT);
-    patience.is_link_slow = true;
-    timeout(patience.with(iter::once(bytes)), frames.send(frame)).await?
 }
