@@ -128,13 +128,18 @@ async fn a_member_that_missed_a_rollback_stops_and_keeps_its_files() {
         let log = String::from_utf8_lossy(&log);
         assert!(log.contains(WRONG) && !log.contains(RIGHT));
 
-        // Its directory remembers the verdict, and reminds the others.
+        // All directories remember the verdict.
+        wait_for("the others store it", async || {
+            let mut others = cluster.members()[..2].iter();
+            let is_stored = others.all(|it| it.data().join("snapshot/differing").exists());
+            is_stored.then_some(())
+        })
+        .await;
         cluster.kill_all();
         assert_eq!(cluster.member(2).refused().await.0, Some(3));
         (0..2).for_each(|it| cluster.member(it).start());
         put(&cluster, RIGHT).await;
-        cluster.member(2).start();
-        await_verdict(&mut cluster, 2).await;
+        await_problem(&cluster, "n3 unreachable (it has stopped, because its data").await;
 
         let peer = cluster.members()[0].peer().to_owned();
         cluster.member(2).wipe();
@@ -240,6 +245,24 @@ async fn a_repair_keeps_a_log_that_the_others_contradict() {
 }
 
 simulated!(a_repair_keeps_a_log_that_the_others_contradict);
+
+async fn a_repair_copies_no_state_that_is_in_dispute_or_not_yet_compared() {
+    let mut cluster = Cluster::start(&["--log-retain", "0"]).await;
+    cluster.settled().await;
+    purge_log(&cluster, 2).await;
+    falsify(&mut cluster, 0).await;
+    cluster.kill_all();
+    damage_state(cluster.members()[2].data());
+    cluster.start_all();
+    wait_for("both object", async || {
+        let alarms = cluster.status(2).await?.alarms.concat();
+        (alarms.matches("the members differ in their data").count() == 2).then_some(())
+    })
+    .await;
+    assert!(cluster.members()[2].events("state repaired").is_empty());
+}
+
+simulated!(a_repair_copies_no_state_that_is_in_dispute_or_not_yet_compared);
 
 async fn a_rollback_needs_a_majority_to_stop_a_member() {
     let mut cluster = Cluster::start(&FAST_ELECTIONS).await;

@@ -314,7 +314,10 @@ impl Consensus {
             read_index: ReadIndex::start(raft.clone(), Arc::clone(&leadership), witnesses),
             settings: Arc::new(settings),
             server_metrics: ServerMetrics::start(raft.server_metrics()),
-            comparisons: Arc::new(Comparisons::new(log.last_index())),
+            comparisons: Arc::new(Comparisons::new(
+                log.last_index(),
+                files.differing(id.cluster),
+            )),
             raft,
             log,
             files,

@@ -5,8 +5,8 @@
 //! writes to the log, so both work at every feature level, and with full disks.
 //!
 //! A member *differs* if a majority of all voters agrees against it. It exits, and its data directory remembers why.
-//! Nothing overwrites its files, because they may have the only copy of acknowledged writes. The other members repeat
-//! the verdict to each other until it is removed.
+//! Nothing overwrites its files, because they may have the only copy of acknowledged writes. The other members store
+//! the verdict, and repeat it to each other until the member is removed.
 //!
 //! Without such a majority, the members are in *dispute*. That only raises an alarm: either side may be right, and
 //! stopping one could end the majority that an operator needs to replace it.
@@ -22,7 +22,7 @@ mod scan;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use common::{protocol::Comparison, transport::describe_io_error};
@@ -32,6 +32,7 @@ use tokio::{sync::watch, time::sleep};
 use super::{
     Consensus, StopReason,
     peer::protocol::{self, Answer, Expected, Question, Reply, Request},
+    run_blocking,
     types::{MemberId, MemberInfo},
     witness,
 };
@@ -49,6 +50,7 @@ type Members = BTreeMap<u64, MemberInfo>;
 pub(super) struct Comparisons {
     /// The last index in the log when this member started.
     started_with: u64,
+    started_at: Instant,
     state: watch::Sender<State>,
     /// Held while a digest is computed, so that all scans together take one thread.
     turn: Arc<tokio::sync::Mutex<()>>,
@@ -65,15 +67,23 @@ struct State {
     /// How long the scan that an operator waits for may hurry, until it has begun.
     requested: Option<Duration>,
     latest: Comparison,
+    /// Whether a scan has reached its end since the start.
+    has_scanned: bool,
+    /// Since when a damaged member waits for that.
+    awaited: Option<Instant>,
     /// Why the latest scans have failed, if that has happened often.
     obstacle: Option<String>,
 }
 
 impl Comparisons {
-    pub(super) fn new(started_with: u64) -> Self {
+    pub(super) fn new(started_with: u64, differing: BTreeSet<u64>) -> Self {
         Self {
             started_with,
-            state: watch::Sender::default(),
+            started_at: Instant::now(),
+            state: watch::Sender::new(State {
+                differing,
+                ..State::default()
+            }),
             turn: Arc::default(),
         }
     }
@@ -101,7 +111,25 @@ impl Consensus {
                 self.condemn(self.differing()).await;
             }
         };
-        tokio::join!(self.check_entries(), self.scan_regularly(), repeating);
+        let (checking, scanning) = (self.check_entries(), self.scan_regularly());
+        tokio::join!(checking, scanning, repeating, self.store_verdicts());
+    }
+
+    /// Stores which members differ, so that `health` names them after all others have restarted.
+    async fn store_verdicts(&self) {
+        let mut state = self.comparisons.state.subscribe();
+        let mut stored = BTreeSet::new();
+        loop {
+            // The sender is in `self`.
+            let _ = state.wait_for(|it| it.differing != stored).await;
+            let ids = state.borrow().differing.clone();
+            let (files, cluster, copy) = (self.files.clone(), self.id.cluster, ids.clone());
+            match run_blocking(move || files.set_differing(cluster, &copy)).await {
+                Ok(Ok(())) => stored = ids,
+                // The verdict stays in memory, and a full disk has its own alarm.
+                _ => sleep(REPEAT_EVERY).await,
+            }
+        }
     }
 
     /// Returns the members that differ from a majority.

@@ -51,6 +51,9 @@ const ATTEMPTS: u32 = 8;
 const REVISION_TIMEOUT: Duration = Duration::from_secs(5);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// How long a damaged member waits for the first scan. It would give up after twice that time.
+const MAX_WAIT: Duration = Duration::from_secs(300);
+
 /// This many failed scans in a row raise an alarm.
 const FAILURES: u32 = 5;
 
@@ -121,6 +124,21 @@ impl Consensus {
         }
     }
 
+    /// Returns whether a damaged member must wait for the first scan of this one, and makes that scan hurry. A copy of
+    /// a state that differs would outvote a member that is right.
+    pub(in crate::raft) fn must_compare_first(&self) -> bool {
+        // There is no scan without a leader, and the damaged member may be needed to elect one.
+        let may_scan = self.view().leader.is_some()
+            || self.comparisons.started_at.elapsed() < self.longest_failover();
+        let mut must_wait = false;
+        self.comparisons.update(|state| {
+            must_wait = may_scan
+                && !state.has_scanned
+                && state.awaited.get_or_insert_with(Instant::now).elapsed() < MAX_WAIT;
+        });
+        must_wait
+    }
+
     pub(super) async fn scan_regularly(&self) {
         // The scan after the start is repeated until it has met a majority.
         let (mut is_owed, mut first) = (true, None);
@@ -152,6 +170,9 @@ impl Consensus {
                 tracing::info!(reason, "data not compared");
             }
             self.comparisons.update(|state| {
+                if failure.is_none() {
+                    (state.has_scanned, state.awaited) = (true, None);
+                }
                 state.obstacle = failure.clone().filter(|_| failures >= FAILURES);
                 (state.latest.is_running, state.latest.failure) = (false, failure);
             });
@@ -280,7 +301,9 @@ impl Consensus {
             _ => None,
         });
         let work = work.max().unwrap_or_default().min(ANSWER_TIMEOUT);
-        scan.pause = match scan.began.elapsed() < scan.hurry_for {
+        let awaited = self.comparisons.state.borrow().awaited;
+        let is_awaited = awaited.is_some_and(|since| since.elapsed() < MAX_WAIT);
+        scan.pause = match is_awaited || scan.began.elapsed() < scan.hurry_for {
             true => work,
             false => work * PAUSE,
         };

@@ -4,6 +4,7 @@
 //! directory synced. Reading it verifies its checksums.
 
 use std::{
+    collections::BTreeSet,
     fs::{self, File},
     io::{self, BufReader, Write},
     path::PathBuf,
@@ -23,6 +24,8 @@ use crate::{
 const CURRENT: &str = "current.snap";
 /// The cluster and the revision of the last [scrub](crate::raft::scrub).
 const SCRUBBED: &str = "scrubbed";
+/// The members whose data [differs](crate::raft::comparison), one on each line.
+const DIFFERING: &str = "differing";
 const TEMPORARY: &str = "incoming-";
 pub(super) const READ_BUFFER: usize = 1 << 20;
 
@@ -134,9 +137,30 @@ impl SnapshotFiles {
 
     /// Stores the revision of a complete scrub.
     pub(crate) fn set_scrubbed(&self, cluster_id: u128, revision: u64) -> io::Result<()> {
+        self.replace(SCRUBBED, &format!("{cluster_id:032x} {revision}\n"))
+    }
+
+    /// Returns the members that are known to differ.
+    pub(crate) fn differing(&self, cluster_id: u128) -> BTreeSet<u64> {
+        let text = fs::read_to_string(self.directory.join(DIFFERING)).unwrap_or_default();
+        let parse = |line: &str| {
+            let id = line.split_once(' ')?.0.parse().ok()?;
+            (verdict(cluster_id, id) == line).then_some(id)
+        };
+        text.lines().filter_map(parse).collect()
+    }
+
+    /// Stores the members that are known to differ.
+    pub(crate) fn set_differing(&self, cluster_id: u128, ids: &BTreeSet<u64>) -> io::Result<()> {
+        let lines = ids.iter().map(|id| verdict(cluster_id, *id) + "\n");
+        self.replace(DIFFERING, &String::from_iter(lines))
+    }
+
+    /// Replaces a small file, atomically and durably.
+    fn replace(&self, name: &str, text: &str) -> io::Result<()> {
         let mut file = self.incoming()?;
-        writeln!(file, "{cluster_id:032x} {revision}")?;
-        file.finish()?.persist(self.directory.join(SCRUBBED))?;
+        file.write_all(text.as_bytes())?;
+        file.finish()?.persist(self.directory.join(name))?;
         File::open(&self.directory)?.sync_all()
     }
 
@@ -186,6 +210,12 @@ impl SnapshotFiles {
         failpoint!(SnapshotRenameAfter);
         File::open(&self.directory)?.sync_all()
     }
+}
+
+/// Returns the line for a member that differs. It has a checksum, because a wrong id would stop a sound member.
+fn verdict(cluster_id: u128, id: u64) -> String {
+    let checksum = state_machine::hash_bytes(format!("{cluster_id} {id}").as_bytes());
+    format!("{id} {checksum:016x}")
 }
 
 #[cfg(test)]

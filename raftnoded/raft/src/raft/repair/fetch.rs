@@ -180,6 +180,10 @@ impl Consensus {
             let message = "its data may differ from that of the others".to_owned();
             return Some(Reply::Later { message });
         }
+        if self.must_compare_first() {
+            let message = "it first compares its data with the others".to_owned();
+            return Some(Reply::Later { message });
+        }
         let applied = self.applied();
         (applied < index).then(|| Reply::Later {
             message: format!("it has applied only entry {applied}, and entry {index} is needed"),
