@@ -236,7 +236,12 @@ async fn a_single_member_exits_and_keeps_its_files(store: &'static str) {
             .then_some(())
     })
     .await;
-    await_exit(&mut cluster, 0, &[&name, "raftnoded restore"]).await;
+    await_exit(
+        &mut cluster,
+        0,
+        &[&name, "raftnoded restore", "raftnoded extract"],
+    )
+    .await;
 
     // This undoes the damage.
     assert_eq!(damage_state(cluster.members()[0].data()), name);

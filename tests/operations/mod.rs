@@ -9,6 +9,7 @@ mod metrics;
 pub(crate) mod packaging;
 mod recovery;
 mod restore;
+mod salvage;
 mod storage;
 mod support;
 mod systemd;

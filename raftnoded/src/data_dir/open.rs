@@ -7,8 +7,11 @@ use std::{
 
 use super::identity::Store;
 use crate::{
-    engine::{Batch, Engine, Memory},
-    process::failure::{DATA, Failure, SETTINGS},
+    engine::{Batch, Engine, EngineError, Memory, remains::Remains},
+    process::{
+        failure::{DATA, Failure, SETTINGS},
+        shell,
+    },
     raft::{log::LogStore, machine::files::SnapshotFiles},
     state_machine,
 };
@@ -34,6 +37,27 @@ pub(crate) fn engine(path: &Path, store: Store, memory: u64) -> Result<Arc<dyn E
             Err(no_rocksdb())
         }
     }
+}
+
+/// Opens what is left of a damaged RocksDB store, without changing it. Also returns why it may be outdated.
+#[cfg(feature = "rocksdb")]
+pub(crate) fn rocksdb_remains(path: &Path) -> Result<(Remains, Option<EngineError>), Failure> {
+    let path = path.join("db");
+    crate::engine::RocksDb::remains(&path).map_err(Failure::io("read", &path))
+}
+
+#[cfg(not(feature = "rocksdb"))]
+pub(crate) fn rocksdb_remains(_: &Path) -> Result<(Remains, Option<EngineError>), Failure> {
+    Err(no_rocksdb())
+}
+
+/// Returns the last resort for a damaged data directory, as a sentence without its period.
+pub(crate) fn salvage_advice(path: &Path) -> String {
+    format!(
+        "Without a backup, `raftnoded extract {} --namespace NS` prints the keys that are still readable, and names \
+         what is lost",
+        shell::quoted(&path.to_string_lossy())
+    )
 }
 
 /// Checks that this program has a store.
@@ -64,7 +88,9 @@ pub(crate) fn open(
     match state(path, store, memory, cluster_id, &files, &log) {
         Ok(engine) => Ok(Opened { log, engine, files }),
         Err(failure) if failure.is_damage => {
-            let message = format!("{failure}; use the directory of another member, or a backup");
+            let advice = salvage_advice(path);
+            let message =
+                format!("{failure}; use the directory of another member, or a backup. {advice}");
             Err(Failure::new(DATA, message))
         }
         Err(failure) => Err(failure),

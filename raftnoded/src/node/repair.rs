@@ -13,6 +13,7 @@ use std::{
     collections::BTreeMap,
     fs::File,
     io::BufReader,
+    path::Path,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -223,7 +224,8 @@ impl Node {
             let is_alone = others == 0 && obstacles.is_empty();
             if is_alone || hopeful_at.elapsed() > GRACE || began.elapsed() > PATIENCE {
                 self.damage_files().end()?;
-                return Err(unrepaired(damage, (!is_alone).then_some(&*reasons)));
+                let reasons = (!is_alone).then_some(&*reasons);
+                return Err(unrepaired(damage, reasons, self.directory.path()));
             }
             self.report(damage, &format!("waits for another member ({reasons})"));
             // A transfer that fails must not keep its sender busy.
@@ -280,7 +282,7 @@ fn describe(obstacles: &BTreeMap<String, Obstacle>, others: usize) -> String {
 }
 
 /// Returns the failure of a member that has given up. It has `reasons`, unless there is no other member.
-fn unrepaired(damage: &str, reasons: Option<&str>) -> Failure {
+fn unrepaired(damage: &str, reasons: Option<&str>, data_dir: &Path) -> Failure {
     let restore = "put back a copy of the file, or restore a backup into a new --data-dir with `raftnoded restore`";
     let message = match reasons {
         None => format!(
@@ -293,5 +295,8 @@ fn unrepaired(damage: &str, reasons: Option<&str>) -> Failure {
              damaged, keep their files, and {restore}"
         ),
     };
-    Failure::new(DATA, message)
+    Failure::new(
+        DATA,
+        format!("{message}. {}", open::salvage_advice(data_dir)),
+    )
 }

@@ -19,7 +19,7 @@ use tokio::runtime::Builder;
 use super::{
     offline::{
         Bump, Choice, Folder, Recovery, Source, extract, init, init_beyond, remember, restore,
-        resume_recovery,
+        resume_recovery, salvage,
     },
     print,
 };
@@ -60,7 +60,10 @@ With a URL, give the credentials in the environment, as for `raftctl backup sche
 const EXTRACT_DETAILS: &str = "\
 Use it to bring back one namespace into a running cluster. A large namespace needs room in $TMPDIR. \
 Expired keys are omitted, and other keys have their remaining TTL. Keys of a lease get its TTL, because leases \
-belong to the old cluster.";
+belong to the old cluster.
+
+FILE may also be the data directory of a stopped member, even a damaged one. It is not changed, and $TMPDIR needs \
+room for its log. If anything is unreadable, the command prints the rest, names what is lost, and exits with 3.";
 
 const RECOVER_DETAILS: &str = "\
 Only for a cluster that has lost most of its members for good. If a majority can return, start it instead. \
@@ -322,9 +325,14 @@ pub(super) fn run_init(
 }
 
 pub(super) fn run_extract(arguments: &ExtractArguments) -> Result<(), Failure> {
-    let source = arguments.source.find()?;
+    let (source, namespace) = (&arguments.source, &arguments.namespace);
     let mut output = BufWriter::new(io::stdout().lock());
-    extract(&source, &arguments.namespace, &mut output)
+    let path = Path::new(&source.place);
+    // A data directory may also hold backups.
+    if !source.latest && source.before.is_none() && path.join("identity.toml").exists() {
+        return salvage(path, namespace, &mut output);
+    }
+    extract(&source.find()?, namespace, &mut output)
 }
 
 /// Prints the backups below a URL.

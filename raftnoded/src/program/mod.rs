@@ -101,7 +101,7 @@ enum Command {
     Config(ConfigCommand),
     /// Create a new cluster of one from a backup, in a new data directory
     Restore(maintenance::RestoreArguments),
-    /// Print a namespace of a backup, for `raftctl import`
+    /// Print a namespace of a backup or data directory, for `raftctl import`
     Extract(maintenance::ExtractArguments),
     /// Create a new cluster of one from the survivor of a lost majority
     Recover(maintenance::RecoverArguments),

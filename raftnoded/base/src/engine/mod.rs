@@ -21,6 +21,7 @@
 mod batch;
 mod key;
 pub mod memory;
+pub mod remains;
 #[cfg(feature = "rocksdb")]
 pub mod rocksdb;
 pub mod testing;

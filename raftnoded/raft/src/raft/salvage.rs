@@ -3,7 +3,7 @@
 use std::{io, sync::atomic::AtomicU64};
 
 use common::types::Member;
-use openraft::storage::RaftLogStorage;
+use openraft::{EntryPayload, storage::RaftLogStorage};
 
 use super::{
     log::LogStore,
@@ -67,4 +67,24 @@ pub async fn salvage(log: &mut LogStore, engine: &dyn Engine) -> io::Result<Salv
             .map(|(id, info)| info.to_member(*id, voters.contains(id)))
             .collect(),
     })
+}
+
+/// Visits the commands that the log has from an index on, committed or not. Blocks.
+pub fn for_each_command(
+    log: &LogStore,
+    mut from: u64,
+    mut visit: impl FnMut(Position, &[u8]),
+) -> io::Result<()> {
+    loop {
+        let run = log.read_files(from, u64::MAX, RUN_BYTES)?;
+        let Some(last) = run.last() else {
+            return Ok(());
+        };
+        from = last.log_id.index() + 1;
+        for entry in &run {
+            if let EntryPayload::Normal(command) = &entry.payload {
+                visit(position(entry.log_id), &command.0[..]);
+            }
+        }
+    }
 }

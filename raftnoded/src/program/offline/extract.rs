@@ -3,20 +3,25 @@
 //! The namespace is [loaded](super::scratch) into an engine, so that keys have the TTLs of their leases and expired
 //! ones are omitted. Nothing is printed before the whole backup is verified.
 
-use std::io::{self, Write};
+use std::{
+    fmt::Display,
+    io::{self, Write},
+    iter,
+};
 
 use common::{
     json::export::Line,
     protocol::{ReadGroups, Rows},
-    types::{List, ReadBlocks, ReadElements},
+    types::{ElementPage, List, ReadBlocks, ReadElements},
 };
 use serde::Serialize;
 
 use super::{Source, rejected, scratch::Scratch};
 use crate::{
+    engine::Reader,
     limits::PAGE_BYTES,
     process::failure::{DATA, Failure},
-    state_machine,
+    state_machine::{self, StoreError},
 };
 
 /// Writes the keys of a namespace.
@@ -41,69 +46,90 @@ pub(crate) fn extract(
         );
         return Err(Failure::new(DATA, message));
     }
-    let unwritable = |error: io::Error| Failure::new(1, format!("cannot write the keys: {error}"));
+    print(state, source, namespace, None, output).map(drop)
+}
+
+/// Notes what the reads of a damaged state have missed since its last call, and returns whether there was anything. It
+/// gets the key whose parts were read, if any.
+type NoteLosses<'a> = &'a dyn Fn(Option<&[u8]>) -> bool;
+
+/// Writes a namespace of a state as an export. Returns the number of keys.
+pub(super) fn print(
+    state: &dyn Reader,
+    source: &dyn Display,
+    namespace: &str,
+    note_losses: Option<NoteLosses<'_>>,
+    output: &mut impl Write,
+) -> Result<u64, Failure> {
+    let has_losses = |key: Option<&[u8]>| note_losses.is_some_and(|note| note(key));
     let revision = state_machine::applied(state)?.map_or(0, |applied| applied.index);
     write_sorted(output, &Line::header(namespace, None, revision)).map_err(unwritable)?;
     let mut list = List {
         namespace: namespace.to_owned(),
         ..List::default()
     };
-    let mut keys = 0;
+    let (now, mut keys) = (state_machine::clock(state)?, 0);
     loop {
-        let now = state_machine::clock(state)?;
         let typed = state_machine::list_typed(state, &list, PAGE_BYTES, now);
         let typed = typed.map_err(|error| rejected(error, source))?;
-        keys += typed.page.entries.len() as u64;
+        has_losses(None);
         for (entry, value_type) in typed.entries() {
+            let key = Some(&entry.key[..]);
             if entry.collection().is_some() {
-                let mut read = ReadElements::new(namespace, entry.key.clone());
-                loop {
-                    let page = state_machine::read_elements(state, &read, now);
-                    let page = page.map_err(|error| rejected(error, source))?;
-                    if read.page.is_none() {
-                        write(output, &Line::collection(entry, page.last_id))
-                            .map_err(unwritable)?;
+                let pages = |are_groups: bool| {
+                    let read = ReadElements::new(namespace, entry.key.clone());
+                    pages(state, read, are_groups, now)
+                        .map(move |it| it.map_err(|error| rejected(error, source)))
+                };
+                // The first line must have the length that is left.
+                let mut left = None;
+                if note_losses.is_some() {
+                    let mut length = 0;
+                    for page in pages(false) {
+                        length += page?.elements.len() as u64;
+                    }
+                    pages(true).for_each(drop);
+                    left = has_losses(key).then_some(length);
+                }
+                if left == Some(0) {
+                    continue;
+                }
+                // Groups could refer to lost items.
+                let groups = left.is_none().then(|| pages(true));
+                for (number, page) in pages(false).chain(groups.into_iter().flatten()).enumerate() {
+                    let page = page?;
+                    if number == 0 {
+                        let mut line = Line::collection(entry, page.last_id);
+                        if let Some((collection, length)) = line.collection.as_mut().zip(left) {
+                            collection.length = length;
+                        }
+                        write(output, &line).map_err(unwritable)?;
                     }
                     for element in &page.elements {
                         write(output, &Line::element(element)).map_err(unwritable)?;
                     }
-                    read.page = page.next;
-                    if read.page.is_none() {
-                        break;
-                    }
                 }
-                let mut groups = ReadGroups {
-                    read,
-                    rows: Rows::All,
+            } else {
+                write(output, &Line::typed(entry, value_type)).map_err(unwritable)?;
+            }
+            if entry.bloom.is_some() {
+                let mut read = ReadBlocks {
+                    namespace: namespace.to_owned(),
+                    key: entry.key.clone(),
+                    ..ReadBlocks::default()
                 };
                 loop {
-                    let page = state_machine::read_groups(state, &groups, now);
-                    let page = page.map_err(|error| rejected(error, source))?;
-                    for row in &page.elements {
-                        write(output, &Line::element(row)).map_err(unwritable)?;
-                    }
-                    groups.read.page = page.next;
-                    if groups.read.page.is_none() {
-                        break;
+                    let blocks = state_machine::read_blocks(state, &read, PAGE_BYTES);
+                    let blocks = blocks.map_err(|error| rejected(error, source))?;
+                    let Some(last) = blocks.last() else { break };
+                    read.after = Some((last.layer, last.block));
+                    for block in &blocks {
+                        write_sorted(output, &Line::block(block)).map_err(unwritable)?;
                     }
                 }
-                continue;
             }
-            write(output, &Line::typed(entry, value_type)).map_err(unwritable)?;
-            let mut read = ReadBlocks {
-                namespace: namespace.to_owned(),
-                key: entry.key.clone(),
-                ..ReadBlocks::default()
-            };
-            while entry.bloom.is_some() {
-                let blocks = state_machine::read_blocks(state, &read, PAGE_BYTES);
-                let blocks = blocks.map_err(|error| rejected(error, source))?;
-                let Some(last) = blocks.last() else { break };
-                read.after = Some((last.layer, last.block));
-                for block in &blocks {
-                    write_sorted(output, &Line::block(block)).map_err(unwritable)?;
-                }
-            }
+            has_losses(key);
+            keys += 1;
         }
         list.page = typed.page.next;
         if list.page.is_none() {
@@ -111,7 +137,33 @@ pub(crate) fn extract(
         }
     }
     write(output, &Line::end(keys)).map_err(unwritable)?;
-    output.flush().map_err(unwritable)
+    output.flush().map_err(unwritable)?;
+    Ok(keys)
+}
+
+/// Returns the pages with the elements of a collection, or with its consumer groups.
+fn pages(
+    state: &dyn Reader,
+    read: ReadElements,
+    are_groups: bool,
+    now: u64,
+) -> impl Iterator<Item = Result<ElementPage, StoreError>> {
+    let rows = Rows::All;
+    let mut next = Some(ReadGroups { read, rows });
+    iter::from_fn(move || {
+        let mut groups = next.take()?;
+        let page = match are_groups {
+            true => state_machine::read_groups(state, &groups, now),
+            false => state_machine::read_elements(state, &groups.read, now),
+        };
+        groups.read.page = page.as_ref().ok().and_then(|it| it.next.clone());
+        next = groups.read.page.is_some().then_some(groups);
+        Some(page)
+    })
+}
+
+fn unwritable(error: io::Error) -> Failure {
+    Failure::new(1, format!("cannot write the keys: {error}"))
 }
 
 /// Writes the fields in alphabetical order, as released versions of this command do for headers and blocks.

@@ -35,6 +35,7 @@
 mod extract;
 mod recovery;
 mod revision;
+mod salvage;
 mod scratch;
 mod source;
 mod swap;
@@ -56,6 +57,7 @@ use common::{protocol::Lineage, types::FeatureLevel};
 pub(crate) use extract::extract;
 pub(crate) use recovery::Recovery;
 pub(crate) use revision::Bump;
+pub(crate) use salvage::salvage;
 pub(crate) use source::{Choice, Folder, Source};
 pub(crate) use swap::resume_recovery;
 

@@ -14,6 +14,7 @@ use crate::{
         migrate,
         open::{self, Opened},
     },
+    engine::Engine,
     process::failure::{DATA, Failure},
     raft::{
         log::LogStore,
@@ -115,8 +116,9 @@ impl Recovery {
             return Err(Failure::new(DATA, message));
         }
         let salvaged = salvage(&mut opened.log, &*opened.engine).await;
+        let salvaged = salvaged.map_err(Failure::io("replay the log in", &log));
         Ok(Self {
-            salvaged: salvaged.map_err(Failure::io("replay the log in", &log))?,
+            salvaged: salvaged.map_err(|it| advise(it, &*opened.engine, &original))?,
             identity,
             membership,
             opened,
@@ -143,7 +145,8 @@ impl Recovery {
             chunk: io::Cursor::default(),
         };
         let new = self.workspace.0.join(swap::NEW);
-        plan.fill(&new, state, &original.display())?;
+        let filled = plan.fill(&new, state, &original.display());
+        filled.map_err(|it| advise(it, &*self.opened.engine, original))?;
         // Clients keep their tokens, and the other members believe that the cluster was replaced.
         let keys = original.join("tls");
         if keys.exists() {
@@ -154,6 +157,17 @@ impl Recovery {
         let kept = swap::replace(original, &self.workspace.0)?;
         Ok((plan.cluster_id(), plan.successor.beyond(), kept))
     }
+}
+
+/// Replaces a failure that a damaged table has caused. Its advice would not help.
+fn advise(failure: Failure, engine: &dyn Engine, data_dir: &Path) -> Failure {
+    let Some(damage) = engine.damage() else {
+        return failure;
+    };
+    let advice = open::salvage_advice(data_dir);
+    let message =
+        format!("{damage}; nothing was changed. Use another survivor, or a backup. {advice}");
+    Failure::new(DATA, message)
 }
 
 /// A directory for drafts in a data directory, removed when this is dropped.

@@ -90,7 +90,7 @@ fn no_room(error: impl std::fmt::Display) -> Failure {
 }
 
 /// Removes a directory and ends the process at Ctrl-C, SIGTERM or a hangup. Its files are large, and not encrypted.
-fn remove_on_signal(directory: PathBuf) -> std::io::Result<()> {
+pub(super) fn remove_on_signal(directory: PathBuf) -> std::io::Result<()> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let kinds = [
         SignalKind::interrupt(),

@@ -64,6 +64,20 @@ impl Directory {
         Ok(generation)
     }
 
+    /// Returns the current database without changing anything. If the pointer is damaged, that is the oldest one,
+    /// because a later one may be incomplete.
+    pub fn guess_current(path: &Path) -> io::Result<PathBuf> {
+        let path = path.to_owned();
+        let pointer = fs::read_to_string(path.join(POINTER)).unwrap_or_default();
+        let directory = Self { path };
+        let all = directory.databases().map_err(io::Error::other)?;
+        let named = all
+            .iter()
+            .find(|it| pointer.trim() == format!("{DATABASE}{it}"));
+        let generation = named.or(all.iter().min()).ok_or(io::ErrorKind::NotFound)?;
+        Ok(directory.database(*generation))
+    }
+
     /// Points to another database, atomically and durably.
     pub fn switch(&self, generation: u64) -> Result<(), EngineError> {
         // The database's directory entry must be durable first.

@@ -70,14 +70,25 @@ impl Handle {
         recent_bytes: usize,
     ) -> Result<Self, EngineError> {
         let db = rdb::DB::open(options, &path).map_err(|error| fault("open its files", error))?;
+        Ok(Self::new(db, path, recent_bytes))
+    }
+
+    /// Opens a database without changing its files.
+    pub fn open_read_only(options: &rdb::Options, path: PathBuf) -> Result<Self, EngineError> {
+        let db = rdb::DB::open_for_read_only(options, &path, false);
+        let db = db.map_err(|error| fault("open its files", error))?;
+        Ok(Self::new(db, path, 0))
+    }
+
+    fn new(db: rdb::DB, path: PathBuf, recent_bytes: usize) -> Self {
         let obsolete = AtomicBool::new(false);
-        Ok(Self {
+        Self {
             db,
             files: Files { path, obsolete },
             recent: Recent::new(recent_bytes),
             attempts: Mutex::default(),
             damage: Damage::default(),
-        })
+        }
     }
 
     /// Deletes the files after the last read.

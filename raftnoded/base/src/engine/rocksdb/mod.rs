@@ -45,6 +45,7 @@ mod handle;
 mod recent;
 mod resume;
 mod rewrite;
+mod salvage;
 
 use std::ops::Bound;
 use std::path::Path;

@@ -1,0 +1,259 @@
+//! Reads all that is left of a damaged store, and notes what is lost. It never returns an outdated value.
+
+use std::{
+    iter,
+    ops::Bound::{self, Excluded, Included, Unbounded},
+    sync::{Arc, LazyLock},
+};
+
+use parking_lot::Mutex;
+
+use super::{EngineError, Memory, RawKey, Reader, Scan, Slice, View, is_empty_range};
+
+/// How many bytes of `0xff` in a row the search for the end of a gap follows.
+const MAX_RUN: usize = 8;
+
+/// The keys after one and before another. `None` stands for an end of the range that was read.
+pub type Gap = (Option<RawKey>, Option<RawKey>);
+
+/// What a read has missed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Loss {
+    Record(RawKey),
+    Range(Gap),
+}
+
+type Hints = Box<dyn FnOnce() -> Option<View> + Send>;
+
+/// A reader for which unreadable records do not exist.
+pub struct Remains {
+    damaged: View,
+    /// May have keys that a scan of `damaged` cannot reach, although a lookup can. Its values may be outdated.
+    hints: LazyLock<Option<View>, Hints>,
+    /// The places where a scan has failed, each with the next readable key.
+    detours: Mutex<Vec<(RawKey, Option<RawKey>)>>,
+    losses: Mutex<Vec<Loss>>,
+}
+
+impl Remains {
+    pub(super) fn new(damaged: View, hints: Hints) -> Self {
+        Self {
+            damaged,
+            hints: LazyLock::new(hints),
+            detours: Mutex::default(),
+            losses: Mutex::default(),
+        }
+    }
+
+    /// Returns the remains of a store whose gaps are known.
+    pub fn with_gaps(records: Memory, gaps: Vec<Gap>) -> Self {
+        Self::new(Arc::new(Gapped { records, gaps }), Box::new(|| None))
+    }
+
+    /// Returns what the reads since the last call have missed.
+    pub fn take_losses(&self) -> Vec<Loss> {
+        std::mem::take(&mut *self.losses.lock())
+    }
+
+    /// Continues a scan that has failed at `from`. Returns the next readable key in the range, too.
+    fn detour(&self, from: &RawKey, end: Bound<&[u8]>) -> (Option<RawKey>, Scan<'_>) {
+        let next = self.next_readable(from);
+        let next = next.filter(|it| !is_empty_range(Included(&it[..]), end));
+        let (first, last) = (Included(&from[..]), next.as_deref().map_or(end, Excluded));
+        let hints = self.hints.as_ref().map(|it| it.scan(first, last, false));
+        let proven = hints.into_iter().flatten().filter_map(|hint| {
+            let (key, _) = hint.ok()?;
+            let value = self.damaged.get(&key).ok()??;
+            Some(Ok((key, value)))
+        });
+        let rest = next.as_deref();
+        let rest = rest.map(|it| self.damaged.scan(Included(it), end, false));
+        (next, Box::new(proven.chain(rest.into_iter().flatten())))
+    }
+
+    fn next_readable(&self, from: &RawKey) -> Option<RawKey> {
+        let mut detours = self.detours.lock();
+        let mut known = detours.iter();
+        if let Some((_, next)) =
+            known.find(|(start, next)| start <= from && next.as_ref().is_none_or(|it| from < it))
+        {
+            return next.clone();
+        }
+        let next = self.search(from.to_vec());
+        detours.push((from.clone(), next.clone()));
+        next
+    }
+
+    /// Returns the first key after `stem` at which a scan can begin.
+    ///
+    /// A store does not tell where a damaged block ends. So this tries ever shorter prefixes until a scan works, and
+    /// then ever longer ones. A bisection could land in another damaged block, and skip all between the two.
+    fn search(&self, mut stem: Vec<u8>) -> Option<RawKey> {
+        // Returns the lowest byte after a stem with which a scan works, and the first key of that scan.
+        let extend = |stem: &[u8], lowest: u8| {
+            (lowest..=u8::MAX).find_map(|byte| {
+                let start = [stem, &[byte]].concat();
+                let first = self
+                    .damaged
+                    .scan(Included(&start[..]), Unbounded, false)
+                    .next();
+                Some((byte, first.transpose().ok()?.map(|(key, _)| key)))
+            })
+        };
+        let mut lowest = Some(0);
+        let (mut byte, mut found) = loop {
+            match lowest.and_then(|it| extend(&stem, it)) {
+                Some(extended) => break extended,
+                None => lowest = stem.pop()?.checked_add(1),
+            }
+        };
+        while Some(byte) > lowest {
+            stem.push(byte - 1);
+            lowest = Some(0);
+            let longer = (0..MAX_RUN).find_map(|_| {
+                let extended = extend(&stem, 0);
+                stem.extend(extended.is_none().then_some(u8::MAX));
+                extended
+            });
+            let Some(longer) = longer else { break };
+            (byte, found) = longer;
+        }
+        found
+    }
+}
+
+impl Reader for Remains {
+    fn get(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
+        Ok(self.damaged.get(key).unwrap_or_else(|_| {
+            self.losses.lock().push(Loss::Record(key.into()));
+            None
+        }))
+    }
+
+    /// A scan in reverse ends at the first gap.
+    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, reverse: bool) -> Scan<'_> {
+        let mut rows = self.damaged.scan(start, end, reverse);
+        let (mut last, mut floor) = match start {
+            Included(key) => (None, RawKey::from(key)),
+            Excluded(key) => (Some(RawKey::from(key)), RawKey::default()),
+            Unbounded => (None, RawKey::default()),
+        };
+        let end: Bound<RawKey> = end.map(RawKey::from);
+        Box::new(iter::from_fn(move || {
+            loop {
+                if let Ok(record) = rows.next()? {
+                    last = Some(record.0.clone());
+                    return Some(Ok(record));
+                }
+                if reverse {
+                    self.losses.lock().push(Loss::Range((None, last.take())));
+                    return None;
+                }
+                let after = last.as_deref().map(|it| RawKey::join(&[it, &[0]]));
+                let from = after.unwrap_or_default().max(floor.clone());
+                let next;
+                (next, rows) = self.detour(&from, end.as_ref().map(|it| &it[..]));
+                self.losses
+                    .lock()
+                    .push(Loss::Range((last.clone(), next.clone())));
+                // The scan must advance even if a failing disk reads that key only once.
+                floor = next.unwrap_or(from);
+            }
+        }))
+    }
+}
+
+/// Records whose reads fail in some gaps, like those of a damaged store.
+struct Gapped {
+    records: Memory,
+    gaps: Vec<Gap>,
+}
+
+impl Gapped {
+    fn check(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Result<(), EngineError> {
+        let overlaps = |(after, before): &Gap| {
+            !is_empty_range(start, before.as_deref().map_or(Unbounded, Excluded))
+                && !is_empty_range(after.as_deref().map_or(Unbounded, Excluded), end)
+        };
+        match self.gaps.iter().any(overlaps) {
+            true => Err(EngineError::Damaged {
+                what: "the store".to_owned(),
+                reason: "it lacks these records".to_owned(),
+            }),
+            false => Ok(()),
+        }
+    }
+}
+
+impl Reader for Gapped {
+    fn get(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
+        self.check(Included(key), Included(key))?;
+        self.records.get(key)
+    }
+
+    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, reverse: bool) -> Scan<'_> {
+        if is_empty_range(start, end) {
+            return Box::new(iter::empty());
+        }
+        let mut rows = self.records.scan(start, end, reverse);
+        let (near, far) = if reverse { (end, start) } else { (start, end) };
+        let mut near: Option<Bound<RawKey>> = Some(near.map(RawKey::from));
+        let far: Bound<RawKey> = far.map(RawKey::from);
+        Box::new(iter::from_fn(move || {
+            let (from, next) = (near.take()?, rows.next());
+            let from = from.as_ref().map(|it| &it[..]);
+            let to = match &next {
+                Some(Ok((key, _))) => Included(&key[..]),
+                _ => far.as_ref().map(|it| &it[..]),
+            };
+            let checked = if reverse {
+                self.check(to, from)
+            } else {
+                self.check(from, to)
+            };
+            if let Err(error) = checked {
+                return Some(Err(error));
+            }
+            if let Some(Ok((key, _))) = &next {
+                near = Some(Excluded(key.clone()));
+            }
+            next
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::{Engine, Writes};
+
+    #[test]
+    fn a_scan_misses_only_the_gaps_and_names_them() {
+        let keys: [&[u8]; 7] = [
+            b"a",
+            b"ab",
+            b"b\xff\xff\x01",
+            b"b\xff\xff\x02",
+            b"c1",
+            b"c2",
+            b"d",
+        ];
+        let (records, mut writes) = (Memory::new(), Writes::default());
+        for key in keys {
+            writes.set(key, Some(key.into()));
+        }
+        records.write(writes).unwrap();
+        let key = |index: usize| keys.get(index).map(|it| RawKey::from(*it));
+        let gaps = Vec::from_iter([1, 4, 6].map(|it| (key(it), key(it + 1))));
+        let remains = Remains::with_gaps(records, gaps.clone());
+        let found = remains.scan(Unbounded, Unbounded, false);
+        assert_eq!(Vec::from_iter(found.map(|it| it.unwrap().0.to_vec())), keys);
+        assert_eq!(
+            remains.take_losses(),
+            Vec::from_iter(gaps.into_iter().map(Loss::Range))
+        );
+        assert_eq!(remains.get(b"aa").unwrap(), None);
+        assert_eq!(remains.get(b"b").unwrap(), None);
+        assert_eq!(remains.take_losses(), [Loss::Record(RawKey::from(*b"b"))]);
+    }
+}
