@@ -3,7 +3,7 @@
 mod readers;
 mod targets;
 
-use std::{fs, os::unix::fs::MetadataExt};
+use std::{fs, io::Read, os::unix::fs::MetadataExt, process::Stdio};
 
 use rustix::process::Signal;
 
@@ -11,7 +11,7 @@ use super::{
     exec::{Running, done, reader},
     put, single,
 };
-use crate::harness::cluster::Access;
+use crate::harness::cluster::{Access, Cluster, Raftctl};
 
 #[tokio::test]
 async fn keys_are_written_in_each_format() {
@@ -165,4 +165,27 @@ async fn an_export_that_empties_its_target_says_so_first() {
     watch.shows("\n").await;
     done(&raftctl, "del default app/a");
     watch.notes("this empties").await;
+}
+
+#[tokio::test]
+async fn an_export_to_a_pipe_keeps_its_revision_when_the_leader_dies() {
+    let mut cluster = Cluster::start(&[]).await;
+    let raftctl = Raftctl::new(&cluster.endpoints());
+    let line = |number| format!("{{\"key\":\"k{number:04}\",\"value\":\"{number:0100}\"}}\n");
+    let lines = String::from_iter((0..9000).map(line));
+    let imported = raftctl.run_with_input(lines.as_bytes(), &["import", "default"]);
+    assert_eq!(imported.code, 0, "{imported:?}");
+    let mut command = raftctl.command();
+    command.args(["export", "default", "--timeout", "30s"]);
+    let mut export = command.stdout(Stdio::piped()).spawn().expect("raftctl");
+    // The full pipe holds it back.
+    let (mut pipe, mut text) = (export.stdout.take().expect("pipe"), String::new());
+    pipe.read_exact(&mut [0]).expect("the first byte");
+    let leader = cluster.leader().await;
+    let space = cluster.client().await.namespace("default");
+    space.put("k8999", "later").await.expect("put");
+    cluster.member(leader).kill();
+    pipe.read_to_string(&mut text).expect("text");
+    assert!(export.wait().expect("exit").success());
+    assert!(text.contains(&lines));
 }

@@ -6,7 +6,8 @@ use common::{
     Client, Error,
     protocol::{Rows, TypedPage},
     types::{
-        CloseView, Entry, List, Moment, OpenView, ReadBlocks, ReadElements, Revision, WatchTarget,
+        CloseView, Entry, List, Moment, OpenView, ReadBlocks, ReadElements, Revision, ViewId,
+        WatchTarget,
     },
 };
 
@@ -41,8 +42,35 @@ pub(crate) struct Exported {
     pub(crate) expired: u64,
 }
 
+/// The state that an export reads.
+#[derive(Clone, Copy)]
+struct State<'a> {
+    view: Option<ViewId>,
+    moment: Option<Moment>,
+    /// The same state in the history, for an export that cannot restart when its view is lost.
+    fallback: Option<Moment>,
+    output: &'a Output,
+}
+
+impl State<'_> {
+    /// Reads a part. A past state has no view, so a large change may lock it at any time.
+    async fn read<T>(
+        self,
+        request: impl AsyncFn(Option<ViewId>, Option<Moment>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        match large::outlast(self.output, async || request(self.view, self.moment).await).await {
+            Err(Error::ViewNotFound) if self.fallback.is_some() => {
+                let past = async || request(None, self.fallback).await;
+                let read = large::outlast(self.output, past).await;
+                read.map_err(|_| Error::ViewNotFound)
+            }
+            read => read,
+        }
+    }
+}
+
 impl Export<'_> {
-    /// Writes all lines. A file is restarted if the leader changes.
+    /// Writes all lines. If the leader changes, a file is restarted, and a stream continues from the history.
     pub(crate) async fn write(&self, file: &mut Destination) -> Result<Exported, Failure> {
         let is_file = file.is_file();
         let mut attempt = 1;
@@ -100,7 +128,6 @@ impl Export<'_> {
             // A key is the first one with its own name as the prefix.
             limit: u32::from(matches!(target, WatchTarget::Key(_))),
             page,
-            view,
             ..List::default()
         };
         let prefix = match targets {
@@ -108,10 +135,18 @@ impl Export<'_> {
             _ => &[],
         };
         let (mut target, mut later) = (&targets[0], targets[1..].iter());
-        let mut typed = read_page(client, list(target, None), moment, output).await?;
+        let mut state = State {
+            view,
+            moment,
+            fallback: None,
+            output,
+        };
+        let mut typed = read_page(client, list(target, None), state).await?;
         *has_begun = true;
         let revision = opened.map_or(typed.page.revision, |opened| opened.revision);
-        let moment = moment.and(Some(Moment::Revision(revision)));
+        let exact = Some(Moment::Revision(revision));
+        state.moment = moment.and(exact);
+        state.fallback = exact.filter(|_| !file.is_file());
         let mut writer = Writer::new(namespace, prefix, revision)?;
         let mut expired = 0;
         loop {
@@ -122,17 +157,9 @@ impl Export<'_> {
                     continue;
                 }
                 if entry.collection().is_some() {
-                    let mut elements = ReadElements::new(namespace, entry.key.clone());
-                    elements.view = view;
-                    let written = write_collection(
-                        client,
-                        entry,
-                        elements,
-                        moment,
-                        file,
-                        &mut writer,
-                        output,
-                    );
+                    let elements = ReadElements::new(namespace, entry.key.clone());
+                    let written =
+                        write_collection(client, entry, elements, state, file, &mut writer);
                     expired += u64::from(!written.await?);
                     continue;
                 }
@@ -144,7 +171,7 @@ impl Export<'_> {
                         after: None,
                         view,
                     };
-                    write_blocks(client, blocks, moment, file, &mut writer, output).await?;
+                    write_blocks(client, blocks, state, file, &mut writer).await?;
                 }
             }
             let next = typed
@@ -156,7 +183,7 @@ impl Export<'_> {
                 target = following;
             }
             // The next page is read while this one is written.
-            let next = read_page(client, list(target, next), moment, output);
+            let next = read_page(client, list(target, next), state);
             let (written, next) = tokio::join!(file.write(writer.take()), next);
             written?;
             typed = next?;
@@ -176,19 +203,15 @@ impl Export<'_> {
     }
 }
 
-/// Reads a page. A past state has no view, so a large change may lock it at any time.
-async fn read_page(
-    client: &Client,
-    list: List,
-    moment: Option<Moment>,
-    output: &Output,
-) -> Result<TypedPage, Error> {
-    let read = async || {
-        client
-            .list_typed(list.clone(), moment, Default::default())
-            .await
+async fn read_page(client: &Client, list: List, state: State<'_>) -> Result<TypedPage, Error> {
+    let read = async |view, moment| {
+        let list = List {
+            view,
+            ..list.clone()
+        };
+        client.list_typed(list, moment, Default::default()).await
     };
-    large::outlast(output, read).await
+    state.read(read).await
 }
 
 /// Writes a collection with its elements, and the lines before it. Returns false if it has expired.
@@ -196,26 +219,25 @@ async fn write_collection(
     client: &Client,
     entry: &Entry,
     mut read: ReadElements,
-    moment: Option<Moment>,
+    state: State<'_>,
     file: &mut Destination,
     writer: &mut Writer,
-    output: &Output,
 ) -> Result<bool, Failure> {
     let mut reads_groups = false;
     loop {
-        let request = async || match reads_groups {
-            true => {
-                client
-                    .groups((read.clone(), Rows::All), moment, Default::default())
-                    .await
-            }
-            false => {
-                client
-                    .elements(read.clone(), moment, Default::default())
-                    .await
+        let request = async |view, moment| {
+            let mut read = read.clone();
+            read.view = view;
+            match reads_groups {
+                true => {
+                    client
+                        .groups((read, Rows::All), moment, Default::default())
+                        .await
+                }
+                false => client.elements(read, moment, Default::default()).await,
             }
         };
-        let page = large::outlast(output, request).await?;
+        let page = state.read(request).await?;
         if page.entry.is_none() {
             return Ok(reads_groups);
         }
@@ -240,14 +262,19 @@ async fn write_collection(
 async fn write_blocks(
     client: &Client,
     mut blocks: ReadBlocks,
-    moment: Option<Moment>,
+    state: State<'_>,
     file: &mut Destination,
     writer: &mut Writer,
-    output: &Output,
 ) -> Result<(), Failure> {
     loop {
-        let read = async || get::read(client, blocks.clone(), moment, Default::default()).await;
-        let page = large::outlast(output, read).await?;
+        let read = async |view, moment| {
+            let blocks = ReadBlocks {
+                view,
+                ..blocks.clone()
+            };
+            get::read(client, blocks, moment, Default::default()).await
+        };
+        let page = state.read(read).await?;
         let Some(last) = page.last() else {
             return Ok(());
         };

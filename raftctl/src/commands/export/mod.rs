@@ -32,8 +32,8 @@ use select::SelectArgs;
 
 const DETAILS: &str = "\
 Exports all keys in order, as they were at one revision. FILE appears when it is complete. If the \
-leader changes, an export to a file restarts, and one to stdout fails. Plain output with FILE: \
-KEYS, REVISION.
+leader changes, an export to a file restarts, and one to stdout continues from the history or \
+fails. Plain output with FILE: KEYS, REVISION.
 
 --revision and --at export a past state from the history. Keys whose TTL has passed since then are \
 omitted, with a warning.
