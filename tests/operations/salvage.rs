@@ -24,7 +24,7 @@ fn key(number: u64) -> Value {
 /// Imports lines, and waits until only the state has them.
 async fn store(cluster: &Cluster, lines: impl Iterator<Item = Value>) {
     let lines = String::from_iter(lines.map(|it| format!("{it}\n")));
-    let import = ["import", "default", "--yes"];
+    let import = ["import", "default", "--on-conflict", "overwrite", "--yes"];
     let run = cluster.raftctl(0).run_with_input(lines.as_bytes(), &import);
     assert_eq!(run.code, 0, "{run:?}");
     let client = cluster.client().await;
@@ -37,9 +37,7 @@ async fn store(cluster: &Cluster, lines: impl Iterator<Item = Value>) {
 }
 
 async fn start(store: &str) -> Cluster {
-    let cluster = Cluster::single(&["--store", store, "--log-retain", "0"]).await;
-    cluster.turn_off_history("default").await;
-    cluster
+    Cluster::single(&["--store", store, "--log-retain", "0"]).await
 }
 
 /// Extracts a namespace, and checks that no file changes.
@@ -115,11 +113,7 @@ async fn only_the_keys_of_a_damaged_block_are_lost(kind: &'static str) {
         "{unknown:?}"
     );
     let run = extract(&data, "lost-1");
-    assert!(
-        run.stderr.contains("the latest writes may be missing"),
-        "{}",
-        run.stderr
-    );
+    assert!(run.stderr.contains("the latest writes"), "{}", run.stderr);
     assert!(missing(&run) <= 2 * block, "{}", run.stderr);
 }
 

@@ -13,6 +13,9 @@ use super::{EngineError, Memory, RawKey, Reader, Scan, Slice, View, is_empty_ran
 /// How many bytes of `0xff` in a row the search for the end of a gap follows.
 const MAX_RUN: usize = 8;
 
+/// After this many damaged blocks in a row, the search no longer tells them apart.
+const MAX_BLOCKS: usize = 256;
+
 /// The keys after one and before another. `None` stands for an end of the range that was read.
 pub type Gap = (Option<RawKey>, Option<RawKey>);
 
@@ -79,47 +82,66 @@ impl Remains {
         {
             return next.clone();
         }
-        let next = self.search(from.to_vec());
+        let next = self.search(from);
         detours.push((from.clone(), next.clone()));
         next
     }
 
-    /// Returns the first key after `stem` at which a scan can begin.
-    ///
-    /// A store does not tell where a damaged block ends. So this tries ever shorter prefixes until a scan works, and
-    /// then ever longer ones. A bisection could land in another damaged block, and skip all between the two.
-    fn search(&self, mut stem: Vec<u8>) -> Option<RawKey> {
-        // Returns the lowest byte after a stem with which a scan works, and the first key of that scan.
-        let extend = |stem: &[u8], lowest: u8| {
-            (lowest..=u8::MAX).find_map(|byte| {
-                let start = [stem, &[byte]].concat();
-                let first = self
-                    .damaged
-                    .scan(Included(&start[..]), Unbounded, false)
-                    .next();
-                Some((byte, first.transpose().ok()?.map(|(key, _)| key)))
-            })
-        };
-        let mut lowest = Some(0);
-        let (mut byte, mut found) = loop {
-            match lowest.and_then(|it| extend(&stem, it)) {
-                Some(extended) => break extended,
-                None => lowest = stem.pop()?.checked_add(1),
-            }
-        };
-        while Some(byte) > lowest {
-            stem.push(byte - 1);
-            lowest = Some(0);
-            let longer = (0..MAX_RUN).find_map(|_| {
-                let extended = extend(&stem, 0);
-                stem.extend(extended.is_none().then_some(u8::MAX));
-                extended
-            });
-            let Some(longer) = longer else { break };
-            (byte, found) = longer;
-        }
-        found
+    /// Returns the first key of a scan, or the text of its error.
+    fn probe(&self, start: &[u8]) -> Result<Option<RawKey>, String> {
+        let first = self.damaged.scan(Included(start), Unbounded, false).next();
+        let first = first.transpose().map_err(|error| error.to_string())?;
+        Ok(first.map(|(key, _)| key))
     }
+
+    /// Returns the first key after `from` at which a scan can begin.
+    fn search(&self, from: &[u8]) -> Option<RawKey> {
+        let (mut start, mut blocks) = ([from, &[0]].concat(), 0);
+        loop {
+            let error = match self.probe(&start) {
+                Ok(first) => return first,
+                Err(error) => error,
+            };
+            // An error names its block. There may be sound ones between two that are damaged.
+            blocks += 1;
+            let is_damaged = |key: &[u8]| {
+                let other = self.probe(key).err();
+                other.is_some_and(|it| it == error || blocks > MAX_BLOCKS)
+            };
+            start = end_of_range(start, is_damaged)?;
+        }
+    }
+}
+
+/// Returns the first key after a range that contains `stem`, or `None` if the range has no end.
+///
+/// A store does not tell where a damaged block ends. So this tries ever shorter prefixes until it leaves the range, and
+/// then ever longer ones.
+fn end_of_range(mut stem: Vec<u8>, contains: impl Fn(&[u8]) -> bool) -> Option<Vec<u8>> {
+    // Returns the lowest byte after a stem that leaves the range, and that key.
+    let extend = |stem: &[u8], lowest: u8| {
+        let mut keys = (lowest..=u8::MAX).map(|byte| (byte, [stem, &[byte]].concat()));
+        keys.find(|(_, key)| !contains(&key[..]))
+    };
+    let mut lowest = Some(0);
+    let (mut byte, mut end) = loop {
+        match lowest.and_then(|it| extend(&stem, it)) {
+            Some(extended) => break extended,
+            None => lowest = stem.pop()?.checked_add(1),
+        }
+    };
+    while Some(byte) > lowest {
+        stem.push(byte - 1);
+        lowest = Some(0);
+        let longer = (0..MAX_RUN).find_map(|_| {
+            let extended = extend(&stem, 0);
+            stem.extend(extended.is_none().then_some(u8::MAX));
+            extended
+        });
+        let Some(longer) = longer else { break };
+        (byte, end) = longer;
+    }
+    Some(end)
 }
 
 impl Reader for Remains {
@@ -175,12 +197,12 @@ impl Gapped {
             !is_empty_range(start, before.as_deref().map_or(Unbounded, Excluded))
                 && !is_empty_range(after.as_deref().map_or(Unbounded, Excluded), end)
         };
-        match self.gaps.iter().any(overlaps) {
-            true => Err(EngineError::Damaged {
-                what: "the store".to_owned(),
+        match self.gaps.iter().position(overlaps) {
+            Some(number) => Err(EngineError::Damaged {
+                what: format!("part {number} of the store"),
                 reason: "it lacks these records".to_owned(),
             }),
-            false => Ok(()),
+            None => Ok(()),
         }
     }
 }

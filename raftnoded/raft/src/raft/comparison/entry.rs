@@ -109,17 +109,16 @@ impl Consensus {
         members.retain(|id, _| *id == leader);
         let mut answers = self.ask_all(&members, &question, TIMEOUT).await;
         match answers.remove(&leader) {
-            Some(Answer::Holds) => return false,
-            Some(Answer::Lacks { leads, applied }) => {
-                if leads || self.log.contradicts(applied).await {
-                    self.note_contradiction();
-                    return true;
-                }
+            Some(Answer::Holds) => false,
+            Some(Answer::Lacks { leads, applied })
+                if leads || self.log.contradicts(applied).await =>
+            {
+                self.note_contradiction();
+                true
             }
-            _ => {}
+            // The leader cannot tell, but another member may have.
+            _ => self.disputing().contains(&self.id.node),
         }
-        // The leader cannot tell, but another member may have.
-        self.disputing().contains(&self.id.node)
     }
 
     pub(super) async fn answer_entry(&self, mark: Mark) -> io::Result<Answer> {

@@ -35,7 +35,7 @@ use crate::{
     process::failure::{DATA, Failure},
     raft::{log::LogStore, salvage::for_each_command},
     state_machine::{
-        self, Applier, KeyRange, Position, Proposal,
+        self, Applier, KeyRange, Position, Proposal, SUPPORTED_LEVEL,
         layout::{
             keys::{self, BULK, Key},
             record::{self, NamespaceRecord},
@@ -157,11 +157,21 @@ fn replay(
     report: &Report,
 ) -> Result<(), Box<dyn Error>> {
     let applied = state_machine::applied(&*state)?.map(|it| it.index);
-    state.get(&Key::NextNamespaceId.encode())?;
-    Applier::new(&*state)?;
     if let Some(loss) = remains.take_losses().first() {
-        // A write could happen twice, or in another namespace.
+        // A write could happen twice.
         return Err(describe(loss).into());
+    }
+    // Without these records, a write could reuse an id, or be refused.
+    for (key, substitute) in [
+        (Key::NextNamespaceId, record::encode(&(u32::MAX / 2))),
+        (Key::NextPartsId, record::encode(&(u64::MAX / 2))),
+        (Key::Level, record::encode(&SUPPORTED_LEVEL)),
+    ] {
+        state.get(&key.encode())?;
+        if let Some(loss) = remains.take_losses().first() {
+            report.add(describe(loss));
+            state.put(key.encode(), substitute);
+        }
     }
     if applied.is_none() {
         state_machine::initialize(state)?;
