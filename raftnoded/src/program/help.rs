@@ -107,8 +107,7 @@ const PAGES: &[(&str, &str, &str)] = &[
     (
         "extract",
         "",
-        "raftnoded extract monday.snap --namespace carts > carts.jsonl\n\
-         raftnoded extract /var/lib/raftnoded --namespace carts > carts.jsonl",
+        "raftnoded extract monday.snap --namespace carts > carts.jsonl",
     ),
     (
         "recover",
