@@ -143,12 +143,13 @@ impl Fetch<'_> {
             return Err(Obstacle::passing("it has sent no header"));
         };
         let (files, disk, mut received) = (self.files.clone(), Arc::clone(self.disk), 0);
+        let file = run_blocking(move || files.incoming()).await??;
         let has_room = move |written: u64| disk.has_room(bytes.saturating_sub(written));
         let count = |chunk: usize| {
             received += chunk as u64;
             report(received);
         };
-        let file = chunks::receive(&mut connection, files, FRAME_TIMEOUT, has_room, count).await?;
+        let file = chunks::receive(&mut connection, file, FRAME_TIMEOUT, has_room, count).await?;
         let verify = move || chunks::verify(&file).map(|verified| (file, verified));
         let (file, (header, size)) = run_blocking(verify).await??;
         let is_usable = |it: &Position| header.cluster_id == from.cluster && it.index >= index;

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use crate::{
     engine::View,
     raft::{
-        machine::files::SnapshotFiles,
+        machine::files::Incoming,
         peer::{
             patience::Patience,
             protocol::{SnapshotFrame, SnapshotReply},
@@ -83,12 +83,11 @@ pub(in crate::raft) enum Broken {
 /// Each chunk must arrive within `patience`, and `count` gets its size. `has_room` gets the bytes so far, and may block.
 pub(in crate::raft) async fn receive(
     connection: &mut Connection<SnapshotFrame, SnapshotReply>,
-    files: SnapshotFiles,
+    mut file: Incoming,
     patience: Duration,
     has_room: impl Fn(u64) -> bool + Clone + Send + 'static,
     mut count: impl FnMut(usize),
 ) -> Result<TempPath, Broken> {
-    let mut file = on_disk(move || files.incoming()).await?;
     let mut next = next_chunk(connection, patience).await?;
     let (mut received, mut check_at) = (0, 0);
     while let Some(chunk) = next {

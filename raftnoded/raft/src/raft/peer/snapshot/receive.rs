@@ -14,7 +14,7 @@ use crate::{
     raft::{
         Consensus,
         codec::decode_applied_members,
-        machine::SnapshotData,
+        machine::{SnapshotData, files::Incoming},
         peer::protocol::{SnapshotFrame, SnapshotReply},
         run_blocking,
         types::{SnapshotMeta, Vote, log_id},
@@ -166,8 +166,10 @@ impl Consensus {
         if self.would_lose_writes(arrival.from).await {
             return Err(Failure::Differs);
         }
+        let files = self.files.clone();
+        let file = run_blocking(move || files.incoming()).await??;
         tracing::info!(bytes, "receiving a snapshot");
-        let path = self.receive_chunks(arrival, connection).await?;
+        let path = self.receive_chunks(arrival, connection, file).await?;
         let (path, meta) = self.verify(path).await?;
         // A store on disk is built while the file exists. It may compress as well as that of the leader.
         let store = arrival.received.min(bytes);
@@ -191,6 +193,7 @@ impl Consensus {
         &self,
         arrival: &mut Arrival,
         connection: &mut SnapshotConnection,
+        file: Incoming,
     ) -> Result<TempPath, Failure> {
         let (from, direction) = (arrival.from, TransferDirection::Receiving);
         let transfer = self.peers.begin_transfer(from, direction, arrival.offered);
@@ -198,10 +201,10 @@ impl Consensus {
             arrival.received += bytes as u64;
             transfer.add(bytes);
         };
-        let (files, space) = (self.files.clone(), Arc::clone(&self.space));
+        let space = Arc::clone(&self.space);
         // The leader decides when a transfer takes too long.
         let has_room = move |_: u64| space.has(0);
-        let received = chunks::receive(connection, files, Duration::MAX, has_room, count).await;
+        let received = chunks::receive(connection, file, Duration::MAX, has_room, count).await;
         received.map_err(|broken| match broken {
             Broken::Connection(error) => Failure::Connection(error),
             Broken::File(error) => Failure::Other(error),
