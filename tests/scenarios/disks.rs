@@ -166,7 +166,7 @@ async fn s09_disks_fill_again_and_again(store: &'static str) {
     // The members must end before their disks.
     let mut cluster = cluster.started().await;
     let client = cluster.client().await;
-    for round in 0..variable("RAFTNODE_FILLS", 1_usize) {
+    for round in 0..variable("RAFTNODE_FILLS", 2_usize) {
         // The namespace has a history, which must not keep the deleted values.
         let stored = Stored::default();
         wait_at_most(FILLING, "the disks are full of data", async || {

@@ -46,8 +46,8 @@ pub(super) struct Observers {
 struct Seen {
     leaders: BTreeMap<u64, NodeId>,
     terms: BTreeMap<NodeId, u64>,
-    /// Process id and applied index of each member.
-    applied: BTreeMap<NodeId, (u32, u64)>,
+    /// Process id and last report of each member.
+    last: BTreeMap<NodeId, (u32, Report)>,
     /// Maximum memory in bytes, by name.
     memory: BTreeMap<String, u64>,
     violations: Vec<String>,
@@ -60,6 +60,7 @@ struct Report {
     role: Role,
     term: u64,
     applied: u64,
+    uptime: Duration,
 }
 
 impl Report {
@@ -69,6 +70,7 @@ impl Report {
             role: status.role,
             term: status.term,
             applied: status.applied,
+            uptime: status.uptime,
         }
     }
 }
@@ -99,13 +101,16 @@ impl Seen {
         } else {
             *term = status.term;
         }
-        let applied = self.applied.entry(id).or_insert((process, 0));
-        if applied.0 == process && status.applied < applied.1 {
-            let (from, to) = (applied.1, status.applied);
+        // A member that restarts itself keeps its process id.
+        if let Some((before, last)) = self.last.insert(id, (process, status))
+            && before == process
+            && last.uptime <= status.uptime
+            && status.applied < last.applied
+        {
+            let (from, to) = (last.applied, status.applied);
             let back = format!("member {id} went from applied index {from} back to {to}");
             self.violations.push(back);
         }
-        self.applied.insert(id, (process, status.applied));
     }
 
     fn uses(&mut self, name: &str, bytes: u64) {
@@ -206,6 +211,7 @@ mod tests {
             role,
             term,
             applied,
+            uptime: Duration::ZERO,
         }
     }
 
