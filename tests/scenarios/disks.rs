@@ -225,6 +225,9 @@ async fn s09_disks_fill_again_and_again(store: &'static str) {
         })
         .await;
         verify(&client, &stored).await;
+        // The import may have left a member behind, without room for a snapshot of all values.
+        delete(&mut cluster, &client, &["0/", "1/", "2/", "3/"]).await;
+        await_all(&mut cluster).await;
         cluster.assert_replicas_equal("default").await;
         delete_all(&mut cluster, &client).await;
     }

@@ -205,8 +205,12 @@ impl FreeSpace {
             return commands.next().is_none();
         }
         // A compaction may wait, but a member without room for a snapshot could never free space again.
-        let kept = self.persist_bytes.load(Relaxed) + self.disk.reserve() / 2;
-        let has_disk = self.disk.level() < Level::Full || self.disk.free() >= kept;
+        let has_disk = self.disk.level() < Level::Full || {
+            // The entries take room in the log, and again in the snapshot.
+            let bytes: u64 = commands.clone().map(|(_, it)| it.0.len() as u64).sum();
+            let kept = self.persist_bytes.load(Relaxed) + self.disk.reserve() / 2;
+            self.disk.free() >= kept + 2 * bytes
+        };
         if has_disk && !self.memory.is_above_ceiling() {
             return true;
         }

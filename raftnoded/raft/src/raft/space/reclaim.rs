@@ -123,7 +123,9 @@ impl Consensus {
                     false => applied > index && gain >= MIN_GAIN,
                 }
             });
-            if !may_gain || self.space.disk().free() < size + MIN_GAIN {
+            // A whole snapshot is worth a try if it barely fits, because nothing else frees space.
+            let margin = u64::from(self.settings.compaction.incremental) * MIN_GAIN;
+            if !may_gain || self.space.disk().free() < size + margin {
                 continue;
             }
             let began = Instant::now();
