@@ -1,4 +1,4 @@
-//! The data of a snapshot on a connection: from a view to a verified file. A [repair](crate::raft::repair) uses it, too.
+//! The data of a snapshot, from a view to a verified file. A [repair](crate::raft::repair) uses it, too.
 
 use std::{
     fs::File,
@@ -80,7 +80,7 @@ pub(in crate::raft) enum Broken {
 
 /// Writes chunks to a synced file, each while the next one arrives. No thread waits for the network.
 ///
-/// Each chunk must arrive within `patience`, and `count` gets its size. `has_room` gets the bytes so far, and may block.
+/// Each chunk must arrive within `patience`, and `count` gets its size. `has_room` gets the bytes so far. It blocks.
 pub(in crate::raft) async fn receive(
     connection: &mut Connection<SnapshotFrame, SnapshotReply>,
     mut file: Incoming,
