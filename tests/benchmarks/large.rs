@@ -163,8 +163,8 @@ fn put_rate(subject: &Raftnode) -> f64 {
     run.objects()[0]["per_second"].as_f64().expect("rate")
 }
 
-/// Returns the put rate during a slow comparison, as a share of that without one.
-async fn share_while_comparing(subject: &Raftnode) -> f64 {
+/// Returns the put rate after a rest, with or without a slow comparison.
+async fn rested_put_rate(subject: &Raftnode, is_comparing: bool) -> f64 {
     let raftctl = subject.raftctl(subject.cluster.address(0));
     let members = subject.cluster.members().iter();
     let processes = Vec::from_iter(members.map(|member| member.process_id()));
@@ -172,23 +172,24 @@ async fn share_while_comparing(subject: &Raftnode) -> f64 {
     let run = raftctl.run(&["members", "compare"]);
     assert_eq!(run.code, 0, "{run:?}");
     await_idle(&processes).await;
-    let without = put_rate(subject);
-    await_idle(&processes).await;
+    if !is_comparing {
+        return put_rate(subject);
+    }
     let mut command = raftctl.command();
     let command = command.args(["members", "compare", "--slow"]);
     let mut comparing = command.stdout(Stdio::null()).spawn().expect("raftctl");
-    let with = put_rate(subject);
+    let rate = put_rate(subject);
     let has_ended = comparing.try_wait().expect("status").is_some();
     let _ = comparing.kill();
     comparing.wait().expect("raftctl ends");
     assert!(!has_ended, "the comparison was too short; raise BENCH_KEYS");
-    with / without
+    rate
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a benchmark: run `make bench-large BENCH_ONLY=comparison`"]
 async fn comparison_by_number_of_keys() {
-    const TURNS: usize = 5;
+    const TURNS: usize = 8;
 
     println!(
         "\n| keys | server | seconds of `members compare` | most MiB that a member adds | put rate during the regular \
@@ -217,8 +218,17 @@ async fn comparison_by_number_of_keys() {
             assert!(comparing.wait().expect("raftctl ends").success());
             let seconds = began.elapsed().as_secs_f64();
             let mut shares = Vec::new();
-            for _ in 0..TURNS {
-                shares.push(100.0 * share_while_comparing(&subject).await);
+            // The first puts create their keys, and find an empty history.
+            put_rate(&subject);
+            for turn in 0..TURNS {
+                // The order alternates, because each run leaves work for the next.
+                let mut rates = [0.0; 2];
+                for is_comparing in [turn % 2 == 0, turn % 2 == 1] {
+                    rates[usize::from(is_comparing)] =
+                        rested_put_rate(&subject, is_comparing).await;
+                }
+                eprintln!("puts per second, without and with a comparison: {rates:.0?}");
+                shares.push(100.0 * rates[1] / rates[0]);
             }
             let [low, median, high] = quartiles(shares.into_iter());
             println!(
