@@ -332,7 +332,7 @@ fn seen(
         None => Health::Unreachable,
         Some(status) => match status.role {
             // A member has this role until it has opened its state, also during a repair.
-            Role::Forming if !status.ready && !status.alarms.is_empty() => Health::Starting,
+            Role::Forming if !status.ready => Health::Starting,
             Role::Forming => Health::Forming,
             Role::Joining if member.id == 0 => Health::Waiting,
             Role::Joining => Health::Joining,

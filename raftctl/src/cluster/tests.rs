@@ -322,6 +322,13 @@ fn members_that_wait_for_each_other_are_forming() {
         reasons,
         ["the cluster is not formed yet", "n1 forming", "n2 forming"]
     );
+    // A member of a formed cluster has the same role while it reads its data.
+    let loading = MemberStatus {
+        ready: false,
+        ..forming(1)
+    };
+    let reasons = self::survey(vec![loading], &[]).reasons();
+    assert_eq!(reasons[0], "no member that responds has finished its start");
 }
 
 #[test]

@@ -27,6 +27,7 @@ use crate::{
         peer::discovery,
         types::{MemberInfo, TargetRole},
     },
+    service::Stage,
     state_machine::{Position, SUPPORTED_LEVEL},
     wal::REPLACE,
 };
@@ -38,6 +39,7 @@ impl Node {
     /// Returns the cluster that this member belongs to, or finds one.
     pub(super) async fn find_cluster(&mut self) -> Result<Membership, Failure> {
         if let Some(membership) = self.identity.membership.clone() {
+            self.service.set_stage(Stage::Loading);
             if membership.removed {
                 return Err(self.stopped_by(StopReason::Removed { by: None }));
             }

@@ -51,7 +51,7 @@ use crate::{
     },
     server::Server,
     service::{
-        Bounds, LocalNode, Protocol, Replica, Service, adds_data, check_name, open_audit_log,
+        Bounds, LocalNode, Protocol, Replica, Service, Stage, adds_data, check_name, open_audit_log,
     },
     state_machine,
     tls::{self, GivenCertificate, Keys, Origin},
@@ -511,6 +511,7 @@ impl Node {
         membership: &Membership,
         log_failure: watch::Sender<Option<String>>,
     ) -> Result<Opened, Failure> {
+        self.service.set_stage(Stage::Loading);
         let mut wait = SpaceWait::new(self);
         let (files, log) = loop {
             match self.open_log(log_failure.clone()).await {
@@ -606,13 +607,13 @@ impl SpaceWait {
         }
         tracing::warn!(error = %failure, "waiting for disk space");
         systemd::status("waits for disk space");
-        self.service.set_waits_for_space(true);
+        self.service.set_stage(Stage::WaitingForSpace);
         tokio::time::sleep(self.pause).await;
         self.pause = Self::MAX_PAUSE.min(self.pause * 2);
         while self.disk.free() < Self::MIN_FREE {
             tokio::time::sleep(disk::RETRY_EVERY).await;
         }
-        self.service.set_waits_for_space(false);
+        self.service.set_stage(Stage::Loading);
         Ok(())
     }
 }

@@ -41,6 +41,7 @@ use crate::{
         machine::files::SnapshotFiles,
         repair::{Fetch, Fetched, Obstacle},
     },
+    service::Stage,
     state_machine::{self, SnapshotError},
     wal::REPLACE,
 };
@@ -111,7 +112,7 @@ impl Node {
             match self.blocking(open).await {
                 Err(failure) if failure.is_damage => marks.begin(&failure.to_string())?,
                 opened => {
-                    self.service.set_repair(None);
+                    self.service.set_stage(Stage::Loading);
                     return opened;
                 }
             }
@@ -236,7 +237,7 @@ impl Node {
     fn report(&self, damage: &str, stage: &str) {
         let words = format!("repairs its state, because {damage}; {stage}");
         systemd::status(&words);
-        self.service.set_repair(Some(words));
+        self.service.set_stage(Stage::Repairing(words));
     }
 }
 

@@ -32,6 +32,7 @@ mod read;
 mod route;
 mod script;
 mod scrub;
+mod start;
 mod watch;
 mod write;
 
@@ -81,6 +82,7 @@ use query::views;
 use read::ReadView;
 use route::Forwarder;
 use scrub::Survey;
+pub use start::Stage;
 
 pub(crate) use access::{Caller, Identity, Protocol, audit::open as open_audit_log};
 pub(crate) use api::RpcConnection;
@@ -227,10 +229,7 @@ pub struct Service {
     ready: AtomicBool,
     /// Whether the member waits to join an existing cluster.
     joining: AtomicBool,
-    /// The cause and the progress of a repair of the state.
-    repair: Mutex<Option<String>>,
-    /// Whether the start waits for disk space.
-    waits_for_space: AtomicBool,
+    stage: Mutex<Stage>,
     /// Cancelled when the member starts to drain.
     stopping: CancellationToken,
 }
@@ -269,8 +268,7 @@ impl Service {
             stopping: CancellationToken::new(),
             ready: AtomicBool::new(false),
             joining: AtomicBool::new(false),
-            repair: Mutex::default(),
-            waits_for_space: AtomicBool::new(false),
+            stage: Mutex::new(Stage::FindingCluster),
             node,
         })
     }
@@ -298,14 +296,8 @@ impl Service {
         self.joining.store(true, Ordering::Release);
     }
 
-    /// Notes the progress of a repair, or its end.
-    pub fn set_repair(&self, progress: Option<String>) {
-        *self.repair.lock() = progress;
-    }
-
-    /// Notes whether the start waits for disk space.
-    pub fn set_waits_for_space(&self, waits: bool) {
-        self.waits_for_space.store(waits, Ordering::Release);
+    fn is_joining(&self) -> bool {
+        self.joining.load(Ordering::Acquire)
     }
 
     /// Fails if the state is damaged. A token or a feature level that seems to be missing may only be unreadable.
@@ -322,19 +314,8 @@ impl Service {
     }
 
     fn replica(&self) -> Result<&Arc<Replica>, Error> {
-        self.replica.get().ok_or_else(|| {
-            let name = &self.node.name;
-            let reason = if self.waits_for_space.load(Ordering::Acquire) {
-                // A secured member cannot check a token yet, so this is all that `health` learns.
-                format!("{name} waits for disk space to start")
-            } else if self.repair.lock().is_some() {
-                format!("{name} repairs its damaged state from the other members")
-            } else if self.joining.load(Ordering::Acquire) {
-                format!("{name} has no cluster yet: it is waiting to join one")
-            } else {
-                format!("{name} is waiting for the other members of --peers to form the cluster")
-            };
-            Error::NoLeader { reason }
+        self.replica.get().ok_or_else(|| Error::NoLeader {
+            reason: self.why_not_started(),
         })
     }
 
@@ -451,7 +432,7 @@ impl Service {
             .get()
             .map(|replica| replica.consensus.view().role)
         {
-            None if self.joining.load(Ordering::Acquire) => Role::Joining,
+            None if self.is_joining() => Role::Joining,
             None => Role::Forming,
             Some(role) => role,
         }

@@ -117,10 +117,8 @@ impl Service {
         if let Some(replica) = self.replica.get() {
             fill(&mut status, replica);
             status.alarms.extend(contact_alarm(&status));
-        } else if self.waits_for_space.load(Ordering::Acquire) {
-            status
-                .alarms
-                .push("waits for disk space to start".to_owned());
+        } else if let Some(alarm) = self.start_alarm() {
+            status.alarms.push(alarm);
         } else if node.disk.level() == Level::Exhausted {
             let alarm = "the disk is full, and the start may wait for space: free some disk space";
             status.alarms.push(alarm.to_owned());
@@ -133,7 +131,6 @@ impl Service {
                 Warning::Notice(notice) => status.notices.push(notice),
             }
         }
-        status.alarms.extend(self.repair.lock().clone());
         status.alarms.extend(tasks::alarm());
         status.alarms.extend(self.connections_alarm());
         // One member is enough to report them.
