@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use parking_lot::Mutex;
 use rustix::fs::FallocateFlags;
 
-use super::error::OpenError;
+use super::error::{OpenError, copy_of};
 use super::record::{HEADER, Header, Role};
 #[cfg(feature = "failpoints")]
 use crate::process::failpoint::{self, Switch};
@@ -95,6 +95,8 @@ pub(super) struct Segment {
     /// The length of the file. It grows under `growing`, so that zeros never overwrite records.
     filled: AtomicU32,
     growing: Mutex<()>,
+    /// The kernel reports a failed sync only once, but the writer and the preallocator both sync this file.
+    failed_sync: Mutex<Option<io::Error>>,
     #[cfg(feature = "failpoints")]
     unsynced: super::unsynced::Unsynced,
 }
@@ -157,6 +159,7 @@ impl Segment {
             end: AtomicU32::new(PAGE),
             filled: AtomicU32::new(filled),
             growing: Mutex::new(()),
+            failed_sync: Mutex::new(None),
             #[cfg(feature = "failpoints")]
             unsynced: super::unsynced::Unsynced::default(),
         }
@@ -256,8 +259,18 @@ impl Segment {
         self.file.write_all_at(bytes, u64::from(offset))
     }
 
+    /// Makes the file durable. After one failure, each later call fails too.
     pub fn sync(&self) -> io::Result<()> {
-        self.hook.sync(&self.path)?;
+        // A test may block in the hook, so it runs before the lock is taken.
+        let injected = self.hook.sync(&self.path);
+        let mut failed = self.failed_sync.lock();
+        if failed.is_none() {
+            *failed = injected.and_then(|()| self.sync_file()).err();
+        }
+        failed.as_ref().map_or(Ok(()), |error| Err(copy_of(error)))
+    }
+
+    fn sync_file(&self) -> io::Result<()> {
         #[cfg(feature = "failpoints")]
         if failpoint::is_on(Switch::SkipSync) {
             return Ok(());
@@ -312,5 +325,39 @@ fn reserve(file: &File, bytes: u32) -> io::Result<()> {
     match rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, 0, u64::from(bytes)) {
         Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => Ok(()),
         Err(error) => Err(error.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicBool;
+
+    use super::*;
+
+    /// Fails the next sync, as the kernel does after a failed writeback.
+    #[derive(Default)]
+    struct FailsOnce(AtomicBool);
+
+    impl IoHook for FailsOnce {
+        fn sync(&self, _path: &Path) -> io::Result<()> {
+            if self.0.swap(false, Ordering::Relaxed) {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn a_failed_sync_is_reported_to_each_later_caller() {
+        let (dir, hook) = (tempfile::tempdir().unwrap(), Arc::new(FailsOnce::default()));
+        let segment = Segment::create(dir.path(), 1, None, CHUNK, hook.clone()).unwrap();
+        segment.sync().unwrap();
+        hook.0.store(true, Ordering::Relaxed);
+        for _ in 0..2 {
+            assert_eq!(
+                segment.sync().unwrap_err().kind(),
+                io::ErrorKind::StorageFull
+            );
+        }
     }
 }
