@@ -270,8 +270,7 @@ impl Node {
     /// Runs until `shutdown` is true, or until a fault.
     pub(crate) async fn run(mut self, shutdown: watch::Receiver<bool>) -> Result<Ending, Failure> {
         match self.serve(shutdown.clone()).await {
-            // openraft and the log pass on only the message of an error.
-            Err(failure) if disk::names_lack_of_space(&failure.to_string()) => {
+            Err(failure) if is_out_of_space(&failure) => {
                 tracing::warn!(error = %failure, "restarting for lack of disk space");
                 self.service.drain(Duration::ZERO).await;
                 self.close().await;
@@ -578,6 +577,14 @@ fn remember_settings(config: &Config) -> Result<(), Failure> {
         tracing::warn!(dropped, "this start lacks settings of the last one");
     }
     Ok(())
+}
+
+/// Returns whether a full disk has caused a failure. openraft and the log pass on only the message of an error.
+fn is_out_of_space(failure: &Failure) -> bool {
+    let message = failure.to_string();
+    // Other messages quote a key or a path of the user, which may have any words.
+    let is_ours = failure.exit_code == 1 && !message.contains("damaged data in");
+    failure.lacks_space() || (is_ours && disk::names_lack_of_space(&message))
 }
 
 /// Lets a start wait for disk space. A service manager would not repeat a start that has failed.

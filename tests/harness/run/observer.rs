@@ -13,7 +13,7 @@ use std::{
         Arc,
         atomic::{AtomicU32, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use common::{
@@ -61,6 +61,7 @@ struct Report {
     term: u64,
     applied: u64,
     uptime: Duration,
+    received: Instant,
 }
 
 impl Report {
@@ -71,7 +72,14 @@ impl Report {
             term: status.term,
             applied: status.applied,
             uptime: status.uptime,
+            received: Instant::now(),
         }
+    }
+
+    /// Returns whether the member may have started again since an earlier report.
+    fn follows_restart(&self, earlier: &Self) -> bool {
+        let expected = earlier.uptime + (self.received - earlier.received);
+        self.uptime < earlier.uptime || self.uptime + Duration::from_millis(500) < expected
     }
 }
 
@@ -104,7 +112,7 @@ impl Seen {
         // A member that restarts itself keeps its process id.
         if let Some((before, last)) = self.last.insert(id, (process, status))
             && before == process
-            && last.uptime <= status.uptime
+            && !status.follows_restart(&last)
             && status.applied < last.applied
         {
             let (from, to) = (last.applied, status.applied);
@@ -212,6 +220,7 @@ mod tests {
             term,
             applied,
             uptime: Duration::ZERO,
+            received: Instant::now(),
         }
     }
 

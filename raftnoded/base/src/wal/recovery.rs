@@ -92,7 +92,9 @@ fn write_again(segment: &Segment, mut offset: u32) -> Result<(), OpenError> {
             .zip(record)
             .filter(|(it, bytes)| it.payload_matches(bytes))
         else {
-            let source = std::io::Error::other("its end has changed while it was read");
+            // The start waits and tries again after an error of this kind.
+            let kind = std::io::ErrorKind::StorageFull;
+            let source = std::io::Error::new(kind, "its end has changed while it was read");
             return Err(OpenError::io("read", &segment.path)(source));
         };
         segment

@@ -437,7 +437,15 @@ impl Consensus {
                 (Accepts::All, String::new())
             };
             self.space.set(accepts, reason);
-            let lacks_room = self.lags().iter().any(|lag| self.lacks_room(lag));
+            // A learner that is too small must not cost the cluster its histories.
+            let is_voter = |id| {
+                self.metrics()
+                    .membership_config
+                    .voter_ids()
+                    .any(|it| it == id)
+            };
+            let mut lags = self.lags().into_iter();
+            let lacks_room = lags.any(|lag| self.lacks_room(&lag) && is_voter(lag.id));
             self.space.follower_lacks_room.store(lacks_room, Relaxed);
             tokio::time::sleep(DECIDE_EVERY).await;
         }

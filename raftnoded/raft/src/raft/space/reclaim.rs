@@ -185,7 +185,9 @@ impl Consensus {
                 if disk.free() < bytes || engine.resume() {
                     return Ok(false);
                 }
-                // The file system does not report a quota, so only a write shows that there is room.
+                // The file system does not report a quota, so only a write shows that there is room. The next
+                // start repeats the compaction that may have exceeded it.
+                let bytes = bytes + engine.compaction_bytes();
                 let mut probe = files.incoming()?;
                 io::copy(&mut io::repeat(1).take(bytes), &mut probe)?;
                 probe.finish().map(|_| true)
