@@ -247,7 +247,8 @@ async fn a_repair_keeps_a_log_that_the_others_contradict() {
 simulated!(a_repair_keeps_a_log_that_the_others_contradict);
 
 async fn a_repair_copies_no_state_that_is_in_dispute_or_not_yet_compared() {
-    let mut cluster = Cluster::start(&["--log-retain", "0"]).await;
+    // Without a leader, a member withholds its state only for as long as a failover may take.
+    let mut cluster = Cluster::start(&["--log-retain", "0", "--election-timeout", "1s"]).await;
     cluster.settled().await;
     purge_log(&cluster, 2).await;
     falsify(&mut cluster, 0).await;

@@ -55,11 +55,20 @@ impl Consensus {
         }
     }
 
+    /// Returns the applied index, unless a snapshot is ahead of the log. The log is purged only after an installation,
+    /// and its end may never have been committed.
+    fn applied_of_log(&self) -> Option<u64> {
+        Some(self.applied()).filter(|it| *it <= self.log.last_index())
+    }
+
     /// Returns whether nothing speaks against the last applied entry of that log.
     async fn check_entry(&self, timeout: Duration) -> bool {
+        let Some(applied) = self.applied_of_log() else {
+            return false;
+        };
         let index = match self.is_contradicted() {
-            true => self.applied(),
-            false => self.applied().min(self.comparisons.started_with),
+            true => applied,
+            false => applied.min(self.comparisons.started_with),
         };
         let Ok(Some(mark)) = self.log.mark(index).await else {
             // Only a scan can tell now.
@@ -125,7 +134,9 @@ impl Consensus {
         let mut leads = false;
         loop {
             // An entry that is not applied yet may be replaced while it is read.
-            let applied = self.applied().min(mark.index);
+            let Some(applied) = self.applied_of_log().map(|it| it.min(mark.index)) else {
+                return Ok(Answer::Behind);
+            };
             match self.log.mark(mark.index).await? {
                 Some(own) if matches(own, mark) => return Ok(Answer::Holds),
                 None if self.log.purged().is_some_and(|it| it.index >= mark.index) => {

@@ -170,7 +170,7 @@ impl Consensus {
                 tracing::info!(reason, "data not compared");
             }
             self.comparisons.update(|state| {
-                if failure.is_none() {
+                if !is_owed {
                     (state.has_scanned, state.awaited) = (true, None);
                 }
                 state.obstacle = failure.clone().filter(|_| failures >= FAILURES);
