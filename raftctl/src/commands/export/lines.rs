@@ -152,7 +152,7 @@ impl Export<'_> {
         loop {
             for (entry, value_type) in typed.entries().filter(|it| target.includes(&it.0.key)) {
                 // An import would replace the current value with one that expires at once.
-                if moment.is_some() && entry.ttl == Some(Duration::ZERO) {
+                if moment.or(state.fallback).is_some() && entry.ttl == Some(Duration::ZERO) {
                     expired += 1;
                     continue;
                 }
