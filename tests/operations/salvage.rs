@@ -118,6 +118,19 @@ async fn only_the_keys_of_a_damaged_block_are_lost(kind: &'static str) {
 }
 
 #[tokio::test]
+async fn a_missing_log_is_reported() {
+    let mut cluster = start("memory").await;
+    store(&cluster, (0..1).map(key)).await;
+    cluster.member(0).kill();
+    let data = cluster.members()[0].data();
+    fs::remove_dir_all(data.join("wal")).expect("the log is removed");
+    fs::create_dir(data.join("wal")).expect("folder");
+    let run = extract(data, "default");
+    assert_eq!((run.code, values(&run).len()), (3, 1), "{}", run.stderr);
+    assert!(run.stderr.contains("it is gone"), "{}", run.stderr);
+}
+
+#[tokio::test]
 async fn the_rest_of_a_damaged_list_can_be_imported() {
     let mut cluster = start("memory").await;
     let head = json!({"key": "jobs", "collection": {"type": "list", "length": KEYS}});

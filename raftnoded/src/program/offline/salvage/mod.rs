@@ -52,10 +52,19 @@ pub(crate) fn salvage(
 ) -> Result<(), Failure> {
     let place = data_dir.display();
     let (identity, _lock) = lock(data_dir)?;
+    if identity
+        .membership
+        .as_ref()
+        .is_some_and(|it| it.peers.len() > 1)
+    {
+        let warning = "this is one member of several, so it may lack the latest writes, or have some that were \
+                       never acknowledged";
+        let _ = writeln!(io::stderr(), "warning: {warning}");
+    }
     let report = Report::default();
     let remains = open_remains(data_dir, identity.store, &report)?;
     let mut state = Batch::new(&remains);
-    if let Err(error) = replay(data_dir, &remains, &mut state, &report) {
+    if let Err(error) = replay(data_dir, &identity, &remains, &mut state, &report) {
         report.add(format!(
             "the latest writes may be missing, because the log cannot be applied: {error}"
         ));
@@ -152,6 +161,7 @@ fn open_remains(data_dir: &Path, store: Store, report: &Report) -> Result<Remain
 /// Applies the entries that the state lacks, committed or not.
 fn replay(
     data_dir: &Path,
+    identity: &Identity,
     remains: &Remains,
     state: &mut Batch<'_>,
     report: &Report,
@@ -190,6 +200,15 @@ fn replay(
         let text = failure.to_string().replace(wal::REPLACE, "keep it");
         text.replace(&*path.to_string_lossy(), &original.to_string_lossy())
     })?;
+    if let Some(member) = identity.membership.as_ref().filter(|it| it.log_begun) {
+        if log.owner() != Some(member.member_id(identity.incarnation)) {
+            return Err("it is gone, or belongs to another member".into());
+        }
+        if member.must_hold.is_some_and(|it| !log.holds(it)) {
+            report
+                .add("the latest writes are missing, because the log has lost its end".to_owned());
+        }
+    }
     let from = applied.map_or(0, |it| it + 1);
     if let Some(purged) = log.purged().filter(|it| it.index >= from) {
         report.add(format!(
@@ -301,6 +320,12 @@ fn describe(loss: &Loss) -> String {
         Err(_) => "an unknown record".to_owned(),
     };
     match loss {
+        Loss::Record(place) if matches!(Key::decode(place), Ok(Key::Lease(_))) => {
+            format!(
+                "{} is unreadable, so its keys are missing or expire at once",
+                name(place)
+            )
+        }
         Loss::Record(place) => format!("{} is unreadable", name(place)),
         Loss::Range((after, before)) => format!(
             "keys between {} and {} may be missing",
