@@ -1,7 +1,7 @@
 //! Prints what is left of a namespace in a data directory, which may be damaged.
 //!
-//! A state with gaps would break the invariants of a member. So its keys are only [printed](super::extract), for an
-//! import into another cluster.
+//! A state with gaps would break the invariants of a member. So its keys are only [printed](mod@super::extract), for
+//! an import into another cluster.
 //!
 //! # Invariants
 //!
