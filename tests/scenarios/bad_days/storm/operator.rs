@@ -91,7 +91,12 @@ impl Storm {
             self.tend().await;
             remove_newcomers(client.clone(), founders).await;
             let members = members(&client).await;
-            let is_settled = members.len() == founders && members.iter().all(|it| it.voter);
+            let mut is_settled = members.len() == founders && members.iter().all(|it| it.voter);
+            // A founder with an empty disk is listed under its old id until it has joined again.
+            for founder in 0..founders {
+                let id = self.cluster.status(founder).await.map(|it| it.id);
+                is_settled &= members.iter().any(|it| Some(it.id) == id);
+            }
             if is_settled && self.cluster.running().len() == founders {
                 return;
             } else if is_settled {
