@@ -124,7 +124,8 @@ fn assert_seeds_pass(seeds: impl Iterator<Item = u64> + Send) {
 
 #[test]
 fn the_promises_hold_for_fixed_seeds() {
-    assert_seeds_pass(0..8);
+    // In the last one, a follower has room for a snapshot, but not for the entries after it.
+    assert_seeds_pass((0..8).chain([6304]));
 }
 
 #[test]

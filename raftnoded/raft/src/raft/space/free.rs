@@ -98,6 +98,8 @@ pub struct FreeSpace {
     pub(super) persist_bytes: AtomicU64,
     /// Whether this member leads, and another one [lacks room](Consensus::lacks_room).
     follower_lacks_room: AtomicBool,
+    /// The size of the last snapshot that was installed, until there is room for entries. Then it is the maximum.
+    futile_snapshot: AtomicU64,
 }
 
 impl FreeSpace {
@@ -117,6 +119,7 @@ impl FreeSpace {
             store_waits: AtomicBool::new(false),
             persist_bytes: AtomicU64::new(0),
             follower_lacks_room: AtomicBool::new(false),
+            futile_snapshot: AtomicU64::new(u64::MAX),
         })
     }
 
@@ -204,18 +207,34 @@ impl FreeSpace {
         if self.disk_level() == Level::Exhausted {
             return commands.next().is_none();
         }
-        // A compaction may wait, but a member without room for a snapshot could never free space again.
-        let has_disk = self.disk.level() < Level::Full || {
-            // The entries take room in the log, and again in the snapshot.
-            let bytes: u64 = commands.clone().map(|(_, it)| it.0.len() as u64).sum();
-            let kept = self.persist_bytes.load(Relaxed) + self.disk.reserve() / 2;
-            self.disk.free() >= kept + 2 * bytes
-        };
-        if has_disk && !self.memory.is_above_ceiling() {
+        let bytes = commands.clone().map(|(_, it)| it.0.len() as u64).sum();
+        if self.has_disk_for_entries(bytes) && !self.memory.is_above_ceiling() {
             return true;
         }
         let first = commands.find(|(_, command)| self.grows_with(command));
         first.is_none_or(|(index, _)| Some(index) > committed && self.memory.is_needed_for(index))
+    }
+
+    fn has_disk_for_entries(&self, bytes: u64) -> bool {
+        // A compaction may wait, but a member without room for a snapshot could never free space again.
+        self.disk.level() < Level::Full || {
+            let kept = self.persist_bytes.load(Relaxed) + self.disk.reserve() / 2;
+            // The entries take room in the log, and again in the snapshot.
+            self.disk.free() >= kept + 2 * bytes
+        }
+    }
+
+    /// Notes that the leader's snapshot of this size is installed.
+    pub(in crate::raft) fn note_snapshot(&self, bytes: u64) {
+        self.futile_snapshot.store(bytes, Relaxed);
+    }
+
+    /// Returns the space that this follower needs before it takes a snapshot, if one as small has left it without room
+    /// for entries. It would soon need yet another one.
+    pub(in crate::raft) fn lacks_for_snapshot(&self, bytes: u64) -> Option<u64> {
+        let futile = self.futile_snapshot.load(Relaxed);
+        let is_futile = bytes >= futile - futile / 32 && !self.has_disk_for_entries(0);
+        is_futile.then(|| bytes.saturating_add(self.disk.reserve() / 2))
     }
 
     fn grows_with(&self, command: &Proposal) -> bool {
@@ -416,6 +435,9 @@ impl Consensus {
             }
             let store_waits = self.progress.lacks_space.load(Relaxed);
             self.space.store_waits.store(store_waits, Relaxed);
+            if self.space.has_disk_for_entries(0) {
+                self.space.futile_snapshot.store(u64::MAX, Relaxed);
+            }
             self.space.memory.check();
             if self.space.memory.level() < Level::Full {
                 had_memory = Instant::now();

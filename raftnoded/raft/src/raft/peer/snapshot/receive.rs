@@ -113,6 +113,7 @@ impl Consensus {
         let failure = match self.receive_snapshot(&mut arrival, &mut connection).await {
             Ok(vote) => {
                 *self.refusal.lock() = None;
+                self.space.note_snapshot(arrival.offered);
                 return connection.send(SnapshotReply::Installed(vote.into())).await;
             }
             Err(Failure::Connection(error)) => {
@@ -161,6 +162,9 @@ impl Consensus {
         let shortfall = self.refusal.lock().as_ref().and_then(|it| it.shortfall);
         let needed = shortfall.map_or(bytes, |it| it.space_for(bytes));
         if !self.has_space(needed).await? {
+            return Err(Failure::NoSpace(needed));
+        }
+        if let Some(needed) = self.space.lacks_for_snapshot(bytes) {
             return Err(Failure::NoSpace(needed));
         }
         if self.would_lose_writes(arrival.from).await {
