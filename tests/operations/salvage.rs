@@ -166,20 +166,23 @@ async fn a_damaged_table_hides_only_the_keys_that_it_may_have_changed() {
     let old = (0..KEYS).map(|it| if changed(&it) { outdated(it) } else { key(it) });
     store(&cluster, old).await;
     let data = cluster.members()[0].data().to_owned();
-    let older = state::of_state(&data);
     store(&cluster, (0..KEYS).filter(changed).map(key)).await;
     cluster.member(0).kill();
-    let newer = state::of_state(&data)
-        .into_iter()
-        .filter(|it| !older.contains(it));
-    let (table, size) = newer.max_by_key(|(_, size)| *size).expect("table");
-    // That block spans about 200 keys, and has 4 of them. Its filter may claim a few others.
-    state::flip(&table, size / 2);
-    let run = extract(&data, "default");
-    assert!((1..20).contains(&missing(&run)), "{}", run.stderr);
+    // RocksDB may have been rewriting a table, so not each file is in use.
+    let mut tables = state::of_state(&data);
+    tables.retain(|(_, size)| *size > 20_000);
+    let mut lost = 0;
+    for (table, size) in &tables {
+        // A block of the newer table spans about 200 keys, and has 4 of them. Its filter may claim a few others.
+        state::flip(table, size / 2);
+        let run = extract(&data, "default");
+        assert!(missing(&run) < 20, "{}", run.stderr);
+        lost += missing(&run);
+        state::flip(table, size / 2);
+    }
+    assert!(lost > 0, "{tables:?}");
 
-    state::flip(&table, size / 2);
-    let current = table.with_file_name("CURRENT");
+    let current = tables[0].0.with_file_name("CURRENT");
     fs::write(current, "damaged").expect("file");
     let run = extract(&data, "default");
     assert!(run.stderr.contains("any key may be"), "{}", run.stderr);
