@@ -1,4 +1,4 @@
-//! What a member does before it has a state to serve. Errors and the status tell it.
+//! The startup stages of a member. Errors and the status name the current one.
 
 use super::Service;
 

@@ -19,7 +19,7 @@ const MAX_BLOCKS: usize = 256;
 /// The keys after one and before another. `None` stands for an end of the range that was read.
 pub type Gap = (Option<RawKey>, Option<RawKey>);
 
-/// What a read has missed.
+/// A record or a range of keys that could not be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Loss {
     Record(RawKey),
@@ -53,7 +53,7 @@ impl Remains {
         Self::new(Arc::new(Gapped { records, gaps }), Box::new(|| None))
     }
 
-    /// Returns what the reads since the last call have missed.
+    /// Returns the records and ranges that were unreadable since the last call.
     pub fn take_losses(&self) -> Vec<Loss> {
         std::mem::take(&mut *self.losses.lock())
     }

@@ -1,10 +1,10 @@
-//! Gets compactions going again after one has found no space.
+//! Resumes compactions after one has failed for lack of space.
 //!
 //! RocksDB then refuses each compaction whose input would not fit on the disk. That includes those that would drop
 //! deleted values, so deletes never free space. It ends this state only when the input of the last compaction that it
 //! has started fits. So a tiny compaction ends it. The crate has no other way, except to open the database again.
 //!
-//! That is the only way after an exceeded quota, which RocksDB takes for a fatal error.
+//! After an exceeded quota, the database must be opened again, because RocksDB treats that error as fatal.
 
 use ::rocksdb as rdb;
 

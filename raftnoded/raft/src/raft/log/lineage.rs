@@ -1,4 +1,4 @@
-//! What the log remembers of its latest terms, even after their entries are purged.
+//! A record of the latest terms of the log. It is kept after their entries are purged.
 //!
 //! A member whose disk is rolled back restarts, so the writes that follow are in a new term. Another history may have a
 //! term with that number, but not with the same first command, which has a date. So a few bytes for each term let

@@ -98,7 +98,7 @@ pub struct FreeSpace {
     pub(super) persist_bytes: AtomicU64,
     /// Whether this member leads, and another one [lacks room](Consensus::lacks_room).
     follower_lacks_room: AtomicBool,
-    /// The size of the last snapshot that was installed, until there is room for entries. Then it is the maximum.
+    /// The size of the last installed snapshot while the disk has no room for entries, and `u64::MAX` otherwise.
     futile_snapshot: AtomicU64,
 }
 
@@ -229,8 +229,8 @@ impl FreeSpace {
         self.futile_snapshot.store(bytes, Relaxed);
     }
 
-    /// Returns the space that this follower needs before it takes a snapshot, if one as small has left it without room
-    /// for entries. It would soon need yet another one.
+    /// Returns the required free space if this follower should decline a snapshot. It declines while it has no room for
+    /// entries, unless the snapshot is smaller than the last one. Otherwise it would install snapshots in a loop.
     pub(in crate::raft) fn lacks_for_snapshot(&self, bytes: u64) -> Option<u64> {
         let futile = self.futile_snapshot.load(Relaxed);
         let is_futile = bytes >= futile - futile / 32 && !self.has_disk_for_entries(0);

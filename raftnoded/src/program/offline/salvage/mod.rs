@@ -107,7 +107,7 @@ pub(crate) fn salvage(
     Err(Failure::new(DATA, message))
 }
 
-/// What is lost, without repetitions.
+/// The messages about lost data, without duplicates.
 #[derive(Default)]
 struct Report(RefCell<Vec<String>>);
 
