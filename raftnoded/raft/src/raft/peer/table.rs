@@ -49,6 +49,8 @@ struct Peer {
     /// Whether it lacks an entry that it has acknowledged.
     lost_log: bool,
     disk: Level,
+    /// Whether its disk has been full, but not exhausted, since it last had space.
+    was_full: bool,
     transfer: Option<SnapshotTransfer>,
     catch_up: CatchUp,
     unreachable: bool,
@@ -130,6 +132,7 @@ impl Peers {
         self.update(id, |peer| {
             peer.replied = Some(Instant::now());
             peer.disk = disk;
+            peer.was_full = disk == Level::Full || (disk == Level::Exhausted && peer.was_full);
         });
     }
 
@@ -141,6 +144,12 @@ impl Peers {
     /// Returns how full a member's disk was when it last replied.
     pub fn disk(&self, id: u64) -> Level {
         self.read(id, |peer| peer.disk)
+    }
+
+    /// Returns whether a member's disk is full, and has at times kept a part of its reserve. A compaction that finds no
+    /// room exhausts such a disk for a moment.
+    pub fn is_full_with_reserve(&self, id: u64) -> bool {
+        self.read(id, |peer| peer.was_full)
     }
 
     /// Notes that a follower has every entry up to `last` on disk. Returns whether it is [cut](CatchUp::cut).

@@ -413,15 +413,14 @@ impl Consensus {
         self.log.waiting() >= HANG_TIMEOUT
     }
 
-    /// Returns whether a follower lacks room for the data, so that deletes can help it. An exhausted one cannot store
-    /// even the smallest snapshot.
+    /// Returns whether a follower lacks room for the data, so that deletes can help it. One that stays exhausted cannot
+    /// store even the smallest snapshot.
     pub(super) fn lacks_room(&self, lag: &Lag) -> bool {
         let silence = self.settings.silence();
         lag.last_contact.is_some_and(|since| since < silence)
             && match self.peers.disk(lag.id) {
                 Level::Ok | Level::Low => self.peers.catch_up(lag.id, |it| it.has_declined()),
-                Level::Full => true,
-                Level::Exhausted => false,
+                Level::Full | Level::Exhausted => self.peers.is_full_with_reserve(lag.id),
             }
     }
 

@@ -143,11 +143,12 @@ impl Consensus {
     /// size. Returns whether there is such a follower.
     async fn relieve_followers(&self, largest: &mut u64) -> bool {
         let mut stuck = self.lags();
-        stuck.retain(|lag| self.lacks_room(lag));
-        if stuck.is_empty() && self.leads() {
+        // A member that is silent for a moment may still lack room.
+        let is_well = |lag: &Lag| lag.behind <= Lag::MAX_BEHIND && !self.lacks_room(lag);
+        if self.leads() && stuck.iter().all(is_well) {
             *largest = 0;
         }
-        stuck.retain(|lag| lag.behind > Lag::MAX_BEHIND);
+        stuck.retain(|lag| self.lacks_room(lag) && lag.behind > Lag::MAX_BEHIND);
         if !stuck.is_empty() && self.engine.may_block() {
             let engine = Arc::clone(&self.engine);
             if let Ok(bytes) = run_blocking(move || engine.disk_bytes()).await {
