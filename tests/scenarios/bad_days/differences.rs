@@ -226,6 +226,28 @@ async fn a_member_that_runs_through_a_rollback_stops() {
 
 simulated!(a_member_that_runs_through_a_rollback_stops);
 
+async fn a_member_that_meets_a_second_leader_of_its_term_stops() {
+    let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
+    cluster.settled().await;
+    write_after_an_image(&mut cluster).await;
+    cluster.settled().await;
+    // The checks after its start end.
+    sleep(Duration::from_secs(5)).await;
+    let before = cluster.status(2).await.expect("status");
+    cluster.member(2).pause();
+    let patience = Duration::from_secs(300);
+    wait_at_most(patience, "the term has a second leader", async || {
+        roll_back(&mut cluster).await;
+        let after = cluster.status(0).await?;
+        (after.term == before.term && after.leader? != before.leader?).then_some(())
+    })
+    .await;
+    cluster.member(2).resume();
+    await_verdict(&mut cluster, 2).await;
+}
+
+simulated!(a_member_that_meets_a_second_leader_of_its_term_stops);
+
 async fn a_repair_keeps_a_log_that_the_others_contradict() {
     let mut cluster = Cluster::start(&["--log-retain", "0"]).await;
     cluster.settled().await;

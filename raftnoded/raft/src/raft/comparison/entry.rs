@@ -9,6 +9,7 @@ use std::{collections::BTreeSet, io, time::Duration};
 use openraft::EntryPayload;
 use tokio::time::sleep;
 
+use super::Contradiction;
 use crate::{
     raft::{
         Consensus,
@@ -35,7 +36,7 @@ fn matches(one: Mark, other: Mark) -> bool {
 impl Consensus {
     /// Checks once, before the leader can send anything. Returns whether this member may take part.
     pub(in crate::raft) async fn check_before_start(&self) -> bool {
-        self.check_entry(FIRST_TIMEOUT).await;
+        self.check_entry(None, FIRST_TIMEOUT).await;
         self.stop.borrow().is_none()
     }
 
@@ -46,10 +47,22 @@ impl Consensus {
         loop {
             let is_applied =
                 self.applied() >= self.comparisons.started_with.min(self.log.last_index());
-            if self.check_entry(TIMEOUT).await && is_applied {
-                self.comparisons.update(|it| it.is_contradicted = false);
+            let contradiction = state.borrow().contradiction;
+            // A member with a second leader applies nothing more.
+            let has_second_leader =
+                matches!(contradiction, Some(Contradiction::SecondLeader { .. }));
+            if self.check_entry(contradiction, TIMEOUT).await && (is_applied || has_second_leader) {
+                if let Some(Contradiction::SecondLeader { term, .. }) = contradiction
+                    && self.metrics().vote.leader_id.term == term
+                {
+                    // The logs agree, so only the term must end. This fails only if consensus has stopped.
+                    let _ = self.raft.trigger().elect(false).await;
+                }
+                self.comparisons.update(|it| {
+                    it.contradiction.take_if(|it| Some(*it) == contradiction);
+                });
                 // The sender is in `self`.
-                let _ = state.wait_for(|it| it.is_contradicted).await;
+                let _ = state.wait_for(|it| it.contradiction.is_some()).await;
             }
             sleep(CHECK_EVERY).await;
         }
@@ -61,14 +74,15 @@ impl Consensus {
         Some(self.applied()).filter(|it| *it <= self.log.last_index())
     }
 
-    /// Returns whether nothing speaks against the last applied entry of that log.
-    async fn check_entry(&self, timeout: Duration) -> bool {
+    /// Returns whether nothing speaks against the last entry of that log that may be acknowledged.
+    async fn check_entry(&self, contradiction: Option<Contradiction>, timeout: Duration) -> bool {
         let Some(applied) = self.applied_of_log() else {
             return false;
         };
-        let index = match self.is_contradicted() {
-            true => applied,
-            false => applied.min(self.comparisons.started_with),
+        let index = match contradiction {
+            None => applied.min(self.comparisons.started_with),
+            Some(Contradiction::Entries) => applied,
+            Some(Contradiction::SecondLeader { last, .. }) => last,
         };
         let Ok(Some(mark)) = self.log.mark(index).await else {
             // Only a scan can tell now.
@@ -122,7 +136,7 @@ impl Consensus {
             Some(Answer::Lacks { leads, applied })
                 if leads || self.log.contradicts(applied).await =>
             {
-                self.note_contradiction();
+                self.note_contradiction(Contradiction::Entries);
                 true
             }
             // The leader cannot tell, but another member may have.

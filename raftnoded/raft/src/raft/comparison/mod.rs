@@ -56,11 +56,21 @@ pub(super) struct Comparisons {
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
+/// A request of a leader that Raft rules out, unless disks have lost data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Contradiction {
+    /// The leader has other entries in the place of committed ones. openraft would take them for equal.
+    Entries,
+    /// This member has followed another leader in the same term, so openraft would reject this one forever. The first
+    /// leader may have acknowledged the log up to its `last` index.
+    SecondLeader { term: u64, last: u64 },
+}
+
 #[derive(Default)]
 struct State {
     differing: BTreeSet<u64>,
-    /// Whether a leader has sent other entries in the place of committed ones, and no check has cleared that since.
-    is_contradicted: bool,
+    /// How a leader has contradicted this member, until a check clears that.
+    contradiction: Option<Contradiction>,
     /// The members in dispute over the log, and over the records.
     entry_dispute: BTreeSet<u64>,
     scan_dispute: BTreeSet<u64>,
@@ -157,12 +167,13 @@ impl Consensus {
 
     /// Returns whether this member may have applied entries that the leader lacks.
     pub fn is_contradicted(&self) -> bool {
-        self.comparisons.state.borrow().is_contradicted
+        self.comparisons.state.borrow().contradiction.is_some()
     }
 
-    /// Notes that the leader has other entries in the place of committed ones.
-    pub(super) fn note_contradiction(&self) {
-        self.comparisons.update(|it| it.is_contradicted = true);
+    /// Starts a check of the log.
+    pub(super) fn note_contradiction(&self, contradiction: Contradiction) {
+        self.comparisons
+            .update(|it| _ = it.contradiction.get_or_insert(contradiction));
     }
 
     /// Returns the problems that an operator should solve. Clients report the members that are known to differ.

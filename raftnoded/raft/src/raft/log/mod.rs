@@ -43,6 +43,7 @@ use tokio::sync::watch;
 
 use super::{
     codec::{self, ENTRY_HEAD},
+    comparison::Contradiction,
     types::{Entry, LogId, MemberId, MemberInfo, Membership, TypeConfig, Vote, log_id, position},
 };
 use crate::{
@@ -262,19 +263,27 @@ impl LogStore {
         self.state().index.lineage.find(index)
     }
 
-    /// Returns whether a current leader has other entries in the place of committed ones. Raft rules that out, unless
-    /// disks have lost data, and openraft would take them for equal.
-    pub(super) fn is_contradicted_by(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
-        let index = &self.state().index;
-        let is_outdated = |own: Vote| request.vote.leader_id.term < own.leader_id.term;
-        let committed = index.committed.max(index.purged);
-        let Some(committed) = committed.filter(|_| !index.vote.is_some_and(is_outdated)) else {
-            return false;
-        };
+    /// Returns how the request of a current leader contradicts this log, if it does.
+    pub(super) fn contradiction(
+        &self,
+        request: &AppendEntriesRequest<TypeConfig>,
+    ) -> Option<Contradiction> {
+        let (index, term) = (&self.state().index, request.vote.leader_id.term);
+        if let Some(own) = index.vote {
+            if term < own.leader_id.term {
+                return None;
+            }
+            if term == own.leader_id.term && own.committed && own != request.vote {
+                let last = index.last().map_or(0, |id| id.index());
+                return Some(Contradiction::SecondLeader { term, last });
+            }
+        }
+        let committed = index.committed.max(index.purged)?;
         let entries = request.entries.iter().map(|entry| entry.log_id);
         let ids = request.prev_log_id.into_iter().chain(entries);
         ids.take_while(|id| id.index() <= committed.index())
             .any(|id| id > committed || index.id(id.index()).is_some_and(|own| own != id))
+            .then_some(Contradiction::Entries)
     }
 
     /// Returns the last entry that is known to be committed.

@@ -494,8 +494,8 @@ impl Consensus {
             .filter_map(|request| ready(request.ok().map(|append| append.0)))
             .take_while(move |request| {
                 // The leader pauses as for a full disk, while the comparison finds out who differs.
-                if log.is_contradicted_by(request) {
-                    consensus.note_contradiction();
+                if let Some(contradiction) = log.contradiction(request) {
+                    consensus.note_contradiction(contradiction);
                     full.store(true, Ordering::Relaxed);
                     return ready(false);
                 }
