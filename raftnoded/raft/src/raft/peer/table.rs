@@ -363,6 +363,17 @@ mod tests {
     }
 
     #[test]
+    fn a_full_disk_stays_full_while_it_is_exhausted() {
+        use Level::{Exhausted, Full, Low};
+        let peers = Peers::default();
+        let verdicts = [Exhausted, Full, Exhausted, Low, Exhausted].map(|level| {
+            peers.replied(2, level);
+            peers.is_full_with_reserve(2)
+        });
+        assert_eq!(verdicts, [false, true, true, false, false]);
+    }
+
+    #[test]
     fn only_entries_acknowledged_in_the_same_term_can_be_lost() {
         let peers = Peers::default();
         let loss = |term, id| peers.lacks(2, term, id).map(|loss| loss.new);
