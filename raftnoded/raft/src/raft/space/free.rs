@@ -71,6 +71,9 @@ const HANDING_OVER: Duration = Duration::from_millis(20);
 const MIN_PAUSE: Duration = Duration::from_secs(10);
 const MAX_PAUSE: Duration = Duration::from_secs(300);
 
+/// An entry takes room in the log, and again in the snapshot.
+const COPIES: u64 = 2;
+
 /// The writes that a leader accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Accepts {
@@ -96,6 +99,8 @@ pub struct FreeSpace {
     store_waits: AtomicBool,
     /// The disk space that the next snapshot or flush takes.
     pub(super) persist_bytes: AtomicU64,
+    /// The disk space that accepted entries are going to take, and that the last measurement lacks.
+    pub(super) pending_bytes: AtomicU64,
     /// Whether this member leads, and another one [lacks room](Consensus::lacks_room).
     follower_lacks_room: AtomicBool,
     /// The size of the last installed snapshot while the disk has no room for entries, and `u64::MAX` otherwise.
@@ -118,6 +123,7 @@ impl FreeSpace {
             snapshot_postponed: AtomicBool::new(false),
             store_waits: AtomicBool::new(false),
             persist_bytes: AtomicU64::new(0),
+            pending_bytes: AtomicU64::new(0),
             follower_lacks_room: AtomicBool::new(false),
             futile_snapshot: AtomicU64::new(u64::MAX),
         })
@@ -198,7 +204,8 @@ impl FreeSpace {
         self.disk_level().max(self.memory.level())
     }
 
-    /// Returns whether a follower has room for these entries. The leader has committed those up to an index.
+    /// Returns whether a follower has room for these entries, and counts them if so. The leader has committed those up
+    /// to an index.
     pub(crate) fn can_store(&self, entries: &[Entry], committed: Option<u64>) -> bool {
         let mut commands = entries.iter().filter_map(|entry| match &entry.payload {
             EntryPayload::Normal(command) => Some((entry.log_id.index(), command)),
@@ -208,20 +215,24 @@ impl FreeSpace {
             return commands.next().is_none();
         }
         let bytes = commands.clone().map(|(_, it)| it.0.len() as u64).sum();
-        if self.has_disk_for_entries(bytes) && !self.memory.is_above_ceiling() {
-            return true;
+        let is_needed = |index| Some(index) > committed && self.memory.is_needed_for(index);
+        let fits = (self.has_disk_for_entries(bytes) && !self.memory.is_above_ceiling())
+            || (commands.find(|(_, command)| self.grows_with(command)))
+                .is_none_or(|(index, _)| is_needed(index));
+        if fits {
+            self.pending_bytes.fetch_add(COPIES * bytes, Relaxed);
         }
-        let first = commands.find(|(_, command)| self.grows_with(command));
-        first.is_none_or(|(index, _)| Some(index) > committed && self.memory.is_needed_for(index))
+        fits
     }
 
     fn has_disk_for_entries(&self, bytes: u64) -> bool {
+        // A follower that lags gets many entries at once, between two measurements.
+        let (disk, pending) = (&self.disk, self.pending_bytes.load(Relaxed));
+        let keeps_reserve = disk.spare() >= disk.reserve().saturating_add(pending);
         // A compaction may wait, but a member without room for a snapshot could never free space again.
-        self.disk.level() < Level::Full || {
-            let kept = self.persist_bytes.load(Relaxed) + self.disk.reserve() / 2;
-            // The entries take room in the log, and again in the snapshot.
-            self.disk.free() >= kept + 2 * bytes
-        }
+        let kept = self.persist_bytes.load(Relaxed) + disk.reserve() / 2;
+        (disk.level() < Level::Full && keeps_reserve)
+            || disk.free() >= kept + pending + COPIES * bytes
     }
 
     /// Notes that the leader's snapshot of this size is installed.

@@ -70,6 +70,8 @@ impl Consensus {
                 Arc::clone(&self.space),
                 self.settings.compaction.incremental,
             );
+            let counted = space.pending_bytes.load(Ordering::Relaxed);
+            let unapplied = self.log.bytes_from(self.applied() + 1);
             let measuring = run_blocking(move || {
                 let began = Instant::now();
                 // A snapshot that is being written has taken a part of its room already.
@@ -81,6 +83,9 @@ impl Consensus {
                 let bytes = engine.persist_bytes().saturating_sub(taken);
                 space.persist_bytes.store(bytes, Ordering::Relaxed);
                 space.disk().set_headroom(bytes + engine.compaction_bytes());
+                // Entries may arrive during the measurement.
+                space.pending_bytes.fetch_add(unapplied, Ordering::Relaxed);
+                space.pending_bytes.fetch_sub(counted, Ordering::Relaxed);
                 began.elapsed()
             });
             let took = measuring.await.unwrap_or_default();
