@@ -62,6 +62,9 @@ pub(super) async fn a_refused_redis_request_changes_nothing(
     let (is_error, reply) = (matches!(reply, Value::ServerError(_)), show(&reply));
     let context = format!("{}\ngot: {reply:.300}", request.description);
     let may_be_cut = world.is_upgrading && request.description.starts_with("multi:");
+    // WAIT is no step, so the script is all that the transaction does.
+    let is_lone_script = request.description.starts_with("script in multi: wait");
+    let is_error = is_error || (is_lone_script && names_a_limit(&reply));
     assert!(
         is_error || may_be_cut || !names_a_limit(&reply),
         "a part is refused: {context}"
