@@ -34,9 +34,9 @@ use super::{
     },
     backup::{PER_KEY, Pinned, Stream, pin, schedules::verify},
     budget::Account,
-    commands::control::{self, ControlRules},
     internal,
     limits::invalid,
+    rules::control::{self, ControlRules},
 };
 use crate::process::logging;
 

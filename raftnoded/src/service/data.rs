@@ -15,8 +15,8 @@ use super::{
     Call, RpcConnection, Service,
     access::Need,
     budget::{Account, Purpose, Reserved, size},
-    commands::{self, QueryRules},
     limits::invalid,
+    rules::{self, QueryRules},
 };
 use crate::{
     limits::Scale,
@@ -45,7 +45,7 @@ impl Service {
         command: &Command,
         deadline: tokio::time::Instant,
     ) -> Result<Reserved, Error> {
-        let values = commands::cost_of(command).1.returned;
+        let values = rules::cost_of(command).1.returned;
         if values == 0 {
             return Ok(Reserved::default());
         }
@@ -65,13 +65,13 @@ impl Service {
         let (budget, engine) = (&self.budget, &self.replica()?.engine);
         if values <= FEW_VALUES {
             budget.take_turn().await;
-            let bytes = estimate::reply_bytes(&**engine, &commands::uses_of(command))?;
+            let bytes = estimate::reply_bytes(&**engine, &rules::uses_of(command))?;
             budget.spend(bytes);
             return Ok(bytes);
         }
         let estimating = budget.lookups.run(|| {
             let (view, command) = (engine.snapshot(), command.clone());
-            move || estimate::reply_bytes(&*view, &commands::uses_of(&command))
+            move || estimate::reply_bytes(&*view, &rules::uses_of(&command))
         });
         Ok(estimating.await??)
     }
@@ -207,7 +207,7 @@ impl RpcConnection {
     fn admit(&self, request: &DataRequest) -> Result<Admitted, Error> {
         let (bytes, results, values) = match request {
             DataRequest::Write { command, .. } => {
-                let (cost, uses) = commands::cost_of(command);
+                let (cost, uses) = rules::cost_of(command);
                 let scale = match matches!(command, Command::Run(_)) {
                     true => self.service.bounds().scale,
                     false => Scale::SMALL,
@@ -216,7 +216,7 @@ impl RpcConnection {
                 (bytes, cost.parts, uses.returned)
             }
             DataRequest::Read { query, .. } => {
-                let parts = commands::of_query(query).parts();
+                let parts = rules::of_query(query).parts();
                 (size::of_request(query, parts, Scale::SMALL), 0, 0)
             }
             DataRequest::History { query, .. } => {

@@ -10,9 +10,9 @@ use common::{
 
 use super::{
     access::Permit,
-    commands::{QueryRules, past_namespace},
     internal,
     read::{Members, Read, ReadView, Reading, Routed},
+    rules::{QueryRules, past_namespace},
 };
 use crate::{
     engine::Reader,

@@ -21,7 +21,7 @@ use tokio::{
 use super::{
     Replica, Service,
     budget::threads::Threads,
-    commands::{Place, of_step},
+    rules::{Place, of_step},
 };
 use crate::{
     limits::PIECE_KEYS,

@@ -1,4 +1,4 @@
-//! The limits that many requests share. [`commands`](super::commands) applies them before anything else.
+//! The limits that many requests share. [`rules`](super::rules) applies them before anything else.
 
 use std::time::Duration;
 

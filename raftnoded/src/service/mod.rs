@@ -1,6 +1,6 @@
 //! The operations of a member, for all transports: check, run, reply.
 //!
-//! [`commands`] has the rules of each request. All limits are checked before a command is proposed, so a request
+//! [`rules`] has the rules of each request. All limits are checked before a command is proposed, so a request
 //! that exceeds one certainly had no effect. [`route`] runs what needs the leader: here, or at the leader.
 //! [`fitness`] ends the waits of clients while this member is sick.
 
@@ -18,7 +18,6 @@ mod api;
 mod backup;
 pub mod budget;
 mod census;
-mod commands;
 mod data;
 pub(crate) mod etcd;
 mod fitness;
@@ -30,6 +29,7 @@ mod observe;
 mod query;
 mod read;
 mod route;
+mod rules;
 mod script;
 mod scrub;
 mod start;
@@ -87,11 +87,11 @@ pub use start::Stage;
 pub(crate) use access::{Caller, Identity, Protocol, audit::open as open_audit_log};
 pub(crate) use api::RpcConnection;
 pub(crate) use census::Other;
-pub(crate) use commands::{adds_data, returned_values};
 pub(crate) use fitness::{Dismissal, Stay, Unfit};
 pub(crate) use job::is_locked_by;
 pub use limits::{Bounds, check_name};
 pub(crate) use observe::clients::Visit;
+pub(crate) use rules::{adds_data, returned_values};
 
 /// The longest time that a greeting waits for a leader.
 const MAX_LEADER_WAIT: Duration = Duration::from_secs(1);

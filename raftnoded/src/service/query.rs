@@ -14,9 +14,9 @@ use common::{
 use super::{
     access::{Need, Permit},
     budget::pool::Pool,
-    commands::{Plan, QueryRules, of_query},
     limits::{check_access, check_namespaces},
     read::{ASK_LEADER, Members, Read, ReadView, Reading, Routed, Source},
+    rules::{Plan, QueryRules, of_query},
 };
 use crate::{
     backup,

@@ -30,9 +30,9 @@ use common::{
 use super::{
     Call, Replica, Service,
     access::{Need, Permit},
-    commands::{Plan, QueryRules},
     job::POLL_EVERY,
     observe::activity::Work,
+    rules::{Plan, QueryRules},
 };
 #[cfg(feature = "failpoints")]
 use crate::process::failpoint::{self, Switch};

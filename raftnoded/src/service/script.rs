@@ -12,7 +12,7 @@ use super::{
     Service,
     access::{Need, Permit},
     check_name,
-    commands::{self, Cost},
+    rules::{self, Cost},
 };
 use crate::{
     process::memory,
@@ -73,7 +73,7 @@ impl Supervisor for Rules {
         self.service.check_level(step.since().level)?;
         self.service
             .check_permit(&self.permit, &Need::Steps(std::slice::from_ref(step)))?;
-        let cost = commands::of_step(step).cost(&mut |_| {});
+        let cost = rules::of_step(step).cost(&mut |_| {});
         self.pending = Cost::of_all([self.pending, cost].into_iter());
         // The scratch state takes memory, too.
         let Some(growth) = self.pending.growth.filter(|it| *it > MIN_SCRATCH) else {

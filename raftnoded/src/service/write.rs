@@ -13,8 +13,8 @@ use super::{
     Call, Replica, Service,
     access::{Need, Permit},
     budget::RETRY_AFTER,
-    commands::{self, Cost},
     observe::activity::Work,
+    rules::{self, Cost},
 };
 use crate::{
     limits::Scale,
@@ -32,14 +32,14 @@ impl Service {
     /// [`Error`]
     pub async fn write(&self, call: &Call, command: &Command) -> Result<Outcome, Error> {
         let _admitted = self.admit()?;
-        commands::of_command(command).limits(&self.node.bounds)?;
+        rules::of_command(command).limits(&self.node.bounds)?;
         self.route(
             call,
             Work::Write(command),
             || async {
                 let replica = self.replica()?;
                 let space = replica.consensus.free_space();
-                let (cost, uses) = commands::cost_of(command);
+                let (cost, uses) = rules::cost_of(command);
                 let turn = match cost.is_exclusive {
                     // Boxed, because the future of each request has room for it.
                     true => Some(Box::pin(self.budget.exclude(call.reply_deadline())).await?),
@@ -85,7 +85,7 @@ impl Service {
                         Box::pin(await_expiry(replica, call)).await?;
                     }
                     if line.is_none()
-                        && let Some(audit) = commands::of_command(command).audit()
+                        && let Some(audit) = rules::of_command(command).audit()
                     {
                         line = self.audit(call.sender, audit).await?;
                     }
@@ -129,7 +129,7 @@ impl Service {
 
     /// Checks the limits and the feature level of a command, without proposing it.
     pub(crate) async fn check_command(&self, command: &Command) -> Result<(), Error> {
-        commands::of_command(command).limits(&self.node.bounds)?;
+        rules::of_command(command).limits(&self.node.bounds)?;
         let needed = command.since().level;
         if !self.replica()?.consensus.has_level(needed) {
             self.catch_up().await?;
@@ -163,7 +163,7 @@ impl Service {
         let checking = self.budget.scans.run(|| {
             let (view, command) = (replica.engine.snapshot(), command.clone());
             move || {
-                let uses = commands::uses_of(&command);
+                let uses = rules::uses_of(&command);
                 estimate::check_memory(&*view, &uses, policy.max_value_bytes)
             }
         });

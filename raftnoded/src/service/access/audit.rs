@@ -1,5 +1,5 @@
 //! Audit lines of a closed cluster: requests of operators, requests without the rights for them, and logins.
-//! [`commands`](crate::service::commands) says which requests get a line.
+//! [`rules`](crate::service::rules) says which requests get a line.
 //!
 //! The member that runs the request writes them to `--audit-log`, or else to its log, as events with the
 //! target `audit`. They never have keys, values or secrets.

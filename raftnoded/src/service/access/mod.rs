@@ -40,9 +40,8 @@ use strum::{IntoStaticStr, VariantArray};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
-    Call, Replica, Service,
-    commands::{self, QueryRules},
-    internal,
+    Call, Replica, Service, internal,
+    rules::{self, QueryRules},
 };
 use crate::state_machine::{self, Account, Author, KeyRange};
 use rights::{Checked, Rights};
@@ -148,9 +147,9 @@ impl Need<'_> {
     fn check(&self, user: &Rights<'_>) -> Checked {
         match self {
             Self::Token => Ok(()),
-            Self::Write(command) => commands::of_command(command).rights(user),
+            Self::Write(command) => rules::of_command(command).rights(user),
             Self::Steps(steps) => {
-                let mut rules = steps.iter().map(commands::of_step);
+                let mut rules = steps.iter().map(rules::of_step);
                 rules.try_for_each(|step| step.rights(user))
             }
             Self::Read(query) => query.rights(user),

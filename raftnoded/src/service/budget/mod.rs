@@ -59,7 +59,7 @@ use futures::future::join_all;
 use strum::{IntoStaticStr, VariantArray};
 use tokio::sync::{Mutex, MutexGuard};
 
-use super::commands::Plan;
+use super::rules::Plan;
 use crate::process::memory::{Pools, mappable};
 use buffers::Buffers;
 use memory::MemoryPool;

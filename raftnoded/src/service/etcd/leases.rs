@@ -14,8 +14,8 @@ use crate::{
             Need, Permit,
             rights::{Checked, Rights},
         },
-        commands::{Label, Place, Plan, QueryRules},
         read::{Read, ReadView, Reading},
+        rules::{Label, Place, Plan, QueryRules},
     },
     state_machine::{
         Author, KeyRange, StoreError,

@@ -27,8 +27,8 @@ use crate::{
             rights::{Checked, Rights},
         },
         budget::{Account, Purpose, Reserved, size},
-        commands::{Label, Plan, QueryRules, etcd as rules},
         read::{Read, ReadView, Reading},
+        rules::{Label, Plan, QueryRules, etcd as rules},
     },
     state_machine::etcd::{self, Counts, Limits},
 };

@@ -28,8 +28,8 @@ use crate::{
     service::{
         Call, Identity, Replica, Service,
         access::Need,
-        commands::{self, Label, Place, QueryRules},
         internal,
+        rules::{self, Label, Place, QueryRules},
     },
     state_machine::{self, Action, KeyRange, Proposal, Upkeep},
 };
@@ -47,7 +47,7 @@ pub(crate) enum Work<'a> {
 impl<'a> Work<'a> {
     pub(crate) fn label(self) -> Label<'a> {
         match self {
-            Work::Write(command) => commands::of_command(command).activity(),
+            Work::Write(command) => rules::of_command(command).activity(),
             Work::Read(query) => query.activity(),
         }
     }
@@ -64,7 +64,7 @@ fn is_write(kind: OperationKind) -> bool {
 
 /// Returns the kind and the namespace in which a step counts.
 fn counted_in(step: &Step) -> (OperationKind, Option<&str>) {
-    let label = commands::of_step(step).activity();
+    let label = rules::of_step(step).activity();
     (label.kind, label.place.first().0)
 }
 
@@ -268,10 +268,10 @@ fn line(entry: EntryInfo) -> LogLine {
     };
     let (operation, (namespace, key)) = match &decoded {
         Ok(command) => {
-            let mut label = commands::of_command(command).activity();
+            let mut label = rules::of_command(command).activity();
             // Every write of a Redis client is a run, so its first step says more.
             if let Place::Steps([first, ..]) = label.place {
-                label = commands::of_step(first).activity();
+                label = rules::of_step(first).activity();
             }
             (label.name, label.place.first())
         }
