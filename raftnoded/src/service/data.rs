@@ -16,7 +16,7 @@ use super::{
     access::Need,
     budget::{Account, Purpose, Reserved, size},
     limits::invalid,
-    rules::{self, QueryRules},
+    rules::{self, AnyQuery},
 };
 use crate::{
     limits::Scale,

@@ -12,7 +12,7 @@ use super::{
     access::Permit,
     internal,
     read::{Members, Read, ReadView, Reading, Routed},
-    rules::{QueryRules, past_namespace},
+    rules::{AnyQuery, past_namespace},
 };
 use crate::{
     engine::Reader,
@@ -37,7 +37,7 @@ impl Routed for HistoryQuery {
 impl Read for HistoryQuery {
     type Reply = HistoryReply;
 
-    fn rules(&self) -> &dyn QueryRules {
+    fn rules(&self) -> &dyn AnyQuery {
         self
     }
 

@@ -16,7 +16,7 @@ use super::{
     budget::pool::Pool,
     limits::{check_access, check_namespaces},
     read::{ASK_LEADER, Members, Read, ReadView, Reading, Routed, Source},
-    rules::{Plan, QueryRules, of_query},
+    rules::{AnyQuery, Plan, of_query},
 };
 use crate::{
     backup,
@@ -58,7 +58,7 @@ impl Routed for Query {
 impl Read for Query {
     type Reply = QueryReply;
 
-    fn rules(&self) -> &dyn QueryRules {
+    fn rules(&self) -> &dyn AnyQuery {
         of_query(self)
     }
 

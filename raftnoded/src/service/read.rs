@@ -32,7 +32,7 @@ use super::{
     access::{Need, Permit},
     job::POLL_EVERY,
     observe::activity::Work,
-    rules::{Plan, QueryRules},
+    rules::{AnyQuery, Plan},
 };
 #[cfg(feature = "failpoints")]
 use crate::process::failpoint::{self, Switch};
@@ -49,7 +49,7 @@ pub(super) trait Read: Clone + Send + Sync + 'static {
     type Reply: Send + 'static;
 
     /// Returns its limits, rights and plan.
-    fn rules(&self) -> &dyn QueryRules;
+    fn rules(&self) -> &dyn AnyQuery;
 
     /// Gets a view of a state that is recent enough, and returns the [`reply`](Self::reply) from it.
     fn run(&self, reading: &Reading<'_>)

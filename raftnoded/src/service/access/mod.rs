@@ -41,7 +41,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
     Call, Replica, Service, internal,
-    rules::{self, QueryRules},
+    rules::{self, AnyQuery},
 };
 use crate::state_machine::{self, Account, Author, KeyRange};
 use rights::{Checked, Rights};
@@ -134,7 +134,7 @@ pub(super) enum Need<'a> {
     /// To apply steps.
     Steps(&'a [Step]),
     /// To run a query.
-    Read(&'a dyn QueryRules),
+    Read(&'a dyn AnyQuery),
     /// To read some keys of a namespace. The namespace "" stands for all.
     Keys(&'a str, &'a KeyRange<'a>),
     /// To write some keys of a namespace.

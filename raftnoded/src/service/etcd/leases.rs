@@ -10,12 +10,9 @@ use crate::{
     engine::Reader,
     service::{
         Call, Service,
-        access::{
-            Need, Permit,
-            rights::{Checked, Rights},
-        },
+        access::{Need, Permit},
         read::{Read, ReadView, Reading},
-        rules::{Label, Place, Plan, QueryRules},
+        rules::{AnyQuery, Label, Place, Plan, QueryPayload, QueryRules},
     },
     state_machine::{
         Author, KeyRange, StoreError,
@@ -31,27 +28,15 @@ struct ReadLeases<F> {
     read: F,
 }
 
-impl<F: Sync> QueryRules for ReadLeases<F> {
-    fn limits(&self) -> Result<(), Error> {
-        Ok(())
-    }
-
-    fn rights(&self, _: &Rights<'_>) -> Checked {
+impl<F: Sync> QueryPayload for ReadLeases<F> {
+    const RULES: QueryRules<Self> = QueryRules {
+        limits: |_| Ok(()),
         // The reply has only what the user may see.
-        Ok(())
-    }
-
-    fn parts(&self) -> usize {
-        0
-    }
-
-    fn plan(&self) -> Plan<'_> {
-        self.plan
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::query(OperationKind::Read, Place::Namespace(&self.namespace))
-    }
+        rights: |_, _| Ok(()),
+        parts: |_| 0,
+        plan: |leases| leases.plan,
+        activity: |leases| Label::query(OperationKind::Read, Place::Namespace(&leases.namespace)),
+    };
 }
 
 impl<T, F> Read for ReadLeases<F>
@@ -62,7 +47,7 @@ where
 {
     type Reply = T;
 
-    fn rules(&self) -> &dyn QueryRules {
+    fn rules(&self) -> &dyn AnyQuery {
         self
     }
 

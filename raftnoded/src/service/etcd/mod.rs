@@ -1,5 +1,5 @@
 //! The reads and watches of etcd clients. Each member answers them from its own state. Writes are
-//! [rules](super::rules).
+//! commands, and have their own [rules](super::rules::etcd).
 //!
 //! - [`ranges`]: ranges, and transactions that only read.
 //! - [`leases`]: the state of leases.

@@ -22,13 +22,13 @@ use crate::{
     limits::MAX_ETCD_REPLY,
     service::{
         Call, Service,
-        access::{
-            Permit,
-            rights::{Checked, Rights},
-        },
+        access::Permit,
         budget::{Account, Purpose, Reserved, size},
         read::{Read, ReadView, Reading},
-        rules::{Label, Plan, QueryRules, etcd as rules},
+        rules::{
+            AnyQuery, Plan, QueryPayload, QueryRules,
+            etcd::{check_parts, label_of, rights_of},
+        },
     },
     state_machine::etcd::{self, Counts, Limits},
 };
@@ -73,35 +73,23 @@ struct ReadTxn {
     counts: Arc<Counts>,
 }
 
-impl QueryRules for ReadTxn {
-    fn limits(&self) -> Result<(), Error> {
-        rules::check_parts(&self.request.1)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        rules::rights_of(&self.request.0, &self.request.1, user)
-    }
-
-    fn parts(&self) -> usize {
-        self.request.1.parts()
-    }
-
-    fn plan(&self) -> Plan<'_> {
-        match self.effort {
+impl QueryPayload for ReadTxn {
+    const RULES: QueryRules<Self> = QueryRules {
+        limits: |read| check_parts(&read.request.1),
+        rights: |read, user| rights_of(&read.request.0, &read.request.1, user),
+        parts: |read| read.request.1.parts(),
+        plan: |read| match read.effort {
             Effort::Runtime | Effort::Lookup => Plan::Lookup,
             Effort::Scan => Plan::Scan,
-        }
-    }
-
-    fn activity(&self) -> Label<'_> {
-        rules::label_of(&self.request.0, &self.request.1)
-    }
+        },
+        activity: |read| label_of(&read.request.0, &read.request.1),
+    };
 }
 
 impl Read for ReadTxn {
     type Reply = protocol::Reply;
 
-    fn rules(&self) -> &dyn QueryRules {
+    fn rules(&self) -> &dyn AnyQuery {
         self
     }
 

@@ -29,7 +29,7 @@ use crate::{
         Call, Identity, Replica, Service,
         access::Need,
         internal,
-        rules::{self, Label, Place, QueryRules},
+        rules::{self, AnyQuery, Label, Place},
     },
     state_machine::{self, Action, KeyRange, Proposal, Upkeep},
 };
@@ -41,7 +41,7 @@ const MAX_NAMESPACES: usize = 10_000;
 #[derive(Clone, Copy)]
 pub(crate) enum Work<'a> {
     Write(&'a Command),
-    Read(&'a dyn QueryRules),
+    Read(&'a dyn AnyQuery),
 }
 
 impl<'a> Work<'a> {

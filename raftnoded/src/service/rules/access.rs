@@ -11,7 +11,7 @@ use common::{
 };
 
 use super::{
-    Audit, Bounds, Checked, Claim, CommandRules, Cost, Label, Place, Plan, QueryRules, Rights, Uses,
+    Audit, Claim, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules,
 };
 use crate::{
     limits::MAX_GRANTS,
@@ -21,106 +21,79 @@ use crate::{
 /// The shortest TTL of a token.
 const MIN_TOKEN_TTL: Duration = Duration::from_secs(1);
 
-impl CommandRules for ChangeAccess {
-    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
-        match self {
-            Self::SetGrants(set) => check_grants(set)?,
-            Self::CreateToken(create) => {
-                if create.label.len() > MAX_USER_NAME_BYTES {
-                    let message = format!("a label has at most {MAX_USER_NAME_BYTES} bytes");
-                    return Err(invalid(message));
+impl CommandPayload for ChangeAccess {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |change, _| {
+            match change {
+                Self::SetGrants(set) => check_grants(set)?,
+                Self::CreateToken(create) => {
+                    if create.label.len() > MAX_USER_NAME_BYTES {
+                        let message = format!("a label has at most {MAX_USER_NAME_BYTES} bytes");
+                        return Err(invalid(message));
+                    }
+                    check_ttl(create.ttl.unwrap_or(MAX_TTL), MIN_TOKEN_TTL, MAX_TTL)?;
                 }
-                check_ttl(create.ttl.unwrap_or(MAX_TTL), MIN_TOKEN_TTL, MAX_TTL)?;
+                Self::Remove(_) | Self::RemoveToken(_) => {}
             }
-            Self::Remove(_) | Self::RemoveToken(_) => {}
-        }
-        Ok(0)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.has(&Grant::Admin)
-    }
-
-    fn cost(&self, _: Uses<'_, '_>) -> Cost {
-        match self {
-            Self::CreateToken(create) if create.user.is_some() => {
-                Cost::adds(0).claiming(Claim::Control)
+            Ok(0)
+        },
+        rights: |_, user| user.has(&Grant::Admin),
+        cost: |change, _| {
+            match change {
+                Self::CreateToken(create) if create.user.is_some() => {
+                    Cost::adds(0).claiming(Claim::Control)
+                }
+                // An operator must be able to revoke rights, and to invite a member with more space.
+                Self::CreateToken(_)
+                | Self::SetGrants(_)
+                | Self::Remove(_)
+                | Self::RemoveToken(_) => Cost::NO_GROWTH,
             }
-            // An operator must be able to revoke rights, and to invite a member with more space.
-            Self::CreateToken(_) | Self::SetGrants(_) | Self::Remove(_) | Self::RemoveToken(_) => {
-                Cost::NO_GROWTH
-            }
-        }
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        Some(match self {
-            Self::SetGrants(set) => {
-                let grants: Vec<String> = set.grants.iter().map(Grant::to_string).collect();
-                Audit::before("grant", format!("{}: {}", set.to, grants.join(" ")))
-            }
-            Self::Remove(grantee) => Audit::before("remove", grantee),
-            Self::CreateToken(create) => match &create.user {
-                Some(user) => Audit::before("create token", format!("user {user}")),
-                None => Audit::before("create token", "a node that joins"),
-            },
-            Self::RemoveToken(token) => Audit::before("revoke token", token),
-        })
-    }
-
-    fn activity(&self) -> Label<'_> {
-        let name = match self {
-            Self::SetGrants(_) => "grant",
-            Self::Remove(_) => "remove user",
-            Self::CreateToken(_) => "create token",
-            Self::RemoveToken(_) => "revoke token",
-        };
-        Label::write(name, Place::Cluster)
-    }
+        },
+        audit: |change| {
+            Some(match change {
+                Self::SetGrants(set) => {
+                    let grants: Vec<String> = set.grants.iter().map(Grant::to_string).collect();
+                    Audit::before("grant", format!("{}: {}", set.to, grants.join(" ")))
+                }
+                Self::Remove(grantee) => Audit::before("remove", grantee),
+                Self::CreateToken(create) => match &create.user {
+                    Some(user) => Audit::before("create token", format!("user {user}")),
+                    None => Audit::before("create token", "a node that joins"),
+                },
+                Self::RemoveToken(token) => Audit::before("revoke token", token),
+            })
+        },
+        activity: |change| {
+            let name = match change {
+                Self::SetGrants(_) => "grant",
+                Self::Remove(_) => "remove user",
+                Self::CreateToken(_) => "create token",
+                Self::RemoveToken(_) => "revoke token",
+            };
+            Label::write(name, Place::Cluster)
+        },
+    };
 }
 
-impl QueryRules for ListAccess {
-    fn limits(&self) -> Result<(), Error> {
-        Ok(())
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.has(&Grant::Admin)
-    }
-
-    fn parts(&self) -> usize {
-        0
-    }
-
-    fn plan(&self) -> Plan<'_> {
-        Plan::Scan
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::query(OperationKind::Read, Place::Cluster)
-    }
+impl QueryPayload for ListAccess {
+    const RULES: QueryRules<Self> = QueryRules {
+        limits: |_| Ok(()),
+        rights: |_, user| user.has(&Grant::Admin),
+        parts: |_| 0,
+        plan: |_| Plan::Scan,
+        activity: |_| Label::query(OperationKind::Read, Place::Cluster),
+    };
 }
 
-impl QueryRules for WhoAmI {
-    fn limits(&self) -> Result<(), Error> {
-        Ok(())
-    }
-
-    fn rights(&self, _: &Rights<'_>) -> Checked {
-        Ok(())
-    }
-
-    fn parts(&self) -> usize {
-        0
-    }
-
-    fn plan(&self) -> Plan<'_> {
-        Plan::Lookup
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::query(OperationKind::Read, Place::Cluster)
-    }
+impl QueryPayload for WhoAmI {
+    const RULES: QueryRules<Self> = QueryRules {
+        limits: |_| Ok(()),
+        rights: |_, _| Ok(()),
+        parts: |_| 0,
+        plan: |_| Plan::Lookup,
+        activity: |_| Label::query(OperationKind::Read, Place::Cluster),
+    };
 }
 
 fn check_grants(set: &SetGrants) -> Result<(), Error> {

@@ -9,97 +9,63 @@ use common::{
     },
 };
 
-use super::{
-    Audit, Bounds, Checked, CommandRules, Cost, Label, Place, Plan, QueryRules, Rights, Uses,
-};
+use super::{CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules};
 use crate::service::limits::{check_key, check_lifetime, check_size, invalid};
 
 /// The size that a request counts for each item, because an item can change a block.
 const ITEM_BYTES: usize = 32;
 
-impl CommandRules for AddItems {
-    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
-        check_key(&self.namespace, &self.key)?;
-        check_filter(&self.filter)?;
-        if self.filter.items() > 0 {
-            return Err(invalid("a new Bloom filter has items"));
-        }
-        Ok(self.key.len() + check_items(&self.items)?)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.write(&self.namespace, &self.key)
-    }
-
-    fn cost(&self, _: Uses<'_, '_>) -> Cost {
+impl CommandPayload for AddItems {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |add, _| {
+            check_key(&add.namespace, &add.key)?;
+            check_filter(&add.filter)?;
+            if add.filter.items() > 0 {
+                return Err(invalid("a new Bloom filter has items"));
+            }
+            Ok(add.key.len() + check_items(&add.items)?)
+        },
+        rights: |add, user| user.write(&add.namespace, &add.key),
         // Each item can create a block.
-        of_blocks(self.items.len())
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        None
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::write("bloom add", Place::key(&self.namespace, &self.key))
-    }
+        cost: |add, _| of_blocks(add.items.len()),
+        audit: |_| None,
+        activity: |add| Label::write("bloom add", Place::key(&add.namespace, &add.key)),
+    };
 }
 
-impl CommandRules for LoadFilter {
-    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
-        check_key(&self.namespace, &self.key)?;
-        check_filter(&self.filter)?;
-        check_lifetime(self.lifetime)?;
-        let fits = |block: &BloomBlock| {
-            let layer = self.filter.layers.get(usize::from(block.layer));
-            layer.is_some_and(|layer| block.block < layer.blocks)
-                && block.bits.len() == BLOOM_BLOCK_BYTES
-        };
-        match self.blocks.len() <= MAX_ITEMS && self.blocks.iter().all(fits) {
-            true => Ok(0),
-            false => Err(invalid(
-                "the blocks do not belong to the Bloom filter, or are too many",
-            )),
-        }
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.write(&self.namespace, &self.key)
-    }
-
-    fn cost(&self, _: Uses<'_, '_>) -> Cost {
-        of_blocks(self.blocks.len())
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        None
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::write("bloom load", Place::key(&self.namespace, &self.key))
-    }
+impl CommandPayload for LoadFilter {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |load, _| {
+            check_key(&load.namespace, &load.key)?;
+            check_filter(&load.filter)?;
+            check_lifetime(load.lifetime)?;
+            let fits = |block: &BloomBlock| {
+                let layer = load.filter.layers.get(usize::from(block.layer));
+                layer.is_some_and(|layer| block.block < layer.blocks)
+                    && block.bits.len() == BLOOM_BLOCK_BYTES
+            };
+            if load.blocks.len() > MAX_ITEMS || !load.blocks.iter().all(fits) {
+                return Err(invalid(
+                    "the blocks do not belong to the Bloom filter, or are too many",
+                ));
+            }
+            Ok(0)
+        },
+        rights: |load, user| user.write(&load.namespace, &load.key),
+        cost: |load, _| of_blocks(load.blocks.len()),
+        audit: |_| None,
+        activity: |load| Label::write("bloom load", Place::key(&load.namespace, &load.key)),
+    };
 }
 
-impl QueryRules for ReadBlocks {
-    fn limits(&self) -> Result<(), Error> {
-        check_key(&self.namespace, &self.key)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.read(&self.namespace, &self.key)
-    }
-
-    fn parts(&self) -> usize {
-        0
-    }
-
-    fn plan(&self) -> Plan<'_> {
-        self.view.map_or(Plan::Lookup, Plan::InView)
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::query(OperationKind::Read, Place::Cluster)
-    }
+impl QueryPayload for ReadBlocks {
+    const RULES: QueryRules<Self> = QueryRules {
+        limits: |read| check_key(&read.namespace, &read.key),
+        rights: |read, user| user.read(&read.namespace, &read.key),
+        parts: |_| 0,
+        plan: |read| read.view.map_or(Plan::Lookup, Plan::InView),
+        activity: |_| Label::query(OperationKind::Read, Place::Cluster),
+    };
 }
 
 fn check_filter(filter: &BloomFilter) -> Result<(), Error> {

@@ -13,8 +13,8 @@ use common::{
 };
 
 use super::{
-    Audit, Bounds, Checked, Claim, CommandRules, Cost, Label, Place, Plan, QueryRules, Rights,
-    Uses, of_step,
+    AnyQuery, Audit, Checked, Claim, CommandPayload, CommandRules, Cost, Label, Place, Plan,
+    QueryPayload, QueryRules, Rights, Uses, of_step,
 };
 use crate::{
     limits::MAX_REPLY,
@@ -328,137 +328,139 @@ fn of_mutation(mutation: &Mutation) -> (Contents<'_>, bool) {
     }
 }
 
-impl CommandRules for Box<OnCollection<Lookup>> {
-    fn limits(&self, bounds: &Bounds) -> Result<usize, Error> {
-        of_lookup(&self.operation).check(&self.namespace, &self.key, bounds.max_value_bytes)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.read(&self.namespace, &self.key)?;
-        of_lookup(&self.operation).rights(&self.namespace, user)
-    }
-
-    fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
-        // A hash may be a value.
-        let contents = of_lookup(&self.operation);
-        let returned = contents.returned.max(1);
-        contents
-            .returning(returned)
-            .cost(Cost::NO_GROWTH, (&self.namespace, &self.key), uses)
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        None
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::query(OperationKind::Read, Place::key(&self.namespace, &self.key))
-    }
+impl CommandPayload for Box<OnCollection<Lookup>> {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |lookup, bounds| {
+            of_lookup(&lookup.operation).check(
+                &lookup.namespace,
+                &lookup.key,
+                bounds.max_value_bytes,
+            )
+        },
+        rights: |lookup, user| {
+            user.read(&lookup.namespace, &lookup.key)?;
+            of_lookup(&lookup.operation).rights(&lookup.namespace, user)
+        },
+        cost: |lookup, uses| {
+            // A hash may be a value.
+            let contents = of_lookup(&lookup.operation);
+            let returned = contents.returned.max(1);
+            contents.returning(returned).cost(
+                Cost::NO_GROWTH,
+                (&lookup.namespace, &lookup.key),
+                uses,
+            )
+        },
+        audit: |_| None,
+        activity: |lookup| {
+            Label::query(
+                OperationKind::Read,
+                Place::key(&lookup.namespace, &lookup.key),
+            )
+        },
+    };
 }
 
-impl CommandRules for Box<OnCollection<Mutation>> {
-    fn limits(&self, bounds: &Bounds) -> Result<usize, Error> {
-        if !self.operation.suits(self.kind) {
-            return Err(invalid(format!(
-                "a {} has no such operation",
-                self.kind.as_str()
-            )));
-        }
-        if let Mutation::Load {
-            lifetime, elements, ..
-        } = &self.operation
-        {
-            check_lifetime(*lifetime)?;
-            let rows = elements.iter().filter_map(Element::of_group);
-            rows.flat_map(|row| row.names())
-                .try_for_each(check_group_name)?;
-        }
-        of_mutation(&self.operation)
-            .0
-            .check(&self.namespace, &self.key, bounds.max_value_bytes)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.write(&self.namespace, &self.key)?;
-        of_mutation(&self.operation).0.rights(&self.namespace, user)
-    }
-
-    fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
-        let (contents, grows) = of_mutation(&self.operation);
-        let (count, bytes, _) = contents.values;
-        let rows = if let Mutation::Group(name, change) = &self.operation {
-            of_group_change(name, change).1.min(USUAL_ROWS) as usize
-        } else {
-            0
-        };
-        let growth = match grows {
-            // Consumers must be able to finish the items that fill the cluster.
-            false if rows > 0 => {
-                let names: usize = contents.names.iter().map(|name| name.len()).sum();
-                Cost::adds(rows * (RECORD_BYTES + names)).claiming(Claim::Work)
+impl CommandPayload for Box<OnCollection<Mutation>> {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |mutation, bounds| {
+            if !mutation.operation.suits(mutation.kind) {
+                return Err(invalid(format!(
+                    "a {} has no such operation",
+                    mutation.kind.as_str()
+                )));
             }
-            false => Cost::REMOVES,
-            // The size of a copy is unknown.
-            true if contents.sources[0].len() == 1 => Cost::adds(1 << 20),
-            // A sorted set has each member twice.
-            true => Cost::adds(self.key.len() + 2 * bytes + count * RECORD_BYTES),
-        };
-        contents.cost(growth, (&self.namespace, &self.key), uses)
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        None
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::write(self.kind.as_str(), Place::key(&self.namespace, &self.key))
-    }
+            if let Mutation::Load {
+                lifetime, elements, ..
+            } = &mutation.operation
+            {
+                check_lifetime(*lifetime)?;
+                let rows = elements.iter().filter_map(Element::of_group);
+                rows.flat_map(|row| row.names())
+                    .try_for_each(check_group_name)?;
+            }
+            of_mutation(&mutation.operation).0.check(
+                &mutation.namespace,
+                &mutation.key,
+                bounds.max_value_bytes,
+            )
+        },
+        rights: |mutation, user| {
+            user.write(&mutation.namespace, &mutation.key)?;
+            of_mutation(&mutation.operation)
+                .0
+                .rights(&mutation.namespace, user)
+        },
+        cost: |mutation, uses| {
+            let (contents, grows) = of_mutation(&mutation.operation);
+            let (count, bytes, _) = contents.values;
+            let rows = if let Mutation::Group(name, change) = &mutation.operation {
+                of_group_change(name, change).1.min(USUAL_ROWS) as usize
+            } else {
+                0
+            };
+            let growth = match grows {
+                // Consumers must be able to finish the items that fill the cluster.
+                false if rows > 0 => {
+                    let names: usize = contents.names.iter().map(|name| name.len()).sum();
+                    Cost::adds(rows * (RECORD_BYTES + names)).claiming(Claim::Work)
+                }
+                false => Cost::REMOVES,
+                // The size of a copy is unknown.
+                true if contents.sources[0].len() == 1 => Cost::adds(1 << 20),
+                // A sorted set has each member twice.
+                true => Cost::adds(mutation.key.len() + 2 * bytes + count * RECORD_BYTES),
+            };
+            contents.cost(growth, (&mutation.namespace, &mutation.key), uses)
+        },
+        audit: |_| None,
+        activity: |mutation| {
+            Label::write(
+                mutation.kind.as_str(),
+                Place::key(&mutation.namespace, &mutation.key),
+            )
+        },
+    };
 }
 
-impl QueryRules for ReadSteps {
-    fn limits(&self) -> Result<(), Error> {
-        self.0.iter().try_for_each(|step| {
-            if let Step::Lookup(it) = step {
-                return of_lookup(&it.operation)
-                    .check(&it.namespace, &it.key, usize::MAX)
-                    .map(drop);
+impl QueryPayload for ReadSteps {
+    const RULES: QueryRules<Self> = QueryRules {
+        limits: |read| {
+            read.0.iter().try_for_each(|step| {
+                if let Step::Lookup(it) = step {
+                    return of_lookup(&it.operation)
+                        .check(&it.namespace, &it.key, usize::MAX)
+                        .map(drop);
+                }
+                let (Step::Get(get) | Step::GetDate(get) | Step::GetType(get)) = step else {
+                    return Err(invalid("a read has a step that writes"));
+                };
+                AnyQuery::limits(get)
+            })
+        },
+        rights: |read, user| {
+            read.0
+                .iter()
+                .try_for_each(|step| of_step(step).rights(user))
+        },
+        parts: |read| Cost::of_all(read.0.iter().map(|step| of_step(step).cost(&mut |_| {}))).parts,
+        plan: |read| {
+            let is_quick = |step: &Step| {
+                let Step::Lookup(lookup) = step else {
+                    return true;
+                };
+                matches!(&lookup.operation, Lookup::Length | Lookup::Describe)
+                    || matches!(&lookup.operation, Lookup::Find(names) if names.len() <= 2)
+                    || matches!(&lookup.operation, Lookup::Select(it) if is_near_an_end(it) && length_of(it) <= FEW_ELEMENTS)
+            };
+            if read.0.iter().all(is_quick) {
+                Plan::Keys
+            } else {
+                Plan::Elements
             }
-            let (Step::Get(get) | Step::GetDate(get) | Step::GetType(get)) = step else {
-                return Err(invalid("a read has a step that writes"));
-            };
-            QueryRules::limits(get)
-        })
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        self.0
-            .iter()
-            .try_for_each(|step| of_step(step).rights(user))
-    }
-
-    fn parts(&self) -> usize {
-        Cost::of_all(self.0.iter().map(|step| of_step(step).cost(&mut |_| {}))).parts
-    }
-
-    fn plan(&self) -> Plan<'_> {
-        let is_quick = |step: &Step| {
-            let Step::Lookup(lookup) = step else {
-                return true;
-            };
-            matches!(&lookup.operation, Lookup::Length | Lookup::Describe)
-                || matches!(&lookup.operation, Lookup::Find(names) if names.len() <= 2)
-                || matches!(&lookup.operation, Lookup::Select(it) if is_near_an_end(it) && length_of(it) <= FEW_ELEMENTS)
-        };
-        if self.0.iter().all(is_quick) {
-            Plan::Keys
-        } else {
-            Plan::Elements
-        }
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::query(OperationKind::Read, Place::Steps(&self.0))
-    }
+        },
+        activity: |read| Label::query(OperationKind::Read, Place::Steps(&read.0)),
+    };
 }
 
 /// Returns whether a selection skips few elements.
@@ -471,94 +473,48 @@ fn is_near_an_end(selection: &Selection) -> bool {
         }
 }
 
-impl QueryRules for ReadElements {
-    fn limits(&self) -> Result<(), Error> {
-        check_key(&self.namespace, &self.key)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.read(&self.namespace, &self.key)
-    }
-
-    fn parts(&self) -> usize {
-        0
-    }
-
-    fn plan(&self) -> Plan<'_> {
-        self.view.map_or(Plan::Lookup, Plan::InView)
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::query(OperationKind::Read, Place::key(&self.namespace, &self.key))
-    }
+impl QueryPayload for ReadElements {
+    const RULES: QueryRules<Self> = QueryRules {
+        limits: |read| check_key(&read.namespace, &read.key),
+        rights: |read, user| user.read(&read.namespace, &read.key),
+        parts: |_| 0,
+        plan: |read| read.view.map_or(Plan::Lookup, Plan::InView),
+        activity: |read| Label::query(OperationKind::Read, Place::key(&read.namespace, &read.key)),
+    };
 }
 
-impl QueryRules for ReadGroups {
-    fn limits(&self) -> Result<(), Error> {
-        if let Rows::Consumers(name) | Rows::Pending(name) = &self.rows {
-            check_group_name(name)?;
-        }
-        self.read.limits()
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        self.read.rights(user)
-    }
-
-    fn parts(&self) -> usize {
-        0
-    }
-
-    fn plan(&self) -> Plan<'_> {
+impl QueryPayload for ReadGroups {
+    const RULES: QueryRules<Self> = QueryRules {
+        limits: |groups| {
+            if let Rows::Consumers(name) | Rows::Pending(name) = &groups.rows {
+                check_group_name(name)?;
+            }
+            groups.read.limits()
+        },
+        rights: |groups, user| groups.read.rights(user),
+        parts: |_| 0,
         // It may count the items of a lag.
-        self.read.view.map_or(Plan::Scan, Plan::InView)
-    }
-
-    fn activity(&self) -> Label<'_> {
-        self.read.activity()
-    }
+        plan: |groups| groups.read.view.map_or(Plan::Scan, Plan::InView),
+        activity: |groups| groups.read.activity(),
+    };
 }
 
-impl CommandRules for SetLargeHashes {
-    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
-        check_name(&self.namespace).map(|()| 0)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.manage(&self.namespace)
-    }
-
-    fn cost(&self, _: Uses<'_, '_>) -> Cost {
-        Cost::NO_GROWTH
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        Some(Audit::before("change namespace", &self.namespace))
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::write("set large hashes", Place::Namespace(&self.namespace))
-    }
+impl CommandPayload for SetLargeHashes {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |set, _| check_name(&set.namespace).map(|()| 0),
+        rights: |set, user| user.manage(&set.namespace),
+        cost: |_, _| Cost::NO_GROWTH,
+        audit: |set| Some(Audit::before("change namespace", &set.namespace)),
+        activity: |set| Label::write("set large hashes", Place::Namespace(&set.namespace)),
+    };
 }
 
-impl QueryRules for HasLargeHashes {
-    fn limits(&self) -> Result<(), Error> {
-        check_name(&self.namespace)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.describe(&self.namespace)
-    }
-
-    fn parts(&self) -> usize {
-        0
-    }
-
-    fn plan(&self) -> Plan<'_> {
-        Plan::Lookup
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::query(OperationKind::Read, Place::Cluster)
-    }
+impl QueryPayload for HasLargeHashes {
+    const RULES: QueryRules<Self> = QueryRules {
+        limits: |query| check_name(&query.namespace),
+        rights: |query, user| user.describe(&query.namespace),
+        parts: |_| 0,
+        plan: |_| Plan::Lookup,
+        activity: |_| Label::query(OperationKind::Read, Place::Cluster),
+    };
 }

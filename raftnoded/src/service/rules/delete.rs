@@ -5,71 +5,61 @@ use common::{
     types::{Delete, DeletePrefix, MAX_DELETE_BYTES, OperationKind},
 };
 
-use super::{Audit, Bounds, Checked, CommandRules, Cost, Label, Place, Rights, Uses};
+use super::{CommandPayload, CommandRules, Cost, Label, Place};
 use crate::{
     service::limits::{check_key_bytes, check_name, check_prefix},
     state_machine::cost::estimate::DataUse,
 };
 
-impl CommandRules for Delete {
-    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
-        check_name(&self.namespace)?;
-        let (mut size, limit) = (0, MAX_DELETE_BYTES);
-        for key in &self.keys {
-            check_key_bytes(key)?;
-            size += key.len();
-        }
-        if size > limit {
-            return Err(Error::too_large("list of keys", size, limit, "fixed"));
-        }
-        Ok(size)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        let mut keys = self.keys.iter();
-        keys.try_for_each(|key| user.write(&self.namespace, key))
-    }
-
-    fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
-        if self.previous {
-            for key in &self.keys {
-                uses(DataUse::Returns(&self.namespace, key));
+impl CommandPayload for Delete {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |delete, _| {
+            check_name(&delete.namespace)?;
+            let (mut size, limit) = (0, MAX_DELETE_BYTES);
+            for key in &delete.keys {
+                check_key_bytes(key)?;
+                size += key.len();
             }
-        }
-        Cost::REMOVES.with_parts(self.keys.len())
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        None
-    }
-
-    fn activity(&self) -> Label<'_> {
-        let place = Place::Keys(&self.namespace, &self.keys);
-        Label::new("del", OperationKind::Delete, place)
-    }
+            if size > limit {
+                return Err(Error::too_large("list of keys", size, limit, "fixed"));
+            }
+            Ok(size)
+        },
+        rights: |delete, user| {
+            let mut keys = delete.keys.iter();
+            keys.try_for_each(|key| user.write(&delete.namespace, key))
+        },
+        cost: |delete, uses| {
+            if delete.previous {
+                for key in &delete.keys {
+                    uses(DataUse::Returns(&delete.namespace, key));
+                }
+            }
+            Cost::REMOVES.with_parts(delete.keys.len())
+        },
+        audit: |_| None,
+        activity: |delete| {
+            let place = Place::Keys(&delete.namespace, &delete.keys);
+            Label::new("del", OperationKind::Delete, place)
+        },
+    };
 }
 
-impl CommandRules for DeletePrefix {
-    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
-        check_prefix(&self.namespace, &self.prefix)?;
-        Ok(self.prefix.len())
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.write(&self.namespace, self)
-    }
-
-    fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
-        uses(DataUse::DeletesPrefix(self));
-        Cost::REMOVES
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        None
-    }
-
-    fn activity(&self) -> Label<'_> {
-        let place = Place::key(&self.namespace, &self.prefix);
-        Label::new("delete prefix", OperationKind::Delete, place)
-    }
+impl CommandPayload for DeletePrefix {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |delete, _| {
+            check_prefix(&delete.namespace, &delete.prefix)?;
+            Ok(delete.prefix.len())
+        },
+        rights: |delete, user| user.write(&delete.namespace, delete),
+        cost: |delete, uses| {
+            uses(DataUse::DeletesPrefix(delete));
+            Cost::REMOVES
+        },
+        audit: |_| None,
+        activity: |delete| {
+            let place = Place::key(&delete.namespace, &delete.prefix);
+            Label::new("delete prefix", OperationKind::Delete, place)
+        },
+    };
 }

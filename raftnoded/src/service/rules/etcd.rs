@@ -9,7 +9,8 @@ use common::{
 };
 
 use super::{
-    Audit, Bounds, Checked, Claim, CommandRules, Cost, Label, Place, Plan, QueryRules, Rights, Uses,
+    AnyCommand, Audit, Checked, Claim, CommandPayload, CommandRules, Cost, Label, Place, Plan,
+    QueryPayload, QueryRules, Rights, Uses,
 };
 use crate::{
     limits::{MAX_ETCD_LEASE_TTL, MAX_ETCD_PARTS, max_etcd_value},
@@ -17,145 +18,111 @@ use crate::{
     state_machine::{KeyRange, cost::estimate::DataUse},
 };
 
-impl CommandRules for CreateNamespace {
-    fn limits(&self, bounds: &Bounds) -> Result<usize, Error> {
-        match self.0.settings.default_ttl {
+impl CommandPayload for CreateNamespace {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |create, bounds| match create.0.settings.default_ttl {
             Some(_) => Err(invalid("an etcd namespace has no default TTL")),
-            None => self.0.limits(bounds),
-        }
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        self.0.rights(user)
-    }
-
-    fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
-        self.0.cost(uses)
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        self.0.audit()
-    }
-
-    fn activity(&self) -> Label<'_> {
-        self.0.activity()
-    }
+            None => create.0.limits(bounds),
+        },
+        rights: |create, user| create.0.rights(user),
+        cost: |create, uses| create.0.cost(uses),
+        audit: |create| create.0.audit(),
+        activity: |create| create.0.activity(),
+    };
 }
 
-impl CommandRules for CreateToken {
-    fn limits(&self, bounds: &Bounds) -> Result<usize, Error> {
-        check_name(&self.namespace)?;
-        match self.token.user {
-            Some(_) => ChangeAccess::CreateToken(self.token.clone()).limits(bounds),
-            None => Err(invalid("a token for etcd clients needs a user")),
-        }
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.has(&Grant::Admin)
-    }
-
-    fn cost(&self, _: Uses<'_, '_>) -> Cost {
-        Cost::adds(0).claiming(Claim::Control)
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        let (user, namespace) = (self.token.user.as_ref()?, &self.namespace);
-        let subject = format!("user {user}, etcd namespace {namespace}");
-        Some(Audit::before("create token", subject))
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::write("create token", Place::Cluster)
-    }
+impl CommandPayload for CreateToken {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |create, bounds| {
+            check_name(&create.namespace)?;
+            match create.token.user {
+                Some(_) => ChangeAccess::CreateToken(create.token.clone()).limits(bounds),
+                None => Err(invalid("a token for etcd clients needs a user")),
+            }
+        },
+        rights: |_, user| user.has(&Grant::Admin),
+        cost: |_, _| Cost::adds(0).claiming(Claim::Control),
+        audit: |create| {
+            let (user, namespace) = (create.token.user.as_ref()?, &create.namespace);
+            let subject = format!("user {user}, etcd namespace {namespace}");
+            Some(Audit::before("create token", subject))
+        },
+        activity: |_| Label::write("create token", Place::Cluster),
+    };
 }
 
-impl QueryRules for ListTenants {
-    fn limits(&self) -> Result<(), Error> {
-        Ok(())
-    }
-
-    fn rights(&self, _: &Rights<'_>) -> Checked {
+impl QueryPayload for ListTenants {
+    const RULES: QueryRules<Self> = QueryRules {
+        limits: |_| Ok(()),
         // The reply has only what the user may see.
-        Ok(())
-    }
-
-    fn parts(&self) -> usize {
-        0
-    }
-
-    fn plan(&self) -> Plan<'_> {
-        Plan::Scan
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::query(OperationKind::Read, Place::Cluster)
-    }
+        rights: |_, _| Ok(()),
+        parts: |_| 0,
+        plan: |_| Plan::Scan,
+        activity: |_| Label::query(OperationKind::Read, Place::Cluster),
+    };
 }
 
-impl CommandRules for Write {
-    fn limits(&self, bounds: &Bounds) -> Result<usize, Error> {
-        check_name(&self.namespace)?;
-        match &self.action {
-            Action::Txn(txn) => {
-                check_parts(txn)?;
-                for operation in &txn.0 {
-                    if let Operation::Put(put) = operation {
-                        check_key_bytes(&put.key)?;
-                        let size = put.value.as_ref().map_or(0, |it| it.len());
-                        check_size("value", size, max_etcd_value(bounds.max_value_bytes))?;
+impl CommandPayload for Write {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |write, bounds| {
+            check_name(&write.namespace)?;
+            match &write.action {
+                Action::Txn(txn) => {
+                    check_parts(txn)?;
+                    for operation in &txn.0 {
+                        if let Operation::Put(put) = operation {
+                            check_key_bytes(&put.key)?;
+                            let size = put.value.as_ref().map_or(0, |it| it.len());
+                            check_size("value", size, max_etcd_value(bounds.max_value_bytes))?;
+                        }
                     }
                 }
+                Action::Grant { ttl, .. } => check_ttl(*ttl, MIN_LEASE_TTL, MAX_ETCD_LEASE_TTL)?,
+                Action::Compact(_) | Action::KeepAlive(_) | Action::Revoke(_) => {}
             }
-            Action::Grant { ttl, .. } => check_ttl(*ttl, MIN_LEASE_TTL, MAX_ETCD_LEASE_TTL)?,
-            Action::Compact(_) | Action::KeepAlive(_) | Action::Revoke(_) => {}
-        }
-        Ok(0)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        match &self.action {
-            Action::Txn(txn) => rights_of(&self.namespace, txn, user),
-            Action::Compact(_) => user.write(&self.namespace, KeyRange::ALL),
-            Action::Grant { .. } | Action::KeepAlive(_) => user.write_in(&self.namespace),
-            // That depends on the owner and the keys of the lease.
-            Action::Revoke(_) => Ok(()),
-        }
-    }
-
-    fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
-        match &self.action {
-            Action::Txn(txn) => {
-                let costs = txn.0.iter().map(|it| cost_of(&self.namespace, it, uses));
-                Cost {
-                    parts: txn.parts(),
-                    ..Cost::of_all(costs)
+            Ok(0)
+        },
+        rights: |write, user| {
+            match &write.action {
+                Action::Txn(txn) => rights_of(&write.namespace, txn, user),
+                Action::Compact(_) => user.write(&write.namespace, KeyRange::ALL),
+                Action::Grant { .. } | Action::KeepAlive(_) => user.write_in(&write.namespace),
+                // That depends on the owner and the keys of the lease.
+                Action::Revoke(_) => Ok(()),
+            }
+        },
+        cost: |write, uses| {
+            match &write.action {
+                Action::Txn(txn) => {
+                    let costs = txn.0.iter().map(|it| cost_of(&write.namespace, it, uses));
+                    Cost {
+                        parts: txn.parts(),
+                        ..Cost::of_all(costs)
+                    }
                 }
+                // Each lock has a lease.
+                Action::Grant { .. } => Cost::adds(0).claiming(Claim::Work),
+                Action::Compact(_) | Action::KeepAlive(_) | Action::Revoke(_) => Cost::NO_GROWTH,
             }
-            // Each lock has a lease.
-            Action::Grant { .. } => Cost::adds(0).claiming(Claim::Work),
-            Action::Compact(_) | Action::KeepAlive(_) | Action::Revoke(_) => Cost::NO_GROWTH,
-        }
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        let Action::Compact(revision) = self.action else {
-            return None;
-        };
-        let subject = format!("{} up to revision {revision}", self.namespace);
-        Some(Audit::after("compact etcd namespace", subject))
-    }
-
-    fn activity(&self) -> Label<'_> {
-        let whole = Place::Namespace(&self.namespace);
-        match &self.action {
-            Action::Txn(txn) => label_of(&self.namespace, txn),
-            Action::Compact(_) => Label::write("compact", whole),
-            Action::Grant { .. } => Label::write("lease grant", whole),
-            Action::KeepAlive(_) => Label::write("lease keep-alive", whole),
-            Action::Revoke(_) => Label::write("lease revoke", whole),
-        }
-    }
+        },
+        audit: |write| {
+            let Action::Compact(revision) = write.action else {
+                return None;
+            };
+            let subject = format!("{} up to revision {revision}", write.namespace);
+            Some(Audit::after("compact etcd namespace", subject))
+        },
+        activity: |write| {
+            let whole = Place::Namespace(&write.namespace);
+            match &write.action {
+                Action::Txn(txn) => label_of(&write.namespace, txn),
+                Action::Compact(_) => Label::write("compact", whole),
+                Action::Grant { .. } => Label::write("lease grant", whole),
+                Action::KeepAlive(_) => Label::write("lease keep-alive", whole),
+                Action::Revoke(_) => Label::write("lease revoke", whole),
+            }
+        },
+    };
 }
 
 pub(in crate::service) fn check_parts(txn: &Txn) -> Result<(), Error> {

@@ -11,8 +11,8 @@ use common::{
 };
 
 use super::{
-    Audit, Bounds, Checked, Claim, CommandRules, Cost, Label, Place, Plan, QueryRules, Rights,
-    Uses, of_query,
+    AnyCommand, Audit, Claim, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload,
+    QueryRules, of_query,
 };
 use crate::service::limits::{check_key, check_name, check_prefix, check_range, invalid};
 use crate::state_machine::KeyRange;
@@ -22,125 +22,88 @@ fn cost_of_undo() -> Cost {
     Cost::adds(0).claiming(Claim::Work).exclusive()
 }
 
-impl CommandRules for Undo {
-    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
-        check_range(&self.namespace, &self.target).map(|()| 0)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.write(&self.namespace, &self.target)
-    }
-
-    fn cost(&self, _: Uses<'_, '_>) -> Cost {
-        cost_of_undo()
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        None
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::write("undo", Place::key(&self.namespace, self.target.prefix()))
-    }
+impl CommandPayload for Undo {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |undo, _| check_range(&undo.namespace, &undo.target).map(|()| 0),
+        rights: |undo, user| user.write(&undo.namespace, &undo.target),
+        cost: |_, _| cost_of_undo(),
+        audit: |_| None,
+        activity: |undo| Label::write("undo", Place::key(&undo.namespace, undo.target.prefix())),
+    };
 }
 
-impl CommandRules for Revert {
-    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
-        check_range(&self.namespace, &self.target).map(|()| 0)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.write(&self.namespace, &self.target)
-    }
-
-    fn cost(&self, _: Uses<'_, '_>) -> Cost {
-        cost_of_undo()
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        None
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::write("undo", Place::key(&self.namespace, self.target.prefix()))
-    }
+impl CommandPayload for Revert {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |revert, _| check_range(&revert.namespace, &revert.target).map(|()| 0),
+        rights: |revert, user| user.write(&revert.namespace, &revert.target),
+        cost: |_, _| cost_of_undo(),
+        audit: |_| None,
+        activity: |revert| {
+            Label::write(
+                "undo",
+                Place::key(&revert.namespace, revert.target.prefix()),
+            )
+        },
+    };
 }
 
 /// Returns the rules of the delete in a preview.
-fn previewed(preview: &PreviewDelete) -> &dyn CommandRules {
+fn previewed(preview: &PreviewDelete) -> &dyn AnyCommand {
     match preview {
         PreviewDelete::Keys(delete) => delete,
         PreviewDelete::Prefix(delete) => delete,
     }
 }
 
-impl CommandRules for SetHistory {
-    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
-        check_name(&self.namespace)?;
-        match (self.max_age, self.max_bytes) {
-            (Change::Set(age), _) if !(MIN_HISTORY_AGE..=MAX_TTL).contains(&age) => Err(invalid(
-                "a history must reach back between 1 second and 10 years",
-            )),
-            (_, Change::Set(bytes))
-                if !(MIN_HISTORY_BYTES..=MAX_HISTORY_BYTES).contains(&bytes) =>
-            {
-                Err(invalid(
-                    "the size of a history must be between 64 KiB and 1 GiB",
-                ))
+impl CommandPayload for SetHistory {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |set, _| {
+            check_name(&set.namespace)?;
+            match (set.max_age, set.max_bytes) {
+                (Change::Set(age), _) if !(MIN_HISTORY_AGE..=MAX_TTL).contains(&age) => Err(
+                    invalid("a history must reach back between 1 second and 10 years"),
+                ),
+                (_, Change::Set(bytes))
+                    if !(MIN_HISTORY_BYTES..=MAX_HISTORY_BYTES).contains(&bytes) =>
+                {
+                    Err(invalid(
+                        "the size of a history must be between 64 KiB and 1 GiB",
+                    ))
+                }
+                (Change::Clear, Change::Set(_)) => {
+                    Err(invalid("a history that is off has no size"))
+                }
+                _ => Ok(0),
             }
-            (Change::Clear, Change::Set(_)) => Err(invalid("a history that is off has no size")),
-            _ => Ok(0),
-        }
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.manage(&self.namespace)
-    }
-
-    fn cost(&self, _: Uses<'_, '_>) -> Cost {
+        },
+        rights: |set, user| user.manage(&set.namespace),
         // A full cluster may need a smaller history.
-        Cost::NO_GROWTH
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        Some(Audit::before("change history", &self.namespace))
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::write("set history", Place::Namespace(&self.namespace))
-    }
+        cost: |_, _| Cost::NO_GROWTH,
+        audit: |set| Some(Audit::before("change history", &set.namespace)),
+        activity: |set| Label::write("set history", Place::Namespace(&set.namespace)),
+    };
 }
 
-impl CommandRules for PurgeHistory {
-    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
-        match &self.key {
-            Some(key) => check_key(&self.namespace, key)?,
-            None => check_name(&self.namespace)?,
-        }
-        Ok(0)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.manage(&self.namespace)
-    }
-
-    fn cost(&self, _: Uses<'_, '_>) -> Cost {
-        Cost::NO_GROWTH.exclusive()
-    }
-
-    fn audit(&self) -> Option<Audit> {
+impl CommandPayload for PurgeHistory {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |purge, _| {
+            match &purge.key {
+                Some(key) => check_key(&purge.namespace, key)?,
+                None => check_name(&purge.namespace)?,
+            }
+            Ok(0)
+        },
+        rights: |purge, user| user.manage(&purge.namespace),
+        cost: |_, _| Cost::NO_GROWTH.exclusive(),
         // The key may be the secret.
-        Some(Audit::before("purge history", &self.namespace))
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::write("purge history", Place::Namespace(&self.namespace))
-    }
+        audit: |purge| Some(Audit::before("purge history", &purge.namespace)),
+        activity: |purge| Label::write("purge history", Place::Namespace(&purge.namespace)),
+    };
 }
 
-impl QueryRules for HistoryQuery {
-    fn limits(&self) -> Result<(), Error> {
-        match self {
+impl QueryPayload for HistoryQuery {
+    const RULES: QueryRules<Self> = QueryRules {
+        limits: |history| match history {
             Self::At(_, query) => {
                 past_namespace(query)?;
                 of_query(query).limits()
@@ -163,33 +126,31 @@ impl QueryRules for HistoryQuery {
             Self::FindJob(find) => check_prefix(&find.namespace, &find.prefix),
             Self::JobOutcome(_) => Ok(()),
             Self::Describe(name) => name.as_deref().map_or(Ok(()), check_name),
-        }
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        match self {
-            Self::At(_, query) => of_query(query).rights(user),
-            Self::Changes(list) => user.read(&list.namespace, &list.target),
-            Self::PlanUndo(undo) => undo.rights(user),
-            Self::Scrub(scrub) => scrub.rights(user),
-            Self::PreviewUndo(undo) => undo.rights(user),
-            // Without a key, no grant would be checked.
-            Self::PreviewDelete(PreviewDelete::Keys(delete)) if delete.keys.is_empty() => {
-                user.describe(&delete.namespace)
+        },
+        rights: |history, user| {
+            match history {
+                Self::At(_, query) => of_query(query).rights(user),
+                Self::Changes(list) => user.read(&list.namespace, &list.target),
+                Self::PlanUndo(undo) => undo.rights(user),
+                Self::Scrub(scrub) => scrub.rights(user),
+                Self::PreviewUndo(undo) => undo.rights(user),
+                // Without a key, no grant would be checked.
+                Self::PreviewDelete(PreviewDelete::Keys(delete)) if delete.keys.is_empty() => {
+                    user.describe(&delete.namespace)
+                }
+                Self::PreviewDelete(preview) => previewed(preview).rights(user),
+                Self::Diff(diff) => user.read(&diff.namespace, &diff.target),
+                Self::FindJob(find) => {
+                    user.read(&find.namespace, KeyRange::with_prefix(&find.prefix))
+                }
+                // Only the user that started the job gets its outcome.
+                Self::JobOutcome(_) => Ok(()),
+                Self::Describe(Some(name)) => user.describe(name),
+                // The reply has only the namespaces that the user may describe.
+                Self::Describe(None) => Ok(()),
             }
-            Self::PreviewDelete(preview) => previewed(preview).rights(user),
-            Self::Diff(diff) => user.read(&diff.namespace, &diff.target),
-            Self::FindJob(find) => user.read(&find.namespace, KeyRange::with_prefix(&find.prefix)),
-            // Only the user that started the job gets its outcome.
-            Self::JobOutcome(_) => Ok(()),
-            Self::Describe(Some(name)) => user.describe(name),
-            // The reply has only the namespaces that the user may describe.
-            Self::Describe(None) => Ok(()),
-        }
-    }
-
-    fn parts(&self) -> usize {
-        match self {
+        },
+        parts: |history| match history {
             Self::At(_, query) => of_query(query).parts(),
             Self::Scrub(_) => 0,
             Self::PreviewDelete(preview) => previewed(preview).cost(&mut |_| {}).parts,
@@ -200,11 +161,8 @@ impl QueryRules for HistoryQuery {
             | Self::FindJob(_)
             | Self::JobOutcome(_)
             | Self::Describe(_) => 0,
-        }
-    }
-
-    fn plan(&self) -> Plan<'_> {
-        match self {
+        },
+        plan: |history| match history {
             Self::Scrub(_) => Plan::Lookup,
             Self::Describe(Some(_))
             | Self::FindJob(_)
@@ -217,23 +175,22 @@ impl QueryRules for HistoryQuery {
             | Self::PreviewDelete(PreviewDelete::Prefix(_))
             | Self::Diff(_)
             | Self::Describe(None) => Plan::Scan,
-        }
-    }
-
-    fn activity(&self) -> Label<'_> {
-        let place = match self {
-            Self::At(_, query) => of_query(query).activity().place,
-            Self::Scrub(scrub) => scrub.activity().place,
-            Self::Changes(list) => Place::key(&list.namespace, list.target.prefix()),
-            Self::PlanUndo(undo) => undo.activity().place,
-            Self::PreviewUndo(undo) => undo.activity().place,
-            Self::PreviewDelete(preview) => previewed(preview).activity().place,
-            Self::Diff(diff) => Place::key(&diff.namespace, diff.target.prefix()),
-            Self::FindJob(find) => Place::key(&find.namespace, &find.prefix),
-            Self::JobOutcome(_) | Self::Describe(_) => Place::Cluster,
-        };
-        Label::new("history", OperationKind::Read, place)
-    }
+        },
+        activity: |history| {
+            let place = match history {
+                Self::At(_, query) => of_query(query).activity().place,
+                Self::Scrub(scrub) => scrub.activity().place,
+                Self::Changes(list) => Place::key(&list.namespace, list.target.prefix()),
+                Self::PlanUndo(undo) => undo.activity().place,
+                Self::PreviewUndo(undo) => undo.activity().place,
+                Self::PreviewDelete(preview) => previewed(preview).activity().place,
+                Self::Diff(diff) => Place::key(&diff.namespace, diff.target.prefix()),
+                Self::FindJob(find) => Place::key(&find.namespace, &find.prefix),
+                Self::JobOutcome(_) | Self::Describe(_) => Place::Cluster,
+            };
+            Label::new("history", OperationKind::Read, place)
+        },
+    };
 }
 
 /// Returns the namespace of a query, if the query can read a past state.

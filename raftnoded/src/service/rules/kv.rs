@@ -7,7 +7,7 @@ use common::{
 };
 
 use super::{
-    Audit, Bounds, Checked, CommandRules, Cost, Label, Place, Plan, QueryRules, Rights, Uses,
+    AnyQuery, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules,
     bloom::check_items,
 };
 use crate::{
@@ -15,50 +15,28 @@ use crate::{
     state_machine::{KeyRange, cost::estimate::DataUse},
 };
 
-impl QueryRules for Get {
-    fn limits(&self) -> Result<(), Error> {
-        check_get(self).map(drop)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.read(&self.namespace, &self.key)
-    }
-
-    fn parts(&self) -> usize {
-        1 + self.items.len()
-    }
-
-    fn plan(&self) -> Plan<'_> {
-        Plan::Key(self)
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::query(OperationKind::Get, Place::key(&self.namespace, &self.key))
-    }
+impl QueryPayload for Get {
+    const RULES: QueryRules<Self> = QueryRules {
+        limits: |get| check_get(get).map(drop),
+        rights: |get, user| user.read(&get.namespace, &get.key),
+        parts: |get| 1 + get.items.len(),
+        plan: |get| Plan::Key(get),
+        activity: |get| Label::query(OperationKind::Get, Place::key(&get.namespace, &get.key)),
+    };
 }
 
 /// A get in a transaction or run.
-impl CommandRules for Get {
-    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
-        check_get(self)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        QueryRules::rights(self, user)
-    }
-
-    fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
-        uses(DataUse::Returns(&self.namespace, &self.key));
-        Cost::NO_GROWTH.with_parts(self.items.len())
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        None
-    }
-
-    fn activity(&self) -> Label<'_> {
-        QueryRules::activity(self)
-    }
+impl CommandPayload for Get {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |get, _| check_get(get),
+        rights: <Self as AnyQuery>::rights,
+        cost: |get, uses| {
+            uses(DataUse::Returns(&get.namespace, &get.key));
+            Cost::NO_GROWTH.with_parts(get.items.len())
+        },
+        audit: |_| None,
+        activity: <Self as AnyQuery>::activity,
+    };
 }
 
 /// Returns the size of the key and the items.
@@ -67,74 +45,44 @@ fn check_get(get: &Get) -> Result<usize, Error> {
     Ok(get.key.len() + check_items(&get.items)?)
 }
 
-impl QueryRules for GetMany {
-    fn limits(&self) -> Result<(), Error> {
-        self.keys.iter().try_for_each(QueryRules::limits)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        let mut keys = self.keys.iter();
-        keys.try_for_each(|get| QueryRules::rights(get, user))
-    }
-
-    fn parts(&self) -> usize {
-        self.keys.iter().map(QueryRules::parts).sum()
-    }
-
-    fn plan(&self) -> Plan<'_> {
-        Plan::Keys
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::query(OperationKind::Read, Place::Gets(&self.keys))
-    }
+impl QueryPayload for GetMany {
+    const RULES: QueryRules<Self> = QueryRules {
+        limits: |many| many.keys.iter().try_for_each(AnyQuery::limits),
+        rights: |many, user| {
+            let mut keys = many.keys.iter();
+            keys.try_for_each(|get| AnyQuery::rights(get, user))
+        },
+        parts: |many| many.keys.iter().map(AnyQuery::parts).sum(),
+        plan: |_| Plan::Keys,
+        activity: |many| Label::query(OperationKind::Read, Place::Gets(&many.keys)),
+    };
 }
 
-impl QueryRules for List {
-    fn limits(&self) -> Result<(), Error> {
-        let ends = [&self.start, &self.end].into_iter().flatten();
-        let mut keys = ends.chain([&self.prefix]);
-        keys.try_for_each(|key| check_prefix(&self.namespace, key))
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.read(&self.namespace, self)
-    }
-
-    fn parts(&self) -> usize {
-        0
-    }
-
-    fn plan(&self) -> Plan<'_> {
-        self.view.map_or(Plan::Lookup, Plan::InView)
-    }
-
-    fn activity(&self) -> Label<'_> {
-        let place = Place::key(&self.namespace, &self.prefix);
-        Label::query(OperationKind::List, place)
-    }
+impl QueryPayload for List {
+    const RULES: QueryRules<Self> = QueryRules {
+        limits: |list| {
+            let ends = [&list.start, &list.end].into_iter().flatten();
+            let mut keys = ends.chain([&list.prefix]);
+            keys.try_for_each(|key| check_prefix(&list.namespace, key))
+        },
+        rights: |list, user| user.read(&list.namespace, list),
+        parts: |_| 0,
+        plan: |list| list.view.map_or(Plan::Lookup, Plan::InView),
+        activity: |list| {
+            let place = Place::key(&list.namespace, &list.prefix);
+            Label::query(OperationKind::List, place)
+        },
+    };
 }
 
-impl QueryRules for TypedList {
-    fn limits(&self) -> Result<(), Error> {
-        self.0.limits()
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        self.0.rights(user)
-    }
-
-    fn parts(&self) -> usize {
-        self.0.parts()
-    }
-
-    fn plan(&self) -> Plan<'_> {
-        self.0.plan()
-    }
-
-    fn activity(&self) -> Label<'_> {
-        self.0.activity()
-    }
+impl QueryPayload for TypedList {
+    const RULES: QueryRules<Self> = QueryRules {
+        limits: |list| list.0.limits(),
+        rights: |list, user| list.0.rights(user),
+        parts: |list| list.0.parts(),
+        plan: |list| list.0.plan(),
+        activity: |list| list.0.activity(),
+    };
 }
 
 /// Returns the keys that a window names.
@@ -146,127 +94,76 @@ fn keys_of(window: &Window) -> &[bytes::Bytes] {
     }
 }
 
-impl QueryRules for Browse {
-    fn limits(&self) -> Result<(), Error> {
-        if self.parts() > Self::ITEMS {
-            return Err(invalid(format!(
-                "a page has at most {} keys; ask for fewer",
-                Self::ITEMS
-            )));
-        }
-        let mut keys = keys_of(&self.window).iter().chain([&self.prefix]);
-        keys.try_for_each(|key| check_prefix(&self.namespace, key))
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.read(&self.namespace, KeyRange::with_prefix(&self.prefix))
-    }
-
-    fn parts(&self) -> usize {
-        keys_of(&self.window).len()
-    }
-
-    fn plan(&self) -> Plan<'_> {
-        Plan::Lookup
-    }
-
-    fn activity(&self) -> Label<'_> {
-        let place = Place::key(&self.namespace, &self.prefix);
-        Label::query(OperationKind::List, place)
-    }
+impl QueryPayload for Browse {
+    const RULES: QueryRules<Self> = QueryRules {
+        limits: |browse| {
+            if browse.parts() > Self::ITEMS {
+                return Err(invalid(format!(
+                    "a page has at most {} keys; ask for fewer",
+                    Self::ITEMS
+                )));
+            }
+            let mut keys = keys_of(&browse.window).iter().chain([&browse.prefix]);
+            keys.try_for_each(|key| check_prefix(&browse.namespace, key))
+        },
+        rights: |browse, user| user.read(&browse.namespace, KeyRange::with_prefix(&browse.prefix)),
+        parts: |browse| keys_of(&browse.window).len(),
+        plan: |_| Plan::Lookup,
+        activity: |browse| {
+            let place = Place::key(&browse.namespace, &browse.prefix);
+            Label::query(OperationKind::List, place)
+        },
+    };
 }
 
-impl QueryRules for Count {
-    fn limits(&self) -> Result<(), Error> {
-        check_prefix(&self.namespace, &self.prefix)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.read(&self.namespace, self)
-    }
-
-    fn parts(&self) -> usize {
-        0
-    }
-
-    fn plan(&self) -> Plan<'_> {
+impl QueryPayload for Count {
+    const RULES: QueryRules<Self> = QueryRules {
+        limits: |count| check_prefix(&count.namespace, &count.prefix),
+        rights: |count, user| user.read(&count.namespace, count),
+        parts: |_| 0,
         // The record of a namespace has the number of all its keys.
-        match self.prefix.is_empty() {
-            true => Plan::Lookup,
-            false => Plan::Scan,
-        }
-    }
-
-    fn activity(&self) -> Label<'_> {
-        let place = Place::key(&self.namespace, &self.prefix);
-        Label::query(OperationKind::Read, place)
-    }
+        plan: |count| {
+            if count.prefix.is_empty() {
+                Plan::Lookup
+            } else {
+                Plan::Scan
+            }
+        },
+        activity: |count| {
+            let place = Place::key(&count.namespace, &count.prefix);
+            Label::query(OperationKind::Read, place)
+        },
+    };
 }
 
-impl QueryRules for GetRevision {
-    fn limits(&self) -> Result<(), Error> {
-        Ok(())
-    }
-
-    fn rights(&self, _: &Rights<'_>) -> Checked {
-        Ok(())
-    }
-
-    fn parts(&self) -> usize {
-        0
-    }
-
-    fn plan(&self) -> Plan<'_> {
-        Plan::Revision
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::query(OperationKind::Read, Place::Cluster)
-    }
+impl QueryPayload for GetRevision {
+    const RULES: QueryRules<Self> = QueryRules {
+        limits: |_| Ok(()),
+        rights: |_, _| Ok(()),
+        parts: |_| 0,
+        plan: |_| Plan::Revision,
+        activity: |_| Label::query(OperationKind::Read, Place::Cluster),
+    };
 }
 
-impl QueryRules for OpenView {
-    fn limits(&self) -> Result<(), Error> {
-        Ok(())
-    }
-
-    fn rights(&self, _: &Rights<'_>) -> Checked {
+impl QueryPayload for OpenView {
+    const RULES: QueryRules<Self> = QueryRules {
+        limits: |_| Ok(()),
         // Each read from the view is checked.
-        Ok(())
-    }
-
-    fn parts(&self) -> usize {
-        0
-    }
-
-    fn plan(&self) -> Plan<'_> {
-        Plan::OpenView
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::query(OperationKind::Read, Place::Cluster)
-    }
+        rights: |_, _| Ok(()),
+        parts: |_| 0,
+        plan: |_| Plan::OpenView,
+        activity: |_| Label::query(OperationKind::Read, Place::Cluster),
+    };
 }
 
-impl QueryRules for CloseView {
-    fn limits(&self) -> Result<(), Error> {
-        Ok(())
-    }
-
-    fn rights(&self, _: &Rights<'_>) -> Checked {
+impl QueryPayload for CloseView {
+    const RULES: QueryRules<Self> = QueryRules {
+        limits: |_| Ok(()),
         // Only its owner knows the id of a view.
-        Ok(())
-    }
-
-    fn parts(&self) -> usize {
-        0
-    }
-
-    fn plan(&self) -> Plan<'_> {
-        Plan::CloseView(self.view)
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::query(OperationKind::Read, Place::Cluster)
-    }
+        rights: |_, _| Ok(()),
+        parts: |_| 0,
+        plan: |close| Plan::CloseView(close.view),
+        activity: |_| Label::query(OperationKind::Read, Place::Cluster),
+    };
 }

@@ -5,34 +5,22 @@ use common::{
     types::{FeatureLevel, Grant},
 };
 
-use super::{Audit, Bounds, Checked, CommandRules, Cost, Label, Place, Rights, Uses};
+use super::{Audit, CommandPayload, CommandRules, Cost, Label, Place};
 use crate::{service::limits::invalid, state_machine::SUPPORTED_LEVEL};
 
 /// The payload of [`RaiseLevel`](common::protocol::Command::RaiseLevel).
-impl CommandRules for FeatureLevel {
-    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
-        match *self {
+impl CommandPayload for FeatureLevel {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |level, _| match *level {
             0 => Err(invalid("the feature level must be at least 1")),
-            level if level > SUPPORTED_LEVEL => Err(Error::UpgradeRequired {
+            _ if *level > SUPPORTED_LEVEL => Err(Error::UpgradeRequired {
                 reason: format!("this member does not support feature level {level}"),
             }),
             _ => Ok(0),
-        }
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.has(&Grant::Operate)
-    }
-
-    fn cost(&self, _: Uses<'_, '_>) -> Cost {
-        Cost::NO_GROWTH
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        Some(Audit::before("finish upgrade", format!("level {self}")))
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::write("upgrade finish", Place::Cluster)
-    }
+        },
+        rights: |_, user| user.has(&Grant::Operate),
+        cost: |_, _| Cost::NO_GROWTH,
+        audit: |level| Some(Audit::before("finish upgrade", format!("level {level}"))),
+        activity: |_| Label::write("upgrade finish", Place::Cluster),
+    };
 }

@@ -1,10 +1,11 @@
 //! The rules of each request: its limits, rights, cost, audit and activity.
 //!
-//! The payload of a command implements [`CommandRules`], and that of a query implements [`QueryRules`]. The
-//! rest of the service asks these traits, and knows no single command. [`control`] has the rules of the requests
-//! to a member itself.
+//! The payload of a command has [`CommandRules`], and that of a query has [`QueryRules`]. The rest of the service asks
+//! them through [`of_command`] and [`of_query`], and needs to know no single request. [`control`] has the rules of the
+//! requests to a member itself.
 //!
-//! No rule has a default, so a new row in the table of operations does not compile until its payload has all rules.
+//! Each rule is a function, so a request pays only for the rules that are asked. No rule has a default, so a new row
+//! in the table of operations does not compile until its payload has all rules.
 //! A payload has the same rules alone, in a transaction and in a run.
 //!
 //! # Caveats
@@ -13,6 +14,7 @@
 //! result of a log entry belongs in the state machine.
 
 mod access;
+mod any;
 mod bloom;
 mod collection;
 pub(super) mod control;
@@ -39,7 +41,7 @@ mod txn;
 
 use common::{
     Error,
-    protocol::{Command, FromPayload, Query, Step},
+    protocol::{Command, Query, Step},
     types::{Get, Operation, ViewId},
 };
 
@@ -52,47 +54,50 @@ use super::{
 };
 use crate::raft::Claim;
 
+pub(crate) use any::{AnyCommand, AnyQuery};
 pub(crate) use cost::{Cost, Uses, adds_data, cost_of, returned_values, uses_of};
 pub(crate) use history::past_namespace;
 pub(crate) use label::{Label, Place};
 
-/// The rules of a command.
-pub(crate) trait CommandRules {
+/// The rules of a command with the payload `P`.
+pub(crate) struct CommandRules<P> {
     /// Checks names and sizes. Returns the bytes that count against the limit of a transaction or run, or 0 if
     /// the command cannot be in one.
-    fn limits(&self, bounds: &Bounds) -> Result<usize, Error>;
-
+    pub(crate) limits: fn(&P, &Bounds) -> Result<usize, Error>,
     /// Checks that a user may send the command.
-    fn rights(&self, user: &Rights<'_>) -> Checked;
-
-    /// Returns the cost that the command itself shows, and passes each use of stored data to `uses`.
+    pub(crate) rights: fn(&P, &Rights<'_>) -> Checked,
+    /// Returns the cost that the command itself shows, and reports each use of stored data.
     ///
-    /// It may run before [`limits`](Self::limits), so it must accept any input.
-    fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost;
-
+    /// It may run before `limits`, so it must accept any input.
+    pub(crate) cost: for<'a> fn(&'a P, Uses<'_, 'a>) -> Cost,
     /// Returns the audit line, if the command is for operators. A run gets the line of its first step that has one.
-    fn audit(&self) -> Option<Audit>;
-
+    pub(crate) audit: fn(&P) -> Option<Audit>,
     /// Returns how statistics, slow requests and the tail of the log show the command.
-    fn activity(&self) -> Label<'_>;
+    pub(crate) activity: fn(&P) -> Label<'_>,
 }
 
-/// The rules of a query. A query gets an audit line only if it is forbidden.
-pub(crate) trait QueryRules: Sync {
+/// The rules of a query with the payload `P`. A query gets an audit line only if it is forbidden.
+pub(crate) struct QueryRules<P> {
     /// Checks names and sizes.
-    fn limits(&self) -> Result<(), Error>;
-
+    pub(crate) limits: fn(&P) -> Result<(), Error>,
     /// Checks that a user may send the query.
-    fn rights(&self, user: &Rights<'_>) -> Checked;
-
+    pub(crate) rights: fn(&P, &Rights<'_>) -> Checked,
     /// Returns the number of keys and items that the query names.
-    fn parts(&self) -> usize;
-
+    pub(crate) parts: fn(&P) -> usize,
     /// Returns how the query runs.
-    fn plan(&self) -> Plan<'_>;
-
+    pub(crate) plan: fn(&P) -> Plan<'_>,
     /// Returns how statistics and slow requests show the query.
-    fn activity(&self) -> Label<'_>;
+    pub(crate) activity: fn(&P) -> Label<'_>,
+}
+
+/// The payload of a command, a step or an operation.
+pub(crate) trait CommandPayload: Sized {
+    const RULES: CommandRules<Self>;
+}
+
+/// The payload of a query.
+pub(crate) trait QueryPayload: Sized + Sync {
+    const RULES: QueryRules<Self>;
 }
 
 /// How a query runs.
@@ -118,30 +123,18 @@ pub(crate) enum Plan<'a> {
     CloseView(ViewId),
 }
 
-impl<P: CommandRules + 'static> FromPayload<P> for dyn CommandRules {
-    fn from_payload(payload: &P) -> &Self {
-        payload
-    }
-}
-
-impl<P: QueryRules + 'static> FromPayload<P> for dyn QueryRules {
-    fn from_payload(payload: &P) -> &Self {
-        payload
-    }
-}
-
 /// Returns the rules of a command.
-pub(super) fn of_command(command: &Command) -> &dyn CommandRules {
-    command.payload::<dyn CommandRules>()
+pub(super) fn of_command(command: &Command) -> &dyn AnyCommand {
+    command.payload::<dyn AnyCommand>()
 }
 
 /// Returns the rules of a step of a run.
-pub(super) fn of_step(step: &Step) -> &dyn CommandRules {
-    step.payload::<dyn CommandRules>()
+pub(super) fn of_step(step: &Step) -> &dyn AnyCommand {
+    step.payload::<dyn AnyCommand>()
 }
 
 /// Returns the rules of an operation of a transaction.
-pub(super) fn of_operation(operation: &Operation) -> &dyn CommandRules {
+pub(super) fn of_operation(operation: &Operation) -> &dyn AnyCommand {
     match operation {
         Operation::Put(it) => it,
         Operation::Get(it) => it,
@@ -151,6 +144,6 @@ pub(super) fn of_operation(operation: &Operation) -> &dyn CommandRules {
 }
 
 /// Returns the rules of a query.
-pub(super) fn of_query(query: &Query) -> &dyn QueryRules {
-    query.payload::<dyn QueryRules>()
+pub(super) fn of_query(query: &Query) -> &dyn AnyQuery {
+    query.payload::<dyn AnyQuery>()
 }

@@ -1,7 +1,6 @@
 //! Namespaces and their settings.
 
 use common::{
-    Error,
     protocol::{ListCaches, SetEviction, SetNotifications},
     types::{
         Change, CreateNamespace, DeleteNamespace, DescribeNamespace, ListNamespaces, OperationKind,
@@ -10,7 +9,8 @@ use common::{
 };
 
 use super::{
-    Audit, Bounds, Checked, Claim, CommandRules, Cost, Label, Place, Plan, QueryRules, Rights, Uses,
+    AnyQuery, Audit, Claim, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload,
+    QueryRules,
 };
 use crate::{
     service::limits::{check_key_ttl, check_name, invalid},
@@ -20,200 +20,114 @@ use crate::{
 /// The most namespaces whose notifications one command sets.
 const MAX_NOTIFIED: usize = 32;
 
-impl CommandRules for CreateNamespace {
-    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
-        check_name(&self.name)?;
-        self.settings.default_ttl.map_or(Ok(()), check_key_ttl)?;
-        Ok(0)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.manage(&self.name)
-    }
-
-    fn cost(&self, _: Uses<'_, '_>) -> Cost {
-        Cost::adds(0)
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        Some(Audit::before("create namespace", &self.name))
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::write("create namespace", Place::Namespace(&self.name))
-    }
+impl CommandPayload for CreateNamespace {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |create, _| {
+            check_name(&create.name)?;
+            create.settings.default_ttl.map_or(Ok(()), check_key_ttl)?;
+            Ok(0)
+        },
+        rights: |create, user| user.manage(&create.name),
+        cost: |_, _| Cost::adds(0),
+        audit: |create| Some(Audit::before("create namespace", &create.name)),
+        activity: |create| Label::write("create namespace", Place::Namespace(&create.name)),
+    };
 }
 
-impl CommandRules for SetNamespace {
-    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
-        check_name(&self.name)?;
-        match self.default_ttl {
-            Change::Set(ttl) => check_key_ttl(ttl)?,
-            Change::Keep | Change::Clear => {}
-        }
-        Ok(0)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.manage(&self.name)
-    }
-
-    fn cost(&self, _: Uses<'_, '_>) -> Cost {
+impl CommandPayload for SetNamespace {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |set, _| {
+            check_name(&set.name)?;
+            match set.default_ttl {
+                Change::Set(ttl) => check_key_ttl(ttl)?,
+                Change::Keep | Change::Clear => {}
+            }
+            Ok(0)
+        },
+        rights: |set, user| user.manage(&set.name),
         // A quota can stop the tenant that fills the cluster.
-        Cost::NO_GROWTH
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        Some(Audit::before("change namespace", &self.name))
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::write("set namespace", Place::Namespace(&self.name))
-    }
+        cost: |_, _| Cost::NO_GROWTH,
+        audit: |set| Some(Audit::before("change namespace", &set.name)),
+        activity: |set| Label::write("set namespace", Place::Namespace(&set.name)),
+    };
 }
 
-impl CommandRules for SetEviction {
-    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
-        check_name(&self.namespace).map(|()| 0)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.manage(&self.namespace)
-    }
-
-    fn cost(&self, _: Uses<'_, '_>) -> Cost {
+impl CommandPayload for SetEviction {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |set, _| check_name(&set.namespace).map(|()| 0),
+        rights: |set, user| user.manage(&set.namespace),
         // It can be what makes room in a full cluster.
-        Cost::NO_GROWTH
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        Some(Audit::before("change namespace", &self.namespace))
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::write("set eviction", Place::Namespace(&self.namespace))
-    }
+        cost: |_, _| Cost::NO_GROWTH,
+        audit: |set| Some(Audit::before("change namespace", &set.namespace)),
+        activity: |set| Label::write("set eviction", Place::Namespace(&set.namespace)),
+    };
 }
 
-impl CommandRules for SetNotifications {
-    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
-        if self.namespaces.len() > MAX_NOTIFIED {
-            return Err(invalid(format!(
-                "a command sets the notifications of at most {MAX_NOTIFIED} namespaces"
-            )));
-        }
-        self.namespaces
-            .iter()
-            .try_for_each(|name| check_name(name))
-            .map(|()| 0)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
+impl CommandPayload for SetNotifications {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |set, _| {
+            if set.namespaces.len() > MAX_NOTIFIED {
+                return Err(invalid(format!(
+                    "a command sets the notifications of at most {MAX_NOTIFIED} namespaces"
+                )));
+            }
+            set.namespaces
+                .iter()
+                .try_for_each(|name| check_name(name))
+                .map(|()| 0)
+        },
         // Applications set it when they start, and have no right to manage.
-        self.namespaces
-            .iter()
-            .try_for_each(|name| user.write(name, KeyRange::ALL))
-    }
-
-    fn cost(&self, _: Uses<'_, '_>) -> Cost {
-        Cost::adds(0).claiming(Claim::Work)
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        None
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::write("set notifications", Place::Cluster)
-    }
+        rights: |set, user| {
+            set.namespaces
+                .iter()
+                .try_for_each(|name| user.write(name, KeyRange::ALL))
+        },
+        cost: |_, _| Cost::adds(0).claiming(Claim::Work),
+        audit: |_| None,
+        activity: |_| Label::write("set notifications", Place::Cluster),
+    };
 }
 
-impl CommandRules for DeleteNamespace {
-    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
-        check_name(&self.name)?;
-        Ok(0)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.manage(&self.name)
-    }
-
-    fn cost(&self, _: Uses<'_, '_>) -> Cost {
-        Cost::NO_GROWTH
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        Some(Audit::before("delete namespace", &self.name))
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::write("delete namespace", Place::Namespace(&self.name))
-    }
+impl CommandPayload for DeleteNamespace {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |delete, _| {
+            check_name(&delete.name)?;
+            Ok(0)
+        },
+        rights: |delete, user| user.manage(&delete.name),
+        cost: |_, _| Cost::NO_GROWTH,
+        audit: |delete| Some(Audit::before("delete namespace", &delete.name)),
+        activity: |delete| Label::write("delete namespace", Place::Namespace(&delete.name)),
+    };
 }
 
-impl QueryRules for DescribeNamespace {
-    fn limits(&self) -> Result<(), Error> {
-        check_name(&self.name)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.describe(&self.name)
-    }
-
-    fn parts(&self) -> usize {
-        0
-    }
-
-    fn plan(&self) -> Plan<'_> {
-        Plan::Lookup
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::query(OperationKind::Read, Place::Cluster)
-    }
+impl QueryPayload for DescribeNamespace {
+    const RULES: QueryRules<Self> = QueryRules {
+        limits: |describe| check_name(&describe.name),
+        rights: |describe, user| user.describe(&describe.name),
+        parts: |_| 0,
+        plan: |_| Plan::Lookup,
+        activity: |_| Label::query(OperationKind::Read, Place::Cluster),
+    };
 }
 
-impl QueryRules for ListNamespaces {
-    fn limits(&self) -> Result<(), Error> {
-        Ok(())
-    }
-
-    fn rights(&self, _: &Rights<'_>) -> Checked {
+impl QueryPayload for ListNamespaces {
+    const RULES: QueryRules<Self> = QueryRules {
+        limits: |_| Ok(()),
         // The reply has only the namespaces that the user may describe.
-        Ok(())
-    }
-
-    fn parts(&self) -> usize {
-        0
-    }
-
-    fn plan(&self) -> Plan<'_> {
-        Plan::Scan
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::query(OperationKind::Read, Place::Cluster)
-    }
+        rights: |_, _| Ok(()),
+        parts: |_| 0,
+        plan: |_| Plan::Scan,
+        activity: |_| Label::query(OperationKind::Read, Place::Cluster),
+    };
 }
 
-impl QueryRules for ListCaches {
-    fn limits(&self) -> Result<(), Error> {
-        Ok(())
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        ListNamespaces.rights(user)
-    }
-
-    fn parts(&self) -> usize {
-        0
-    }
-
-    fn plan(&self) -> Plan<'_> {
-        Plan::Scan
-    }
-
-    fn activity(&self) -> Label<'_> {
-        ListNamespaces.activity()
-    }
+impl QueryPayload for ListCaches {
+    const RULES: QueryRules<Self> = QueryRules {
+        limits: |_| Ok(()),
+        rights: |_, user| ListNamespaces.rights(user),
+        parts: |_| 0,
+        plan: |_| Plan::Scan,
+        activity: |_| ListNamespaces.activity(),
+    };
 }

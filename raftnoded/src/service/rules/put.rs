@@ -3,100 +3,73 @@
 use std::time::Duration;
 
 use common::{
-    Error,
     protocol::{Dated, ExpiringWrite, TypedPut},
     types::{Increment, Lifetime, OperationKind, Put, Touch},
 };
 
-use super::{Audit, Bounds, Checked, Claim, CommandRules, Cost, Label, Place, Rights, Uses};
+use super::{AnyCommand, Claim, CommandPayload, CommandRules, Cost, Label, Place};
 use crate::{
     service::limits::{check_key, check_lifetime, check_size},
     state_machine::{Share, cost::estimate::DataUse},
 };
 
-impl CommandRules for Put {
-    fn limits(&self, bounds: &Bounds) -> Result<usize, Error> {
-        check_key(&self.namespace, &self.key)?;
-        check_size("value", self.value.len(), bounds.max_value_bytes)?;
-        check_lifetime(self.lifetime)?;
-        Ok(self.key.len() + self.value.len())
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.write(&self.namespace, &self.key)
-    }
-
-    fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
-        if self.previous {
-            uses(DataUse::Returns(&self.namespace, &self.key));
-        }
-        let cost = Cost::adds(self.key.len() + self.value.len());
-        cost.claiming(match Share::of(self) {
-            Share::Nothing => Claim::Data,
-            Share::Half => Claim::Lock,
-            Share::Whole => Claim::Work,
-        })
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        None
-    }
-
-    fn activity(&self) -> Label<'_> {
-        let place = Place::key(&self.namespace, &self.key);
-        Label::new("put", OperationKind::Put, place)
-    }
+impl CommandPayload for Put {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |put, bounds| {
+            check_key(&put.namespace, &put.key)?;
+            check_size("value", put.value.len(), bounds.max_value_bytes)?;
+            check_lifetime(put.lifetime)?;
+            Ok(put.key.len() + put.value.len())
+        },
+        rights: |put, user| user.write(&put.namespace, &put.key),
+        cost: |put, uses| {
+            if put.previous {
+                uses(DataUse::Returns(&put.namespace, &put.key));
+            }
+            let cost = Cost::adds(put.key.len() + put.value.len());
+            cost.claiming(match Share::of(put) {
+                Share::Nothing => Claim::Data,
+                Share::Half => Claim::Lock,
+                Share::Whole => Claim::Work,
+            })
+        },
+        audit: |_| None,
+        activity: |put| {
+            let place = Place::key(&put.namespace, &put.key);
+            Label::new("put", OperationKind::Put, place)
+        },
+    };
 }
 
-impl CommandRules for TypedPut {
-    fn limits(&self, bounds: &Bounds) -> Result<usize, Error> {
-        self.put.limits(bounds)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        self.put.rights(user)
-    }
-
-    fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
-        self.put.cost(uses)
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        self.put.audit()
-    }
-
-    fn activity(&self) -> Label<'_> {
-        self.put.activity()
-    }
+impl CommandPayload for TypedPut {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |typed, bounds| typed.put.limits(bounds),
+        rights: |typed, user| typed.put.rights(user),
+        cost: |typed, uses| typed.put.cost(uses),
+        audit: |typed| typed.put.audit(),
+        activity: |typed| typed.put.activity(),
+    };
 }
 
-impl CommandRules for Touch {
-    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
-        check_key(&self.namespace, &self.key)?;
-        check_lifetime(self.lifetime)?;
-        Ok(self.key.len())
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.write(&self.namespace, &self.key)
-    }
-
-    fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
-        uses(DataUse::Rewrites(&self.namespace, &self.key, 0));
-        match expires_now(self) {
-            true => Cost::REMOVES,
+impl CommandPayload for Touch {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |touch, _| {
+            check_key(&touch.namespace, &touch.key)?;
+            check_lifetime(touch.lifetime)?;
+            Ok(touch.key.len())
+        },
+        rights: |touch, user| user.write(&touch.namespace, &touch.key),
+        cost: |touch, uses| {
+            uses(DataUse::Rewrites(&touch.namespace, &touch.key, 0));
+            if expires_now(touch) {
+                return Cost::REMOVES;
+            }
             // An expiry frees space later, and the holder of a lock renews it.
-            false => Cost::adds(0).claiming(Claim::Work),
-        }
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        None
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::write("touch", Place::key(&self.namespace, &self.key))
-    }
+            Cost::adds(0).claiming(Claim::Work)
+        },
+        audit: |_| None,
+        activity: |touch| Label::write("touch", Place::key(&touch.namespace, &touch.key)),
+    };
 }
 
 /// Returns whether the key expires at once: an expiry in the past, in the Redis protocol. Only a step may do that.
@@ -104,55 +77,35 @@ pub(super) fn expires_now(touch: &Touch) -> bool {
     touch.lifetime == Lifetime::Ttl(Duration::ZERO)
 }
 
-fn of_write(write: &ExpiringWrite) -> &dyn CommandRules {
+fn of_write(write: &ExpiringWrite) -> &dyn AnyCommand {
     match write {
         ExpiringWrite::Put(put) => put,
         ExpiringWrite::Touch(touch) | ExpiringWrite::TouchValue(touch) => touch,
     }
 }
 
-impl CommandRules for Box<Dated> {
-    fn limits(&self, bounds: &Bounds) -> Result<usize, Error> {
-        of_write(&self.write).limits(bounds)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        of_write(&self.write).rights(user)
-    }
-
-    fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
-        of_write(&self.write).cost(uses)
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        None
-    }
-
-    fn activity(&self) -> Label<'_> {
-        of_write(&self.write).activity()
-    }
+impl CommandPayload for Box<Dated> {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |dated, bounds| of_write(&dated.write).limits(bounds),
+        rights: |dated, user| of_write(&dated.write).rights(user),
+        cost: |dated, uses| of_write(&dated.write).cost(uses),
+        audit: |_| None,
+        activity: |dated| of_write(&dated.write).activity(),
+    };
 }
 
-impl CommandRules for Increment {
-    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
-        check_key(&self.namespace, &self.key)?;
-        check_lifetime(self.lifetime)?;
-        Ok(self.key.len())
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.write(&self.namespace, &self.key)
-    }
-
-    fn cost(&self, _: Uses<'_, '_>) -> Cost {
-        Cost::adds(0)
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        None
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::write("incr", Place::key(&self.namespace, &self.key))
-    }
+impl CommandPayload for Increment {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |increment, _| {
+            check_key(&increment.namespace, &increment.key)?;
+            check_lifetime(increment.lifetime)?;
+            Ok(increment.key.len())
+        },
+        rights: |increment, user| user.write(&increment.namespace, &increment.key),
+        cost: |_, _| Cost::adds(0),
+        audit: |_| None,
+        activity: |increment| {
+            Label::write("incr", Place::key(&increment.namespace, &increment.key))
+        },
+    };
 }

@@ -7,7 +7,7 @@ use common::{
 };
 
 use super::{
-    Audit, Bounds, Checked, CommandRules, Cost, Label, Place, Rights, Uses, of_step,
+    Bounds, CommandPayload, CommandRules, Cost, Label, Place, of_step,
     put::expires_now,
     txn::{check_comparisons, may_compare},
 };
@@ -17,81 +17,53 @@ use crate::{
     service::limits::{OPERATION_BYTES, check_key, check_size},
 };
 
-impl CommandRules for Run {
-    fn limits(&self, bounds: &Bounds) -> Result<usize, Error> {
-        let mut bytes = check_comparisons(&self.compare)?;
-        for step in &self.steps {
-            bytes += OPERATION_BYTES + bounds.check_step(step)?;
-        }
-        check_size("run", bytes, bounds.max_run_bytes())?;
-        Ok(0)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        may_compare(&self.compare, user)?;
-        let mut steps = self.steps.iter();
-        steps.try_for_each(|step| of_step(step).rights(user))
-    }
-
-    fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
-        let costs = self.steps.iter().map(|step| of_step(step).cost(uses));
-        Cost::of_all(costs).with_parts(self.compare.len())
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        self.steps.iter().find_map(|step| of_step(step).audit())
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::write("run", Place::Steps(&self.steps))
-    }
+impl CommandPayload for Run {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |run, bounds| {
+            let mut bytes = check_comparisons(&run.compare)?;
+            for step in &run.steps {
+                bytes += OPERATION_BYTES + bounds.check_step(step)?;
+            }
+            check_size("run", bytes, bounds.max_run_bytes())?;
+            Ok(0)
+        },
+        rights: |run, user| {
+            may_compare(&run.compare, user)?;
+            let mut steps = run.steps.iter();
+            steps.try_for_each(|step| of_step(step).rights(user))
+        },
+        cost: |run, uses| {
+            let costs = run.steps.iter().map(|step| of_step(step).cost(uses));
+            Cost::of_all(costs).with_parts(run.compare.len())
+        },
+        audit: |run| run.steps.iter().find_map(|step| of_step(step).audit()),
+        activity: |run| Label::write("run", Place::Steps(&run.steps)),
+    };
 }
 
-impl CommandRules for Requeue {
-    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
-        Ok(0)
-    }
-
-    fn rights(&self, _: &Rights<'_>) -> Checked {
+impl CommandPayload for Requeue {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |_, _| Ok(0),
         // Whoever may write can also take an element.
-        Ok(())
-    }
-
-    fn cost(&self, _: Uses<'_, '_>) -> Cost {
-        Cost::REMOVES
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        None
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::write("requeue", Place::Cluster)
-    }
+        rights: |_, _| Ok(()),
+        cost: |_, _| Cost::REMOVES,
+        audit: |_| None,
+        activity: |_| Label::write("requeue", Place::Cluster),
+    };
 }
 
-impl CommandRules for Bookmark {
-    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
-        let size = self.namespace.len() + self.page.len();
-        check_size("position", size, 2 * MAX_KEY_BYTES).map(|()| size)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
+impl CommandPayload for Bookmark {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |bookmark, _| {
+            let size = bookmark.namespace.len() + bookmark.page.len();
+            check_size("position", size, 2 * MAX_KEY_BYTES).map(|()| size)
+        },
         // It could mislead the scans of other users, so only members send it.
-        user.has(&Grant::Admin)
-    }
-
-    fn cost(&self, _: Uses<'_, '_>) -> Cost {
-        Cost::NO_GROWTH
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        None
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::write("bookmark", Place::Cluster)
-    }
+        rights: |_, user| user.has(&Grant::Admin),
+        cost: |_, _| Cost::NO_GROWTH,
+        audit: |_| None,
+        activity: |_| Label::write("bookmark", Place::Cluster),
+    };
 }
 
 impl Limits for Bounds {

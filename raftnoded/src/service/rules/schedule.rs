@@ -9,7 +9,7 @@ use common::{
 };
 
 use super::{
-    Audit, Bounds, Checked, CommandRules, Cost, Label, Place, Plan, QueryRules, Rights, Uses,
+    Audit, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules,
 };
 use crate::{backup::check_timing, service::limits::invalid};
 
@@ -19,73 +19,53 @@ const MAX_NAME_BYTES: usize = 64;
 /// The maximum length of the URL and of the cron expression of a schedule.
 const MAX_TEXT_BYTES: usize = 1024;
 
-impl CommandRules for ChangeSchedule {
-    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
-        check_name(&self.name)?;
-        match &self.change {
-            ScheduleChange::Set(settings) => check_settings(settings)?,
-            ScheduleChange::Pause
-            | ScheduleChange::Resume
-            | ScheduleChange::Delete
-            | ScheduleChange::Run
-            | ScheduleChange::Claim { .. }
-            | ScheduleChange::Progress { .. }
-            | ScheduleChange::Finish { .. }
-            | ScheduleChange::Fail { .. } => {}
-        }
-        Ok(0)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.has(&Grant::Backup)
-    }
-
-    fn cost(&self, _: Uses<'_, '_>) -> Cost {
+impl CommandPayload for ChangeSchedule {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |schedule, _| {
+            check_name(&schedule.name)?;
+            match &schedule.change {
+                ScheduleChange::Set(settings) => check_settings(settings)?,
+                ScheduleChange::Pause
+                | ScheduleChange::Resume
+                | ScheduleChange::Delete
+                | ScheduleChange::Run
+                | ScheduleChange::Claim { .. }
+                | ScheduleChange::Progress { .. }
+                | ScheduleChange::Finish { .. }
+                | ScheduleChange::Fail { .. } => {}
+            }
+            Ok(0)
+        },
+        rights: |_, user| user.has(&Grant::Backup),
         // A schedule is small, and an operator with a full disk wants a backup.
-        Cost::NO_GROWTH
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        let name = &self.name;
-        match self.change {
-            ScheduleChange::Set(_) => Some(Audit::before("set backup schedule", name)),
-            ScheduleChange::Pause => Some(Audit::before("pause backup schedule", name)),
-            ScheduleChange::Resume => Some(Audit::before("resume backup schedule", name)),
-            ScheduleChange::Delete => Some(Audit::before("delete backup schedule", name)),
-            ScheduleChange::Run => Some(Audit::after("run backup schedule", name)),
-            // Members send these during each backup.
-            ScheduleChange::Claim { .. }
-            | ScheduleChange::Progress { .. }
-            | ScheduleChange::Finish { .. }
-            | ScheduleChange::Fail { .. } => None,
-        }
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::write("backup schedule", Place::Cluster)
-    }
+        cost: |_, _| Cost::NO_GROWTH,
+        audit: |schedule| {
+            let name = &schedule.name;
+            match schedule.change {
+                ScheduleChange::Set(_) => Some(Audit::before("set backup schedule", name)),
+                ScheduleChange::Pause => Some(Audit::before("pause backup schedule", name)),
+                ScheduleChange::Resume => Some(Audit::before("resume backup schedule", name)),
+                ScheduleChange::Delete => Some(Audit::before("delete backup schedule", name)),
+                ScheduleChange::Run => Some(Audit::after("run backup schedule", name)),
+                // Members send these during each backup.
+                ScheduleChange::Claim { .. }
+                | ScheduleChange::Progress { .. }
+                | ScheduleChange::Finish { .. }
+                | ScheduleChange::Fail { .. } => None,
+            }
+        },
+        activity: |_| Label::write("backup schedule", Place::Cluster),
+    };
 }
 
-impl QueryRules for ListSchedules {
-    fn limits(&self) -> Result<(), Error> {
-        Ok(())
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        user.has(&Grant::Backup)
-    }
-
-    fn parts(&self) -> usize {
-        0
-    }
-
-    fn plan(&self) -> Plan<'_> {
-        Plan::Lookup
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::query(OperationKind::Read, Place::Cluster)
-    }
+impl QueryPayload for ListSchedules {
+    const RULES: QueryRules<Self> = QueryRules {
+        limits: |_| Ok(()),
+        rights: |_, user| user.has(&Grant::Backup),
+        parts: |_| 0,
+        plan: |_| Plan::Lookup,
+        activity: |_| Label::query(OperationKind::Read, Place::Cluster),
+    };
 }
 
 fn check_name(name: &str) -> Result<(), Error> {

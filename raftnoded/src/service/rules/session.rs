@@ -1,33 +1,20 @@
 //! Sessions, in which a retry applies once.
 
-use common::{
-    Error,
-    types::{MAX_SESSION_TTL, MIN_SESSION_TTL, OpenSession},
-};
+use common::types::{MAX_SESSION_TTL, MIN_SESSION_TTL, OpenSession};
 
-use super::{Audit, Bounds, Checked, CommandRules, Cost, Label, Place, Rights, Uses};
+use super::{CommandPayload, CommandRules, Cost, Label, Place};
 use crate::service::limits::check_ttl;
 
-impl CommandRules for OpenSession {
-    fn limits(&self, _: &Bounds) -> Result<usize, Error> {
-        check_ttl(self.ttl, MIN_SESSION_TTL, MAX_SESSION_TTL)?;
-        Ok(0)
-    }
-
-    fn rights(&self, _: &Rights<'_>) -> Checked {
-        Ok(())
-    }
-
-    fn cost(&self, _: Uses<'_, '_>) -> Cost {
+impl CommandPayload for OpenSession {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |open, _| {
+            check_ttl(open.ttl, MIN_SESSION_TTL, MAX_SESSION_TTL)?;
+            Ok(0)
+        },
+        rights: |_, _| Ok(()),
         // Clients of a full cluster need sessions to delete.
-        Cost::NO_GROWTH
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        None
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::write("session", Place::Cluster)
-    }
+        cost: |_, _| Cost::NO_GROWTH,
+        audit: |_| None,
+        activity: |_| Label::write("session", Place::Cluster),
+    };
 }

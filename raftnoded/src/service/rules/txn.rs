@@ -5,39 +5,35 @@ use common::{
     types::{Comparison, MAX_DELETE_BYTES, Operation, OperationKind, Target, Txn},
 };
 
-use super::{Audit, Bounds, Checked, CommandRules, Cost, Label, Place, Rights, Uses, of_operation};
+use super::{
+    Bounds, Checked, CommandPayload, CommandRules, Cost, Label, Place, Rights, of_operation,
+};
 use crate::service::limits::{OPERATION_BYTES, check_key, check_size};
 
-impl CommandRules for Txn {
-    fn limits(&self, bounds: &Bounds) -> Result<usize, Error> {
-        let mut bytes = check_comparisons(&self.compare)?;
-        for operation in self.operations() {
-            bytes += OPERATION_BYTES + check_operation(operation, bounds)?;
-        }
-        // It is one log entry, so it has a limit as a whole.
-        let limit = bounds.max_value_bytes.max(MAX_DELETE_BYTES);
-        check_size("transaction", bytes, limit)?;
-        Ok(0)
-    }
-
-    fn rights(&self, user: &Rights<'_>) -> Checked {
-        may_compare(&self.compare, user)?;
-        let mut operations = self.operations();
-        operations.try_for_each(|operation| of_operation(operation).rights(user))
-    }
-
-    fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
-        let costs = self.operations().map(|it| of_operation(it).cost(uses));
-        Cost::of_all(costs).with_parts(self.compare.len())
-    }
-
-    fn audit(&self) -> Option<Audit> {
-        None
-    }
-
-    fn activity(&self) -> Label<'_> {
-        Label::new("txn", OperationKind::Txn, Place::Txn(self))
-    }
+impl CommandPayload for Txn {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |txn, bounds| {
+            let mut bytes = check_comparisons(&txn.compare)?;
+            for operation in txn.operations() {
+                bytes += OPERATION_BYTES + check_operation(operation, bounds)?;
+            }
+            // It is one log entry, so it has a limit as a whole.
+            let limit = bounds.max_value_bytes.max(MAX_DELETE_BYTES);
+            check_size("transaction", bytes, limit)?;
+            Ok(0)
+        },
+        rights: |txn, user| {
+            may_compare(&txn.compare, user)?;
+            let mut operations = txn.operations();
+            operations.try_for_each(|operation| of_operation(operation).rights(user))
+        },
+        cost: |txn, uses| {
+            let costs = txn.operations().map(|it| of_operation(it).cost(uses));
+            Cost::of_all(costs).with_parts(txn.compare.len())
+        },
+        audit: |_| None,
+        activity: |txn| Label::new("txn", OperationKind::Txn, Place::Txn(txn)),
+    };
 }
 
 fn check_operation(operation: &Operation, bounds: &Bounds) -> Result<usize, Error> {
