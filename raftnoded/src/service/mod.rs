@@ -2,7 +2,8 @@
 //!
 //! [`rules`] has the rules of each request. All limits are checked before a command is proposed, so a request
 //! that exceeds one certainly had no effect. [`route`] runs what needs the leader: here, or at the leader.
-//! [`fitness`] ends the waits of clients while this member is sick.
+//! [`admission`] decides whether the cluster has room for a write. [`fitness`] ends the waits of clients while this
+//! member is sick.
 
 // A wildcard would decide for a variant that is added later.
 #![cfg_attr(
@@ -14,10 +15,12 @@
 )]
 
 mod access;
+mod admission;
 mod api;
 mod backup;
 pub mod budget;
 mod census;
+mod compat;
 mod data;
 pub(crate) mod etcd;
 mod fitness;

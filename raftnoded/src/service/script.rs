@@ -1,4 +1,4 @@
-//! The rules for a rehearsal. The leader learns the calls of a script, and the net effect of a request, only then.
+//! The checks in a rehearsal. The leader learns the calls of a script, and the net effect of a request, only then.
 
 use std::sync::Arc;
 
@@ -11,12 +11,11 @@ use common::{
 use super::{
     Service,
     access::{Need, Permit},
-    check_name,
-    rules::{self, Cost},
+    admission::NetAdmission,
+    check_name, rules,
 };
 use crate::{
     process::memory,
-    raft::Claim,
     redis::{
         commands::Limits,
         expiry::Calendar,
@@ -26,22 +25,14 @@ use crate::{
     watch::Hub,
 };
 
-/// The growth that a rehearsal may try, although the process has no memory for it.
-const MIN_SCRATCH: u64 = 2 << 20;
-
 /// Checks the calls of the scripts in one request, and its net effect.
-struct Rules {
+struct Checks {
     service: Arc<Service>,
     permit: Permit,
-    /// The cost of the steps that are not admitted yet.
-    pending: Cost,
-    /// The growth of the steps that are admitted.
-    admitted: u64,
-    /// Whether it only stores values. It then gets no reserve for new ones of the same size.
-    must_shrink: bool,
+    admission: NetAdmission,
 }
 
-impl Supervisor for Rules {
+impl Supervisor for Checks {
     fn user(&self) -> u64 {
         self.permit.author().user
     }
@@ -74,36 +65,17 @@ impl Supervisor for Rules {
         self.service
             .check_permit(&self.permit, &Need::Steps(std::slice::from_ref(step)))?;
         let cost = rules::of_step(step).cost(&mut |_| {});
-        self.pending = Cost::of_all([self.pending, cost].into_iter());
-        // The scratch state takes memory, too.
-        let Some(growth) = self.pending.growth.filter(|it| *it > MIN_SCRATCH) else {
-            return Ok(());
-        };
         let space = self.service.replica()?.consensus.free_space();
-        match growth > space.memory().free() {
-            true => space.admit(growth, Claim::Data),
-            false => Ok(()),
-        }
+        self.admission.add(space, cost)
     }
 
     fn admit(&mut self, effect: NetEffect) -> Result<(), Error> {
-        let Cost { growth, claim, .. } = std::mem::replace(&mut self.pending, Cost::NO_GROWTH);
-        let Some(growth) = growth else {
-            return Ok(());
-        };
         let space = self.service.replica()?.consensus.free_space();
-        let (bytes, claim) = match u64::try_from(effect.growth) {
-            Err(_) => return space.accepts(Claim::Control),
-            Ok(net) if (net == 0 && !self.must_shrink) || effect.has_taken => (net, Claim::Work),
-            Ok(_) => (growth, claim),
-        };
-        space.admit(self.admitted + bytes, claim)?;
-        self.admitted += bytes;
-        Ok(())
+        self.admission.admit(space, effect)
     }
 
     fn forget(&mut self) {
-        self.pending = Cost::NO_GROWTH;
+        self.admission.forget();
     }
 
     fn check_listing(&self, namespace: &str, prefix: &[u8]) -> Result<(), Error> {
@@ -134,18 +106,16 @@ impl Service {
             })
     }
 
-    /// Returns the interpreter for a request. `unadmitted` is the cost of its own steps, unless they have their room.
+    /// Returns the interpreter that rehearses a request.
     pub(super) fn interpreter(
         &self,
         permit: &Permit,
-        unadmitted: Option<Cost>,
+        admission: NetAdmission,
     ) -> Result<Box<dyn Interpreter>, Error> {
-        Ok(self.scripts.interpreter(Box::new(Rules {
+        Ok(self.scripts.interpreter(Box::new(Checks {
             service: self.own.upgrade().ok_or(Error::ShuttingDown)?,
             permit: permit.clone(),
-            pending: unadmitted.unwrap_or(Cost::NO_GROWTH),
-            admitted: 0,
-            must_shrink: unadmitted.is_some_and(|it| !it.removes),
+            admission,
         })))
     }
 }

@@ -1,10 +1,13 @@
 //! Writes: check, propose, reply.
+//!
+//! Any member checks the limits of a command, and the leader does the rest. The [`rules`] say how commands differ,
+//! and [`admission`] decides whether there is room.
 
 use std::time::Instant;
 
 use common::{
     Error,
-    protocol::{Command, Feature, Outcome, Undo, etcd},
+    protocol::{Command, Feature, Outcome},
     types::{FeatureLevel, Tag},
 };
 use sha2::{Digest, Sha256};
@@ -12,18 +15,17 @@ use sha2::{Digest, Sha256};
 use super::{
     Call, Replica, Service,
     access::{Need, Permit},
+    admission::{self, Admission},
     budget::RETRY_AFTER,
+    limits::check_size,
     observe::activity::Work,
-    rules::{self, Cost},
+    rules::{self, Class, Cost, Prerequisite},
 };
 use crate::{
     limits::Scale,
-    raft::{Claim, LateAnswer, ProposeError, Reservation},
+    raft::{LateAnswer, ProposeError},
     state_machine::{self, Interpreter, Policy, Reply, cost::estimate},
 };
-
-/// The bytes of a log file that cannot hold an entry, rounded up.
-const SEGMENT_OVERHEAD: usize = 8 << 10;
 
 impl Service {
     /// See [`Data::write`](common::api::Data::write).
@@ -36,94 +38,97 @@ impl Service {
         self.route(
             call,
             Work::Write(command),
-            || async {
-                let replica = self.replica()?;
-                let space = replica.consensus.free_space();
-                let (cost, uses) = rules::cost_of(command);
-                let turn = match cost.is_exclusive {
-                    // Boxed, because the future of each request has room for it.
-                    true => Some(Box::pin(self.budget.exclude(call.reply_deadline())).await?),
-                    false => None,
-                };
-                let policy = Policy {
-                    create_namespaces: self.node.config.auto_create_namespaces,
-                    max_value_bytes: self.node.bounds.max_value_bytes as u64,
-                    room: replica
-                        .consensus
-                        .has(Feature::Histories)
-                        .then(|| match cost.growth {
-                            Some(_) => space.room(),
-                            None => space.room_for_delete(),
-                        }),
-                    scale: self.scale(),
-                };
-                let mut line = None;
-                let (job, user) = loop {
-                    let permit = self.permit(call.sender, Need::Write(command)).await?;
-                    self.check_revocation(&permit, command)?;
-                    let author = permit.author();
-                    let tag = tag_of(author.user, call.tag, command);
-                    let reserved = reserve(replica, command, tag, cost);
-                    let has_scripts = matches!(command, Command::Run(run) if run.has_scripts());
-                    if cost.growth.is_some() || has_scripts {
-                        await_eviction(replica, !matches!(reserved, Ok(Ok(_))))?;
-                    }
-                    let reserved = reserved?;
-                    let level = || replica.consensus.level();
-                    if uses.may_need_much_memory(policy.max_value_bytes, level) {
-                        // Boxed, because the future of each request has room for it.
-                        Box::pin(self.check_memory(replica, command, policy)).await?;
-                    }
-                    if let Command::Undo(undo) = command
-                        && !replica.consensus.has(Feature::SafeUndo)
-                    {
-                        // Boxed to keep the request's future small.
-                        Box::pin(self.check_level1_undo(replica, undo)).await?;
-                    }
-                    if let Command::PurgeHistory(_) | Command::SetHistory(_) = command {
-                        // Boxed to keep the request's future small.
-                        Box::pin(await_expiry(replica, call)).await?;
-                    }
-                    if line.is_none()
-                        && let Some(audit) = rules::of_command(command).audit()
-                    {
-                        line = self.audit(call.sender, audit).await?;
-                    }
-                    let entry = state_machine::encode(command, tag, policy, author);
-                    let proposed = match self.check_entry(replica, command, entry.len()) {
-                        Ok(()) => {
-                            let unadmitted = reserved.as_ref().err().copied();
-                            let interpreter = (has_scripts || unadmitted.is_some())
-                                .then(|| self.interpreter(&permit, unadmitted))
-                                .transpose()?;
-                            let audit = |late| self.audit_late(call.sender, line.clone(), late);
-                            self.propose(&permit, call, entry, interpreter, audit).await
-                        }
-                        Err(error) => Err(error),
-                    };
-                    let result = match proposed {
-                        Ok(Err(refusal)) if refusal.is_outdated() => continue,
-                        Ok(Ok(Outcome::Started(job))) => break (job, author.user),
-                        Ok(reply) => reply.map_err(Error::from),
-                        Err(error) => Err(error),
-                    };
-                    self.audit_write(call.sender, line, &result);
-                    return result;
-                };
-                drop(turn);
-                // Boxed to keep the request's future small.
-                Box::pin(self.await_job(job, user, call.reply_deadline())).await
-            },
-            |leader| async move { leader.submit(command).await },
+            move || self.write_here(call, command),
+            move |leader| async move { leader.submit(command).await },
         )
         .await
     }
 
-    /// Returns the scale of the log entries that this member proposes.
-    fn scale(&self) -> Scale {
-        match self.has(Feature::ScaledLimits) {
-            true => self.node.bounds.scale,
-            false => Scale::SMALL,
+    /// Runs a write on this leader. It starts again if the rights change, or a rehearsal is outdated.
+    ///
+    /// The rare waits are boxed to keep the request's future small.
+    async fn write_here(&self, call: &Call, command: &Command) -> Result<Outcome, Error> {
+        let replica = self.replica()?;
+        let (cost, uses) = rules::cost_of(command);
+        let turn = if cost.is_exclusive {
+            Some(Box::pin(self.budget.exclude(call.reply_deadline())).await?)
+        } else {
+            None
+        };
+        let policy = self.policy(replica, cost);
+        let may_need_much_memory =
+            uses.may_need_much_memory(policy.max_value_bytes, || replica.consensus.level());
+        let mut line = None;
+        let (revision, user) = loop {
+            // Check.
+            let permit = self.permit(call.sender, Need::Write(command)).await?;
+            let prerequisite = rules::of_command(command).prerequisite();
+            if let Some(Prerequisite::Revocation(lease)) = prerequisite {
+                self.check_revocation(&permit, lease)?;
+            }
+            let author = permit.author();
+            let tag = tag_of(author.user, call.tag, command);
+            let has_scripts = matches!(prerequisite, Some(Prerequisite::Scripts));
+            let (_room, interpreter) =
+                match admission::decide(replica, command, tag, cost, has_scripts) {
+                    Admission::Admit(room) => (room, None),
+                    Admission::Rehearse(room, net) => (room, Some(self.interpreter(&permit, net)?)),
+                    Admission::Wait(error) | Admission::Refuse(error) => return Err(error),
+                };
+            if let Some(Prerequisite::Expiry) = prerequisite {
+                Box::pin(await_expiry(replica, call)).await?;
+            } else if let Some(Prerequisite::Level1Undo(undo)) = prerequisite {
+                Box::pin(self.check_level1_undo(replica, undo)).await?;
+            }
+            if may_need_much_memory {
+                Box::pin(self.check_memory(replica, command, policy)).await?;
+            }
+
+            // Propose.
+            if line.is_none()
+                && let Some(audit) = rules::of_command(command).audit()
+            {
+                line = self.audit(call.sender, audit).await?;
+            }
+            let entry = state_machine::encode(command, tag, policy, author);
+            let proposed = match self.check_entry(replica, command, entry.len()) {
+                Ok(()) => {
+                    let audit = |late| self.audit_late(call.sender, line.clone(), late);
+                    self.propose(&permit, call, entry, interpreter, audit).await
+                }
+                Err(error) => Err(error),
+            };
+
+            // Reply.
+            let result = match proposed {
+                Ok(Err(refusal)) if refusal.is_outdated() => continue,
+                Ok(Ok(Outcome::Started(revision))) => break (revision, author.user),
+                Ok(reply) => reply.map_err(Error::from),
+                Err(error) => Err(error),
+            };
+            self.audit_write(call.sender, line, &result);
+            return result;
+        };
+        drop(turn);
+        Box::pin(self.await_job(revision, user, call.reply_deadline())).await
+    }
+
+    /// Returns the settings of this leader that go into the log with a command.
+    fn policy(&self, replica: &Replica, cost: Cost) -> Policy {
+        let (consensus, bounds) = (&replica.consensus, &self.node.bounds);
+        let room = || match cost.growth {
+            Some(_) => consensus.free_space().room(),
+            None => consensus.free_space().room_for_delete(),
+        };
+        Policy {
+            create_namespaces: self.node.config.auto_create_namespaces,
+            max_value_bytes: bounds.max_value_bytes as u64,
+            room: consensus.has(Feature::Histories).then(room),
+            scale: if consensus.has(Feature::ScaledLimits) {
+                bounds.scale
+            } else {
+                Scale::SMALL
+            },
         }
     }
 
@@ -157,7 +162,8 @@ impl Service {
         command: &Command,
         policy: Policy,
     ) -> Result<(), Error> {
-        if matches!(command, Command::DeletePrefix(_)) && replica.consensus.has(Feature::Jobs) {
+        let class = rules::of_command(command).class();
+        if class == Class::Divisible && replica.consensus.has(Feature::Jobs) {
             return Ok(());
         }
         let checking = self.budget.scans.run(|| {
@@ -170,36 +176,14 @@ impl Service {
         checking.await??.map_or(Ok(()), Err)
     }
 
-    async fn check_level1_undo(&self, replica: &Replica, undo: &Undo) -> Result<(), Error> {
-        // It may be large, so it gets nothing from the reserve.
-        replica.consensus.free_space().accepts(Claim::Data)?;
-        let checking = self.budget.scans.run(|| {
-            let (view, undo) = (replica.engine.snapshot(), undo.clone());
-            move || state_machine::check_level1_undo(&*view, &undo)
-        });
-        checking.await?
-    }
-
     /// Rejects a log entry that a member may be unable to store.
     fn check_entry(&self, replica: &Replica, command: &Command, size: usize) -> Result<(), Error> {
-        let limit = match matches!(command, Command::Run(_)) {
-            true => self.node.bounds.max_run_bytes(),
-            false => self.node.bounds.max_request_bytes(),
-        };
-        if size > limit {
-            return Err(Error::too_large(
-                "request",
-                size,
-                limit,
-                "--max-value-bytes",
-            ));
+        let mut limit = self.node.bounds.max_request_bytes();
+        if size > limit && matches!(rules::of_command(command).class(), Class::Run { .. }) {
+            limit = self.node.bounds.max_run_bytes();
         }
-        // Members of raftnode 0.1 stop at an entry that is larger than their log files.
-        let limit = (self.node.config.log_segment.0 as usize).saturating_sub(SEGMENT_OVERHEAD);
-        if size > limit && !replica.consensus.has(Feature::LargeEntries) {
-            return Err(Error::too_large("request", size, limit, "--log-segment"));
-        }
-        Ok(())
+        check_size("request", size, limit)?;
+        self.check_log_segment(replica, size)
     }
 
     /// Proposes an encoded log entry, and waits until it is applied. `late` gets the answer if the wait ends earlier.
@@ -236,7 +220,7 @@ impl Service {
     }
 }
 
-/// Waits until the keys that have expired are removed. A purge would miss their values, and a history would get them later.
+/// Waits until the keys that have expired are removed.
 async fn await_expiry(replica: &Replica, call: &Call) -> Result<(), Error> {
     let now = state_machine::clock(&*replica.engine)?;
     while state_machine::next_deadline(&*replica.engine)?.is_some_and(|first| first <= now) {
@@ -250,57 +234,6 @@ async fn await_expiry(replica: &Replica, call: &Call) -> Result<(), Error> {
         }
     }
     Ok(())
-}
-
-/// Makes a write retry while caches take the memory that it needs. `is_refused` says that it found no room.
-fn await_eviction(replica: &Replica, is_refused: bool) -> Result<(), Error> {
-    let tolerated = replica
-        .consensus
-        .free_space()
-        .memory()
-        .tolerated_caches(is_refused);
-    match tolerated {
-        Some(bytes) if state_machine::caches_exceed(&*replica.engine, bytes)? => {
-            Err(Error::Overloaded {
-                reason: "it is evicting keys from caches".to_owned(),
-                retry_after: RETRY_AFTER,
-            })
-        }
-        Some(_) | None => Ok(()),
-    }
-}
-
-/// Reserves room for a command. In a full cluster, one that may free space gets none. Its cost is returned instead,
-/// because a rehearsal must admit it by its net effect.
-fn reserve<'a>(
-    replica: &'a Replica,
-    command: &Command,
-    tag: Option<Tag>,
-    cost: Cost,
-) -> Result<Result<Option<Reservation<'a>>, Cost>, Error> {
-    let space = replica.consensus.free_space();
-    let full = match space.reserve(cost.growth, cost.claim) {
-        Err(full @ Error::ReadOnly { .. }) => full,
-        reserved => return reserved.map(Ok),
-    };
-    space.accepts(Claim::Control)?;
-    // A retry only fetches its reply.
-    if let Some(tag) = tag
-        && state_machine::has_reply(&*replica.engine.snapshot(), tag)?
-    {
-        return Ok(Ok(None));
-    }
-    // The steps of another run may belong to several clients.
-    let is_whole = matches!(
-        command,
-        Command::Put(_) | Command::PutTyped(_) | Command::Edit(_) | Command::Txn(_)
-    ) || matches!(command, Command::Run(run) if run.all_or_none || run.steps.len() == 1)
-        // A rehearsal does not have the latest changes in a history.
-        || matches!(command, Command::Etcd(etcd::Write { action: etcd::Action::Txn(txn), .. }) if !txn.reads_past());
-    match is_whole && replica.consensus.has(Feature::Scripts) {
-        true => Ok(Err(cost)),
-        false => Err(full),
-    }
 }
 
 /// Returns the tag in the log. A program may choose the id of a single write, so users could get the replies

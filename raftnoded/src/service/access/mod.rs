@@ -26,10 +26,7 @@ use std::{
 
 use common::{
     Error,
-    protocol::{
-        Command, Query, QueryReply, Step,
-        etcd::{Action, certificate_hash},
-    },
+    protocol::{Command, Query, QueryReply, Step, etcd::certificate_hash},
     token::{InvalidToken, KeyHash, Token, TokenId, TokenKind},
     transport::Socket,
     types::{Consistency, GetRevision, Grant, Sender},
@@ -41,7 +38,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
     Call, Replica, Service, internal,
-    rules::{self, AnyQuery},
+    rules::{self, AnyQuery, RevokedLease},
 };
 use crate::state_machine::{self, Account, Author, KeyRange};
 use rights::{Checked, Rights};
@@ -431,18 +428,20 @@ impl Service {
 
     /// Checks that the user may delete each key of a lease that a command revokes. Its grants may have changed, and
     /// another user may have renamed a key.
-    pub(super) fn check_revocation(&self, permit: &Permit, command: &Command) -> Result<(), Error> {
+    pub(super) fn check_revocation(
+        &self,
+        permit: &Permit,
+        lease: RevokedLease<'_>,
+    ) -> Result<(), Error> {
+        if permit.is_admin() {
+            return Ok(());
+        }
         let state = &*self.replica()?.engine;
-        let id = if permit.is_admin() {
-            None
-        } else if let Command::RevokeLease(revoke) = command {
-            Some(revoke.id)
-        } else if let Command::Etcd(write) = command
-            && let Action::Revoke(id) = write.action
-        {
-            state_machine::etcd::native_lease(state, &write.namespace, id)?
-        } else {
-            None
+        let id = match lease {
+            RevokedLease::Native(id) => Some(id),
+            RevokedLease::Etcd(namespace, id) => {
+                state_machine::etcd::native_lease(state, namespace, id)?
+            }
         };
         let is_allowed = |namespace: &str, prefix: &[u8]| {
             let need = Need::WriteKeys(namespace, KeyRange::with_prefix(prefix));

@@ -11,7 +11,8 @@ use common::{
 };
 
 use super::{
-    Audit, Claim, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules,
+    Audit, Claim, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload,
+    QueryRules,
 };
 use crate::{
     limits::MAX_GRANTS,
@@ -50,6 +51,8 @@ impl CommandPayload for ChangeAccess {
                 | Self::RemoveToken(_) => Cost::NO_GROWTH,
             }
         },
+        class: |_| Class::Plain,
+        prerequisite: |_| None,
         audit: |change| {
             Some(match change {
                 Self::SetGrants(set) => {

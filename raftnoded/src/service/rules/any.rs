@@ -3,7 +3,8 @@
 use common::{Error, protocol::FromPayload};
 
 use super::{
-    Audit, Bounds, Checked, CommandPayload, Cost, Label, Plan, QueryPayload, Rights, Uses,
+    Audit, Bounds, Checked, Class, CommandPayload, Cost, Label, Plan, Prerequisite, QueryPayload,
+    Rights, Uses,
 };
 
 /// A payload with its [`CommandRules`](super::CommandRules).
@@ -11,6 +12,8 @@ pub(crate) trait AnyCommand {
     fn limits(&self, bounds: &Bounds) -> Result<usize, Error>;
     fn rights(&self, user: &Rights<'_>) -> Checked;
     fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost;
+    fn class(&self) -> Class;
+    fn prerequisite(&self) -> Option<Prerequisite<'_>>;
     fn audit(&self) -> Option<Audit>;
     fn activity(&self) -> Label<'_>;
 }
@@ -26,6 +29,14 @@ impl<P: CommandPayload> AnyCommand for P {
 
     fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost {
         (P::RULES.cost)(self, uses)
+    }
+
+    fn class(&self) -> Class {
+        (P::RULES.class)(self)
+    }
+
+    fn prerequisite(&self) -> Option<Prerequisite<'_>> {
+        (P::RULES.prerequisite)(self)
     }
 
     fn audit(&self) -> Option<Audit> {

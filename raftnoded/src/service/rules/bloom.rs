@@ -9,7 +9,9 @@ use common::{
     },
 };
 
-use super::{CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules};
+use super::{
+    Class, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules,
+};
 use crate::service::limits::{check_key, check_lifetime, check_size, invalid};
 
 /// The size that a request counts for each item, because an item can change a block.
@@ -28,6 +30,8 @@ impl CommandPayload for AddItems {
         rights: |add, user| user.write(&add.namespace, &add.key),
         // Each item can create a block.
         cost: |add, _| of_blocks(add.items.len()),
+        class: |_| Class::Plain,
+        prerequisite: |_| None,
         audit: |_| None,
         activity: |add| Label::write("bloom add", Place::key(&add.namespace, &add.key)),
     };
@@ -53,6 +57,8 @@ impl CommandPayload for LoadFilter {
         },
         rights: |load, user| user.write(&load.namespace, &load.key),
         cost: |load, _| of_blocks(load.blocks.len()),
+        class: |_| Class::Plain,
+        prerequisite: |_| None,
         audit: |_| None,
         activity: |load| Label::write("bloom load", Place::key(&load.namespace, &load.key)),
     };

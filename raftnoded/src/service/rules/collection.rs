@@ -13,7 +13,7 @@ use common::{
 };
 
 use super::{
-    AnyQuery, Audit, Checked, Claim, CommandPayload, CommandRules, Cost, Label, Place, Plan,
+    AnyQuery, Audit, Checked, Claim, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan,
     QueryPayload, QueryRules, Rights, Uses, of_step,
 };
 use crate::{
@@ -351,6 +351,8 @@ impl CommandPayload for Box<OnCollection<Lookup>> {
                 uses,
             )
         },
+        class: |_| Class::Plain,
+        prerequisite: |_| None,
         audit: |_| None,
         activity: |lookup| {
             Label::query(
@@ -413,6 +415,8 @@ impl CommandPayload for Box<OnCollection<Mutation>> {
             };
             contents.cost(growth, (&mutation.namespace, &mutation.key), uses)
         },
+        class: |_| Class::Plain,
+        prerequisite: |_| None,
         audit: |_| None,
         activity: |mutation| {
             Label::write(
@@ -504,6 +508,8 @@ impl CommandPayload for SetLargeHashes {
         limits: |set, _| check_name(&set.namespace).map(|()| 0),
         rights: |set, user| user.manage(&set.namespace),
         cost: |_, _| Cost::NO_GROWTH,
+        class: |_| Class::Plain,
+        prerequisite: |_| None,
         audit: |set| Some(Audit::before("change namespace", &set.namespace)),
         activity: |set| Label::write("set large hashes", Place::Namespace(&set.namespace)),
     };

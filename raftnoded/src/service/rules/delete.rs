@@ -5,7 +5,7 @@ use common::{
     types::{Delete, DeletePrefix, MAX_DELETE_BYTES, OperationKind},
 };
 
-use super::{CommandPayload, CommandRules, Cost, Label, Place};
+use super::{Class, CommandPayload, CommandRules, Cost, Label, Place};
 use crate::{
     service::limits::{check_key_bytes, check_name, check_prefix},
     state_machine::cost::estimate::DataUse,
@@ -37,6 +37,8 @@ impl CommandPayload for Delete {
             }
             Cost::REMOVES.with_parts(delete.keys.len())
         },
+        class: |_| Class::Plain,
+        prerequisite: |_| None,
         audit: |_| None,
         activity: |delete| {
             let place = Place::Keys(&delete.namespace, &delete.keys);
@@ -56,6 +58,8 @@ impl CommandPayload for DeletePrefix {
             uses(DataUse::DeletesPrefix(delete));
             Cost::REMOVES
         },
+        class: |_| Class::Divisible,
+        prerequisite: |_| None,
         audit: |_| None,
         activity: |delete| {
             let place = Place::key(&delete.namespace, &delete.prefix);

@@ -11,8 +11,8 @@ use common::{
 };
 
 use super::{
-    AnyCommand, Audit, Claim, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload,
-    QueryRules, of_query,
+    AnyCommand, Audit, Claim, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan,
+    Prerequisite, QueryPayload, QueryRules, of_query,
 };
 use crate::service::limits::{check_key, check_name, check_prefix, check_range, invalid};
 use crate::state_machine::KeyRange;
@@ -27,6 +27,8 @@ impl CommandPayload for Undo {
         limits: |undo, _| check_range(&undo.namespace, &undo.target).map(|()| 0),
         rights: |undo, user| user.write(&undo.namespace, &undo.target),
         cost: |_, _| cost_of_undo(),
+        class: |_| Class::Plain,
+        prerequisite: |undo| Some(Prerequisite::Level1Undo(undo)),
         audit: |_| None,
         activity: |undo| Label::write("undo", Place::key(&undo.namespace, undo.target.prefix())),
     };
@@ -37,6 +39,8 @@ impl CommandPayload for Revert {
         limits: |revert, _| check_range(&revert.namespace, &revert.target).map(|()| 0),
         rights: |revert, user| user.write(&revert.namespace, &revert.target),
         cost: |_, _| cost_of_undo(),
+        class: |_| Class::Plain,
+        prerequisite: |_| None,
         audit: |_| None,
         activity: |revert| {
             Label::write(
@@ -79,6 +83,8 @@ impl CommandPayload for SetHistory {
         rights: |set, user| user.manage(&set.namespace),
         // A full cluster may need a smaller history.
         cost: |_, _| Cost::NO_GROWTH,
+        class: |_| Class::Plain,
+        prerequisite: |_| Some(Prerequisite::Expiry),
         audit: |set| Some(Audit::before("change history", &set.namespace)),
         activity: |set| Label::write("set history", Place::Namespace(&set.namespace)),
     };
@@ -95,6 +101,8 @@ impl CommandPayload for PurgeHistory {
         },
         rights: |purge, user| user.manage(&purge.namespace),
         cost: |_, _| Cost::NO_GROWTH.exclusive(),
+        class: |_| Class::Plain,
+        prerequisite: |_| Some(Prerequisite::Expiry),
         // The key may be the secret.
         audit: |purge| Some(Audit::before("purge history", &purge.namespace)),
         activity: |purge| Label::write("purge history", Place::Namespace(&purge.namespace)),

@@ -6,7 +6,8 @@ use common::types::{
 };
 
 use super::{
-    Claim, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules,
+    Claim, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan, Prerequisite,
+    QueryPayload, QueryRules, RevokedLease,
 };
 use crate::service::limits::check_ttl;
 
@@ -19,6 +20,8 @@ impl CommandPayload for GrantLease {
         rights: |_, user| user.write_anywhere(),
         // Each lock has a lease.
         cost: |_, _| Cost::adds(0).claiming(Claim::Work),
+        class: |_| Class::Plain,
+        prerequisite: |_| None,
         audit: |_| None,
         activity: |_| Label::write("lease grant", Place::Cluster),
     };
@@ -29,6 +32,8 @@ impl CommandPayload for KeepAliveLease {
         limits: |_, _| Ok(0),
         rights: |_, user| user.write_anywhere(),
         cost: |_, _| Cost::NO_GROWTH,
+        class: |_| Class::Plain,
+        prerequisite: |_| None,
         audit: |_| None,
         activity: |_| Label::write("lease keep-alive", Place::Cluster),
     };
@@ -39,6 +44,8 @@ impl CommandPayload for RevokeLease {
         limits: |_, _| Ok(0),
         rights: |_, _| Ok(()),
         cost: |_, _| Cost::NO_GROWTH,
+        class: |_| Class::Plain,
+        prerequisite: |revoke| Some(Prerequisite::Revocation(RevokedLease::Native(revoke.id))),
         audit: |_| None,
         activity: |_| Label::write("lease revoke", Place::Cluster),
     };

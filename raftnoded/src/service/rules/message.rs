@@ -2,7 +2,7 @@
 
 use common::protocol::Message;
 
-use super::{CommandPayload, CommandRules, Cost, Label, Place};
+use super::{Class, CommandPayload, CommandRules, Cost, Label, Place};
 use crate::service::limits::{check_prefix, check_size};
 
 impl CommandPayload for Message {
@@ -14,6 +14,8 @@ impl CommandPayload for Message {
         },
         rights: |message, user| user.write(&message.namespace, &message.channel),
         cost: |_, _| Cost::NO_GROWTH,
+        class: |_| Class::Plain,
+        prerequisite: |_| None,
         audit: |_| None,
         activity: |message| {
             Label::write("publish", Place::key(&message.namespace, &message.channel))

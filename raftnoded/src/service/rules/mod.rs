@@ -1,4 +1,4 @@
-//! The rules of each request: its limits, rights, cost, audit and activity.
+//! The rules of each request: its limits, rights, cost, admission, audit and activity.
 //!
 //! The payload of a command has [`CommandRules`], and that of a query has [`QueryRules`]. The rest of the service asks
 //! them through [`of_command`] and [`of_query`], and needs to know no single request. [`control`] has the rules of the
@@ -16,6 +16,7 @@
 mod access;
 mod any;
 mod bloom;
+mod class;
 mod collection;
 pub(super) mod control;
 mod cost;
@@ -55,6 +56,7 @@ use super::{
 use crate::raft::Claim;
 
 pub(crate) use any::{AnyCommand, AnyQuery};
+pub(crate) use class::{Class, Prerequisite, RevokedLease};
 pub(crate) use cost::{Cost, Uses, adds_data, cost_of, returned_values, uses_of};
 pub(crate) use history::past_namespace;
 pub(crate) use label::{Label, Place};
@@ -70,6 +72,10 @@ pub(crate) struct CommandRules<P> {
     ///
     /// It may run before `limits`, so it must accept any input.
     pub(crate) cost: for<'a> fn(&'a P, Uses<'_, 'a>) -> Cost,
+    /// Returns how the leader admits the command. A step or an operation is admitted with its run or transaction.
+    pub(crate) class: fn(&P) -> Class,
+    /// Returns what must happen before the command enters the log. A step or an operation is not asked.
+    pub(crate) prerequisite: fn(&P) -> Option<Prerequisite<'_>>,
     /// Returns the audit line, if the command is for operators. A run gets the line of its first step that has one.
     pub(crate) audit: fn(&P) -> Option<Audit>,
     /// Returns how statistics, slow requests and the tail of the log show the command.

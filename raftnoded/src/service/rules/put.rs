@@ -7,7 +7,7 @@ use common::{
     types::{Increment, Lifetime, OperationKind, Put, Touch},
 };
 
-use super::{AnyCommand, Claim, CommandPayload, CommandRules, Cost, Label, Place};
+use super::{AnyCommand, Claim, Class, CommandPayload, CommandRules, Cost, Label, Place};
 use crate::{
     service::limits::{check_key, check_lifetime, check_size},
     state_machine::{Share, cost::estimate::DataUse},
@@ -33,6 +33,8 @@ impl CommandPayload for Put {
                 Share::Whole => Claim::Work,
             })
         },
+        class: |_| Class::Whole,
+        prerequisite: |_| None,
         audit: |_| None,
         activity: |put| {
             let place = Place::key(&put.namespace, &put.key);
@@ -46,6 +48,8 @@ impl CommandPayload for TypedPut {
         limits: |typed, bounds| typed.put.limits(bounds),
         rights: |typed, user| typed.put.rights(user),
         cost: |typed, uses| typed.put.cost(uses),
+        class: |typed| typed.put.class(),
+        prerequisite: |_| None,
         audit: |typed| typed.put.audit(),
         activity: |typed| typed.put.activity(),
     };
@@ -67,6 +71,8 @@ impl CommandPayload for Touch {
             // An expiry frees space later, and the holder of a lock renews it.
             Cost::adds(0).claiming(Claim::Work)
         },
+        class: |_| Class::Plain,
+        prerequisite: |_| None,
         audit: |_| None,
         activity: |touch| Label::write("touch", Place::key(&touch.namespace, &touch.key)),
     };
@@ -89,6 +95,8 @@ impl CommandPayload for Box<Dated> {
         limits: |dated, bounds| of_write(&dated.write).limits(bounds),
         rights: |dated, user| of_write(&dated.write).rights(user),
         cost: |dated, uses| of_write(&dated.write).cost(uses),
+        class: |_| Class::Plain,
+        prerequisite: |_| None,
         audit: |_| None,
         activity: |dated| of_write(&dated.write).activity(),
     };
@@ -103,6 +111,8 @@ impl CommandPayload for Increment {
         },
         rights: |increment, user| user.write(&increment.namespace, &increment.key),
         cost: |_, _| Cost::adds(0),
+        class: |_| Class::Plain,
+        prerequisite: |_| None,
         audit: |_| None,
         activity: |increment| {
             Label::write("incr", Place::key(&increment.namespace, &increment.key))

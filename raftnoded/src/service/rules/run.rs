@@ -7,7 +7,7 @@ use common::{
 };
 
 use super::{
-    Bounds, CommandPayload, CommandRules, Cost, Label, Place, of_step,
+    Bounds, Class, CommandPayload, CommandRules, Cost, Label, Place, Prerequisite, of_step,
     put::expires_now,
     txn::{check_comparisons, may_compare},
 };
@@ -36,6 +36,11 @@ impl CommandPayload for Run {
             let costs = run.steps.iter().map(|step| of_step(step).cost(uses));
             Cost::of_all(costs).with_parts(run.compare.len())
         },
+        class: |run| Class::Run {
+            // The steps of another run may belong to several clients.
+            is_whole: run.all_or_none || run.steps.len() == 1,
+        },
+        prerequisite: |run| run.has_scripts().then_some(Prerequisite::Scripts),
         audit: |run| run.steps.iter().find_map(|step| of_step(step).audit()),
         activity: |run| Label::write("run", Place::Steps(&run.steps)),
     };
@@ -47,6 +52,8 @@ impl CommandPayload for Requeue {
         // Whoever may write can also take an element.
         rights: |_, _| Ok(()),
         cost: |_, _| Cost::REMOVES,
+        class: |_| Class::Plain,
+        prerequisite: |_| None,
         audit: |_| None,
         activity: |_| Label::write("requeue", Place::Cluster),
     };
@@ -61,6 +68,8 @@ impl CommandPayload for Bookmark {
         // It could mislead the scans of other users, so only members send it.
         rights: |_, user| user.has(&Grant::Admin),
         cost: |_, _| Cost::NO_GROWTH,
+        class: |_| Class::Plain,
+        prerequisite: |_| None,
         audit: |_| None,
         activity: |_| Label::write("bookmark", Place::Cluster),
     };

@@ -9,7 +9,7 @@ use common::{
 };
 
 use super::{
-    Audit, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules,
+    Audit, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules,
 };
 use crate::{backup::check_timing, service::limits::invalid};
 
@@ -39,6 +39,8 @@ impl CommandPayload for ChangeSchedule {
         rights: |_, user| user.has(&Grant::Backup),
         // A schedule is small, and an operator with a full disk wants a backup.
         cost: |_, _| Cost::NO_GROWTH,
+        class: |_| Class::Plain,
+        prerequisite: |_| None,
         audit: |schedule| {
             let name = &schedule.name;
             match schedule.change {

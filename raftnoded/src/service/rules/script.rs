@@ -1,4 +1,4 @@
-//! Scripts and their effects. The commands of a script are checked while it runs; see [`script`](crate::service::script).
+//! Scripts and their effects. The calls of a script are [checked while it runs](crate::service::script).
 
 use bytes::Bytes;
 use common::{
@@ -6,7 +6,9 @@ use common::{
     types::Grant,
 };
 
-use super::{Audit, CommandPayload, CommandRules, Cost, Label, Place, of_step};
+use super::{
+    Audit, Class, CommandPayload, CommandRules, Cost, Label, Place, Prerequisite, of_step,
+};
 use crate::{
     service::limits::{check_name, invalid},
     state_machine::{KeyRange, cost::estimate::DataUse},
@@ -41,6 +43,8 @@ impl CommandPayload for Script {
             // The leader admits a script by its net effect.
             Cost::REMOVES.with_parts(script.request.len())
         },
+        class: |_| Class::Plain,
+        prerequisite: |_| Some(Prerequisite::Scripts),
         audit: |script| {
             let [command, subcommand, ..] = &script.request[..] else {
                 return None;
@@ -70,6 +74,8 @@ impl CommandPayload for Effects {
             // The texts have a fixed total size, so they count as no growth.
             Cost::of_all(steps)
         },
+        class: |_| Class::Plain,
+        prerequisite: |_| None,
         audit: |_| None,
         activity: |_| Label::write("script", Place::Cluster),
     };

@@ -2,7 +2,7 @@
 
 use common::types::{MAX_SESSION_TTL, MIN_SESSION_TTL, OpenSession};
 
-use super::{CommandPayload, CommandRules, Cost, Label, Place};
+use super::{Class, CommandPayload, CommandRules, Cost, Label, Place};
 use crate::service::limits::check_ttl;
 
 impl CommandPayload for OpenSession {
@@ -14,6 +14,8 @@ impl CommandPayload for OpenSession {
         rights: |_, _| Ok(()),
         // Clients of a full cluster need sessions to delete.
         cost: |_, _| Cost::NO_GROWTH,
+        class: |_| Class::Plain,
+        prerequisite: |_| None,
         audit: |_| None,
         activity: |_| Label::write("session", Place::Cluster),
     };

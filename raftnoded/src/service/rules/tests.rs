@@ -93,6 +93,21 @@ fn a_run_has_the_cost_of_its_steps() {
 }
 
 #[test]
+fn a_run_is_rehearsed_only_if_its_steps_belong_together() {
+    let class = |steps, all_or_none| {
+        let run = Run {
+            steps: vec![overwrite(0); steps],
+            all_or_none,
+            ..Run::default()
+        };
+        run.class()
+    };
+    assert_eq!(class(1, false), Class::Run { is_whole: true });
+    assert_eq!(class(2, true), Class::Run { is_whole: true });
+    assert_eq!(class(2, false), Class::Run { is_whole: false });
+}
+
+#[test]
 fn a_transaction_has_the_rights_and_cost_of_both_cases() {
     let delete = DeletePrefix {
         namespace: "otherwise".to_owned(),

@@ -1,0 +1,41 @@
+//! The checks of writes that only clusters at old feature levels need.
+
+use common::{
+    Error,
+    protocol::{Feature, Undo},
+};
+
+use super::{Replica, Service};
+use crate::{raft::Claim, state_machine};
+
+/// The bytes of a log file that cannot hold an entry, rounded up.
+const SEGMENT_OVERHEAD: usize = 8 << 10;
+
+impl Service {
+    /// Rejects an undo that a cluster without [`Feature::SafeUndo`] cannot apply safely.
+    pub(super) async fn check_level1_undo(
+        &self,
+        replica: &Replica,
+        undo: &Undo,
+    ) -> Result<(), Error> {
+        if replica.consensus.has(Feature::SafeUndo) {
+            return Ok(());
+        }
+        // It may be large, so it gets nothing from the reserve.
+        replica.consensus.free_space().accepts(Claim::Data)?;
+        let checking = self.budget.scans.run(|| {
+            let (view, undo) = (replica.engine.snapshot(), undo.clone());
+            move || state_machine::check_level1_undo(&*view, &undo)
+        });
+        checking.await?
+    }
+
+    /// Rejects a log entry that is larger than a log file. It would stop the members of raftnode 0.1.
+    pub(super) fn check_log_segment(&self, replica: &Replica, size: usize) -> Result<(), Error> {
+        let limit = (self.node.config.log_segment.0 as usize).saturating_sub(SEGMENT_OVERHEAD);
+        if size > limit && !replica.consensus.has(Feature::LargeEntries) {
+            return Err(Error::too_large("request", size, limit, "--log-segment"));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,40 @@
+//! The classes of writes, and their prerequisites. The path of a write knows these instead of single commands.
+
+use common::{
+    protocol::{Undo, etcd},
+    types::LeaseId,
+};
+
+/// How the leader [admits](crate::service::admission) a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Class {
+    /// Its cost alone decides.
+    Plain,
+    /// If its cost does not fit, a rehearsal may still admit it by its net effect.
+    Whole,
+    /// It may be larger than other requests. It counts as `Whole` if its steps belong together.
+    Run { is_whole: bool },
+    /// It runs in pieces if it is large, so the stored data cannot make it take much memory.
+    Divisible,
+}
+
+/// Something that must happen before a write enters the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Prerequisite<'a> {
+    /// The user must have the right to delete each key of a lease.
+    Revocation(RevokedLease<'a>),
+    /// Its scripts must run in a rehearsal.
+    Scripts,
+    /// Expired keys must be removed. A purge would miss their values, and a history would get them later.
+    Expiry,
+    /// A cluster at feature level 1 must be able to apply the undo in one piece.
+    Level1Undo(&'a Undo),
+}
+
+/// A lease that a command revokes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RevokedLease<'a> {
+    Native(LeaseId),
+    /// A lease in an etcd namespace.
+    Etcd(&'a str, etcd::LeaseId),
+}
