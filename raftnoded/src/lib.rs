@@ -14,7 +14,7 @@
 //! | [`data_dir`] | Identifies, opens and migrates a data directory. |
 //! | [`backup`] | Stores backups, and calculates when they are due and which are kept. |
 //! | [`raft`] | Replicates the log, elects a leader, and changes the members. Only it uses openraft. |
-//! | [`watch`] | Keeps recent changes, and wakes watchers. |
+//! | [`hub`] | Keeps recent changes, and wakes watchers and subscribers. |
 //! | [`state_machine`] | Applies commands, with the same result on every member. |
 //! | [`engine`] | Stores ordered bytes in memory or in RocksDB. |
 //! | [`wal`] | Writes and recovers the write-ahead log. |
@@ -27,7 +27,7 @@
 //!
 //! A write enters at [`server`], and [`service`] checks it. [`raft`] appends it to the [`wal`] and
 //! replicates it. When a majority has synced it, [`state_machine`] applies it to the [`engine`]. The
-//! client then gets the outcome, and [`watch`] gets the event.
+//! client then gets the outcome, and [`hub`] gets the event.
 
 mod backup;
 mod config;
@@ -40,7 +40,7 @@ mod service;
 
 use raftnoded_base::{engine, limits, process, tls, wal};
 use raftnoded_raft::raft;
-use raftnoded_state::{state_machine, watch};
+use raftnoded_state::{hub, state_machine};
 
 #[cfg(test)]
 mod tests {

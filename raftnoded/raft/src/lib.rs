@@ -11,4 +11,4 @@ extern crate raftnoded_base;
 pub mod raft;
 
 use raftnoded_base::{engine, limits, process, tls, wal};
-use raftnoded_state::{state_machine, watch};
+use raftnoded_state::{hub, state_machine};

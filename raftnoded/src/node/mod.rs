@@ -34,6 +34,7 @@ use crate::{
         open::{self, Opened},
     },
     engine::Engine,
+    hub::Hub,
     limits::Scale,
     process::{
         connections::Connections,
@@ -56,7 +57,6 @@ use crate::{
     state_machine,
     tls::{self, GivenCertificate, Keys, Origin},
     wal,
-    watch::Hub,
 };
 
 /// How long current requests may take when the member stops.

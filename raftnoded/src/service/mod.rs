@@ -62,6 +62,7 @@ use tokio_util::{
 use crate::{
     config::{Config, Store},
     engine::Engine,
+    hub::Hub,
     process::{
         connections::Places,
         disk::Disk,
@@ -70,7 +71,6 @@ use crate::{
     raft::{Consensus, RequiredLevel},
     redis::script::Scripts,
     tls::{GivenCertificate, Keys},
-    watch::Hub,
 };
 use access::{Accounts, audit::AuditLog};
 use backup::{Stream, backups};

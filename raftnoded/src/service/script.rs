@@ -15,6 +15,7 @@ use super::{
     check_name, rules,
 };
 use crate::{
+    hub::Hub,
     process::memory,
     redis::{
         commands::Limits,
@@ -22,7 +23,6 @@ use crate::{
         script::{Scripts, Supervisor},
     },
     state_machine::{Interpreter, KeyRange, NetEffect},
-    watch::Hub,
 };
 
 /// Checks the calls of the scripts in one request, and its net effect.

@@ -15,8 +15,8 @@ use super::{
     Call, Dismissal, Replica, Service, Stay, Unfit, access::Need, internal, limits::check_range,
 };
 use crate::{
+    hub::{Bounds, Compacted, Found, Hub, Selection},
     state_machine::{self, Event, KeyRange},
-    watch::{Bounds, Compacted, Found, Hub, Selection},
 };
 
 /// The limits of a reply.

@@ -5,7 +5,7 @@
 // An item is public only so that the layers above can use it.
 #![allow(missing_docs)]
 
+pub mod hub;
 pub mod state_machine;
-pub mod watch;
 
 use raftnoded_base::{engine, limits, process};

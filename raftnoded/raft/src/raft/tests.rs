@@ -16,9 +16,9 @@ use super::{
 };
 use crate::{
     engine::{Batch, Engine, Memory},
+    hub::Hub,
     state_machine,
     wal::Options,
-    watch::Hub,
 };
 
 struct Stores<F> {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use common::protocol::{Message, Step};
 
 use super::{Answer, Pattern, Plan, Request, collections::unsigned};
-use crate::watch::{Hub, kind_of};
+use crate::hub::{Hub, kind_of};
 
 /// The most comparisons for counting the receivers of a message. Beyond that, a pattern counts if its start matches.
 const COUNTING_STEPS: usize = 1 << 20;

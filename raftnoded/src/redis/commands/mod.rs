@@ -36,8 +36,8 @@ use super::{
     request::Request,
 };
 use crate::{
+    hub::Hub,
     limits::{MAX_COMMAND_KEYS, MAX_SETTING_BYTES},
-    watch::Hub,
 };
 pub(crate) use bits::Access;
 pub(crate) use collections::{Awaited, On, elements, found, millis_to_wait};

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use common::protocol::Bookmark;
 
 use super::{Pattern, Plan, Reply, Request, integer, option, syntax_error};
-use crate::watch::Hub;
+use crate::hub::Hub;
 
 /// The numbers that are cursors. Some clients store them as floating point numbers, which are exact up to 2^53.
 const CURSORS: std::ops::Range<u64> = 1 << 24..1 << 53;

@@ -41,9 +41,9 @@ use super::{
     reply::{Reply, Version},
 };
 use crate::{
+    hub::Hub,
     limits::Scale,
     state_machine::{Interpreter, NetEffect, ScriptId, Stage, script_id},
-    watch::Hub,
 };
 use calls::Host;
 use limits::Exceeded;

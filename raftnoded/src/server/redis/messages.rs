@@ -20,11 +20,11 @@ use super::{
     sources::{self, Source, Sources},
 };
 use crate::{
+    hub::{Lost, Subscriber, Topic, kind_of},
     limits::{MAX_COMMAND_BYTES, MAX_PATTERNS, MAX_SUBSCRIPTION_BYTES},
     redis::{commands::Pattern, reply::Reply},
     service::budget::Use,
     state_machine::notifications::namespace_of,
-    watch::{Lost, Subscriber, Topic, kind_of},
 };
 
 /// The memory of a subscription without its name.

@@ -6,7 +6,7 @@
 //!
 //! A worker may also store a job on another connection, because it has a pool or its member has died. A retry waits in a
 //! sorted set. At a shutdown, the jobs go back to the end of the list from which they came, while producers use the other
-//! end. So any connection may borrow from the [loans](crate::watch::Loans) of its namespace, for these two commands only.
+//! end. So any connection may borrow from the [loans](crate::hub::Loans) of its namespace, for these two commands only.
 
 use common::{
     protocol::{Answer, Feature, Mutation, Requeue, Run, Step, StepResult},

@@ -10,9 +10,9 @@ use common::protocol::{Message, TopicKind};
 
 use super::{sentinel, session::Session};
 use crate::{
+    hub::{Subscriber, Topic},
     redis::commands::Pattern,
     state_machine::notifications::{KEYEVENT, KEYSPACE, space_of},
-    watch::{Subscriber, Topic},
 };
 
 /// The end of the database in the channel of a notification.

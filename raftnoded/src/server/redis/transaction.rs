@@ -35,6 +35,7 @@ use super::{
     session::Transaction,
 };
 use crate::{
+    hub::Guard,
     limits::{MAX_COMMAND_BYTES, MAX_REPLY, MAX_WATCHED},
     redis::{
         commands::{Draft, Results, Steps, results_size},
@@ -42,7 +43,6 @@ use crate::{
     },
     service::{Service, budget::Use, returned_values},
     state_machine::cost::estimate::largest_reply,
-    watch::Guard,
 };
 
 /// The size of a comparison without its names.

@@ -41,11 +41,11 @@ use super::{
     connection::Connection,
 };
 use crate::{
+    hub::Guard,
     redis::{
         commands::{Awaited, Draft},
         reply::Reply,
     },
-    watch::Guard,
 };
 
 /// The longest pause of WAIT between two questions to the other members.

@@ -33,7 +33,7 @@
 //! keep that pool from all protocols while they wait behind the flood in their own.
 //!
 //! Only Redis overdraws the buffers. The streams of etcd count there, too, but a new one is refused and never waits. Messages have a pool in
-//! [`watch`](crate::watch), and writes one in [`raft`](crate::raft). Nothing waits for these two.
+//! [`hub`](crate::hub), and writes one in [`raft`](crate::raft). Nothing waits for these two.
 //!
 //! # Caveats
 //!

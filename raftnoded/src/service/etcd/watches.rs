@@ -2,7 +2,7 @@
 //!
 //! They work in rounds. A round notes the published revision, its *target*. It then gives each watch that has been woken
 //! one page of its events up to the target, and ends with the progress that is due. A watch without events is parked
-//! in the [hub](crate::watch), and costs a round nothing. A page from the history takes long, so a round reads only one.
+//! in the [hub](crate::hub), and costs a round nothing. A page from the history takes long, so a round reads only one.
 //!
 //! # Invariants
 //!
@@ -29,6 +29,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::may_be_behind;
 use crate::{
+    hub::{Found, Parked, Selection, Woken},
     limits::MAX_ETCD_EVENTS,
     service::{
         Call, Identity, Replica, Service,
@@ -37,7 +38,6 @@ use crate::{
         watch::{BOUNDS, Watched},
     },
     state_machine::{Event, KeyRange, etcd},
-    watch::{Found, Parked, Selection, Woken},
 };
 
 /// The size of a page from a history. Each page scans the rest of the history, so it is large.

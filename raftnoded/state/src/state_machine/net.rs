@@ -35,7 +35,7 @@ pub struct NetEffect {
     pub has_taken: bool,
 }
 
-/// Jobs that clients have popped. They may [store them again](crate::watch::Loans).
+/// Jobs that clients have popped. They may [store them again](crate::hub::Loans).
 #[derive(Debug)]
 pub struct Popped {
     /// Their namespace.

@@ -50,11 +50,11 @@ use super::{
 };
 use crate::{
     engine::{Engine, EngineError, Reader, View},
+    hub::Hub,
     process::metrics::Durations,
     state_machine::{
         self, Action, Applied, Applier, Erased, Event, JobEvents, Popped, Proposal, Purge, Upkeep,
     },
-    watch::Hub,
 };
 use backlog::Backlog;
 use files::{READ_BUFFER, SnapshotFiles};

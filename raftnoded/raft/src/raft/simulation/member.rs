@@ -24,6 +24,7 @@ use super::{
 };
 use crate::{
     engine::{Batch, Engine, View},
+    hub::Hub,
     process::disk,
     raft::{
         Compaction, Date, FreeSpace, RaftHandle, Settings,
@@ -37,7 +38,6 @@ use crate::{
         witness::Witnesses,
     },
     state_machine::{self, Upkeep},
-    watch::Hub,
 };
 
 const CLUSTER: u128 = 7;

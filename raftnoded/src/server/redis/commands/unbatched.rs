@@ -4,6 +4,7 @@ use common::protocol::{ListTopics, TopicKind};
 
 use super::{Session, Unbatched, server};
 use crate::{
+    hub::kind_of,
     limits::MAX_WATCHED,
     redis::{
         commands::{
@@ -12,7 +13,6 @@ use crate::{
         reply::Reply,
         request::Request,
     },
-    watch::kind_of,
 };
 
 pub(super) fn plan(session: &mut Session, command: Alone, request: Request) -> Plan<Unbatched> {
