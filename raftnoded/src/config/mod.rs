@@ -27,7 +27,7 @@ use std::{
 use common::token::Token;
 
 use crate::{
-    data_dir::{identity::OwnAddresses, migrate},
+    data_dir::{compat, identity::OwnAddresses},
     process::failure::{Failure, SETTINGS},
 };
 use addresses::{derive_addresses, is_loopback, resolve};
@@ -84,7 +84,7 @@ impl Config {
         let mut data_dir = data_dir(&given)?;
         data_dir.extend(given.database.take());
         // A member keeps its name when the host name changes.
-        let known = migrate::read_identity(&data_dir).ok().flatten();
+        let known = compat::read_identity(&data_dir).ok().flatten();
         let default_store = known.as_ref().map(|it| it.store).unwrap_or_default();
         let (default_name, membership, last) = match known {
             Some(known) => (known.name, known.membership, known.addresses),

@@ -29,8 +29,8 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::{
     config::{self, Config, Fsync, Store, remembered},
     data_dir::{
+        compat,
         identity::{DataDirectory, Identity, Membership, RELEASE_TIMEOUT, RETRY_EVERY},
-        migrate,
         open::{self, Opened},
     },
     engine::Engine,
@@ -106,7 +106,7 @@ impl Node {
     pub(crate) async fn bind(config: Config) -> Result<Self, Failure> {
         let ready = watch::Sender::new(false);
         tasks::essential("the service manager", systemd::start(ready.subscribe()));
-        let found = migrate::read_identity(&config.data_dir)?;
+        let found = compat::read_identity(&config.data_dir)?;
         let is_new = found.is_none_or(|identity| identity.membership.is_none());
         if is_new {
             // A member cannot change its store.
@@ -129,7 +129,7 @@ impl Node {
         let segment_bytes = config.log_segment.0 as u32;
         let opening = tokio::task::spawn_blocking(move || {
             let directory = DataDirectory::open(&path)?;
-            migrate::convert_in_place(&directory, segment_bytes).map(|()| directory)
+            compat::convert_in_place(&directory, segment_bytes).map(|()| directory)
         });
         let directory = opening
             .await
@@ -419,7 +419,7 @@ impl Node {
         if pristine && !founders.is_empty() {
             consensus.initialize(founders).await?;
         }
-        migrate::sweep(self.directory.path(), consensus.clone());
+        compat::sweep(self.directory.path(), consensus.clone());
         let (member, state) = (consensus.clone(), Arc::clone(&engine));
         let reclaim = tasks::restarting("reclaiming space", move || {
             upkeep::reclaim(member.clone(), Arc::clone(&state))

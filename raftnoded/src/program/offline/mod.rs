@@ -64,8 +64,9 @@ pub(crate) use swap::resume_recovery;
 use crate::{
     config::{Options, Store, remembered},
     data_dir::{
+        compat,
         identity::{DataDirectory, Identity, LOST_AND_FOUND, Membership, OwnAddresses, is_vacant},
-        migrate, open,
+        open,
     },
     engine::{Batch, Engine, Memory},
     limits::MIN_OVERSHOOT,
@@ -94,7 +95,7 @@ pub(crate) fn init(
 ) -> Result<(Identity, u128), Failure> {
     let directory = DataDirectory::open(data_dir)?;
     require_no_cluster(data_dir)?;
-    migrate::convert_in_place(&directory, segment_bytes(&data_dir.join("wal")))?;
+    compat::convert_in_place(&directory, segment_bytes(&data_dir.join("wal")))?;
     let mut identity = directory.identity(Some(name), name, store)?;
     let cluster_id = rand::random();
     identity.membership = Some(Membership::alone(cluster_id));
@@ -105,7 +106,7 @@ pub(crate) fn init(
 }
 
 fn require_no_cluster(data_dir: &Path) -> Result<(), Failure> {
-    let Some(known) = migrate::read_identity(data_dir)?.and_then(|found| found.membership) else {
+    let Some(known) = compat::read_identity(data_dir)?.and_then(|found| found.membership) else {
         return Ok(());
     };
     let message = format!(

@@ -10,8 +10,8 @@ use super::{Bump, DRAFT, Plan, rejected, remove, segment_bytes, swap, sync_all};
 use crate::{
     config::Store,
     data_dir::{
+        compat,
         identity::{DataDirectory, Identity, Membership},
-        migrate,
         open::{self, Opened},
     },
     engine::Engine,
@@ -47,7 +47,7 @@ impl Recovery {
         name: Option<&str>,
         store: Option<Store>,
     ) -> Result<Self, Failure> {
-        let Some(identity) = migrate::read_identity(data_dir)? else {
+        let Some(identity) = compat::read_identity(data_dir)? else {
             let message = format!(
                 "{} is not a data directory: it has no identity.toml; use the directory of the survivor",
                 data_dir.display()
@@ -71,7 +71,7 @@ impl Recovery {
             let message = failure.to_string().replace(&copy, &original);
             Failure::new(failure.exit_code, message)
         };
-        if migrate::is_old(&original) {
+        if compat::is_old(&original) {
             let converted = DataDirectory::open(&copy)?;
             converted.write(&identity)?;
             converted
@@ -84,10 +84,10 @@ impl Recovery {
                 must_hold: None,
                 ..membership.clone()
             });
-            migrate::convert_into(&original, &survivor, &copy, segment_bytes)?;
+            compat::convert_into(&original, &survivor, &copy, segment_bytes)?;
         } else {
             lock.identity(name, &identity.name, store)?;
-            migrate::resume(&lock)?;
+            compat::resume(&lock)?;
             for part in ["wal", "snapshot", "db"] {
                 let from = original.join(part);
                 if from.exists() {

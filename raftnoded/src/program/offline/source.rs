@@ -19,7 +19,7 @@ use tokio_util::io::SyncIoBridge;
 use super::{BUFFER, rejected};
 use crate::{
     backup::{Folders, Storage, StorageError, is_cluster},
-    data_dir::migrate,
+    data_dir::compat,
     process::failure::{DATA, Failure, SETTINGS},
 };
 
@@ -147,7 +147,7 @@ impl Source {
 
     /// Opens the backup at its beginning, in the current layout.
     pub(super) fn open(&self) -> Result<Box<dyn Read + '_>, Failure> {
-        migrate::read_backup(self.open_file()?).map_err(|error| rejected(error, self))
+        compat::read_backup(self.open_file()?).map_err(|error| rejected(error, self))
     }
 
     fn open_file(&self) -> Result<Box<dyn Read + '_>, Failure> {

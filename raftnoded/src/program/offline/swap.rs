@@ -170,7 +170,7 @@ mod tests {
     use std::cell::RefCell;
 
     use super::*;
-    use crate::{data_dir::migrate::read_identity, program::offline::recovery::copy_all};
+    use crate::{data_dir::compat::read_identity, program::offline::recovery::copy_all};
 
     const OLD_FILES: [&str; 4] = ["wal/a", "db/a", "tls/a", IDENTITY];
     const NEW_FILES: [&str; 3] = ["db/a", "tls/a", IDENTITY];

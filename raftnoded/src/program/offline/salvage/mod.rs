@@ -25,8 +25,9 @@ use super::{extract::print, recovery::copy_all, scratch::remove_on_signal, segme
 use crate::{
     config::Store,
     data_dir::{
+        compat,
         identity::{DataDirectory, Identity},
-        migrate, open,
+        open,
     },
     engine::{
         Batch, EngineError, RawKey, Reader, Writes,
@@ -130,9 +131,9 @@ impl Report {
 
 /// Reads the identity, and keeps members away. A failing disk may be read-only, so the lock is optional.
 fn lock(data_dir: &Path) -> Result<(Identity, Option<DataDirectory>), Failure> {
-    let obstacle = match migrate::read_identity(data_dir)? {
+    let obstacle = match compat::read_identity(data_dir)? {
         None => "is not a data directory",
-        Some(_) if migrate::is_old(data_dir) => "has an old format; use `raftnoded recover`",
+        Some(_) if compat::is_old(data_dir) => "has an old format; use `raftnoded recover`",
         Some(identity) => match DataDirectory::try_open(data_dir) {
             Ok(None) => "is in use; stop its member, or use `raftctl export`",
             lock => return Ok((identity, lock.ok().flatten())),
