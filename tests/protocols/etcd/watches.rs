@@ -72,9 +72,9 @@ async fn progress_is_reported_but_never_below_the_start() {
     stream.send(WatchRequest::PROGRESS);
     // First the answer for all watches, then the regular one for this watch.
     for id in [-1, 0] {
-        let notice = stream.next().await.unwrap();
-        assert_eq!((notice.id, notice.events.len()), (id, 0));
-        assert!(notice.header.revision >= revision);
+        let update = stream.next().await.unwrap();
+        assert_eq!((update.id, update.events.len()), (id, 0));
+        assert!(update.header.revision >= revision);
     }
     let patient = client.with_timeout(Duration::from_secs(7));
     let mut future = patient
@@ -140,12 +140,12 @@ async fn a_large_revision_is_whole_or_in_fragments() {
             ..Watch::prefix("k")
         };
         let mut stream = cluster.grpc(0).watch(watch).await.unwrap();
-        let mut notices = vec![stream.next().await.unwrap()];
-        while notices.last().unwrap().fragment {
-            notices.push(stream.next().await.unwrap());
+        let mut updates = vec![stream.next().await.unwrap()];
+        while updates.last().unwrap().fragment {
+            updates.push(stream.next().await.unwrap());
         }
-        assert_eq!(notices.len() > 1, fragment);
-        let events = notices.iter().flat_map(|it| &it.events);
+        assert_eq!(updates.len() > 1, fragment);
+        let events = updates.iter().flat_map(|it| &it.events);
         assert_eq!(
             events
                 .filter(|it| it.previous.as_ref().unwrap().value == value)

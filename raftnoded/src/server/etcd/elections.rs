@@ -30,7 +30,7 @@ use super::{
 };
 use crate::service::{
     budget::Reserved,
-    etcd::{Notice, WatchOptions, Watches},
+    etcd::{Update, WatchOptions, Watches},
 };
 
 /// The TTL of the lease for a contender that names none.
@@ -113,15 +113,15 @@ async fn watch(
 async fn next_changes(watches: &mut Watches) -> Result<Vec<Revision>, Status> {
     loop {
         match watches.next().await? {
-            Some(Notice::Events { events, .. }) => {
+            Some(Update::Events { events, .. }) => {
                 return Ok(events.iter().map(|it| it.revision).collect());
             }
-            Some(Notice::Ended {
+            Some(Update::Ended {
                 error: Error::Compacted { .. },
                 ..
             }) => return Ok(Vec::new()),
-            Some(Notice::Ended { error, .. }) => return Err(error.into()),
-            Some(Notice::Progress { .. }) => {}
+            Some(Update::Ended { error, .. }) => return Err(error.into()),
+            Some(Update::Progress { .. }) => {}
             None => watches.wait().await,
         }
     }

@@ -24,7 +24,7 @@ use super::{
 use crate::{
     service::{
         budget::Reserved,
-        etcd::{Notice, WatchId, WatchOptions, Watches},
+        etcd::{Update, WatchId, WatchOptions, Watches},
     },
     state_machine,
 };
@@ -98,9 +98,9 @@ impl Stream {
                 continue;
             }
             if self.responses.is_empty()
-                && let Some(notice) = self.watches.next().await?
+                && let Some(update) = self.watches.next().await?
             {
-                self.tell(notice).await?;
+                self.tell(update).await?;
                 continue;
             }
             if !joined.is_empty() {
@@ -223,21 +223,21 @@ impl Stream {
         }
     }
 
-    async fn tell(&mut self, notice: Notice) -> Result<(), Status> {
+    async fn tell(&mut self, update: Update) -> Result<(), Status> {
         let mut response = WatchResponse::default();
-        match notice {
-            Notice::Progress { id, revision } => {
+        match update {
+            Update::Progress { id, revision } => {
                 response.watch_id = id.unwrap_or(NO_WATCH);
                 self.send(revision, response);
             }
-            Notice::Ended { id, error } => {
+            Update::Ended { id, error } => {
                 match error {
                     Error::Compacted { oldest } => response.compact_revision = oldest.cast_signed(),
                     error => response.cancel_reason = reason_of(&error.into()),
                 }
                 self.cancel(id, response);
             }
-            Notice::Events {
+            Update::Events {
                 id,
                 revision,
                 events,

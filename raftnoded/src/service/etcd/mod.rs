@@ -36,7 +36,7 @@ use super::{
 };
 use crate::state_machine::etcd::{self, Counts};
 
-pub(crate) use watches::{Notice, WatchId, WatchOptions, Watches};
+pub(crate) use watches::{Update, WatchId, WatchOptions, Watches};
 
 /// How often a read that waits for a revision checks that the leader is still heard.
 const CONTACT_CHECK: Duration = Duration::from_millis(100);

@@ -7,7 +7,7 @@
 //! # Invariants
 //!
 //! - A watch has got all its events before `from`, and none after the target.
-//! - A notice never splits a revision, because clients resume at the next one.
+//! - An update never splits a revision, because clients resume at the next one.
 //! - Progress is reported only for watches that have got all events up to the target, and never below their start.
 
 use std::{
@@ -71,7 +71,7 @@ pub(crate) struct WatchOptions {
 }
 
 /// A message for the client.
-pub(crate) enum Notice {
+pub(crate) enum Update {
     /// A watch has got all its events up to `revision` with these. The memory is enough to send them.
     Events {
         id: WatchId,
@@ -137,7 +137,7 @@ struct Requested {
     at: Instant,
 }
 
-/// The watches of one stream. Call [`next`](Self::next) until it has no notice, and then [`wait`](Self::wait). Add and
+/// The watches of one stream. Call [`next`](Self::next) until it has no update, and then [`wait`](Self::wait). Add and
 /// remove watches only between the two.
 pub(crate) struct Watches {
     service: Arc<Service>,
@@ -156,7 +156,7 @@ pub(crate) struct Watches {
     /// The watches that need the history, and the one of them that may read it in this round.
     behind: VecDeque<WatchId>,
     scanning: Option<WatchId>,
-    notices: VecDeque<Notice>,
+    updates: VecDeque<Update>,
     requested: Option<Requested>,
     next_tick: Instant,
     ticks: u64,
@@ -186,7 +186,7 @@ impl Watches {
             due: VecDeque::new(),
             behind: VecDeque::new(),
             scanning: None,
-            notices: VecDeque::new(),
+            updates: VecDeque::new(),
             requested: None,
             next_tick: Instant::now() + TICK,
             ticks: 0,
@@ -196,7 +196,7 @@ impl Watches {
     /// Adds a watch under an unused id. Returns the revision after which a watch without a start begins.
     ///
     /// # Errors
-    /// If the sender may not read the keys, or there is no such etcd namespace. A compacted start is a later notice.
+    /// If the sender may not read the keys, or there is no such etcd namespace. A compacted start is a later update.
     pub(crate) async fn add(
         &mut self,
         id: WatchId,
@@ -232,7 +232,7 @@ impl Watches {
         }
         let (revision, start) = match found {
             Err(error @ Error::Compacted { .. }) => {
-                self.notices.push_back(Notice::Ended { id, error });
+                self.updates.push_back(Update::Ended { id, error });
                 return Ok(self.service.etcd_revision());
             }
             found => found?,
@@ -310,11 +310,11 @@ impl Watches {
         }
     }
 
-    /// Returns the next notice of the current round.
+    /// Returns the next update of the current round.
     ///
     /// # Errors
     /// If the whole stream must end.
-    pub(crate) async fn next(&mut self) -> Result<Option<Notice>, Error> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Update>, Error> {
         while let Some(round) = &mut self.round {
             let Some(id) = round.pop_front() else {
                 self.round = None;
@@ -325,12 +325,12 @@ impl Watches {
                 Ok(None) => {}
                 Err(error @ (Error::Compacted { .. } | Error::Forbidden { .. })) => {
                     self.remove(id);
-                    return Ok(Some(Notice::Ended { id, error }));
+                    return Ok(Some(Update::Ended { id, error }));
                 }
                 result => return result,
             }
         }
-        Ok(self.notices.pop_front())
+        Ok(self.updates.pop_front())
     }
 
     async fn end_round(&mut self) -> Result<(), Error> {
@@ -338,8 +338,8 @@ impl Watches {
         if let Some(requested) = self.requested.filter(|it| it.revision <= revision) {
             if self.all.values().all(|it| it.has_reached(revision)) {
                 self.requested = None;
-                self.notices
-                    .push_back(Notice::Progress { id: None, revision });
+                self.updates
+                    .push_back(Update::Progress { id: None, revision });
             } else {
                 self.requested = self.postponed(requested);
             }
@@ -355,7 +355,7 @@ impl Watches {
                 if watch.subject.options.wants_progress && was_quiet && watch.has_reached(revision)
                 {
                     let id = Some(*id);
-                    self.notices.push_back(Notice::Progress { id, revision });
+                    self.updates.push_back(Update::Progress { id, revision });
                 }
             }
         }
@@ -379,7 +379,7 @@ impl Watches {
     }
 
     /// Gives a watch its next events up to the target.
-    async fn serve(&mut self, id: WatchId) -> Result<Option<Notice>, Error> {
+    async fn serve(&mut self, id: WatchId) -> Result<Option<Update>, Error> {
         let Some(watch) = self.all.get_mut(&id).filter(|it| it.parked.is_none()) else {
             return Ok(None);
         };
@@ -433,7 +433,7 @@ impl Watches {
             None => self.account.reserve(Purpose::Replies, bytes).await,
         };
         memory.shrink(bytes);
-        Ok(Some(Notice::Events {
+        Ok(Some(Update::Events {
             id,
             revision,
             events,

@@ -41,8 +41,8 @@ const PAUSE: u32 = 50;
 const HURRY_FOR: Duration = Duration::from_secs(45);
 
 /// The time by which the revision of a part lies ahead. It grows until the question reaches all members before it.
-const MIN_NOTICE: Duration = Duration::from_millis(20);
-const MAX_NOTICE: Duration = Duration::from_millis(2560);
+const MIN_LEAD_TIME: Duration = Duration::from_millis(20);
+const MAX_LEAD_TIME: Duration = Duration::from_millis(2560);
 
 /// How often a part is tried, before the members that miss its revision are left out.
 const ATTEMPTS: u32 = 8;
@@ -66,7 +66,7 @@ struct Scan {
     dispute: BTreeSet<u64>,
     began: Instant,
     hurry_for: Duration,
-    notice: Duration,
+    lead_time: Duration,
     pause: Duration,
 }
 
@@ -197,7 +197,7 @@ impl Consensus {
             dispute: BTreeSet::new(),
             began: Instant::now(),
             hurry_for,
-            notice: MIN_NOTICE,
+            lead_time: MIN_LEAD_TIME,
             pause: Duration::ZERO,
         };
         let mut next = Some(Vec::new());
@@ -257,9 +257,9 @@ impl Consensus {
         for _ in 0..ATTEMPTS {
             answers = self.ask_for_digests(scan, start).await;
             if answers.values().any(|it| *it == Answer::Passed) {
-                scan.notice = MAX_NOTICE.min(scan.notice * 2);
+                scan.lead_time = MAX_LEAD_TIME.min(scan.lead_time * 2);
             } else if answers.get(&own_id) != Some(&Answer::Behind) {
-                scan.notice = MIN_NOTICE.max(scan.notice * 7 / 8);
+                scan.lead_time = MIN_LEAD_TIME.max(scan.lead_time * 7 / 8);
                 break;
             }
         }
@@ -282,10 +282,10 @@ impl Consensus {
 
     /// Pauses, chooses a revision, and asks all members.
     async fn ask_for_digests(&self, scan: &mut Scan, start: &[u8]) -> BTreeMap<u64, Answer> {
-        sleep(scan.pause.saturating_sub(scan.notice)).await;
+        sleep(scan.pause.saturating_sub(scan.lead_time)).await;
         // The log will probably grow as it has just done. An idle one stays at its last entry.
         let before = self.log.last_index();
-        sleep(scan.notice).await;
+        sleep(scan.lead_time).await;
         let last = self.log.last_index();
         let question = Question::Digest {
             index: last + last.saturating_sub(before),
