@@ -1,7 +1,7 @@
 //! The free space of the data directory's file system.
 //!
-//! A member needs space to free space. So it keeps a reserve, and the headroom that its store needs for the next
-//! snapshot or compaction. The free space beyond the headroom is spare:
+//! A member needs space to free space. So it keeps a reserve, and the room that its store needs for the next
+//! snapshot or compaction. The free space beyond that room is spare:
 //!
 //! ```text
 //! spare >= 2 x reserve    ok
@@ -76,8 +76,8 @@ impl Level {
     }
 
     /// Returns the next level, for this many free bytes.
-    fn next(self, free: u64, headroom: u64, reserve: u64) -> Self {
-        let spare = free.saturating_sub(headroom);
+    fn next(self, free: u64, store_room: u64, reserve: u64) -> Self {
+        let spare = free.saturating_sub(store_room);
         let below = |level: Self, bytes: u64, bound: u64| {
             let bound = if self >= level {
                 bound.saturating_add(MARGIN.min(bound / 4))
@@ -131,7 +131,7 @@ pub struct Disk {
     reserve: u64,
     total: AtomicU64,
     free: AtomicU64,
-    headroom: AtomicU64,
+    store_room: AtomicU64,
     level: AtomicU8,
 }
 
@@ -144,7 +144,7 @@ impl Disk {
             reserve: reserve.unwrap_or(DEFAULT_RESERVE.min(total / 20)),
             total: AtomicU64::new(total),
             free: AtomicU64::new(free),
-            headroom: AtomicU64::new(0),
+            store_room: AtomicU64::new(0),
             level: AtomicU8::new(0),
         };
         disk.note(free);
@@ -168,19 +168,19 @@ impl Disk {
     }
 
     /// Returns the free space that the store needs for its next snapshot or compaction.
-    pub fn headroom(&self) -> u64 {
-        self.headroom.load(Relaxed)
+    pub fn store_room(&self) -> u64 {
+        self.store_room.load(Relaxed)
     }
 
-    /// Changes the headroom, and checks the free space.
-    pub fn set_headroom(&self, bytes: u64) {
-        self.headroom.store(bytes, Relaxed);
+    /// Changes the room for the store, and checks the free space.
+    pub fn set_store_room(&self, bytes: u64) {
+        self.store_room.store(bytes, Relaxed);
         self.look();
     }
 
-    /// Returns the free space beyond the headroom.
+    /// Returns the free space beyond the room for the store.
     pub fn spare(&self) -> u64 {
-        self.free().saturating_sub(self.headroom())
+        self.free().saturating_sub(self.store_room())
     }
 
     /// Checks now whether this many more bytes fit.
@@ -219,17 +219,17 @@ impl Disk {
     fn note(&self, free: u64) {
         self.free.store(free, Relaxed);
         let before = self.level();
-        let headroom = self.headroom();
-        let level = before.next(free, headroom, self.reserve);
+        let store_room = self.store_room();
+        let level = before.next(free, store_room, self.reserve);
         self.level.store(level as u8, Relaxed);
         if level == before {
             return;
         }
         let (reserve, directory) = (self.reserve, self.directory.display());
         if level > before {
-            tracing::warn!(%directory, free, headroom, reserve, ?level, "disk space is low");
+            tracing::warn!(%directory, free, headroom = store_room, reserve, ?level, "disk space is low");
         } else {
-            tracing::info!(%directory, free, headroom, reserve, ?level, "disk space is back");
+            tracing::info!(%directory, free, headroom = store_room, reserve, ?level, "disk space is back");
         }
     }
 }
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn the_headroom_stops_new_data_but_no_deletes() {
+    fn the_room_for_the_store_stops_new_data_but_no_deletes() {
         let levels = [1200, 1199, 1099, 25, 24].map(|free| Level::Ok.next(free, 1000, 100));
         let (ok, low, full) = (Level::Ok, Level::Low, Level::Full);
         assert_eq!(levels, [ok, low, full, full, Level::Exhausted]);

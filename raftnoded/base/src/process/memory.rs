@@ -1,7 +1,7 @@
 //! How much memory the process may take, and how much of it is for data.
 //!
 //! The kernel ends a process that takes too much, without a warning. So data gets only a part of the
-//! available memory by default. The rest is the reserve. [`Pools`] divides it among the purposes for which
+//! available memory by default. The rest is the headroom. [`Pools`] divides it among the purposes for which
 //! clients can make a member take memory.
 
 use std::{
@@ -21,20 +21,20 @@ use super::{container, simulated};
 pub const MIN_LIMIT: u64 = 16 << 20;
 
 /// The memory that is not for data, unless that is more than half or less than a quarter.
-const RESERVE: u64 = 256 << 20;
+const HEADROOM: u64 = 256 << 20;
 
 /// The memory that one Redis connection at a time may take beyond [`Pools::buffers`], for a long pipeline or a large
 /// reply.
 pub const OVERDRAFT: usize = 66 << 20;
 
-/// The part of [`RESERVE`] that no pool gets: for the newest log entries, watches, stacks and the allocator. A full
+/// The part of [`HEADROOM`] that no pool gets: for the newest log entries, watches, stacks and the allocator. A full
 /// member without clients maps about this much besides its data.
 const OWN_USE: usize = 110 << 20;
 
-/// Pools grow with the reserve up to this size. Larger ones would only make queues longer.
-const MAX_RESERVE: u64 = 2 << 30;
+/// Pools grow with the headroom up to this size. Larger ones would only make queues longer.
+const MAX_HEADROOM: u64 = 2 << 30;
 
-/// The steps in which the reserve grows while the data leaves memory unused.
+/// The steps in which the headroom grows while the data leaves memory unused.
 const BORROW_STEP: u64 = 32 << 20;
 
 /// The sizes of the pools that all clients of a member share, in bytes.
@@ -60,7 +60,7 @@ pub struct Pools {
 
 impl Pools {
     /// The pools of a member with 512 MiB.
-    pub const SMALL: Self = Self::of(RESERVE);
+    pub const SMALL: Self = Self::of(HEADROOM);
 
     /// Returns the pools of a member with this much available memory, and this `--max-memory`.
     ///
@@ -73,15 +73,15 @@ impl Pools {
     ///
     /// They borrow up to half of these bytes. The other half lets the data grow while the pools shrink again.
     pub fn borrowing(available: u64, limit: u64, unused: u64) -> Self {
-        let own = reserve(available).min(available.saturating_sub(limit));
+        let own = headroom(available).min(available.saturating_sub(limit));
         // The pools take five eighths of this. Whole steps keep them from changing with each write.
         let borrowed = unused / 5 * 4 / BORROW_STEP * BORROW_STEP;
-        Self::of(own.max(RESERVE).saturating_add(borrowed).min(MAX_RESERVE))
+        Self::of(own.max(HEADROOM).saturating_add(borrowed).min(MAX_HEADROOM))
     }
 
-    const fn of(reserve: u64) -> Self {
-        // There are 20 units. They get five eighths of each further byte of the reserve.
-        let unit = (4 << 20) + ((reserve - RESERVE) / 32) as usize;
+    const fn of(headroom: u64) -> Self {
+        // There are 20 units. They get five eighths of each further byte of the headroom.
+        let unit = (4 << 20) + ((headroom - HEADROOM) / 32) as usize;
         Self {
             buffers: 4 * unit,
             uploads: unit,
@@ -121,9 +121,9 @@ impl Pools {
     }
 }
 
-// The pools grow evenly, so they also fit each reserve between these two.
-const _: () = assert!(Pools::SMALL.peak() + OWN_USE <= RESERVE as usize);
-const _: () = assert!(Pools::of(MAX_RESERVE).peak() + OWN_USE <= MAX_RESERVE as usize);
+// The pools grow evenly, so they also fit each headroom between these two.
+const _: () = assert!(Pools::SMALL.peak() + OWN_USE <= HEADROOM as usize);
+const _: () = assert!(Pools::of(MAX_HEADROOM).peak() + OWN_USE <= MAX_HEADROOM as usize);
 
 /// Returns the lowest limit of the machine, the container and the process, in bytes.
 pub fn available() -> u64 {
@@ -139,21 +139,21 @@ pub fn available() -> u64 {
     limits.fold(machine, u64::min)
 }
 
-fn reserve(available: u64) -> u64 {
-    RESERVE.clamp(available / 4, available / 2)
+fn headroom(available: u64) -> u64 {
+    HEADROOM.clamp(available / 4, available / 2)
 }
 
 /// Returns how many small members fit into this much available memory, with this `--max-memory`.
 pub fn factor(available: u64, limit: u64) -> u64 {
-    let reserve = reserve(available).min(available.saturating_sub(limit));
+    let headroom = headroom(available).min(available.saturating_sub(limit));
     // The data may exceed its limit by an eighth, and the largest write must fit into that.
-    (reserve / RESERVE).min(limit / (512 << 20))
+    (headroom / HEADROOM).min(limit / (512 << 20))
 }
 
 /// Returns the default of `--max-memory` for this much available memory.
 pub fn default_limit(available: u64) -> u64 {
     // Whole mebibytes are easier to read.
-    ((available - reserve(available)) >> 20 << 20).max(MIN_LIMIT)
+    ((available - headroom(available)) >> 20 << 20).max(MIN_LIMIT)
 }
 
 /// Lets the allocators take and return memory in small steps, above all if the process has a limit. Call it before
@@ -172,7 +172,7 @@ pub fn fit_allocator() {
         safe fn mallopt(parameter: c_int, value: c_int) -> c_int;
     }
     const ARENA_EAGER_COMMIT: c_int = 4;
-    const ARENA_RESERVE_KIB: c_int = 23;
+    const ARENA_HEADROOM_KIB: c_int = 23;
     const PAGE_COMMIT_ON_DEMAND: c_int = 40;
     const ARENA_MAX_OBJECT_KIB: c_int = 45;
 
@@ -189,7 +189,7 @@ pub fn fit_allocator() {
     }
     let is_limited = |resource| getrlimit(resource).current.is_some();
     if is_limited(Resource::As) {
-        mi_option_set(ARENA_RESERVE_KIB, 32 << 10);
+        mi_option_set(ARENA_HEADROOM_KIB, 32 << 10);
     } else if !is_limited(Resource::Data) {
         return;
     }
@@ -233,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_pools_follow_the_reserve() {
+    fn the_pools_follow_the_headroom() {
         for (available, limit, total) in [
             (100, 50, 80),
             (512, 256, 80),
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn the_scale_needs_both_a_reserve_and_room_for_data() {
+    fn the_scale_needs_both_headroom_and_room_for_data() {
         let of = |available: u64, limit: u64| factor(available << 20, limit << 20).clamp(1, 4);
         assert_eq!(
             [
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_leaves_a_reserve() {
+    fn the_default_leaves_headroom() {
         let limits = [8, 300, 512, 800, 4096].map(|available| default_limit(available << 20) >> 20);
         assert_eq!(limits, [16, 150, 256, 544, 3072]);
         assert!((1..available()).contains(&resident().unwrap()));

@@ -27,13 +27,13 @@ pub(super) struct Space {
     pub hook: Arc<dyn IoHook>,
     pub fsync: bool,
     segments: RwLock<BTreeMap<u32, Arc<Segment>>>,
-    reserve: Mutex<Reserve>,
+    stock: Mutex<Stock>,
     release_before: AtomicU32,
     low: AtomicBool,
 }
 
 /// Files that hold no records.
-struct Reserve {
+struct Stock {
     next: Option<Arc<Segment>>,
     spares: Vec<PathBuf>,
     /// Segments before this one are not recycled.
@@ -55,7 +55,7 @@ impl Space {
             hook,
             fsync,
             segments: RwLock::new(segments),
-            reserve: Mutex::new(Reserve {
+            stock: Mutex::new(Stock {
                 next: None,
                 spares,
                 retired_before: 0,
@@ -86,8 +86,8 @@ impl Space {
         self.low.store(true, Ordering::Relaxed);
     }
 
-    fn make(&self, reserve: &mut Reserve, sequence: u32) -> io::Result<Arc<Segment>> {
-        let spare = reserve.spares.pop();
+    fn make(&self, stock: &mut Stock, sequence: u32) -> io::Result<Arc<Segment>> {
+        let spare = stock.spares.pop();
         let draft = spare
             .clone()
             .unwrap_or_else(|| spare_path(&self.dir, sequence));
@@ -104,10 +104,10 @@ impl Space {
 
     /// Activates the segment with this number.
     pub fn roll(&self, sequence: u32) -> io::Result<Arc<Segment>> {
-        let mut reserve = self.reserve.lock();
-        let segment = match reserve.next.take() {
+        let mut stock = self.stock.lock();
+        let segment = match stock.next.take() {
             Some(next) => next,
-            None => self.make(&mut reserve, sequence)?,
+            None => self.make(&mut stock, sequence)?,
         };
         self.segments.write().insert(sequence, Arc::clone(&segment));
         Ok(segment)
@@ -116,18 +116,18 @@ impl Space {
     /// Deletes the files that hold no records, and recycles none of the others. Returns the number of the next segment,
     /// which gets a new file.
     pub fn retire(&self) -> io::Result<u32> {
-        let reserve = &mut *self.reserve.lock();
+        let stock = &mut *self.stock.lock();
         let sequence = self.list().last().map_or(0, |active| active.sequence) + 1;
-        reserve.retired_before = sequence;
-        while let Some(spare) = reserve.spares.last() {
+        stock.retired_before = sequence;
+        while let Some(spare) = stock.spares.last() {
             std::fs::remove_file(spare)?;
-            reserve.spares.pop();
+            stock.spares.pop();
         }
-        if let Some(next) = &reserve.next {
+        if let Some(next) = &stock.next {
             std::fs::remove_file(&next.path)?;
-            reserve.next = None;
+            stock.next = None;
         }
-        reserve.next = Some(self.make(reserve, sequence)?);
+        stock.next = Some(self.make(stock, sequence)?);
         Ok(sequence)
     }
 
@@ -150,7 +150,7 @@ impl Space {
             return true;
         }
         end.saturating_add(self.ahead()) > self.segment_bytes
-            && self.reserve.try_lock().is_some_and(|r| r.next.is_none())
+            && self.stock.try_lock().is_some_and(|r| r.next.is_none())
     }
 
     /// Removes released segments, and makes room. A full disk is not an error, but sets
@@ -182,15 +182,15 @@ impl Space {
             return Ok(filled);
         }
         let next = {
-            let mut reserve = self.reserve.lock();
+            let mut stock = self.stock.lock();
             // The writer may have activated another segment.
             if self.list().last().map(|s| s.sequence) != Some(active.sequence) {
                 return Ok(Ok(()));
             }
-            match &reserve.next {
+            match &stock.next {
                 Some(next) => Arc::clone(next),
-                None => match self.make(&mut reserve, active.sequence + 1) {
-                    Ok(next) => Arc::clone(reserve.next.insert(next)),
+                None => match self.make(&mut stock, active.sequence + 1) {
+                    Ok(next) => Arc::clone(stock.next.insert(next)),
                     Err(error) => return Ok(Err(error)),
                 },
             }
@@ -223,14 +223,13 @@ impl Space {
                 }
             };
             failpoint!(WalReleaseBefore);
-            let mut reserve = self.reserve.lock();
-            let is_wanted =
-                reserve.spares.len() < SPARES && oldest.sequence >= reserve.retired_before;
+            let mut stock = self.stock.lock();
+            let is_wanted = stock.spares.len() < SPARES && oldest.sequence >= stock.retired_before;
             let spare = spare_path(&self.dir, oldest.sequence);
             // A full disk may have no room for the new name.
             if is_wanted && std::fs::rename(&oldest.path, &spare).is_ok() {
                 sync_dir(&self.dir)?;
-                reserve.spares.push(spare);
+                stock.spares.push(spare);
             } else {
                 std::fs::remove_file(&oldest.path)?;
                 sync_dir(&self.dir)?;

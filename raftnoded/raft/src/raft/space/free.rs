@@ -386,7 +386,7 @@ impl FreeSpace {
              (--disk-reserve)",
             ByteSize(self.disk.free()),
             ByteSize(self.disk.total()),
-            ByteSize(self.disk.headroom()),
+            ByteSize(self.disk.store_room()),
             ByteSize(self.disk.reserve())
         )
     }

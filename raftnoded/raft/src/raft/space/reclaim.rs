@@ -82,7 +82,9 @@ impl Consensus {
                 };
                 let bytes = engine.persist_bytes().saturating_sub(taken);
                 space.persist_bytes.store(bytes, Ordering::Relaxed);
-                space.disk().set_headroom(bytes + engine.compaction_bytes());
+                space
+                    .disk()
+                    .set_store_room(bytes + engine.compaction_bytes());
                 // Entries may arrive during the measurement.
                 space.pending_bytes.fetch_add(unapplied, Ordering::Relaxed);
                 space.pending_bytes.fetch_sub(counted, Ordering::Relaxed);
