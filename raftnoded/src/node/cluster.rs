@@ -12,7 +12,7 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use super::{Node, SpaceWait, remember_settings, systemd};
+use super::{Node, bind::remember_settings, start::SpaceWait, systemd};
 use crate::{
     config::{Addresses, Fsync, Peers},
     data_dir::identity::Membership,
