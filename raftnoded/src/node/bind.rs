@@ -4,11 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use super::{
-    Node,
-    ports::{advertised, advertised_beside, listen},
-    systemd,
-};
+use super::{Node, ports::Ports, spawn, systemd};
 use crate::{
     config::{self, Config, Fsync, remembered},
     data_dir::{
@@ -26,7 +22,7 @@ use crate::{
     },
     raft::{NodeInfo, NodeState, PeerServer},
     server::Server,
-    service::{Bounds, LocalNode, Protocol, Service, check_name, open_audit_log},
+    service::{Bounds, LocalNode, Service, check_name, open_audit_log},
     tls::{self, GivenCertificate, Keys, Origin},
 };
 
@@ -35,91 +31,24 @@ impl Node {
     pub(crate) async fn bind(config: Config) -> Result<Self, Failure> {
         let ready = watch::Sender::new(false);
         tasks::essential("the service manager", systemd::start(ready.subscribe()));
-        let found = compat::read_identity(&config.data_dir)?;
-        let is_new = found.is_none_or(|identity| identity.membership.is_none());
-        if is_new {
-            // A member cannot change its store.
-            open::check_store(config.store.unwrap_or_default())?;
-        }
-        if is_new && !config.may_create_cluster() {
-            let message = format!(
-                "{} belongs to no cluster yet. This member can be reached from other machines, so it \
-                 does not create a cluster unless you say so. If it had data before, check --data-dir. \
-                 Otherwise choose one: --peers n1=HOST:PORT,n2=HOST:PORT,... creates a cluster of these \
-                 members, --join HOST:PORT joins an existing one, --wait waits for `raftctl members \
-                 add`, and `raftnoded init {}` creates a new cluster of one. A new cluster is secured, \
-                 with TLS and tokens, unless you start it with --insecure",
-                config.data_dir.display(),
-                new_member_flags(&config)
-            );
-            return Err(Failure::new(SETTINGS, message));
-        }
-        let path = config.data_dir.clone();
-        let segment_bytes = config.log_segment.0 as u32;
-        let opening = tokio::task::spawn_blocking(move || {
-            let directory = DataDirectory::open(&path)?;
-            compat::convert_in_place(&directory, segment_bytes).map(|()| directory)
-        });
-        let directory = opening
-            .await
-            .map_err(|error| Failure::io("open", &config.data_dir)(error.into()))??;
-        let directory = Arc::new(directory);
+        check_new_member(&config)?;
+        let directory = open_directory(&config).await?;
         let mut identity =
             directory.identity(config.name.as_deref(), &config.default_name, config.store)?;
-        let client_listener = listen(config.listen, "listen").await?;
-        let mut special_listeners = Vec::new();
-        for (address, setting, protocol) in [
-            (config.http_listen, "http-listen", Protocol::Http),
-            (config.health_listen, "health-listen", Protocol::Health),
-            (config.redis_listen, "redis-listen", Protocol::Redis),
-        ] {
-            if let Some(address) = address {
-                special_listeners.push((listen(address, setting).await?, protocol));
-            }
-        }
-        let peer_listener = listen(config.peer_listen, "peer-listen").await?;
-        let addresses = Some(config.addresses());
-        let mut has_unsaved = false;
-        if identity.addresses != addresses {
-            identity.addresses = addresses;
-            match directory.write(&identity) {
-                Err(failure) if failure.lacks_space() => has_unsaved = true,
-                written => written?,
-            }
-        }
-        if let Err(error) = remember_settings(&config) {
-            tracing::warn!(%error, "cannot store the settings for the next start");
-            has_unsaved |= error.lacks_space();
-        }
-        let client_address = advertised(config.advertise.as_ref(), &client_listener);
-        let peer_address = advertised(config.peer_advertise.as_ref(), &peer_listener);
-        let redis_address = special_listeners
-            .iter()
-            .find(|(_, protocol)| *protocol == Protocol::Redis)
-            .and_then(|(listener, _)| listener.local_addr().ok())
-            .map(|own| advertised_beside(own, config.listen, &client_address));
+        let ports = Ports::open(&config).await?;
+        let has_unsaved = save_settings(&config, &directory, &mut identity)?;
         let files = config.tls_cert.as_deref().zip(config.tls_key.as_deref());
         let certificate = files.map(|(certificate, key)| GivenCertificate::open(certificate, key));
         let certificate = certificate.transpose()?.map(Arc::new);
         let is_ca_given = config.ca.is_some() || Keys::has_authority(directory.path());
-        let keys = open_keys(
-            &config,
-            &mut identity,
-            &directory,
-            &client_address,
-            &peer_address,
-        )?;
+        let keys = open_keys(&config, &mut identity, &directory, &ports)?;
         if config.fsync == Fsync::Never {
             tracing::warn!("--fsync never: a power cut can lose acknowledged writes");
         }
         if let Some(file) = &config.audit_log {
-            open_audit_log(file).map_err(|error| {
-                let file = file.display();
-                Failure::new(
-                    SETTINGS,
-                    format!("--audit-log: cannot open {file}: {error}"),
-                )
-            })?;
+            let cannot = format!("--audit-log: cannot open {}", file.display());
+            let failure = |error| Failure::new(SETTINGS, format!("{cannot}: {error}"));
+            open_audit_log(file).map_err(failure)?;
         }
         let reserve = config.disk_reserve.map(|size| size.0);
         let disk =
@@ -127,19 +56,14 @@ impl Node {
         let service = Service::new(LocalNode {
             certificate: certificate.clone(),
             name: identity.name.clone(),
-            client_address: client_address.clone(),
-            redis_address,
-            peer_address: peer_address.clone(),
+            client_address: ports.client_address.clone(),
+            redis_address: ports.redis_address(config.listen),
+            peer_address: ports.peer_address.clone(),
             keys: keys.clone(),
             store: identity.store,
             disk: Arc::clone(&disk),
             required: directory.clone(),
-            bounds: Bounds {
-                max_value_bytes: config.max_value_bytes.0 as usize,
-                max_connections: affordable_connections(config.max_connections as usize),
-                max_in_flight: config.max_in_flight as usize,
-                scale: Scale::new(memory::factor(memory::available(), config.max_memory.0)),
-            },
+            bounds: bounds(&config),
             config: config.clone(),
         });
         for name in &config.redis_databases.0 {
@@ -147,31 +71,12 @@ impl Node {
                 .map_err(|error| Failure::new(SETTINGS, format!("--redis-databases: {error}")))?;
         }
         let server = Server::new(Arc::clone(&service), &config)?;
-        let membership = identity.membership.as_ref();
-        let node = NodeInfo {
-            name: identity.name.clone(),
-            incarnation: identity.incarnation,
-            boot: rand::random(),
-            client_address,
-            peer_address,
-            learner: config.learner,
-            replaces: membership.map(|it| it.replaces).filter(|id| *id != 0),
-            key: keys.as_deref().map(Keys::key),
-            token: None,
-            state: membership.map_or(NodeState::Starting, |membership| NodeState::Member {
-                cluster_id: membership.cluster_id,
-                id: membership.node_id,
-                members: Vec::new(),
-                highest_id: 0,
-            }),
-        };
-        let watched = Arc::clone(&disk);
-        let disk_watch = tasks::restarting("disk space", move || Arc::clone(&watched).watch());
-        let certificate_watch = certificate
-            .map(|it| tasks::restarting("--tls-cert", move || Arc::clone(&it).watch_files()));
+        let node = describe(&config, &identity, &ports, keys.as_deref());
+        let mut tasks = vec![spawn("disk space", &disk, Disk::watch)];
+        tasks.extend(certificate.map(|it| spawn("--tls-cert", &it, GivenCertificate::watch_files)));
         Ok(Self {
-            clients: server.serve(client_listener, special_listeners),
-            peers: PeerServer::start(peer_listener, node, keys.clone(), directory.clone())?,
+            clients: server.serve(ports.clients, ports.special),
+            peers: PeerServer::start(ports.peers, node, keys.clone(), directory.clone())?,
             keys,
             has_new_ca: !is_ca_given && Keys::has_authority(directory.path()),
             ready,
@@ -180,19 +85,70 @@ impl Node {
             identity,
             service,
             engine: None,
-            tasks: certificate_watch.into_iter().chain([disk_watch]).collect(),
+            tasks,
             disk,
             has_unsaved,
         })
     }
 }
 
-/// Returns the flags with which `init` prepares the directory for a start with these settings.
-fn new_member_flags(config: &Config) -> String {
+/// Checks the settings of a node that belongs to no cluster yet, before it creates any file.
+fn check_new_member(config: &Config) -> Result<(), Failure> {
+    let found = compat::read_identity(&config.data_dir)?;
+    if found.is_some_and(|identity| identity.membership.is_some()) {
+        return Ok(());
+    }
+    // A member cannot change its store.
+    open::check_store(config.store.unwrap_or_default())?;
+    if config.may_create_cluster() {
+        return Ok(());
+    }
     let mut flags = vec![shell::data_dir(&config.data_dir)];
     flags.extend(config.name.as_ref().map(|name| shell::flag("name", name)));
     flags.extend(config.store.map(|store| format!("--store {store}")));
-    flags.join(" ")
+    let message = format!(
+        "{} belongs to no cluster yet. This member can be reached from other machines, so it \
+         does not create a cluster unless you say so. If it had data before, check --data-dir. \
+         Otherwise choose one: --peers n1=HOST:PORT,n2=HOST:PORT,... creates a cluster of these \
+         members, --join HOST:PORT joins an existing one, --wait waits for `raftctl members \
+         add`, and `raftnoded init {}` creates a new cluster of one. A new cluster is secured, \
+         with TLS and tokens, unless you start it with --insecure",
+        config.data_dir.display(),
+        flags.join(" ")
+    );
+    Err(Failure::new(SETTINGS, message))
+}
+
+/// Locks the data directory, and converts it if it has an old format.
+async fn open_directory(config: &Config) -> Result<Arc<DataDirectory>, Failure> {
+    let (path, segment_bytes) = (config.data_dir.clone(), config.log_segment.0 as u32);
+    let opening = tokio::task::spawn_blocking(move || {
+        let directory = DataDirectory::open(&path)?;
+        compat::convert_in_place(&directory, segment_bytes).map(|()| Arc::new(directory))
+    });
+    let opened = opening.await;
+    opened.map_err(|error| Failure::io("open", &config.data_dir)(error.into()))?
+}
+
+/// Stores the addresses and the settings. Returns whether a full disk has prevented that.
+fn save_settings(
+    config: &Config,
+    directory: &DataDirectory,
+    identity: &mut Identity,
+) -> Result<bool, Failure> {
+    let (addresses, mut has_unsaved) = (Some(config.addresses()), false);
+    if identity.addresses != addresses {
+        identity.addresses = addresses;
+        match directory.write(identity) {
+            Err(failure) if failure.lacks_space() => has_unsaved = true,
+            written => written?,
+        }
+    }
+    if let Err(error) = remember_settings(config) {
+        tracing::warn!(%error, "cannot store the settings for the next start");
+        has_unsaved |= error.lacks_space();
+    }
+    Ok(has_unsaved)
 }
 
 /// Stores the settings for a later start without any.
@@ -209,8 +165,7 @@ fn open_keys(
     config: &Config,
     identity: &mut Identity,
     directory: &DataDirectory,
-    client_address: &str,
-    peer_address: &str,
+    ports: &Ports,
 ) -> Result<Option<Arc<Keys>>, Failure> {
     if !config.closed {
         return Ok(None);
@@ -226,26 +181,22 @@ fn open_keys(
         (_, Some(path)) => Origin::File(path.clone()),
         (_, None) => Origin::New,
     };
-    let host = |address: &str| {
-        let (host, _) = address.rsplit_once(':')?;
-        Some(host.trim_matches(['[', ']']).to_owned())
-    };
-    let mut names: Vec<String> = [client_address, peer_address]
-        .into_iter()
-        .filter_map(host)
-        .collect();
+    let addresses = [&ports.client_address, &ports.peer_address];
+    let split = addresses.into_iter().filter_map(|it| it.rsplit_once(':'));
+    let mut names = Vec::from_iter(split.map(|(host, _)| host.trim_matches(['[', ']']).to_owned()));
     names.extend(["localhost", "127.0.0.1", "::1"].map(str::to_owned));
     names.push(config::host_name());
-    names.extend(
-        config
-            .tls_name
-            .iter()
-            .flat_map(|names| names.0.iter().cloned()),
-    );
+    names.extend(config.tls_name.iter().flat_map(|given| given.0.clone()));
     names.sort();
     names.dedup();
     let token = config.join_token.clone();
-    let keys = Keys::open(directory.path(), origin, token, client_address, names)?;
+    let keys = Keys::open(
+        directory.path(),
+        origin,
+        token,
+        &ports.client_address,
+        names,
+    )?;
     let members = identity.membership.iter().flat_map(|it| &it.keys);
     keys.credentials().set_members(members.map(|it| it.1));
     // An operator who replaces a leaked CA must not believe that this setting has done it.
@@ -264,16 +215,42 @@ fn open_keys(
     Ok(Some(Arc::new(keys)))
 }
 
-/// Limits the client connections to what the limit of open files allows.
-fn affordable_connections(wanted: usize) -> usize {
-    let limit = Files::of_process().clients;
+/// Returns the limits of requests. The limit of open files may lower that of connections.
+fn bounds(config: &Config) -> Bounds {
+    let (wanted, limit) = (config.max_connections as usize, Files::of_process().clients);
     if wanted > limit {
         tracing::warn!(
             wanted,
             limit,
-            "--max-connections lowered: the limit of open files is too low \
-             (ulimit -n, LimitNOFILE)"
+            "--max-connections lowered: the limit of open files is too low (ulimit -n, LimitNOFILE)"
         );
     }
-    wanted.min(limit)
+    Bounds {
+        max_value_bytes: config.max_value_bytes.0 as usize,
+        max_connections: wanted.min(limit),
+        max_in_flight: config.max_in_flight as usize,
+        scale: Scale::new(memory::factor(memory::available(), config.max_memory.0)),
+    }
+}
+
+/// Describes this process to other nodes.
+fn describe(config: &Config, identity: &Identity, ports: &Ports, keys: Option<&Keys>) -> NodeInfo {
+    let membership = identity.membership.as_ref();
+    NodeInfo {
+        name: identity.name.clone(),
+        incarnation: identity.incarnation,
+        boot: rand::random(),
+        client_address: ports.client_address.clone(),
+        peer_address: ports.peer_address.clone(),
+        learner: config.learner,
+        replaces: membership.map(|it| it.replaces).filter(|id| *id != 0),
+        key: keys.map(Keys::key),
+        token: None,
+        state: membership.map_or(NodeState::Starting, |membership| NodeState::Member {
+            cluster_id: membership.cluster_id,
+            id: membership.node_id,
+            members: Vec::new(),
+            highest_id: 0,
+        }),
+    }
 }

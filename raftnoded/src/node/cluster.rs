@@ -12,7 +12,7 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use super::{Node, bind::remember_settings, start::SpaceWait, systemd};
+use super::{Node, bind::remember_settings, systemd};
 use crate::{
     config::{Addresses, Fsync, Peers},
     data_dir::identity::Membership,
@@ -232,9 +232,9 @@ impl Node {
 
     /// Writes the identity file, and waits while the disk has no space for it.
     async fn store_identity(&mut self) -> Result<(), Failure> {
-        let mut wait = SpaceWait::new(self);
+        let mut pause = disk::RETRY_EVERY;
         while let Err(failure) = self.directory.write(&self.identity) {
-            wait.after(failure).await?;
+            self.await_space(failure, &mut pause).await?;
         }
         Ok(())
     }

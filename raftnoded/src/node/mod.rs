@@ -1,13 +1,12 @@
 //! Opens everything in order, connects it, and stops it in order.
 //!
-//! Start: lock the data directory, open both ports, form or join a cluster if there is none yet,
-//! ask other nodes whether this member may take part, open log and state, and start consensus. So
-//! clients get a reply from the beginning, and members can start in any order. A member is ready
-//! when it knows a leader.
+//! Start: [`bind`] the data directory and the ports, form or join a [`cluster`] if there is none yet, ask other nodes
+//! whether this member may take part, open log and state, and [`start`] consensus. So clients get a reply from the
+//! beginning, and members can start in any order. A member is ready when it knows a leader.
 //!
-//! Stop: send waiting clients away, reject new requests, hand leadership over, finish the current requests, stop consensus,
-//! and close the files. The member stays in the membership. One that has found damage stops in the same way, and
-//! [repairs](repair) its state at the next start.
+//! Stop: send waiting clients away, reject new requests, hand leadership over, finish the current requests, stop
+//! consensus, and close the files. The member stays in the membership. One that has found damage stops in the same way,
+//! and [repairs](repair) its state at the next start.
 
 mod bind;
 mod cluster;
@@ -132,15 +131,12 @@ impl Node {
                 return Ok(Ending::Damaged);
             }
         };
-        let (observed, ready) = (consensus.clone(), self.ready.clone());
-        let observer = tasks::restarting("logging elections", move || {
-            observe(observed.clone(), ready.clone())
-        });
-        let service = Arc::clone(&self.service);
-        let measured = tasks::restarting("quotas", move || Arc::clone(&service).measure_quotas());
+        let ready = self.ready.clone();
+        let observing = move |member| observe(member, ready.clone());
+        let observer = spawn("logging elections", &consensus, observing);
+        let measured = spawn("quotas", &self.service, Service::measure_quotas);
         // Until the end: a backup that is interrupted removes what it has uploaded.
-        let service = Arc::clone(&self.service);
-        let _backups = tasks::restarting("backups", move || Arc::clone(&service).make_backups());
+        let _backups = spawn("backups", &self.service, Service::make_backups);
 
         let failure = tokio::select! {
             () = stop => None,
@@ -197,6 +193,16 @@ impl Node {
         self.clients.close().await;
         self.peers.shutdown().await;
     }
+}
+
+/// Spawns a task that restarts after a panic, each time with a clone of `subject`.
+fn spawn<T: Clone + Send + 'static, F: Future<Output = ()> + Send + 'static>(
+    name: &'static str,
+    subject: &T,
+    task: impl Fn(T) -> F + Send + 'static,
+) -> AbortOnDropHandle<()> {
+    let subject = subject.clone();
+    tasks::restarting(name, move || task(subject.clone()))
 }
 
 /// Returns whether a full disk has caused a failure. openraft and the log pass on only the message of an error.

@@ -5,7 +5,7 @@ use std::{io, sync::Arc, time::Duration};
 use futures::FutureExt;
 use tokio::sync::watch;
 
-use super::{Node, repair, systemd, tokens, upkeep};
+use super::{Node, repair, spawn, systemd, tokens, upkeep};
 use crate::{
     config::{Fsync, Store},
     data_dir::{
@@ -15,9 +15,9 @@ use crate::{
     },
     hub::Hub,
     process::{
-        disk::{self, Capacity, Disk},
+        disk::{self, Capacity},
         failure::Failure,
-        memory, simulated, tasks,
+        memory, simulated,
     },
     raft::{
         Compaction, Consensus, FreeSpace, MemorySpace, Settings, clock,
@@ -27,6 +27,10 @@ use crate::{
     service::{Replica, Service, Stage, adds_data},
     state_machine, wal,
 };
+
+/// A failed attempt to open the files may leave small ones. So attempts need some free space, and get rarer.
+const MIN_FREE: u64 = 1 << 20;
+const MAX_PAUSE: Duration = Duration::from_secs(30);
 
 impl Node {
     /// Finds the cluster, opens log and state, and starts consensus. `log_failure` gets the reason
@@ -49,9 +53,8 @@ impl Node {
         let applied = state_machine::applied(&*engine)?.map_or(0, |position| position.index);
         let limit = self.config.max_memory.0;
         let memory = MemorySpace::new(Arc::clone(&engine), limit, memory::available());
-        let messages = memory
-            .pools()
-            .for_messages(self.config.max_value_bytes.0 as usize);
+        let max_value_bytes = self.config.max_value_bytes.0 as usize;
+        let messages = memory.pools().for_messages(max_value_bytes);
         let hub = Hub::new(self.config.watch_history.0 as usize, applied).with_messages(messages);
         let machine = Machine::new(
             Arc::clone(&engine),
@@ -75,47 +78,20 @@ impl Node {
             consensus.initialize(founders).await?;
         }
         compat::sweep(self.directory.path(), consensus.clone());
-        let (member, state) = (consensus.clone(), Arc::clone(&engine));
-        let reclaim = tasks::restarting("reclaiming space", move || {
-            upkeep::reclaim(member.clone(), Arc::clone(&state))
-        });
-        let member = consensus.clone();
-        let expire = tasks::restarting("expiry", move || upkeep::expire(member.clone()));
-        let (member, state) = (consensus.clone(), Arc::clone(&engine));
-        let trim = tasks::restarting("trimming histories", move || {
-            upkeep::trim(member.clone(), Arc::clone(&state))
-        });
-        let (member, state) = (consensus.clone(), Arc::clone(&engine));
-        let evict = tasks::restarting("eviction", move || {
-            upkeep::evict(member.clone(), Arc::clone(&state))
-        });
-        self.tasks.extend([reclaim, expire, trim, evict]);
-        let member = consensus.clone();
-        let sweep = tasks::restarting("sweeping replies", move || member.clone().sweep_regularly());
-        let (member, aside) = (consensus.clone(), self.damage_files().aside());
-        let scrub = tasks::restarting("scrubbing files", move || {
-            member.clone().scrub_regularly(aside.clone())
-        });
-        let (damaged, disk) = (self.damage_files(), Arc::clone(&self.disk));
-        let discard = tasks::restarting("deleting damaged files", move || {
-            repair::discard_later(damaged.clone(), Arc::clone(&disk))
-        });
-        let member = consensus.clone();
-        let check = tasks::restarting("checking files", move || {
-            member.clone().check_files_regularly()
-        });
-        self.tasks.extend([sweep, scrub, discard, check]);
-        let member = consensus.clone();
-        let measure = tasks::restarting("headroom", move || member.clone().measure_regularly());
-        let member = consensus.clone();
-        let shrink = tasks::restarting("freeing disk space", move || {
-            member.clone().reclaim_regularly()
-        });
-        self.tasks.extend([measure, shrink]);
-        let member = consensus.clone();
-        let compare =
-            tasks::restarting("comparing data", move || member.clone().compare_regularly());
-        self.tasks.push(compare);
+        let (member, damaged) = (&consensus, self.damage_files());
+        let aside = damaged.aside();
+        let scrub = move |member: Consensus| member.scrub_regularly(aside.clone());
+        let discard = move |disk| repair::discard_later(damaged.clone(), disk);
+        self.tasks.extend(upkeep::start(member, &engine));
+        self.tasks.extend([
+            spawn("sweeping replies", member, Consensus::sweep_regularly),
+            spawn("scrubbing files", member, scrub),
+            spawn("deleting damaged files", &self.disk, discard),
+            spawn("checking files", member, Consensus::check_files_regularly),
+            spawn("measuring the store", member, Consensus::measure_regularly),
+            spawn("freeing disk space", member, Consensus::reclaim_regularly),
+            spawn("comparing data", member, Consensus::compare_regularly),
+        ]);
         self.service.join(Replica {
             cluster_id: membership.cluster_id,
             consensus: consensus.clone(),
@@ -123,15 +99,11 @@ impl Node {
             engine,
             hub,
         });
-        let service = Arc::clone(&self.service);
-        let resize = tasks::restarting("memory pools", move || Arc::clone(&service).resize_pools());
-        let service = Arc::clone(&self.service);
-        let jobs = tasks::restarting("large changes", move || Arc::clone(&service).run_jobs());
-        let service = Arc::clone(&self.service);
-        let judge = tasks::restarting("judging fitness", move || {
-            Arc::clone(&service).judge_regularly()
-        });
-        self.tasks.extend([resize, jobs, judge]);
+        self.tasks.extend([
+            spawn("memory pools", &self.service, Service::resize_pools),
+            spawn("large changes", &self.service, Service::run_jobs),
+            spawn("judging fitness", &self.service, Service::judge_regularly),
+        ]);
         systemd::status(&systemd::describe(&consensus));
         self.service.set_ready();
         Ok(consensus)
@@ -166,11 +138,11 @@ impl Node {
         log_failure: watch::Sender<Option<String>>,
     ) -> Result<Opened, Failure> {
         self.service.set_stage(Stage::Loading);
-        let mut wait = SpaceWait::new(self);
+        let mut pause = disk::RETRY_EVERY;
         let (files, log) = loop {
             match self.open_log(log_failure.clone()).await {
                 Ok(opened) => break opened,
-                Err(failure) => wait.after(failure).await?,
+                Err(failure) => self.await_space(failure, &mut pause).await?,
             }
         };
         // Before a repair, which could hide that entries are missing.
@@ -178,7 +150,7 @@ impl Node {
         let engine = loop {
             match self.open_state(membership, &files, &log).await {
                 Ok(engine) => break engine,
-                Err(failure) => wait.after(failure).await?,
+                Err(failure) => self.await_space(failure, &mut pause).await?,
             }
         };
         self.engine = Some(Arc::clone(&engine));
@@ -199,10 +171,8 @@ impl Node {
         });
         self.blocking(move || {
             let files = open::snapshot_files(&path)?;
-            Ok((
-                files,
-                LogStore::open(path.join("wal"), options, on_failure)?,
-            ))
+            let log = LogStore::open(path.join("wal"), options, on_failure)?;
+            Ok((files, log))
         })
         .await
     }
@@ -215,39 +185,23 @@ impl Node {
         let done = tokio::task::spawn_blocking(work).await;
         done.map_err(|error| Failure::io("open", self.directory.path())(error.into()))?
     }
-}
 
-/// Lets a start wait for disk space. A service manager would not repeat a start that has failed.
-pub(super) struct SpaceWait {
-    disk: Arc<Disk>,
-    service: Arc<Service>,
-    pause: Duration,
-}
-
-impl SpaceWait {
-    /// A failed attempt may leave small files. So attempts need some free space, and get rarer.
-    const MIN_FREE: u64 = 1 << 20;
-    const MAX_PAUSE: Duration = Duration::from_secs(30);
-
-    pub(super) fn new(node: &Node) -> Self {
-        Self {
-            disk: Arc::clone(&node.disk),
-            service: Arc::clone(&node.service),
-            pause: disk::RETRY_EVERY,
-        }
-    }
-
-    /// Waits until another attempt may succeed. Returns the failure if it has another cause.
-    pub(super) async fn after(&mut self, failure: Failure) -> Result<(), Failure> {
+    /// Waits until another attempt may find disk space, and doubles `pause`. Returns the failure if it has another
+    /// cause. A service manager would not repeat a start that has failed.
+    pub(super) async fn await_space(
+        &self,
+        failure: Failure,
+        pause: &mut Duration,
+    ) -> Result<(), Failure> {
         if !failure.lacks_space() {
             return Err(failure);
         }
         tracing::warn!(error = %failure, "waiting for disk space");
         systemd::status("waits for disk space");
         self.service.set_stage(Stage::WaitingForSpace);
-        tokio::time::sleep(self.pause).await;
-        self.pause = Self::MAX_PAUSE.min(self.pause * 2);
-        while self.disk.free() < Self::MIN_FREE {
+        tokio::time::sleep(*pause).await;
+        *pause = MAX_PAUSE.min(*pause * 2);
+        while self.disk.free() < MIN_FREE {
             tokio::time::sleep(disk::RETRY_EVERY).await;
         }
         self.service.set_stage(Stage::Loading);

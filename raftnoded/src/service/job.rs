@@ -34,9 +34,6 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// The pause between two checks of a request that waits for a job.
 pub(super) const POLL_EVERY: Duration = Duration::from_millis(5);
 
-/// The timeout of a step.
-const TIMEOUT: Duration = Duration::from_secs(10);
-
 /// Returns the jobs that this member must run. If the state cannot be read, it stops when it applies the next entry.
 fn due(replica: &Replica) -> Vec<Job> {
     match replica.consensus.leads() {
@@ -90,13 +87,7 @@ async fn run_job(replica: &Replica, job: u64, shared: &Shared) -> u64 {
             }
         };
         let _turn = shared.proposing.lock().await;
-        let until = Instant::now() + TIMEOUT;
-        if replica
-            .consensus
-            .propose(step.encode(), until)
-            .await
-            .is_err()
-        {
+        if replica.consensus.propose_step(step).await.is_err() {
             sleep(CHECK_EVERY).await;
         }
     }

@@ -87,7 +87,7 @@ use tokio::sync::{Semaphore, watch};
 use crate::{
     engine::Engine,
     process::{failure::Failure, tasks::essential},
-    state_machine::{self, Interpreter, Reply},
+    state_machine::{self, Interpreter, Reply, Upkeep},
     tls::Keys,
 };
 use batching::Batcher;
@@ -451,6 +451,12 @@ impl Consensus {
 
     pub fn node_id(&self) -> u64 {
         self.id.node
+    }
+
+    /// Replicates a step of the leader's upkeep, and waits up to 10 s for its result.
+    pub async fn propose_step(&self, step: Upkeep) -> Result<Reply, ProposeError> {
+        let until = Instant::now() + Duration::from_secs(10);
+        self.propose(step.encode(), until).await
     }
 
     /// Replicates a command and returns the result of applying it.

@@ -31,9 +31,6 @@ const POLL_EVERY: Duration = Duration::from_millis(20);
 /// A leader waits this long before a sweep, so that the retries that are on their way still get their replies.
 const SWEEP_GRACE: Duration = Duration::from_secs(2);
 
-/// The timeout of a step of a sweep.
-const SWEEP_TIMEOUT: Duration = Duration::from_secs(10);
-
 /// The pause after a pass, as a multiple of its work. So no user can keep the disk busy.
 const PAUSE: u32 = 3;
 
@@ -96,9 +93,7 @@ impl Consensus {
             let Some(step) = due() else { continue };
             sleep(SWEEP_GRACE).await;
             while due().as_ref() == Some(&step) {
-                let result = self
-                    .propose(step.clone().encode(), Instant::now() + SWEEP_TIMEOUT)
-                    .await;
+                let result = self.propose_step(step.clone()).await;
                 let has_failed = result.is_err();
                 self.scrub.lock().sweep_failure = result.err().map(|error| match error {
                     ProposeError::Rejected(error) => error.to_string(),
