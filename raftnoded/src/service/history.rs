@@ -17,7 +17,7 @@ use super::{
 use crate::{
     engine::Reader,
     limits::PAGE_BYTES,
-    state_machine::{self, KeyRange, Past},
+    state_machine::{self, KeyRange, Past, StoreError},
 };
 
 impl Routed for HistoryQuery {
@@ -54,7 +54,7 @@ impl Read for HistoryQuery {
         if let Self::PreviewUndo(_) | Self::PreviewDelete(_) = self {
             reading.service.check_level(Feature::SafeUndo.level())?;
         }
-        reading.on_thread(self, || reading.view()).await
+        Ok(reading.on_thread(self, || reading.view()).await?)
     }
 
     fn reply(
@@ -62,7 +62,7 @@ impl Read for HistoryQuery {
         state: &dyn Reader,
         view: &ReadView,
         permit: &Permit,
-    ) -> Result<HistoryReply, Error> {
+    ) -> Result<HistoryReply, StoreError> {
         Ok(match self {
             Self::At(moment, query) => {
                 let past = Past::new(state, past_namespace(query)?, *moment, view.date.millis())?;
@@ -110,7 +110,7 @@ impl Read for HistoryQuery {
                 let reply = state_machine::job_outcome(state, *job, permit.author().user)?;
                 HistoryReply::JobOutcome(reply.map(|it| Box::new(it.map_err(Error::from))))
             }
-            Self::Scrub(_) => return Err(internal("no view has the progress of the members")),
+            Self::Scrub(_) => return Err(internal("no view has the progress of members").into()),
             Self::Describe(name) => {
                 let mut all = state_machine::describe_histories(state, name.as_deref())?;
                 all.retain(|history| permit.shows(&history.namespace));

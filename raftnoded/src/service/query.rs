@@ -15,14 +15,14 @@ use super::{
     access::{Need, Permit},
     budget::pool::Pool,
     limits::{check_access, check_namespaces},
-    read::{ASK_LEADER, Members, Read, ReadView, Reading, Routed, Source},
+    read::{ASK_LEADER, Members, Read, ReadView, Reading, Routed, Source, is_too_slow},
     rules::{AnyQuery, Plan, of_query},
 };
 use crate::{
     backup,
     engine::Reader,
     limits::{MAX_VIEWS, PAGE_BYTES},
-    state_machine::{self, KeyRange},
+    state_machine::{self, KeyRange, StoreError},
 };
 
 /// The maximum number of leases in a page.
@@ -83,7 +83,7 @@ impl Read for Query {
         state: &dyn Reader,
         view: &ReadView,
         permit: &Permit,
-    ) -> Result<QueryReply, Error> {
+    ) -> Result<QueryReply, StoreError> {
         let ReadView {
             revision,
             now,
@@ -195,7 +195,7 @@ impl Read for Query {
             }
             Query::WhoAmI(_) => QueryReply::Sender(permit.sender()),
             // They change what the member keeps, not what it reads.
-            Query::OpenView(_) | Query::CloseView(_) => return Err(Error::ViewNotFound),
+            Query::OpenView(_) | Query::CloseView(_) => return Err(Error::ViewNotFound.into()),
         })
     }
 }
@@ -214,7 +214,7 @@ async fn run_without_expired(reading: &Reading<'_>, query: &Query) -> Result<Que
         }
         Plan::Lookup | Plan::Scan | Plan::Revision => {
             reading.hide_expired().await?;
-            reading.on_thread(query, || reading.view()).await
+            Ok(reading.on_thread(query, || reading.view()).await?)
         }
         Plan::OpenView => {
             debug_assert_eq!(reading.source, Source::Leader);
@@ -232,7 +232,8 @@ async fn run_without_expired(reading: &Reading<'_>, query: &Query) -> Result<Que
             {
                 return Err(Error::ViewNotFound);
             }
-            match reading.on_thread(query, || Ok(view)).await {
+            let result = reading.on_thread(query, || Ok(view)).await;
+            match result.map_err(Error::from) {
                 // A job never ends in a view. The client waits until a new one would work.
                 Err(Error::Locked { revision })
                     if reading.service.running_job(revision).await.is_none() =>
@@ -271,27 +272,21 @@ async fn read_keys(reading: &Reading<'_>, query: &Query) -> Result<QueryReply, E
         // A lookup takes as long as copying about this many bytes.
         budget.spend(parts * 1024);
         let engine = &reading.replica.engine;
-        let view = reading.view_of(engine.quick_snapshot());
-        match view.and_then(|view| view.answer(query, &reading.permit)) {
-            // Too many keys are not in the cache.
-            Err(Error::Internal { .. }) if engine.may_block() => {}
+        let view = reading.view_of(engine.quick_snapshot())?;
+        let result = view.answer(query, &reading.permit);
+        if let Ok(QueryReply::Found(found)) = &result
+            && engine.may_block()
+        {
             // It has copied the values that were not in the cache.
-            Ok(QueryReply::Found(found)) if engine.may_block() => {
-                budget.spend(
-                    found
-                        .entries
-                        .iter()
-                        .flatten()
-                        .map(|it| it.value.len())
-                        .sum(),
-                );
-                return Ok(QueryReply::Found(found));
-            }
-            result => return result,
+            let entries = found.entries.iter().flatten();
+            budget.spend(entries.map(|entry| entry.value.len()).sum());
+        }
+        if !is_too_slow(&result) {
+            return Ok(result?);
         }
     }
     // Boxed to keep the request's future small.
-    Box::pin(reading.on_thread(query, || reading.view())).await
+    Ok(Box::pin(reading.on_thread(query, || reading.view())).await?)
 }
 
 /// Reads one key without a view. This does not block for long even with RocksDB, because most keys are in a cache.

@@ -37,10 +37,10 @@ use super::{
 #[cfg(feature = "failpoints")]
 use crate::process::failpoint::{self, Switch};
 use crate::{
-    engine::{Reader, View},
+    engine::{EngineError, Reader, View},
     process::deadline,
     raft::{Date, FreeSpace, ReadError},
-    state_machine::{self, Upkeep},
+    state_machine::{self, StoreError, Upkeep},
 };
 
 /// A request that only reads.
@@ -61,7 +61,7 @@ pub(super) trait Read: Clone + Send + Sync + 'static {
         state: &dyn Reader,
         view: &ReadView,
         permit: &Permit,
-    ) -> Result<Self::Reply, Error>;
+    ) -> Result<Self::Reply, StoreError>;
 }
 
 /// A read that can go to another member.
@@ -130,9 +130,18 @@ pub(super) struct ReadView {
 
 impl ReadView {
     /// Returns the reply to a read, unless it meets the keys of a job.
-    pub(super) fn answer<R: Read>(&self, request: &R, permit: &Permit) -> Result<R::Reply, Error> {
+    pub(super) fn answer<R: Read>(
+        &self,
+        request: &R,
+        permit: &Permit,
+    ) -> Result<R::Reply, StoreError> {
         state_machine::respecting_locks(&*self.state, |state| request.reply(state, self, permit))
     }
+}
+
+/// Returns whether a read has reached its limit of work. It must then start again on a thread with a higher limit.
+pub(super) fn is_too_slow<T>(result: &Result<T, StoreError>) -> bool {
+    matches!(result, Err(StoreError::Engine(EngineError::Interrupted)))
 }
 
 /// One attempt of a read on this member. It has a permit, and the state is recent enough.
@@ -352,7 +361,7 @@ impl Reading<'_> {
         &self,
         request: &R,
         view: impl FnOnce() -> Result<ReadView, Error>,
-    ) -> Result<R::Reply, Error> {
+    ) -> Result<R::Reply, StoreError> {
         let threads = self.service.budget.threads_for(request.rules().plan());
         let replying = threads.run(|| {
             let (view, permit, request) = (view(), self.permit.clone(), request.clone());
@@ -461,7 +470,7 @@ mod tests {
     use common::types::Rejection;
 
     use super::*;
-    use crate::{engine::EngineError, service::internal};
+    use crate::service::internal;
 
     fn missing_namespace() -> Result<(), Error> {
         let namespace = "secret".to_owned();

@@ -52,16 +52,16 @@ where
     }
 
     async fn run(&self, reading: &Reading<'_>) -> Result<T, Error> {
-        reading.on_thread(self, || reading.view()).await
+        Ok(reading.on_thread(self, || reading.view()).await?)
     }
 
-    fn reply(&self, state: &dyn Reader, view: &ReadView, permit: &Permit) -> Result<T, Error> {
+    fn reply(&self, state: &dyn Reader, view: &ReadView, permit: &Permit) -> Result<T, StoreError> {
         // A user that may read all keys sees their leases anyway. CoreDNS asks for the TTL of each.
         let user = match permit.reads_all(&self.namespace) {
             true => Author::default(),
             false => permit.author(),
         };
-        Ok((self.read)(state, (&self.namespace, user), view.now)?)
+        (self.read)(state, (&self.namespace, user), view.now)
     }
 }
 

@@ -24,13 +24,16 @@ use crate::{
         Call, Service,
         access::Permit,
         budget::{Account, Purpose, Reserved, size},
-        read::{Read, ReadView, Reading},
+        read::{Read, ReadView, Reading, is_too_slow},
         rules::{
             AnyQuery, Plan, QueryPayload, QueryRules,
             etcd::{check_parts, label_of, rights_of},
         },
     },
-    state_machine::etcd::{self, Counts, Limits},
+    state_machine::{
+        StoreError,
+        etcd::{self, Counts, Limits},
+    },
 };
 
 /// The size of a reply that a read may build before it has reserved memory.
@@ -94,18 +97,16 @@ impl Read for ReadTxn {
     }
 
     async fn run(&self, reading: &Reading<'_>) -> Result<Self::Reply, Error> {
-        // A read that is interrupted fails like this. A real failure happens again on the last thread.
-        let has_ended = |result: &Result<_, Error>| !matches!(result, Err(Error::Internal { .. }));
         let (budget, engine) = (&reading.service.budget, &reading.replica.engine);
         // A read of the past may scan a history before it counts that.
         if !self.request.1.reads_past() {
             budget.take_turn().await;
-            let view = reading.view_of(engine.quick_snapshot());
-            let result = view.and_then(|view| view.answer(self, &reading.permit));
+            let view = reading.view_of(engine.quick_snapshot())?;
+            let result = view.answer(self, &reading.permit);
             let interrupted = Effort::Runtime.max_work() as usize;
             budget.spend(result.as_ref().map_or(interrupted, |it| it.size() as usize));
-            if has_ended(&result) {
-                return result;
+            if !is_too_slow(&result) {
+                return Ok(result?);
             }
         }
         // Boxed to keep the request's future small.
@@ -116,19 +117,23 @@ impl Read for ReadTxn {
                 caller: Some(Arc::downgrade(&caller)),
                 ..self.clone()
             };
-            let result = reading
-                .on_thread(&with(Effort::Lookup), || reading.view())
-                .await;
-            if has_ended(&result) {
-                return result;
+            let lookup = with(Effort::Lookup);
+            let result = reading.on_thread(&lookup, || reading.view()).await;
+            if !is_too_slow(&result) {
+                return Ok(result?);
             }
             let view = || reading.view_of(engine.bulk_snapshot());
-            reading.on_thread(&with(Effort::Scan), view).await
+            Ok(reading.on_thread(&with(Effort::Scan), view).await?)
         })
         .await
     }
 
-    fn reply(&self, state: &dyn Reader, view: &ReadView, _: &Permit) -> Result<Self::Reply, Error> {
+    fn reply(
+        &self,
+        state: &dyn Reader,
+        view: &ReadView,
+        _: &Permit,
+    ) -> Result<Self::Reply, StoreError> {
         let (done, began) = (Cell::new(0u64), Instant::now());
         let has_left = || {
             self.caller
