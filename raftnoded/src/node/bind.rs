@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use super::{Node, ports::Ports, spawn, systemd};
+use super::{Node, ports::Ports, systemd};
 use crate::{
     config::{self, Config, Fsync, remembered},
     data_dir::{
@@ -72,8 +72,9 @@ impl Node {
         }
         let server = Server::new(Arc::clone(&service), &config)?;
         let node = describe(&config, &identity, &ports, keys.as_deref());
-        let mut tasks = vec![spawn("disk space", &disk, Disk::watch)];
-        tasks.extend(certificate.map(|it| spawn("--tls-cert", &it, GivenCertificate::watch_files)));
+        let mut tasks = vec![tasks::restarting("disk space", &disk, Disk::watch)];
+        let reload = |given| tasks::restarting("--tls-cert", given, GivenCertificate::watch_files);
+        tasks.extend(certificate.as_ref().map(reload));
         Ok(Self {
             clients: server.serve(ports.clients, ports.special),
             peers: PeerServer::start(ports.peers, node, keys.clone(), directory.clone())?,

@@ -30,7 +30,7 @@ use crate::{
         connections::Connections,
         disk::{self, Disk},
         failure::Failure,
-        tasks,
+        tasks::restarting,
     },
     raft::{Consensus, NodeInfo, PeerServer},
     service::Service,
@@ -133,10 +133,10 @@ impl Node {
         };
         let ready = self.ready.clone();
         let observing = move |member| observe(member, ready.clone());
-        let observer = spawn("logging elections", &consensus, observing);
-        let measured = spawn("quotas", &self.service, Service::measure_quotas);
+        let observer = restarting("logging elections", &consensus, observing);
+        let measured = restarting("quotas", &self.service, Service::measure_quotas);
         // Until the end: a backup that is interrupted removes what it has uploaded.
-        let _backups = spawn("backups", &self.service, Service::make_backups);
+        let _backups = restarting("backups", &self.service, Service::make_backups);
 
         let failure = tokio::select! {
             () = stop => None,
@@ -195,16 +195,6 @@ impl Node {
     }
 }
 
-/// Spawns a task that restarts after a panic, each time with a clone of `subject`.
-fn spawn<T: Clone + Send + 'static, F: Future<Output = ()> + Send + 'static>(
-    name: &'static str,
-    subject: &T,
-    task: impl Fn(T) -> F + Send + 'static,
-) -> AbortOnDropHandle<()> {
-    let subject = subject.clone();
-    tasks::restarting(name, move || task(subject.clone()))
-}
-
 /// Returns whether a full disk has caused a failure. openraft and the log pass on only the message of an error.
 fn is_out_of_space(failure: &Failure) -> bool {
     let message = failure.to_string();
@@ -215,8 +205,7 @@ fn is_out_of_space(failure: &Failure) -> bool {
 
 /// Logs every new leader, and tells the service manager the state.
 async fn observe(consensus: Consensus, ready: watch::Sender<bool>) {
-    let mut last = (None, 0);
-    let mut told = String::new();
+    let (mut last, mut told) = ((None, 0), String::new());
     loop {
         let state = systemd::describe(&consensus);
         if state != told {
@@ -235,8 +224,7 @@ async fn observe(consensus: Consensus, ready: watch::Sender<bool>) {
             }
             last = (view.leader, term);
         }
-        consensus
-            .leader_changed(view.leader, Duration::from_secs(1))
-            .await;
+        let timeout = Duration::from_secs(1);
+        consensus.leader_changed(view.leader, timeout).await;
     }
 }

@@ -67,15 +67,14 @@ async fn listen(address: SocketAddr, setting: &str) -> Result<TcpListener, Failu
                 }
                 tokio::time::sleep(RETRY_EVERY).await;
             }
-            bound => {
-                return bound.map_err(|error| {
-                    let message = format!(
-                        "cannot listen on {address}: {error}; is another raftnoded running? Give \
-                         another --{setting}. {SECOND_NODE}"
-                    );
-                    Failure::new(PORT, message)
-                });
+            Err(error) => {
+                let message = format!(
+                    "cannot listen on {address}: {error}; is another raftnoded running? Give another --{setting}. \
+                     {SECOND_NODE}"
+                );
+                return Err(Failure::new(PORT, message));
             }
+            Ok(listener) => return Ok(listener),
         }
     }
 }

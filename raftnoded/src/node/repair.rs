@@ -274,10 +274,8 @@ fn describe(obstacles: &BTreeMap<String, Obstacle>, others: usize) -> String {
     let known = obstacles.iter();
     let mut reasons = Vec::from_iter(known.map(|(name, it)| format!("{name}: {}", it.reason)));
     if obstacles.len() < others {
-        reasons.push(format!(
-            "{} of {others} do not answer",
-            others - obstacles.len()
-        ));
+        let silent = others - obstacles.len();
+        reasons.push(format!("{silent} of {others} do not answer"));
     }
     reasons.join("; ")
 }
@@ -296,8 +294,6 @@ fn unrepaired(damage: &str, reasons: Option<&str>, data_dir: &Path) -> Failure {
              damaged, keep their files, and {restore}"
         ),
     };
-    Failure::new(
-        DATA,
-        format!("{message}. {}", open::salvage_advice(data_dir)),
-    )
+    let advice = open::salvage_advice(data_dir);
+    Failure::new(DATA, format!("{message}. {advice}"))
 }

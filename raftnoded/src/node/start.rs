@@ -5,19 +5,16 @@ use std::{io, sync::Arc, time::Duration};
 use futures::FutureExt;
 use tokio::sync::watch;
 
-use super::{Node, repair, spawn, systemd, tokens, upkeep};
+use super::{Node, repair, systemd, tokens, upkeep};
 use crate::{
     config::{Fsync, Store},
-    data_dir::{
-        compat,
-        identity::Membership,
-        open::{self, Opened},
-    },
+    data_dir::{compat, identity::Membership, open},
     hub::Hub,
     process::{
         disk::{self, Capacity},
         failure::Failure,
         memory, simulated,
+        tasks::restarting,
     },
     raft::{
         Compaction, Consensus, FreeSpace, MemorySpace, Settings, clock,
@@ -40,7 +37,7 @@ impl Node {
         log_failure: watch::Sender<Option<String>>,
     ) -> Result<Consensus, Failure> {
         let membership = self.find_cluster().await?;
-        let Opened { log, engine, files } = self.open(&membership, log_failure).await?;
+        let open::Opened { log, engine, files } = self.open(&membership, log_failure).await?;
         if membership.alone {
             // A restored state has no members yet.
             let is_new = state_machine::membership(&*engine)?.is_none() && !log.has_entries();
@@ -84,13 +81,13 @@ impl Node {
         let discard = move |disk| repair::discard_later(damaged.clone(), disk);
         self.tasks.extend(upkeep::start(member, &engine));
         self.tasks.extend([
-            spawn("sweeping replies", member, Consensus::sweep_regularly),
-            spawn("scrubbing files", member, scrub),
-            spawn("deleting damaged files", &self.disk, discard),
-            spawn("checking files", member, Consensus::check_files_regularly),
-            spawn("measuring the store", member, Consensus::measure_regularly),
-            spawn("freeing disk space", member, Consensus::reclaim_regularly),
-            spawn("comparing data", member, Consensus::compare_regularly),
+            restarting("sweeping replies", member, Consensus::sweep_regularly),
+            restarting("scrubbing files", member, scrub),
+            restarting("deleting damaged files", &self.disk, discard),
+            restarting("checking files", member, Consensus::check_files_regularly),
+            restarting("measuring the store", member, Consensus::measure_regularly),
+            restarting("freeing disk space", member, Consensus::reclaim_regularly),
+            restarting("comparing data", member, Consensus::compare_regularly),
         ]);
         self.service.join(Replica {
             cluster_id: membership.cluster_id,
@@ -100,9 +97,9 @@ impl Node {
             hub,
         });
         self.tasks.extend([
-            spawn("memory pools", &self.service, Service::resize_pools),
-            spawn("large changes", &self.service, Service::run_jobs),
-            spawn("judging fitness", &self.service, Service::judge_regularly),
+            restarting("memory pools", &self.service, Service::resize_pools),
+            restarting("large changes", &self.service, Service::run_jobs),
+            restarting("judging fitness", &self.service, Service::judge_regularly),
         ]);
         systemd::status(&systemd::describe(&consensus));
         self.service.set_ready();
@@ -136,7 +133,7 @@ impl Node {
         &mut self,
         membership: &Membership,
         log_failure: watch::Sender<Option<String>>,
-    ) -> Result<Opened, Failure> {
+    ) -> Result<open::Opened, Failure> {
         self.service.set_stage(Stage::Loading);
         let mut pause = disk::RETRY_EVERY;
         let (files, log) = loop {
@@ -154,7 +151,7 @@ impl Node {
             }
         };
         self.engine = Some(Arc::clone(&engine));
-        Ok(Opened { log, engine, files })
+        Ok(open::Opened { log, engine, files })
     }
 
     async fn open_log(

@@ -12,9 +12,9 @@ use std::{
 use tokio::{task::spawn_blocking, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::spawn;
 use crate::{
     engine::Engine,
+    process::tasks::restarting,
     raft::Consensus,
     state_machine::{self, Upkeep},
 };
@@ -61,7 +61,7 @@ pub(super) fn start(consensus: &Consensus, engine: &Arc<dyn Engine>) -> [AbortOn
         ("trimming histories", Duty::Trim),
         ("eviction", Duty::Evict),
     ]
-    .map(|(name, duty)| spawn(name, &member, move |member| drive(duty, member)))
+    .map(|(name, duty)| restarting(name, &member, move |member| drive(duty, member)))
 }
 
 /// Proposes the steps of a duty while this member leads.

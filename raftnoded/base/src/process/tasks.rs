@@ -49,14 +49,15 @@ pub fn watched<F: Future>(name: &'static str, task: F) -> impl Future<Output = F
     SUPERVISOR.watched(name, task)
 }
 
-/// Spawns a task that starts again after a panic. It ends when it returns or the handle is dropped.
-pub fn restarting<F>(
+/// Spawns a task that starts again after a panic, with a new clone of `subject`. It ends when it returns or the handle
+/// is dropped.
+pub fn restarting<T: Clone + Send + 'static, F: Future<Output = ()> + Send + 'static>(
     name: &'static str,
-    start: impl FnMut() -> F + Send + 'static,
-) -> AbortOnDropHandle<()>
-where
-    F: Future<Output = ()> + Send + 'static,
-{
+    subject: &T,
+    task: impl Fn(T) -> F + Send + 'static,
+) -> AbortOnDropHandle<()> {
+    let subject = subject.clone();
+    let start = move || task(subject.clone());
     AbortOnDropHandle::new(tokio::spawn(SUPERVISOR.restarting(name, start)))
 }
 

@@ -83,16 +83,15 @@ impl Server {
         );
         let backends = Backends::new(&client, service.clone());
         let sentinel = Arc::<Sentinel>::default();
-        let own = Arc::clone(&sentinel);
-        let announce = move || Arc::clone(&own).announce_failovers(service.clone(), client.clone());
+        let announce = move |it| Sentinel::announce_failovers(it, service.clone(), client.clone());
         Self {
             backends,
             cursors: Arc::clone(&gateway.service.scripts().cursors),
             gateway,
             bookmarks: Arc::new(Semaphore::new(pipeline::MAX_STEPS)),
             lines: Lines::default(),
+            _announcing: tasks::restarting("announcing failovers", &sentinel, announce),
             sentinel,
-            _announcing: tasks::restarting("announcing failovers", announce),
         }
     }
 

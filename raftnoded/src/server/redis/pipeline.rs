@@ -108,19 +108,11 @@ impl Pipeline {
     pub(super) fn new(client: &Client, service: &Weak<Service>) -> Self {
         let queue = |is_atomic| {
             let (queue, submissions) = mpsc::unbounded_channel();
-            let (client, submissions) =
-                (client.reporting_locks(), Arc::new(Mutex::new(submissions)));
-            let service = service.clone();
-            let run = move || {
-                run_all(
-                    client.clone(),
-                    service.clone(),
-                    Arc::clone(&submissions),
-                    is_atomic,
-                )
-            };
+            let (client, service) = (client.reporting_locks(), service.clone());
+            let submissions = Arc::new(Mutex::new(submissions));
+            let run = move |queued| run_all(client.clone(), service.clone(), queued, is_atomic);
             // It ends when the queue is dropped.
-            tasks::restarting("Redis commands", run).detach();
+            tasks::restarting("Redis commands", &submissions, run).detach();
             queue
         };
         Self {

@@ -82,9 +82,8 @@ impl Consensus {
                 };
                 let bytes = engine.persist_bytes().saturating_sub(taken);
                 space.persist_bytes.store(bytes, Ordering::Relaxed);
-                space
-                    .disk()
-                    .set_store_room(bytes + engine.compaction_bytes());
+                let room = bytes + engine.compaction_bytes();
+                space.disk().set_store_room(room);
                 // Entries may arrive during the measurement.
                 space.pending_bytes.fetch_add(unapplied, Ordering::Relaxed);
                 space.pending_bytes.fetch_sub(counted, Ordering::Relaxed);
