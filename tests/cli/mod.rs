@@ -24,6 +24,7 @@ mod pictures;
 mod refusals;
 mod register;
 mod scripting;
+mod settings;
 mod supervision;
 mod terminal;
 mod tui;

@@ -125,7 +125,8 @@ async fn changes_of_a_history_are_audited() {
         let response = follower.send(method, path, &headers, "").await;
         response.expect("response").status().as_u16()
     };
-    assert_eq!(send(Method::PUT, "/v1/ns/shop?history=1h").await, 201);
+    assert_eq!(send(Method::PUT, "/v1/ns/shop").await, 201);
+    assert_eq!(send(Method::PATCH, "/v1/ns/shop?history=1h").await, 200);
     assert_eq!(send(Method::PUT, "/v1/kv/shop/password").await, 201);
     assert_eq!(send(Method::POST, "/v1/undo/shop?key=password").await, 200);
     assert_eq!(

@@ -33,6 +33,7 @@ mod route;
 mod scrub;
 mod search;
 mod session;
+mod settings;
 #[cfg(test)]
 mod tests;
 mod typed;

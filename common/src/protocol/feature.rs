@@ -110,6 +110,8 @@ features! {
         Owners,
         /// An operator can start a comparison of the members' data.
         Comparisons,
+        /// One command changes all settings of a namespace. One query reads them, and another is the dry run.
+        AtomicSettings,
     }
 }
 

@@ -38,6 +38,7 @@ mod notifications;
 mod query;
 mod run;
 mod services;
+mod settings;
 mod sharing;
 mod table;
 #[cfg(test)]
@@ -62,6 +63,7 @@ pub use notifications::*;
 pub use query::*;
 pub use run::*;
 pub use services::*;
+pub use settings::*;
 pub use sharing::decode_sharing;
 pub(crate) use sharing::shared;
 pub use table::*;

@@ -19,13 +19,15 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AddFloat, Answer, Bookmark, Browse, BrowsePage, Cache, Dated, Effects, Fault,
+    AddFloat, Answer, Bookmark, Browse, BrowsePage, Cache, Configure, Dated, DescribeSettings,
+    Description, Effects, Fault,
     Feature::*,
-    HasLargeHashes, ListCaches, Lookup, Message, Mutation, OnCollection, PurgeHistory, ReadGroups,
-    ReadSteps, Requeue,
+    HasLargeHashes, ListCaches, Lookup, Message, Mutation, OnCollection, PreviewSettings,
+    PurgeHistory, ReadGroups, ReadSteps, Requeue,
     Retry::{Idempotent, NeedsTag, OnlyReads},
     Revert, Run, RunReply, Script, Scrub, SetEviction, SetHistory, SetLargeHashes,
-    SetNotifications, Since, StepsReply, TypedList, TypedPage, TypedPut, Undo, etcd,
+    SetNotifications, SettingsPreview, Since, StepsReply, TypedList, TypedPage, TypedPut, Undo,
+    etcd,
     generate::{
         FromPayload, Payload, Request, Retry, mismatch, payload, replies, requests, second,
     },
@@ -77,6 +79,7 @@ requests! {
         Etcd(etcd::Write),                                                      Etcd, retry_of_etcd(it);
         SetEviction(SetEviction)           -> Done,                       Caches, NeedsTag;
         SetNotifications(SetNotifications) -> Done,                       Notifications, NeedsTag;
+        Configure(Box<Configure>)          -> Configured(Box<Description>), AtomicSettings, NeedsTag;
     }
 }
 
@@ -115,6 +118,7 @@ replies! {
         /// see this.
         Started(Revision),
         Etcd(etcd::Reply),
+        Configured(Box<Description>),
     }
 }
 
@@ -217,6 +221,8 @@ requests! {
         EtcdTenants(etcd::ListTenants)       -> EtcdTenants(etcd::Tenants),     Etcd, OnlyReads;
         Groups(ReadGroups)                   -> Elements(Box<ElementPage>),     ConsumerGroups, OnlyReads;
         Caches(ListCaches)                   -> Caches(Vec<Cache>),             Caches, OnlyReads;
+        Settings(DescribeSettings)           -> Settings(Box<Description>),     AtomicSettings, OnlyReads;
+        PreviewSettings(PreviewSettings)     -> SettingsPreview(Box<SettingsPreview>), AtomicSettings, OnlyReads;
     }
 }
 
@@ -248,6 +254,8 @@ replies! {
         Typed(TypedPage),
         EtcdTenants(etcd::Tenants),
         Caches(Vec<Cache>),
+        Settings(Box<Description>),
+        SettingsPreview(Box<SettingsPreview>),
     }
 }
 

@@ -29,7 +29,10 @@ use common::{
 };
 use strum::IntoStaticStr;
 
-use crate::output::{Exit, Failure, text::counted_as};
+use crate::output::{
+    Exit, Failure,
+    text::{counted, counted_as, size},
+};
 pub(crate) use ask::{MEMBER_TIMEOUT, Reply, ask, assemble, peer_address};
 use effect::Counts;
 pub(crate) use findings::{Finding, Weight};
@@ -224,6 +227,28 @@ pub(crate) fn used_percent(disk: Disk) -> u64 {
 pub(crate) fn evicted(caches: &[common::protocol::Cache], namespace: &str) -> Option<u64> {
     let found = caches.binary_search_by_key(&namespace, |it| &it.namespace);
     found.ok().map(|at| caches[at].evicted)
+}
+
+/// Returns what a change of settings removes, such as "evicts 2 keys with 9 B", if it removes anything.
+pub(crate) fn losses(preview: &common::protocol::SettingsPreview) -> Option<String> {
+    let (lost, mut effects) = (preview.losses, Vec::new());
+    let about = if lost.is_estimate { "about " } else { "" };
+    if lost.evicts_keys > 0 {
+        let (keys, bytes) = (counted(lost.evicts_keys, "key"), size(lost.evicts_bytes));
+        let how = if preview.after.history.is_none() {
+            "permanently "
+        } else {
+            ""
+        };
+        effects.push(format!("{how}evicts {about}{keys} with {bytes}"));
+    }
+    if lost.erases_history_bytes > 0 {
+        effects.push(format!(
+            "erases {about}{} of history",
+            size(lost.erases_history_bytes)
+        ));
+    }
+    (!effects.is_empty()).then(|| effects.join(" and "))
 }
 
 /// Returns how much of the quota that is nearest to its limit is used, in percent, and its unit.

@@ -173,6 +173,15 @@ impl Read for Query {
                 all.retain(|cache| permit.shows(&cache.namespace));
                 QueryReply::Caches(all)
             }
+            Query::Settings(describe) => {
+                let described = state_machine::describe_settings(state, &describe.namespace)?;
+                QueryReply::Settings(Box::new(described))
+            }
+            Query::PreviewSettings(preview) => {
+                let preview =
+                    state_machine::preview_settings(state, &preview.0, view.date.millis())?;
+                QueryReply::SettingsPreview(Box::new(preview))
+            }
             Query::LargeHashes(it) => {
                 QueryReply::LargeHashes(state_machine::has_large_hashes(state, &it.namespace)?)
             }
@@ -321,6 +330,8 @@ fn may_show_expired(reading: &Reading<'_>, reply: &QueryReply) -> Result<bool, E
         | QueryReply::Browsed(_)
         | QueryReply::LargeHashes(_)
         | QueryReply::Caches(_)
+        | QueryReply::Settings(_)
+        | QueryReply::SettingsPreview(_)
         | QueryReply::Count(_)
         | QueryReply::Namespace(_)
         | QueryReply::Namespaces(_)

@@ -132,16 +132,6 @@ impl Service {
         }
     }
 
-    /// Checks the limits and the feature level of a command, without proposing it.
-    pub(crate) async fn check_command(&self, command: &Command) -> Result<(), Error> {
-        rules::of_command(command).limits(&self.node.bounds)?;
-        let needed = command.since().level;
-        if !self.replica()?.consensus.has_level(needed) {
-            self.catch_up().await?;
-        }
-        self.check_level(needed)
-    }
-
     /// Rejects a request that needs a higher feature level than the cluster has.
     pub(super) fn check_level(&self, needed: FeatureLevel) -> Result<(), Error> {
         let consensus = &self.replica()?.consensus;

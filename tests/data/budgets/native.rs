@@ -6,12 +6,12 @@ use bytes::Bytes;
 use common::{
     BloomFilter, Client, Error, ErrorCode, HyperLogLog,
     protocol::{
-        Browse, Command, ControlRequest, ControlResponse, DataRequest, DataResponse, Diff, Effects,
-        End, FindJob, HasLargeHashes, HistoryQuery, JobOutcome, ListCaches, ListChanges,
-        ListTopics, Lookup, Message, Mutation, OnCollection, PreviewDelete, PurgeHistory, Query,
-        ReadGroups, ReadSteps, Revert, Reverted, Rows, Run, Script, Scrub, SetEviction, SetHistory,
-        SetLargeHashes, SetNotifications, Span, Step, TopicKind, TypedList, TypedPut, Undo, Window,
-        Witness, etcd,
+        Browse, Command, Configure, ControlRequest, ControlResponse, DataRequest, DataResponse,
+        DescribeSettings, Diff, Effects, End, FindJob, HasLargeHashes, HistoryQuery, JobOutcome,
+        ListCaches, ListChanges, ListTopics, Lookup, Message, Mutation, OnCollection,
+        PreviewDelete, PreviewSettings, PurgeHistory, Query, ReadGroups, ReadSteps, Revert,
+        Reverted, Rows, Run, Script, Scrub, SetEviction, SetHistory, SetLargeHashes,
+        SetNotifications, Span, Step, TopicKind, TypedList, TypedPut, Undo, Window, Witness, etcd,
     },
     transport::{Connection, Hello, LATEST_PROTOCOL, MAX_REPLY_BYTES, Service, Wire, reframe},
     types::*,
@@ -173,6 +173,21 @@ fn purge(key: Option<&'static str>) -> Command {
     })
 }
 
+fn make_cache(max_keys: Change<u64>) -> Box<Configure> {
+    let limits = SetNamespace {
+        name: DATA.to_owned(),
+        max_keys,
+        ..SetNamespace::default()
+    };
+    let (history_age, evict) = (Change::Set(DEFAULT_HISTORY_AGE), Some(true));
+    Box::new(Configure {
+        limits,
+        history_age,
+        evict,
+        ..Configure::default()
+    })
+}
+
 fn limit_history(max_bytes: u64) -> Command {
     Command::SetHistory(SetHistory {
         namespace: DATA.to_owned(),
@@ -261,6 +276,8 @@ fn queries(lease: LeaseId) -> Vec<Row<Query>> {
         (Query::LargeHashes(HasLargeHashes { namespace: name() }), FLOOD, OK),
         (Query::EtcdTenants(etcd::ListTenants), FLOOD, OK),
         (Query::Caches(ListCaches), SOME, OK),
+        (Query::Settings(DescribeSettings { namespace: name() }), FLOOD, OK),
+        (Query::PreviewSettings(PreviewSettings(make_cache(Change::Set(1)))), SOME, OK),
         (Query::Groups(ReadGroups { read: ReadElements::new(DATA, "large"), rows: Rows::All }), SOME, OK),
     ]
 }
@@ -368,6 +385,8 @@ fn commands(lease: LeaseId, past: Revision) -> Vec<Row<Command>> {
         // The first one indexes the keys.
         (Command::SetEviction(SetEviction { namespace: name(), is_on: true }), SOME, OK),
         (Command::SetEviction(SetEviction { namespace: name(), is_on: false }), SOME, OK),
+        (Command::Configure(make_cache(Change::Keep)), SOME, OK),
+        (Command::SetEviction(SetEviction { namespace: name(), is_on: false }), 1, OK),
         (Command::SetNotifications(SetNotifications { namespaces: vec![name(); 10_000], notified: Default::default() }), SOME, INVALID),
         (add_items().into(), SOME, OK),
         (load.into(), SOME, OK),

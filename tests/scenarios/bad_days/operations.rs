@@ -7,8 +7,8 @@ use bytes::Bytes;
 use common::{
     BloomFilter,
     protocol::{
-        Command, Notified, PurgeHistory, Revert, Reverted, Run, Scrub, SetEviction, SetHistory,
-        SetLargeHashes, SetNotifications, Step, TypedPut, Undo, etcd,
+        Command, Configure, Notified, PurgeHistory, Recipient, Revert, Reverted, Run, Scrub,
+        SetEviction, SetHistory, SetLargeHashes, SetNotifications, Step, TypedPut, Undo, etcd,
     },
     types::*,
 };
@@ -209,7 +209,14 @@ pub(super) fn commands(rng: &mut StdRng) -> Vec<(Command, bool)> {
     let token = CreateToken { hash: rng.random(), user: Some("app".to_owned()), label: String::new(), ttl: None };
     let tenant = || grpc::NAMESPACE.to_owned();
     let write = etcd::Put { key: text.clone(), value: Some(value(rng).into()), lease: Some(0), previous: true };
+    let limits = SetNamespace { name: name(), max_keys, ..SetNamespace::default() };
+    let configure = |recipient, evict| Command::Configure(Box::new(Configure {
+        recipient, limits: limits.clone(), history_age: Change::Set(ttl), evict: Some(evict), ..Configure::default()
+    }));
     vec![
+        (configure(Recipient::Existing, rng.random()), false),
+        // The last part is refused.
+        (configure(Recipient::NewForEtcd, true), true),
         (Command::CreateEtcdNamespace(etcd::CreateNamespace(CreateNamespace { name: name(), ..CreateNamespace::default() })), true),
         (Command::CreateEtcdToken(etcd::CreateToken { token, namespace: tenant() }), false),
         (Command::Etcd(etcd::Write { namespace: tenant(), action: etcd::Action::Txn(etcd::Operation::Put(write).into()) }), true),

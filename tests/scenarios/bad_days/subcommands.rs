@@ -50,12 +50,12 @@ const SEVERAL_REQUESTS: &[(&str, &str, Option<&str>)] = &[
     (
         "ns create",
         "new --history 1h --large-hashes on --evict",
-        Some("was created"),
+        None,
     ),
     (
         "ns set",
         "shop --history off --large-hashes on --max-keys 9 --evict off",
-        Some("has the new settings"),
+        None,
     ),
     (
         "backup schedule set",

@@ -443,10 +443,25 @@ pub(super) fn data() -> impl Iterator<Item = Row> {
             None, None),
         row("change a namespace", Manage, |name, _| write(SetNamespace { name, ..SetNamespace::default() }),
             Some(("PATCH", "/v1/ns/N?max_keys=1000", "")), None),
+        row("change all settings", Manage, |name, _| write(Command::Configure(configure(name))), None, None),
+        row("preview settings", Manage, |name, _| read(Query::PreviewSettings(protocol::PreviewSettings(configure(name)))),
+            Some(("PATCH", "/v1/ns/N?max_keys=1&dry_run=true", "")), None),
+        row("describe all settings", Describe, |namespace, _| read(Query::Settings(protocol::DescribeSettings { namespace })), None, None),
         row("delete a namespace", Manage, |name, _| write(DeleteNamespace { name, only_if_empty: true }),
             Some(("DELETE", "/v1/ns/N?if_empty=true", "")), None),
     ]
     .into_iter()
+}
+
+fn configure(name: String) -> Box<protocol::Configure> {
+    let limits = SetNamespace {
+        name,
+        ..SetNamespace::default()
+    };
+    Box::new(protocol::Configure {
+        limits,
+        ..Default::default()
+    })
 }
 
 fn changes(namespace: String, key: &'static str) -> WatchRequest {

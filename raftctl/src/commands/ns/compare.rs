@@ -1,11 +1,10 @@
 //! Compares a namespace that exists with the settings of `ns create --if-not-exists`.
 
 use bytesize::ByteSize;
-use common::{Error, types::Change};
+use common::types::Change;
 
 use super::{Invocation, SettingsArgs};
 use crate::{
-    cluster::evicted,
     commands::idempotent::Differences,
     output::{
         Failure,
@@ -21,12 +20,8 @@ pub(super) async fn warn(
     invocation: &Invocation,
 ) -> Result<(), Failure> {
     let client = invocation.connect().await?;
-    let found = client.describe_namespace(name).await?.settings;
-    let history = match client.namespace(name).describe_history().await {
-        // Such a cluster has no histories.
-        Err(Error::UpgradeRequired { .. }) => None,
-        history => history?,
-    };
+    let space = client.describe_settings(name, Default::default()).await?;
+    let (found, history) = (space.info.settings, space.history);
     let (age, bytes) = history.map(|it| (it.max_age, it.max_bytes)).unzip();
     let number = |number: u64| number.to_string();
     let duration = |duration| exact(duration).replace(' ', "");
@@ -66,12 +61,10 @@ pub(super) async fn warn(
     }
     let switch = |is_on| if is_on { "on" } else { "off" };
     if let Some(wanted) = args.large_hashes {
-        let found = client.has_large_hashes(name).await?;
-        differences.compare("large-hashes", switch(found), switch(wanted));
+        differences.compare("large-hashes", switch(space.large_hashes), switch(wanted));
     }
     if let Some(wanted) = args.evict {
-        let found = evicted(&client.caches(Default::default()).await?, name).is_some();
-        differences.compare("evict", switch(found), switch(wanted));
+        differences.compare("evict", switch(space.evicted.is_some()), switch(wanted));
     }
     let (program, options) = (&invocation.program, differences.options());
     let advice = format!("to change them: {program} ns set {}{options}", word(name));

@@ -1,25 +1,20 @@
 //! The limits and the extent of histories in `raftctl ns`.
 
-use std::{collections::HashMap, time::Duration};
+use std::time::Duration;
 
 use bytesize::ByteSize;
 use common::{
-    Client, Error,
     json::{History, time::date},
-    types::{
-        Change, Consistency, HistoryInfo, MAX_HISTORY_BYTES, MAX_TTL, MIN_HISTORY_AGE,
-        MIN_HISTORY_BYTES,
-    },
+    types::{Change, HistoryInfo, MAX_HISTORY_BYTES, MAX_TTL, MIN_HISTORY_AGE, MIN_HISTORY_BYTES},
 };
 use serde_json::json;
 
 use crate::{
     cli::args::duration,
     output::{
-        Failure, Output, Record, Value,
+        Failure, Record, Value,
         text::{exact, since, size},
     },
-    system::prompt::Prompt,
 };
 
 /// The limits of a history.
@@ -67,131 +62,43 @@ impl HistoryArgs {
             _ => Ok(()),
         }
     }
-
-    /// Asks before a history is erased.
-    pub(super) async fn confirm(
-        self,
-        namespace: &str,
-        client: &Client,
-        prompt: Prompt,
-    ) -> Result<(), Failure> {
-        if !self.turns_off() || prompt.assumes_yes() {
-            return Ok(());
-        }
-        match client.namespace(namespace).describe_history().await {
-            Ok(Some(info)) if info.bytes > 0 => {
-                let effect =
-                    format!("this permanently erases the history of namespace {namespace:?}");
-                prompt.confirm(effect).await
-            }
-            Ok(_) | Err(Error::UpgradeRequired { .. }) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    /// Turns the history off, unless an option is given.
-    pub(super) fn or_off(self) -> Self {
-        let off = (!self.is_given()).then_some(Change::Clear);
-        Self {
-            history: self.history.or(off),
-            ..self
-        }
-    }
-
-    pub(super) fn turns_off(self) -> bool {
-        self.history == Some(Change::Clear)
-    }
-
-    /// Returns whether an option changes the history.
-    pub(super) fn is_given(self) -> bool {
-        self.history.is_some() || self.history_bytes.is_some()
-    }
-
-    /// Changes the history of a namespace, if an option says so.
-    pub(super) async fn apply(self, namespace: &str, client: &Client) -> Result<(), Error> {
-        if !self.is_given() {
-            return Ok(());
-        }
-        let age = self.history.unwrap_or_default();
-        let bytes = self.history_bytes.unwrap_or_default();
-        match client.namespace(namespace).set_history(age, bytes).await {
-            // Such a cluster has no histories.
-            Err(Error::UpgradeRequired { .. }) if age == Change::Clear => Ok(()),
-            result => result.map(drop),
-        }
-    }
 }
 
-/// The histories that are on, by namespace. `None` if the cluster did not tell.
-pub(super) struct Histories(Option<HashMap<String, HistoryInfo>>);
+/// Returns the settings as they are typed.
+pub(super) fn limits(history: Option<&HistoryInfo>) -> String {
+    let Some(history) = history else {
+        return "history off".to_owned();
+    };
+    let bytes = history.max_bytes.map_or_else(|| "default".to_owned(), size);
+    format!("history {}  history-bytes {bytes}", exact(history.max_age))
+}
 
-impl Histories {
-    /// Describes one history or all. A failure is only noted, because the namespaces are known by now.
-    pub(super) async fn read(
-        namespace: Option<&str>,
-        consistency: Consistency,
-        client: &Client,
-        output: &Output,
-    ) -> Self {
-        let namespace = namespace.map(str::to_owned);
-        let all = match client.describe_histories(namespace, consistency).await {
-            Ok(all) => all,
-            Err(Error::UpgradeRequired { .. }) => Vec::new(),
-            Err(error) => {
-                output.note(&format!("histories are not shown: {error}"));
-                return Self(None);
-            }
-        };
-        let all = all.into_iter().map(|info| (info.namespace.clone(), info));
-        Self(Some(all.collect()))
-    }
-
-    /// Whether the namespace is known to have no history.
-    pub(super) fn is_off(&self, namespace: &str) -> bool {
-        self.0
-            .as_ref()
-            .is_some_and(|all| !all.contains_key(namespace))
-    }
-
-    /// Returns the settings as they are typed, after two spaces.
-    pub(super) fn limits(&self, namespace: &str) -> String {
-        match self.0.as_ref().map(|all| all.get(namespace)) {
-            Some(Some(info)) => {
-                let bytes = info.max_bytes.map_or_else(|| "default".to_owned(), size);
-                format!("  history {}  history-bytes {bytes}", exact(info.max_age))
-            }
-            Some(None) => "  history off".to_owned(),
-            None => String::new(),
-        }
-    }
-
-    pub(super) fn record(&self, namespace: &str) -> Record {
-        let info = self.0.as_ref().and_then(|all| all.get(namespace));
-        let reach = match info {
-            Some(info) => Some(format!("since {}", since(info.since_ms))),
-            None => self.0.is_some().then(|| "off".to_owned()),
-        };
-        let since = info.map(|it| date(it.since_ms));
-        let oldest = info.map(|it| Value::Id(it.oldest));
-        let bytes = info.map(|it| Value::Size(it.bytes));
-        let max_age = info.map(|it| Value::Millis(it.max_age));
-        let max_bytes = info.and_then(|it| it.max_bytes).map(Value::Size);
-        Record::new()
-            .json("history", info.map(|it| json!(History::from(it))))
-            .field("history_since", since)
-            .title("history")
-            .shown(reach)
-            .not_json()
-            .detail("oldest_revision", oldest)
-            .not_json()
-            .detail("history_size", bytes)
-            .not_json()
-            .detail("max_history_age", max_age)
-            .not_json()
-            .shown(info.map(|it| exact(it.max_age)))
-            .detail("max_history_size", max_bytes)
-            .not_json()
-    }
+/// Returns the fields of a history. Without `is_known`, a missing one is not reported as off.
+pub(super) fn record(info: Option<&HistoryInfo>, is_known: bool) -> Record {
+    let reach = match info {
+        Some(info) => Some(format!("since {}", since(info.since_ms))),
+        None => is_known.then(|| "off".to_owned()),
+    };
+    let since = info.map(|it| date(it.since_ms));
+    let oldest = info.map(|it| Value::Id(it.oldest));
+    let bytes = info.map(|it| Value::Size(it.bytes));
+    let max_age = info.map(|it| Value::Millis(it.max_age));
+    let max_bytes = info.and_then(|it| it.max_bytes).map(Value::Size);
+    Record::new()
+        .json("history", info.map(|it| json!(History::from(it))))
+        .field("history_since", since)
+        .title("history")
+        .shown(reach)
+        .not_json()
+        .detail("oldest_revision", oldest)
+        .not_json()
+        .detail("history_size", bytes)
+        .not_json()
+        .detail("max_history_age", max_age)
+        .not_json()
+        .shown(info.map(|it| exact(it.max_age)))
+        .detail("max_history_size", max_bytes)
+        .not_json()
 }
 
 #[cfg(test)]

@@ -1,18 +1,51 @@
 //! Creates, changes and deletes namespaces.
 
+use std::{
+    cell::RefCell,
+    sync::{Arc, OnceLock},
+};
+
 use bytesize::ByteSize;
 use common::{
-    Error,
+    protocol::{Configure, Recipient, SettingsPreview},
     types::{Change, NamespaceInfo, NamespaceSettings, SetNamespace},
 };
 
 use super::{Preview, field, name_field, open, optional_ttl};
-use crate::tui::{
-    Dashboard,
-    screens::View,
-    text::{counted, exact, grouped, size},
-    widgets::dialog::{Dialog, Field},
+use crate::{
+    cluster::losses,
+    tui::{
+        Dashboard,
+        screens::View,
+        text::{counted, exact, grouped, size},
+        widgets::dialog::{Dialog, Field},
+    },
 };
+
+/// The subject of the dialog for settings.
+struct Edited {
+    before: NamespaceInfo,
+    /// The last change that was previewed, and the place for its reply.
+    previewed: RefCell<(Configure, Arc<OnceLock<SettingsPreview>>)>,
+}
+
+impl Edited {
+    /// Returns the dry run of a change, if it has arrived. It requests one for each new change.
+    fn preview(&self, it: &Dashboard, change: Configure) -> Option<SettingsPreview> {
+        let mut previewed = self.previewed.borrow_mut();
+        if previewed.0 != change {
+            *previewed = (change.clone(), Arc::default());
+            let (client, place) = (it.shared.requests.client.clone(), previewed.1.clone());
+            let request = async move { client.preview_settings(&change).await };
+            it.shared.requests.run(request, move |_, reply| {
+                if let Ok(preview) = reply {
+                    place.get_or_init(|| preview);
+                }
+            });
+        }
+        previewed.1.get().cloned()
+    }
+}
 
 /// Returns the fields for the settings that [`typed_settings`] reads.
 fn setting_fields() -> Vec<Field> {
@@ -70,14 +103,21 @@ pub(crate) fn create_namespace(it: &mut Dashboard) {
         if name.is_empty() {
             return Err("the name is missing".to_owned());
         }
-        let settings = typed_settings(dialog, 1)?;
+        let create = Configure {
+            recipient: Recipient::New,
+            ..difference(
+                &name,
+                &NamespaceSettings::default(),
+                &typed_settings(dialog, 1)?,
+            )
+        };
         Ok(Some(it.shared.requests.change(|client| async move {
-            let namespace = client.create_namespace(name).settings(settings).await?;
-            let note = match client.namespace(&namespace.name).describe_history().await {
-                Ok(None) | Err(Error::UpgradeRequired { .. }) => " without a history",
-                _ => "",
-            };
-            Ok(format!("created namespace {}{note}", namespace.name))
+            let created = client
+                .configure(&create)
+                .await
+                .map_err(|error| error.cause)?;
+            let note = created.history.map_or(" without a history", |_| "");
+            Ok(format!("created namespace {name}{note}"))
         })))
     });
 }
@@ -117,26 +157,39 @@ pub(crate) fn set_namespace(it: &mut Dashboard) {
         field.input.insert(&text.unwrap_or_default());
     }
     let dialog = Dialog::new(format!("Settings of {}", before.name), "Save", fields);
+    let previewed = RefCell::default();
+    let edited = Edited { before, previewed };
     open(
         it,
         dialog,
-        before,
+        edited,
         effect_of_settings,
-        |it, dialog, before| {
-            let (old, new) = (&before.settings, typed_settings(dialog, 0)?);
-            let set = SetNamespace {
-                name: before.name.clone(),
-                max_keys: change(old.max_keys, new.max_keys),
-                max_bytes: change(old.max_bytes, new.max_bytes),
-                max_value_bytes: change(old.max_value_bytes, new.max_value_bytes),
-                default_ttl: change(old.default_ttl, new.default_ttl),
-            };
-            let done = format!("saved the settings of {}", before.name);
+        |it, dialog, edited| {
+            let before = &edited.before;
+            let change = difference(&before.name, &before.settings, &typed_settings(dialog, 0)?);
             Ok(Some(it.shared.requests.change(|client| async move {
-                client.write(set).await.map(|_| done)
+                client
+                    .configure(&change)
+                    .await
+                    .map_err(|error| error.cause)?;
+                Ok(format!("saved the settings of {}", change.name()))
             })))
         },
     );
+}
+
+/// Returns the command that leads from one set of limits to another. It has one part, so it never fails halfway.
+fn difference(name: &str, old: &NamespaceSettings, new: &NamespaceSettings) -> Configure {
+    Configure {
+        limits: SetNamespace {
+            name: name.to_owned(),
+            max_keys: change(old.max_keys, new.max_keys),
+            max_bytes: change(old.max_bytes, new.max_bytes),
+            max_value_bytes: change(old.max_value_bytes, new.max_value_bytes),
+            default_ttl: change(old.default_ttl, new.default_ttl),
+        },
+        ..Configure::default()
+    }
 }
 
 /// Keeps an untouched setting, because another client may have changed it since.
@@ -147,7 +200,8 @@ fn change<T: PartialEq>(old: Option<T>, new: Option<T>) -> Change<T> {
     }
 }
 
-fn effect_of_settings(it: &Dashboard, dialog: &Dialog, before: &NamespaceInfo) -> Preview {
+fn effect_of_settings(it: &Dashboard, dialog: &Dialog, edited: &Edited) -> Preview {
+    let before = &edited.before;
     let now = it.namespaces.find(&before.name).unwrap_or(before);
     let mut effect = format!(
         "The namespace has {} ({}).",
@@ -171,7 +225,17 @@ fn effect_of_settings(it: &Dashboard, dialog: &Dialog, before: &NamespaceInfo) -
     let keys = new.max_keys.filter(|max| *max < now.keys).map(grouped);
     let bytes = new.max_bytes.filter(|max| *max < now.bytes).map(size);
     let warning = keys.or(bytes).map(|limit| {
-        format!("! It exceeds the limit of {limit}. Its keys stay, but it cannot grow.")
+        let preview = edited.preview(it, difference(&before.name, &before.settings, &new));
+        let outcome = match preview
+            .as_ref()
+            .map(|preview| (preview.after.evicted, losses(preview)))
+        {
+            Some((None, _)) => "Its keys stay, but it cannot grow".to_owned(),
+            Some((_, Some(lost))) => format!("This {lost}"),
+            // The reply is on its way, or the cluster is too old for a dry run.
+            _ => "If it is a cache, this evicts keys at once".to_owned(),
+        };
+        format!("! It exceeds the limit of {limit}.\n{outcome}.")
     });
     (effect, warning.unwrap_or_default())
 }

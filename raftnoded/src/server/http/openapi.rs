@@ -78,6 +78,19 @@ struct Api;
 /// The document of a transaction has rules such as "one of these fields", which types cannot express.
 const TRANSACTION: &str = include_str!("transaction.schema.json");
 
+/// The names, types and descriptions of the plain fields that `namespaces::Described` adds to a namespace.
+#[rustfmt::skip]
+const NAMESPACE_FIELDS: [(&str, &str, &str); 8] = [
+    ("large_hashes", "boolean", "Whether large hashes become collections; absent if not, and in lists."),
+    ("evict", "boolean", "Whether it is a cache; absent if not."),
+    ("evicted_keys", "integer", "The number of keys that the cache has evicted; absent if it is none."),
+    ("dry_run", "boolean", "Whether this is the result of a dry run; absent if not."),
+    ("evicts_keys", "integer", "In a dry run: the number of keys that the change evicts."),
+    ("evicts_bytes", "integer", "In a dry run: the size of those keys and their values."),
+    ("erases_history_bytes", "integer", "In a dry run: the size of the history that the change erases."),
+    ("is_estimate", "boolean", "In a dry run: whether these numbers are extrapolated."),
+];
+
 /// The document never changes while the program runs.
 static DOCUMENT: LazyLock<Bytes> = LazyLock::new(|| match describe() {
     Ok(document) => document.to_string().into(),
@@ -111,22 +124,14 @@ fn describe() -> serde_json::Result<Value> {
     }
     document["components"]["schemas"]["Transaction"] = serde_json::from_str(TRANSACTION)?;
     // A schema of `namespaces::Described` would rename and nest the released one.
-    document["components"]["schemas"]["Namespace"]["properties"]["history"] = json!({
+    let namespace = &mut document["components"]["schemas"]["Namespace"]["properties"];
+    namespace["history"] = json!({
         "$ref": "#/components/schemas/History",
         "description": "The history; absent if it is off.",
     });
-    document["components"]["schemas"]["Namespace"]["properties"]["large_hashes"] = json!({
-        "type": "boolean",
-        "description": "Whether large hashes become collections; absent if not, and in lists and stale reads.",
-    });
-    document["components"]["schemas"]["Namespace"]["properties"]["evict"] = json!({
-        "type": "boolean",
-        "description": "Whether it is a cache; absent if not.",
-    });
-    document["components"]["schemas"]["Namespace"]["properties"]["evicted_keys"] = json!({
-        "type": "integer",
-        "description": "The number of keys that the cache has evicted; absent if it is none.",
-    });
+    for (name, kind, description) in NAMESPACE_FIELDS {
+        namespace[name] = json!({"type": kind, "description": description});
+    }
     document["components"]["schemas"]["Entry"]["properties"]["collection"] = json!({
         "$ref": "#/components/schemas/Collection",
         "description": "The type and length, if the key is a collection.",

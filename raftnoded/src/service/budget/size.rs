@@ -63,6 +63,8 @@ pub(crate) fn of_reply(reply: &QueryReply) -> usize {
         QueryReply::EtcdTenants(all) => all.namespaces.len() + all.tokens.len(),
         QueryReply::Entry(_)
         | QueryReply::LargeHashes(_)
+        | QueryReply::Settings(_)
+        | QueryReply::SettingsPreview(_)
         | QueryReply::Count(_)
         | QueryReply::Namespace(_)
         | QueryReply::Lease(_)

@@ -1,5 +1,7 @@
 //! Undo, the settings of histories, and reads of them.
 
+use std::time::Duration;
+
 use common::{
     Error,
     protocol::{
@@ -59,26 +61,30 @@ fn previewed(preview: &PreviewDelete) -> &dyn AnyCommand {
     }
 }
 
+/// Checks the limits of a history.
+pub(super) fn check_history(
+    max_age: Change<Duration>,
+    max_bytes: Change<u64>,
+) -> Result<(), Error> {
+    match (max_age, max_bytes) {
+        (Change::Set(age), _) if !(MIN_HISTORY_AGE..=MAX_TTL).contains(&age) => Err(invalid(
+            "a history must reach back between 1 second and 10 years",
+        )),
+        (_, Change::Set(bytes)) if !(MIN_HISTORY_BYTES..=MAX_HISTORY_BYTES).contains(&bytes) => {
+            Err(invalid(
+                "the size of a history must be between 64 KiB and 1 GiB",
+            ))
+        }
+        (Change::Clear, Change::Set(_)) => Err(invalid("a history that is off has no size")),
+        _ => Ok(()),
+    }
+}
+
 impl CommandPayload for SetHistory {
     const RULES: CommandRules<Self> = CommandRules {
         limits: |set, _| {
             check_name(&set.namespace)?;
-            match (set.max_age, set.max_bytes) {
-                (Change::Set(age), _) if !(MIN_HISTORY_AGE..=MAX_TTL).contains(&age) => Err(
-                    invalid("a history must reach back between 1 second and 10 years"),
-                ),
-                (_, Change::Set(bytes))
-                    if !(MIN_HISTORY_BYTES..=MAX_HISTORY_BYTES).contains(&bytes) =>
-                {
-                    Err(invalid(
-                        "the size of a history must be between 64 KiB and 1 GiB",
-                    ))
-                }
-                (Change::Clear, Change::Set(_)) => {
-                    Err(invalid("a history that is off has no size"))
-                }
-                _ => Ok(0),
-            }
+            check_history(set.max_age, set.max_bytes).map(|()| 0)
         },
         rights: |set, user| user.manage(&set.namespace),
         // A full cluster may need a smaller history.

@@ -36,6 +36,7 @@ mod schedule;
 mod script;
 mod scrub;
 mod session;
+mod settings;
 #[cfg(test)]
 mod tests;
 mod txn;

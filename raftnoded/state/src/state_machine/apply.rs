@@ -258,6 +258,7 @@ impl<'a> Applier<'a> {
                 | Command::Revert(_)
                 | Command::DeletePrefix(_)
                 | Command::SetHistory(_)
+                | Command::Configure(_)
                 | Command::PurgeHistory(_)
                 | Command::CreateEtcdNamespace(_)
         ) || matches!(command, Command::Etcd(write) if etcd::needs_history(write))

@@ -87,6 +87,7 @@ pub use commands::{
     run::read_steps,
     schedule::{is_free, is_wanted, schedule, schedules},
     script::{ScriptId, script_id},
+    settings::{describe_settings, preview_settings},
 };
 pub use common::{
     protocol::Outcome,

@@ -2,28 +2,23 @@
 
 mod settings;
 
-use std::{collections::HashMap, sync::Arc};
+use std::collections::HashMap;
 
 use axum::{
     Json,
-    extract::State,
     http::StatusCode,
     response::{IntoResponse, Response},
 };
 use common::{
     Client, Error, ErrorCode, json,
-    protocol::{Cache, Command, SetEviction, SetHistory, SetLargeHashes},
-    types::{
-        Consistency, CreateNamespace, DeleteNamespace, DescribeNamespace, HistoryInfo,
-        ListNamespaces, NamespaceInfo, WriteCommand,
-    },
+    protocol::{Configure, ConfigureError, Description, Losses, Recipient},
+    types::{Consistency, DeleteNamespace, HistoryInfo, ListNamespaces, NamespaceInfo},
 };
 use serde::{Deserialize, Serialize};
 use tokio::try_join;
 use utoipa::{IntoParams, ToSchema};
 
 use super::{
-    Gateway,
     error::Problem,
     keys::Deleted,
     openapi::IdempotencyKey,
@@ -47,31 +42,40 @@ struct Described<'a> {
     evict: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     evicted_keys: Option<u64>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    dry_run: bool,
+    #[serde(flatten)]
+    losses: Option<Losses>,
 }
 
 impl<'a> Described<'a> {
-    fn new(info: &'a NamespaceInfo, history: Option<&HistoryInfo>, caches: &[Cache]) -> Self {
-        let cache = caches.binary_search_by_key(&&info.name, |it| &it.namespace);
+    fn new(info: &'a NamespaceInfo, history: Option<&HistoryInfo>, evicted: Option<u64>) -> Self {
         Self {
-            evict: cache.is_ok(),
-            evicted_keys: cache.ok().map(|at| caches[at].evicted),
             namespace: info.into(),
             history: history.map(Into::into),
             large_hashes: false,
+            evict: evicted.is_some(),
+            evicted_keys: evicted,
+            dry_run: false,
+            losses: None,
         }
     }
 }
 
-/// Describes the history of one namespace, or of all.
-async fn histories(
-    client: &Client,
-    name: Option<&str>,
-    consistency: Consistency,
-) -> Result<Vec<HistoryInfo>, Error> {
-    match client
-        .describe_histories(name.map(str::to_owned), consistency)
-        .await
-    {
+/// Returns a namespace with all its settings. The response to a dry run has `losses`.
+fn in_full(space: &Description, losses: Option<Losses>) -> Response {
+    let described = Described {
+        large_hashes: space.large_hashes,
+        dry_run: losses.is_some(),
+        losses,
+        ..Described::new(&space.info, space.history.as_ref(), space.evicted)
+    };
+    Json(described).into_response()
+}
+
+/// Describes the histories of all namespaces.
+async fn histories(client: &Client, consistency: Consistency) -> Result<Vec<HistoryInfo>, Error> {
+    match client.describe_histories(None, consistency).await {
         // The leader runs a release without histories.
         Err(Error::UpgradeRequired { .. }) => Ok(Vec::new()),
         result => result,
@@ -99,15 +103,24 @@ pub(super) async fn list(read: Read<NoOptions>) -> Result<Response, Problem> {
     let found = read.fetch(JSON_GROWTH, || async move {
         try_join!(
             client.read(ListNamespaces, consistency),
-            histories(client, None, consistency),
+            histories(client, consistency),
             client.caches(consistency)
         )
     });
     read.encode(found.await?, |(spaces, histories, caches)| {
         let histories: HashMap<_, _> = histories.iter().map(|it| (&it.namespace, it)).collect();
-        let namespaces = spaces
+        let evicted: HashMap<_, _> = caches
             .iter()
-            .map(|it| Described::new(it, histories.get(&it.name).copied(), &caches));
+            .map(|it| (&it.namespace, it.evicted))
+            .collect();
+        let namespaces = spaces.iter().map(|info| {
+            let name = &info.name;
+            Described::new(
+                info,
+                histories.get(name).copied(),
+                evicted.get(name).copied(),
+            )
+        });
         let namespaces = namespaces.collect();
         Ok(Json(Namespaces { namespaces }).into_response())
     })
@@ -126,19 +139,11 @@ pub(super) async fn describe(
     Namespace(name): Namespace,
     read: Read<NoOptions>,
 ) -> Result<Response, Problem> {
-    let (client, consistency) = (&read.client, read.consistency);
-    let describe = DescribeNamespace { name: name.clone() };
-    let (info, history, caches) = try_join!(
-        client.read(describe, consistency),
-        histories(client, Some(&name), consistency),
-        client.caches(consistency)
-    )?;
-    let mut described = Described::new(&info, history.first(), &caches);
-    // This read needs a leader, and a stale read must work without one.
-    if consistency == Consistency::Linearizable {
-        described.large_hashes = client.has_large_hashes(&name).await?;
-    }
-    Ok(Json(described).into_response())
+    let space = read
+        .client
+        .describe_settings(&name, read.consistency)
+        .await?;
+    Ok(in_full(&space, None))
 }
 
 /// Create a namespace
@@ -147,30 +152,27 @@ pub(super) async fn describe(
     path = "/v1/ns/{namespace}",
     tag = "namespaces",
     params(Namespace, Settings, CommonOptions, IdempotencyKey),
-    responses((status = 201, description = "The namespace was created", body = json::Namespace))
+    responses(
+        (status = 200, description = "The result of a dry run", body = json::Namespace),
+        (status = 201, description = "The namespace was created", body = json::Namespace),
+    )
 )]
 pub(super) async fn create(
-    State(gateway): State<Arc<Gateway>>,
     Namespace(name): Namespace,
     Write { options, steps }: Write<Settings>,
     _: NoBody,
 ) -> Result<Response, Problem> {
-    let (history, settings) = (options.initial_history(&name), options.initial());
-    let switches = switches(&options, &name);
-    let created = configure(
-        &gateway,
+    configure(
         &steps,
-        CreateNamespace { name, settings },
-        history,
-        switches,
+        &options.command(name, Recipient::New),
+        options.dry_run,
     )
-    .await?;
-    Ok((StatusCode::CREATED, created).into_response())
+    .await
 }
 
 /// Change the settings of a namespace
 ///
-/// Settings that are not named stay as they are.
+/// All named settings change together, and the others stay as they are.
 #[utoipa::path(
     patch,
     path = "/v1/ns/{namespace}",
@@ -179,106 +181,44 @@ pub(super) async fn create(
     responses((status = 200, description = "Its size and settings", body = json::Namespace))
 )]
 pub(super) async fn change(
-    State(gateway): State<Arc<Gateway>>,
     Namespace(name): Namespace,
     Write { options, steps }: Write<Settings>,
     _: NoBody,
 ) -> Result<Response, Problem> {
-    let history = options.history(&name);
-    let switches = switches(&options, &name);
-    configure(&gateway, &steps, options.changes(name), history, switches).await
+    configure(
+        &steps,
+        &options.command(name, Recipient::Existing),
+        options.dry_run,
+    )
+    .await
 }
 
-/// Returns the commands for the settings that are on or off, each with its name.
-fn switches(options: &Settings, name: &str) -> Vec<(&'static str, Command)> {
-    let namespace = || name.to_owned();
-    let large = |is_on| {
-        (
-            "hashes",
-            Command::SetLargeHashes(SetLargeHashes {
-                namespace: namespace(),
-                is_on,
-            }),
-        )
-    };
-    let evict = |is_on| {
-        (
-            "eviction",
-            Command::SetEviction(SetEviction {
-                namespace: namespace(),
-                is_on,
-            }),
-        )
-    };
-    options
-        .large_hashes
-        .map(large)
-        .into_iter()
-        .chain(options.evict.map(evict))
-        .collect()
-}
-
-/// Applies a command to a namespace, then changes its history and its switches, and describes all.
 async fn configure(
-    gateway: &Gateway,
     steps: &Steps,
-    command: impl WriteCommand<Reply = NamespaceInfo>,
-    set: Option<SetHistory>,
-    switches: Vec<(&'static str, Command)>,
+    change: &Configure,
+    is_dry_run: bool,
 ) -> Result<Response, Problem> {
-    // The commands are not atomic, so an invalid later one must prevent the first.
-    if let Some(set) = &set {
-        gateway
-            .service
-            .check_command(&Command::SetHistory(set.clone()))
-            .await?;
+    if is_dry_run {
+        let preview = steps.client.preview_settings(change).await?;
+        return Ok(in_full(&preview.after, Some(preview.losses)));
     }
-    for (_, command) in &switches {
-        gateway.service.check_command(command).await?;
-    }
-    let info = steps.main().write(command).await?;
-    let history = match set {
-        Some(set) => {
-            let space = steps.other("history", 0).namespace(set.namespace);
-            space
-                .set_history(set.max_age, set.max_bytes)
-                .await
-                .map_err(|error| partly_applied(error, "history"))?
-        }
-        // The write has succeeded, so a failed read must not report an error.
-        None => steps
-            .client
-            .namespace(&info.name)
-            .describe_history()
-            .await
-            .unwrap_or_default(),
+    let space = steps.main().configure(change).await.map_err(problem)?;
+    let status = if change.creates() {
+        StatusCode::CREATED
+    } else {
+        StatusCode::OK
     };
-    let mut large = None;
-    for (part, command) in switches {
-        let set = steps.other(part, 0).submit(&command).await;
-        set.map_err(|error| partly_applied(error, part))?;
-        if let Command::SetLargeHashes(set) = command {
-            large = Some(set.is_on);
-        }
-    }
-    let caches = steps.client.caches(Consistency::Linearizable).await;
-    let mut described = Described::new(&info, history.as_ref(), &caches.unwrap_or_default());
-    described.large_hashes = match large {
-        Some(is_on) => is_on,
-        None => (steps.client.has_large_hashes(&info.name).await).unwrap_or_default(),
-    };
-    Ok(Json(described).into_response())
+    Ok((status, in_full(&space, None)).into_response())
 }
 
-/// Reports a failure after the first command. The cause alone would promise that nothing was changed.
-fn partly_applied(error: Error, part: &str) -> Problem {
-    if error.code() == ErrorCode::InvalidTag {
-        return error.into();
+/// Converts an error. After a part of the change, the cause alone would promise that nothing was changed.
+fn problem(ConfigureError { cause, is_partial }: ConfigureError) -> Problem {
+    if !is_partial || cause.code() == ErrorCode::InvalidTag {
+        return cause.into();
     }
-    let cause = error.to_string().replace("; nothing was changed", "");
+    let cause = cause.to_string().replace("; nothing was changed", "");
     let detail = format!(
-        "the namespace has its other settings, but perhaps not those of its {part}; set them again with PATCH \
-         (cause: {cause})"
+        "the namespace may have only some of its new settings; set them again with PATCH (cause: {cause})"
     );
     Problem::new(
         StatusCode::GATEWAY_TIMEOUT,

@@ -5,8 +5,8 @@ use std::{fmt::Display, time::Duration};
 use bytesize::ByteSize;
 use common::{
     json::time::{parse_duration, parse_ttl},
-    protocol::SetHistory,
-    types::{Change, NamespaceSettings, SetNamespace},
+    protocol::{Configure, Recipient},
+    types::{Change, SetNamespace},
 };
 use serde::{Deserialize, Deserializer, de::Error as _};
 use utoipa::{IntoParams, ToSchema};
@@ -98,56 +98,32 @@ pub(in crate::server::http) struct Settings {
     #[param(value_type = Option<HistoryBytes>)]
     history_bytes: Option<HistoryBytes>,
     /// Whether hashes with more than 128 fields become collections.
-    pub(super) large_hashes: Option<bool>,
+    large_hashes: Option<bool>,
     /// Whether the namespace is a cache, which evicts keys when it is full. A new cache has no history by default.
-    pub(super) evict: Option<bool>,
+    evict: Option<bool>,
+    /// Change nothing, and return what would be evicted or erased.
+    #[serde(default)]
+    pub(super) dry_run: bool,
 }
 
 impl Settings {
-    /// Returns the settings of a new namespace, without those of its history.
-    pub(super) fn initial(&self) -> NamespaceSettings {
-        let limit = |limit: Option<Limit>| limit.and_then(|limit| limit.0);
-        NamespaceSettings {
-            max_keys: limit(self.max_keys),
-            max_bytes: limit(self.max_bytes),
-            max_value_bytes: limit(self.max_value_bytes),
-            default_ttl: self.default_ttl.and_then(|ttl| ttl.0),
-        }
-    }
-
-    /// Returns the changes of a namespace, without those of its history.
-    pub(super) fn changes(&self, name: String) -> SetNamespace {
+    /// Returns the command that gives a namespace these settings.
+    pub(super) fn command(&self, name: String, recipient: Recipient) -> Configure {
         let limit = |limit: Option<Limit>| change(limit.map(|limit| limit.0));
-        SetNamespace {
-            name,
-            max_keys: limit(self.max_keys),
-            max_bytes: limit(self.max_bytes),
-            max_value_bytes: limit(self.max_value_bytes),
-            default_ttl: change(self.default_ttl.map(|ttl| ttl.0)),
+        Configure {
+            recipient,
+            limits: SetNamespace {
+                name,
+                max_keys: limit(self.max_keys),
+                max_bytes: limit(self.max_bytes),
+                max_value_bytes: limit(self.max_value_bytes),
+                default_ttl: change(self.default_ttl.map(|ttl| ttl.0)),
+            },
+            history_age: change(self.history.map(|age| age.0)),
+            history_bytes: change(self.history_bytes.map(|bytes| bytes.0)),
+            large_hashes: self.large_hashes,
+            evict: self.evict,
         }
-    }
-
-    /// Returns the history of a new namespace, unless it has the default.
-    pub(super) fn initial_history(&self, name: &str) -> Option<SetHistory> {
-        // It would keep the evicted values in memory.
-        let off = || SetHistory {
-            namespace: name.to_owned(),
-            max_age: Change::Clear,
-            max_bytes: Change::Keep,
-        };
-        self.history(name)
-            .or_else(|| (self.evict == Some(true)).then(off))
-    }
-
-    /// Returns the changes of the history, if there are any.
-    pub(super) fn history(&self, name: &str) -> Option<SetHistory> {
-        let max_age = change(self.history.map(|age| age.0));
-        let max_bytes = change(self.history_bytes.map(|bytes| bytes.0));
-        ((max_age, max_bytes) != (Change::Keep, Change::Keep)).then(|| SetHistory {
-            namespace: name.to_owned(),
-            max_age,
-            max_bytes,
-        })
     }
 }
 

@@ -15,6 +15,7 @@ pub(super) mod put;
 pub(super) mod run;
 pub(super) mod schedule;
 pub(super) mod script;
+pub(super) mod settings;
 pub(super) mod txn;
 
 use common::protocol::{Command, Outcome};
@@ -58,6 +59,9 @@ pub(super) fn run(applier: &mut Applier<'_>, command: &Command) -> Result<Outcom
         Command::CreateEtcdToken(create) => Outcome::Access(etcd::create_token(applier, create)?),
         Command::Etcd(write) => etcd::run(applier, write)?,
         Command::SetEviction(set) => cache::set(applier, set).map(|()| Outcome::Done)?,
+        Command::Configure(change) => {
+            Outcome::Configured(Box::new(settings::configure(applier, change)?))
+        }
         Command::SetNotifications(set) => {
             notices::set(applier, set);
             Outcome::Done

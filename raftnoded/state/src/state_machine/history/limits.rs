@@ -67,10 +67,14 @@ fn new(floor: u64, date: u64) -> HistoryRecord {
 /// Gives a new namespace its history, unless its keys are meant to expire.
 pub(crate) fn start(applier: &mut Applier<'_>, space: &NamespaceRecord) {
     if applier.has(Feature::Histories) && space.settings.default_ttl.is_none() {
-        // The command that creates the namespace may also write to it.
-        let history = new(applier.index.saturating_sub(1), applier.date);
-        store(&mut applier.batch, space.id, &history);
+        start_now(applier, space.id);
     }
+}
+
+/// Starts a history with the default limits. It also gets the changes of the current log entry.
+pub(crate) fn start_now(applier: &mut Applier<'_>, id: NamespaceId) {
+    let history = new(applier.index.saturating_sub(1), applier.date);
+    store(&mut applier.batch, id, &history);
 }
 
 /// Moves the limits of a history to the new id of its namespace.

@@ -73,6 +73,7 @@ impl<'a> Values<'a> {
             | Outcome::Refused(_)
             | Outcome::Undone(_)
             | Outcome::History(_)
+            | Outcome::Configured(_)
             | Outcome::Purged(_)
             | Outcome::Misplaced
             | Outcome::Started(_) => {}

@@ -25,6 +25,7 @@ mod recent;
 mod rehearsal;
 mod released;
 mod schedule;
+mod settings;
 mod snapshot;
 mod value_types;
 

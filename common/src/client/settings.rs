@@ -1,0 +1,134 @@
+//! The settings of a namespace, also in clusters that lack the atomic command.
+
+use super::{Client, Writes};
+use crate::{
+    error::Error,
+    protocol::{
+        Configure, ConfigureError, DescribeSettings, Description, Outcome, PreviewSettings,
+        Recipient, SettingsPreview, mismatch,
+    },
+    types::{
+        Consistency::{self, Linearizable},
+        DescribeNamespace, Tag,
+    },
+};
+
+impl Client {
+    /// Creates a namespace or changes its settings. Only `raftnoded` and `raftctl` may use it.
+    #[doc(hidden)]
+    pub async fn configure(&self, change: &Configure) -> Result<Description, ConfigureError> {
+        match self.request(Box::new(change.clone())).await {
+            Err(Error::UpgradeRequired { .. }) => self.configure_in_parts(change).await,
+            reply => Ok(*reply?),
+        }
+    }
+
+    /// Returns what [`Client::configure`] would do. Only `raftnoded` and `raftctl` may use it.
+    #[doc(hidden)]
+    pub async fn preview_settings(&self, change: &Configure) -> Result<SettingsPreview, Error> {
+        let preview = PreviewSettings(Box::new(change.clone()));
+        Ok(*self.ask(preview, Linearizable).await?)
+    }
+
+    /// Returns the size and all settings of a namespace. Only `raftnoded` and `raftctl` may use it.
+    #[doc(hidden)]
+    pub async fn describe_settings(
+        &self,
+        name: &str,
+        consistency: Consistency,
+    ) -> Result<Description, Error> {
+        if let Some(description) = self.describe_at_once(name, consistency).await? {
+            return Ok(description);
+        }
+        let name = name.to_owned();
+        let describe = DescribeNamespace { name: name.clone() };
+        let info = self.read(describe, consistency).await?;
+        let history = match self.describe_histories(Some(name), consistency).await {
+            Err(Error::UpgradeRequired { .. }) => None,
+            histories => histories?.pop(),
+        };
+        let mut caches = self.caches(consistency).await?.into_iter();
+        let tenants = self.etcd_tenants(consistency).await?;
+        Ok(Description {
+            history,
+            // This read needs a leader, and a stale read must work without one.
+            large_hashes: !consistency.is_stale() && self.has_large_hashes(&info.name).await?,
+            evicted: caches
+                .find(|cache| cache.namespace == info.name)
+                .map(|cache| cache.evicted),
+            is_etcd: tenants.namespaces.contains(&info.name),
+            info,
+        })
+    }
+
+    /// Returns `None` if the member runs an older release.
+    async fn describe_at_once(
+        &self,
+        name: &str,
+        consistency: Consistency,
+    ) -> Result<Option<Description>, Error> {
+        let namespace = name.to_owned();
+        match self.ask(DescribeSettings { namespace }, consistency).await {
+            Err(Error::UpgradeRequired { .. }) => Ok(None),
+            reply => Ok(Some(*reply?)),
+        }
+    }
+
+    /// Sends the parts of a change one by one.
+    async fn configure_in_parts(&self, change: &Configure) -> Result<Description, ConfigureError> {
+        let (name, parts) = (change.name(), change.parts());
+        if parts.len() > 1 {
+            self.check_parts(change).await?;
+        }
+        let (mut info, mut history) = (None, None);
+        for (position, part) in (0..).zip(&parts) {
+            match self.for_part(position).submit(part).await {
+                Ok(Outcome::Namespace(reply)) => info = Some(reply),
+                Ok(Outcome::History(reply)) => history = reply,
+                Ok(_) => {}
+                Err(Error::UpgradeRequired { .. }) if part.ends_history() => {}
+                Err(cause) => {
+                    let is_partial = position > 0;
+                    return Err(ConfigureError { cause, is_partial });
+                }
+            }
+        }
+        let info = info.ok_or_else(mismatch)?;
+        Ok(match self.describe_settings(name, Linearizable).await {
+            Ok(described) => Description { info, ..described },
+            // The change has succeeded, so a failed read must not report an error.
+            Err(_) => Description {
+                info,
+                history,
+                large_hashes: change.large_hashes == Some(true),
+                evicted: (change.evict == Some(true)).then_some(0),
+                is_etcd: change.recipient == Recipient::NewForEtcd,
+            },
+        })
+    }
+
+    /// Fails if a later part would be refused, so that the first one is not sent. An older release cannot tell.
+    async fn check_parts(&self, change: &Configure) -> Result<(), Error> {
+        match self.preview_settings(change).await {
+            // The first part gets the same rejection, unless it is a retry.
+            Ok(_) | Err(Error::Rejected(_)) => Ok(()),
+            Err(error @ Error::UpgradeRequired { .. }) => {
+                match self.describe_at_once(change.name(), Linearizable).await {
+                    Ok(None) => Ok(()),
+                    Ok(Some(_)) | Err(_) => Err(error),
+                }
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the client for one of several writes. Each derives its tag from the one that the caller has chosen.
+    fn for_part(&self, position: u128) -> Self {
+        match self.writes {
+            Writes::Tagged(Some(Tag::Once(id))) => {
+                self.with_tag(Some(Tag::Once(id.wrapping_add(position))))
+            }
+            _ => self.clone(),
+        }
+    }
+}

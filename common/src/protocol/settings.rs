@@ -1,0 +1,170 @@
+//! All settings of a namespace: one command changes them, and one query reads them.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Command, SetEviction, SetHistory, SetLargeHashes, etcd};
+use crate::{
+    error::Error,
+    types::{Change, CreateNamespace, HistoryInfo, NamespaceInfo, NamespaceSettings, SetNamespace},
+};
+
+/// Creates a namespace or changes its settings, atomically. Settings that it does not name stay as they are.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Configure {
+    pub recipient: Recipient,
+    /// The name of the namespace, its quotas and its default TTL.
+    pub limits: SetNamespace,
+    /// See [`SetHistory::max_age`].
+    pub history_age: Change<Duration>,
+    /// See [`SetHistory::max_bytes`].
+    pub history_bytes: Change<u64>,
+    pub large_hashes: Option<bool>,
+    pub evict: Option<bool>,
+}
+
+/// The namespace that gets the settings.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Recipient {
+    #[default]
+    Existing,
+    New,
+    NewForEtcd,
+}
+
+impl Configure {
+    pub fn name(&self) -> &str {
+        &self.limits.name
+    }
+
+    pub fn creates(&self) -> bool {
+        self.recipient != Recipient::Existing
+    }
+
+    /// Returns whether it names a setting of the history.
+    pub fn names_history(&self) -> bool {
+        (self.history_age, self.history_bytes) != (Change::Keep, Change::Keep)
+    }
+
+    /// Returns whether it turns the history off. A new cache has none by default: it would keep evicted values.
+    pub fn ends_history(&self) -> bool {
+        let is_new_cache = self.creates() && self.evict == Some(true);
+        self.history_age == Change::Clear || (is_new_cache && !self.names_history())
+    }
+
+    /// Returns the older commands of which it consists. `apply` runs them, so a change needs a new feature level.
+    ///
+    /// Their order is safe even if they are sent one by one. Eviction is off while the limits change, unless the
+    /// namespace is and stays a cache. A history is on before a key is evicted, and is erased only if nothing else was
+    /// refused.
+    pub fn parts(&self) -> Vec<Command> {
+        let name = || self.name().to_owned();
+        let history = |max_age| {
+            Command::SetHistory(SetHistory {
+                namespace: name(),
+                max_age,
+                max_bytes: self.history_bytes,
+            })
+        };
+        let hashes = |is_on| {
+            let namespace = name();
+            Command::SetLargeHashes(SetLargeHashes { namespace, is_on })
+        };
+        let eviction = |is_on| {
+            let namespace = name();
+            Command::SetEviction(SetEviction { namespace, is_on })
+        };
+        let (exists, ends_history) = (!self.creates(), self.ends_history());
+        let parts = [
+            self.creation(),
+            (exists && self.evict == Some(false)).then(|| eviction(false)),
+            (self.names_history() && !ends_history).then(|| history(self.history_age)),
+            self.large_hashes
+                .filter(|is_on| exists || *is_on)
+                .map(hashes),
+            exists.then(|| Command::SetNamespace(self.limits.clone())),
+            (self.evict == Some(true)).then(|| eviction(true)),
+            ends_history.then(|| history(Change::Clear)),
+        ];
+        parts.into_iter().flatten().collect()
+    }
+
+    fn creation(&self) -> Option<Command> {
+        let (limits, mut settings) = (&self.limits, NamespaceSettings::default());
+        limits.max_keys.apply(&mut settings.max_keys);
+        limits.max_bytes.apply(&mut settings.max_bytes);
+        limits.max_value_bytes.apply(&mut settings.max_value_bytes);
+        limits.default_ttl.apply(&mut settings.default_ttl);
+        let name = limits.name.clone();
+        let create = CreateNamespace { name, settings };
+        match self.recipient {
+            Recipient::Existing => None,
+            Recipient::New => Some(Command::CreateNamespace(create)),
+            Recipient::NewForEtcd => {
+                Some(Command::CreateEtcdNamespace(etcd::CreateNamespace(create)))
+            }
+        }
+    }
+}
+
+impl Command {
+    /// Returns whether it turns a history off. A cluster without histories can skip it.
+    pub fn ends_history(&self) -> bool {
+        matches!(self, Self::SetHistory(set) if set.max_age == Change::Clear)
+    }
+}
+
+/// Why a [`Configure`] has failed.
+#[derive(Debug)]
+pub struct ConfigureError {
+    pub cause: Error,
+    /// Whether an older cluster has applied some of its [parts](Configure::parts).
+    pub is_partial: bool,
+}
+
+impl From<Error> for ConfigureError {
+    fn from(cause: Error) -> Self {
+        let is_partial = false;
+        Self { cause, is_partial }
+    }
+}
+
+/// Returns the [`Description`] of a namespace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DescribeSettings {
+    pub namespace: String,
+}
+
+/// The size and all settings of a namespace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Description {
+    pub info: NamespaceInfo,
+    pub history: Option<HistoryInfo>,
+    pub large_hashes: bool,
+    /// The number of keys that it has evicted, if it is a cache.
+    pub evicted: Option<u64>,
+    pub is_etcd: bool,
+}
+
+/// The dry run of a [`Configure`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PreviewSettings(pub Box<Configure>);
+
+/// The reply to [`PreviewSettings`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SettingsPreview {
+    /// The namespace after the change.
+    pub after: Description,
+    pub losses: Losses,
+}
+
+/// The data that a change of settings removes. HTTP returns these fields, so their names never change.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Losses {
+    pub evicts_keys: u64,
+    pub evicts_bytes: u64,
+    pub erases_history_bytes: u64,
+    /// Whether there was too much to count, so that the numbers are extrapolated.
+    pub is_estimate: bool,
+}

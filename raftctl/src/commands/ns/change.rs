@@ -1,0 +1,248 @@
+//! `raftctl ns create` and `ns set`.
+
+use common::{
+    Client, Error, ErrorCode,
+    protocol::{Configure, ConfigureError, Description, Recipient, SettingsPreview},
+    types::{Change, DEFAULT_MAX_VALUE_BYTES, SetNamespace},
+};
+
+use super::{Invocation, SettingsArgs, history, in_full};
+use crate::{
+    cluster::{losses, quota},
+    output::{
+        Exit, Failure, Output, Record, Value,
+        shell::word,
+        text::{counted, escape, exact, grouped, size},
+    },
+};
+
+impl SettingsArgs {
+    /// Checks the options, and returns their command.
+    fn command(
+        &self,
+        name: &str,
+        recipient: Recipient,
+        output: &Output,
+    ) -> Result<Configure, Failure> {
+        self.history.check()?;
+        let default = DEFAULT_MAX_VALUE_BYTES as u64;
+        if matches!(self.max_value, Some(Change::Set(bytes)) if bytes > default) {
+            output.remark(&format!(
+                "a value above {} also needs a larger --max-value-bytes on each member",
+                size(default)
+            ));
+        }
+        Ok(Configure {
+            recipient,
+            limits: SetNamespace {
+                name: name.to_owned(),
+                max_keys: self.max_keys.unwrap_or_default(),
+                max_bytes: self.max_bytes.unwrap_or_default(),
+                max_value_bytes: self.max_value.unwrap_or_default(),
+                default_ttl: self.default_ttl.unwrap_or_default(),
+            },
+            history_age: self.history.history.unwrap_or_default(),
+            history_bytes: self.history.history_bytes.unwrap_or_default(),
+            large_hashes: self.large_hashes,
+            evict: self.evict,
+        })
+    }
+}
+
+pub(super) async fn create(
+    name: &str,
+    args: &SettingsArgs,
+    is_etcd: bool,
+    invocation: &Invocation,
+) -> Result<(), Failure> {
+    let output = &invocation.output;
+    let recipient = if is_etcd {
+        Recipient::NewForEtcd
+    } else {
+        Recipient::New
+    };
+    let change = args.command(name, recipient, output)?;
+    if is_etcd && change.ends_history() {
+        return Err(Failure::usage(
+            "etcd clients need a history",
+            "omit --history off",
+        ));
+    }
+    let client = invocation.connect().await?;
+    let created = client.configure(&change).await;
+    let exists = matches!(&created, Err(error) if error.cause.code() == ErrorCode::NamespaceExists);
+    // Another kind of namespace with this name is an error, even with `--if-not-exists`.
+    if is_etcd
+        && exists
+        && !client
+            .describe_settings(name, Default::default())
+            .await?
+            .is_etcd
+    {
+        let message = format!("namespace {name:?} exists, and was created without --etcd");
+        let code = ErrorCode::NamespaceExists.as_str();
+        let hint = "export its keys, delete it, and import them into the new one";
+        return Err(Failure::new(Exit::PRECONDITION, code, message).with_hint(hint));
+    }
+    let created = created.map_err(|error| {
+        let done = format!("namespace {name:?} was created without some of its settings");
+        failure(error, &done, "add them with `raftctl ns set`")
+    })?;
+    let info = &created.info;
+    let (id, revision) = (info.id, info.create_revision);
+    let text = format!("created {}  id {id}  revision {revision}", escape(name));
+    output.done_as(&in_full(&created), text)?;
+    output.flush()?;
+    if created.history.is_none() && created.evicted.is_none() {
+        let off = "keeps no history, so its changes cannot be undone";
+        output.remark(
+            &if info.settings.default_ttl.is_some() && !change.names_history() {
+                let set = format!("{} ns set {} --history 24h", invocation.program, word(name));
+                format!("a namespace with a default TTL {off}; to keep one: {set}")
+            } else {
+                format!("this namespace {off}")
+            },
+        );
+    }
+    Ok(())
+}
+
+pub(super) async fn set(
+    name: &str,
+    args: &SettingsArgs,
+    is_dry_run: bool,
+    invocation: &Invocation,
+) -> Result<(), Failure> {
+    let output = &invocation.output;
+    let change = args.command(name, Recipient::Existing, output)?;
+    let client = invocation.connect().await?;
+    if is_dry_run {
+        return print_preview(&change, &client.preview_settings(&change).await?, output);
+    }
+    confirm(&change, &client, invocation).await?;
+    let after = client.configure(&change).await.map_err(|error| {
+        let done = format!("namespace {name:?} has some of its new settings");
+        failure(error, &done, "run the command again")
+    })?;
+    if is_over_limits(&after) {
+        output.note(&format!(
+            "{name} exceeds its limits: only deletes are accepted"
+        ));
+    }
+    output.done_as(&in_full(&after), summary(&change, &after))
+}
+
+/// Converts an error. `done` and `hint` apply if an older cluster has made a part of the change.
+fn failure(error: ConfigureError, done: &str, hint: &str) -> Failure {
+    let failure = Failure::from(error.cause);
+    if error.is_partial {
+        failure.after(done, hint)
+    } else {
+        failure
+    }
+}
+
+fn is_over_limits(space: &Description) -> bool {
+    space.evicted.is_none() && quota(&space.info).is_some_and(|(used, _)| used > 100)
+}
+
+fn print_preview(
+    change: &Configure,
+    preview: &SettingsPreview,
+    output: &Output,
+) -> Result<(), Failure> {
+    let (after, lost) = (&preview.after, preview.losses);
+    let record = Record::new()
+        .json("dry_run", serde_json::Value::Bool(true))
+        .field("evicts_keys", Value::Count(lost.evicts_keys))
+        .field("evicts_bytes", Value::Size(lost.evicts_bytes))
+        .field(
+            "erases_history_bytes",
+            Value::Size(lost.erases_history_bytes),
+        )
+        .json("is_estimate", serde_json::Value::Bool(lost.is_estimate));
+    let effect =
+        losses(preview).unwrap_or_else(|| "evicts no key and erases no history".to_owned());
+    let text = || format!("{}\nthis {effect}\n", summary(change, after));
+    output.print_as(&in_full(after).extend(record), text)?;
+    output.flush()?;
+    if is_over_limits(after) {
+        let name = change.name();
+        output.remark(&format!(
+            "{name} would exceed its limits, and accept only deletes"
+        ));
+    }
+    output.remark("this was a dry run; nothing was changed");
+    Ok(())
+}
+
+/// Asks before a history is turned off, or before keys that were safe can be evicted. Other losses get only a warning,
+/// because a new question would stop existing scripts.
+async fn confirm(
+    change: &Configure,
+    client: &Client,
+    invocation: &Invocation,
+) -> Result<(), Failure> {
+    let (name, output, prompt) = (change.name(), &invocation.output, invocation.prompt);
+    let (ends_history, evicts) = (change.ends_history(), change.evict == Some(true));
+    let mut risks = Vec::new();
+    if (ends_history || evicts) && !prompt.assumes_yes() {
+        let before = client.describe_settings(name, Default::default()).await?;
+        if ends_history && before.history.is_some_and(|history| history.bytes > 0) {
+            risks.push(format!(
+                "this permanently erases the history of namespace {name:?}"
+            ));
+        }
+        if evicts && before.evicted.is_none() && before.info.keys > 0 {
+            let keys = counted(before.info.keys, "key");
+            risks.push(format!(
+                "namespace {name:?} becomes a cache, which may drop its {keys} at any time"
+            ));
+        }
+    }
+    if risks.is_empty() && output.is_quiet() {
+        return Ok(());
+    }
+    let lost = match client.preview_settings(change).await {
+        Ok(preview) => losses(&preview),
+        Err(error @ (Error::NoLeader { .. } | Error::Unreachable { .. })) => {
+            return Err(error.into());
+        }
+        // The command itself reports any other obstacle.
+        Err(_) => None,
+    };
+    if !risks.is_empty() {
+        let lost = lost.map(|lost| format!(" (the change {lost})"));
+        return prompt
+            .confirm(risks.join(", and ") + &lost.unwrap_or_default())
+            .await;
+    }
+    if let Some(lost) = lost {
+        output.caution(&format!("in namespace {name:?}, this {lost}"));
+    }
+    Ok(())
+}
+
+/// Returns the name and the settings as they are typed. A switch that is off appears only if the change names it.
+fn summary(change: &Configure, after: &Description) -> String {
+    let settings = &after.info.settings;
+    let mut words = vec![escape(change.name())];
+    for (option, limit) in [
+        ("max-keys", settings.max_keys.map(grouped)),
+        ("max-bytes", settings.max_bytes.map(size)),
+        ("max-value", settings.max_value_bytes.map(size)),
+        ("default-ttl", settings.default_ttl.map(exact)),
+    ] {
+        words.push(format!("{option} {}", limit.as_deref().unwrap_or("none")));
+    }
+    words.push(history::limits(after.history.as_ref()));
+    for (option, is_on, named) in [
+        ("large-hashes", after.large_hashes, change.large_hashes),
+        ("evict", after.evicted.is_some(), change.evict),
+    ] {
+        if is_on || named.is_some() {
+            words.push(format!("{option} {}", if is_on { "on" } else { "off" }));
+        }
+    }
+    words.join("  ")
+}

@@ -1,0 +1,169 @@
+//! All settings of a namespace: their atomic change, its dry run, and their description.
+//!
+//! A change runs the older commands for the single settings under one savepoint. A cache evicts only after the last of
+//! them, so it never acts on a mixture of old and new settings. The dry run does the same on a batch that is dropped.
+
+use common::{
+    Error,
+    protocol::{Configure, Description, Losses, SettingsPreview},
+    types::{DEFAULT_HISTORY_BYTES, HistoryInfo},
+};
+
+use super::namespace;
+use crate::{
+    engine::Reader,
+    state_machine::{
+        Applier, StoreError, applied, cache,
+        collections::hash,
+        history::{self, describe_histories},
+        layout::keys::Key,
+    },
+};
+
+/// Returns the size and all settings of a namespace.
+///
+/// # Errors
+/// [`Rejection::NamespaceNotFound`](common::Rejection::NamespaceNotFound)
+pub fn describe_settings(reader: &dyn Reader, name: &str) -> Result<Description, StoreError> {
+    Ok(Description {
+        info: namespace::describe(reader, name)?,
+        history: describe_histories(reader, Some(name))?.pop(),
+        large_hashes: hash::has_large_hashes(reader, name)?,
+        evicted: cache::evicted(reader, name)?,
+        is_etcd: reader.get(&Key::Etcd(name).encode())?.is_some(),
+    })
+}
+
+pub(super) fn configure(
+    applier: &mut Applier<'_>,
+    change: &Configure,
+) -> Result<Description, StoreError> {
+    apply_parts(applier, change)?;
+    evict_and_describe(applier, change.name())
+}
+
+/// Applies all parts or none. A rollback would not withdraw the erasure of a history, but that is the last part.
+fn apply_parts(applier: &mut Applier<'_>, change: &Configure) -> Result<(), StoreError> {
+    applier.atomically(|applier| {
+        // A history that starts now must keep the keys that this log entry evicts.
+        if change.names_history() && !change.ends_history() && !change.creates() {
+            let id = namespace::require(&applier.batch, change.name())?.id;
+            if history::find(&applier.batch, id)?.is_none() {
+                history::limits::start_now(applier, id);
+            }
+        }
+        change
+            .parts()
+            .iter()
+            .try_for_each(|part| super::run(applier, part).map(drop))
+    })
+}
+
+/// Evicts before the end of the log entry, so that the reply has the remaining keys.
+fn evict_and_describe(applier: &mut Applier<'_>, name: &str) -> Result<Description, StoreError> {
+    cache::evict_grown(applier, false)?;
+    // The result must not depend on where the batch began.
+    applier.store_clock();
+    describe_settings(&applier.batch, name)
+}
+
+/// Returns what a change would do at a date. It does the work of at most three log entries, and extrapolates the rest.
+///
+/// # Errors
+/// Those that the change would have.
+pub fn preview_settings(
+    view: &dyn Reader,
+    change: &Configure,
+    date: u64,
+) -> Result<SettingsPreview, StoreError> {
+    let (name, mut applier) = (change.name(), Applier::new(view)?);
+    let parts = change.parts();
+    let levels = parts
+        .iter()
+        .filter(|part| !part.ends_history())
+        .map(|part| part.since().level);
+    if let Some(needed) = levels.max().filter(|needed| *needed > applier.level) {
+        let reason = format!(
+            "the request needs feature level {needed}, and the cluster has {}",
+            applier.level
+        );
+        return Err(Error::UpgradeRequired { reason }.into());
+    }
+    applier.index = applied(view)?.map_or(0, |position| position.index) + 1;
+    applier.date = date;
+    applier.limit_events(0);
+    applier.recorder.begin(0, None);
+    let mut losses = Losses::default();
+    if change.ends_history() && !change.creates() {
+        // Erasing would visit the whole history.
+        let id = namespace::require(view, name)?.id;
+        losses.erases_history_bytes = history::find(view, id)?.map_or(0, |history| history.bytes);
+        applier.batch.delete(Key::History(id).encode());
+    }
+    apply_parts(&mut applier, change)?;
+    if change.names_history() {
+        trim(&mut applier, name, &mut losses)?;
+    }
+    let before = namespace::describe(&applier.batch, name)?;
+    let mut after = evict_and_describe(&mut applier, name)?;
+    if after.evicted.is_some() {
+        losses.is_estimate |= evict_rest(&mut after);
+    }
+    losses.evicts_keys = before.keys.saturating_sub(after.info.keys);
+    losses.evicts_bytes = before.bytes.saturating_sub(after.info.bytes);
+    Ok(SettingsPreview { after, losses })
+}
+
+/// Takes the first two steps by which the leader would trim a history. If both erase something, it estimates the rest.
+fn trim(applier: &mut Applier<'_>, name: &str, losses: &mut Losses) -> Result<(), StoreError> {
+    let id = namespace::require(&applier.batch, name)?.id;
+    let mut history = describe_histories(&applier.batch, Some(name))?
+        .pop()
+        .unwrap_or_default();
+    for _ in 0..2 {
+        history::limits::trim(applier, id, 0)?;
+        let trimmed = describe_histories(&applier.batch, Some(name))?
+            .pop()
+            .unwrap_or_default();
+        if trimmed.bytes >= history.bytes {
+            return Ok(());
+        }
+        losses.erases_history_bytes += history.bytes - trimmed.bytes;
+        history = trimmed;
+    }
+    losses.erases_history_bytes += excess(&history, applier.date);
+    losses.is_estimate = true;
+    Ok(())
+}
+
+/// Returns the size of a history beyond its limits, if its changes came at a steady rate.
+fn excess(history: &HistoryInfo, date: u64) -> u64 {
+    let reach = date.saturating_sub(history.since_ms);
+    let too_old = reach.saturating_sub(history.max_age.as_millis() as u64);
+    let limit = history.max_bytes.unwrap_or(DEFAULT_HISTORY_BYTES);
+    share(history.bytes, too_old, reach).max(history.bytes.saturating_sub(limit))
+}
+
+/// Removes the keys that upkeep would evict from the description of a cache, as if all had the same size. Returns
+/// whether there are any.
+fn evict_rest(cache: &mut Description) -> bool {
+    let info = &mut cache.info;
+    let fitting = info.settings.max_bytes.filter(|limit| *limit < info.bytes);
+    let fitting = fitting.map(|limit| share(info.keys, limit, info.bytes));
+    let Some(kept) = fitting
+        .into_iter()
+        .chain(info.settings.max_keys)
+        .min()
+        .filter(|kept| *kept < info.keys)
+    else {
+        return false;
+    };
+    cache.evicted = cache.evicted.map(|evicted| evicted + info.keys - kept);
+    (info.keys, info.bytes) = (kept, share(info.bytes, kept, info.keys));
+    true
+}
+
+/// Returns the fraction `part / whole` of an amount.
+fn share(amount: u64, part: u64, whole: u64) -> u64 {
+    (u128::from(amount) * u128::from(part) / u128::from(whole.max(1))) as u64
+}

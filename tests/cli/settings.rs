@@ -1,0 +1,129 @@
+//! The settings of a namespace change in the same way through `raftctl`, HTTP and the dashboard.
+
+use serde_json::{Value, json};
+
+use super::{
+    exec::done,
+    history::{fails, object, run},
+    tui::{answer, quit},
+};
+use crate::{
+    compatibility::levels::{LATEST, found_at_level},
+    harness::{
+        cluster::{Cluster, Kind, Screen},
+        curl::Http,
+    },
+};
+
+/// Creates a cache with 100 keys of 3 bytes.
+async fn fill_cache(cluster: &Cluster, name: &str) {
+    done(&cluster.raftctl(0), &format!("ns create {name} --evict"));
+    let cache = cluster.client().await.namespace(name);
+    for key in 0..100 {
+        cache.put(format!("{key:02}"), "v").await.expect("put");
+    }
+}
+
+#[tokio::test]
+async fn a_former_cache_keeps_its_keys_and_a_refusal_changes_nothing_at_any_level() {
+    for level in [LATEST - 1, LATEST] {
+        let cluster = found_at_level(level, false, &[]).await;
+        let (raftctl, http) = (cluster.raftctl(0), Http::new(&cluster));
+        fill_cache(&cluster, "one").await;
+        fill_cache(&cluster, "two").await;
+        let set = run(&raftctl, "ns set one --evict off --max-keys 10");
+        assert!(set.stderr.contains("only deletes are accepted"), "{set:?}");
+        let key = ["-H", "Idempotency-Key: k"];
+        let patch = || http.send("PATCH", "/v1/ns/two?evict=false&max_keys=10", &key);
+        assert_eq!(patch().expect(200).json(), patch().expect(200).json());
+        for name in ["one", "two"] {
+            let space = object(&raftctl, &format!("ns describe {name}"));
+            assert_eq!(
+                json!([space["keys"], space["max_keys"], space["evict"]]),
+                json!([100, 10, null])
+            );
+        }
+
+        let before = object(&raftctl, "ns create etcd --etcd --history 2h");
+        fails(
+            &raftctl,
+            "ns set etcd --history 1h --default-ttl 1m -q",
+            2,
+            "invalid",
+        );
+        http.send("PATCH", "/v1/ns/etcd?max_keys=1&history=off", &[])
+            .fails(400, "invalid");
+        assert_eq!(object(&raftctl, "ns describe etcd"), before);
+    }
+}
+
+#[tokio::test]
+async fn a_setting_that_the_level_lacks_prevents_the_others() {
+    let cluster = found_at_level(1, false, &[]).await;
+    let (raftctl, http) = (cluster.raftctl(0), Http::new(&cluster));
+    fails(&raftctl, "ns create cache --evict", 4, "upgrade_required");
+    fails(&raftctl, "ns describe cache", 3, "namespace_not_found");
+    let refused = http.send("PATCH", "/v1/ns/default?max_keys=1&evict=true", &[]);
+    assert_eq!(refused.json()["code"], "upgrade_required");
+    assert_eq!(
+        object(&raftctl, "ns describe default").get("max_keys"),
+        None
+    );
+}
+
+#[tokio::test]
+async fn a_dry_run_and_a_warning_name_the_evicted_keys() {
+    let cluster = Cluster::single(&[]).await;
+    let (raftctl, http) = (cluster.raftctl(0), Http::new(&cluster));
+    fill_cache(&cluster, "cache").await;
+    let effect = "this permanently evicts 90 keys with 270 B\n";
+    let text = done(&raftctl, "ns set cache --max-keys 10 --dry-run");
+    assert!(text.ends_with(effect), "{text}");
+    let fields = [
+        "dry_run",
+        "keys",
+        "evicts_keys",
+        "evicts_bytes",
+        "erases_history_bytes",
+        "is_estimate",
+    ];
+    for preview in [
+        object(&raftctl, "ns set cache --max-keys 10 --dry-run"),
+        http.send("PATCH", "/v1/ns/cache?max_keys=10&dry_run", &[])
+            .expect(200)
+            .json(),
+    ] {
+        let found = Value::from_iter(fields.map(|field| preview[field].clone()));
+        assert_eq!(found, json!([true, 10, 90, 270, 0, false]));
+    }
+    http.send("PUT", "/v1/ns/new?dry_run", &[]).expect(200);
+    http.get("/v1/ns/new").expect(404);
+    let set = run(&raftctl, "--no-input ns set cache --max-keys 10");
+    assert!(set.code == 0 && set.stderr.ends_with(effect), "{set:?}");
+    assert_eq!(object(&raftctl, "ns describe cache")["keys"], 10);
+}
+
+#[tokio::test]
+async fn the_dashboard_says_what_a_lower_quota_does() {
+    let cluster = Cluster::single(&[]).await;
+    fill_cache(&cluster, "cache").await;
+    let raftctl = cluster.raftctl(0);
+    for (evict, warning, left) in [("off", "Its keys stay", 100), ("on", "evicts 90 keys", 10)] {
+        done(
+            &raftctl,
+            &format!("ns set cache --max-keys none --evict {evict} --yes"),
+        );
+        let mut screen = Screen::open(
+            &cluster.endpoints(),
+            &["--screen", "namespaces"],
+            &Kind::default(),
+        );
+        screen.expect("cache");
+        screen.press("e\t10");
+        screen.expect("max keys: none → 10");
+        screen.expect(warning);
+        answer(&mut screen, "\r\r\r\r");
+        quit(screen);
+        assert_eq!(object(&raftctl, "ns describe cache")["keys"], left);
+    }
+}
