@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, time::Duration};
 use common::{BloomFilter, HyperLogLog, protocol::Command, snapshot::SnapshotEncoder, types::*};
 use fuzzing::Answer;
 
-use super::*;
-use crate::engine::{Engine, Memory};
+use super::{layout::record::scan, *};
+use crate::engine::{Batch, Engine, Memory};
 
 const CLUSTER: u128 = 0xdead_beef;
 

@@ -37,217 +37,98 @@
 )]
 
 mod apply;
-mod cache;
-mod collections;
 mod commands;
-pub mod cost;
-mod date;
-mod digest;
-mod erase;
-pub mod etcd;
-mod event;
-mod executor;
+mod context;
+mod derived;
 #[cfg(test)]
 mod fuzz;
-mod history;
-mod job;
 pub mod layout;
-mod level;
-mod lookups;
-mod net;
-mod notices;
-pub mod notifications;
-mod proposal;
-mod quota;
 mod range;
+mod reads;
 mod refusal;
-mod rehearsal;
-mod retry;
 mod snapshot;
+mod store;
 #[cfg(test)]
 mod tests;
 
-pub use apply::{Applied, Applier};
-pub use cache::{CacheShortage, caches, caches_exceed, due_evictions, evicted};
-pub use collections::{
+pub use apply::applier::Applier;
+pub use apply::rehearsal::{Halt, Interpreter, Rehearsal, Stage};
+pub use apply::retry::has_reply;
+pub use apply::upkeep::{
+    evict::{CacheShortage, caches_exceed, due_evictions},
+    outcome::job_outcome,
+    reclaim::has_dropped,
+};
+pub use commands::access::{
+    Account, access_list, access_revision, account, etcd_tokens, has_token,
+};
+pub use commands::collections::{
     group::read::{backlog, read_groups},
     hash::has_large_hashes,
     length,
     page::read_elements,
-    sample_positions,
+    sample::sample_positions,
 };
-pub use commands::{
-    access::{Account, Author, access_list, access_revision, account, etcd_tokens, has_token},
-    bloom::read_blocks,
-    browse::browse,
-    expiry::{next_deadline, next_end},
-    kv::{count, get, get_live, get_many, list, list_typed},
-    lease::{describe_lease, leased_outside, leases},
-    namespace::{created_by, describe, exists, has_dropped, namespaces},
-    run::read_steps,
-    schedule::{is_free, is_wanted, schedule, schedules},
-    script::{ScriptId, script_id},
-    settings::{describe_settings, preview_settings},
+pub use commands::lease::{describe_lease, leased_outside, leases};
+pub use commands::run::read_steps;
+pub use commands::schedule::{is_free, is_wanted, schedule, schedules};
+pub use commands::script::{ScriptId, script_id};
+pub use commands::settings::{describe_settings, preview_settings};
+pub use commands::undo::{
+    compat::{check_level1_undo, plan_undo},
+    plan::UndoNeeds,
+    plan_revert, preview_undo,
 };
 pub use common::{
     protocol::Outcome,
     snapshot::{LAYOUT_VERSION, Position},
     types::{EventKind, Rejection},
 };
-pub use date::{due_jump, is_date_outdated};
-pub use digest::{Digest, digest, hash, hash_bytes};
-pub use erase::{Erased, Erasure, due_sweep};
-pub use event::Event;
-pub use history::{
-    changes::{events, list_changes},
+pub use context::date::{due_jump, is_date_outdated};
+pub use context::locks::{require_unlocked, respecting_locks};
+pub use derived::cache::{caches, evicted};
+pub use derived::erasure::{Erasure, due_sweep};
+pub use derived::events::{Applied, Erased, Event, JobEvents, Popped, Purge};
+pub use derived::history::{
     describe_histories,
-    diff::diff,
-    limits::{Purge, Shortage, due_trims},
-    past::Past,
-    preview::preview_delete,
-    undo::{check_level1_undo, level1::plan_undo, plan::UndoNeeds, plan_revert, preview_undo},
+    limits::{Shortage, due_trims},
 };
-pub use job::{
-    Decision, Job, JobEvents, jobs,
-    lock::{require_unlocked, respecting_locks},
-    outcome::job_outcome,
-};
+pub use derived::notifications::notified;
+pub use derived::quota::Share;
+pub use layout::deadlines::{next_deadline, next_end};
 pub use layout::fields::Fields;
-pub use level::{SUPPORTED_LEVEL, level};
-pub use net::{NetEffect, Popped};
-pub use notices::notified;
-pub use proposal::{Action, COMMAND_VERSION, Policy, Proposal, Upkeep, encode, level_of, stamp};
-pub use quota::Share;
+pub use layout::globals::{
+    OpenError, SUPPORTED_LEVEL, applied, clock, count_leases_and_sessions, initialize, level,
+    membership,
+};
+pub use layout::large_change::{Decision, Job, jobs};
+pub use layout::namespace::{DEFAULT_NAMESPACE, created_by, exists};
+pub use layout::proposal::{
+    Action, COMMAND_VERSION, Policy, Proposal, Upkeep, encode, level_of, stamp,
+};
+pub use layout::user::Author;
 pub use range::KeyRange;
-pub use refusal::{Refusal, Reply, StoredReply};
-pub use rehearsal::{Halt, Interpreter, Rehearsal, Stage};
-pub use retry::has_reply;
+pub use reads::browse::browse;
+pub use reads::filter::read_blocks;
+pub use reads::kv::{count, get, get_live, get_many, list, list_typed};
+pub use reads::past::{
+    Past,
+    changes::{events, list_changes},
+    diff::diff,
+};
+pub use reads::preview::preview_delete;
+pub use reads::usage::{describe, namespaces};
+pub use refusal::{Refusal, Reply, StoreError, StoredReply};
+pub use snapshot::digest::{Digest, digest, hash, hash_bytes};
 pub use snapshot::{
     CopyError, Excerpt, FormatError, Header, SnapshotError, SnapshotWriter, Successor, Summary,
     copy_as, level_of_snapshot, records_of, restore, restore_as, verify,
 };
+pub use store::net::NetEffect;
 
-use crate::engine::{Batch, EngineError, Reader, Slice};
-use crate::process::failure::{DATA, Failure};
-use layout::keys::Key;
+pub use {commands::etcd, derived::notifications};
 
-/// The namespace that exists from the start.
-pub const DEFAULT_NAMESPACE: &str = "default";
-
-/// Why a command or a read failed.
-#[derive(Debug, thiserror::Error)]
-pub enum StoreError {
-    /// The state does not allow it. This is a reply for the client.
-    #[error(transparent)]
-    Refused(Refusal),
-    /// The engine failed. The node must stop.
-    #[error(transparent)]
-    Engine(#[from] EngineError),
-}
-
-impl StoreError {
-    /// Returns whether this is a reply for the client.
-    pub fn is_refusal(&self) -> bool {
-        matches!(self, Self::Refused(_))
-    }
-}
-
-impl<R: Into<Refusal>> From<R> for StoreError {
-    fn from(refusal: R) -> Self {
-        Self::Refused(refusal.into())
-    }
-}
-
-impl From<StoreError> for common::Error {
-    fn from(error: StoreError) -> Self {
-        match error {
-            StoreError::Refused(refusal) => refusal.into(),
-            StoreError::Engine(error) => error.into(),
-        }
-    }
-}
-
-impl From<OpenError> for Failure {
-    fn from(error: OpenError) -> Self {
-        match error {
-            OpenError::Engine(error) => error.into(),
-            OpenError::OtherLayout { .. } => Self::new(DATA, error),
-        }
-    }
-}
-
-/// Why the data of a node cannot be opened.
-#[derive(Debug, thiserror::Error)]
-pub enum OpenError {
-    /// Another version of the program wrote the data.
-    #[error(
-        "the data has layout version {found}, but this program (raftnode {}) reads version \
-         {LAYOUT_VERSION}; run the program that wrote it, or start with a new --data-dir",
-        env!("CARGO_PKG_VERSION")
-    )]
-    OtherLayout {
-        /// The version of the data.
-        found: u32,
-    },
-    /// The engine failed.
-    #[error(transparent)]
-    Engine(#[from] EngineError),
-}
-
-/// Writes the first state into an empty engine, or checks the layout version of its data.
-///
-/// # Errors
-/// [`OpenError::OtherLayout`]. Nothing was changed.
-pub fn initialize(batch: &mut Batch<'_>) -> Result<(), OpenError> {
-    if let Some(bytes) = batch.get(&Key::Layout.encode())? {
-        return match layout::record::decode_number(Key::Layout, &bytes)? {
-            LAYOUT_VERSION => Ok(()),
-            found => Err(OpenError::OtherLayout { found }),
-        };
-    }
-    batch.put(
-        Key::Layout.encode(),
-        layout::record::encode_number(LAYOUT_VERSION),
-    );
-    commands::namespace::initialize(batch);
-    Ok(())
-}
-
-/// Returns the position of the last applied log entry.
-pub fn applied(reader: &dyn Reader) -> Result<Option<Position>, EngineError> {
-    match reader.get(&Key::Applied.encode())? {
-        Some(bytes) => layout::record::decode(Key::Applied, &bytes).map(Some),
-        None => Ok(None),
-    }
-}
-
-/// Returns the clock of the cluster in milliseconds: the latest time in an applied log entry.
-pub fn clock(reader: &dyn Reader) -> Result<u64, EngineError> {
-    match reader.get(&Key::Clock.encode())? {
-        Some(bytes) => layout::record::decode(Key::Clock, &bytes),
-        None => Ok(0),
-    }
-}
-
-/// Returns the last membership, in the format of the Raft layer.
-pub fn membership(reader: &dyn Reader) -> Result<Option<Slice>, EngineError> {
-    reader.get(&Key::Membership.encode())
-}
-
-/// Returns the number of leases and the number of sessions. It reads all of them.
-pub fn count_leases_and_sessions(reader: &dyn Reader) -> [usize; 2] {
-    [layout::keys::leases(None), layout::keys::sessions()]
-        .map(|range| scan(reader, range, false).map_while(Result::ok).count())
-}
-
-fn scan(
-    reader: &dyn Reader,
-    (start, end): layout::keys::Range,
-    reverse: bool,
-) -> crate::engine::Scan<'_> {
-    reader.scan(
-        start.as_ref().map(AsRef::as_ref),
-        end.as_ref().map(AsRef::as_ref),
-        reverse,
-    )
+/// The cost of a command, as the service sees it.
+pub mod cost {
+    pub use super::reads::estimate;
 }

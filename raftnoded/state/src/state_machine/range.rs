@@ -89,7 +89,7 @@ impl<'a> KeyRange<'a> {
     }
 
     /// Returns the start and the end. Without an end, the range ends with the last key that has the prefix.
-    pub(super) fn bounds(&self) -> (Bound<&'a [u8]>, Bound<&'a [u8]>) {
+    pub(crate) fn bounds(&self) -> (Bound<&'a [u8]>, Bound<&'a [u8]>) {
         (self.start, self.end)
     }
 }

@@ -17,6 +17,8 @@ use common::{
     types::Rejection,
 };
 
+use crate::engine::EngineError;
+
 /// The reply to a log entry. Every member comes to the same one.
 pub type Reply = Result<Outcome, Refusal>;
 
@@ -51,7 +53,7 @@ impl Refusal {
     }
 
     /// Returns the result of the refused step, or `self` if it refuses the whole request.
-    pub(super) fn into_step_result(self) -> Result<StepResult, Self> {
+    pub(crate) fn into_step_result(self) -> Result<StepResult, Self> {
         match self {
             Self::Rejected(rejection) => Ok(StepResult::Rejected(rejection)),
             Self::Failed(fault) => Ok(StepResult::Failed(fault)),
@@ -79,8 +81,17 @@ impl From<Refusal> for Error {
     }
 }
 
+impl From<StoreError> for common::Error {
+    fn from(error: StoreError) -> Self {
+        match error {
+            StoreError::Refused(refusal) => refusal.into(),
+            StoreError::Engine(error) => error.into(),
+        }
+    }
+}
+
 /// Returns a reply that serializes like its [`StoredReply`].
-pub(super) fn to_stored(reply: &Reply) -> Result<Cow<'_, Outcome>, &Rejection> {
+pub(crate) fn to_stored(reply: &Reply) -> Result<Cow<'_, Outcome>, &Rejection> {
     Ok(match reply {
         Ok(outcome) => Cow::Borrowed(outcome),
         Err(Refusal::Rejected(rejection)) => return Err(rejection),
@@ -91,12 +102,36 @@ pub(super) fn to_stored(reply: &Reply) -> Result<Cow<'_, Outcome>, &Rejection> {
 }
 
 /// Reverses [`to_stored`]. A [`Fault`] returns as its [`Error`], which is the same for the client.
-pub(super) fn from_stored(stored: StoredReply) -> Reply {
+pub(crate) fn from_stored(stored: StoredReply) -> Reply {
     match stored {
         Err(rejection) => Err(rejection.into()),
         Ok(Outcome::Refused(error)) => Err(Refusal::Other(error)),
         Ok(Outcome::Misplaced) => Err(Refusal::Misplaced),
         Ok(outcome) => Ok(outcome),
+    }
+}
+
+/// Why a command or a read failed.
+#[derive(Debug, thiserror::Error)]
+pub enum StoreError {
+    /// The state does not allow it. This is a reply for the client.
+    #[error(transparent)]
+    Refused(Refusal),
+    /// The engine failed. The node must stop.
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+}
+
+impl StoreError {
+    /// Returns whether this is a reply for the client.
+    pub fn is_refusal(&self) -> bool {
+        matches!(self, Self::Refused(_))
+    }
+}
+
+impl<R: Into<Refusal>> From<R> for StoreError {
+    fn from(refusal: R) -> Self {
+        Self::Refused(refusal.into())
     }
 }
 

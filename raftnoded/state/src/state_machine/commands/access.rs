@@ -9,8 +9,6 @@
 //! - No command is applied after a change of the rights of its author that the check did not see.
 //! - The user of each token exists. A removed user's id is not reused, so nobody inherits its leases.
 
-use std::collections::BTreeMap;
-
 use common::{
     token::{TokenHash, TokenId},
     types::{
@@ -18,39 +16,14 @@ use common::{
         Revision, SetGrants, TokenInfo,
     },
 };
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
-use super::expiry;
-use crate::{
-    engine::{EngineError, Reader},
-    state_machine::{
-        StoreError,
-        apply::Applier,
-        layout::{
-            keys::{self, Due, Key},
-            record::{self, GranteeRecord, TokenRecord},
-        },
-        scan,
-    },
-};
-
-/// The author of a command.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Author {
-    /// The id of the user. 0 is the cluster itself, which has all rights.
-    pub user: u64,
-    /// Whether the user may use the leases of others.
-    pub is_admin: bool,
-    /// The access revision at which the rights were checked.
-    pub access: u64,
-}
-
-impl Author {
-    /// Returns whether the author may use a lease of this user.
-    pub fn may_use_lease_of(self, owner: u64) -> bool {
-        self.user == 0 || self.is_admin || self.user == owner
-    }
-}
+use crate::engine::{EngineError, Reader};
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::layout::keys::{self, Due, Key};
+use crate::state_machine::layout::record::{self, GranteeRecord, TokenRecord, scan};
+use crate::state_machine::layout::time;
+use crate::state_machine::refusal::StoreError;
 
 /// The user of a token, as it was at one access revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -110,26 +83,6 @@ pub fn account(reader: &dyn Reader, token: TokenId) -> Result<Option<Account>, E
     }))
 }
 
-/// Returns the names of users by their ids, and `#ID` for a removed one. The cluster itself has no name.
-pub(crate) fn user_names(
-    reader: &dyn Reader,
-    ids: impl IntoIterator<Item = u64>,
-) -> Result<BTreeMap<u64, String>, EngineError> {
-    let ids = ids.into_iter().filter(|id| *id != 0);
-    let mut names: BTreeMap<_, _> = ids.map(|id| (id, format!("#{id}"))).collect();
-    if !names.is_empty() {
-        for found in scan(reader, keys::users(), false) {
-            let (place, stored) = found?;
-            let key = Key::decode(&place)?;
-            let user: GranteeRecord = record::decode(key, &stored)?;
-            if let (Key::User(name), Some(known)) = (key, names.get_mut(&user.id)) {
-                name.clone_into(known);
-            }
-        }
-    }
-    Ok(names)
-}
-
 /// Returns whether a token exists and has not expired at `now`. It is for a node that joins, or else for a
 /// client.
 pub fn has_token(
@@ -162,7 +115,7 @@ pub fn access_list(reader: &dyn Reader, now: u64) -> Result<AccessList, EngineEr
                         user: token.user,
                         label: token.label,
                         ttl: token.ttl,
-                        remaining: token.ends.map(|ends| expiry::until(ends, now)),
+                        remaining: token.ends.map(|ends| time::until(ends, now)),
                     });
                 }
                 continue;
@@ -299,7 +252,7 @@ pub(crate) fn create_token(
         user: create.user.clone(),
         label: create.label.clone(),
         ttl: create.ttl,
-        ends: create.ttl.map(|ttl| expiry::after(applier.clock, ttl)),
+        ends: create.ttl.map(|ttl| time::after(applier.clock, ttl)),
         etcd,
     };
     if let Some(ends) = token.ends {

@@ -7,32 +7,25 @@ use std::ops::Bound;
 use bytes::Bytes;
 use common::{
     protocol::{Feature, Outcome},
-    types::{Delete, DeletePrefix, DeleteReply, EventKind, FeatureLevel, WatchTarget},
+    types::{Delete, DeletePrefix, DeleteReply, WatchTarget},
 };
 
-use super::{expiry, namespace, parts};
-use crate::{
-    engine::{EngineError, Record, Slice},
-    limits::{MAX_REPLY, PIECE_BYTES},
-    state_machine::{
-        KeyRange, StoreError,
-        apply::Applier,
-        cache,
-        cost::{INDEX_WORK, check_reply},
-        history::{self, recorder},
-        job::{self, Task},
-        layout::{
-            entry::{self, Found, size},
-            keys::{self, Key},
-            record::NamespaceRecord,
-        },
-        scan,
-    },
-};
-
-/// The number of keys above which deleting all of them takes constant time. Their events would not fit in
-/// the default history of watches.
-pub(crate) const MANY_KEYS: u64 = 200_000;
+use super::large_change;
+use crate::engine::{EngineError, Record};
+use crate::limits::{MAX_REPLY, PIECE_BYTES};
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::context::cost::{INDEX_WORK, check_reply};
+use crate::state_machine::context::lookup;
+use crate::state_machine::derived::history::{self, recorder};
+use crate::state_machine::derived::{cache, quota};
+use crate::state_machine::layout::entry::{self, Found, size};
+use crate::state_machine::layout::keys::{self, Key};
+use crate::state_machine::layout::large_change::Task;
+use crate::state_machine::layout::namespace;
+use crate::state_machine::layout::record::{NamespaceRecord, scan};
+use crate::state_machine::range::KeyRange;
+use crate::state_machine::refusal::StoreError;
+use crate::state_machine::store::write;
 
 /// The overhead of a record in a piece. It decides where a piece ends, so a change needs a new feature level.
 const RECORD_BYTES: usize = 32;
@@ -52,7 +45,7 @@ pub(crate) fn delete(
     let mut doomed = Vec::new();
     let (mut bytes, mut no_value) = (0, None);
     for key in keys {
-        let found = entry::find_live(applier, Key::Entry(space.id, key))?;
+        let found = lookup::find_live(applier, Key::Entry(space.id, key))?;
         entry::check(delete.condition, name, key, found.as_ref())?;
         let Some(found) = found else { continue };
         bytes += size(key, &found);
@@ -67,12 +60,12 @@ pub(crate) fn delete(
     for (key, found) in &mut doomed {
         let found = match found.take() {
             Some(found) => *found,
-            None => entry::require(applier, Key::Entry(space.id, key))?,
+            None => lookup::require(applier, Key::Entry(space.id, key))?,
         };
         if delete.previous {
             previous.push(found.entry(Bytes::clone(key), false, applier.clock));
         }
-        remove(applier, name, &mut space, key, &found)?;
+        write::remove(applier, name, &mut space, key, &found)?;
     }
     if !doomed.is_empty() {
         applier.store_namespace(name, &space);
@@ -84,11 +77,6 @@ pub(crate) fn delete(
     })
 }
 
-/// Returns whether a change needs no job. Even a full cluster records such a change.
-pub(crate) fn is_small(keys: u64, recorded: u64, max_keys: u32) -> bool {
-    keys <= u64::from(max_keys) && recorder::fits(recorded, 0)
-}
-
 /// Deletes the keys with a prefix, or starts a job if that would take long.
 pub(crate) fn start_prefix(
     applier: &mut Applier<'_>,
@@ -97,7 +85,7 @@ pub(crate) fn start_prefix(
     let space = namespace::require(&applier.batch, &delete.namespace)?;
     if applier.has(Feature::Jobs) && needs_job(applier, &space, delete.into())? {
         let target = WatchTarget::Prefix(delete.prefix.clone());
-        return Ok(job::start(
+        return Ok(large_change::start(
             applier,
             (&delete.namespace, &space),
             target,
@@ -112,7 +100,7 @@ fn needs_job(
     space: &NamespaceRecord,
     range: KeyRange<'_>,
 ) -> Result<bool, EngineError> {
-    if replaces_namespace(applier.level, range, space) {
+    if namespace::is_replaced_by(applier.level, range, space) {
         return Ok(
             !applier.recorder.is_short() && history::find(&applier.batch, space.id)?.is_some()
         );
@@ -121,7 +109,7 @@ fn needs_job(
     for (count, found) in (1..).zip(scan(&applier.batch, keys::entries(space.id, range), false)) {
         let (place, stored) = found?;
         bytes += recorder::memory_of(&place, Some(&stored));
-        if !is_small(count, bytes, applier.max_small_keys) {
+        if !recorder::is_small(count, bytes, applier.max_small_keys) {
             return Ok(true);
         }
     }
@@ -135,10 +123,10 @@ pub(crate) fn delete_prefix(
 ) -> Result<DeleteReply, StoreError> {
     let (name, range) = (&delete.namespace, KeyRange::from(delete));
     let space = namespace::require(&applier.batch, name)?;
-    let deleted = match replaces_namespace(applier.level, range, &space)
+    let deleted = match namespace::is_replaced_by(applier.level, range, &space)
         && !applier.can_record_all(&space)?
     {
-        true => namespace::replace(applier, name, &space)?,
+        true => replace_namespace(applier, name, &space)?,
         false => all_keys(applier, name, range)?,
     };
     Ok(DeleteReply {
@@ -183,7 +171,7 @@ pub(crate) fn first_keys(
         let (_, key) = namespace::entry_key(&place)?;
         let found = Found::read(&applier.batch, Key::Entry(space.id, key), stored)?;
         deleted += u64::from(found.is_live(applier.clock));
-        remove(applier, name, &mut space, key, &found)?;
+        write::remove(applier, name, &mut space, key, &found)?;
     }
     // Redis does not announce the keys of a flush, either.
     if range.prefix().is_empty() {
@@ -191,16 +179,6 @@ pub(crate) fn first_keys(
     }
     applier.store_namespace(name, &space);
     Ok((deleted, (!is_last).then_some(last)))
-}
-
-/// Whether a delete may leave the entries to [`namespace::reclaim`], because it deletes all of very many. It does
-/// unless a history keeps them.
-pub(crate) fn replaces_namespace(
-    level: FeatureLevel,
-    range: KeyRange<'_>,
-    space: &NamespaceRecord,
-) -> bool {
-    Feature::FastClear.at_level(level) && range == KeyRange::ALL && space.keys > MANY_KEYS
 }
 
 /// Returns the first records of a range, and whether there are no others.
@@ -227,55 +205,29 @@ pub(crate) fn one(applier: &mut Applier<'_>, name: &str, key: &Bytes) -> Result<
     delete(applier, &Delete::new(name, vec![key.clone()])).map(drop)
 }
 
-/// Deletes a key if it exists. The parts with this id are gone already, or another entry takes them.
-pub(crate) fn without_parts(
+/// Empties a namespace in constant time: it gets a new id, and the old one is dropped. Returns the number of
+/// its keys.
+pub(crate) fn replace_namespace(
     applier: &mut Applier<'_>,
     name: &str,
-    key: &Bytes,
-    id: Option<u64>,
-) -> Result<(), StoreError> {
-    let Some(mut space) = namespace::find(&applier.batch, name)? else {
-        return Ok(());
+    old: &NamespaceRecord,
+) -> Result<u64, StoreError> {
+    applier.require_no_job(old.id)?;
+    let hidden = quota::hidden(&applier.batch, old.id, applier.clock, usize::MAX)?;
+    let mut new = NamespaceRecord {
+        create_revision: old.create_revision,
+        ..write::draft_namespace(applier, old.settings)?
     };
-    if let Some(found) = entry::find_live(applier, Key::Entry(space.id, key))? {
-        if found.parts_id() != id {
-            parts::abandon(applier, &found)?;
-        }
-        unlink(applier, name, &mut space, key, &found)?;
-        applier.store_namespace(name, &space);
-    }
-    Ok(())
-}
-
-/// Removes an entry. The caller stores the record of the namespace.
-pub(crate) fn remove(
-    applier: &mut Applier<'_>,
-    name: &str,
-    space: &mut NamespaceRecord,
-    key: &[u8],
-    found: &Found,
-) -> Result<(), EngineError> {
-    parts::abandon(applier, found)?;
-    unlink(applier, name, space, key, found)
-}
-
-fn unlink(
-    applier: &mut Applier<'_>,
-    name: &str,
-    space: &mut NamespaceRecord,
-    key: &[u8],
-    found: &Found,
-) -> Result<(), EngineError> {
-    entry::subtract_usage(space, key, found)?;
-    cache::reindex(applier, space, key, [Some(&found.head), None]);
-    expiry::untrack(applier, space.id, key, found.head.life)?;
-    let place = Key::Entry(space.id, key).encode();
-    applier.batch.delete(place.clone());
-    let kind = match found.has_ended(applier.clock) {
-        true => EventKind::Expire,
-        false => EventKind::Delete,
-    };
-    applier.record(space.id, kind, &place, Some(&found.stored))?;
-    applier.emit(kind, name, place, None, Some(Slice::clone(&found.stored)));
-    Ok(())
+    new.cache = old
+        .cache
+        .as_ref()
+        .map(|it| cache::clear(applier, it))
+        .transpose()?;
+    applier.batch.delete(Key::Name(old.id).encode());
+    namespace::store_dropped(&mut applier.batch, old.id, None);
+    namespace::reserve_id(applier, name, &new);
+    applier.store_namespace(name, &new);
+    history::limits::restart(applier, old.id, new.id)?;
+    applier.skip_events();
+    Ok(old.keys.saturating_sub(hidden.keys))
 }

@@ -9,16 +9,14 @@ use common::{
 };
 
 use super::{
-    delete, namespace,
-    put::{self, Content, number},
-};
-use crate::state_machine::{
-    StoreError,
-    apply::Applier,
     collections::hash,
-    cost::SKETCH_WORK,
-    layout::{entry, keys::Key},
+    put::{self, number},
 };
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::context::{cost::SKETCH_WORK, lookup};
+use crate::state_machine::layout::{entry, keys::Key, namespace};
+use crate::state_machine::refusal::StoreError;
+use crate::state_machine::store::write::{self, Content};
 
 /// A new value, unless it stays the same, and the result of the edit.
 type Edited = (Option<(Vec<u8>, Content)>, i64);
@@ -47,7 +45,7 @@ pub(crate) fn edit(applier: &mut Applier<'_>, edit: &Edit) -> Result<EditReply, 
             only_new: false,
         } if fields.is_empty() => rewrite(applier, edit, |applier, old| {
             let json = hash::parse(applier, namespace, key, old)?.to_json();
-            check_size(json.len() as u64, old.map_or(0, <[u8]>::len) as u64, limit)?;
+            put::check_size(json.len() as u64, old.map_or(0, <[u8]>::len) as u64, limit)?;
             Ok((Some((json, Content::Value(Some(ValueType::Hash)))), 0))
         }),
         ValueChange::SetFields { fields, only_new } => {
@@ -99,7 +97,7 @@ fn rewrite(
     compute: impl FnOnce(&Applier<'_>, Option<&[u8]>) -> Result<Edited, StoreError>,
 ) -> Result<i64, StoreError> {
     let (namespace, key) = (&edit.namespace, &edit.key);
-    let found = entry::shown(applier, namespace, key)?;
+    let found = lookup::shown(applier, namespace, key)?;
     let old = found.as_ref().map(|found| found.value(namespace, key));
     let (new, result) = compute(applier, old.transpose()?)?;
     if let Some((value, content)) = new {
@@ -124,7 +122,7 @@ fn union(applier: &Applier<'_>, edit: &Edit, keys: &[Bytes]) -> Result<Parsed, S
     let mut union = Ok(HyperLogLog::new());
     let mut seen = BTreeSet::new();
     for key in keys.iter().filter(|key| seen.insert(*key)) {
-        let Some(found) = entry::shown(applier, &edit.namespace, key)? else {
+        let Some(found) = lookup::shown(applier, &edit.namespace, key)? else {
             continue;
         };
         let value = found.value(&edit.namespace, key)?;
@@ -153,7 +151,7 @@ fn merge(
         return Ok((None, 0));
     }
     let (value, limit) = (all.to_bytes(), applier.policy.max_value_bytes);
-    check_size(value.len() as u64, old.map_or(0, <[u8]>::len) as u64, limit)?;
+    put::check_size(value.len() as u64, old.map_or(0, <[u8]>::len) as u64, limit)?;
     Ok((Some((value, Content::HyperLogLog)), 1))
 }
 
@@ -162,7 +160,7 @@ fn splice(old: Option<&[u8]>, offset: u64, bytes: &[u8], limit: u64) -> Result<E
     let old = old.unwrap_or_default();
     let end = offset.saturating_add(bytes.len() as u64);
     // Before the memory is allocated.
-    check_size(end, old.len() as u64, limit)?;
+    put::check_size(end, old.len() as u64, limit)?;
     let end = usize::try_from(end).unwrap_or(usize::MAX);
     let mut value = Vec::with_capacity(old.len().max(end));
     value.extend_from_slice(old);
@@ -171,14 +169,6 @@ fn splice(old: Option<&[u8]>, offset: u64, bytes: &[u8], limit: u64) -> Result<E
     let length = signed(value.len());
     let content = Content::Value(ValueType::of_string(&value));
     Ok((Some((value, content)), length))
-}
-
-/// Rejects a value that is too large, unless it was as large before.
-pub(crate) fn check_size(size: u64, before: u64, limit: u64) -> Result<(), Rejection> {
-    match size > limit && size > before {
-        true => Err(Rejection::ValueTooLarge { size, limit }),
-        false => Ok(()),
-    }
 }
 
 fn signed(count: usize) -> i64 {
@@ -196,13 +186,13 @@ pub(crate) fn rename(
         condition,
     } = rename;
     let space = namespace::require(&applier.batch, namespace)?;
-    let source = entry::find_live(applier, Key::Entry(space.id, from))?;
-    let target = entry::find_live(applier, Key::Entry(space.id, to))?;
+    let source = lookup::find_live(applier, Key::Entry(space.id, from))?;
+    let target = lookup::find_live(applier, Key::Entry(space.id, to))?;
     if let Some(source) = &source {
         entry::check(*condition, namespace, to, target.as_ref())?;
         if from != to {
             applier.atomically(|applier| {
-                delete::without_parts(applier, namespace, from, source.parts_id())?;
+                write::remove_without_parts(applier, namespace, from, source.parts_id())?;
                 put::moved(applier, namespace, to, source)
             })?;
         }

@@ -6,8 +6,11 @@
 use bytes::Bytes;
 use common::protocol::{AddFloat, Fault};
 
-use super::put::{self, Content};
-use crate::state_machine::{StoreError, apply::Applier, collections::hash, layout::entry};
+use super::{collections::hash, put};
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::context::lookup;
+use crate::state_machine::refusal::StoreError;
+use crate::state_machine::store::write::Content;
 
 /// The decimal places of a sum.
 const PLACES: u32 = 17;
@@ -23,7 +26,7 @@ pub(crate) fn add(applier: &mut Applier<'_>, add: &AddFloat) -> Result<Bytes, St
             hash.set(field, sum.clone()).map(|_| sum)
         });
     }
-    let found = entry::shown(applier, namespace, key)?;
+    let found = lookup::shown(applier, namespace, key)?;
     let old = found.as_ref().map(|it| it.value(namespace, key));
     let sum = sum(old.transpose()?, &add.by)?;
     let content = Content::Value(found.and_then(|it| it.head.value_type));

@@ -14,29 +14,20 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::{
-    Error,
-    protocol::Feature,
-    types::{DeleteReply, DescribeLeaseReply, Grant, LeaseInfo, ListLeasesReply, Rejection},
-};
+use common::types::{DeleteReply, DescribeLeaseReply, LeaseInfo, ListLeasesReply};
 
-use super::{
-    access::{self, Author},
-    expiry, namespace,
-};
-use crate::{
-    engine::{EngineError, Reader, Scan},
-    state_machine::{
-        KeyRange, StoreError,
-        apply::Applier,
-        clock,
-        layout::{
-            keys::{self, Due, Key, NamespaceId},
-            record::{self, EtcdLease, LeaseRecord},
-        },
-        level, require_unlocked, scan,
-    },
-};
+use crate::engine::{EngineError, Reader};
+use crate::limits::ETCD_LEASE_KEYS;
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::context::locks::require_unlocked;
+use crate::state_machine::layout::globals::clock;
+use crate::state_machine::layout::keys::{self, Due, Key, NamespaceId};
+use crate::state_machine::layout::record::{self, EtcdLease, LeaseRecord, scan};
+use crate::state_machine::layout::user::Author;
+use crate::state_machine::layout::{lease, namespace, time};
+use crate::state_machine::range::KeyRange;
+use crate::state_machine::refusal::StoreError;
+use crate::state_machine::store::write;
 
 /// Returns the leases that a user may use, after an id, at most `limit`, with their remaining time from `now`
 /// on.
@@ -79,7 +70,7 @@ pub fn describe_lease(
     limit: usize,
     now: u64,
 ) -> Result<DescribeLeaseReply, StoreError> {
-    let lease = live(reader, user, id, clock(reader)?)?;
+    let lease = lease::live(reader, user, id, clock(reader)?)?;
     let mut keys = Vec::new();
     let mut next = Some(0);
     while let Some(from) = next {
@@ -87,7 +78,7 @@ pub fn describe_lease(
         let mut named: Option<(NamespaceId, String)> = None;
         for found in scan(reader, keys::leased(id, from), false).take(limit - keys.len()) {
             let (place, _) = found?;
-            let (space, key) = attached(&place)?;
+            let (space, key) = lease::attached(&place)?;
             let name = match named.take() {
                 Some((id, name)) if id == space => name,
                 _ => match namespace::by_id(reader, space)? {
@@ -113,56 +104,9 @@ fn info(id: u64, lease: &LeaseRecord, now: u64) -> LeaseInfo {
     LeaseInfo {
         id,
         ttl: lease.ttl,
-        remaining: expiry::until(lease.ends, now),
+        remaining: time::until(lease.ends, now),
         keys: lease.keys,
     }
-}
-
-pub(crate) fn find(reader: &dyn Reader, id: u64) -> Result<Option<LeaseRecord>, EngineError> {
-    let key = Key::Lease(id);
-    match reader.get(&key.encode())? {
-        Some(bytes) => record::decode(key, &bytes).map(Some),
-        None => Ok(None),
-    }
-}
-
-/// Returns a lease that an index refers to.
-pub(crate) fn require(reader: &dyn Reader, id: u64) -> Result<LeaseRecord, EngineError> {
-    find(reader, id)?.ok_or_else(|| record::corrupt(Key::Lease(id), "it is missing"))
-}
-
-/// Returns a lease that has not expired.
-///
-/// # Errors
-/// [`Rejection::LeaseNotFound`], and see [`is_usable`].
-pub(crate) fn live(
-    reader: &dyn Reader,
-    user: Author,
-    id: u64,
-    clock: u64,
-) -> Result<LeaseRecord, StoreError> {
-    match find(reader, id)? {
-        Some(lease) if clock < lease.ends && is_usable(reader, user, &lease)? => Ok(lease),
-        _ => Err(Rejection::LeaseNotFound { id }.into()),
-    }
-}
-
-/// Returns whether a user may use a lease. Before [`Feature::Owners`], that of another user counts as missing.
-///
-/// # Errors
-/// [`Error::Forbidden`] from then on, because a client acts on the end of a lease.
-pub(crate) fn is_usable(
-    reader: &dyn Reader,
-    user: Author,
-    lease: &LeaseRecord,
-) -> Result<bool, StoreError> {
-    let is_usable = user.may_use_lease_of(lease.owner);
-    if is_usable || !Feature::Owners.at_level(level(reader)?) {
-        return Ok(is_usable);
-    }
-    let name = access::user_names(reader, [user.user])?.remove(&user.user);
-    let (user, missing) = (name.unwrap_or_default(), Grant::Admin);
-    Err(Error::Forbidden { user, missing }.into())
 }
 
 /// Returns a key of a user's lease that has no allowed prefix, with its namespace. It skips all keys with an allowed
@@ -173,12 +117,12 @@ pub fn leased_outside(
     id: u64,
     is_allowed: impl Fn(&str, &[u8]) -> bool,
 ) -> Result<Option<(String, Bytes)>, EngineError> {
-    if !find(reader, id)?.is_some_and(|lease| user.may_use_lease_of(lease.owner)) {
+    if !lease::find(reader, id)?.is_some_and(|lease| user.may_use_lease_of(lease.owner)) {
         return Ok(None);
     }
     let mut rest = keys::leased(id, 0);
     while let Some((place, _)) = scan(reader, rest, false).next().transpose()? {
-        let (space, key) = attached(&place)?;
+        let (space, key) = lease::attached(&place)?;
         let mut prefixes = (0..=key.len()).map(|length| &key[..length]);
         let prefix = match namespace::by_id(reader, space)? {
             Some((name, _)) => match prefixes.find(|it| is_allowed(&name, it)) {
@@ -192,28 +136,6 @@ pub fn leased_outside(
     Ok(None)
 }
 
-/// Returns the entries of a lease that are left, in the order of their removal.
-pub(crate) fn entries(reader: &dyn Reader, id: u64) -> Result<Scan<'_>, EngineError> {
-    let lease = require(reader, id)?;
-    let (mut start, end) = keys::leased(id, 0);
-    if let Some((space, key)) = &lease.removed_to {
-        start = std::ops::Bound::Excluded(Key::Leased(id, *space, key).encode());
-    }
-    Ok(scan(reader, (start, end), false))
-}
-
-/// Decodes a key in the index of a lease.
-pub(crate) fn attached(place: &[u8]) -> Result<(NamespaceId, &[u8]), EngineError> {
-    let decoded = Key::decode(place)?;
-    let Key::Leased(_, id, key) = decoded else {
-        return Err(record::corrupt(
-            decoded,
-            "it is among the entries of a lease",
-        ));
-    };
-    Ok((id, key))
-}
-
 pub(crate) fn grant(
     applier: &mut Applier<'_>,
     ttl: Duration,
@@ -223,26 +145,26 @@ pub(crate) fn grant(
     let lease = LeaseRecord {
         owner: applier.author.user,
         ttl,
-        ends: expiry::after(applier.clock, ttl),
+        ends: time::after(applier.clock, ttl),
         keys: 0,
         removed_to: None,
         etcd,
     };
-    store(applier, id, &lease);
+    lease::store(applier, id, &lease);
     let due = Key::Deadline(lease.ends, Due::Lease(id)).encode();
     applier.batch.put(due, &[][..]);
     info(id, &lease, applier.clock)
 }
 
 pub(crate) fn keep_alive(applier: &mut Applier<'_>, id: u64) -> Result<LeaseInfo, StoreError> {
-    let mut lease = live(&applier.batch, applier.author, id, applier.clock)?;
-    let ends = expiry::after(applier.clock, lease.ttl);
+    let mut lease = lease::live(&applier.batch, applier.author, id, applier.clock)?;
+    let ends = time::after(applier.clock, lease.ttl);
     end_at(applier, id, &mut lease, ends);
     Ok(info(id, &lease, applier.clock))
 }
 
 pub(crate) fn revoke(applier: &mut Applier<'_>, id: u64) -> Result<DeleteReply, StoreError> {
-    let lease = live(&applier.batch, applier.author, id, applier.clock)?;
+    let lease = lease::live(&applier.batch, applier.author, id, applier.clock)?;
     let deleted = lease.keys;
     end(applier, id, lease)?;
     Ok(DeleteReply {
@@ -261,7 +183,7 @@ pub(crate) fn end(
     let now = applier.clock.min(lease.ends);
     end_at(applier, id, &mut lease, now);
     match lease.etcd {
-        Some(_) => expiry::remove_etcd_lease(applier, id).map(|(_, is_gone)| is_gone),
+        Some(_) => remove_etcd_lease(applier, id).map(|(_, is_gone)| is_gone),
         None => Ok(true),
     }
 }
@@ -271,28 +193,7 @@ fn end_at(applier: &mut Applier<'_>, id: u64, lease: &mut LeaseRecord, ends: u64
     applier.batch.delete(due(lease.ends));
     lease.ends = ends;
     applier.batch.put(due(ends), &[][..]);
-    store(applier, id, lease);
-}
-
-fn store(applier: &mut Applier<'_>, id: u64, lease: &LeaseRecord) {
-    applier
-        .batch
-        .put(Key::Lease(id).encode(), record::encode(lease));
-}
-
-/// Adds to the number of entries of a lease.
-pub(crate) fn recount(
-    applier: &mut Applier<'_>,
-    id: u64,
-    difference: i64,
-) -> Result<(), EngineError> {
-    let mut lease = require(&applier.batch, id)?;
-    lease.keys = lease
-        .keys
-        .checked_add_signed(difference)
-        .ok_or_else(|| record::corrupt(Key::Lease(id), "it has more entries than it counts"))?;
-    store(applier, id, &lease);
-    Ok(())
+    lease::store(applier, id, lease);
 }
 
 /// Stores which entries of an expired lease are removed.
@@ -302,15 +203,15 @@ pub(crate) fn removed_to(
     space: NamespaceId,
     key: &[u8],
 ) -> Result<(), EngineError> {
-    let mut lease = require(&applier.batch, id)?;
+    let mut lease = lease::require(&applier.batch, id)?;
     lease.removed_to = Some((space, Bytes::copy_from_slice(key)));
-    store(applier, id, &lease);
+    lease::store(applier, id, &lease);
     Ok(())
 }
 
 /// Removes a lease without entries.
 pub(crate) fn forget(applier: &mut Applier<'_>, id: u64) -> Result<(), EngineError> {
-    let lease = require(&applier.batch, id)?;
+    let lease = lease::require(&applier.batch, id)?;
     applier
         .batch
         .delete(Key::Deadline(lease.ends, Due::Lease(id)).encode());
@@ -319,4 +220,48 @@ pub(crate) fn forget(applier: &mut Applier<'_>, id: u64) -> Result<(), EngineErr
         applier.batch.delete(etcd.key().encode());
     }
     Ok(())
+}
+
+/// Removes an etcd lease that has ended, as far as one revision can. See [`remove_lease`].
+pub(crate) fn remove_etcd_lease(
+    applier: &mut Applier<'_>,
+    id: u64,
+) -> Result<(usize, bool), EngineError> {
+    remove_lease(applier, id, ETCD_LEASE_KEYS + 1, true)
+}
+
+/// Removes entries of an expired lease, at most `limit`, and the lease itself if that was not reached. If it
+/// `may_stop`, it removes no more than histories can keep.
+///
+/// Returns the number of entries, and whether the lease was removed.
+pub(crate) fn remove_lease(
+    applier: &mut Applier<'_>,
+    id: u64,
+    limit: usize,
+    may_stop: bool,
+) -> Result<(usize, bool), EngineError> {
+    let entries = lease::entries(&applier.batch, id)?.take(limit);
+    let mut doomed = entries
+        .map(|found| found.map(|(place, _)| place))
+        .collect::<Result<Vec<_>, _>>()?;
+    let (mut removed, mut is_last) = (0, doomed.len() < limit);
+    for place in &doomed {
+        if may_stop && applier.recorder.is_half_full() {
+            is_last = false;
+            break;
+        }
+        let (space, key) = lease::attached(place)?;
+        write::remove_ended(applier, space, key)?;
+        removed += 1;
+    }
+    doomed.truncate(removed);
+    if is_last {
+        forget(applier, id)?;
+        return Ok((doomed.len(), true));
+    }
+    if let Some(last) = doomed.last() {
+        let (space, key) = lease::attached(last)?;
+        removed_to(applier, id, space, key)?;
+    }
+    Ok((doomed.len(), false))
 }

@@ -1,29 +1,36 @@
 //! The effects of commands, and the reads that belong to them: one file for each kind.
 
 pub(super) mod access;
-pub(super) mod bloom;
-pub(super) mod browse;
+mod bloom;
+pub(super) mod collections;
 pub(super) mod delete;
-pub(super) mod edit;
-pub(super) mod expiry;
-pub(super) mod float;
-pub(super) mod kv;
+mod edit;
+pub mod etcd;
+pub(super) mod eviction;
+pub(super) mod executor;
+mod float;
+mod history;
+pub(super) mod large_change;
 pub(super) mod lease;
-pub(super) mod namespace;
-pub(super) mod parts;
-pub(super) mod put;
+mod level;
+mod namespace;
+mod put;
 pub(super) mod run;
 pub(super) mod schedule;
 pub(super) mod script;
+mod session;
 pub(super) mod settings;
-pub(super) mod txn;
+mod txn;
+pub(super) mod undo;
 
 use common::protocol::{Command, Outcome};
 
-use super::{Applier, StoreError, cache, collections, erase, etcd, history, level, notices, retry};
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::derived::erasure;
+use crate::state_machine::refusal::StoreError;
 
 /// Applies a command.
-pub(super) fn run(applier: &mut Applier<'_>, command: &Command) -> Result<Outcome, StoreError> {
+pub(crate) fn run(applier: &mut Applier<'_>, command: &Command) -> Result<Outcome, StoreError> {
     Ok(match command {
         Command::Put(put) => Outcome::Put(put::put(applier, put)?),
         Command::PutTyped(typed) => Outcome::Put(put::typed(applier, typed, None)?),
@@ -41,29 +48,31 @@ pub(super) fn run(applier: &mut Applier<'_>, command: &Command) -> Result<Outcom
         Command::GrantLease(grant) => Outcome::Lease(lease::grant(applier, grant.ttl, None)),
         Command::KeepAliveLease(lease) => Outcome::Lease(lease::keep_alive(applier, lease.id)?),
         Command::RevokeLease(lease) => Outcome::Deleted(lease::revoke(applier, lease.id)?),
-        Command::OpenSession(open) => Outcome::Session(retry::session::open(applier, open.ttl)),
+        Command::OpenSession(open) => Outcome::Session(session::open(applier, open.ttl)),
         Command::AddItems(add) => Outcome::ItemsAdded(bloom::add(applier, add)?),
         Command::LoadFilter(load) => Outcome::Put(bloom::load(applier, load)?),
         Command::ChangeSchedule(change) => Outcome::Schedule(schedule::change(applier, change)?),
         Command::ChangeAccess(change) => Outcome::Access(access::change(applier, change)?),
         Command::RaiseLevel(to) => Outcome::Level(level::raise(applier, *to)?),
-        Command::Undo(undo) => history::undo::undo(applier, undo)?,
-        Command::Revert(revert) => history::undo::revert(applier, revert)?,
-        Command::SetHistory(set) => Outcome::History(history::limits::set(applier, set)?),
-        Command::PurgeHistory(purge) => Outcome::Purged(history::limits::purge(applier, purge)?),
-        Command::Scrub(_) => Outcome::Purged(erase::scrub(applier)?),
+        Command::Undo(undo) => undo::undo(applier, undo)?,
+        Command::Revert(revert) => undo::revert(applier, revert)?,
+        Command::SetHistory(set) => Outcome::History(history::set(applier, set)?),
+        Command::PurgeHistory(purge) => Outcome::Purged(history::purge(applier, purge)?),
+        Command::Scrub(_) => Outcome::Purged(erasure::scrub(applier)?),
         Command::SetLargeHashes(set) => {
             collections::hash::set_large(applier, set).map(|()| Outcome::Done)?
         }
         Command::CreateEtcdNamespace(create) => Outcome::Namespace(etcd::create(applier, create)?),
         Command::CreateEtcdToken(create) => Outcome::Access(etcd::create_token(applier, create)?),
         Command::Etcd(write) => etcd::run(applier, write)?,
-        Command::SetEviction(set) => cache::set(applier, set).map(|()| Outcome::Done)?,
+        Command::SetEviction(set) => {
+            namespace::set_eviction(applier, set).map(|()| Outcome::Done)?
+        }
         Command::Configure(change) => {
             Outcome::Configured(Box::new(settings::configure(applier, change)?))
         }
         Command::SetNotifications(set) => {
-            notices::set(applier, set);
+            namespace::set_notifications(applier, set);
             Outcome::Done
         }
     })

@@ -1,27 +1,27 @@
 //! Several steps in one log entry or read, each with its own result.
 
+use bytes::Bytes;
 use common::{
     protocol::{
-        Command, ExpiringWrite, Fault, Feature, Outcome, Run, RunReply, Step, StepResult,
+        Command, Effects, ExpiringWrite, Fault, Feature, Outcome, Run, RunReply, Step, StepResult,
         StepsReply, TypedPut,
     },
     types::{Rejection, Touch},
 };
 
-use super::{bloom, delete, edit, float, put, script, txn};
-use crate::{
-    engine::{EngineError, Reader},
-    limits::RUN_WORK,
-    state_machine::{
-        StoreError,
-        apply::Applier,
-        clock,
-        collections::{self, Meter, State},
-        executor::{Mode, execute},
-        layout::{entry, record::Life},
-        lookups,
-    },
+use super::{
+    bloom,
+    collections::{self, series},
+    delete, edit,
+    executor::{Mode, execute},
+    float, put, script, txn,
 };
+use crate::engine::{EngineError, Reader};
+use crate::limits::RUN_WORK;
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::context::{elements::State, lookup, meter::Meter};
+use crate::state_machine::layout::{globals::clock, record::Life};
+use crate::state_machine::refusal::StoreError;
 
 /// The maximum size of the values that were read and are kept for a retry.
 const MAX_KEPT: u64 = 4096;
@@ -33,7 +33,7 @@ pub fn run(applier: &mut Applier<'_>, run: &Run) -> Result<RunReply, StoreError>
         };
         Some((&*put.namespace, &*put.key))
     });
-    lookups::prepare(&mut applier.batch, puts);
+    lookup::prepare(&mut applier.batch, puts);
     let mut joiner = Joiner::default();
     let is_whole = run.all_or_none && applier.has(Feature::NetEffects);
     let results = take_all(applier, run, |applier, steps, results| {
@@ -113,7 +113,7 @@ impl Joiner {
         let done = results.len();
         if !self.has_failed {
             let notices = applier.notices.len();
-            match collections::mutate_series(applier, steps) {
+            match series::mutate_series(applier, steps) {
                 Ok(answers) => {
                     applier.notices.call_after(notices, &steps[..answers.len()]);
                     results.extend(answers.into_iter().map(StepResult::Mutated));
@@ -158,7 +158,7 @@ fn attempt(applier: &mut Applier<'_>, step: &Step) -> Result<StepResult, StoreEr
     Ok(match step {
         Step::Get(get) => {
             bloom::charge(applier, &get.items)?;
-            let found = entry::shown(applier, &get.namespace, &get.key)?;
+            let found = lookup::shown(applier, &get.namespace, &get.key)?;
             let answer = found.map(|found| found.answer(&applier.batch, get, applier.clock));
             StepResult::Entry(answer.transpose()?)
         }
@@ -190,11 +190,11 @@ fn attempt(applier: &mut Applier<'_>, step: &Step) -> Result<StepResult, StoreEr
             }
         }
         Step::GetDate(get) => {
-            let found = entry::shown(applier, &get.namespace, &get.key)?;
+            let found = lookup::shown(applier, &get.namespace, &get.key)?;
             StepResult::Date(found.and_then(|it| it.date()))
         }
         Step::GetType(get) => {
-            let found = entry::shown(applier, &get.namespace, &get.key)?;
+            let found = lookup::shown(applier, &get.namespace, &get.key)?;
             StepResult::Type(found.and_then(|it| it.head.value_type))
         }
         Step::Publish(message) => {
@@ -211,7 +211,7 @@ fn attempt(applier: &mut Applier<'_>, step: &Step) -> Result<StepResult, StoreEr
             StepResult::Requeued
         }
         Step::Script(_) => return Err(Fault::Unsupported.into()),
-        Step::Effects(effects) => StepResult::Scripted(script::apply(applier, effects)?),
+        Step::Effects(effects) => StepResult::Scripted(apply_effects(applier, effects)?),
     })
 }
 
@@ -220,7 +220,7 @@ fn touch_value(
     touch: &Touch,
     life: Option<Life>,
 ) -> Result<StepResult, StoreError> {
-    if let Some(found) = entry::shown(applier, &touch.namespace, &touch.key)? {
+    if let Some(found) = lookup::shown(applier, &touch.namespace, &touch.key)? {
         found.value(&touch.namespace, &touch.key)?;
     }
     put::touch_with(applier, touch, life).map(StepResult::Touched)
@@ -311,4 +311,17 @@ pub(crate) fn without_large_values(command: &Command, outcome: &Outcome) -> Opti
         revision: ran.revision,
         results: Some(kept.collect()),
     }))
+}
+
+/// Repeats what a script did, and returns its reply.
+pub fn apply_effects(applier: &mut Applier<'_>, effects: &Effects) -> Result<Bytes, StoreError> {
+    // The rehearsal has checked the quotas on the same state.
+    let is_part = applier.defers_quotas;
+    applier.defers_quotas |= applier.has(Feature::NetEffects);
+    let mut steps = effects.steps().filter(|it| !matches!(it, Step::Effects(_)));
+    let taken = steps.try_for_each(|step| take(applier, &step).map(drop));
+    applier.defers_quotas = is_part;
+    taken?;
+    script::change_texts(applier, &effects.texts)?;
+    Ok(effects.reply.clone())
 }

@@ -17,18 +17,12 @@ use common::{
     },
 };
 
-use crate::{
-    engine::{EngineError, Reader, Record},
-    state_machine::{
-        Refusal, StoreError,
-        apply::Applier,
-        layout::{
-            keys::{self, Key},
-            record,
-        },
-        level, scan,
-    },
-};
+use crate::engine::{EngineError, Reader, Record};
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::layout::globals::level;
+use crate::state_machine::layout::keys::{self, Key};
+use crate::state_machine::layout::record::{self, scan};
+use crate::state_machine::refusal::{Refusal, StoreError};
 
 /// How long a claim lasts without being renewed.
 pub const CLAIM_TTL: Duration = Duration::from_secs(20);

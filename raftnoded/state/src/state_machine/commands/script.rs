@@ -3,23 +3,13 @@
 //! The texts are replicated, so that a client can load a script through one member and call it through another.
 //! They are a cache, as in Redis: a client sends a text again if it is missing.
 
-use bytes::Bytes;
-use common::protocol::{Effects, Feature, Step, TextChange};
+use common::protocol::{Feature, TextChange};
 
-use super::run;
-use crate::{
-    engine::{EngineError, Reader, Slice},
-    limits::{MAX_STORED_SCRIPTS, MIN_STORED_SCRIPTS},
-    state_machine::{
-        StoreError,
-        apply::Applier,
-        layout::{
-            keys::{self, Key},
-            record,
-        },
-        scan,
-    },
-};
+use crate::engine::{EngineError, Reader, Slice};
+use crate::limits::{MAX_STORED_SCRIPTS, MIN_STORED_SCRIPTS};
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::layout::keys::{self, Key};
+use crate::state_machine::layout::record::{self, scan};
 
 /// The storage overhead of a script.
 const OVERHEAD: u64 = 512;
@@ -34,19 +24,6 @@ pub fn script_id(text: &[u8]) -> ScriptId {
 
 pub(crate) fn text(reader: &dyn Reader, id: ScriptId) -> Result<Option<Slice>, EngineError> {
     reader.get(&Key::Script(id).encode())
-}
-
-/// Repeats what a script did, and returns its reply.
-pub fn apply(applier: &mut Applier<'_>, effects: &Effects) -> Result<Bytes, StoreError> {
-    // The rehearsal has checked the quotas on the same state.
-    let is_part = applier.defers_quotas;
-    applier.defers_quotas |= applier.has(Feature::NetEffects);
-    let mut steps = effects.steps().filter(|it| !matches!(it, Step::Effects(_)));
-    let taken = steps.try_for_each(|step| run::take(applier, &step).map(drop));
-    applier.defers_quotas = is_part;
-    taken?;
-    change_texts(applier, &effects.texts)?;
-    Ok(effects.reply.clone())
 }
 
 pub(crate) fn change_texts(

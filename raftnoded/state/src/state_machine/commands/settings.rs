@@ -9,16 +9,15 @@ use common::{
     types::{DEFAULT_HISTORY_BYTES, HistoryInfo},
 };
 
-use super::namespace;
-use crate::{
-    engine::Reader,
-    state_machine::{
-        Applier, StoreError, applied, cache,
-        collections::hash,
-        history::{self, describe_histories},
-        layout::keys::Key,
-    },
-};
+use super::{collections::hash, eviction};
+use crate::engine::Reader;
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::commands;
+use crate::state_machine::derived::cache;
+use crate::state_machine::derived::history::{self, describe_histories};
+use crate::state_machine::layout::{globals::applied, keys::Key, namespace};
+use crate::state_machine::reads::usage;
+use crate::state_machine::refusal::StoreError;
 
 /// Returns the size and all settings of a namespace.
 ///
@@ -26,7 +25,7 @@ use crate::{
 /// [`Rejection::NamespaceNotFound`](common::Rejection::NamespaceNotFound)
 pub fn describe_settings(reader: &dyn Reader, name: &str) -> Result<Description, StoreError> {
     Ok(Description {
-        info: namespace::describe(reader, name)?,
+        info: usage::describe(reader, name)?,
         history: describe_histories(reader, Some(name))?.pop(),
         large_hashes: hash::has_large_hashes(reader, name)?,
         evicted: cache::evicted(reader, name)?,
@@ -34,7 +33,7 @@ pub fn describe_settings(reader: &dyn Reader, name: &str) -> Result<Description,
     })
 }
 
-pub(super) fn configure(
+pub(crate) fn configure(
     applier: &mut Applier<'_>,
     change: &Configure,
 ) -> Result<Description, StoreError> {
@@ -55,13 +54,13 @@ fn apply_parts(applier: &mut Applier<'_>, change: &Configure) -> Result<(), Stor
         change
             .parts()
             .iter()
-            .try_for_each(|part| super::run(applier, part).map(drop))
+            .try_for_each(|part| commands::run(applier, part).map(drop))
     })
 }
 
 /// Evicts before the end of the log entry, so that the reply has the remaining keys.
 fn evict_and_describe(applier: &mut Applier<'_>, name: &str) -> Result<Description, StoreError> {
-    cache::evict_grown(applier, false)?;
+    eviction::evict_grown(applier, false)?;
     // The result must not depend on where the batch began.
     applier.store_clock();
     describe_settings(&applier.batch, name)
@@ -104,7 +103,7 @@ pub fn preview_settings(
     if change.names_history() {
         trim(&mut applier, name, &mut losses)?;
     }
-    let before = namespace::describe(&applier.batch, name)?;
+    let before = usage::describe(&applier.batch, name)?;
     let mut after = evict_and_describe(&mut applier, name)?;
     if after.evicted.is_some() {
         losses.is_estimate |= evict_rest(&mut after);

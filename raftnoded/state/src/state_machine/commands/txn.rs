@@ -4,21 +4,22 @@ use std::cmp::Ordering;
 
 use common::types::{Comparison, Operation, Operator, Target, Txn, TxnReply, TxnResult};
 
-use super::{delete, put};
-use crate::state_machine::{
-    StoreError,
-    apply::Applier,
+use super::{
+    delete,
     executor::{Mode, execute},
-    layout::{entry, record::EntryHead},
-    lookups,
+    put,
 };
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::context::lookup;
+use crate::state_machine::layout::record::EntryHead;
+use crate::state_machine::refusal::StoreError;
 
 pub fn run(applier: &mut Applier<'_>, txn: &Txn) -> Result<TxnReply, StoreError> {
     let puts = txn.then.iter().map(|operation| match operation {
         Operation::Put(put) => Some((&*put.namespace, &*put.key)),
         Operation::Get(_) | Operation::Delete(_) | Operation::DeletePrefix(_) => None,
     });
-    lookups::prepare(&mut applier.batch, puts);
+    lookup::prepare(&mut applier.batch, puts);
     let succeeded = all_hold(applier, &txn.compare)?;
     let operations = match succeeded {
         true => &txn.then,
@@ -58,7 +59,7 @@ fn take(applier: &mut Applier<'_>, operation: &Operation) -> Result<TxnResult, S
     Ok(match operation {
         Operation::Put(put) => TxnResult::Put(put::put(applier, put)?),
         Operation::Get(get) => {
-            let found = entry::shown(applier, &get.namespace, &get.key)?;
+            let found = lookup::shown(applier, &get.namespace, &get.key)?;
             if let Some(found) = &found {
                 found.value(&get.namespace, &get.key)?;
             }
@@ -82,7 +83,7 @@ fn size(result: &TxnResult) -> u64 {
 }
 
 fn holds(applier: &Applier<'_>, comparison: &Comparison) -> Result<bool, StoreError> {
-    let found = entry::shown(applier, &comparison.namespace, &comparison.key)?;
+    let found = lookup::shown(applier, &comparison.namespace, &comparison.key)?;
     let number = |number: fn(&EntryHead) -> u64| found.as_ref().map_or(0, |it| number(&it.head));
     Ok(match &comparison.target {
         Target::Exists(wanted) => found.is_some() == *wanted,

@@ -3,23 +3,22 @@
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use common::types::{Collection, Condition, Current, Entry, Get, Rejection};
+use common::{
+    BloomFilter,
+    protocol::etcd::Pair,
+    types::{Collection, CollectionKind, Condition, Current, Entry, Get, Rejection},
+};
+use serde::{Deserialize, Serialize};
 
 use super::{
+    collection::Record,
     keys::Key,
-    record::{self, EntryHead, Life, NamespaceRecord},
+    lease,
+    record::{self, EntryHead, Life},
+    time::Epoch,
 };
-use crate::{
-    engine::{EngineError, Reader, Slice},
-    state_machine::{
-        apply::Applier,
-        collections::format::Record,
-        commands::{
-            bloom::{self, FilterRecord},
-            expiry, namespace,
-        },
-    },
-};
+use crate::engine::{EngineError, Reader, Slice};
+use crate::state_machine::reads::filter;
 
 /// A stored entry. It may have expired.
 pub struct Found {
@@ -49,7 +48,7 @@ impl Parts {
         Ok(match head.sketch {
             Some(_) if !value.is_empty() => Some(Box::new(match Record::decode(key, value)? {
                 Some(collection) => Self::Collection(collection),
-                None => Self::Filter(bloom::decode(key, value)?),
+                None => Self::Filter(decode_filter(key, value)?),
             })),
             _ => None,
         })
@@ -75,7 +74,7 @@ impl Found {
         Ok(Self {
             parts: Parts::decode(key, &head, value)?,
             value_at: stored.len() - value.len(),
-            end: expiry::end_of(reader, head.life)?,
+            end: end_of(reader, head.life)?,
             head,
             stored,
         })
@@ -187,7 +186,7 @@ impl Found {
     pub fn answer(&self, reader: &dyn Reader, get: &Get, now: u64) -> Result<Entry, EngineError> {
         let mut entry = self.entry(get.key.clone(), false, now);
         if let Some(filter) = self.as_filter() {
-            entry.value = bloom::look_up(reader, filter, &get.items)?;
+            entry.value = filter::look_up(reader, filter, &get.items)?;
         }
         Ok(entry)
     }
@@ -197,46 +196,6 @@ pub(crate) fn not_a_filter(namespace: &str, key: &Bytes) -> Rejection {
     Rejection::NotABloomFilter {
         namespace: namespace.to_owned(),
         key: key.clone(),
-    }
-}
-
-/// Returns an entry, even if it has expired.
-pub fn find(applier: &Applier<'_>, key: Key<'_>) -> Result<Option<Found>, EngineError> {
-    find_at(applier, key, &key.encode())
-}
-
-/// The same, for a key that is already encoded.
-pub(crate) fn find_at(
-    applier: &Applier<'_>,
-    key: Key<'_>,
-    place: &[u8],
-) -> Result<Option<Found>, EngineError> {
-    let Some(stored) = applier.batch.get(place)? else {
-        return Ok(None);
-    };
-    applier.charge(stored.len() as u64)?;
-    Found::read(&applier.batch, key, stored).map(Some)
-}
-
-/// Returns an entry that is known to be stored.
-pub fn require(applier: &Applier<'_>, key: Key<'_>) -> Result<Found, EngineError> {
-    find(applier, key)?.ok_or_else(|| record::corrupt(key, "it is missing"))
-}
-
-/// Returns an entry, unless it has expired.
-pub(crate) fn find_live(applier: &Applier<'_>, key: Key<'_>) -> Result<Option<Found>, EngineError> {
-    Ok(find(applier, key)?.filter(|found| found.is_live(applier.clock)))
-}
-
-/// Returns an entry, unless it has expired. In a missing namespace, no key exists.
-pub fn shown(
-    applier: &Applier<'_>,
-    namespace: &str,
-    key: &[u8],
-) -> Result<Option<Found>, EngineError> {
-    match namespace::find(&applier.batch, namespace)? {
-        Some(space) => find_live(applier, Key::Entry(space.id, key)),
-        None => Ok(None),
     }
 }
 
@@ -268,25 +227,57 @@ pub fn check(
     })
 }
 
-/// Subtracts an entry from the counts of its namespace.
-pub(crate) fn subtract_usage(
-    space: &mut NamespaceRecord,
-    key: &[u8],
-    found: &Found,
-) -> Result<(), EngineError> {
-    let keys = space.keys.checked_sub(1);
-    let bytes = space.bytes.checked_sub(size(key, found));
-    let (Some(keys), Some(bytes)) = (keys, bytes) else {
-        return Err(EngineError::Corrupt {
-            what: format!("the counts of namespace {}", space.id),
-            reason: "they are smaller than the content".into(),
-        });
-    };
-    (space.keys, space.bytes) = (keys, bytes);
-    Ok(())
-}
-
 /// Returns what an entry adds to the bytes of its namespace.
 pub fn size(key: &[u8], found: &Found) -> u64 {
     key.len() as u64 + found.size()
+}
+
+/// Returns a stored entry as etcd clients see it. The value shares the memory of the record.
+pub(crate) fn pair(key: Bytes, stored: &Slice, with_value: bool) -> Result<Pair, EngineError> {
+    let (head, value) = record::decode_entry(Key::Entry(0, &key), stored)?;
+    let value = match with_value && !value.is_empty() {
+        true => Bytes::from_owner(Slice::clone(stored)).slice(stored.len() - value.len()..),
+        false => Bytes::new(),
+    };
+    Ok(Pair {
+        key,
+        value,
+        create_revision: head.create_revision,
+        revision: head.revision,
+        version: head.version,
+        lease: match head.life {
+            Life::EtcdLease { id, .. } => id,
+            Life::Forever | Life::Until(_) | Life::Lease(_) | Life::Date(_) => 0,
+        },
+    })
+}
+
+pub(crate) fn is_large_hash(found: &Found) -> bool {
+    found
+        .collection()
+        .is_some_and(|it| it.kind == CollectionKind::Hash)
+}
+
+/// The content of a filter's entry.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FilterRecord {
+    pub id: u64,
+    pub filter: BloomFilter,
+}
+
+/// Returns the record of a filter.
+pub(crate) fn decode_filter(key: Key<'_>, value: &[u8]) -> Result<FilterRecord, EngineError> {
+    postcard::from_bytes(value).map_err(|error| record::corrupt(key, error.to_string()))
+}
+
+/// Returns when the TTL or the lease of an entry ends, if it has one. A missing lease has ended.
+pub(crate) fn end_of(reader: &dyn Reader, life: Life) -> Result<Option<u64>, EngineError> {
+    match life {
+        Life::Forever => Ok(None),
+        Life::Until(end) => Ok(Some(end)),
+        Life::Date(date) => Ok(Some(Epoch::of(reader)?.clock(date))),
+        Life::Lease(lease) | Life::EtcdLease { lease, .. } => {
+            Ok(Some(lease::find(reader, lease)?.map_or(0, |it| it.ends)))
+        }
+    }
 }

@@ -5,17 +5,11 @@ use std::{collections::BTreeSet, io::Read, vec};
 use common::snapshot::SnapshotReader;
 
 use super::{SnapshotError, read, records_of};
-use crate::{
-    engine::{EngineError, Record},
-    state_machine::{
-        layout::{
-            entry,
-            keys::{BULK, Key, NamespaceId},
-            record::{self, NamespaceRecord},
-        },
-        level,
-    },
-};
+use crate::engine::{EngineError, Record};
+use crate::state_machine::layout::entry;
+use crate::state_machine::layout::keys::{BULK, Key, NamespaceId};
+use crate::state_machine::layout::record::{self, NamespaceRecord};
+use crate::state_machine::snapshot;
 
 /// The maximum number of collections and Bloom filters whose parts are omitted. Each takes memory.
 const MAX_OMITTED: usize = 1 << 19;
@@ -76,7 +70,7 @@ impl<'a, R: Read> Excerpt<'a, R> {
 
     fn advance(&mut self) -> Result<Option<Record>, SnapshotError> {
         while let Some((place, stored)) = self.reader.next().transpose()? {
-            level::check_record(&place, &stored)?;
+            snapshot::check_record(&place, &stored)?;
             if self.needs(&place, &stored)? {
                 return Ok(Some((place[..].into(), stored)));
             }

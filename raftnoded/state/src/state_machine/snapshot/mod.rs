@@ -9,6 +9,8 @@
 //! - [`restore`] and [`restore_as`] change the engine only if the whole snapshot is valid.
 //! - A record with an unknown key is an error, even if its checksum matches.
 
+mod backup;
+pub(super) mod digest;
 mod excerpt;
 mod writer;
 
@@ -18,23 +20,20 @@ use std::{
 };
 
 use bytes::Bytes;
-pub use common::snapshot::{FormatError, Header, Summary};
 use common::{
-    snapshot::{SnapshotEncoder, SnapshotReader},
+    snapshot::{LAYOUT_VERSION, SnapshotEncoder, SnapshotReader},
     types::FeatureLevel,
 };
 
+use crate::engine::{Aborted, Engine, EngineError, Reader, Record, ReplaceError};
+use crate::state_machine::commands::schedule;
+use crate::state_machine::derived::history;
+use crate::state_machine::layout::globals::{SUPPORTED_LEVEL, applied, membership};
+use crate::state_machine::layout::keys::Key;
+use crate::state_machine::layout::record;
+pub use common::snapshot::{FormatError, Header, Summary};
 pub use excerpt::Excerpt;
 pub use writer::SnapshotWriter;
-
-use super::{
-    LAYOUT_VERSION, applied,
-    commands::schedule,
-    history,
-    layout::{keys::Key, record},
-    level, membership,
-};
-use crate::engine::{Aborted, Engine, EngineError, Reader, Record, ReplaceError};
 
 /// Returns the header for the state in `view`.
 fn header_of(view: &dyn Reader, cluster_id: u128) -> Result<Header, SnapshotError> {
@@ -105,7 +104,7 @@ pub fn verify(stream: impl Read) -> Result<(Header, Summary), SnapshotError> {
     let mut reader = read(stream)?;
     for record in &mut reader {
         let (key, value) = record?;
-        level::check_record(&key, &value)?;
+        check_record(&key, &value)?;
     }
     Ok(reader.finish()?)
 }
@@ -250,4 +249,20 @@ pub fn copy_as(
     output.write_all(&ending.block.unwrap_or_default())?;
     output.write_all(&ending.trailer)?;
     Ok(summary)
+}
+
+/// Rejects the record of a snapshot that names a later level. The header cannot have the level, because
+/// released clients verify the header.
+pub(crate) fn check_record(key: &[u8], value: &[u8]) -> Result<(), FormatError> {
+    if matches!(Key::decode(key), Ok(Key::Level))
+        && let Ok(found) = record::decode::<FeatureLevel>(Key::Level, value)
+        && found > SUPPORTED_LEVEL
+    {
+        return Err(FormatError::Newer {
+            what: "feature",
+            found: found.into(),
+            supported: SUPPORTED_LEVEL.into(),
+        });
+    }
+    Ok(())
 }

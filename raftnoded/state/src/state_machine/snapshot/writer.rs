@@ -4,11 +4,10 @@ use std::ops::Bound;
 
 use common::snapshot::{Header, SnapshotEncoder};
 
-use super::{
-    super::{erase::backup::Filter, history, layout::keys, scan},
-    SnapshotError, header_of,
-};
+use super::{SnapshotError, backup::Filter, header_of};
 use crate::engine::{RawKey, View};
+use crate::state_machine::derived::history;
+use crate::state_machine::layout::{keys, record::scan};
 
 /// Encodes a view as a snapshot stream. It works only as fast as the receiver reads, and needs the
 /// memory of one block.

@@ -133,7 +133,7 @@ fn hashes_tell_data_apart_and_ignore_the_position_on_every_engine() {
 
 #[test]
 fn the_parts_of_the_data_cover_each_record_once_on_every_engine() {
-    use crate::state_machine::digest::digest_up_to;
+    use crate::state_machine::snapshot::digest::digest_up_to;
 
     let parts = |store: &Store| {
         let (mut all, mut next) = (Vec::new(), Some(Vec::new()));

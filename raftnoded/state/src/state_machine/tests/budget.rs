@@ -4,9 +4,9 @@ use super::*;
 use crate::{
     engine::EngineError,
     state_machine::{
-        commands::delete::MANY_KEYS,
         cost::estimate::{self, DataUse, UseCounts},
         layout::keys::Key,
+        layout::namespace::MANY_KEYS,
     },
 };
 

@@ -6,7 +6,7 @@ use common::{
 };
 
 use super::{
-    super::{commands::delete::MANY_KEYS, history::limits::RESERVED_HISTORY_BYTES},
+    super::{derived::history::limits::RESERVED_HISTORY_BYTES, layout::namespace::MANY_KEYS},
     *,
 };
 

@@ -5,20 +5,17 @@ use std::ops::Bound;
 
 use super::{
     super::{
-        cache,
-        collections::{
-            format::{self, Record},
-            group::{self, GroupRecord},
-        },
-        commands::bloom,
-        date::Epoch,
-        history::HistoryRecord,
+        commands::collections::group::{self, GroupRecord},
+        derived::{cache, history::HistoryRecord},
         layout::{
+            collection::{self, Record},
+            entry::decode_filter,
             keys::{Due, Key},
             record::{
                 self, DroppedRecord, EntryHead, GranteeRecord, LeaseRecord, Life, NamespaceRecord,
                 SessionRecord, TokenRecord,
             },
+            time::Epoch,
         },
     },
     *,
@@ -60,7 +57,7 @@ struct Walk {
     outcome_ends: BTreeMap<u128, u64>,
     outcomes: BTreeSet<u128>,
     outcome_bytes: u64,
-    all_outcomes: retry::Outcomes,
+    all_outcomes: retry::compat::Outcomes,
     next_filter: u64,
     dropped_parts: BTreeSet<u64>,
     /// The Bloom filters that have blocks.
@@ -200,7 +197,7 @@ fn read(reader: &dyn Reader) -> Walk {
             }
             Key::Cache(name) => walk.caches.push(name.to_owned()),
             Key::Element(id, section, _) => {
-                let element = format::decode(&place, &value).unwrap();
+                let element = collection::decode(&place, &value).unwrap();
                 walk.elements
                     .entry((id, section))
                     .or_default()
@@ -276,7 +273,7 @@ fn read(reader: &dyn Reader) -> Walk {
                     "{key}"
                 );
                 walk.outcomes.insert(id);
-                walk.outcome_bytes += retry::size(&value);
+                walk.outcome_bytes += retry::compat::size(&value);
             }
             Key::Lease(id) => {
                 walk.leases.insert(id, record::decode(key, &value).unwrap());
@@ -432,7 +429,7 @@ fn check_parts(walk: &Walk) {
             check_collection(walk, &record);
             return record.id;
         }
-        let record = bloom::decode(key, value).unwrap();
+        let record = decode_filter(key, value).unwrap();
         assert_eq!(head.sketch, Some(record.filter.size()));
         record.id
     });
@@ -466,13 +463,13 @@ fn check_collection(walk: &Walk, record: &Record) {
             .cloned()
             .unwrap_or_default()
     };
-    let (mut named, ordered) = (section(format::NAMED), section(format::ORDERED));
+    let (mut named, ordered) = (section(collection::NAMED), section(collection::ORDERED));
     match record.kind {
         CollectionKind::List | CollectionKind::Stream => assert_eq!(named, []),
         CollectionKind::SortedSet => {
             named.sort_by_key(|member| {
                 (
-                    format::sortable(member.score().unwrap()),
+                    collection::sortable(member.score().unwrap()),
                     member.name().to_vec(),
                 )
             });
@@ -534,7 +531,7 @@ fn check_sessions(walk: &Walk) {
     let mut due = BTreeMap::new();
     let mut replies = BTreeSet::new();
     for (id, session) in &walk.sessions {
-        let end = expiry::after(session.used, session.ttl);
+        let end = time::after(session.used, session.ttl);
         assert!(session.due <= end && session.low >= 1, "session {id}");
         due.insert(*id, session.due);
         let window = (0..SESSION_WINDOW).filter(|ahead| session.saved >> ahead & 1 == 1);

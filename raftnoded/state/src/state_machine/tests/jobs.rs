@@ -514,7 +514,7 @@ fn a_piece_of_a_delete_ends_at_a_fixed_size() {
     store.submit(pipeline(puts)).unwrap();
     let job = store.start_job(delete_prefix("k"));
     store.step_job(job, 1000);
-    let space = crate::state_machine::commands::namespace::find(&**store.engine(), SPACE);
+    let space = namespace::find(&**store.engine(), SPACE);
     assert_eq!(KEYS - space.unwrap().unwrap().keys, 502);
 }
 

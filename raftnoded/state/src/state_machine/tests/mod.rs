@@ -43,12 +43,16 @@ use common::{
 
 use super::{
     Event,
-    commands::{expiry, namespace},
-    layout::{keys, record},
+    apply::retry,
+    layout::{
+        keys, namespace,
+        record::{self, scan},
+        time,
+    },
     *,
 };
 use crate::engine::testing::{TestEngine, engines};
-use crate::engine::{Engine, Writes};
+use crate::engine::{Batch, Engine, EngineError, Reader, Slice, Writes};
 
 const CLUSTER: u128 = 0x0123_4567_89ab_cdef_0011_2233_4455_6677;
 

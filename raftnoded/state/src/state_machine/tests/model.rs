@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::expiry::after;
+use super::time::after;
 use super::*;
 use crate::engine::Reader;
 

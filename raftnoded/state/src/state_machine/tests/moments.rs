@@ -2,7 +2,7 @@
 
 use common::Error;
 
-use super::{super::date::MAX_JUMPS, *};
+use super::{super::context::date::MAX_JUMPS, *};
 
 const MINUTE: u64 = 60_000;
 

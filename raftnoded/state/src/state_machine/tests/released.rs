@@ -23,7 +23,7 @@ use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
 use super::*;
-use crate::state_machine::proposal::encode_rehearsed;
+use crate::state_machine::layout::proposal::encode_rehearsed;
 
 /// The longest line that a fixture has in full.
 const MAX_LINE: usize = 10_000;

@@ -69,10 +69,8 @@
 
 use std::ops::Bound;
 
-use crate::{
-    engine::{EngineError, RawKey},
-    state_machine::KeyRange,
-};
+use crate::engine::{EngineError, RawKey};
+use crate::state_machine::range::KeyRange;
 
 const META: u8 = 0x00;
 const NAMESPACE: u8 = 0x10;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use common::{
+    protocol::etcd::LeaseId,
     token::TokenHash,
     types::{Grant, NamespaceSettings, ValueType},
 };
@@ -11,10 +12,8 @@ use postcard::ser_flavors::Size;
 use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
 
 use super::keys::{Key, NamespaceId};
-use crate::{
-    engine::{EngineError, Reader, Slice, join},
-    state_machine::cache::CacheRecord,
-};
+use crate::engine::{EngineError, Reader, Slice, join};
+use crate::state_machine::layout;
 
 const FORM: u8 = 0;
 
@@ -119,6 +118,18 @@ pub struct EtcdLease {
     /// The revision that created its namespace. Unlike the id of a namespace, that never changes.
     pub namespace: u64,
     pub id: i64,
+}
+
+impl EtcdLease {
+    pub(crate) fn of(space: &NamespaceRecord, id: LeaseId) -> Self {
+        let namespace = space.create_revision;
+        Self { namespace, id }
+    }
+
+    /// Returns the key of the record that has the native id.
+    pub(crate) fn key(self) -> Key<'static> {
+        Key::EtcdLease(self.namespace, self.id.cast_unsigned())
+    }
 }
 
 /// Decodes a last field that is stored only if it is set. So the records of earlier levels keep their bytes.
@@ -363,6 +374,31 @@ fn take<'a, T: Deserialize<'a>>(
     body: &'a [u8],
 ) -> Result<(T, &'a [u8]), EngineError> {
     postcard::take_from_bytes(body).map_err(|error| corrupt(key, error.to_string()))
+}
+
+/// The part of the record of a namespace that makes it a cache.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CacheRecord {
+    /// The id of its index.
+    pub index: u64,
+    /// No record of a section has a lower time. Scans start there, because an LSM tree would otherwise walk over its own
+    /// tombstones.
+    pub floors: [u64; 3],
+    pub evicted: u64,
+    /// Where upkeep continues to add the keys that the namespace had before it became a cache.
+    pub unindexed: Option<Bytes>,
+}
+
+pub(crate) fn scan(
+    reader: &dyn Reader,
+    (start, end): layout::keys::Range,
+    reverse: bool,
+) -> crate::engine::Scan<'_> {
+    reader.scan(
+        start.as_ref().map(AsRef::as_ref),
+        end.as_ref().map(AsRef::as_ref),
+        reverse,
+    )
 }
 
 #[cfg(test)]

@@ -1,0 +1,393 @@
+//! Runs scripts on the leader, and turns them into the steps that they took.
+//!
+//! Lua is not deterministic, and a script can hang. So no script is in the log. The leader applies the entries of
+//! its next batch to a scratch copy of the state, and replaces each script by its [`Effects`].
+//!
+//! The leader thereby knows the [net effect](super::net) before it logs anything. A full cluster admits a script by
+//! that, and rehearses a transaction that both adds and removes data for the same reason.
+//!
+//! # Invariants
+//!
+//! - A rehearsed entry names its index. At that index, it follows the same entries as in the rehearsal, because a
+//!   batch is appended as a whole. Anywhere else it changes nothing.
+//! - It has the fingerprint of the request, so a retry gets the first reply.
+//! - A script or a transaction that one of our limits refuses changes nothing.
+//! - A refusal that depends on the data goes through the log, because this member may no longer lead.
+//! - The scratch state is made by applying the final entries, exactly as the members will.
+
+use bytes::Bytes;
+use common::{
+    Error,
+    protocol::{Command, Effects, Feature, Run, Script, Step, StepResult, TextChange, TypedPage},
+    types::{Delete, List},
+};
+
+use super::{applier::Applier, retry};
+use crate::engine::{EngineError, Reader, Slice};
+use crate::limits::{MAX_ENTRY, MAX_REPLY, Scale, ScriptLimits};
+use crate::state_machine::commands::executor::{Mode, execute};
+use crate::state_machine::commands::script::{self, ScriptId};
+use crate::state_machine::commands::{self, run};
+use crate::state_machine::context::{cost, lookup};
+use crate::state_machine::layout::globals::applied;
+use crate::state_machine::layout::proposal::{self, Action, Proposal};
+use crate::state_machine::reads::kv;
+use crate::state_machine::refusal::{Refusal, StoreError};
+use crate::state_machine::store::net::NetEffect;
+
+/// A run that may end early does so after this many bytes of effects and replies.
+const RUN_BYTES: u64 = 1 << 20;
+
+/// Runs the scripts of one request, and decides whether the cluster has room for it.
+pub trait Interpreter: Send {
+    /// Runs a script, and returns its reply. It fails if the script has exceeded a limit.
+    fn run(&mut self, script: &Script, stage: &mut Stage<'_, '_>) -> Result<Bytes, Error>;
+
+    /// Checks that memory and disk have room for the steps since the last call.
+    fn admit(&mut self, effect: NetEffect) -> Result<(), Error>;
+
+    /// Forgets the steps that were not admitted. Returns the reply that tells the client why.
+    fn refuse(&mut self, error: &Error) -> Bytes;
+
+    /// Returns the largest scale that its request can have.
+    fn scale(&self) -> Scale {
+        Scale::SMALL
+    }
+}
+
+/// Why a script must stop.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Halt {
+    /// Its writes are too large for a log entry.
+    TooManyEffects,
+    /// Its steps have done more work than a transaction may.
+    TooMuchWork,
+    /// A step was refused, or the state cannot be read. The [`Stage`] keeps the reason.
+    Refused,
+}
+
+/// The state as a script sees it.
+pub struct Stage<'a, 'b> {
+    applier: &'a mut Applier<'b>,
+    steps: Vec<u8>,
+    texts: TextChange,
+    error: Option<StoreError>,
+}
+
+impl Stage<'_, '_> {
+    fn or_halt<T>(&mut self, result: Result<T, StoreError>) -> Result<T, Halt> {
+        result.map_err(|error| {
+            self.error.get_or_insert(error);
+            Halt::Refused
+        })
+    }
+
+    /// Fails the script if one of its commands does not pass a limit or a check of rights.
+    pub fn require<T>(&mut self, checked: Result<T, Error>) -> Result<T, Halt> {
+        self.or_halt(checked.map_err(|error| Refusal::from(error).into()))
+    }
+
+    /// Takes the steps of a command, which have passed their limits and rights.
+    pub fn take(&mut self, steps: &[Step]) -> Result<Vec<StepResult>, Halt> {
+        let shorter = self.without_missing_keys(steps);
+        let shorter = self.or_halt(shorter)?;
+        let steps = shorter.as_ref().map_or(steps, std::slice::from_ref);
+        let taken = execute(
+            self.applier,
+            steps,
+            Mode::atomic_if(steps.len() > 1),
+            StepResult::size,
+            |applier, rest, results| {
+                let result = run::take(applier, &rest[0])?;
+                run::check_limits(rest, std::slice::from_ref(&result))?;
+                results.push(result);
+                Ok(())
+            },
+        );
+        if !matches!(taken, Err(StoreError::Engine(_))) {
+            self.applier.check_cost().map_err(|_| Halt::TooMuchWork)?;
+        }
+        let results = self.or_halt(taken)?;
+        debug_assert_eq!(results.len(), steps.len());
+        for (step, result) in steps.iter().zip(&results) {
+            if !step.only_reads()
+                && !matches!(result, StepResult::Rejected(_) | StepResult::Failed(_))
+                && !matches!(result, StepResult::Deleted(it) if it.deleted == 0)
+            {
+                self.steps = proposal::extend(std::mem::take(&mut self.steps), step);
+            }
+        }
+        if self.steps.len() > self.limits().effects {
+            return Err(Halt::TooManyEffects);
+        }
+        Ok(results)
+    }
+
+    /// Returns a delete of several keys with only those that exist. Libraries name all keys that a job may have, and the
+    /// missing ones would take most of the log entry.
+    fn without_missing_keys(&self, steps: &[Step]) -> Result<Option<Step>, StoreError> {
+        let [
+            Step::Delete(
+                delete @ Delete {
+                    condition: None, ..
+                },
+            ),
+        ] = steps
+        else {
+            return Ok(None);
+        };
+        if delete.keys.len() < 2 {
+            return Ok(None);
+        }
+        let mut keys = Vec::new();
+        for key in &delete.keys {
+            keys.extend(lookup::shown(self.applier, &delete.namespace, key)?.map(|_| key.clone()));
+        }
+        self.applier
+            .charge((delete.keys.len() - keys.len()) as u64 * cost::INDEX_WORK)?;
+        let mut shorter = Delete::new(&delete.namespace, keys);
+        shorter.previous = delete.previous;
+        Ok(Some(Step::Delete(shorter)))
+    }
+
+    /// Returns the limits of the script.
+    pub fn limits(&self) -> ScriptLimits {
+        let policy = self.applier.policy;
+        ScriptLimits::new(policy.max_value_bytes as usize, policy.scale)
+    }
+
+    /// Returns whether the cluster has a feature.
+    pub fn has(&self, feature: Feature) -> bool {
+        self.applier.has(feature)
+    }
+
+    /// Returns a page of keys. A missing namespace has none.
+    pub fn list(&mut self, list: &List) -> Result<Option<TypedPage>, Halt> {
+        self.applier.store_clock();
+        let page = match kv::list_typed(
+            &self.applier.batch,
+            list,
+            RUN_BYTES as usize,
+            self.applier.clock,
+        ) {
+            Err(StoreError::Refused(_)) => Ok(None),
+            page => page.map(Some),
+        };
+        self.or_halt(page)
+    }
+
+    /// Returns a stored script.
+    pub fn text(&mut self, id: ScriptId) -> Result<Option<Slice>, Halt> {
+        let text = script::text(&self.applier.batch, id);
+        self.or_halt(text.map_err(StoreError::from))
+    }
+
+    /// Changes the stored scripts, even if the steps are undone.
+    pub fn change_texts(&mut self, change: TextChange) {
+        self.texts = change;
+    }
+}
+
+/// The next batch of the leader.
+pub struct Rehearsal<'a> {
+    applier: Applier<'a>,
+    /// The index of the next entry.
+    index: u64,
+}
+
+impl<'a> Rehearsal<'a> {
+    /// Starts after the last entry that a state has applied.
+    pub fn new(state: &'a dyn Reader) -> Result<Self, EngineError> {
+        let mut applier = Applier::new(state)?;
+        applier.limit_events(0);
+        let index = applied(state)?.map_or(0, |last| last.index + 1);
+        Ok(Self { applier, index })
+    }
+
+    /// Applies the next entry, so that later scripts see its effects.
+    pub fn pass(&mut self, entry: &[u8]) -> Result<(), EngineError> {
+        // The members will report the reply.
+        let _ = self.applier.apply(self.index, decode(entry)?)?;
+        // A scratch state reads sessions from the batch.
+        self.applier.sessions.flush(&mut self.applier.batch);
+        self.index += 1;
+        Ok(())
+    }
+
+    /// Returns the entry that replaces the next one, or why the cluster has no room for it. It starts no second script
+    /// unless `has_time`, which gets the scale if the run is atomic.
+    ///
+    /// The new entry has only the steps that ran. If an atomic run with scripts is refused, one step with the reason
+    /// replaces all. If it does not fit, it has none.
+    pub fn rehearse(
+        &self,
+        entry: &[u8],
+        interpreter: &mut dyn Interpreter,
+        has_time: impl Fn(Option<Scale>) -> bool,
+    ) -> Result<Result<Vec<u8>, Error>, EngineError> {
+        let mut proposal = decode(entry)?;
+        let mut scratch = self.applier.scratch(self.index, &proposal)?;
+        if let Action::Write { command, tag, .. } = &mut proposal.action {
+            // A retry gets the first reply, and must not hold up the cluster again.
+            let is_retry = tag.map_or(Ok(false), |tag| retry::is_answered(&scratch, tag))?;
+            if let Command::Run(run) = command
+                && run.has_scripts()
+            {
+                run.steps = match is_retry {
+                    true => Vec::new(),
+                    false => replace_scripts(&mut scratch, run, interpreter, has_time)?,
+                };
+                debug_assert!(!run.has_scripts(), "no script is in the log");
+            } else if !is_retry {
+                match scratch.as_whole(|applier| commands::run(applier, command)) {
+                    Ok((_, effect)) => {
+                        if let Err(error) = interpreter.admit(effect) {
+                            return Ok(Err(error));
+                        }
+                    }
+                    // The members will refuse it, too.
+                    Err(StoreError::Refused(_)) => {}
+                    Err(StoreError::Engine(error)) => return Err(error),
+                }
+            }
+        }
+        let entry = proposal::encode_rehearsed(&proposal, self.index);
+        if entry.len() <= MAX_ENTRY {
+            return Ok(Ok(entry));
+        }
+        if let Action::Write {
+            command: Command::Run(run),
+            ..
+        } = &mut proposal.action
+        {
+            run.steps.clear();
+        }
+        Ok(Ok(proposal::encode_rehearsed(&proposal, self.index)))
+    }
+}
+
+fn decode(entry: &[u8]) -> Result<Proposal, EngineError> {
+    Proposal::decode(entry).map_err(|error| EngineError::Corrupt {
+        what: "a new log entry".to_owned(),
+        reason: error.to_string(),
+    })
+}
+
+/// Runs `change` as a whole, and undoes it unless the cluster has room for its net effect.
+fn admitted<T>(
+    applier: &mut Applier<'_>,
+    interpreter: &mut dyn Interpreter,
+    change: impl FnOnce(&mut Applier<'_>, &mut dyn Interpreter) -> Result<T, StoreError>,
+) -> Result<T, StoreError> {
+    applier.atomically(|applier| {
+        let (result, effect) = applier.as_whole(|applier| change(applier, interpreter))?;
+        interpreter.admit(effect).map_err(Refusal::from)?;
+        Ok(result)
+    })
+}
+
+/// Returns the effects of a script, or of an atomic run, that was refused.
+fn refused(interpreter: &mut dyn Interpreter, refusal: Refusal) -> Effects {
+    Effects {
+        reply: interpreter.refuse(&refusal.into()),
+        ..Effects::default()
+    }
+}
+
+/// Takes the steps of a run, and returns those for the log.
+fn replace_scripts(
+    scratch: &mut Applier<'_>,
+    run: &Run,
+    interpreter: &mut dyn Interpreter,
+    has_time: impl Fn(Option<Scale>) -> bool,
+) -> Result<Vec<Step>, EngineError> {
+    let taken = match run.all_or_none {
+        true => admitted(scratch, interpreter, |applier, interpreter| {
+            take_all(applier, run, interpreter, has_time)
+        }),
+        false => take_all(scratch, run, interpreter, has_time),
+    };
+    match taken {
+        Ok(steps) if !run.all_or_none || steps.len() == run.steps.len() => Ok(steps),
+        Ok(_) => Ok(Vec::new()),
+        Err(StoreError::Refused(refusal)) if run.all_or_none => {
+            Ok(vec![Step::Effects(refused(interpreter, refusal))])
+        }
+        Err(StoreError::Refused(_)) => Ok(Vec::new()),
+        Err(StoreError::Engine(error)) => Err(error),
+    }
+}
+
+fn take_all(
+    scratch: &mut Applier<'_>,
+    run: &Run,
+    interpreter: &mut dyn Interpreter,
+    has_time: impl Fn(Option<Scale>) -> bool,
+) -> Result<Vec<Step>, StoreError> {
+    let (mut steps, mut bytes, mut scripts) = (Vec::with_capacity(run.steps.len()), 0, 0);
+    let mut joiner = run::Joiner::default();
+    run::take_all(scratch, run, |applier, rest, results| {
+        let Step::Script(script) = &rest[0] else {
+            let done = results.len();
+            joiner.take(applier, rest, results)?;
+            if run.all_or_none {
+                run::check_limits(rest, &results[done..])?;
+            }
+            steps.extend_from_slice(&rest[..results.len() - done]);
+            return Ok(());
+        };
+        let is_full = match run.all_or_none {
+            true => bytes > MAX_REPLY * applier.policy.scale.get(),
+            false => bytes > RUN_BYTES,
+        };
+        if scripts > 0 && (is_full || !has_time(run.all_or_none.then_some(applier.policy.scale))) {
+            return Ok(());
+        }
+        let mut texts = TextChange::Keep;
+        let mut play = |applier: &mut Applier<'_>, interpreter: &mut dyn Interpreter| {
+            perform(applier, script, interpreter, &mut texts)
+        };
+        let played = match run.all_or_none {
+            true => play(applier, interpreter),
+            false => admitted(applier, interpreter, play),
+        };
+        let effects = match played {
+            Err(StoreError::Refused(refusal)) if !run.all_or_none => refused(interpreter, refusal),
+            played => played?,
+        };
+        script::change_texts(applier, &texts)?;
+        bytes += (effects.steps.len() + effects.reply.len()) as u64;
+        scripts += 1;
+        results.push(StepResult::Scripted(effects.reply.clone()));
+        steps.push(Step::Effects(Effects { texts, ..effects }));
+        Ok(())
+    })?;
+    Ok(steps)
+}
+
+/// Runs a script. If it fails, the caller undoes its steps. Its change of the stored `texts` holds in either case.
+fn perform(
+    applier: &mut Applier<'_>,
+    script: &Script,
+    interpreter: &mut dyn Interpreter,
+    texts: &mut TextChange,
+) -> Result<Effects, StoreError> {
+    // A script has the limits of a transaction. Its reads are not in the log, so they do not count for the run.
+    let spent = std::mem::replace(&mut applier.cost, cost::Spent::tracking());
+    let mut stage = Stage {
+        applier,
+        steps: Vec::new(),
+        texts: TextChange::Keep,
+        error: None,
+    };
+    let reply = interpreter.run(script, &mut stage);
+    (stage.applier.cost, *texts) = (spent, stage.texts);
+    if let Some(error) = stage.error {
+        return Err(error);
+    }
+    Ok(Effects {
+        texts: TextChange::Keep,
+        steps: stage.steps.into(),
+        reply: reply.map_err(Refusal::from)?,
+    })
+}

@@ -1,0 +1,150 @@
+//! Retries: a command with a [`Tag`] is applied once, and a retry gets the first
+//! reply.
+//!
+//! The reply is stored in the batch that has the changes (Ongaro, "Consensus: Bridging Theory and
+//! Practice", section 6.3). A client that writes often opens a [`session`] and numbers its commands. A
+//! client that writes rarely gives each command a random id, which saves the log entry for the
+//! session.
+//!
+//! The reply to a single command is kept for [`ONCE_RETENTION`], and never removed early.
+//!
+//! With [`Feature::CompactReplies`], [`recent`] has the replies to single commands.
+//!
+//! Without it, each reply to a single command has a record, which later single commands remove. If these replies take
+//! [`MAX_ONCE_BYTES`], new ids are rejected.
+
+pub(crate) mod blank;
+pub(crate) mod compat;
+mod erased;
+pub(super) mod recent;
+pub(crate) mod session;
+mod values;
+
+use std::borrow::Cow;
+
+use common::{
+    Error,
+    protocol::{Command, Feature},
+    types::{ONCE_RETENTION, Rejection, Tag},
+};
+use serde::Serialize;
+
+use super::applier::Applier;
+use crate::engine::{EngineError, Reader, Slice};
+use crate::limits::MAX_ONCE_BYTES;
+use crate::state_machine::commands::run;
+use crate::state_machine::layout::{keys::Key, record, time};
+use crate::state_machine::refusal::{self, Reply, StoredReply};
+use compat::Outcomes;
+use erased::has_erased;
+
+/// Returns the stored reply to an earlier attempt, unless its values were [erased](super::erase).
+fn decode_reply(
+    applier: &Applier<'_>,
+    key: Key<'_>,
+    stored: &[u8],
+    fingerprint: u64,
+    command: &Command,
+) -> Result<Reply, EngineError> {
+    let (first, mut reply): (u64, StoredReply) = record::decode(key, stored)?;
+    if let Ok(outcome) = &mut reply
+        && (first == fingerprint ^ blank::BLANK
+            || (first == fingerprint && has_erased(&applier.batch, command, outcome)?))
+    {
+        let revision = values::Values::of(outcome).revision;
+        return Ok(Err(Error::ReplyErased { revision }.into()));
+    }
+    Ok(match first == fingerprint {
+        true => refusal::from_stored(reply),
+        false => Err(Rejection::TagReused.into()),
+    })
+}
+
+/// Returns the record that keeps a reply for retries.
+fn kept_reply<'a>(
+    fingerprint: u64,
+    command: &Command,
+    reply: &'a Reply,
+) -> impl Serialize + use<'a> {
+    let kept = refusal::to_stored(reply)
+        .map(|outcome| run::without_large_values(command, &outcome).map_or(outcome, Cow::Owned));
+    (fingerprint, kept)
+}
+
+fn encode_reply(fingerprint: u64, command: &Command, reply: &Reply) -> Slice {
+    record::encode(&kept_reply(fingerprint, command, reply))
+}
+
+/// Returns whether a state has the reply for a tag.
+pub fn has_reply(state: &dyn Reader, tag: Tag) -> Result<bool, EngineError> {
+    is_answered(&Applier::new(state)?, tag)
+}
+
+/// Returns whether an earlier attempt has left its reply.
+pub(crate) fn is_answered(applier: &Applier<'_>, tag: Tag) -> Result<bool, EngineError> {
+    match tag {
+        Tag::Once(id) => Ok(applier.batch.get(&Key::Outcome(id).encode())?.is_some()
+            || recent::find(applier, id)?.is_some()),
+        Tag::Session { session, seq, .. } => {
+            let stored = applier.batch.get(&Key::Session(session).encode())?;
+            stored.map_or(Ok(false), |it| {
+                Ok(session::is_saved(&session::decode(session, &it)?.0, seq))
+            })
+        }
+    }
+}
+
+/// Applies a command with its own id, or returns the reply to an earlier attempt.
+pub(crate) fn once(
+    applier: &mut Applier<'_>,
+    id: u128,
+    fingerprint: u64,
+    command: &Command,
+) -> Result<Reply, EngineError> {
+    let mut all = match applier.batch.get(&Key::Outcomes.encode())? {
+        Some(stored) => record::decode(Key::Outcomes, &stored)?,
+        None => Outcomes::default(),
+    };
+    if applier.has(Feature::CompactReplies) && all.bytes == 0 {
+        return once_recent(applier, id, fingerprint, command);
+    }
+    let key = Key::Outcome(id);
+    if let Some(stored) = applier.batch.get(&key.encode())? {
+        return decode_reply(applier, key, &stored, fingerprint, command);
+    }
+    compat::remove_expired(applier, &mut all)?;
+    let reply = if applier.has(Feature::CompactReplies) {
+        once_recent(applier, id, fingerprint, command)?
+    } else if all.bytes < MAX_ONCE_BYTES {
+        let reply = applier.execute(command)?;
+        let stored = encode_reply(fingerprint, command, &reply);
+        all.bytes += compat::size(&stored);
+        applier.batch.put(key.encode(), stored);
+        let end = Key::OutcomeEnd(time::after(applier.clock, ONCE_RETENTION), id);
+        applier.batch.put(end.encode(), &[][..]);
+        reply
+    } else {
+        Err(Rejection::SessionRequired.into())
+    };
+    applier
+        .batch
+        .put(Key::Outcomes.encode(), record::encode(&all));
+    Ok(reply)
+}
+
+fn once_recent(
+    applier: &mut Applier<'_>,
+    id: u128,
+    fingerprint: u64,
+    command: &Command,
+) -> Result<Reply, EngineError> {
+    if let Some((key, stored)) = recent::find(applier, id)? {
+        return decode_reply(applier, key, &stored, fingerprint, command);
+    }
+    if !recent::has_room(applier)? {
+        return Ok(Err(Rejection::SessionRequired.into()));
+    }
+    let reply = applier.execute(command)?;
+    recent::store(applier, id, &encode_reply(fingerprint, command, &reply))?;
+    Ok(reply)
+}

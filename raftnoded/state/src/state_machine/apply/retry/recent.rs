@@ -1,0 +1,211 @@
+//! The replies to single commands, with [`CompactReplies`](common::protocol::Feature::CompactReplies).
+//!
+//! 5,000 commands per second leave 1.5 million replies in [`ONCE_RETENTION`]. A record for each would take
+//! several times their size. So the replies of one user and one minute are a hash table, and each bucket is a
+//! record. A retry looks into the tables of the last minutes. The leader reclaims older tables.
+//!
+//! # Invariants
+//!
+//! - A reply is kept for at least [`ONCE_RETENTION`], and for at most a minute longer.
+//! - A reply is in its bucket, or has its own [`pieces`] if it is large or the bucket is full. Unless the bucket is
+//!   full, it then has the id with an empty reply.
+//! - The [`Usage`] of a table includes the earlier tables of its user that were kept when it was created.
+//! - No reply is removed early. Instead, new ids are rejected; see [`has_room`].
+
+use std::ops::Bound;
+
+use common::types::ONCE_RETENTION;
+use serde::{Deserialize, Serialize};
+use siphasher::sip::SipHasher13;
+
+use crate::engine::{EngineError, Reader, Scan, Slice, join};
+use crate::limits::{MAX_KEPT_BY_ALL, MAX_KEPT_PER_USER, MIN_KEPT_PER_USER};
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::layout::globals::clock;
+use crate::state_machine::layout::keys::{self, Key, Slot};
+use crate::state_machine::layout::pieces;
+use crate::state_machine::layout::record::{self, scan};
+
+/// The milliseconds that one table covers.
+const MINUTE: u64 = 60_000;
+
+/// The number of minutes whose tables are kept, with the current one.
+const KEPT: usize = (ONCE_RETENTION.as_millis() as u64 / MINUTE) as usize + 1;
+
+/// The number of buckets in a table. At 5,000 commands per second, each gets 18 replies.
+const BUCKETS: u64 = 1 << 14;
+
+/// The size at which a bucket is full. Each reply rewrites its bucket, and clients choose the ids.
+const FULL_BUCKET: usize = 4096;
+
+/// The maximum size of a reply in a bucket.
+const SMALL_REPLY: usize = 256;
+
+/// The estimated overhead of a record in the engine.
+const RECORD_BYTES: u64 = 128;
+
+/// A large reply counts this many times, because few requests are enough to store many bytes.
+const LARGE_WEIGHT: u64 = 4;
+
+// The number of a bucket and the length of a reply in it have two bytes each.
+const _: () = assert!(BUCKETS <= 1 << 16 && SMALL_REPLY <= u16::MAX as usize);
+
+/// The user whose tables have only the usage of all users. The ids of real users are log indexes.
+const EVERYONE: u64 = u64::MAX;
+
+/// The size of a user's table of some minute, and of the tables before it, latest first.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Usage([u64; KEPT]);
+
+impl Usage {
+    fn read(applier: &Applier<'_>, user: u64) -> Result<Self, EngineError> {
+        let mut usage = Self::default();
+        for (age, minute) in kept_minutes(applier.clock).enumerate() {
+            let key = Key::Recent(minute, user, Slot::Usage);
+            if let Some(stored) = applier.batch.get(&key.encode())? {
+                let Self(then) = record::decode(key, &stored)?;
+                usage.0[age..].copy_from_slice(&then[..KEPT - age]);
+                break;
+            }
+        }
+        Ok(usage)
+    }
+
+    fn total(&self) -> u64 {
+        self.0.iter().copied().fold(0, u64::saturating_add)
+    }
+}
+
+/// Returns the minutes whose tables are kept, latest first.
+fn kept_minutes(clock: u64) -> impl Iterator<Item = u64> {
+    (0..=clock / MINUTE).rev().take(KEPT)
+}
+
+fn bucket_of(id: u128) -> Slot {
+    Slot::Bucket((SipHasher13::new().hash(&id.to_be_bytes()) % BUCKETS) as u16)
+}
+
+/// Returns the stored reply to a command of the current author, and the key of its record.
+pub(crate) fn find(
+    applier: &Applier<'_>,
+    id: u128,
+) -> Result<Option<(Key<'static>, Slice)>, EngineError> {
+    let user = applier.author.user;
+    let Usage(sizes) = Usage::read(applier, user)?;
+    let tables = kept_minutes(applier.clock).zip(sizes);
+    for (minute, _) in tables.filter(|(_, size)| *size > 0) {
+        let key = Key::Recent(minute, user, bucket_of(id));
+        let Some(bucket) = applier.batch.get(&key.encode())? else {
+            continue;
+        };
+        match find_in(key, &bucket, id)? {
+            None if bucket.len() < FULL_BUCKET => {}
+            None | Some([]) => {
+                let key = |piece| Key::Recent(minute, user, Slot::Reply(id, piece));
+                if let Some(reply) = pieces::get(&applier.batch, key)? {
+                    return Ok(Some((key(0), reply)));
+                }
+            }
+            Some(reply) => return Ok(Some((key, reply.into()))),
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the first id and reply of a bucket, and the rest. For each reply, it has the id, the length in two bytes, and the reply.
+pub(super) fn split_first<'a>(
+    key: Key<'_>,
+    bucket: &'a [u8],
+) -> Result<(u128, &'a [u8], &'a [u8]), EngineError> {
+    let split = |bytes: &'a [u8]| {
+        let (id, rest) = bytes.split_first_chunk()?;
+        let (length, rest) = rest.split_first_chunk()?;
+        let (reply, rest) = rest.split_at_checked(u16::from_be_bytes(*length).into())?;
+        Some((u128::from_be_bytes(*id), reply, rest))
+    };
+    split(bucket).ok_or_else(|| record::corrupt(key, "it ends inside a reply"))
+}
+
+/// Searches a bucket.
+fn find_in<'a>(key: Key<'_>, bucket: &'a [u8], id: u128) -> Result<Option<&'a [u8]>, EngineError> {
+    let mut left = bucket;
+    while !left.is_empty() {
+        let (found, reply, rest) = split_first(key, left)?;
+        if found == id {
+            return Ok(Some(reply));
+        }
+        left = rest;
+    }
+    Ok(None)
+}
+
+/// Whether the current author may store another reply.
+pub(crate) fn has_room(applier: &Applier<'_>) -> Result<bool, EngineError> {
+    Ok(match Usage::read(applier, applier.author.user)?.total() {
+        ..MIN_KEPT_PER_USER => true,
+        MAX_KEPT_PER_USER.. => false,
+        _ => Usage::read(applier, EVERYONE)?.total() < MAX_KEPT_BY_ALL,
+    })
+}
+
+/// Stores the reply to a command of the current author.
+pub(crate) fn store(applier: &mut Applier<'_>, id: u128, reply: &[u8]) -> Result<(), EngineError> {
+    debug_assert!(!reply.is_empty(), "an empty reply stands for pieces");
+    let (minute, user) = (applier.clock / MINUTE, applier.author.user);
+    let place = Key::Recent(minute, user, bucket_of(id)).encode();
+    let bucket = applier.batch.get(&place)?;
+    let mut size = if bucket.is_none() { RECORD_BYTES } else { 0 };
+    let bucket = bucket.as_deref().unwrap_or_default();
+    let (is_full, is_small) = (bucket.len() >= FULL_BUCKET, reply.len() <= SMALL_REPLY);
+    if !is_full {
+        let inside = if is_small { reply } else { &[] };
+        let length = (inside.len() as u16).to_be_bytes();
+        let longer = join(&[bucket, &id.to_be_bytes(), &length, inside]);
+        size += (longer.len() - bucket.len()) as u64;
+        applier.batch.put(place, longer);
+    }
+    if is_full || !is_small {
+        size += RECORD_BYTES + reply.len() as u64 * LARGE_WEIGHT;
+        let key = |piece| Key::Recent(minute, user, Slot::Reply(id, piece));
+        pieces::put(&mut applier.batch, key, reply);
+    }
+    for user in [user, EVERYONE] {
+        let mut usage = Usage::read(applier, user)?;
+        usage.0[0] = usage.0[0].saturating_add(size);
+        let place = Key::Recent(minute, user, Slot::Usage).encode();
+        applier.batch.put(place, record::encode(&usage));
+    }
+    Ok(())
+}
+
+/// Returns the records of the tables that are no longer kept.
+fn expired(reader: &dyn Reader, clock: u64) -> Result<Scan<'_>, EngineError> {
+    let oldest = kept_minutes(clock).last().unwrap_or_default();
+    let (mut start, end) = keys::recent_before(oldest);
+    // An LSM tree would otherwise walk over its own tombstones.
+    if let Some(last) = reader.get(&Key::RecentReclaimed.encode())? {
+        start = Bound::Excluded(last[..].into());
+    }
+    Ok(scan(reader, (start, end), false))
+}
+
+/// Whether [`reclaim`] has work.
+pub(crate) fn has_expired(reader: &dyn Reader) -> Result<bool, EngineError> {
+    let first = expired(reader, clock(reader)?)?.next();
+    Ok(first.transpose()?.is_some())
+}
+
+/// Removes records of the tables that are no longer kept, at most `limit`.
+pub(crate) fn reclaim(applier: &mut Applier<'_>, limit: usize) -> Result<(), EngineError> {
+    let doomed = expired(&applier.batch, applier.clock)?
+        .take(limit)
+        .map(|found| found.map(|(place, _)| place))
+        .collect::<Result<Vec<_>, _>>()?;
+    if let Some(last) = doomed.last() {
+        applier.batch.put(Key::RecentReclaimed.encode(), &last[..]);
+    }
+    for place in doomed {
+        applier.batch.delete(place);
+    }
+    Ok(())
+}

@@ -1,0 +1,96 @@
+use super::reclaim;
+use crate::engine::{EngineError, Reader};
+use crate::limits::MAX_EVICTED;
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::commands::eviction;
+use crate::state_machine::derived::cache::{self, Amount};
+use crate::state_machine::derived::history;
+use crate::state_machine::layout::keys::NamespaceId;
+use crate::state_machine::layout::large_change::jobs;
+use crate::state_machine::layout::namespace;
+use crate::state_machine::layout::proposal::Upkeep;
+use crate::state_machine::layout::record::NamespaceRecord;
+
+/// Applies [`Upkeep::Evict`].
+pub(crate) fn keep_up(
+    applier: &mut Applier<'_>,
+    id: NamespaceId,
+    mut memory: u64,
+) -> Result<(), EngineError> {
+    // Deleted data goes first. It may be the elements of a key that the last step has evicted.
+    if memory > 0 && !reclaim::reclaim_rest(applier, MAX_EVICTED as u32)? {
+        memory = 0;
+    }
+    let Some((name, mut space)) = namespace::by_id(&applier.batch, id)? else {
+        return Ok(());
+    };
+    cache::fill_index(applier, &mut space)?;
+    applier.store_namespace(&name, &space);
+    eviction::evict(applier, (name, space), memory)
+}
+
+fn memory_of(space: &NamespaceRecord) -> u64 {
+    let (keys, bytes) = (space.keys, space.bytes);
+    Amount { keys, bytes }.memory()
+}
+
+/// Returns whether the keys of all caches take more memory than this.
+pub fn caches_exceed(reader: &dyn Reader, mut memory: u64) -> Result<bool, EngineError> {
+    for found in cache::all(reader) {
+        match memory.checked_sub(memory_of(&found?.1)) {
+            Some(left) => memory = left,
+            None => return Ok(true),
+        }
+    }
+    Ok(false)
+}
+
+/// The memory that caches should give up.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CacheShortage {
+    pub bytes: u64,
+    /// The memory that they keep in any case, together.
+    pub spared: u64,
+}
+
+/// Returns the next steps for the caches that exceed a quota or have an incomplete index. The largest cache covers a shortage.
+pub fn due_evictions(
+    reader: &dyn Reader,
+    shortage: CacheShortage,
+) -> Result<Vec<Upkeep>, EngineError> {
+    let mut spaces = cache::all(reader)
+        .map(|found| Ok(found?.1))
+        .collect::<Result<Vec<_>, EngineError>>()?;
+    let spare = spaces
+        .iter()
+        .map(memory_of)
+        .sum::<u64>()
+        .saturating_sub(shortage.spared);
+    let jobs = jobs(reader)?;
+    spaces.retain(|space| jobs.iter().all(|job| job.id != space.id));
+    let largest = spaces
+        .iter()
+        .filter(|it| it.keys > 0)
+        .max_by_key(|it| memory_of(it))
+        .map(|it| it.id);
+    let mut due = Vec::new();
+    for space in &spaces {
+        let namespace = space.id;
+        let mut bytes = shortage.bytes.min(spare) * u64::from(Some(namespace) == largest);
+        // A history keeps the evicted values, so it yields first.
+        if bytes > 0
+            && let kept @ 1.. = history::limits::trimmable(reader, namespace)?
+        {
+            due.push(Upkeep::Trim { namespace, bytes });
+            bytes = bytes.saturating_sub(kept);
+        }
+        let is_due = bytes > 0
+            || Amount::excess(space, |limit| limit) != Amount::default()
+            || space
+                .cache
+                .as_ref()
+                .is_some_and(|it| it.unindexed.is_some());
+        due.extend(is_due.then_some(Upkeep::Evict { namespace, bytes }));
+    }
+    Ok(due)
+}

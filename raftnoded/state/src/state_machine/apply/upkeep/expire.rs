@@ -1,0 +1,99 @@
+use crate::engine::EngineError;
+use crate::limits::PIECE_BYTES;
+use crate::state_machine::apply::{applier::Applier, retry};
+use crate::state_machine::commands::{access, large_change::postpone, lease};
+use crate::state_machine::layout::deadlines::{self, Index};
+use crate::state_machine::layout::keys::{Due, Key};
+use crate::state_machine::layout::{self, record};
+use crate::state_machine::store::write;
+
+/// Removes expired entries, leases, sessions and tokens, at most `limit`, earliest first. It stops early if
+/// histories could not keep more. One etcd lease may exceed the limit.
+pub(crate) fn expire(applier: &mut Applier<'_>, limit: u32) -> Result<(), EngineError> {
+    let mut left = limit as usize;
+    for (index, epoch) in Index::both(&applier.batch)? {
+        let used = sweep(applier, index, epoch.date(applier.clock), left)?;
+        left = left.saturating_sub(used);
+    }
+    Ok(())
+}
+
+/// Does that for one index, whose time is `now`. Returns how much of the limit it has used.
+fn sweep(
+    applier: &mut Applier<'_>,
+    index: Index,
+    now: u64,
+    limit: usize,
+) -> Result<usize, EngineError> {
+    // One more than is removed, to learn whether more are left. Removing something never makes
+    // something else due.
+    let due = index.due(&applier.batch, now)?.take(limit + 1);
+    let due = due.collect::<Result<Vec<_>, _>>()?;
+    let mut removed = 0;
+    let mut left = None;
+    for (place, _) in &due {
+        let (at, what) = deadlines::decode(place)?;
+        if removed >= limit || applier.recorder.is_half_full() {
+            left = Some(at);
+            break;
+        }
+        match what {
+            Due::Entry(id, key) => {
+                let postponed = match index {
+                    Index::Clock => postpone::instead_of_expiry(applier, (id, key), at)?,
+                    Index::Dates => None,
+                };
+                match postponed {
+                    // That copies its value, so a large one counts as several.
+                    Some(bytes) => removed += (bytes >> 10) as usize,
+                    None => write::remove_ended(applier, id, key)?,
+                }
+                removed += 1;
+            }
+            Due::Lease(id) => {
+                let (entries, gone) = match layout::lease::require(&applier.batch, id)?.etcd {
+                    None => lease::remove_lease(applier, id, limit - removed, true)?,
+                    Some(_) if removed == 0 => lease::remove_etcd_lease(applier, id)?,
+                    Some(_) if is_small(applier, id, limit - removed)? => {
+                        lease::remove_lease(applier, id, limit - removed, false)?
+                    }
+                    // Its keys go together, so it gets the next log entry for itself.
+                    Some(_) => (0, false),
+                };
+                removed += entries + usize::from(gone);
+                if !gone {
+                    left = Some(at);
+                    break;
+                }
+            }
+            Due::Session(id) => {
+                retry::session::expire(applier, id)?;
+                removed += 1;
+            }
+            Due::Token(id) => {
+                access::remove_token(applier, id)?;
+                removed += 1;
+            }
+        }
+    }
+    if removed > 0 {
+        let swept = left.unwrap_or(now);
+        applier
+            .batch
+            .put(index.swept().encode(), record::encode(&swept));
+    }
+    Ok(removed)
+}
+
+/// Returns whether a lease has fewer than `limit` entries, and their values fit in a piece.
+fn is_small(applier: &Applier<'_>, id: u64, limit: usize) -> Result<bool, EngineError> {
+    let mut bytes = 0;
+    for (count, found) in (1..).zip(layout::lease::entries(&applier.batch, id)?) {
+        let (place, length) = found?;
+        bytes += record::decode::<u64>(Key::decode(&place)?, &length)?;
+        if count >= limit || bytes > PIECE_BYTES {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}

@@ -1,0 +1,134 @@
+use std::ops::Bound;
+
+use bytes::Bytes;
+
+use crate::engine::{EngineError, Reader};
+use crate::state_machine::apply::{applier::Applier, retry::recent};
+use crate::state_machine::commands::collections;
+use crate::state_machine::derived::{expiry, parts};
+use crate::state_machine::layout::entry::Found;
+use crate::state_machine::layout::keys::{self, Key, NamespaceId};
+use crate::state_machine::layout::namespace;
+use crate::state_machine::layout::record::{self, DroppedRecord, scan};
+use crate::state_machine::range::KeyRange;
+
+/// Whether entries of deleted namespaces are left, parts of deleted keys, or expired replies.
+pub fn has_dropped(reader: &dyn Reader) -> Result<bool, EngineError> {
+    let namespaces = scan(reader, keys::dropped(), false);
+    let first = namespaces
+        .chain(scan(reader, keys::dropped_parts(), false))
+        .next();
+    Ok(first.transpose()?.is_some() || recent::has_expired(reader)?)
+}
+
+/// Removes entries of dropped namespaces and dropped parts, at most `limit`, lowest id
+/// first. Also removes as many records of expired replies.
+pub(crate) fn reclaim(applier: &mut Applier<'_>, limit: u32) -> Result<(), EngineError> {
+    let dropped = scan(&applier.batch, keys::dropped(), false)
+        .take(limit as usize)
+        .collect::<Result<Vec<_>, _>>()?;
+    let mut left = limit as usize;
+    for (place, state) in &dropped {
+        if left == 0 {
+            break;
+        }
+        let key = Key::decode(place)?;
+        let Key::Dropped(id) = key else {
+            return Err(record::corrupt(key, "it is among the dropped namespaces"));
+        };
+        left -= reclaim_from(applier, id, record::decode(key, state)?, left)?;
+    }
+    reclaim_parts(applier, left)?;
+    recent::reclaim(applier, limit as usize)
+}
+
+/// Like [`reclaim`]. Returns whether nothing is left.
+pub(crate) fn reclaim_rest(applier: &mut Applier<'_>, limit: u32) -> Result<bool, EngineError> {
+    reclaim(applier, limit)?;
+    // The result must not depend on where the batch began.
+    applier.store_clock();
+    Ok(!has_dropped(&applier.batch)?)
+}
+
+/// Removes entries of one dropped namespace, and its mark if none are left. Returns their number.
+fn reclaim_from(
+    applier: &mut Applier<'_>,
+    id: NamespaceId,
+    state: DroppedRecord,
+    limit: usize,
+) -> Result<usize, EngineError> {
+    let (mut start, end) = keys::entries(id, KeyRange::ALL);
+    if let Some(last) = state.reclaimed_to {
+        start = Bound::Excluded(Key::Entry(id, &last).encode());
+    }
+    // One more than is removed, to learn whether more are left.
+    let mut doomed = scan(&applier.batch, (start, end), false)
+        .take(limit + 1)
+        // Without the values, which may be large.
+        .map(|found| {
+            let (place, stored) = found?;
+            let found = Found::read(&applier.batch, Key::decode(&place)?, stored)?;
+            Ok::<_, EngineError>((place, found.head.life, found.parts_id()))
+        })
+        .collect::<Result<Vec<_>, _>>()?;
+    let more = doomed.len() > limit;
+    doomed.truncate(limit);
+    match doomed.last() {
+        Some((last, ..)) if more => {
+            let (_, last) = namespace::entry_key(last)?;
+            let last = Bytes::copy_from_slice(last);
+            namespace::store_dropped(&mut applier.batch, id, Some(last));
+        }
+        _ => applier.batch.delete(Key::Dropped(id).encode()),
+    }
+    for (place, life, parts_id) in &doomed {
+        let (_, key) = namespace::entry_key(place)?;
+        expiry::untrack(applier, id, key, *life)?;
+        if let Some(parts_id) = parts_id {
+            parts::store_dropped(applier, *parts_id, None);
+        }
+        applier.batch.delete(place.clone());
+    }
+    Ok(doomed.len())
+}
+
+/// Removes dropped parts, at most `limit`, lowest id first.
+pub(crate) fn reclaim_parts(applier: &mut Applier<'_>, limit: usize) -> Result<(), EngineError> {
+    let marks = scan(&applier.batch, keys::dropped_parts(), false).take(limit);
+    let mut left = limit;
+    for (place, state) in marks.collect::<Result<Vec<_>, _>>()? {
+        if left == 0 {
+            break;
+        }
+        let key = Key::decode(&place)?;
+        let Key::DroppedParts(id) = key else {
+            return Err(record::corrupt(key, "it is among the dropped parts"));
+        };
+        let state: DroppedRecord = record::decode(key, &state)?;
+        let ranges = keys::parts(id, state.reclaimed_to.as_deref()).into_iter();
+        let doomed = ranges
+            .flat_map(|range| scan(&applier.batch, range, false))
+            .take(left)
+            .map(|found| {
+                let (place, stored) = found?;
+                Ok((collections::group::id_in(&place, &stored)?, place))
+            })
+            .collect::<Result<Vec<_>, EngineError>>()?;
+        match doomed.last() {
+            // There may be more.
+            Some((_, last)) if doomed.len() == left => {
+                parts::store_dropped(applier, id, Some(Bytes::copy_from_slice(last)));
+            }
+            _ => applier.batch.delete(place.clone()),
+        }
+        // The mark counts, too.
+        left -= (doomed.len() + 1).min(left);
+        for (group, place) in doomed {
+            if let Some(id) = group {
+                parts::store_dropped(applier, id, None);
+            }
+            applier.batch.delete(place);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,72 @@
+use std::ops::Bound;
+
+use bytes::Bytes;
+
+use super::reclaim;
+use crate::engine::EngineError;
+use crate::state_machine::apply::{applier::Applier, retry::blank};
+use crate::state_machine::derived::erasure::{Erasure, Mark, Sweep};
+use crate::state_machine::layout::keys::{self, Key};
+use crate::state_machine::layout::record::{self, scan};
+
+/// A step of a sweep ends after this many records or bytes: a few milliseconds of work.
+const STEP_RECORDS: u32 = 500;
+const STEP_BYTES: usize = 256 << 10;
+
+/// Takes a step of the sweep for a revision, unless another sweep has replaced it.
+pub(crate) fn sweep(applier: &mut Applier<'_>, revision: u64) -> Result<(), EngineError> {
+    let mut erasure = Erasure::of(&applier.batch)?;
+    let Some(sweep) = erasure.sweep.as_mut().filter(|it| it.revision == revision) else {
+        return Ok(());
+    };
+    let is_scrub = sweep.due.is_none();
+    if pass_records(applier, sweep)? && (!is_scrub || reclaim::reclaim_rest(applier, STEP_RECORDS)?)
+    {
+        erasure.sweep = None;
+        if is_scrub {
+            erasure.clean = revision;
+        }
+        if erasure.latest > revision {
+            erasure.plan(applier.clock);
+        }
+    }
+    erasure.store(applier);
+    Ok(())
+}
+
+/// Blanks the next replies, or removes the next marks, which follow them. Returns whether it has reached the end.
+fn pass_records(applier: &mut Applier<'_>, sweep: &mut Sweep) -> Result<bool, EngineError> {
+    let (mut start, end) = keys::replies_and_marks();
+    if let Some(after) = &sweep.after {
+        start = Bound::Excluded(after[..].into());
+    }
+    let state = &applier.batch;
+    let may_be_erased = |revision: u64, key: Option<&[u8]>| {
+        Ok(revision < sweep.revision
+            && (key.is_none()
+                || Mark::Anywhere(None).is_after(state, revision)?
+                || Mark::Anywhere(key).is_after(state, revision)?))
+    };
+    let (mut blanked, mut marks, mut bytes, mut is_complete) = (Vec::new(), Vec::new(), 0, true);
+    for (count, found) in (0..).zip(scan(state, (start, end), false)) {
+        if count == STEP_RECORDS || bytes >= STEP_BYTES {
+            is_complete = false;
+            break;
+        }
+        let (place, stored) = found?;
+        let key = Key::decode(&place)?;
+        blanked.extend(blank::records(state, key, &stored, &may_be_erased)?);
+        if matches!(key, Key::Erased(_)) && record::decode::<u64>(key, &stored)? <= sweep.revision {
+            marks.push(place.clone());
+        }
+        bytes += stored.len();
+        sweep.after = Some(Bytes::from_owner(place));
+    }
+    for (place, stored) in blanked {
+        applier.batch.put(place, stored);
+    }
+    for place in marks {
+        applier.batch.delete(place);
+    }
+    Ok(is_complete)
+}

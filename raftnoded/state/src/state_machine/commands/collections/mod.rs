@@ -1,0 +1,323 @@
+//! Collections: lists, sets, sorted sets, large hashes and streams.
+//!
+//! The entry of a collection has its [`Record`](format::Record), and each element is stored separately. So a
+//! change costs the same at any length. Each change also rewrites the entry, so revisions, watches, expiry and
+//! quotas treat a collection like any other key.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | [`format`](mod@format) | The stored form. |
+//! | [`meter`] | Limits the work and memory of a step. |
+//! | [`reader`], [`writer`] | Read and change the records of one collection. |
+//! | [`list`], [`set`], [`stream`], [`hash`] | The operations of each type. [`set`] also has sorted sets. |
+//! | [`group`] | The consumer groups of streams. |
+//! | [`series`] | Takes consecutive steps on one collection as one change. |
+//! | [`combine`], [`sample`], [`page`] | Unions, random elements, and listings. |
+//!
+//! # Invariants
+//!
+//! - A collection has an id, which is never reused. See [`parts`](super::commands::parts).
+//! - Only a stream can be empty.
+//! - A step happens completely or not at all.
+//!
+//! # Caveats
+//!
+//! There is no index of ranks, which would slow every write. Finding a rank in a sorted set scans up to it.
+
+mod combine;
+pub(crate) mod group;
+pub(crate) mod hash;
+mod list;
+pub(crate) mod page;
+pub(crate) mod sample;
+pub(super) mod series;
+mod set;
+mod stream;
+pub(crate) mod writer;
+
+use bytes::Bytes;
+use common::{
+    protocol::{Answer, End, Fault, GroupChange, Lookup, Mutation, OnCollection, StepResult},
+    types::{CollectionKind, Element, Lifetime, StreamId},
+};
+
+use crate::engine::Reader;
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::context::{elements::State, meter::Meter};
+use crate::state_machine::layout::globals::clock;
+use crate::state_machine::refusal::StoreError;
+use page::scan;
+use writer::{Target, Writer};
+
+/// Runs a read at a time of the clock.
+pub(crate) fn look_up(
+    state: State<'_>,
+    step: &OnCollection<Lookup>,
+    now: u64,
+) -> Result<StepResult, StoreError> {
+    let (namespace, key, kind) = (&step.namespace, &step.key, step.kind);
+    let found = state.find(namespace, key)?;
+    if let Some(found) = &found
+        && kind == CollectionKind::Hash
+        && found.value(namespace, key).is_ok()
+    {
+        return Ok(StepResult::Entry(Some(found.entry(key.clone(), false, 0))));
+    }
+    let elements = || state.elements(found.as_ref(), kind);
+    let answer = match &step.operation {
+        Lookup::Length => number(elements()?.len()),
+        Lookup::Find(names) => Answer::Elements(set::find(&elements()?, names)?),
+        Lookup::Select(_) | Lookup::Describe | Lookup::Groups(_) if found.is_none() => {
+            Answer::Missing
+        }
+        Lookup::Select(selection) => Answer::Elements(elements()?.select(selection)?),
+        Lookup::Count(span) => number(elements()?.count(span)?),
+        Lookup::Rank { name, from } => set::rank(&elements()?, name, *from)?,
+        Lookup::Search {
+            value,
+            from,
+            skip,
+            limit,
+            within,
+        } => Answer::Numbers(list::search(
+            &elements()?,
+            value,
+            *from,
+            (*skip, *limit),
+            *within,
+        )?),
+        Lookup::Scan { cursor, count } => scan(&elements()?, *cursor, *count)?,
+        Lookup::Sample(sample) => Answer::Elements(sample::choose(&elements()?, *sample)?),
+        Lookup::Combine(combination) => Answer::Elements(combine::combine(
+            state,
+            (namespace, key),
+            kind,
+            combination,
+        )?),
+        Lookup::CountCommon { others, limit } => number(combine::count_common(
+            state,
+            (namespace, key),
+            kind,
+            others,
+            *limit,
+        )?),
+        Lookup::Groups(lookup) => group::read::look_up(elements()?, lookup, now)?,
+        Lookup::Describe => {
+            let record = elements()?.record;
+            Answer::Stream(record.length, record.counters)
+        }
+    };
+    Meter::check_reply(&answer)?;
+    Ok(StepResult::Found(answer))
+}
+
+/// Returns the length of a collection.
+///
+/// # Errors
+/// If the key has another type.
+pub fn length(
+    reader: &dyn Reader,
+    namespace: &str,
+    key: &[u8],
+    kind: CollectionKind,
+) -> Result<u64, StoreError> {
+    let state = State {
+        reader,
+        clock: clock(reader)?,
+        meter: &Meter::default(),
+    };
+    Ok(state
+        .elements(state.find(namespace, key)?.as_ref(), kind)?
+        .len())
+}
+
+/// Runs a write.
+pub(crate) fn mutate(
+    applier: &mut Applier<'_>,
+    step: &OnCollection<Mutation>,
+) -> Result<Answer, StoreError> {
+    if !step.operation.suits(step.kind) {
+        return Err(Fault::Unsupported.into());
+    }
+    metered(applier, |applier, meter| {
+        let answer = run(applier, Target::of(step, meter), &step.operation)?;
+        Meter::check_reply(&answer)?;
+        Ok(answer)
+    })
+}
+
+/// Runs a step within its limits, and undoes it if it fails.
+fn metered<T>(
+    applier: &mut Applier<'_>,
+    step: impl FnOnce(&mut Applier<'_>, &Meter) -> Result<T, StoreError>,
+) -> Result<T, StoreError> {
+    let meter = Meter::new(applier.policy);
+    let result = applier.atomically(|applier| step(applier, &meter));
+    applier.cost.add(meter.work());
+    result
+}
+
+fn run(
+    applier: &mut Applier<'_>,
+    target: Target<'_>,
+    mutation: &Mutation,
+) -> Result<Answer, StoreError> {
+    match mutation {
+        Mutation::Push {
+            end,
+            values,
+            only_existing,
+        } => target.change(applier, |list| {
+            if !(*only_existing && list.is_new()) {
+                list::push(list, *end, values)?;
+            }
+            Ok(number(list.len()))
+        }),
+        Mutation::Pop { others, end, count } => pop(applier, target, others, *end, *count),
+        Mutation::Move { from, to, onto } => applier
+            .as_whole(|applier| list::move_value(applier, target, *from, to, *onto))
+            .map(|(answer, _)| answer),
+        Mutation::Replace { rank, value } => {
+            target.change(applier, |list| list::replace(list, *rank, value))
+        }
+        Mutation::Insert { pivot, side, value } => {
+            target.change(applier, |list| list::insert(list, pivot, *side, value))
+        }
+        Mutation::RemoveValue { value, from, limit } => {
+            target.change(applier, |list| list::remove(list, value, *from, *limit))
+        }
+        Mutation::Keep(first, last) => {
+            target.change(applier, |list| list::keep(list, *first, *last))
+        }
+        Mutation::Add(elements, rule) => {
+            target.change(applier, |set| set::add(set, elements, *rule))
+        }
+        Mutation::AddScore(name, by, rule) => {
+            target.change(applier, |set| set::add_score(set, name, *by, *rule))
+        }
+        Mutation::Remove(names) => {
+            target.change(applier, |set| set::remove(set, names).map(number))
+        }
+        Mutation::RemoveSpan(span) => target.change(applier, |set| set::remove_span(set, span)),
+        Mutation::PopRandom(sample) => target.change(applier, |set| set::pop_random(set, *sample)),
+        Mutation::MoveMember { name, to } => applier
+            .as_whole(|applier| set::move_member(applier, target, name, to))
+            .map(|(answer, _)| answer),
+        Mutation::StoreSelection(source, selection) => {
+            let source = target.with_key(source).read(applier)?;
+            let elements = source.select(selection)?;
+            store(applier, target, &elements)
+        }
+        Mutation::StoreCombination(first, combination) => {
+            let (state, first) = (State::of(applier, target.meter), (target.namespace, first));
+            let elements = combine::combine(state, first, target.kind, combination)?;
+            store(applier, target, &elements)
+        }
+        Mutation::Append {
+            id,
+            fields,
+            only_existing,
+            trim,
+        } => target.change(applier, |stream| match *only_existing && stream.is_new() {
+            true => Ok(Answer::Missing),
+            false => stream::append(stream, *id, fields, *trim),
+        }),
+        Mutation::Trim(trim) => {
+            target.change(applier, |stream| stream::trim(stream, *trim).map(number))
+        }
+        Mutation::RemoveItems(ids) => target.change(applier, |stream| stream::remove(stream, ids)),
+        Mutation::SetCounters {
+            last,
+            added,
+            last_removed,
+        } => target.change(applier, |stream| {
+            stream::set_counters(stream, *last, *added, *last_removed)
+        }),
+        Mutation::Load {
+            elements,
+            is_first,
+            last_id,
+            lifetime,
+        } => {
+            let writer = match is_first {
+                true => Writer::replacing(applier, target)?,
+                false => Writer::open(applier, target)?,
+            };
+            if writer.is_new() && !is_first {
+                return Err(Fault::NoKey.into());
+            }
+            load(writer, elements, *last_id, *lifetime)
+        }
+        Mutation::Group(name, GroupChange::Deliver(delivery)) => {
+            group::change::deliver(applier, target, name, delivery)
+        }
+        Mutation::Group(name, change) => target.change(applier, |stream| {
+            group::change::change(stream, name, change)
+        }),
+    }
+}
+
+/// Removes elements from an end of the first key that has any.
+fn pop(
+    applier: &mut Applier<'_>,
+    target: Target<'_>,
+    others: &[Bytes],
+    end: End,
+    count: u64,
+) -> Result<Answer, StoreError> {
+    for (position, key) in (0..).zip([target.key].into_iter().chain(others)) {
+        let popped = target.with_key(key).change(applier, |writer| {
+            match target.kind == CollectionKind::List {
+                _ if writer.is_new() => Ok(None),
+                true => list::pop(writer, end, count).map(Some),
+                false => set::pop(writer, end, count).map(Some),
+            }
+        })?;
+        if let Some(elements) = popped {
+            return Ok(Answer::Numbered(position, elements));
+        }
+    }
+    Ok(Answer::Missing)
+}
+
+/// Replaces a key of any type, and its expiry.
+fn store(
+    applier: &mut Applier<'_>,
+    target: Target<'_>,
+    elements: &[Element],
+) -> Result<Answer, StoreError> {
+    let writer = Writer::replacing(applier, target)?;
+    load(writer, elements, None, Lifetime::Default)
+}
+
+fn load(
+    mut writer: Writer<'_, '_>,
+    elements: &[Element],
+    last_id: Option<StreamId>,
+    lifetime: Lifetime,
+) -> Result<Answer, StoreError> {
+    let kind = writer.kind();
+    for element in elements {
+        match element {
+            Element::Plain(value) if kind == CollectionKind::List => {
+                list::push(&mut writer, End::Back, std::slice::from_ref(value))?;
+            }
+            Element::Item(id, _) => stream::load(&mut writer, *id, element)?,
+            Element::OfGroup(row) => group::change::load(&mut writer, row)?,
+            Element::Plain(_) | Element::Scored(..) | Element::Field(..) | _ => {
+                writer.set(element)?;
+            }
+        }
+    }
+    if let Some(last_id) = last_id.filter(|_| kind == CollectionKind::Stream) {
+        let counters = writer.counters();
+        counters.last = counters.last.max(last_id);
+    }
+    let length = writer.len();
+    writer.finish(lifetime)?;
+    Ok(number(length))
+}
+
+fn number(count: u64) -> Answer {
+    Answer::Number(i64::try_from(count).unwrap_or(i64::MAX))
+}

@@ -1,0 +1,110 @@
+//! Random elements. The choice follows from the seed, and must never change: it decides what a pop removes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use common::{protocol::Sample, types::Element};
+
+use crate::state_machine::context::elements::{Elements, Records, skip, to_usize};
+use crate::state_machine::layout::collection;
+use crate::state_machine::refusal::StoreError;
+
+/// A random hash favours elements after wide gaps. So the choice is among this many from there on.
+const NEIGHBOURS: u64 = 16;
+
+/// Collections up to this length are scanned, which makes all elements equally likely.
+const SHORT: u64 = 128;
+
+/// The generator SplitMix64.
+struct Random(u64);
+
+impl Random {
+    fn next(&mut self) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.0 ^ self.0 >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+        mixed ^ mixed >> 31
+    }
+
+    fn below(&mut self, end: u64) -> u64 {
+        ((u128::from(self.next()) * u128::from(end)) >> 64) as u64
+    }
+
+    /// Returns ranks in any order.
+    fn ranks(&mut self, length: u64, count: u64, repeats: bool) -> Vec<u64> {
+        // The first steps of a shuffle, with only the ranks that have moved.
+        let mut moved = BTreeMap::new();
+        let ranks = (0..count).map(|done| {
+            if repeats {
+                return self.below(length);
+            }
+            let other = done + self.below(length - done);
+            let first = moved.remove(&done).unwrap_or(done);
+            match other == done {
+                true => first,
+                false => moved.insert(other, first).unwrap_or(other),
+            }
+        });
+        ranks.collect()
+    }
+}
+
+/// Returns the positions that a sample chooses among `length`. The caller limits its count.
+pub fn sample_positions(sample: Sample, length: usize) -> Vec<usize> {
+    let length = length as u64;
+    let ranks = Random(sample.seed).ranks(length, count_of(sample, length), sample.repeats);
+    ranks.into_iter().map(to_usize).collect()
+}
+
+fn count_of(sample: Sample, length: u64) -> u64 {
+    match sample.repeats && length > 0 {
+        true => sample.count,
+        false => sample.count.min(length),
+    }
+}
+
+pub(super) fn choose(set: &Elements<'_>, sample: Sample) -> Result<Vec<Element>, StoreError> {
+    let (meter, length, count) = (set.state.meter, set.len(), count_of(sample, set.len()));
+    meter.hold(count, 0)?;
+    let mut random = Random(sample.seed);
+    let mut chosen = Vec::new();
+    let mut add = |place: &[u8], stored: &[u8]| {
+        let element = collection::decode(place, stored)?;
+        meter.hold(0, element.size())?;
+        chosen.push(element);
+        Ok::<_, StoreError>(())
+    };
+    if length <= SHORT.max(count * NEIGHBOURS) {
+        let ranks = random.ranks(length, count, sample.repeats);
+        let (mut records, mut found, mut next) = (set.named_from(&[]), BTreeMap::new(), 0);
+        for rank in ranks.iter().copied().collect::<BTreeSet<_>>() {
+            skip(&mut records, rank - next)?;
+            found.extend(records.next().transpose()?.map(|record| (rank, record)));
+            meter.hold(
+                0,
+                found
+                    .get(&rank)
+                    .map_or(0, |(_, stored)| stored.len() as u64),
+            )?;
+            next = rank + 1;
+        }
+        for (place, stored) in ranks.iter().filter_map(|rank| found.get(rank)) {
+            add(place, stored)?;
+        }
+        return Ok(chosen);
+    }
+    let (mut seen, mut left) = (BTreeSet::new(), count);
+    while left > 0 {
+        let onwards = set.named_from(&random.next().to_be_bytes());
+        let wrapped = std::iter::once_with(|| set.named_from(&[])).flatten();
+        let mut records: Records<'_> = Box::new(onwards.chain(wrapped));
+        skip(&mut records, random.below(NEIGHBOURS))?;
+        let Some((place, stored)) = records.next().transpose()? else {
+            break;
+        };
+        if sample.repeats || seen.insert(place.clone()) {
+            add(&place, &stored)?;
+            left -= 1;
+        }
+    }
+    Ok(chosen)
+}

@@ -1,0 +1,162 @@
+//! Consecutive steps that change one collection in the same way.
+//!
+//! The clients of a queue share a log entry. Most of the work of a push is for the key: the lookup, the quota, the
+//! history and the event. So a series of steps does that once. It is one change, with one version and one event.
+
+use std::mem::discriminant;
+
+use common::{
+    protocol::{Answer, End, GroupChange, Mutation, OnCollection, Step},
+    types::CollectionKind,
+};
+
+use super::{
+    group, list, metered, number, set, stream,
+    writer::{Target, Writer},
+};
+use crate::limits::MAX_REPLY;
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::context::{elements::to_usize, meter::Meter};
+use crate::state_machine::refusal::StoreError;
+
+/// A series ends after this much work. Its answers are then far below the limit of a reply.
+const MAX_WORK: u64 = 1 << 20;
+
+const _: () = assert!(MAX_WORK < MAX_REPLY);
+
+/// A step with more elements runs alone. It would gain nothing, and do its work twice if it fails.
+const MAX_ELEMENTS: usize = 100;
+
+/// Takes the first steps together, and returns their answers. There are none unless the steps form a series.
+///
+/// # Errors
+/// If any step fails. Nothing has changed then.
+pub(crate) fn mutate_series(
+    applier: &mut Applier<'_>,
+    steps: &[Step],
+) -> Result<Vec<Answer>, StoreError> {
+    let [Step::Mutate(first), Step::Mutate(second), ..] = steps else {
+        return Ok(Vec::new());
+    };
+    let belongs = |step: &OnCollection<Mutation>| {
+        (&step.key, &step.namespace, step.kind) == (&first.key, &first.namespace, first.kind)
+            // Quotas see only the sum of a series, so it must not both grow and shrink. The steps of
+            // consumers may, because they have a reserve.
+            && discriminant(&step.operation) == discriminant(&first.operation)
+            && step.operation.suits(step.kind)
+    };
+    if !belongs(second) {
+        return Ok(Vec::new());
+    }
+    let series = steps.iter().map_while(|step| {
+        let Step::Mutate(step) = step else {
+            return None;
+        };
+        belongs(step).then_some(&step.operation)
+    });
+    metered(applier, |applier, meter| {
+        Target::of(first, meter).change(applier, |writer| {
+            let series = series.take_while(|_| meter.work() < MAX_WORK);
+            let answers = if let Mutation::Pop { end, .. } = first.operation
+                && first.kind == CollectionKind::List
+            {
+                pop_all(writer, end, series)?
+            } else {
+                take_all(writer, series)?
+            };
+            answers.iter().try_for_each(Meter::check_reply)?;
+            Ok(answers)
+        })
+    })
+}
+
+/// Reads the values of all pops with one scan. On RocksDB, that is faster than a lookup for each.
+fn pop_all<'a>(
+    list: &mut Writer<'_, '_>,
+    from: End,
+    mut series: impl Iterator<Item = &'a Mutation>,
+) -> Result<Vec<Answer>, StoreError> {
+    let (mut answers, mut popped) = (Vec::new(), Vec::new());
+    let values = list.read();
+    let mut records = values.all(from);
+    // A pop from an empty list goes on to other keys, so it runs alone.
+    while (popped.len() as u64) < values.len()
+        && let Some(&Mutation::Pop { end, count, .. }) = series.next()
+        && end == from
+        && to_usize(count) <= MAX_ELEMENTS
+    {
+        let elements = values.collect(records.by_ref().take(to_usize(count)))?;
+        popped.extend_from_slice(&elements);
+        answers.push(Answer::Numbered(0, elements));
+    }
+    drop(records);
+    list.shorten(from, &popped)?;
+    Ok(answers)
+}
+
+/// Takes steps until one must run alone.
+fn take_all<'a>(
+    writer: &mut Writer<'_, '_>,
+    mut series: impl Iterator<Item = &'a Mutation>,
+) -> Result<Vec<Answer>, StoreError> {
+    let mut answers = Vec::new();
+    // A step that creates the key decides its expiry, so it runs alone.
+    while writer.len() > 0
+        && let Some(mutation) = series.next()
+        && let Some(answer) = take(writer, mutation)?
+    {
+        answers.push(answer);
+    }
+    Ok(answers)
+}
+
+/// Changes a collection that has elements. Returns `None` for an operation that must run alone.
+fn take(writer: &mut Writer<'_, '_>, mutation: &Mutation) -> Result<Option<Answer>, StoreError> {
+    Ok(Some(match mutation {
+        Mutation::Push { end, values, .. } if values.len() <= MAX_ELEMENTS => {
+            list::push(writer, *end, values)?;
+            number(writer.len())
+        }
+        Mutation::Add(elements, rule) if elements.len() <= MAX_ELEMENTS => {
+            set::add(writer, elements, *rule)?
+        }
+        Mutation::AddScore(name, by, rule) => set::add_score(writer, name, *by, *rule)?,
+        Mutation::Remove(names) if names.len() <= MAX_ELEMENTS => {
+            number(set::remove(writer, names)?)
+        }
+        Mutation::Append {
+            id,
+            fields,
+            trim: None,
+            ..
+        } if fields.len() <= MAX_ELEMENTS => stream::append(writer, *id, fields, None)?,
+        Mutation::Group(name, change @ GroupChange::Deliver(it)) if it.others.is_empty() => {
+            group::change::change(writer, name, change)?
+        }
+        Mutation::Group(name, change @ GroupChange::Acknowledge(ids))
+            if ids.len() <= MAX_ELEMENTS =>
+        {
+            group::change::change(writer, name, change)?
+        }
+        Mutation::Group(..)
+        | Mutation::Push { .. }
+        | Mutation::Pop { .. }
+        | Mutation::Move { .. }
+        | Mutation::Replace { .. }
+        | Mutation::Insert { .. }
+        | Mutation::RemoveValue { .. }
+        | Mutation::Keep(..)
+        | Mutation::Add(..)
+        | Mutation::Remove(_)
+        | Mutation::RemoveSpan(_)
+        | Mutation::PopRandom(_)
+        | Mutation::MoveMember { .. }
+        | Mutation::StoreSelection(..)
+        | Mutation::StoreCombination(..)
+        | Mutation::Append { .. }
+        | Mutation::Trim(_)
+        | Mutation::RemoveItems(_)
+        | Mutation::SetCounters { .. }
+        | Mutation::Load { .. } => return Ok(None),
+    }))
+}

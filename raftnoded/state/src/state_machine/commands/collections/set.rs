@@ -1,0 +1,191 @@
+//! Sets and sorted sets.
+
+use bytes::Bytes;
+use common::{
+    protocol::{AddRule, Answer, End, Fault, Sample, Selection, Span},
+    types::{Element, Score},
+};
+
+use super::{
+    number, sample,
+    writer::{Target, Writer},
+};
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::context::elements::Elements;
+use crate::state_machine::refusal::StoreError;
+
+pub(super) fn find(set: &Elements<'_>, names: &[Bytes]) -> Result<Vec<Element>, StoreError> {
+    let mut found = Vec::new();
+    for name in names {
+        if let Some(element) = set.named(name)? {
+            set.state.meter.hold(1, element.size())?;
+            found.push(element);
+        }
+    }
+    Ok(found)
+}
+
+/// Counts from both ends at once, so the highest ranks are as quick as the lowest.
+pub(super) fn rank(set: &Elements<'_>, name: &Bytes, from: End) -> Result<Answer, StoreError> {
+    let element = set.named(name)?;
+    let Some((place, _)) = element.as_ref().and_then(|it| set.record.ordered(it)) else {
+        return Ok(Answer::Missing);
+    };
+    let (last, mut rank) = (set.len().saturating_sub(1), 0);
+    for (distance, (front, back)) in (0..).zip(set.all(End::Front).zip(set.all(End::Back))) {
+        let (is_front, is_back) = (front?.0 == place, back?.0 == place);
+        if is_front || is_back {
+            let is_own_end = if from == End::Front {
+                is_front
+            } else {
+                is_back
+            };
+            rank = if is_own_end {
+                distance
+            } else {
+                last.saturating_sub(distance)
+            };
+            break;
+        }
+    }
+    Ok(Answer::Numbered(rank, element.into_iter().collect()))
+}
+
+fn allows(rule: AddRule, old: Option<&Element>, new: &Element) -> bool {
+    match old {
+        None => !rule.only_existing,
+        Some(old) => {
+            !rule.only_new
+                && (!rule.only_higher || new.score() > old.score())
+                && (!rule.only_lower || new.score() < old.score())
+        }
+    }
+}
+
+/// Returns whether anything changed.
+fn replace(
+    set: &mut Writer<'_, '_>,
+    old: Option<&Element>,
+    new: &Element,
+) -> Result<bool, StoreError> {
+    match old {
+        Some(old) if old == new => return Ok(false),
+        Some(old) => set.remove(old)?,
+        None => {}
+    }
+    set.insert(new).map(|()| true)
+}
+
+pub(super) fn add(
+    set: &mut Writer<'_, '_>,
+    elements: &[Element],
+    rule: AddRule,
+) -> Result<Answer, StoreError> {
+    let mut counts = vec![0, 0];
+    for new in elements {
+        let old = set.read().named(new.name())?;
+        if allows(rule, old.as_ref(), new) && replace(set, old.as_ref(), new)? {
+            counts[usize::from(old.is_some())] += 1;
+        }
+    }
+    Ok(Answer::Numbers(counts))
+}
+
+pub(super) fn add_score(
+    set: &mut Writer<'_, '_>,
+    name: &Bytes,
+    by: Score,
+    rule: AddRule,
+) -> Result<Answer, StoreError> {
+    let old = set.read().named(name)?;
+    if old.is_some() && rule.only_new {
+        return Ok(Answer::Elements(Vec::new()));
+    }
+    let sum = old.as_ref().and_then(Element::score).map_or(0.0, f64::from) + f64::from(by);
+    let new = Element::Scored(name.clone(), sum.try_into().map_err(|_| Fault::NotANumber)?);
+    if !allows(rule, old.as_ref(), &new) {
+        return Ok(Answer::Elements(Vec::new()));
+    }
+    replace(set, old.as_ref(), &new)?;
+    Ok(Answer::Elements(vec![new]))
+}
+
+/// Removes members or fields, and returns their number.
+pub(super) fn remove(set: &mut Writer<'_, '_>, names: &[Bytes]) -> Result<u64, StoreError> {
+    let before = set.len();
+    for name in names {
+        if let Some(element) = set.read().named(name)? {
+            set.remove(&element)?;
+        }
+    }
+    Ok(before - set.len())
+}
+
+/// Removes the selected elements, and returns them.
+pub(super) fn take(
+    set: &mut Writer<'_, '_>,
+    selection: &Selection,
+) -> Result<Vec<Element>, StoreError> {
+    let elements = set.read().select(selection)?;
+    elements.iter().try_for_each(|it| set.remove(it))?;
+    Ok(elements)
+}
+
+pub(super) fn pop(
+    set: &mut Writer<'_, '_>,
+    from: End,
+    limit: u64,
+) -> Result<Vec<Element>, StoreError> {
+    take(
+        set,
+        &Selection {
+            from,
+            limit,
+            ..Span::ALL.into()
+        },
+    )
+}
+
+pub(super) fn remove_span(set: &mut Writer<'_, '_>, span: &Span) -> Result<Answer, StoreError> {
+    let before = set.len();
+    if before > 0 && set.read().is_all(span) {
+        set.restart()?;
+    } else {
+        take(set, &span.clone().into())?;
+    }
+    Ok(number(before - set.len()))
+}
+
+pub(super) fn pop_random(set: &mut Writer<'_, '_>, sample: Sample) -> Result<Answer, StoreError> {
+    let chosen = sample::choose(
+        &set.read(),
+        Sample {
+            repeats: false,
+            ..sample
+        },
+    )?;
+    chosen.iter().try_for_each(|it| set.remove(it))?;
+    Ok(Answer::Elements(chosen))
+}
+
+pub(super) fn move_member(
+    applier: &mut Applier<'_>,
+    source: Target<'_>,
+    name: &Bytes,
+    to: &Bytes,
+) -> Result<Answer, StoreError> {
+    let set = source.read(applier)?;
+    let found = set.named(name)?;
+    if set.len() > 0 {
+        // Its type is checked even if the member is missing.
+        source.with_key(to).read(applier)?;
+    }
+    if let Some(element) = found.as_ref().filter(|_| to != source.key) {
+        source.change(applier, |set| set.remove(element))?;
+        let elements = std::slice::from_ref(element);
+        source
+            .with_key(to)
+            .change(applier, |set| add(set, elements, AddRule::default()))?;
+    }
+    Ok(number(found.is_some().into()))
+}

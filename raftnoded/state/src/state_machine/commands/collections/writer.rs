@@ -1,0 +1,373 @@
+//! Changes the records of a collection. The caller undoes the changes after an error.
+
+use std::{num::NonZeroU64, ops::Range};
+
+use bytes::Bytes;
+use common::{
+    protocol::{End, Mutation, OnCollection, StreamCounters},
+    types::{CollectionKind, Element, Lifetime, Put},
+};
+
+use crate::engine::{RawKey, Slice};
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::context::elements::{Elements, State};
+use crate::state_machine::context::meter::Meter;
+use crate::state_machine::derived::parts;
+use crate::state_machine::layout::collection::{self, Record};
+use crate::state_machine::refusal::StoreError;
+use crate::state_machine::store::write::{self, Content};
+
+/// The key that a step changes.
+#[derive(Clone, Copy)]
+pub(crate) struct Target<'a> {
+    pub meter: &'a Meter,
+    pub namespace: &'a str,
+    pub key: &'a Bytes,
+    pub kind: CollectionKind,
+}
+
+impl<'a> Target<'a> {
+    pub(super) fn of(step: &'a OnCollection<Mutation>, meter: &'a Meter) -> Self {
+        Self {
+            meter,
+            namespace: &step.namespace,
+            key: &step.key,
+            kind: step.kind,
+        }
+    }
+
+    pub(super) fn with_key(self, key: &'a Bytes) -> Self {
+        Self { key, ..self }
+    }
+
+    pub(super) fn read<'r>(self, applier: &'r Applier<'_>) -> Result<Elements<'r>, StoreError>
+    where
+        'a: 'r,
+    {
+        let state = State::of(applier, self.meter);
+        state.elements(state.find(self.namespace, self.key)?.as_ref(), self.kind)
+    }
+
+    /// Changes the collection. The key keeps its expiry.
+    pub(super) fn change<T>(
+        self,
+        applier: &mut Applier<'_>,
+        change: impl FnOnce(&mut Writer<'_, '_>) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        let mut writer = Writer::open(applier, self)?;
+        let length = writer.len();
+        let result = change(&mut writer)?;
+        // Producers trim streams, and a small hash is no collection.
+        let holds_jobs = !matches!(self.kind, CollectionKind::Stream | CollectionKind::Hash);
+        writer.applier.tally.taken += u64::from(holds_jobs && writer.len() < length);
+        writer.finish(Lifetime::Keep)?;
+        Ok(result)
+    }
+}
+
+/// A collection while a step changes it. A new one takes its id at the end, so only one may be open.
+pub(crate) struct Writer<'a, 'b> {
+    applier: &'a mut Applier<'b>,
+    target: Target<'a>,
+    record: Record,
+    is_new: bool,
+    is_changed: bool,
+    /// The size of the largest element that was added.
+    largest: u64,
+    /// Whether the first or the last ordered record may have been removed.
+    lost_edges: [bool; 2],
+    /// Whether the id of a new collection is reserved.
+    has_id: bool,
+    /// Whether it may grow beyond the quotas, because a consumer needs that to finish its items.
+    pub uses_reserve: bool,
+}
+
+impl<'a, 'b> Writer<'a, 'b> {
+    /// Opens a collection. A missing one is stored if it changes.
+    pub(super) fn open(
+        applier: &'a mut Applier<'b>,
+        target: Target<'a>,
+    ) -> Result<Self, StoreError> {
+        let record = target.read(applier)?.record;
+        let mut writer = Self::new(applier, target, record);
+        if record.id == 0 {
+            writer.restart()?;
+            writer.is_changed = false;
+        }
+        Ok(writer)
+    }
+
+    /// Starts a collection that replaces a key of any type.
+    pub(super) fn replacing(
+        applier: &'a mut Applier<'b>,
+        target: Target<'a>,
+    ) -> Result<Self, StoreError> {
+        let mut writer = Self::new(applier, target, Record::new(0, target.kind));
+        writer.restart()?;
+        Ok(writer)
+    }
+
+    fn new(applier: &'a mut Applier<'b>, target: Target<'a>, record: Record) -> Self {
+        Self {
+            applier,
+            target,
+            record,
+            is_new: false,
+            is_changed: false,
+            largest: 0,
+            lost_edges: [false; 2],
+            has_id: false,
+            uses_reserve: false,
+        }
+    }
+
+    /// Removes all elements in constant time. The old id is dropped with the old entry.
+    ///
+    /// Only a long collection may have changed before. The entry of a short one must name all its records.
+    pub(super) fn restart(&mut self) -> Result<(), StoreError> {
+        self.record = Record {
+            counters: self.record.counters,
+            ..Record::new(parts::next_id(&self.applier.batch)?, self.record.kind)
+        };
+        (self.is_new, self.is_changed, self.has_id) = (true, true, false);
+        Ok(())
+    }
+
+    /// Returns whether the collection did not exist, or was restarted.
+    pub(super) fn is_new(&self) -> bool {
+        self.is_new
+    }
+
+    pub(super) fn len(&self) -> u64 {
+        self.record.length
+    }
+
+    pub(super) fn kind(&self) -> CollectionKind {
+        self.record.kind
+    }
+
+    /// Returns the date of the log entry.
+    pub(super) fn date(&self) -> u64 {
+        self.applier.date
+    }
+
+    /// Returns the clock of the cluster.
+    pub(super) fn clock(&self) -> u64 {
+        self.applier.clock
+    }
+
+    /// Leaves a [notice](crate::state_machine::notices) for the key.
+    pub(super) fn notify(&mut self, name: &'static str) {
+        self.applier
+            .notify(self.target.namespace, self.target.key, name);
+    }
+
+    /// Notes whether the step has taken or finished a job. See [`net`](crate::state_machine::net).
+    pub(super) fn count_taken(&mut self, has_taken: bool) {
+        self.applier.tally.taken += u64::from(has_taken);
+    }
+
+    /// Reserves the id of a new collection.
+    fn take_id(&mut self) {
+        if self.is_new && !std::mem::replace(&mut self.has_id, true) {
+            parts::take_id(self.applier, self.record.id);
+        }
+    }
+
+    /// Returns a new id for other parts.
+    pub(super) fn take_other_id(&mut self) -> Result<u64, StoreError> {
+        self.take_id();
+        let id = parts::next_id(&self.applier.batch)?;
+        parts::take_id(self.applier, id);
+        Ok(id)
+    }
+
+    pub(super) fn drop_other_id(&mut self, id: u64) {
+        parts::store_dropped(self.applier, id, None);
+    }
+
+    /// Notes a change of the consumer groups, and adds to their number and their size.
+    pub(super) fn resize(&mut self, groups: i64, bytes: i64) {
+        let before = self.record.groups.map_or(0, NonZeroU64::get);
+        self.record.groups = NonZeroU64::new(before.saturating_add_signed(groups));
+        self.record.bytes = self.record.bytes.saturating_add_signed(bytes);
+        self.is_changed = true;
+    }
+
+    /// Returns the counters of a stream to change them.
+    pub(super) fn counters(&mut self) -> &mut StreamCounters {
+        self.is_changed = true;
+        &mut self.record.counters
+    }
+
+    pub(super) fn read(&self) -> Elements<'_> {
+        Elements {
+            state: State::of(self.applier, self.target.meter),
+            record: self.record,
+        }
+    }
+
+    pub(super) fn put(&mut self, place: RawKey, stored: Slice) -> Result<(), StoreError> {
+        self.target.meter.write(place.len() + stored.len())?;
+        self.applier.batch.put(place, stored);
+        Ok(())
+    }
+
+    pub(super) fn delete(&mut self, place: RawKey) -> Result<(), StoreError> {
+        self.target.meter.write(0)?;
+        self.applier.batch.delete(place);
+        Ok(())
+    }
+
+    fn count_added(&mut self, element: &Element) {
+        self.record.length += 1;
+        self.record.bytes += element.size();
+        self.largest = self.largest.max(element.size());
+        self.is_changed = true;
+    }
+
+    fn count_removed(&mut self, element: &Element) {
+        self.record.length = self.record.length.saturating_sub(1);
+        self.record.bytes = self.record.bytes.saturating_sub(element.size());
+        self.is_changed = true;
+    }
+
+    /// Adds an element that the collection lacks. Lists have [`splice`](Self::splice) instead.
+    pub(super) fn insert(&mut self, element: &Element) -> Result<(), StoreError> {
+        let stored = collection::encode(element);
+        if self.record.has_names() {
+            self.put(self.record.named(element.name()), Slice::clone(&stored))?;
+        }
+        if let Some((place, has_value)) = self.record.ordered(element) {
+            let (record, edge) = (&mut self.record, collection::edge(&place));
+            (record.low, record.high) = match record.length {
+                0 => (edge, edge),
+                _ => (record.low.min(edge), record.high.max(edge)),
+            };
+            self.put(place, if has_value { stored } else { Slice::from([]) })?;
+        }
+        self.count_added(element);
+        Ok(())
+    }
+
+    /// Removes an element that the collection has.
+    pub(super) fn remove(&mut self, element: &Element) -> Result<(), StoreError> {
+        if self.record.has_names() {
+            self.delete(self.record.named(element.name()))?;
+        }
+        if let Some((place, _)) = self.record.ordered(element) {
+            let edge = collection::edge(&place);
+            self.lost_edges[0] |= edge == self.record.low;
+            self.lost_edges[1] |= edge == self.record.high;
+            self.delete(place)?;
+        }
+        self.count_removed(element);
+        Ok(())
+    }
+
+    /// Adds an element, or replaces that with its name. Returns whether it is new.
+    pub(super) fn set(&mut self, element: &Element) -> Result<bool, StoreError> {
+        let old = self.read().named(element.name())?;
+        if let Some(old) = &old {
+            self.remove(old)?;
+        }
+        self.insert(element)?;
+        Ok(old.is_none())
+    }
+
+    /// Replaces values of a list, and returns them. It moves the shorter side to make or close a gap.
+    pub(super) fn splice(
+        &mut self,
+        ranks: Range<u64>,
+        new: &[Element],
+    ) -> Result<Vec<Element>, StoreError> {
+        let old = self.record;
+        let removed = self.read().ranked(ranks.clone())?;
+        let (before, after) = (0..ranks.start, ranks.end..old.length);
+        let (added, gone) = (new.len() as u64, removed.len() as u64);
+        let moves_front = before.end <= after.end - after.start;
+        let moved = match moves_front {
+            _ if added == gone => 0..0,
+            true => before,
+            false => after,
+        };
+        let mut records = Vec::new();
+        for found in self.read().listed(moved) {
+            let (_, stored) = found?;
+            self.target.meter.hold(1, stored.len() as u64)?;
+            records.push(stored);
+        }
+        let spare = gone.saturating_sub(added);
+        let (mut unused, mut rank) = (old.length - spare..old.length, ranks.start + added);
+        if moves_front {
+            self.record.low = (old.low as u64)
+                .wrapping_add(gone)
+                .wrapping_sub(added)
+                .into();
+            (unused, rank) = (0..spare, 0);
+        }
+        for rank in unused {
+            self.delete(old.ranked(rank))?;
+        }
+        for (rank, stored) in (rank..).zip(records) {
+            self.put(self.record.ranked(rank), stored)?;
+        }
+        for (rank, element) in (ranks.start..).zip(new) {
+            self.put(self.record.ranked(rank), collection::encode(element))?;
+            self.count_added(element);
+        }
+        removed.iter().for_each(|it| self.count_removed(it));
+        Ok(removed)
+    }
+
+    /// Removes values that were read from one end of a list.
+    pub(super) fn shorten(&mut self, end: End, values: &[Element]) -> Result<(), StoreError> {
+        for value in values {
+            let rank = match end {
+                End::Front => 0,
+                End::Back => self.len().saturating_sub(1),
+            };
+            self.delete(self.record.ranked(rank))?;
+            self.record.low += u128::from(end == End::Front);
+            self.count_removed(value);
+        }
+        Ok(())
+    }
+
+    /// Finds the first and last ordered record again.
+    fn find_edges(&mut self) -> Result<(), StoreError> {
+        for (end, is_lost) in [End::Front, End::Back].into_iter().zip(self.lost_edges) {
+            let found = is_lost.then(|| self.read().all(end).next()).flatten();
+            match (found.transpose()?, end) {
+                (Some((place, _)), End::Front) => self.record.low = collection::edge(&place),
+                (Some((place, _)), End::Back) => self.record.high = collection::edge(&place),
+                (None, _) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores the entry, or deletes it if no elements are left.
+    pub(super) fn finish(mut self, lifetime: Lifetime) -> Result<(), StoreError> {
+        let Target { namespace, key, .. } = self.target;
+        if !self.is_changed {
+            return Ok(());
+        }
+        if self.len() == 0 && self.kind() != CollectionKind::Stream {
+            return write::remove_without_parts(self.applier, namespace, key, Some(self.record.id));
+        }
+        self.find_edges()?;
+        self.take_id();
+        let put = Put {
+            lifetime,
+            ..Put::new(namespace, key.clone(), self.record.encode())
+        };
+        let content = Content::Parts {
+            id: self.record.id,
+            size: self.record.bytes,
+            largest: self.largest,
+            uses_reserve: self.uses_reserve,
+        };
+        write::put(self.applier, &put, content, None).map(drop)
+    }
+}

@@ -1,0 +1,165 @@
+use bytes::Bytes;
+
+use crate::engine::{EngineError, Reader};
+use crate::limits::{MAX_CHANGED, MAX_EVICTED, PREFETCH_FROM};
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::context::lookup;
+use crate::state_machine::derived::cache::{Amount, BY_AGE, BY_DATE, BY_END};
+use crate::state_machine::layout::entry::{self, Found};
+use crate::state_machine::layout::keys::Key;
+use crate::state_machine::layout::namespace;
+use crate::state_machine::layout::record::{CacheRecord, NamespaceRecord};
+use crate::state_machine::store::write;
+
+/// A cache that exceeds its quota frees this fraction of it ahead, so that most writes need no scan ...
+const AHEAD_DIVISOR: u64 = 1024;
+
+/// ... but no more than this many keys, because larger groups are slower. Both numbers decide which keys a log entry evicts,
+/// so a change needs a new feature level.
+const AHEAD_KEYS: usize = 32;
+
+/// The keys that a log entry evicts.
+#[derive(Default)]
+struct Victims {
+    all: Vec<(Bytes, Found)>,
+    freed: Amount,
+    /// The size of their records, which stay in memory until the end of the batch.
+    held: u64,
+}
+
+impl Victims {
+    fn add(&mut self, key: Bytes, found: Found) {
+        self.freed.keys += 1;
+        self.freed.bytes += entry::size(&key, &found);
+        self.held += found.stored.len() as u64;
+        self.all.push((key, found));
+    }
+
+    fn is_full(&self) -> bool {
+        self.all.len() >= MAX_EVICTED || self.held >= MAX_CHANGED
+    }
+}
+
+/// Reads ahead in a section, and prefetches the entries. Those of a large cache lie far apart.
+fn prefetched<'r>(
+    reader: &'r dyn Reader,
+    space: &NamespaceRecord,
+    mut section: impl Iterator<Item = Result<(u64, Bytes), EngineError>> + 'r,
+) -> impl Iterator<Item = Result<(u64, Bytes), EngineError>> + 'r {
+    let (id, count) = (
+        space.id,
+        if space.keys < PREFETCH_FROM {
+            1
+        } else {
+            AHEAD_KEYS
+        },
+    );
+    let part = move || {
+        let part = Vec::from_iter(section.by_ref().take(count));
+        reader.prefetch(
+            &mut part
+                .iter()
+                .flatten()
+                .map(|(_, key)| Key::Entry(id, key).encode()),
+        );
+        Some(part).filter(|it| !it.is_empty())
+    };
+    std::iter::from_fn(part).flatten()
+}
+
+/// Chooses keys until the cache is within its quotas, and `memory` is free. Also returns the floors of the index.
+fn choose(
+    applier: &Applier<'_>,
+    space: &NamespaceRecord,
+    cache: &CacheRecord,
+    memory: u64,
+) -> Result<(Victims, [u64; 3]), EngineError> {
+    let needed = Amount::excess(space, |limit| limit);
+    let useful = Amount::excess(space, |limit| limit - limit / AHEAD_DIVISOR);
+    let reader = &applier.batch;
+    let mut sections = [BY_END, BY_DATE, BY_AGE]
+        .map(|it| prefetched(reader.base(), space, cache.section(reader, it)));
+    let mut firsts = [None, None, None];
+    for (first, section) in firsts.iter_mut().zip(&mut sections) {
+        *first = section.next().transpose()?;
+    }
+    let floors = firsts
+        .each_ref()
+        .map(|it| it.as_ref().map_or(u64::MAX, |(time, _)| *time));
+    let (mut victims, mut own) = (Victims::default(), Vec::new());
+    loop {
+        let freed = victims.freed;
+        let has_room = freed.covers(needed) && freed.memory() >= memory;
+        if victims.is_full()
+            || (has_room && (freed.covers(useful) || victims.all.len() >= AHEAD_KEYS))
+        {
+            return Ok((victims, floors));
+        }
+        let section = match &firsts {
+            [Some((end, _)), Some((date, _)), _] if applier.epoch.clock(*date) < *end => BY_DATE,
+            [Some(_), ..] => BY_END,
+            [None, Some(_), _] => BY_DATE,
+            [None, None, _] => BY_AGE,
+        };
+        let next = sections[section].next().transpose()?;
+        let Some((_, key)) = std::mem::replace(&mut firsts[section], next) else {
+            break;
+        };
+        let found = lookup::require(applier, Key::Entry(space.id, &key))?;
+        // A client expects to find what it has just written.
+        match found.head.revision == applier.index {
+            true => own.push(key),
+            false => victims.add(key, found),
+        }
+    }
+    for key in own.into_iter().filter(|_| cache.unindexed.is_none()) {
+        if victims.is_full() || victims.freed.covers(needed) {
+            break;
+        }
+        let found = lookup::require(applier, Key::Entry(space.id, &key))?;
+        victims.add(key, found);
+    }
+    Ok((victims, floors))
+}
+
+/// Evicts keys until a cache is within its quotas, and about `memory` bytes are free, as far as one log entry can.
+pub(crate) fn evict(
+    applier: &mut Applier<'_>,
+    (name, mut space): (String, NamespaceRecord),
+    memory: u64,
+) -> Result<(), EngineError> {
+    let is_due = memory > 0 || Amount::excess(&space, |limit| limit) != Amount::default();
+    let Some(cache) = space.cache.as_ref().filter(|_| is_due) else {
+        return Ok(());
+    };
+    // The plan of an undo must stay valid.
+    if applier.require_no_job(space.id).is_err() {
+        return Ok(());
+    }
+    let (victims, floors) = choose(applier, &space, cache, memory)?;
+    let (mut evicted, notices) = (0, applier.notices.len());
+    for (key, found) in victims.all {
+        // The history would have a gap. Upkeep evicts the rest.
+        if evicted > 0 && applier.recorder.is_half_full() {
+            break;
+        }
+        evicted += u64::from(found.is_live(applier.clock));
+        write::remove(applier, &name, &mut space, &key, &found)?;
+    }
+    applier.notices.call_evicted(notices);
+    if let Some(cache) = &mut space.cache {
+        (cache.floors, cache.evicted) = (floors, cache.evicted + evicted);
+    }
+    applier.store_namespace(&name, &space);
+    Ok(())
+}
+
+/// Makes room in the caches that the current log entry has written to, unless it was refused.
+pub(crate) fn evict_grown(applier: &mut Applier<'_>, is_refused: bool) -> Result<(), EngineError> {
+    while let Some(id) = applier.grown_caches.pop_first() {
+        if !is_refused && let Some(found) = namespace::by_id(&applier.batch, id)? {
+            evict(applier, found, 0)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,84 @@
+//! The loop that runs the operations of a transaction, the steps of a run, and the calls of a script.
+//!
+//! Its callers differ in what follows. Each difference decides results at released levels, so it must stay.
+//!
+//! | | transaction | run | call of a script |
+//! | --- | --- | --- | --- |
+//! | mode | atomic | as the run says | atomic if it has several steps |
+//! | a refused operation | fails all | is a result, but a limit fails an atomic run | is a result, but a limit fails the script |
+//! | an entry in the reply counts | [`Entry::size`](common::types::Entry::size) | the length of its value | as in a run |
+//! | the size of changes is limited | no | if atomic | for the whole script |
+//! | steps on one collection are joined | | yes | no |
+
+use common::protocol::Feature;
+
+use crate::limits::MAX_REPLY;
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::context::cost::check_reply;
+use crate::state_machine::refusal::{Refusal, StoreError};
+
+/// The behaviour when operations exceed the limit of the reply size or of the work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// All operations are undone. An error undoes them, too, and quotas judge their [net effect](super::net).
+    Atomic,
+    /// The remaining operations do not run. The first one always does.
+    Partial,
+}
+
+impl Mode {
+    pub(crate) fn atomic_if(is_atomic: bool) -> Self {
+        if is_atomic {
+            Self::Atomic
+        } else {
+            Self::Partial
+        }
+    }
+}
+
+/// Runs operations in order, and returns their results.
+///
+/// `take` gets the remaining operations. It runs the first ones, and adds a result for each. The loop ends when it
+/// adds none. `size_of` returns what a result counts against [`MAX_REPLY`].
+pub(crate) fn execute<O, R>(
+    applier: &mut Applier<'_>,
+    operations: &[O],
+    mode: Mode,
+    size_of: impl Fn(&R) -> u64,
+    mut take: impl FnMut(&mut Applier<'_>, &[O], &mut Vec<R>) -> Result<(), StoreError>,
+) -> Result<Vec<R>, StoreError> {
+    let mut in_order = |applier: &mut Applier<'_>| {
+        let mut results = Vec::with_capacity(operations.len());
+        let (mut size, start) = (0, applier.cost.work());
+        while results.len() < operations.len() {
+            let done = results.len();
+            match take(applier, &operations[done..], &mut results) {
+                // No result can carry this refusal. It must not hide the effects of the earlier operations.
+                Err(StoreError::Refused(Refusal::Other(_)))
+                    if mode == Mode::Partial && done > 0 && applier.has(Feature::Etcd) =>
+                {
+                    break;
+                }
+                taken => taken?,
+            }
+            debug_assert!((done..=operations.len()).contains(&results.len()));
+            if results.len() == done {
+                break;
+            }
+            size += results[done..].iter().map(&size_of).sum::<u64>();
+            match mode {
+                Mode::Atomic => {
+                    check_reply(size)?;
+                    applier.check_cost()?;
+                }
+                Mode::Partial if size > MAX_REPLY || applier.has_run_enough(start) => break,
+                Mode::Partial => {}
+            }
+        }
+        Ok(results)
+    };
+    match mode {
+        Mode::Atomic => applier.as_whole(in_order).map(|(results, _)| results),
+        Mode::Partial => in_order(applier),
+    }
+}

@@ -1,0 +1,126 @@
+//! Postpones the expiry of the keys that an undo has locked, because their owners cannot renew them.
+//!
+//! Such a key lives on until the owner has had time to renew it: for as long after the undo as that has taken, and at
+//! least for [`MIN_REPRIEVE_MS`]. The index of deadlines finds the keys, so those that expire later cost nothing.
+//!
+//! - While the undo runs, expiry [postpones](instead_of_expiry) a key that is due.
+//! - Its [last steps](finish) postpone the keys that would expire too soon afterwards.
+//!
+//! A date is never postponed. A lease needs no help, because its renewal touches no key.
+
+use std::ops::Bound;
+
+use bytes::Bytes;
+use common::protocol::Feature;
+
+use crate::engine::{EngineError, RawKey, Reader};
+use crate::limits::{PIECE_BYTES, PIECE_KEYS};
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::context::lookup;
+use crate::state_machine::layout::deadlines;
+use crate::state_machine::layout::keys::{self, Due, Key, NamespaceId};
+use crate::state_machine::layout::large_change::{Job, Task, jobs};
+use crate::state_machine::layout::record::{self, Life, scan};
+use crate::state_machine::store::write;
+
+/// The shortest time that an owner gets for its renewal.
+const MIN_REPRIEVE_MS: u64 = 1000;
+
+/// Notes the start of a job. The keys of a delete are lost anyway.
+pub(crate) fn begin(applier: &mut Applier<'_>, job: &Job) {
+    if applier.has(Feature::Owners) && !job.is_delete() {
+        let start = record::encode(&applier.clock);
+        applier
+            .batch
+            .put(Key::JobStart(job.revision).encode(), start);
+    }
+}
+
+/// Returns the clock at the start of a job, if it postpones expiry.
+fn start_of(reader: &dyn Reader, job: &Job) -> Result<Option<u64>, EngineError> {
+    record::find(reader, Key::JobStart(job.revision))
+}
+
+/// Returns that start for the job in a namespace. The keys that were live then are still live for its plan.
+pub(crate) fn start_in(reader: &dyn Reader, namespace: &str) -> Result<Option<u64>, EngineError> {
+    match jobs(reader)?.iter().find(|job| job.namespace == namespace) {
+        Some(job) => start_of(reader, job),
+        None => Ok(None),
+    }
+}
+
+fn new_end(start: u64, clock: u64) -> u64 {
+    clock.saturating_add(MIN_REPRIEVE_MS.max(clock.saturating_sub(start)))
+}
+
+/// Postpones a key whose TTL ends at `end`, if a job has kept its owner away. Returns the bytes that this has written.
+pub(crate) fn instead_of_expiry(
+    applier: &mut Applier<'_>,
+    (id, key): (NamespaceId, &[u8]),
+    end: u64,
+) -> Result<Option<u64>, EngineError> {
+    let start = match applier.jobs.iter().find(|job| job.has_key(id, key)) {
+        Some(job) => start_of(&applier.batch, job)?,
+        None => None,
+    };
+    // A key that had expired before must not return.
+    let start = start.filter(|start| *start < end);
+    let until = start.map(|start| new_end(start, applier.clock));
+    until
+        .map(|until| write::postpone(applier, id, key, until))
+        .transpose()
+}
+
+/// Postpones a key that is due, and that expiry has not reached yet. An undo would otherwise take it for gone, and its
+/// last steps would bring it back.
+pub(crate) fn before_change(
+    applier: &mut Applier<'_>,
+    id: NamespaceId,
+    key: &[u8],
+) -> Result<(), EngineError> {
+    let life = lookup::find(applier, Key::Entry(id, key))?.map(|found| found.head.life);
+    if let Some(Life::Until(end)) = life
+        && end <= applier.clock
+    {
+        instead_of_expiry(applier, (id, key), end)?;
+    }
+    Ok(())
+}
+
+/// Postpones the next keys of a job that has made all its changes. Returns whether none are left.
+pub(crate) fn finish(applier: &mut Applier<'_>, job: &mut Job) -> Result<bool, EngineError> {
+    let Some(start) = start_of(&applier.batch, job)? else {
+        return Ok(true);
+    };
+    let (until, range) = match &job.task {
+        Task::Postpone { until, next } => {
+            let next = Bound::Included(RawKey::join(&[next]));
+            (*until, (next, keys::deadlines(0).1))
+        }
+        Task::Delete(_) | Task::Plan(_) | Task::Restore(_) => (
+            new_end(start, applier.clock),
+            keys::deadlines(start.saturating_add(1)),
+        ),
+    };
+    let deadlines = scan(&applier.batch, range, false).take(PIECE_KEYS as usize + 1);
+    let mut bytes = 0;
+    for (count, (place, _)) in (0..).zip(deadlines.collect::<Result<Vec<_>, _>>()?) {
+        let (end, due) = deadlines::decode(&place)?;
+        if end >= until {
+            break;
+        }
+        if count == PIECE_KEYS || bytes >= PIECE_BYTES {
+            let next = Bytes::copy_from_slice(&place);
+            job.task = Task::Postpone { until, next };
+            return Ok(false);
+        }
+        if let Due::Entry(id, key) = due
+            && job.has_key(id, key)
+        {
+            // Expiry does not look before its last sweep.
+            bytes += write::postpone(applier, id, key, until.max(applier.clock))?;
+        }
+    }
+    applier.batch.delete(Key::JobStart(job.revision).encode());
+    Ok(true)
+}

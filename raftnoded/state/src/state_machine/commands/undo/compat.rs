@@ -1,0 +1,249 @@
+//! The undo of feature level 1. It decides the results of released log entries, so it never changes.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use common::{
+    Error,
+    protocol::{Revert, Undo},
+    types::{EventKind, MAX_UNDO_KEYS, Put, UndoEffect, UndoReply},
+};
+
+use crate::engine::Reader;
+use crate::limits::PIECE_KEYS;
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::commands::{delete, undo};
+use crate::state_machine::derived::history::log::{CONTINUE, Log, Old, Replaced, STOP};
+use crate::state_machine::layout::collection::Record;
+use crate::state_machine::layout::globals::clock;
+use crate::state_machine::layout::keys::Key;
+use crate::state_machine::layout::{entry, record, user};
+use crate::state_machine::range::KeyRange;
+use crate::state_machine::refusal::StoreError;
+use crate::state_machine::store::write::{self, Content};
+
+/// The memory that restoring a key takes, without its key and value.
+const KEY_BYTES: u64 = 512;
+
+/// The change of a key in one revision.
+struct Changed {
+    /// The entry before.
+    old: Option<Old>,
+    /// Whether that entry had expired.
+    had_expired: bool,
+    exists: bool,
+}
+
+/// The effects of an undo.
+struct Plan {
+    reply: UndoReply,
+    deletes: Vec<Bytes>,
+    puts: Vec<(Bytes, Old)>,
+    /// The memory that applying it takes.
+    bytes: u64,
+}
+
+/// Returns the revision of an undo.
+fn revision_of(log: &Log<'_>, undo: &Undo) -> Result<Option<u64>, StoreError> {
+    if let Some(revision) = undo.revision {
+        log.check_changes(revision)?;
+        return Ok(Some(revision));
+    }
+    let (range, mut latest) = (KeyRange::from(&undo.target), None);
+    log.visit(u64::MAX, true, |change| {
+        if change.head.kind == EventKind::Expire || !range.contains(change.key) {
+            return CONTINUE;
+        }
+        latest = Some(change.head.revision);
+        STOP
+    })?;
+    Ok(latest)
+}
+
+/// Returns the keys that an undo reverts, and a reply that names its revision.
+fn find(log: &Log<'_>, undo: &Undo) -> Result<(BTreeMap<Bytes, Changed>, UndoReply), StoreError> {
+    let (namespace, range) = (undo.namespace.clone(), KeyRange::from(&undo.target));
+    let (mut keys, mut last, mut conflict) = (BTreeMap::<Bytes, Changed>::new(), None, None);
+    if let Some(undone) = revision_of(log, undo)? {
+        log.after(undone - 1, |change| {
+            let (head, is_expiry) = (change.head, change.head.kind == EventKind::Expire);
+            if head.revision == undone && range.contains(change.key) {
+                let first = Changed {
+                    old: change.old,
+                    had_expired: is_expiry,
+                    exists: false,
+                };
+                keys.entry(Bytes::copy_from_slice(change.key))
+                    .or_insert(first)
+                    .exists = head.leaves_key();
+                last = Some(head);
+            } else if let Some(changed) = keys.get_mut(change.key) {
+                if !is_expiry {
+                    conflict = Some((Bytes::copy_from_slice(change.key), head.revision));
+                    return STOP;
+                }
+                changed.exists = false;
+            }
+            CONTINUE
+        })?;
+    }
+    let Some(head) = last else {
+        let revision = undo.revision;
+        return Err(Error::ChangeNotFound {
+            namespace,
+            revision,
+        }
+        .into());
+    };
+    let undone = head.revision;
+    if let Some((key, later)) = conflict {
+        return Err(Error::UndoConflict {
+            namespace,
+            key,
+            undone,
+            later,
+        }
+        .into());
+    }
+    let mut reply = UndoReply::default();
+    (reply.undone, reply.at_ms, reply.revision) = (undone, head.date, log.newest);
+    reply.user = user::user_names(log.reader, [head.user])?.remove(&head.user);
+    Ok((keys, reply))
+}
+
+fn plan(log: &Log<'_>, undo: &Undo, clock: u64) -> Result<Plan, StoreError> {
+    let (keys, reply) = find(log, undo)?;
+    let mut plan = Plan {
+        reply,
+        deletes: Vec::new(),
+        puts: Vec::new(),
+        bytes: 0,
+    };
+    let mut replaced = Replaced::new(log.space.id);
+    let (mut lost, mut overwrites) = (None, false);
+    for (key, changed) in keys {
+        let effect = match changed.old.filter(|_| !changed.had_expired) {
+            None if changed.exists => {
+                plan.deletes.push(key.clone());
+                UndoEffect::Delete
+            }
+            None if changed.had_expired => UndoEffect::SkipExpired,
+            None => continue,
+            Some(old) => {
+                let stored = replaced.read(log.reader, old)?;
+                let place = Key::Entry(log.space.id, &key);
+                let (head, value) = record::decode_entry(place, stored)?;
+                if entry::end_of(log.reader, head.life)?.is_some_and(|end| end <= clock) {
+                    UndoEffect::SkipExpired
+                } else if head.sketch.is_some() {
+                    let may_have_moved = !changed.exists || Record::decode(place, value)?.is_some();
+                    lost = lost.or(may_have_moved.then(|| (key.clone(), head.revision)));
+                    UndoEffect::SkipNotKept
+                } else {
+                    plan.bytes += stored.len() as u64;
+                    plan.puts.push((key.clone(), old));
+                    if changed.exists {
+                        UndoEffect::Revert
+                    } else {
+                        UndoEffect::Recreate
+                    }
+                }
+            }
+        };
+        overwrites |= matches!(effect, UndoEffect::Delete | UndoEffect::Revert);
+        plan.bytes += KEY_BYTES + key.len() as u64;
+        let reply = &mut plan.reply;
+        (reply.restored, reply.deleted) = (plan.puts.len() as u64, plan.deletes.len() as u64);
+        reply.skipped += u64::from(effect.is_skip());
+        let such = if effect.is_skip() {
+            reply.skipped
+        } else {
+            reply.restored + reply.deleted
+        };
+        if such <= MAX_UNDO_KEYS as u64 {
+            reply.keys.push((key, effect));
+        }
+    }
+    // The revision may have renamed that key, or moved its elements. Another key then has the only copy.
+    if let Some((key, revision)) = lost.filter(|_| overwrites) {
+        let namespace = undo.namespace.clone();
+        return Err(Error::ValueNotKept {
+            namespace,
+            key,
+            revision,
+        }
+        .into());
+    }
+    Ok(plan)
+}
+
+/// Returns what an undo would do.
+///
+/// # Errors
+/// [`Error::UndoConflict`], [`Error::ChangeNotFound`], [`Error::ValueNotKept`], or the history lacks the revision.
+pub fn plan_undo(view: &dyn Reader, undo: &Undo) -> Result<UndoReply, StoreError> {
+    let log = Log::of_view(view, &undo.namespace)?;
+    Ok(plan(&log, undo, clock(view)?)?.reply)
+}
+
+pub fn undo(applier: &mut Applier<'_>, undo: &Undo) -> Result<UndoReply, StoreError> {
+    let name = &undo.namespace;
+    let log = Log::open(&applier.batch, name, applier.index - 1)?;
+    let (id, mut plan) = (log.space.id, plan(&log, undo, applier.clock)?);
+    let limit = applier.recorder.room_for_undo();
+    if plan.bytes > limit {
+        return Err(StoreError::from(Error::TooLarge {
+            what: "undo".to_owned(),
+            size: plan.bytes,
+            limit,
+            setting: "free memory; undo longer prefixes one by one".to_owned(),
+        }));
+    }
+    applier.atomically(|applier| {
+        // Deletes come first, because they make room in the quotas.
+        for key in &plan.deletes {
+            delete::one(applier, name, key)?;
+        }
+        let mut replaced = Replaced::new(id);
+        for (key, old) in std::mem::take(&mut plan.puts) {
+            let stored = replaced.read(&applier.batch, old)?;
+            let (head, value) = record::decode_entry(Key::Entry(id, &key), stored)?;
+            let put = Put::new(name, key, Bytes::copy_from_slice(value));
+            write::put(
+                applier,
+                &put,
+                Content::Value(head.value_type),
+                Some(head.life),
+            )?;
+        }
+        Ok(())
+    })?;
+    plan.reply.revision = applier.index;
+    Ok(plan.reply)
+}
+
+/// Refuses an undo if that of feature level 1 would remove a collection, or revert more than the latest change.
+///
+/// # Errors
+/// [`Error::UpgradeRequired`]. The undo itself reports all other errors.
+pub fn check_level1_undo(view: &dyn Reader, undo: &Undo) -> Result<(), Error> {
+    let plan = |revert: Revert| undo::plan_revert(view, &revert, 0, PIECE_KEYS).ok();
+    let Some(safe) = plan(undo.clone().into()) else {
+        return Ok(());
+    };
+    let whole_revision = Undo {
+        revision: Some(safe.first),
+        ..undo.clone()
+    };
+    let harm = if safe.spares_parts {
+        "remove a collection or a Bloom filter for good"
+    } else if undo.revision.is_none()
+        && plan(whole_revision.into()).is_some_and(|it| it.preview.changes > safe.preview.changes)
+    {
+        "revert several changes of the key"
+    } else {
+        return Ok(());
+    };
+    let reason = format!("at feature level 1, this undo would {harm}");
+    Err(Error::UpgradeRequired { reason })
+}

@@ -1,0 +1,130 @@
+//! Reverts changes, as a new revision.
+//!
+//! A preview, a small undo and a [job] all make the same [`plan`](mod@plan), so a dry run agrees with the real one.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | [`scope`] | Finds the changes to revert, and conflicts. |
+//! | [`plan`](mod@plan) | Decides the effect on each key. |
+//! | [`restore`] | Applies a piece of a plan. |
+//! | [`level1`] | The undo of a cluster whose upgrade is not finished. |
+//!
+//! # Invariants
+//!
+//! - An undo replaces only what the history can keep. So it can be undone, and never removes the only copy of an
+//!   element.
+//! - Expiry is nobody's decision. So it is never the latest change, and never a conflict.
+
+pub(crate) mod compat;
+pub(crate) mod plan;
+pub(crate) mod restore;
+mod scope;
+
+use common::protocol::{Feature, Outcome, Revert, Reverted, Undo};
+
+use super::large_change::{self, postpone};
+use crate::engine::{EngineError, Reader};
+use crate::limits::PIECE_KEYS;
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::context::locks::require_unlocked;
+use crate::state_machine::derived::history::{
+    limits::{self, Shortage},
+    log::Log,
+    recorder,
+};
+use crate::state_machine::layout::large_change::Task;
+use crate::state_machine::range::KeyRange;
+use crate::state_machine::reads::past::moment::revision_at;
+use crate::state_machine::refusal::StoreError;
+use plan::Plan;
+
+/// The most [work](crate::engine::Batch::work) of a plan in `apply`. The leader makes longer ones on another thread.
+const MAX_PLAN_WORK: u64 = 1 << 20;
+
+pub(crate) fn undo(applier: &mut Applier<'_>, undo: &Undo) -> Result<Outcome, StoreError> {
+    match applier.has(Feature::SafeUndo) {
+        true => revert(applier, &undo.clone().into()),
+        false => Ok(Outcome::Undone(Box::new(compat::undo(applier, undo)?))),
+    }
+}
+
+pub(crate) fn revert(applier: &mut Applier<'_>, request: &Revert) -> Result<Outcome, StoreError> {
+    let name = &request.namespace;
+    let log = Log::open(&applier.batch, name, applier.index - 1)?;
+    applier.require_no_job(log.space.id)?;
+    let mut revert = request.clone();
+    // A job is planned later, when a duration would name another moment.
+    if let Reverted::After(moment) = &mut revert.changes {
+        *moment = revision_at(&log, *moment, applier.date)?.into();
+    }
+    let space = log.space;
+    let Some(plan) = plan_if_small(applier, &revert)? else {
+        return Ok(large_change::start(
+            applier,
+            (name, &space),
+            request.target.clone(),
+            Task::Plan(revert),
+        )?);
+    };
+    applier.atomically(|applier| {
+        let mut pieces = plan.pieces.iter();
+        pieces.try_for_each(|piece| restore::apply(applier, name, piece).map(drop))
+    })?;
+    let mut reply = Box::new(plan.preview.effects);
+    reply.revision = applier.index;
+    Ok(Outcome::Undone(reply))
+}
+
+/// Returns the plan of an undo, unless making or applying it would delay other writes.
+fn plan_if_small(applier: &Applier<'_>, revert: &Revert) -> Result<Option<Plan>, StoreError> {
+    let mut state = Applier::new(&applier.batch)?;
+    (state.clock, state.date) = (applier.clock, applier.date);
+    state.interrupt_at(MAX_PLAN_WORK);
+    let log = Log::open(&state.batch, &revert.namespace, applier.index - 1)?;
+    match plan::plan(&state, &log, revert, PIECE_KEYS) {
+        Err(StoreError::Engine(EngineError::Interrupted)) if state.work() > MAX_PLAN_WORK => {
+            Ok(None)
+        }
+        plan => Ok(Some(plan?).filter(|plan| {
+            recorder::is_small(plan.needs.keys, plan.needs.recorded, applier.max_small_keys)
+        })),
+    }
+}
+
+/// Plans an undo on a view, in pieces of at most `piece_keys`. It ignores locks. `now_ms` is today's date.
+///
+/// # Errors
+/// Those that the undo would have.
+pub fn plan_revert(
+    view: &dyn Reader,
+    revert: &Revert,
+    now_ms: u64,
+    piece_keys: u32,
+) -> Result<Plan, StoreError> {
+    let mut state = Applier::new(view)?;
+    state.date = now_ms;
+    state.clock = postpone::start_in(view, &revert.namespace)?.unwrap_or(state.clock);
+    plan::plan(
+        &state,
+        &Log::of_view(view, &revert.namespace)?,
+        revert,
+        piece_keys,
+    )
+}
+
+/// Plans an undo for a client.
+///
+/// # Errors
+/// Those that the undo would have.
+pub fn preview_undo(
+    view: &dyn Reader,
+    revert: &Revert,
+    now_ms: u64,
+    shortage: Shortage,
+) -> Result<Plan, StoreError> {
+    require_unlocked(view, &revert.namespace, KeyRange::from(&revert.target))?;
+    let mut plan = plan_revert(view, revert, now_ms, PIECE_KEYS)?;
+    let log = Log::of_view(view, &revert.namespace)?;
+    plan.preview.is_at_risk = limits::is_at_risk(&log, plan.first, shortage)?;
+    Ok(plan)
+}

@@ -1,0 +1,177 @@
+//! Finds the changes that an undo reverts, and the later ones that forbid it.
+//!
+//! An undo restores the entry that the *first* of its changes to a key replaced. It may have millions of keys, so it
+//! keeps no table of them all. A change is the first if it replaced an entry from before the scope. Only a key that
+//! was created since needs a mark.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use common::{
+    Error,
+    protocol::{Revert, Reverted},
+};
+use siphasher::sip128::SipHasher13;
+
+use crate::engine::EngineError;
+use crate::state_machine::derived::history::log::{CONTINUE, Change, Log, Place, STOP};
+use crate::state_machine::range::KeyRange;
+use crate::state_machine::reads::past::moment::revision_at;
+use crate::state_machine::refusal::StoreError;
+
+/// Stands for a key in a table, whatever its length.
+pub(super) type KeyHash = [u8; 16];
+
+pub(super) fn hash(key: &[u8]) -> KeyHash {
+    SipHasher13::new().hash(key).as_bytes()
+}
+
+/// The changes that an undo reverts.
+#[derive(Clone, Copy)]
+pub(super) enum Scope {
+    /// One change of a revision. The commands of a Redis pipeline share their revision.
+    Change(u64, Place),
+    Revision(u64),
+    After(u64),
+}
+
+/// The relation of a change in the scope to the undo.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    First,
+    /// Its key has an earlier change in the scope.
+    Later,
+    /// The undo does not name its key.
+    OtherKey,
+}
+
+impl Scope {
+    pub(super) fn of(log: &Log<'_>, revert: &Revert, now_ms: u64) -> Result<Self, StoreError> {
+        let range = KeyRange::from(&revert.target);
+        if let Some(previewed) = revert.unchanged_since {
+            require_unchanged(log, range, previewed)?;
+        }
+        match revert.changes {
+            Reverted::After(moment) => Ok(Self::After(revision_at(log, moment, now_ms)?)),
+            Reverted::Revision(revision) => log
+                .check_changes(revision)
+                .map(|()| Self::Revision(revision)),
+            Reverted::Latest => Self::latest(log, range)?.ok_or_else(|| not_found(log, None)),
+        }
+    }
+
+    fn latest(log: &Log<'_>, range: KeyRange<'_>) -> Result<Option<Self>, EngineError> {
+        let mut latest = None;
+        log.visit(u64::MAX, true, |change| {
+            if change.head.is_expiry() || !range.contains(change.key) {
+                return CONTINUE;
+            }
+            latest = Some(match range.as_key() {
+                Some(_) => Self::Change(change.head.revision, change.place),
+                None => Self::Revision(change.head.revision),
+            });
+            STOP
+        })?;
+        Ok(latest)
+    }
+
+    /// Returns the revision that a reply names.
+    pub(super) fn named(self) -> u64 {
+        match self {
+            Self::Change(revision, _) | Self::Revision(revision) | Self::After(revision) => {
+                revision
+            }
+        }
+    }
+
+    /// Visits the changes in the scope, oldest first.
+    ///
+    /// # Errors
+    /// [`Error::UndoConflict`]
+    pub(super) fn visit(
+        self,
+        log: &Log<'_>,
+        range: KeyRange<'_>,
+        mut visit: impl FnMut(&Change<'_>, Role) -> Result<(), EngineError>,
+    ) -> Result<(), StoreError> {
+        let (before, last) = match self {
+            Self::After(revision) => (revision, u64::MAX),
+            Self::Revision(revision) => (revision - 1, revision),
+            Self::Change(_, place) => {
+                return Ok(
+                    log.visit(place.0, false, |change| match change.place == place {
+                        true => visit(change, Role::First).and(STOP),
+                        false => CONTINUE,
+                    })?,
+                );
+            }
+        };
+        // Whether each created key was visited.
+        let mut created = BTreeMap::new();
+        log.after(before, |change| {
+            if change.old.is_none() && range.contains(change.key) {
+                created.insert(hash(change.key), false);
+            }
+            CONTINUE
+        })?;
+        let mut conflict = None;
+        log.after(before, |change| {
+            let (head, is_named) = (change.head, range.contains(change.key));
+            let mark = match is_named && !created.is_empty() {
+                true => created.get_mut(&hash(change.key)),
+                false => None,
+            };
+            if head.revision > last {
+                if is_named && !head.is_expiry() && mark.map_or(head.old_revision == last, |it| *it)
+                {
+                    conflict = Some((Bytes::copy_from_slice(change.key), head.revision));
+                    return STOP;
+                }
+                return CONTINUE;
+            }
+            let role =
+                match mark.map_or(head.old_revision > before, |it| std::mem::replace(it, true)) {
+                    _ if !is_named => Role::OtherKey,
+                    true => Role::Later,
+                    false => Role::First,
+                };
+            visit(change, role).and(CONTINUE)
+        })?;
+        conflict.map_or(Ok(()), |(key, later)| {
+            let namespace = log.name.to_owned();
+            Err(Error::UndoConflict {
+                namespace,
+                key,
+                undone: last,
+                later,
+            }
+            .into())
+        })
+    }
+}
+
+pub(super) fn not_found(log: &Log<'_>, revision: Option<u64>) -> StoreError {
+    let namespace = log.name.to_owned();
+    Error::ChangeNotFound {
+        namespace,
+        revision,
+    }
+    .into()
+}
+
+fn require_unchanged(log: &Log<'_>, range: KeyRange<'_>, since: u64) -> Result<(), StoreError> {
+    log.check_state(since)?;
+    let mut outdated = None;
+    log.after(since, |change| {
+        if change.head.is_expiry() || !range.contains(change.key) {
+            return CONTINUE;
+        }
+        outdated = Some(Error::PreviewOutdated {
+            namespace: log.name.to_owned(),
+            key: Bytes::copy_from_slice(change.key),
+            later: change.head.revision,
+        });
+        STOP
+    })?;
+    outdated.map_or(Ok(()), |error| Err(error.into()))
+}

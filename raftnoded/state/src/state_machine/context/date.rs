@@ -1,0 +1,195 @@
+//! Relates the date to the clock of the cluster, from [`Feature::Dates`] on.
+//!
+//! Each log entry has both. They advance together, so the state stores only their difference: the [`Epoch`]. It
+//! changes after an outage, which stops the clock, and when a majority of the wall clocks is set. A key with a date
+//! then moves on the clock, without a change of its record.
+//!
+//! The stamps of an outage look like those of a [`Jump`] forward. Only a running member can tell them apart, by its
+//! monotonic clock. So the leader reports such a jump with [`Upkeep::Jump`].
+//!
+//! # Invariants
+//!
+//! - A key that has expired never returns. So the date goes back only after all such keys are removed.
+//! - Otherwise, the date of the state is that of the last entry, or up to [`JITTER_MS`] earlier.
+//!
+//! # Caveats
+//!
+//! - A jump forward while the next leader is down counts as an outage.
+
+use std::time::Duration;
+
+use common::protocol::Feature;
+use serde::{Deserialize, Serialize};
+
+use crate::engine::{EngineError, Reader};
+use crate::limits::MAX_CLOCK_SKEW;
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::layout::keys::Key;
+use crate::state_machine::layout::proposal::Upkeep;
+use crate::state_machine::layout::time::{self, Epoch};
+use crate::state_machine::layout::{deadlines, record};
+
+/// Both stamps are rounded, so their difference varies. That is not worth a write.
+const JITTER_MS: u64 = 2;
+
+/// The error of the epoch up to which a read ignores it. A member's copy of the clock is late by one commit.
+const SMALL_ERROR_MS: u64 = 20;
+
+/// The error of the epoch from which TTLs are visibly wrong.
+const LARGE_ERROR_MS: u64 = 1000;
+
+/// The most gaps that are stored. Older ones are merged, which only keeps a history for longer.
+const MAX_GAPS: usize = 64;
+
+/// The most jumps that are stored. No time before them can be read.
+pub(crate) const MAX_JUMPS: usize = 64;
+
+/// The date has advanced while the clock has not: in an outage, or in a jump.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Gap {
+    clock: u64,
+    millis: u64,
+}
+
+/// A majority of the wall clocks was set, by more than [`MAX_CLOCK_SKEW`].
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Jump {
+    /// The first log entry after it.
+    pub revision: u64,
+    clock: u64,
+    /// The date that this entry would have had.
+    pub from: u64,
+    /// The date that it has.
+    pub to: u64,
+}
+
+/// The record of [`Key::Jumps`]. Both lists start with the oldest.
+#[derive(Default, Serialize, Deserialize)]
+struct Shifts {
+    gaps: Vec<Gap>,
+    jumps: Vec<Jump>,
+}
+
+fn shifts(reader: &dyn Reader) -> Result<Shifts, EngineError> {
+    Ok(record::find(reader, Key::Jumps)?.unwrap_or_default())
+}
+
+pub(crate) fn jumps(reader: &dyn Reader) -> Result<Vec<Jump>, EngineError> {
+    Ok(shifts(reader)?.jumps)
+}
+
+fn are_apart(date: u64, other: u64) -> bool {
+    Duration::from_millis(date.abs_diff(other)) > MAX_CLOCK_SKEW
+}
+
+/// Returns the step that reports a jump that the caller has seen, unless the state already has the new date.
+pub fn due_jump(reader: &dyn Reader, clock: u64, date: u64) -> Result<Option<Upkeep>, EngineError> {
+    let from = record::find::<Epoch>(reader, Key::Epoch)?.map(|it| it.date(clock));
+    Ok(from
+        .filter(|from| are_apart(*from, date))
+        .map(|from| Upkeep::Jump { from }))
+}
+
+impl Applier<'_> {
+    /// Takes over the clock and the date of a log entry.
+    pub(crate) fn set_time(&mut self, now: u64, date: u64) -> Result<(), EngineError> {
+        let before = self.clock;
+        (self.clock, self.date) = (before.max(now), date);
+        if !self.has(Feature::Dates) {
+            return Ok(());
+        }
+        let expected = self.epoch.date(self.clock);
+        if (expected..=expected.saturating_add(JITTER_MS)).contains(&date) {
+            return Ok(());
+        }
+        let reached = self.epoch.date(before);
+        let must_wait = date < reached
+            && deadlines::first_date(&self.batch)?.is_some_and(|first| first <= reached);
+        // The first entry with this feature has no earlier date to compare with.
+        if are_apart(date, expected) && self.epoch != Epoch::default() {
+            match date.checked_sub(expected) {
+                Some(millis) => self.note_gap(millis)?,
+                None => self.note_jump(expected)?,
+            }
+        }
+        let date = if must_wait { reached } else { date };
+        self.epoch = Epoch(date.wrapping_sub(self.clock).cast_signed());
+        self.batch
+            .put(Key::Epoch.encode(), record::encode(&self.epoch));
+        Ok(())
+    }
+
+    fn note_gap(&mut self, millis: u64) -> Result<(), EngineError> {
+        let (mut shifts, clock) = (shifts(&self.batch)?, self.clock);
+        let gaps = &mut shifts.gaps;
+        gaps.push(Gap { clock, millis });
+        if gaps.len() > MAX_GAPS {
+            let oldest = gaps.remove(0);
+            gaps[0].millis = gaps[0].millis.saturating_add(oldest.millis);
+        }
+        self.batch.put(Key::Jumps.encode(), record::encode(&shifts));
+        Ok(())
+    }
+
+    /// Notes a jump to the date of the current entry.
+    pub(crate) fn note_jump(&mut self, from: u64) -> Result<(), EngineError> {
+        let (mut shifts, clock, to) = (shifts(&self.batch)?, self.clock, self.date);
+        // Each entry shows a jump back again, until the epoch can follow it.
+        let is_known = |last: &Jump| {
+            let since = clock.saturating_sub(last.clock);
+            last.to < last.from && !are_apart(last.to.saturating_add(since), to)
+        };
+        if to < from && shifts.jumps.last().is_some_and(is_known) {
+            return Ok(());
+        }
+        shifts.jumps.push(Jump {
+            revision: self.index,
+            clock,
+            from,
+            to,
+        });
+        if shifts.jumps.len() > MAX_JUMPS {
+            shifts.jumps.remove(0);
+        }
+        self.batch.put(Key::Jumps.encode(), record::encode(&shifts));
+        Ok(())
+    }
+}
+
+/// Returns whether the state misjudges a key with a date, until another log entry corrects the epoch.
+pub fn is_date_outdated(reader: &dyn Reader, clock: u64, date: u64) -> Result<bool, EngineError> {
+    let Some(epoch) = record::find::<Epoch>(reader, Key::Epoch)? else {
+        return Ok(false);
+    };
+    let error = epoch.date(clock).abs_diff(date);
+    Ok(error > SMALL_ERROR_MS
+        && deadlines::first_date(reader)?
+            .is_some_and(|first| first <= date || error > LARGE_ERROR_MS))
+}
+
+/// Measures ages at one date.
+pub(crate) struct Today {
+    date: u64,
+    clock: u64,
+    gaps: Vec<Gap>,
+}
+
+impl Today {
+    pub(crate) fn new(reader: &dyn Reader, date: u64) -> Result<Self, EngineError> {
+        Ok(Self {
+            date,
+            clock: Epoch::of(reader)?.clock(date),
+            gaps: shifts(reader)?.gaps,
+        })
+    }
+
+    /// Returns whether more than `age` has passed since a date, both by the date and by the clock.
+    pub(crate) fn is_older(&self, date: u64, age: Duration) -> bool {
+        let recent = self
+            .gaps
+            .iter()
+            .filter(|it| time::until(self.clock, it.clock) <= age);
+        let without_gaps = recent.fold(self.date, |today, it| today.saturating_sub(it.millis));
+        time::until(without_gaps, date) > age
+    }
+}

@@ -1,0 +1,82 @@
+//! Makes the lookups of many keys cheaper. The keys of an import are often in order and new, which one scan shows for all of
+//! them. Other keys are prefetched.
+
+use crate::engine::{Batch, EngineError, Reader};
+use crate::limits::PREFETCH_FROM;
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::layout::{entry::Found, keys::Key, namespace, record};
+
+/// Fewer lookups cost less than a scan of RocksDB.
+const MIN_KEYS: usize = 32;
+
+/// Fewer keys gain little from a prefetch, and more would displace each other.
+const PREFETCHED: std::ops::RangeInclusive<usize> = 4..=512;
+
+/// Prepares the lookups of keys, each after its namespace. `None` stands for any other operation.
+pub(crate) fn prepare<'k>(
+    batch: &mut Batch<'_>,
+    keys: impl ExactSizeIterator<Item = Option<(&'k str, &'k [u8])>> + Clone,
+) {
+    let mut rest = keys.clone();
+    let Some(Some((name, first))) = rest.next() else {
+        return;
+    };
+    if keys.len() >= MIN_KEYS
+        && let Some(last) = rest.try_fold(first, |last, next| {
+            let (namespace, key) = next?;
+            (last < key && namespace == name).then_some(key)
+        })
+        // The lookups themselves report an error.
+        && let Ok(Some(space)) = namespace::find(batch, name)
+    {
+        batch.probe(Key::Entry(space.id, first).encode()..=Key::Entry(space.id, last).encode());
+    } else if PREFETCHED.contains(&keys.len())
+        && let Ok(Some(space)) = namespace::find(batch.base(), name)
+        && space.keys >= PREFETCH_FROM
+    {
+        let own = keys.flatten().filter(|(namespace, _)| *namespace == name);
+        batch
+            .base()
+            .prefetch(&mut own.map(|(_, key)| Key::Entry(space.id, key).encode()));
+    }
+}
+
+/// Returns an entry, even if it has expired.
+pub fn find(applier: &Applier<'_>, key: Key<'_>) -> Result<Option<Found>, EngineError> {
+    find_at(applier, key, &key.encode())
+}
+
+/// The same, for a key that is already encoded.
+pub(crate) fn find_at(
+    applier: &Applier<'_>,
+    key: Key<'_>,
+    place: &[u8],
+) -> Result<Option<Found>, EngineError> {
+    let Some(stored) = applier.batch.get(place)? else {
+        return Ok(None);
+    };
+    applier.charge(stored.len() as u64)?;
+    Found::read(&applier.batch, key, stored).map(Some)
+}
+
+/// Returns an entry that is known to be stored.
+pub fn require(applier: &Applier<'_>, key: Key<'_>) -> Result<Found, EngineError> {
+    find(applier, key)?.ok_or_else(|| record::corrupt(key, "it is missing"))
+}
+
+/// Returns an entry, unless it has expired.
+pub(crate) fn find_live(applier: &Applier<'_>, key: Key<'_>) -> Result<Option<Found>, EngineError> {
+    Ok(find(applier, key)?.filter(|found| found.is_live(applier.clock)))
+}
+
+/// Returns an entry, unless it has expired. In a missing namespace, no key exists.
+pub fn shown(
+    applier: &Applier<'_>,
+    namespace: &str,
+    key: &[u8],
+) -> Result<Option<Found>, EngineError> {
+    match namespace::find(&applier.batch, namespace)? {
+        Some(space) => find_live(applier, Key::Entry(space.id, key)),
+        None => Ok(None),
+    }
+}

@@ -1,0 +1,294 @@
+//! Events for watchers.
+//!
+//! An event shares the records of the engine, so creating one copies nothing. [`Event::read`] decodes
+//! them for a watcher.
+//!
+//! # Invariants
+//!
+//! - Every member creates the same events in the same order, so a position among them means the same
+//!   on all members.
+//! - The event of a HyperLogLog has its size, but no value: the first million elements change 12 KiB
+//!   59,000 times, which would fill the history.
+//! - A rejected command has no events, and neither has a change of a TTL.
+//! - An expired entry has one [`EventKind::Expire`], when it is removed or replaced.
+//! - The entries of a deleted namespace have no events. [`EventKind::NamespaceDeleted`] covers them.
+//! - The events of a log entry are complete, or there are none and watchers learn that they missed them.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use common::{
+    protocol::{Bookmark, End, Message, etcd::Pair},
+    types::{self, EventKind, PreviousValue, WatchTarget},
+};
+
+use crate::engine::{EngineError, RawKey, Slice, Writes};
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::layout::entry;
+use crate::state_machine::layout::keys::Key;
+use crate::state_machine::layout::record::{self, EntryHead};
+
+/// A change of an entry, or the deletion of a namespace.
+#[derive(Debug, Clone)]
+pub struct Event {
+    /// The log index of the command.
+    pub revision: u64,
+    /// The date of the command, in milliseconds since 1970.
+    pub date: u64,
+    /// The kind of change.
+    pub kind: EventKind,
+    /// The name of the namespace.
+    pub namespace: Arc<str>,
+    /// The engine's key of the entry; empty for a namespace.
+    pub(crate) place: RawKey,
+    pub(crate) new: Option<Slice>,
+    pub(crate) old: Option<Slice>,
+}
+
+impl Event {
+    /// Returns the key of the entry; empty for a namespace.
+    pub fn key(&self) -> &[u8] {
+        self.place.get(Key::ENTRY_PREFIX..).unwrap_or_default()
+    }
+
+    /// Returns the memory that the event needs if it shares nothing, in bytes.
+    pub fn size(&self) -> usize {
+        // Each slice has two reference counts.
+        let allocated = |slice: &Slice| (slice.len() + 16).next_multiple_of(16);
+        let slices = [
+            self.place.allocation(),
+            self.new.as_ref(),
+            self.old.as_ref(),
+        ];
+        size_of::<Self>() + slices.into_iter().flatten().map(allocated).sum::<usize>()
+    }
+
+    /// Whether the new value of a put is no longer known.
+    pub fn lacks_value(&self) -> bool {
+        self.kind == EventKind::Put && self.new.as_deref().is_some_and(record::is_brief)
+    }
+
+    /// Whether the previous value is no longer known.
+    pub fn lacks_previous(&self) -> bool {
+        self.old.as_deref().is_some_and(record::is_brief)
+    }
+
+    /// Drops the values if a purge covers the key.
+    pub fn purge(&mut self, purge: &Purge) {
+        let is_covered = purge.key.as_ref().is_none_or(|key| key == self.key());
+        if is_covered && *self.namespace == *purge.namespace {
+            // A damaged record has no value that a watcher could get.
+            let brief =
+                |stored: Slice| record::brief(Key::Entry(0, &[]), &stored).unwrap_or(stored);
+            (self.new, self.old) = (self.new.take().map(brief), self.old.take().map(brief));
+        }
+    }
+
+    /// Returns the key after the event as etcd clients see it, and with `previous` also before it. A key that is gone has
+    /// only the revision.
+    ///
+    /// # Errors
+    /// If a record is damaged.
+    pub fn read_pairs(&self, previous: bool) -> Result<(Pair, Option<Pair>), EngineError> {
+        let key = Bytes::copy_from_slice(self.key());
+        let read = |stored| entry::pair(key.clone(), stored, true);
+        let old = self.old.as_ref().filter(|_| previous).map(read);
+        let new = self.new.as_ref().map(read).transpose()?;
+        let gone = || Pair {
+            key: key.clone(),
+            revision: self.revision,
+            ..Pair::default()
+        };
+        Ok((new.unwrap_or_else(gone), old.transpose()?))
+    }
+
+    /// Returns the event as a watcher sees it.
+    ///
+    /// # Errors
+    /// If a record is damaged.
+    pub fn read(&self, previous: bool, keys_only: bool) -> Result<types::Event, EngineError> {
+        let value = |stored: &Slice, head: &EntryHead, length: usize| match keys_only
+            || head.sketch.is_some()
+        {
+            true => Bytes::new(),
+            false => Bytes::from_owner(Slice::clone(stored)).slice(stored.len() - length..),
+        };
+        let mut event = types::Event {
+            kind: self.kind,
+            key: Bytes::copy_from_slice(self.key()),
+            size: 0,
+            revision: self.revision,
+            at_ms: self.date,
+            value: Bytes::new(),
+            version: 0,
+            create_revision: 0,
+            previous: None,
+        };
+        if let Some(new) = &self.new {
+            let (head, found) = record::decode_entry(Key::decode(&self.place)?, new)?;
+            event.size = head.size(found);
+            event.value = value(new, &head, found.len());
+            event.version = head.version;
+            event.create_revision = head.create_revision;
+        }
+        if let Some(old) = self.old.as_ref().filter(|_| previous) {
+            let (head, found) = record::decode_entry(Key::decode(&self.place)?, old)?;
+            event.previous = Some(PreviousValue {
+                value: value(old, &head, found.len()),
+                revision: head.revision,
+                version: head.version,
+            });
+        }
+        Ok(event)
+    }
+}
+
+/// The names of the namespaces in a run, shared by its events.
+#[derive(Default)]
+pub(crate) struct Names(Vec<Arc<str>>);
+
+impl Names {
+    /// The maximum number of names. Further names are not shared.
+    const MAX: usize = 16;
+
+    pub(crate) fn shared(&mut self, name: &str) -> Arc<str> {
+        if let Some(known) = self.0.iter().find(|known| &***known == name) {
+            return Arc::clone(known);
+        }
+        let new: Arc<str> = name.into();
+        if self.0.len() < Self::MAX {
+            self.0.push(Arc::clone(&new));
+        }
+        new
+    }
+}
+
+impl Applier<'_> {
+    /// Notes that an entry has a new expiry.
+    pub(crate) fn emit_touch(&mut self, namespace: &str, place: RawKey) {
+        self.touched.push(Event {
+            revision: self.index,
+            date: self.date,
+            kind: EventKind::Change,
+            namespace: self.names.shared(namespace),
+            place,
+            new: None,
+            old: None,
+        });
+    }
+
+    /// Adds an event with the record of the entry after and before the change.
+    pub(crate) fn emit(
+        &mut self,
+        kind: EventKind,
+        namespace: &str,
+        place: RawKey,
+        new: Option<Slice>,
+        old: Option<Slice>,
+    ) {
+        self.notify_of(kind, namespace, &place, new.as_ref());
+        let namespace = self.names.shared(namespace);
+        let job = self.job_at(&place).map(|job| (job.revision, job.date));
+        let (revision, date) = job.unwrap_or((self.index, self.date));
+        let event = Event {
+            revision,
+            date,
+            kind,
+            namespace,
+            place,
+            new,
+            old,
+        };
+        if job.is_some() {
+            return self.job_events.events.push(event);
+        }
+        self.event_bytes = self.event_bytes.saturating_add(event.size());
+        if self.event_bytes <= self.max_event_bytes {
+            self.events.push(event);
+        }
+    }
+
+    /// Purges the events of this batch, and notes the purge for earlier ones.
+    pub(crate) fn purge_events(&mut self, purge: Purge) {
+        let events = self.events.iter_mut().chain(&mut self.job_events.events);
+        events.for_each(|event| event.purge(&purge));
+        self.purges.push(purge);
+    }
+
+    /// Notes that the current entry has too many events, without creating them.
+    pub(crate) fn skip_events(&mut self) {
+        self.event_bytes = usize::MAX;
+    }
+}
+
+/// Jobs that clients have popped. They may [store them again](crate::hub::Loans).
+#[derive(Debug)]
+pub struct Popped {
+    /// Their namespace.
+    pub namespace: String,
+    /// The end from which they came, if they came from a list.
+    pub end: Option<End>,
+    /// The number of commands that took them.
+    pub pops: u64,
+    /// Their size.
+    pub bytes: u64,
+}
+
+/// The effect of a run of log entries.
+pub struct Applied {
+    /// The changes, for the engine.
+    pub writes: Writes,
+    /// The events, to be published after the changes are written.
+    pub events: Vec<Event>,
+    /// The events of jobs.
+    pub jobs: JobEvents,
+    /// The last entry with too many events. `events` has only those after it.
+    pub skipped: Option<u64>,
+    /// The keys whose expiry may have changed. Watchers get no event for that.
+    pub touched: Vec<Event>,
+    /// The purges to apply to earlier events. `events` is already purged.
+    pub purges: Vec<Purge>,
+    /// The commands that have erased values.
+    pub erased: Vec<Erased>,
+    /// The messages for subscribers.
+    pub messages: Vec<Message>,
+    /// Whether `messages` lacks keyspace notifications, because there were too many.
+    pub lost_notifications: bool,
+    /// The positions of scans.
+    pub bookmarks: Vec<Bookmark>,
+    /// The jobs that clients have popped.
+    pub popped: Vec<Popped>,
+    /// The access revision, if it may have changed.
+    pub access: Option<u64>,
+}
+
+/// Past values that watchers must no longer get.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Purge {
+    /// The namespace.
+    pub namespace: String,
+    /// The key, or `None` for all.
+    pub key: Option<Bytes>,
+}
+
+/// The starts, events and completions of jobs, for watchers.
+#[derive(Debug, Default)]
+pub struct JobEvents {
+    /// The revision, the namespace and the keys of each job that has started.
+    pub started: Vec<(u64, String, WatchTarget)>,
+    /// The events of jobs. Watchers get them when their job is complete.
+    pub events: Vec<Event>,
+    /// The revisions of the jobs that are complete.
+    pub completed: Vec<u64>,
+}
+
+/// A command that has erased values. Members hide them from watches and views.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Erased {
+    /// The namespace.
+    pub namespace: String,
+    /// The revision of the command.
+    pub revision: u64,
+    /// Whether it covers all keys.
+    pub is_whole: bool,
+}

@@ -1,0 +1,82 @@
+//! Expiry of entries, leases, unused sessions and tokens.
+//!
+//! # Invariants
+//!
+//! - The clock is the latest time in a log entry. It never goes back, and the state machine reads no
+//!   other clock.
+//! - An entry is live while `clock < its end`, or while `clock < the end of its lease`. Reads, writes
+//!   and counts ignore an expired entry at once, even if it is still stored. The entries of an
+//!   [etcd lease](crate::state_machine::etcd::lease) are an exception. So are those of a running undo, whose expiry is
+//!   [postponed](postpone) before any read can see them.
+//! - An [`Index`] has each end, ordered by time, so [`expire`] finds what is due without a search.
+//! - `swept <= every deadline in its index`. Scans start there, because an LSM tree would otherwise
+//!   walk over its own tombstones.
+
+use crate::engine::{EngineError, RawKey};
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::layout::keys::{Due, Key, NamespaceId};
+use crate::state_machine::layout::lease;
+use crate::state_machine::layout::record::{self, Life};
+
+/// Adds an entry to the index of its deadline or lease. The caller counts the entries of a lease with
+/// [`lease::recount`].
+pub(crate) fn track(
+    applier: &mut Applier<'_>,
+    id: NamespaceId,
+    key: &[u8],
+    life: Life,
+    size: u64,
+) -> Result<(), EngineError> {
+    if let Some(place) = place(id, key, life) {
+        applier.batch.put(place, record::encode(&size));
+    }
+    // Unlike the end of a TTL, a date can be in the past.
+    if let Life::Date(date) = life
+        && record::find(&applier.batch, Key::SweptDates)?.is_none_or(|swept: u64| date < swept)
+    {
+        applier
+            .batch
+            .put(Key::SweptDates.encode(), record::encode(&date));
+    }
+    Ok(())
+}
+
+/// Removes an entry from the index of its deadline or lease.
+pub(crate) fn untrack(
+    applier: &mut Applier<'_>,
+    id: NamespaceId,
+    key: &[u8],
+    life: Life,
+) -> Result<(), EngineError> {
+    if let Some(place) = place(id, key, life) {
+        applier.batch.delete(place);
+    }
+    let lease = life.lease();
+    lease.map_or(Ok(()), |lease| recount(applier, lease, -1))
+}
+
+fn place(id: NamespaceId, key: &[u8], life: Life) -> Option<RawKey> {
+    match life {
+        Life::Forever => None,
+        Life::Until(end) => Some(Key::Deadline(end, Due::Entry(id, key)).encode()),
+        Life::Date(date) => Some(Key::Date(date, id, key).encode()),
+        Life::Lease(lease) | Life::EtcdLease { lease, .. } => {
+            Some(Key::Leased(lease, id, key).encode())
+        }
+    }
+}
+
+/// Adds to the number of entries of a lease.
+pub(crate) fn recount(
+    applier: &mut Applier<'_>,
+    id: u64,
+    difference: i64,
+) -> Result<(), EngineError> {
+    let mut lease = lease::require(&applier.batch, id)?;
+    lease.keys = lease
+        .keys
+        .checked_add_signed(difference)
+        .ok_or_else(|| record::corrupt(Key::Lease(id), "it has more entries than it counts"))?;
+    lease::store(applier, id, &lease);
+    Ok(())
+}

@@ -1,0 +1,263 @@
+//! The changes of [jobs](crate::state_machine::job) in a history.
+//!
+//! The log is ordered by revision, but other keys change while a job runs. So a job reserves a range of chunk numbers
+//! when it starts, and fills the first of them. Later revisions go after that range.
+//!
+//! A large change is the most likely to be regretted, and the first to exceed a limit. So it is [`Spared`] for a while.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    HistoryRecord, limits,
+    log::{self, CHUNK_OVERHEAD, Place},
+    recorder::Waiting,
+};
+use crate::engine::EngineError;
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::layout::keys::{Key, NamespaceId};
+use crate::state_machine::layout::large_change::Job;
+use crate::state_machine::layout::record;
+
+/// How long a history spares a job.
+pub(crate) const SPARED_FOR: Duration = Duration::from_secs(3600);
+
+/// The number of revisions that a history spares. The smallest one makes room for another.
+const MAX_SPARED: usize = 16;
+
+/// The chunk numbers that a job reserves.
+const RESERVED_CHUNKS: u64 = 1 << 32;
+
+/// The size at which a chunk of a job is complete. No batch adds to it later, so it can be larger than others.
+const CHUNK_BYTES: usize = 28 << 10;
+
+/// The part of a history's record that concerns jobs.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct JobState {
+    pub running: Option<Running>,
+    /// Ordered by revision.
+    pub spared: Vec<Spared>,
+}
+
+/// The chunks of the running job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Running {
+    /// The first chunk that it still needs. Trimming stops there.
+    pub pinned: u64,
+    /// Its first reserved chunk.
+    pub first: u64,
+    /// The chunk for its next changes.
+    pub next: u64,
+    /// The size of its chunks.
+    pub bytes: u64,
+}
+
+/// A revision that does not count against the size of its history, and stays until memory is almost full.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Spared {
+    pub revision: u64,
+    /// The date since which it is spared.
+    pub date: u64,
+    pub bytes: u64,
+}
+
+impl JobState {
+    fn spare(&mut self, spared: Spared) {
+        self.spared.retain(|it| it.revision != spared.revision);
+        self.spared.sort_by_key(|it| std::cmp::Reverse(it.bytes));
+        self.spared.truncate(MAX_SPARED - 1);
+        self.spared.push(spared);
+        self.spared.sort_by_key(|it| it.revision);
+    }
+}
+
+/// Changes the history of a namespace, if it has one.
+fn change(
+    applier: &mut Applier<'_>,
+    id: NamespaceId,
+    change: impl FnOnce(&mut Applier<'_>, &mut HistoryRecord) -> Result<(), EngineError>,
+) -> Result<(), EngineError> {
+    if let Some(mut history) = limits::current(applier, id)? {
+        change(applier, &mut history)?;
+        limits::store(&mut applier.batch, id, &history);
+    }
+    Ok(())
+}
+
+/// Reserves the chunks of a new job. If it `reads_past`, all earlier ones stay, too.
+pub(crate) fn begin(
+    applier: &mut Applier<'_>,
+    job: &Job,
+    reads_past: bool,
+) -> Result<(), EngineError> {
+    change(applier, job.id, |_, history| {
+        history.jobs.running = Some(Running {
+            pinned: if reads_past {
+                history.first
+            } else {
+                history.end
+            },
+            first: history.end,
+            next: history.end,
+            bytes: 0,
+        });
+        history.end += RESERVED_CHUNKS;
+        (history.open_ms, history.newest_ms) = (None, job.date);
+        Ok(())
+    })
+}
+
+/// Records no more changes of a job. The history then starts after it, and the leader trims the earlier chunks.
+pub(crate) fn abandon(applier: &mut Applier<'_>, job: &Job) -> Result<(), EngineError> {
+    change(applier, job.id, |_, history| {
+        history.raise_floor(job.revision, job.date);
+        Ok(())
+    })
+}
+
+/// Spares a large revision again when an undo uses it, because the undo of another part of it may follow.
+pub(crate) fn renew(
+    applier: &mut Applier<'_>,
+    job: &Job,
+    revision: u64,
+) -> Result<(), EngineError> {
+    change(applier, job.id, |_, history| {
+        let bytes = history.sizes_of(revision).next().copied();
+        if let Some(bytes) = bytes {
+            history.jobs.spare(Spared {
+                revision,
+                date: job.date,
+                bytes,
+            });
+        }
+        Ok(())
+    })
+}
+
+/// Appends the changes that the current log entry has made to locked keys.
+pub(crate) fn append_changes(applier: &mut Applier<'_>) -> Result<(), EngineError> {
+    if applier.recorder.of_jobs.is_empty() {
+        return Ok(());
+    }
+    let waiting = std::mem::take(&mut applier.recorder.of_jobs);
+    for job in applier.jobs.clone() {
+        let own = waiting.iter().filter(|it| it.id == job.id);
+        change(applier, job.id, |applier, history| {
+            append(applier, history, &job, own)
+        })?;
+    }
+    Ok(())
+}
+
+fn append<'a>(
+    applier: &mut Applier<'_>,
+    history: &mut HistoryRecord,
+    job: &Job,
+    waiting: impl Iterator<Item = &'a Waiting>,
+) -> Result<(), EngineError> {
+    let is_recorded = history.floor < job.revision;
+    let Some(running) = history.jobs.running.as_mut().filter(|_| is_recorded) else {
+        return Ok(());
+    };
+    let (mut changes, mut replaced) = (Vec::new(), Vec::new());
+    let mut waiting = waiting.peekable();
+    while let Some(change) = waiting.next() {
+        change
+            .head(job.revision, job.date, job.user)?
+            .append(change.key(), &mut changes);
+        replaced.extend_from_slice(change.old.as_deref().unwrap_or_default());
+        let size = changes.len() + replaced.len();
+        if size >= CHUNK_BYTES || waiting.peek().is_none() {
+            log::write(
+                &mut applier.batch,
+                job.id,
+                running.next,
+                &changes,
+                &replaced,
+            );
+            running.next += 1;
+            running.bytes += size as u64 + CHUNK_OVERHEAD;
+            history.bytes += size as u64 + CHUNK_OVERHEAD;
+            changes.clear();
+            replaced.clear();
+        }
+    }
+    Ok(())
+}
+
+/// Frees the values of the changes that a job has reverted, because the current entries have them now. The places
+/// are in the order of the log.
+pub(crate) fn release(
+    applier: &mut Applier<'_>,
+    job: &Job,
+    reverted: &[Place],
+) -> Result<(), EngineError> {
+    change(applier, job.id, |applier, history| {
+        for places in reverted.chunk_by(|a, b| a.0 == b.0) {
+            let chunk = places[0].0;
+            limits::rewrite(
+                &mut applier.batch,
+                (job.id, chunk),
+                history,
+                |change, stored| {
+                    let (head, value) =
+                        record::decode_entry(Key::Entry(job.id, change.key), stored)?;
+                    // The undo of an expiry may have deleted the key instead.
+                    let is_restored =
+                        !change.head.is_expiry() && places.binary_search(&change.place).is_ok();
+                    let reference = (is_restored && head.sketch.is_none())
+                        .then(|| record::reference(&head, value.len() as u64, job.revision));
+                    Ok(reference.filter(|it| it.len() < stored.len()))
+                },
+            )?;
+            if let Some(running) = &mut history.jobs.running {
+                running.pinned = chunk.min(running.first);
+            }
+        }
+        history.order_large();
+        Ok(())
+    })?;
+    // A job that is not recorded needs the memory of the chunks that it has passed.
+    limits::trim(applier, job.id, 0)
+}
+
+/// Completes the changes of a job.
+pub(crate) fn end(applier: &mut Applier<'_>, job: &Job) -> Result<(), EngineError> {
+    append_changes(applier)?;
+    change(applier, job.id, |applier, history| {
+        let (revision, date) = (job.revision, applier.date);
+        let bytes = history.jobs.running.take().map_or(0, |it| it.bytes);
+        if history.floor < revision && bytes > 0 {
+            history.jobs.spare(Spared {
+                revision,
+                date,
+                bytes,
+            });
+            history.large.push((revision, bytes));
+            history.order_large();
+        }
+        Ok(())
+    })
+}
+
+/// Stops sparing a revision. If that is a running delete, it stops recording, and its chunks can go.
+pub(crate) fn unspare(
+    applier: &mut Applier<'_>,
+    id: NamespaceId,
+    revision: u64,
+) -> Result<(), EngineError> {
+    change(applier, id, |applier, history| {
+        history.jobs.spared.retain(|it| it.revision != revision);
+        if let Some(job) = applier
+            .jobs
+            .iter()
+            .find(|it| it.revision == revision && it.is_delete())
+            && let Some(running) = &mut history.jobs.running
+        {
+            running.pinned = running.next;
+            history.raise_floor(revision, job.date);
+        }
+        Ok(())
+    })
+}

@@ -1,0 +1,315 @@
+//! Starting, limiting and erasing histories.
+//!
+//! Each write keeps its history within its size. The leader proposes [`Upkeep::Trim`] for the other limits: the
+//! age, the size that histories share, and its free space.
+
+use common::{
+    protocol::Feature,
+    types::{DEFAULT_HISTORY_AGE, SHARED_HISTORY_BYTES},
+};
+
+use super::{
+    HistoryRecord,
+    large::SPARED_FOR,
+    log::{self, Chunk, Head, Replaced},
+};
+use crate::engine::{Batch, EngineError, Reader, Slice};
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::context::date::Today;
+use crate::state_machine::derived::history;
+use crate::state_machine::layout::keys::{Key, NamespaceId};
+use crate::state_machine::layout::large_change::{Job, jobs};
+use crate::state_machine::layout::namespace;
+use crate::state_machine::layout::proposal::Upkeep;
+use crate::state_machine::layout::record::{self, NamespaceRecord};
+
+/// The maximum number of chunks that one [`Upkeep::Trim`] removes.
+const TRIM_CHUNKS: usize = 500;
+
+/// The size after which it stops, from [`Feature::Jobs`] on. The chunks of jobs are larger than others.
+const TRIM_BYTES: u64 = 4 << 20;
+
+/// The total size that histories keep if space is short, and the minimum for a revision. Small mistakes are
+/// most likely when an operator frees space in a hurry.
+pub(crate) const RESERVED_HISTORY_BYTES: u64 = 256 << 10;
+
+/// How far the leader trims below a limit, so that the next write does not exceed it again.
+const SLACK_BYTES: u64 = 1 << 20;
+
+pub(crate) fn store(batch: &mut Batch<'_>, id: NamespaceId, history: &HistoryRecord) {
+    batch.put(Key::History(id).encode(), history.encode());
+}
+
+/// Returns an empty history with the default limits.
+pub(crate) fn new(floor: u64, date: u64) -> HistoryRecord {
+    let limits = HistoryRecord {
+        max_age: DEFAULT_HISTORY_AGE,
+        ..HistoryRecord::default()
+    };
+    limits.emptied(floor, date)
+}
+
+/// Gives a new namespace its history, unless its keys are meant to expire.
+pub(crate) fn start(applier: &mut Applier<'_>, space: &NamespaceRecord) {
+    if applier.has(Feature::Histories) && space.settings.default_ttl.is_none() {
+        start_now(applier, space.id);
+    }
+}
+
+/// Starts a history with the default limits. It also gets the changes of the current log entry.
+pub(crate) fn start_now(applier: &mut Applier<'_>, id: NamespaceId) {
+    let history = new(applier.index.saturating_sub(1), applier.date);
+    store(&mut applier.batch, id, &history);
+}
+
+/// Moves the limits of a history to the new id of its namespace.
+pub(crate) fn restart(
+    applier: &mut Applier<'_>,
+    from: NamespaceId,
+    to: NamespaceId,
+) -> Result<(), EngineError> {
+    if let Some(old) = history::find(&applier.batch, from)? {
+        // The batch may lack chunks of the old history, so the numbers start again.
+        let history = HistoryRecord {
+            max_age: old.max_age,
+            max_bytes: old.max_bytes,
+            ..new(applier.index, applier.date)
+        };
+        store(&mut applier.batch, to, &history);
+        applier.recorder.skip(from);
+    }
+    Ok(())
+}
+
+/// Returns a history with all changes of the batch.
+pub(crate) fn current(
+    applier: &mut Applier<'_>,
+    id: NamespaceId,
+) -> Result<Option<HistoryRecord>, EngineError> {
+    applier.recorder.flush(&mut applier.batch);
+    history::find(&applier.batch, id)
+}
+
+fn delete_chunk(batch: &mut Batch<'_>, id: NamespaceId, chunk: u64) {
+    batch.delete(Key::Changes(id, chunk).encode());
+    batch.delete(Key::Replaced(id, chunk).encode());
+}
+
+/// Removes all changes of a history. Removes its record, too, if the namespace no longer has this id.
+pub(crate) fn clear(applier: &mut Applier<'_>, id: NamespaceId) -> Result<(), EngineError> {
+    let Some(history) = current(applier, id)? else {
+        return Ok(());
+    };
+    let chunks = log::chunks(&applier.batch, id, history.first..history.end, false);
+    let numbers = chunks.map(|found| found.map(|(number, _)| number));
+    for number in numbers.collect::<Result<Vec<_>, _>>()? {
+        delete_chunk(&mut applier.batch, id, number);
+    }
+    match namespace::by_id(&applier.batch, id)? {
+        Some(_) => store(
+            &mut applier.batch,
+            id,
+            &history.emptied(applier.index, applier.date),
+        ),
+        None => applier.batch.delete(Key::History(id).encode()),
+    }
+    Ok(())
+}
+
+/// Removes the first chunk. Returns its size.
+pub(crate) fn remove_first(
+    batch: &mut Batch<'_>,
+    id: NamespaceId,
+    history: &mut HistoryRecord,
+    first: &Chunk,
+) -> u64 {
+    delete_chunk(batch, id, first.number);
+    history.first = first.number + 1;
+    history.bytes = history.bytes.saturating_sub(first.bytes);
+    history.open_ms = history.open_ms.filter(|_| history.first < history.end);
+    history.raise_floor(first.last.revision, first.last.date);
+    first.bytes
+}
+
+/// Makes each replaced entry of a key brief, also below the floor.
+pub(crate) fn purge_key(
+    applier: &mut Applier<'_>,
+    id: NamespaceId,
+    key: &[u8],
+) -> Result<(), EngineError> {
+    let Some(mut history) = current(applier, id)? else {
+        return Ok(());
+    };
+    let (batch, mut chunks) = (&mut applier.batch, Vec::new());
+    log::visit(batch, id, history.first..history.end, false, |change| {
+        if change.key == key && change.old.is_some() && chunks.last() != Some(&change.place.0) {
+            chunks.push(change.place.0);
+        }
+        log::CONTINUE
+    })?;
+    for chunk in chunks {
+        rewrite(batch, (id, chunk), &mut history, |change, stored| {
+            (change.key == key)
+                .then(|| record::brief(Key::Entry(id, key), stored))
+                .transpose()
+        })?;
+    }
+    history.order_large();
+    store(batch, id, &history);
+    Ok(())
+}
+
+/// Rewrites the replaced entries in a chunk for which `shorten` returns another record.
+pub(crate) fn rewrite(
+    batch: &mut Batch<'_>,
+    (id, chunk): (NamespaceId, u64),
+    history: &mut HistoryRecord,
+    shorten: impl Fn(&log::Change<'_>, &[u8]) -> Result<Option<Slice>, EngineError>,
+) -> Result<(), EngineError> {
+    let stored = log::require(batch, Key::Changes(id, chunk))?;
+    let (mut changes, mut replaced, mut entries) = (Vec::new(), Vec::new(), Replaced::new(id));
+    let mut before = stored.len();
+    for mut change in log::decode(id, chunk, &stored)? {
+        if let Some(old) = change.old {
+            let old = entries.read(batch, old)?;
+            let shorter = shorten(&change, old)?;
+            let new = shorter.as_deref().unwrap_or(old);
+            replaced.extend_from_slice(new);
+            (before, change.head.old_length) = (before + old.len(), new.len());
+            // Freed bytes no longer count in the size of their revision.
+            for bytes in history.sizes_of(change.head.revision) {
+                *bytes = bytes.saturating_sub(old.len().saturating_sub(new.len()) as u64);
+            }
+        }
+        change.head.append(change.key, &mut changes);
+    }
+    log::write(batch, id, chunk, &changes, &replaced);
+    let after = (changes.len() + replaced.len()) as u64;
+    history.bytes = (history.bytes + after).saturating_sub(before as u64);
+    Ok(())
+}
+
+/// Whether a history has to lose its first chunk, which ends with this change.
+fn is_due(history: &HistoryRecord, last: &Head, today: &Today) -> bool {
+    today.is_older(last.date, history.max_age)
+        || last.revision <= history.floor
+        || history.counted() > history.limit()
+}
+
+/// Removes the chunks that are beyond the limits of a history, and others until `bytes` are removed.
+pub(crate) fn trim(
+    applier: &mut Applier<'_>,
+    id: NamespaceId,
+    bytes: u64,
+) -> Result<(), EngineError> {
+    let Some(mut history) = current(applier, id)? else {
+        return Ok(());
+    };
+    let today = Today::new(&applier.batch, applier.date)?;
+    let mut removed = 0;
+    for _ in 0..TRIM_CHUNKS {
+        let Some(first) = log::first_chunk(&applier.batch, id, history.unpinned())? else {
+            break;
+        };
+        let is_wanted = removed < bytes && !history.spares(first.last.revision);
+        if !is_wanted && !is_due(&history, &first.last, &today) {
+            break;
+        }
+        removed += remove_first(&mut applier.batch, id, &mut history, &first);
+        if removed >= TRIM_BYTES && applier.has(Feature::Jobs) {
+            break;
+        }
+    }
+    store(&mut applier.batch, id, &history);
+    Ok(())
+}
+
+/// Returns the size of a history if [`trim`] can remove its first chunk, and otherwise 0.
+pub(crate) fn trimmable(reader: &dyn Reader, id: NamespaceId) -> Result<u64, EngineError> {
+    let Some(history) = history::find(reader, id)? else {
+        return Ok(0);
+    };
+    let first = log::first_chunk(reader, id, history.unpinned())?;
+    let is_free = first.is_some_and(|it| !history.spares(it.last.revision));
+    Ok(if is_free { history.bytes } else { 0 })
+}
+
+/// The space that histories should give up.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Shortage {
+    pub bytes: u64,
+    /// Whether writes are about to fail. Nothing is spared then.
+    pub is_urgent: bool,
+}
+
+/// Returns whether a shortage may make a history drop a revision at any moment.
+pub(crate) fn is_at_risk(
+    log: &log::Log<'_>,
+    revision: u64,
+    shortage: Shortage,
+) -> Result<bool, EngineError> {
+    if shortage.bytes == 0 || (log.history.spares(revision) && !shortage.is_urgent) {
+        return Ok(false);
+    }
+    let sizes = history::all(log.reader).map(|found| found.map(|(_, history)| history.bytes));
+    Ok(sizes.sum::<Result<u64, _>>()? > 2 * RESERVED_HISTORY_BYTES)
+}
+
+/// Returns the next steps that trim histories, at the date `now_ms`. They also relieve a shortage,
+/// starting with the largest history. It reads the records of all histories.
+pub fn due_trims(
+    reader: &dyn Reader,
+    now_ms: u64,
+    shortage: Shortage,
+) -> Result<Vec<Upkeep>, EngineError> {
+    let needed = shortage.bytes;
+    let trim = |namespace, bytes| Upkeep::Trim { namespace, bytes };
+    let today = Today::new(reader, now_ms)?;
+    let mut due = Vec::new();
+    let (mut shared, mut largest_shared) = (0, None);
+    let (mut total, mut largest) = (0, None);
+    for found in history::all(reader) {
+        let (id, history) = found?;
+        // The chunks of a delete could fill the disk before compactions free its entries.
+        if shortage.is_urgent && history.jobs.running.is_some() {
+            let is_recorded =
+                |job: &Job| job.id == id && job.is_delete() && history.floor < job.revision;
+            let recorded = jobs(reader)?.into_iter().find(is_recorded);
+            due.extend(recorded.map(|job| Upkeep::Unspare {
+                namespace: id,
+                revision: job.revision,
+            }));
+        }
+        let Some(first) = log::first_chunk(reader, id, history.unpinned())? else {
+            continue;
+        };
+        if is_due(&history, &first.last, &today) {
+            due.push(trim(id, 0));
+        }
+        for spared in &history.jobs.spared {
+            if shortage.is_urgent || today.is_older(spared.date, SPARED_FOR) {
+                due.push(Upkeep::Unspare {
+                    namespace: id,
+                    revision: spared.revision,
+                });
+            }
+        }
+        if history.spares(first.last.revision) {
+            continue;
+        }
+        if history.max_bytes.is_none() {
+            shared += history.counted();
+            largest_shared = largest_shared.max(Some((history.counted(), id)));
+        }
+        total += history.bytes;
+        largest = largest.max(Some((history.bytes, id)));
+    }
+    if let Some((_, id)) = largest_shared.filter(|_| shared > SHARED_HISTORY_BYTES) {
+        due.push(trim(id, shared - SHARED_HISTORY_BYTES + SLACK_BYTES));
+    }
+    if let Some((_, id)) = largest.filter(|_| needed > 0 && total > 2 * RESERVED_HISTORY_BYTES) {
+        let most = total - RESERVED_HISTORY_BYTES;
+        due.push(trim(id, needed.saturating_add(SLACK_BYTES).min(most)));
+    }
+    Ok(due)
+}

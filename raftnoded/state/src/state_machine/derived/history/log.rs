@@ -1,0 +1,365 @@
+//! The format of a history, and scans of it.
+//!
+//! The log consists of numbered chunks. A chunk has two records:
+//!
+//! ```text
+//! Key::Changes     for each change: a Head in postcard, then the key
+//! Key::Replaced    for each change: the record of the entry that it replaced, if there was one
+//! ```
+//!
+//! So a scan reads no values. If a value is not kept, its entry is [brief](record::brief). The numbers have a gap
+//! after each [job](super::large).
+
+use std::ops::{ControlFlow, Range};
+
+use common::{
+    Error,
+    transport::Appender,
+    types::{EventKind, Moment},
+};
+use serde::{Deserialize, Serialize};
+
+use super::{Break, HistoryRecord};
+use crate::engine::{Batch, EngineError, Reader, Slice};
+use crate::state_machine::derived::history;
+use crate::state_machine::layout::globals::applied;
+use crate::state_machine::layout::keys::{self, Key, NamespaceId};
+use crate::state_machine::layout::namespace;
+use crate::state_machine::layout::record::{self, NamespaceRecord, scan};
+use crate::state_machine::refusal::StoreError;
+
+/// The size of the two records of a chunk in an engine, without their contents.
+pub(crate) const CHUNK_OVERHEAD: u64 = 256;
+
+/// The fields of a change before its key.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Head {
+    pub revision: u64,
+    /// In milliseconds since 1970.
+    pub date: u64,
+    /// The id of the user, or 0.
+    pub user: u64,
+    pub kind: EventKind,
+    /// The revision that wrote the replaced entry.
+    pub old_revision: u64,
+    /// The size of the replaced entry, or 0 if there was none.
+    pub old_length: usize,
+    pub key_length: usize,
+}
+
+impl Head {
+    /// Whether the key exists after the change.
+    pub(crate) fn leaves_key(&self) -> bool {
+        matches!(self.kind, EventKind::Put | EventKind::Change)
+    }
+
+    pub(crate) fn is_expiry(&self) -> bool {
+        self.kind == EventKind::Expire
+    }
+
+    /// Appends a change to the first record of a chunk.
+    pub(crate) fn append(&self, key: &[u8], changes: &mut Vec<u8>) {
+        postcard::serialize_with_flavor(self, Appender(changes))
+            .expect("numbers always fit in a vector");
+        changes.extend_from_slice(key);
+    }
+}
+
+/// The place of a change: its chunk, and its number in that.
+pub(crate) type Place = (u64, u32);
+
+/// The place of a replaced entry.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Old {
+    chunk: u64,
+    offset: usize,
+    pub length: usize,
+}
+
+/// A change in the log.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Change<'a> {
+    pub head: Head,
+    pub key: &'a [u8],
+    pub place: Place,
+    pub old: Option<Old>,
+}
+
+/// Returns the changes of a chunk. It has at least one.
+pub(crate) fn decode(
+    id: NamespaceId,
+    chunk: u64,
+    mut rest: &[u8],
+) -> Result<Vec<Change<'_>>, EngineError> {
+    let damaged = || record::corrupt(Key::Changes(id, chunk), "a change is incomplete");
+    let (mut changes, mut offset) = (Vec::with_capacity(rest.len() / 24), 0usize);
+    while !rest.is_empty() || changes.is_empty() {
+        let (head, tail): (Head, _) = postcard::take_from_bytes(rest).map_err(|_| damaged())?;
+        let key;
+        (key, rest) = tail.split_at_checked(head.key_length).ok_or_else(damaged)?;
+        let length = head.old_length;
+        changes.push(Change {
+            head,
+            key,
+            place: (chunk, changes.len() as u32),
+            old: (length > 0).then_some(Old {
+                chunk,
+                offset,
+                length,
+            }),
+        });
+        offset = offset.checked_add(length).ok_or_else(damaged)?;
+    }
+    Ok(changes)
+}
+
+/// Returns a record of a chunk that is known to be stored.
+pub(crate) fn require(reader: &dyn Reader, key: Key<'_>) -> Result<Slice, EngineError> {
+    let stored = reader.get(&key.encode())?;
+    stored.ok_or_else(|| record::corrupt(key, "it is missing"))
+}
+
+/// Stores the two records of a chunk.
+pub(crate) fn write(
+    batch: &mut Batch<'_>,
+    id: NamespaceId,
+    chunk: u64,
+    changes: &[u8],
+    replaced: &[u8],
+) {
+    batch.put(Key::Changes(id, chunk).encode(), changes);
+    batch.put(Key::Replaced(id, chunk).encode(), replaced);
+}
+
+/// Returns the chunks that are stored in a range: their numbers, and their first records.
+pub(crate) fn chunks(
+    reader: &dyn Reader,
+    id: NamespaceId,
+    numbers: Range<u64>,
+    reverse: bool,
+) -> impl Iterator<Item = Result<(u64, Slice), EngineError>> {
+    scan(reader, keys::changes(id, numbers), reverse).map(|found| {
+        let (place, stored) = found?;
+        let key = Key::decode(&place)?;
+        let Key::Changes(_, chunk) = key else {
+            return Err(record::corrupt(key, "it is among the changes"));
+        };
+        Ok((chunk, stored))
+    })
+}
+
+/// Visits all changes in a range of chunks, also those below the floor.
+pub(crate) fn visit(
+    reader: &dyn Reader,
+    id: NamespaceId,
+    numbers: Range<u64>,
+    reverse: bool,
+    mut visit: impl FnMut(&Change<'_>) -> Visited,
+) -> Result<(), EngineError> {
+    for found in chunks(reader, id, numbers, reverse) {
+        let (chunk, stored) = found?;
+        let mut changes = decode(id, chunk, &stored)?;
+        if reverse {
+            changes.reverse();
+        }
+        for change in &changes {
+            if visit(change)?.is_break() {
+                return Ok(());
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The summary of a chunk.
+pub(crate) struct Chunk {
+    pub number: u64,
+    pub last: Head,
+    pub bytes: u64,
+}
+
+/// Returns the first chunk that is stored in a range.
+pub(crate) fn first_chunk(
+    reader: &dyn Reader,
+    id: NamespaceId,
+    numbers: Range<u64>,
+) -> Result<Option<Chunk>, EngineError> {
+    if numbers.is_empty() {
+        return Ok(None);
+    }
+    // Gaps are rare, and a lookup costs less than a scan.
+    let found = match reader.get(&Key::Changes(id, numbers.start).encode())? {
+        Some(stored) => Some((numbers.start, stored)),
+        None => chunks(reader, id, numbers, false).next().transpose()?,
+    };
+    let Some((number, stored)) = found else {
+        return Ok(None);
+    };
+    let changes = decode(id, number, &stored)?;
+    let replaced: usize = changes.iter().map(|change| change.head.old_length).sum();
+    Ok(Some(Chunk {
+        number,
+        last: changes[changes.len() - 1].head,
+        bytes: (stored.len() as u64 + CHUNK_OVERHEAD).saturating_add(replaced as u64),
+    }))
+}
+
+/// Reads replaced entries as they are stored. It keeps the last chunk, because neighbours are often read together.
+pub(crate) struct Replaced {
+    id: NamespaceId,
+    last: Option<(u64, Slice)>,
+}
+
+impl Replaced {
+    pub(crate) fn new(id: NamespaceId) -> Self {
+        Self { id, last: None }
+    }
+
+    /// Returns the record of an entry.
+    pub(crate) fn read(&mut self, reader: &dyn Reader, old: Old) -> Result<&[u8], EngineError> {
+        let key = Key::Replaced(self.id, old.chunk);
+        let stored = match self.last.take() {
+            Some((chunk, stored)) if chunk == old.chunk => stored,
+            _ => require(reader, key)?,
+        };
+        let (_, stored) = self.last.insert((old.chunk, stored));
+        let entry = stored.get(old.offset..old.offset + old.length);
+        entry.ok_or_else(|| record::corrupt(key, "it is too short"))
+    }
+}
+
+/// The history of a namespace in one state.
+pub(crate) struct Log<'a> {
+    pub reader: &'a dyn Reader,
+    pub name: &'a str,
+    pub space: NamespaceRecord,
+    pub history: HistoryRecord,
+    /// The revision of the state.
+    pub newest: u64,
+}
+
+impl<'a> Log<'a> {
+    /// # Errors
+    /// [`Error::NoHistory`], or the namespace does not exist.
+    pub(crate) fn open(
+        reader: &'a dyn Reader,
+        name: &'a str,
+        newest: u64,
+    ) -> Result<Self, StoreError> {
+        let space = namespace::require(reader, name)?;
+        let namespace = name.to_owned();
+        let history = history::find(reader, space.id)?.ok_or(Error::NoHistory { namespace })?;
+        Ok(Self {
+            reader,
+            name,
+            space,
+            history,
+            newest,
+        })
+    }
+
+    /// Opens the history in a state that has its applied position.
+    pub(crate) fn of_view(view: &'a dyn Reader, name: &'a str) -> Result<Self, StoreError> {
+        let applied = applied(view)?;
+        Self::open(view, name, applied.map_or(0, |position| position.index))
+    }
+
+    pub(crate) fn unavailable(&self, wanted: Moment, is_future: bool) -> StoreError {
+        StoreError::from(Error::RevisionUnavailable {
+            namespace: self.name.to_owned(),
+            wanted,
+            is_future,
+            oldest: self.history.floor,
+            since_ms: self.history.floor_ms,
+            newest: self.newest,
+        })
+    }
+
+    /// Returns the error for a revision that a client of the cluster before a recovery may have named.
+    pub(crate) fn interrupted(&self, wanted: u64, by: &Break) -> StoreError {
+        StoreError::from(Error::RevisionUnavailable {
+            namespace: self.name.to_owned(),
+            wanted: wanted.into(),
+            is_future: false,
+            oldest: by.resumed,
+            since_ms: by.date,
+            newest: self.newest,
+        })
+    }
+
+    /// Fails unless the state after a revision can be read.
+    pub(crate) fn check_state(&self, revision: u64) -> Result<(), StoreError> {
+        let mut breaks = self.history.breaks.iter();
+        if let Some(found) = breaks.find(|it| it.last < revision && revision < it.resumed) {
+            return Err(self.interrupted(revision, found));
+        }
+        match (self.history.floor..=self.newest).contains(&revision) {
+            true => Ok(()),
+            false => Err(self.unavailable(revision.into(), revision > self.newest)),
+        }
+    }
+
+    /// Fails unless the changes of a revision are kept.
+    pub(crate) fn check_changes(&self, revision: u64) -> Result<(), StoreError> {
+        self.check_state(revision)?;
+        match revision > self.history.floor {
+            true => Ok(()),
+            false => Err(self.unavailable(revision.saturating_sub(1).into(), false)),
+        }
+    }
+
+    /// Returns the number after the last chunk that does not end with a late change.
+    pub(crate) fn search(&self, is_late: impl Fn(&Head) -> bool) -> Result<u64, EngineError> {
+        let (mut low, mut high) = (self.history.first, self.history.end);
+        while low < high {
+            let middle = low.midpoint(high);
+            match first_chunk(self.reader, self.space.id, middle..high)? {
+                Some(chunk) if !is_late(&chunk.last) => low = chunk.number + 1,
+                _ => high = middle,
+            }
+        }
+        Ok(low)
+    }
+
+    /// Visits the changes after a revision, oldest first.
+    pub(crate) fn after(
+        &self,
+        revision: u64,
+        mut visit: impl FnMut(&Change<'_>) -> Visited,
+    ) -> Result<(), EngineError> {
+        let first = self.search(|head| head.revision > revision)?;
+        self.visit(first, false, |change| {
+            match change.head.revision > revision {
+                true => visit(change),
+                false => CONTINUE,
+            }
+        })
+    }
+
+    /// Visits the changes above the floor from a chunk on: the later ones, or the earlier ones if `reverse`.
+    pub(crate) fn visit(
+        &self,
+        from: u64,
+        reverse: bool,
+        mut visit: impl FnMut(&Change<'_>) -> Visited,
+    ) -> Result<(), EngineError> {
+        let (id, history) = (self.space.id, &self.history);
+        let chunks = match reverse {
+            true => history.first..history.end.min(from.saturating_add(1)),
+            false => history.first.max(from)..history.end,
+        };
+        self::visit(self.reader, id, chunks, reverse, |change| {
+            match change.head.revision > history.floor {
+                true => visit(change),
+                false => CONTINUE,
+            }
+        })
+    }
+}
+
+/// Whether a scan continues.
+pub(crate) type Visited = Result<ControlFlow<()>, EngineError>;
+
+pub(crate) const CONTINUE: Visited = Ok(ControlFlow::Continue(()));
+
+pub(crate) const STOP: Visited = Ok(ControlFlow::Break(()));

@@ -1,0 +1,360 @@
+//! Appends changes to histories.
+//!
+//! The changes of a log entry wait until it is complete, because a transaction may roll back. The last chunk of
+//! each history stays in memory until the end of the batch, so many writes share its two records.
+
+use std::collections::{BTreeMap, btree_map};
+
+use common::{protocol::Feature, types::EventKind};
+
+use super::{
+    HistoryRecord, large,
+    limits::{self, RESERVED_HISTORY_BYTES},
+    log::{self, CHUNK_OVERHEAD, Head},
+};
+use crate::engine::{Batch, EngineError, RawKey, Slice};
+use crate::limits::MAX_REVISION_BYTES;
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::derived::history;
+use crate::state_machine::layout::keys::{Key, NamespaceId};
+use crate::state_machine::layout::record::{self, NamespaceRecord};
+
+/// A chunk takes no more changes at this size. A batch rewrites the last chunk, so it is small.
+const CHUNK_BYTES: usize = 4 << 10;
+
+/// A chunk spans at most this fraction of the maximum age, because it is trimmed as a whole.
+const CHUNKS_PER_AGE: u32 = 24;
+
+/// A revision is large from this fraction of the limit on.
+const LARGE_FRACTION: u64 = 16;
+
+/// The memory of a waiting change, without its key and entry.
+const CHANGE_BYTES: u64 = 96;
+
+/// The maximum size of an entry without its value.
+const ENTRY_HEAD_BYTES: u64 = 64;
+
+/// The room for a log entry that names none.
+const DEFAULT_ROOM: u64 = 32 << 20;
+
+/// A change of the current log entry.
+pub(super) struct Waiting {
+    pub id: NamespaceId,
+    kind: EventKind,
+    place: RawKey,
+    pub old: Option<Slice>,
+}
+
+impl Waiting {
+    pub(super) fn key(&self) -> &[u8] {
+        &self.place[Key::ENTRY_PREFIX..]
+    }
+
+    pub(super) fn head(&self, revision: u64, date: u64, user: u64) -> Result<Head, EngineError> {
+        let old = self.old.as_deref();
+        let old_head = old.map(|old| record::decode_entry(Key::Entry(self.id, self.key()), old));
+        Ok(Head {
+            revision,
+            date,
+            user,
+            kind: self.kind,
+            old_revision: old_head.transpose()?.map_or(0, |(head, _)| head.revision),
+            old_length: old.map_or(0, <[u8]>::len),
+            key_length: self.key().len(),
+        })
+    }
+}
+
+/// Returns the memory that recording a change takes, given the record that it replaces.
+pub(crate) fn memory_of(place: &[u8], old: Option<&Slice>) -> u64 {
+    CHANGE_BYTES + (place.len() + old.map_or(0, |it| it.len())) as u64
+}
+
+/// Returns whether changes with this much memory are recorded, if the leader has `room` for their log entry.
+pub(crate) fn fits(bytes: u64, room: u64) -> bool {
+    bytes <= room.clamp(RESERVED_HISTORY_BYTES, MAX_REVISION_BYTES)
+}
+
+/// Returns whether histories must not grow, if the leader has this much room.
+pub(crate) fn is_short(room: u64) -> bool {
+    room < RESERVED_HISTORY_BYTES
+}
+
+/// A history that the batch uses.
+struct Open {
+    history: HistoryRecord,
+    /// The records of the last chunk, once the batch has added to it.
+    changes: Vec<u8>,
+    replaced: Vec<u8>,
+    is_changed: bool,
+    /// The last revision that was added, and its size so far.
+    added: (u64, u64),
+}
+
+/// The state of the histories during a batch.
+#[derive(Default)]
+pub(crate) struct Recorder {
+    /// `None` for a namespace without a history.
+    open: BTreeMap<NamespaceId, Option<Open>>,
+    waiting: Vec<Waiting>,
+    /// The changes of locked keys. Only upkeep makes them, and it never rolls back.
+    pub(super) of_jobs: Vec<Waiting>,
+    /// The namespaces that miss changes of the current log entry.
+    gaps: Vec<NamespaceId>,
+    /// The memory of the changes of the current log entry, including those that were not kept.
+    bytes: u64,
+    /// The memory that the leader has left for the current log entry.
+    room: u64,
+    user: u64,
+}
+
+/// A state of the recorder within a log entry.
+pub(crate) struct Savepoint(usize, usize, u64);
+
+impl Recorder {
+    /// Starts a log entry.
+    pub fn begin(&mut self, user: u64, room: Option<u64>) {
+        debug_assert!(self.waiting.is_empty() && self.gaps.is_empty());
+        (self.user, self.room, self.bytes) = (user, room.unwrap_or(DEFAULT_ROOM), 0);
+    }
+
+    /// Returns the memory that an undo may take.
+    pub(crate) fn room_for_undo(&self) -> u64 {
+        self.room.max(DEFAULT_ROOM)
+    }
+
+    fn has_room(&self, more: u64) -> bool {
+        fits(self.bytes.saturating_add(more), self.room)
+    }
+
+    /// See [`is_short`].
+    pub(crate) fn is_short(&self) -> bool {
+        is_short(self.room)
+    }
+
+    /// Whether work that can be split should leave the rest to another log entry.
+    pub(crate) fn is_half_full(&self) -> bool {
+        !self.has_room(self.bytes)
+    }
+
+    pub(crate) fn savepoint(&self) -> Savepoint {
+        Savepoint(self.waiting.len(), self.gaps.len(), self.bytes)
+    }
+
+    pub(crate) fn roll_back(&mut self, Savepoint(waiting, gaps, bytes): Savepoint) {
+        debug_assert!(waiting <= self.waiting.len() && gaps <= self.gaps.len());
+        self.waiting.truncate(waiting);
+        self.gaps.truncate(gaps);
+        self.bytes = bytes;
+        // The id of a namespace that was just created is free again.
+        self.open
+            .retain(|_, open| open.as_ref().is_some_and(|it| it.is_changed));
+    }
+
+    /// Notes that the history of a namespace misses changes of the current log entry.
+    pub fn skip(&mut self, id: NamespaceId) {
+        if self.gaps.last() != Some(&id) {
+            self.gaps.push(id);
+        }
+    }
+
+    fn open(
+        &mut self,
+        batch: &Batch<'_>,
+        id: NamespaceId,
+    ) -> Result<Option<&mut Open>, EngineError> {
+        let open = match self.open.entry(id) {
+            btree_map::Entry::Occupied(known) => known.into_mut(),
+            btree_map::Entry::Vacant(new) => {
+                new.insert(history::find(batch, id)?.map(|history| Open {
+                    history,
+                    changes: Vec::new(),
+                    replaced: Vec::new(),
+                    is_changed: false,
+                    added: (0, 0),
+                }))
+            }
+        };
+        Ok(open.as_mut())
+    }
+
+    /// Writes everything to the batch, so that histories can be read or changed there. No savepoint may be set.
+    pub fn flush(&mut self, batch: &mut Batch<'_>) {
+        for (id, open) in std::mem::take(&mut self.open) {
+            if let Some(mut open) = open.filter(|open| open.is_changed) {
+                // A rollback would lose the changes of earlier entries.
+                debug_assert!(!batch.has_savepoint());
+                open.write_chunk(batch, id);
+                batch.put(Key::History(id).encode(), open.history.encode());
+            }
+        }
+    }
+}
+
+impl Open {
+    fn write_chunk(&mut self, batch: &mut Batch<'_>, id: NamespaceId) {
+        if !self.changes.is_empty() {
+            log::write(
+                batch,
+                id,
+                self.history.end - 1,
+                &self.changes,
+                &self.replaced,
+            );
+            self.changes.clear();
+            self.replaced.clear();
+        }
+    }
+
+    /// Appends a change, and removes more than that if the history is too large.
+    fn append(
+        &mut self,
+        batch: &mut Batch<'_>,
+        change: &Waiting,
+        head: Head,
+    ) -> Result<(), EngineError> {
+        let (id, before) = (change.id, self.history.bytes);
+        if self.replaced.capacity() == 0 {
+            // Growing would copy them several times.
+            self.replaced.reserve(CHUNK_BYTES + CHUNK_BYTES / 4);
+            self.changes.reserve(CHUNK_BYTES / 4);
+        }
+        let span = (self.history.max_age / CHUNKS_PER_AGE).as_millis();
+        let is_recent = |first: u64| u128::from(head.date.abs_diff(first)) <= span;
+        if !self.history.open_ms.is_some_and(is_recent) {
+            self.write_chunk(batch, id);
+            self.history.open_ms = Some(head.date);
+            self.history.end += 1;
+            self.history.bytes += CHUNK_OVERHEAD;
+        } else if self.changes.is_empty() {
+            let chunk = self.history.end.saturating_sub(1);
+            self.changes
+                .extend_from_slice(&log::require(batch, Key::Changes(id, chunk))?);
+            self.replaced
+                .extend_from_slice(&log::require(batch, Key::Replaced(id, chunk))?);
+        }
+        let size = |open: &Self| open.changes.len() + open.replaced.len();
+        let filled = size(self);
+        head.append(change.key(), &mut self.changes);
+        self.replaced
+            .extend_from_slice(change.old.as_deref().unwrap_or_default());
+        self.history.bytes += (size(self) - filled) as u64;
+        (self.history.newest_ms, self.is_changed) = (head.date, true);
+        if size(self) >= CHUNK_BYTES {
+            self.write_chunk(batch, id);
+            self.history.open_ms = None;
+        }
+        let added = self.history.bytes - before;
+        self.count(head.revision, added);
+        self.trim(batch, id, |history, removed| {
+            removed < 2 * added && history.counted() > history.limit()
+        })
+    }
+
+    /// Removes the oldest chunks while `is_due` holds for the history and the bytes that were removed.
+    fn trim(
+        &mut self,
+        batch: &mut Batch<'_>,
+        id: NamespaceId,
+        is_due: impl Fn(&HistoryRecord, u64) -> bool,
+    ) -> Result<(), EngineError> {
+        let (history, mut removed) = (&mut self.history, 0);
+        // The last chunk may not be in the batch yet.
+        let end = history.unpinned().end.min(history.end - 1);
+        while is_due(history, removed)
+            && let Some(first) = log::first_chunk(batch, id, history.first..end)?
+        {
+            removed += limits::remove_first(batch, id, history, &first);
+        }
+        Ok(())
+    }
+
+    /// Adds to the size of the last revision.
+    fn count(&mut self, revision: u64, added: u64) {
+        let earlier = if self.added.0 == revision {
+            self.added.1
+        } else {
+            0
+        };
+        let (history, bytes) = (&mut self.history, earlier + added);
+        self.added = (revision, bytes);
+        if bytes >= history.limit() / LARGE_FRACTION && revision > history.floor {
+            history.large.retain(|(_, other)| *other > bytes);
+            history.large.push((revision, bytes));
+        }
+    }
+}
+
+impl Applier<'_> {
+    /// Notes a change of an entry, with the record that it replaced.
+    pub fn record(
+        &mut self,
+        id: NamespaceId,
+        kind: EventKind,
+        place: &RawKey,
+        old: Option<&Slice>,
+    ) -> Result<(), EngineError> {
+        if !self.has(Feature::Histories) || self.recorder.open(&self.batch, id)?.is_none() {
+            return Ok(());
+        }
+        self.recorder.bytes += memory_of(place, old);
+        let change = Waiting {
+            id,
+            kind,
+            place: place.clone(),
+            old: old.cloned(),
+        };
+        if self.job_at(place).is_some() {
+            self.recorder.of_jobs.push(change);
+        } else if self.recorder.has_room(0) {
+            self.recorder.waiting.push(change);
+        } else {
+            // A gap would clear the history that a job needs. A command can wait for the job, but expiry cannot.
+            match self.require_no_job(id) {
+                Ok(()) => self.recorder.skip(id),
+                Err(_) if kind == EventKind::Expire => self.recorder.waiting.push(change),
+                Err(locked) => return Err(locked),
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the namespace has a history that can keep the deletion of all its entries.
+    pub(crate) fn can_record_all(&mut self, space: &NamespaceRecord) -> Result<bool, EngineError> {
+        let per_key = CHANGE_BYTES + ENTRY_HEAD_BYTES;
+        let fits = self.recorder.has_room(space.keys * per_key + space.bytes);
+        Ok(fits && self.recorder.open(&self.batch, space.id)?.is_some())
+    }
+
+    /// Appends the changes of the current log entry.
+    pub(crate) fn append_changes(&mut self) -> Result<(), EngineError> {
+        large::append_changes(self)?;
+        for id in std::mem::take(&mut self.recorder.gaps) {
+            limits::clear(self, id)?;
+        }
+        let mut waiting = std::mem::take(&mut self.recorder.waiting);
+        let user = self.recorder.user;
+        let is_short = self.recorder.is_short();
+        for change in waiting.drain(..) {
+            let open = self.recorder.open(&self.batch, change.id)?;
+            let Some(open) = open.filter(|open| open.history.floor < self.index) else {
+                continue;
+            };
+            let head = change.head(self.index, self.date, user)?;
+            open.append(&mut self.batch, &change, head)?;
+            // Writes could fill the memory before the leader trims.
+            if is_short && open.history.jobs.spared.is_empty() {
+                open.trim(&mut self.batch, change.id, |history, _| {
+                    history.bytes > RESERVED_HISTORY_BYTES
+                })?;
+            }
+        }
+        self.recorder.waiting = waiting;
+        Ok(())
+    }
+}
+
+/// Returns whether a change needs no job. Even a full cluster records such a change.
+pub(crate) fn is_small(keys: u64, recorded: u64, max_keys: u32) -> bool {
+    keys <= u64::from(max_keys) && fits(recorded, 0)
+}

@@ -1,0 +1,302 @@
+//! Keyspace notifications: messages that tell Redis clients which command has changed a key.
+//!
+//! Each change of an entry leaves a notice, such as `set` or `del`. Its step then gives it the name that Redis has, and
+//! the end of the log entry turns it into messages, as far as the setting of its namespace asks for them.
+//!
+//! Notices change no state, so a member makes none unless it has a subscriber for them.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use common::{
+    protocol::{
+        End, ExpiringWrite, Message, Mutation, Notified, OnCollection, SetOperator, Span, Step,
+        TypedPut,
+    },
+    types::{CollectionKind, EventKind, Lifetime, ValueChange},
+};
+
+use crate::engine::{EngineError, Reader, Slice};
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::layout::{keys::Key, record};
+
+/// The most notices of one log entry. Beyond that, their subscribers learn that they have missed some.
+const MAX_NOTICES: usize = 100_000;
+
+const SET: &str = "set";
+const DEL: &str = "del";
+
+#[derive(Clone)]
+struct Notice {
+    namespace: Arc<str>,
+    key: Bytes,
+    name: &'static str,
+}
+
+/// The notices of the current log entry.
+#[derive(Default)]
+pub(crate) struct Notices {
+    /// Whether this member has a subscriber for them.
+    pub is_wanted: bool,
+    /// Whether a log entry of the batch had too many.
+    pub are_lost: bool,
+    all: Vec<Notice>,
+}
+
+impl Notices {
+    pub(crate) fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    pub(crate) fn truncate(&mut self, len: usize) {
+        self.all.truncate(len);
+    }
+
+    /// Renames the deletes from a position on.
+    pub(crate) fn call_evicted(&mut self, from: usize) {
+        let deletes = self.all.iter_mut().skip(from).filter(|it| it.name == DEL);
+        deletes.for_each(|it| it.name = "evicted");
+    }
+
+    /// Names the notices from a position on after the steps that made them. Several steps are a series.
+    #[inline]
+    pub(crate) fn call_after(&mut self, from: usize, steps: &[Step]) {
+        if from >= self.all.len() {
+            return;
+        }
+        for notice in self.all.split_off(from) {
+            let mut names = Vec::new();
+            match notice.name {
+                SET | DEL => steps
+                    .iter()
+                    .for_each(|step| add_names(step, &notice, &mut names)),
+                other => names.push(other),
+            }
+            // A collection goes with its last element.
+            if notice.name == DEL && !matches!(steps, [Step::Rename(_)]) {
+                names.push(DEL);
+            }
+            let named = names.into_iter().map(|name| Notice {
+                name,
+                ..notice.clone()
+            });
+            self.all.extend(named);
+        }
+    }
+}
+
+/// Adds the names of what a step has done to the key of a notice, except for `del`.
+fn add_names(step: &Step, notice: &Notice, names: &mut Vec<&'static str>) {
+    let is_deleted = notice.name == DEL;
+    names.extend_from_slice(match step {
+        Step::Mutate(step) => return add_mutation(step, notice, names),
+        Step::Rename(_) if is_deleted => &["rename_from"],
+        Step::Rename(_) => &["rename_to"],
+        Step::Put(put) | Step::PutTyped(TypedPut { put, .. })
+            if matches!(put.lifetime, Lifetime::Ttl(_)) =>
+        {
+            &[SET, "expire"]
+        }
+        Step::Dated(dated) if matches!(dated.write, ExpiringWrite::Put(_)) => &[SET, "expire"],
+        Step::Increment(_) => &["incrby"],
+        Step::AddFloat(add) if add.field.is_some() => &["hincrbyfloat"],
+        Step::AddFloat(_) => &["incrbyfloat"],
+        Step::Edit(edit) => match edit.change {
+            ValueChange::Append(_) => &["append"],
+            ValueChange::Overwrite { .. } => &["setrange"],
+            ValueChange::SetFields { .. } => &["hset"],
+            ValueChange::RemoveFields(_) => &["hdel"],
+            ValueChange::IncrementField { .. } => &["hincrby"],
+            ValueChange::Merge(_) | ValueChange::MergeKeys(_) => &["pfadd"],
+        },
+        Step::Put(_) | Step::PutTyped(_) | Step::AddItems(_) => &[SET],
+        Step::Delete(_)
+        | Step::Get(_)
+        | Step::Touch(_)
+        | Step::Lookup(_)
+        | Step::TouchValue(_)
+        | Step::Publish(_)
+        | Step::Script(_)
+        | Step::Effects(_)
+        | Step::Requeue(_)
+        | Step::Dated(_)
+        | Step::GetDate(_)
+        | Step::GetType(_)
+        | Step::Bookmark(_) => &[],
+    });
+}
+
+fn add_mutation(step: &OnCollection<Mutation>, notice: &Notice, names: &mut Vec<&'static str>) {
+    let at =
+        |end: End, [front, back]: [&'static str; 2]| if end == End::Front { front } else { back };
+    let (pops, pushes) = (["lpop", "rpop"], ["lpush", "rpush"]);
+    let of_set = |plain, sorted| {
+        if step.kind == CollectionKind::SortedSet {
+            sorted
+        } else {
+            plain
+        }
+    };
+    let is_own = notice.key == step.key;
+    let name = match &step.operation {
+        Mutation::Push { end, .. } => at(*end, pushes),
+        Mutation::Pop { end, .. } => of_set(at(*end, pops), at(*end, ["zpopmin", "zpopmax"])),
+        Mutation::Move { from, to, onto } => {
+            names.extend((notice.key == to).then(|| at(*onto, pushes)));
+            return names.extend(is_own.then(|| at(*from, pops)));
+        }
+        Mutation::Replace { .. } => "lset",
+        Mutation::Insert { .. } => "linsert",
+        Mutation::RemoveValue { .. } => "lrem",
+        Mutation::Keep(..) => "ltrim",
+        Mutation::Add(..) => of_set("sadd", "zadd"),
+        Mutation::AddScore(..) => "zincr",
+        Mutation::Remove(_) => of_set("srem", "zrem"),
+        Mutation::RemoveSpan(Span::Scores(..)) => "zremrangebyscore",
+        Mutation::RemoveSpan(Span::Names(..)) => "zremrangebylex",
+        Mutation::RemoveSpan(_) => "zremrangebyrank",
+        Mutation::PopRandom(_) => "spop",
+        Mutation::MoveMember { .. } if is_own => "srem",
+        Mutation::MoveMember { .. } => "sadd",
+        // An empty result only deletes its key.
+        Mutation::StoreSelection(..) | Mutation::StoreCombination(..) | Mutation::Load { .. }
+            if notice.name == DEL =>
+        {
+            return;
+        }
+        Mutation::StoreSelection(..) => "zrangestore",
+        Mutation::StoreCombination(_, it) => match it.operator {
+            SetOperator::Union => of_set("sunionstore", "zunionstore"),
+            SetOperator::Intersection => of_set("sinterstore", "zinterstore"),
+            SetOperator::Difference => of_set("sdiffstore", "zdiffstore"),
+        },
+        Mutation::Load { .. } => "restore",
+        Mutation::Append { .. } => "xadd",
+        Mutation::Trim(_) => "xtrim",
+        Mutation::RemoveItems(_) => "xdel",
+        Mutation::SetCounters { .. } => "xsetid",
+        // It makes its own notices.
+        Mutation::Group(..) => return,
+    };
+    names.push(name);
+}
+
+/// Returns the letter of the setting that turns a notice on.
+fn class_of(name: &str) -> u8 {
+    match name {
+        DEL | "expire" | "persist" | "rename_from" | "rename_to" | "restore" => b'g',
+        SET | "setrange" | "append" | "incrby" | "incrbyfloat" | "pfadd" => b'$',
+        "expired" => b'x',
+        "evicted" => b'e',
+        "new" => b'n',
+        _ => match name.as_bytes() {
+            [b'x', ..] => b't',
+            [class @ (b'h' | b's' | b'z'), ..] => *class,
+            _ => b'l',
+        },
+    }
+}
+
+impl Applier<'_> {
+    /// Makes notices, because this member has a subscriber for them.
+    pub fn make_notices(&mut self) {
+        self.notices.is_wanted = true;
+    }
+
+    #[inline]
+    pub(crate) fn notify(&mut self, namespace: &str, key: &[u8], name: &'static str) {
+        if self.notices.is_wanted && self.notices.len() < MAX_NOTICES {
+            self.notices.all.push(Notice {
+                namespace: self.names.shared(namespace),
+                key: Bytes::copy_from_slice(key),
+                name,
+            });
+        }
+    }
+
+    /// Leaves the notice for an event, given the new record of its entry.
+    #[inline]
+    pub(crate) fn notify_of(
+        &mut self,
+        kind: EventKind,
+        namespace: &str,
+        place: &[u8],
+        new: Option<&Slice>,
+    ) {
+        if !self.notices.is_wanted {
+            return;
+        }
+        let key = place.get(Key::ENTRY_PREFIX..).unwrap_or_default();
+        let head = new.and_then(|new| record::decode_entry(Key::Entry(0, key), new).ok());
+        if head.is_some_and(|(head, _)| head.version == 1) {
+            self.notify(namespace, key, "new");
+        }
+        let name = match kind {
+            EventKind::Put | EventKind::Change => SET,
+            EventKind::Delete => DEL,
+            EventKind::Expire => "expired",
+            EventKind::NamespaceDeleted => return,
+        };
+        self.notify(namespace, key, name);
+    }
+
+    /// Turns the notices of the current log entry into messages.
+    pub(crate) fn publish_notices(&mut self) -> Result<(), EngineError> {
+        let (all, mut known) = (std::mem::take(&mut self.notices.all), None);
+        let is_cut = all.len() >= MAX_NOTICES;
+        for Notice {
+            namespace,
+            key,
+            name,
+        } in all
+        {
+            let setting = match &known {
+                Some((other, setting)) if *other == namespace => *setting,
+                _ => notified(&self.batch, &namespace)?,
+            };
+            if is_cut && setting != Notified::default() {
+                self.notices.are_lost = true;
+                break;
+            }
+            let (class, name) = (class_of(name), Bytes::from_static(name.as_bytes()));
+            for (letter, start, rest, content) in
+                [(b'K', KEYSPACE, &key, &name), (b'E', KEYEVENT, &name, &key)]
+            {
+                if setting.has(class) && setting.has(letter) {
+                    self.messages.push(Message {
+                        namespace: space_of(&namespace),
+                        channel: [start, b"__:", rest].concat().into(),
+                        is_sharded: false,
+                        content: content.clone(),
+                    });
+                }
+            }
+            known = Some((namespace, setting));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the setting of a namespace.
+pub fn notified(reader: &dyn Reader, namespace: &str) -> Result<Notified, EngineError> {
+    Ok(record::find(reader, Key::Notified(namespace))?.unwrap_or_default())
+}
+
+/// The start of the channel of a key. Its messages are the names of events.
+pub const KEYSPACE: &[u8] = b"__keyspace@";
+
+/// The start of the channel of an event. Its messages are keys.
+pub const KEYEVENT: &[u8] = b"__keyevent@";
+
+/// No name of a namespace has a slash.
+const SUFFIX: &str = "/notifications";
+
+/// Returns the space with the notifications of a namespace.
+pub fn space_of(namespace: &str) -> String {
+    [namespace, SUFFIX].concat()
+}
+
+/// Reverses [`space_of`].
+pub fn namespace_of(space: &str) -> Option<&str> {
+    space.strip_suffix(SUFFIX)
+}

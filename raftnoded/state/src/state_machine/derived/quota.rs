@@ -1,0 +1,349 @@
+//! The quotas of namespaces.
+//!
+//! The record of a namespace counts all stored entries. Users and quotas do not see expired ones, so
+//! they are subtracted where a count is needed. That is cheap, because the leader removes expired
+//! entries many times a second.
+//!
+//! A full namespace must still run its jobs and grant its locks. So they may exceed the quotas on keys and bytes by a
+//! reserve. See [`net`](super::net) for jobs.
+//!
+//! # Caveats
+//!
+//! A put subtracts at most [`MAX_LOOKUPS`] expired entries. If more are left, it may be rejected
+//! until they are removed. Otherwise one burst of expiries could stall all writes.
+
+use std::collections::BTreeMap;
+
+use common::{
+    protocol::Feature,
+    types::{Condition, Lifetime, NamespaceSettings, Put, Quota, Rejection},
+};
+
+use crate::engine::{EngineError, Reader};
+use crate::limits::{MIN_QUOTA_RESERVE_BYTES, MIN_QUOTA_RESERVE_KEYS, RESERVE_DIVISOR};
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::context::cost;
+use crate::state_machine::layout::entry::{self, Found, size};
+use crate::state_machine::layout::keys::{Due, Key, NamespaceId};
+use crate::state_machine::layout::record::{self, NamespaceRecord};
+use crate::state_machine::layout::{deadlines, lease};
+use crate::state_machine::refusal::StoreError;
+
+/// The maximum number of expired entries that a put reads.
+const MAX_LOOKUPS: usize = 1000;
+
+/// The maximum size of the value of a contender for a lock.
+const MAX_CONTENDER_BYTES: usize = 1024;
+
+/// The maximum size of the value of a lock in the style of Redis. It is a random token.
+const MAX_OWNER_BYTES: usize = 64;
+
+/// The part of the reserve that a change may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Share {
+    Nothing,
+    /// Producers set the same keys as the locks of Redis, to detect duplicates. They must leave room for workers.
+    Half,
+    Whole,
+}
+
+impl Share {
+    /// Returns the share of a put. It has one if it takes a lock: it creates a small key that expires.
+    ///
+    /// That is a key that ends in the id of its lease, or the `SET KEY TOKEN NX PX` of Redis.
+    pub fn of(put: &Put) -> Self {
+        match put.lifetime {
+            _ if put.condition != Some(Condition::Absent) => Self::Nothing,
+            Lifetime::Lease(id)
+                if put.value.len() <= MAX_CONTENDER_BYTES && is_contender(&put.key, id) =>
+            {
+                Self::Whole
+            }
+            Lifetime::Ttl(_) if put.value.len() <= MAX_OWNER_BYTES => Self::Half,
+            Lifetime::Lease(_)
+            | Lifetime::Ttl(_)
+            | Lifetime::Default
+            | Lifetime::Keep
+            | Lifetime::Forever
+            | Lifetime::Initial(_) => Self::Nothing,
+        }
+    }
+}
+
+/// Returns whether a key of a lease is named like the contender for a lock.
+pub(crate) fn is_contender(key: &[u8], lease: u64) -> bool {
+    key.ends_with(format!("/{lease:016x}").as_bytes())
+}
+
+/// The usage of a namespace after a change, with its expired entries.
+pub(crate) struct Wanted {
+    /// The number of keys, if it grows.
+    pub keys: Option<u64>,
+    /// The size of keys and values, if it grows.
+    pub bytes: Option<u64>,
+    pub share: Share,
+}
+
+fn exceeded(name: &str, quota: Quota, wanted: u64, limit: u64) -> StoreError {
+    let namespace = name.to_owned();
+    StoreError::from(Rejection::QuotaExceeded {
+        namespace,
+        quota,
+        wanted,
+        limit,
+    })
+}
+
+/// Rejects a value of `length` bytes that would exceed a quota. It accepts each one that does not increase
+/// the usage, so that a namespace stays usable after its quota was lowered. In a collection, the `largest` new
+/// element counts as one value.
+pub(crate) fn check(
+    applier: &Applier<'_>,
+    put: &Put,
+    (length, largest): (u64, u64),
+    space: &NamespaceRecord,
+    found: Option<&Found>,
+    share: impl FnOnce() -> Share,
+) -> Result<(), StoreError> {
+    let (name, key) = (&put.namespace, &put.key);
+    check_value(name, space, largest)?;
+    if space.cache.is_some() {
+        if found.is_none_or(|found| length > found.size()) {
+            let is_collection = found.is_some_and(|it| it.collection().is_some());
+            let leaves_reserve = is_collection && share() == Share::Nothing;
+            let size = key.len() as u64 + length;
+            check_fits(name, &space.settings, size, leaves_reserve)?;
+        }
+        return Ok(());
+    }
+    if applier.defers_quotas
+        || space
+            .settings
+            .max_keys
+            .or(space.settings.max_bytes)
+            .is_none()
+    {
+        return Ok(());
+    }
+    let live = found.filter(|found| found.is_live(applier.clock));
+    let old = live.map_or(0, |found| size(key, found));
+    let new = key.len() as u64 + length;
+    let wanted = Wanted {
+        keys: live.is_none().then(|| space.keys + 1),
+        bytes: (new > old).then(|| space.bytes + new - old),
+        share: match applier.has(Feature::NetEffects) {
+            true => share(),
+            false => Share::Nothing,
+        },
+    };
+    check_usage(applier, name, space, wanted)
+}
+
+/// Rejects a value that exceeds the quota on one value.
+pub(crate) fn check_value(
+    name: &str,
+    space: &NamespaceRecord,
+    size: u64,
+) -> Result<(), StoreError> {
+    match space.settings.max_value_bytes {
+        Some(limit) if size > limit => Err(exceeded(name, Quota::Value, size, limit)),
+        _ => Ok(()),
+    }
+}
+
+/// Rejects a usage that exceeds the quota on keys or on bytes. A [`cache`] makes room instead.
+pub(crate) fn check_usage(
+    applier: &Applier<'_>,
+    name: &str,
+    space: &NamespaceRecord,
+    wanted: Wanted,
+) -> Result<(), StoreError> {
+    let check_one = |quota, used: Option<u64>, hidden: u64, limit: Option<u64>, least: u64| {
+        let (Some(used), Some(limit)) = (used, limit) else {
+            return Ok(());
+        };
+        let whole = least.max(limit / RESERVE_DIVISOR);
+        let reserve = match wanted.share {
+            Share::Nothing => 0,
+            Share::Half => whole / 2,
+            Share::Whole => whole,
+        };
+        match used.saturating_sub(hidden) {
+            used if used > limit.saturating_add(reserve) => Err((quota, used, limit)),
+            _ => Ok(()),
+        }
+    };
+    let check_both = |hidden: Hidden| {
+        let (limit, least) = (space.settings.max_keys, MIN_QUOTA_RESERVE_KEYS);
+        check_one(Quota::Keys, wanted.keys, hidden.keys, limit, least)?;
+        let (limit, least) = (space.settings.max_bytes, MIN_QUOTA_RESERVE_BYTES);
+        check_one(Quota::Bytes, wanted.bytes, hidden.bytes, limit, least)
+    };
+    // Most writes are within the quota even if expired entries count.
+    if space.cache.is_some() || check_both(Hidden::default()).is_ok() {
+        return Ok(());
+    }
+    let hidden = hidden(&applier.batch, space.id, applier.clock, MAX_LOOKUPS)?;
+    applier.charge(hidden.lookups as u64 * cost::INDEX_WORK)?;
+    check_both(hidden).map_err(|(quota, used, limit)| exceeded(name, quota, used, limit))
+}
+
+/// Expired entries that are still stored.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Hidden {
+    pub keys: u64,
+    /// The size of keys and values.
+    pub bytes: u64,
+    /// The number of records that were read to find them.
+    lookups: usize,
+}
+
+/// Returns the expired entries of a namespace, among the first `lookups` of all namespaces.
+pub(crate) fn hidden(
+    reader: &dyn Reader,
+    id: NamespaceId,
+    clock: u64,
+    lookups: usize,
+) -> Result<Hidden, EngineError> {
+    let mut sum = Hidden::default();
+    let left = walk(reader, clock, lookups, |space, bytes| {
+        if space == id {
+            sum.keys += 1;
+            sum.bytes += bytes;
+        }
+    })?;
+    sum.lookups = lookups - left;
+    Ok(sum)
+}
+
+/// Returns the expired entries of all namespaces.
+pub(crate) fn all_hidden(
+    reader: &dyn Reader,
+    clock: u64,
+) -> Result<BTreeMap<NamespaceId, Hidden>, EngineError> {
+    let mut sums: BTreeMap<NamespaceId, Hidden> = BTreeMap::new();
+    walk(reader, clock, usize::MAX, |space, bytes| {
+        let sum = sums.entry(space).or_default();
+        sum.keys += 1;
+        sum.bytes += bytes;
+    })?;
+    Ok(sums)
+}
+
+/// Calls `visit` with the namespace and the size of each expired entry. Returns the lookups that are left.
+fn walk(
+    reader: &dyn Reader,
+    clock: u64,
+    mut lookups: usize,
+    mut visit: impl FnMut(NamespaceId, u64),
+) -> Result<usize, EngineError> {
+    for found in deadlines::passed(reader, clock)? {
+        let (place, length) = found?;
+        let (at, due) = deadlines::decode(&place)?;
+        if lookups == 0 {
+            break;
+        }
+        lookups -= 1;
+        match due {
+            Due::Entry(id, key) => visit(id, bytes(Key::Deadline(at, due), key, &length)?),
+            Due::Session(_) | Due::Token(_) => {}
+            // Its keys are visible until they are removed.
+            Due::Lease(lease) if lease::require(reader, lease)?.etcd.is_some() => {}
+            Due::Lease(lease) => {
+                for found in lease::entries(reader, lease)?.take(lookups) {
+                    let (place, length) = found?;
+                    let (id, key) = lease::attached(&place)?;
+                    visit(id, bytes(Key::Leased(lease, id, key), key, &length)?);
+                    lookups -= 1;
+                }
+            }
+        }
+    }
+    Ok(lookups)
+}
+
+/// Returns the size of an entry, from its record in an index.
+fn bytes(place: Key<'_>, key: &[u8], length: &[u8]) -> Result<u64, EngineError> {
+    let length: u64 = record::decode(place, length)?;
+    length
+        .checked_add(key.len() as u64)
+        .ok_or_else(|| record::corrupt(place, "no value is that large"))
+}
+
+/// Rejects an entry of `size` bytes that would exceed the quotas of a cache even alone.
+///
+/// With `leaves_reserve`, a part of the quota stays free. A consumer group needs it to deliver the items of a full stream.
+pub(crate) fn check_fits(
+    name: &str,
+    settings: &NamespaceSettings,
+    size: u64,
+    leaves_reserve: bool,
+) -> Result<(), Rejection> {
+    let reserve = settings.max_bytes.filter(|_| leaves_reserve);
+    let size = size + reserve.map_or(0, |limit| limit / RESERVE_DIVISOR);
+    for (quota, wanted, limit) in [
+        (Quota::Keys, 1, settings.max_keys),
+        (Quota::Bytes, size, settings.max_bytes),
+    ] {
+        if let Some(limit) = limit.filter(|limit| wanted > *limit) {
+            let namespace = name.to_owned();
+            return Err(Rejection::QuotaExceeded {
+                namespace,
+                quota,
+                wanted,
+                limit,
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Counts the steps that decide whether a change may use the reserve.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Tally {
+    /// The steps that took elements out of a collection.
+    pub taken: u64,
+    /// The steps that added data, other than a lock.
+    grown: u64,
+    /// The steps that took a lock in the style of Redis.
+    locked: u64,
+}
+
+impl Tally {
+    /// Counts a step that added data.
+    pub(crate) fn add(&mut self, share: Share) {
+        self.grown += u64::from(share == Share::Nothing);
+        self.locked += u64::from(share == Share::Half);
+    }
+
+    /// Returns the share of the steps since an earlier count.
+    pub(crate) fn share_since(self, before: Self) -> Share {
+        if self.taken > before.taken {
+            Share::Whole
+        } else if self.grown > before.grown {
+            Share::Nothing
+        } else if self.locked > before.locked {
+            Share::Half
+        } else {
+            Share::Whole
+        }
+    }
+}
+
+/// Subtracts an entry from the counts of its namespace.
+pub(crate) fn subtract_usage(
+    space: &mut NamespaceRecord,
+    key: &[u8],
+    found: &Found,
+) -> Result<(), EngineError> {
+    let keys = space.keys.checked_sub(1);
+    let bytes = space.bytes.checked_sub(entry::size(key, found));
+    let (Some(keys), Some(bytes)) = (keys, bytes) else {
+        return Err(EngineError::Corrupt {
+            what: format!("the counts of namespace {}", space.id),
+            reason: "they are smaller than the content".into(),
+        });
+    };
+    (space.keys, space.bytes) = (keys, bytes);
+    Ok(())
+}

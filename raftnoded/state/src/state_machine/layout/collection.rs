@@ -1,0 +1,196 @@
+//! The stored form of a collection.
+//!
+//! ```text
+//! entry                            00, Record
+//! 24 <id> 00 <hash of the name>    Element        set, sorted set, hash
+//! 24 <id> 01 <position: u64>       Element        list
+//! 24 <id> 01 <score> <member>      nothing        sorted set
+//! 24 <id> 01 <item id: u128>       Element        stream
+//! ```
+//!
+//! A stream may also have [groups](super::group).
+//!
+//! Names are hashed for three reasons. Keys stay short, however long a member is. A position among them is a
+//! number, so every member can continue a scan. And a random position has a random element.
+
+use std::num::NonZeroU64;
+
+use bytes::Bytes;
+use common::{
+    protocol::StreamCounters,
+    types::{CollectionKind, Element, Score},
+};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use super::{keys::Key, record};
+use crate::engine::{EngineError, RawKey, Slice};
+
+/// The records that are found by name.
+pub(crate) const NAMED: u8 = 0;
+
+/// The records in the order of the collection.
+pub(crate) const ORDERED: u8 = 1;
+
+/// The size of the hash of a name. The key then fits in a node of the engine's trees.
+const HASH_BYTES: usize = 14;
+
+/// The part of a member that decides its order. The record of a longer one has the whole element.
+pub(crate) const ORDERED_BYTES: usize = 1024;
+
+/// The content of a collection's entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    pub id: u64,
+    pub kind: CollectionKind,
+    pub length: u64,
+    /// The size of the elements, and of the consumer groups.
+    pub bytes: u64,
+    /// The first position of a list. Otherwise, the [`edge`] of the first ordered record. Scans start there, because
+    /// an LSM tree would otherwise walk over its own tombstones.
+    pub low: u128,
+    /// The [`edge`] of the last ordered record, unless this is a list.
+    pub high: u128,
+    pub counters: StreamCounters,
+    /// The number of consumer groups.
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "record::appended"
+    )]
+    pub groups: Option<NonZeroU64>,
+}
+
+impl Record {
+    /// Returns an empty collection.
+    pub(crate) fn new(id: u64, kind: CollectionKind) -> Self {
+        Self {
+            id,
+            kind,
+            length: 0,
+            bytes: 0,
+            // A list grows in both directions.
+            low: u128::from(kind == CollectionKind::List) << 48,
+            high: 0,
+            counters: StreamCounters::default(),
+            groups: None,
+        }
+    }
+
+    /// Returns the value of the entry. That of a Bloom filter starts with its id, which is never 0.
+    pub(crate) fn encode(&self) -> Bytes {
+        Bytes::copy_from_slice(&record::encode(self))
+    }
+
+    /// Decodes the value of an entry with parts. Returns `None` for a Bloom filter.
+    pub fn decode(key: Key<'_>, value: &[u8]) -> Result<Option<Self>, EngineError> {
+        let is_collection = value.first() == Some(&0);
+        is_collection
+            .then(|| record::decode(key, value))
+            .transpose()
+    }
+
+    pub(crate) fn has_names(&self) -> bool {
+        !matches!(self.kind, CollectionKind::List | CollectionKind::Stream)
+    }
+
+    pub(crate) fn has_order(&self) -> bool {
+        !matches!(self.kind, CollectionKind::Set | CollectionKind::Hash)
+    }
+
+    pub(crate) fn place(&self, section: u8, rest: &[u8]) -> RawKey {
+        Key::Element(self.id, section, rest).encode()
+    }
+
+    pub(crate) fn named(&self, name: &[u8]) -> RawKey {
+        self.place(NAMED, &hash(name))
+    }
+
+    /// Returns the key of a rank in a list.
+    pub(crate) fn ranked(&self, rank: u64) -> RawKey {
+        let position = (self.low as u64).wrapping_add(rank);
+        self.place(ORDERED, &position.to_be_bytes())
+    }
+
+    /// Returns the ordered record of a member of a sorted set, or of an item.
+    pub(crate) fn ordered(&self, element: &Element) -> Option<(RawKey, bool)> {
+        if let Element::Item(id, _) = element {
+            return Some((self.place(ORDERED, &u128::from(*id).to_be_bytes()), true));
+        }
+        let (name, score) = (element.name(), element.score()?);
+        let is_long = name.len() > ORDERED_BYTES;
+        let mut rest = scored(score, name);
+        if is_long {
+            rest.extend(hash(name));
+        }
+        Some((self.place(ORDERED, &rest), is_long))
+    }
+}
+
+fn hash(name: &[u8]) -> [u8; HASH_BYTES] {
+    let mut start = [0; HASH_BYTES];
+    start.copy_from_slice(&Sha256::digest(name)[..HASH_BYTES]);
+    start
+}
+
+/// Returns a number with the order of the scores.
+pub(crate) fn sortable(score: Score) -> u64 {
+    let bits = f64::from(score).to_bits();
+    if bits >> 63 == 0 {
+        bits | 1 << 63
+    } else {
+        !bits
+    }
+}
+
+pub(crate) fn unsortable(number: u64) -> Option<Score> {
+    let bits = if number >> 63 == 1 {
+        number & !(1 << 63)
+    } else {
+        !number
+    };
+    f64::from_bits(bits).try_into().ok()
+}
+
+/// Returns the start of the ordered key of a member.
+pub(crate) fn scored(score: Score, name: &[u8]) -> Vec<u8> {
+    let name = &name[..name.len().min(ORDERED_BYTES)];
+    [&sortable(score).to_be_bytes()[..], name].concat()
+}
+
+/// Returns the part of a key after the id and the section.
+pub(crate) fn rest_of(place: &[u8]) -> &[u8] {
+    place.get(Key::ELEMENT_PREFIX..).unwrap_or_default()
+}
+
+/// Returns the first 16 bytes of [`rest_of`] as a number.
+pub(crate) fn edge(place: &[u8]) -> u128 {
+    let (rest, mut bytes) = (rest_of(place), [0; 16]);
+    let length = rest.len().min(bytes.len());
+    bytes[..length].copy_from_slice(&rest[..length]);
+    u128::from_be_bytes(bytes)
+}
+
+pub(crate) fn encode(element: &Element) -> Slice {
+    record::encode(element)
+}
+
+pub(crate) fn decode(place: &[u8], stored: &[u8]) -> Result<Element, EngineError> {
+    let key = Key::decode(place)?;
+    if !stored.is_empty() {
+        return record::decode(key, stored);
+    }
+    let member = rest_of(place)
+        .split_first_chunk()
+        .and_then(|(score, name)| {
+            let score = unsortable(u64::from_be_bytes(*score))?;
+            Some(Element::Scored(Bytes::copy_from_slice(name), score))
+        });
+    member.ok_or_else(|| record::corrupt(key, "it has no score"))
+}
+
+pub(crate) fn value_of(field: Element) -> Option<Bytes> {
+    let Element::Field(_, value) = field else {
+        return None;
+    };
+    Some(value)
+}

@@ -1,0 +1,100 @@
+use common::{
+    protocol::Feature,
+    snapshot::{LAYOUT_VERSION, Position},
+    types::FeatureLevel,
+};
+
+use super::{
+    keys::Key,
+    namespace,
+    record::{self, scan},
+};
+use crate::engine::{Batch, EngineError, Reader, Slice};
+use crate::process::failure::{DATA, Failure};
+use crate::state_machine::layout;
+
+/// The highest level of this program.
+pub const SUPPORTED_LEVEL: FeatureLevel = 3;
+
+impl From<OpenError> for Failure {
+    fn from(error: OpenError) -> Self {
+        match error {
+            OpenError::Engine(error) => error.into(),
+            OpenError::OtherLayout { .. } => Self::new(DATA, error),
+        }
+    }
+}
+
+/// Why the data of a node cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    /// Another version of the program wrote the data.
+    #[error(
+        "the data has layout version {found}, but this program (raftnode {}) reads version \
+         {LAYOUT_VERSION}; run the program that wrote it, or start with a new --data-dir",
+        env!("CARGO_PKG_VERSION")
+    )]
+    OtherLayout {
+        /// The version of the data.
+        found: u32,
+    },
+    /// The engine failed.
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+}
+
+/// Writes the first state into an empty engine, or checks the layout version of its data.
+///
+/// # Errors
+/// [`OpenError::OtherLayout`]. Nothing was changed.
+pub fn initialize(batch: &mut Batch<'_>) -> Result<(), OpenError> {
+    if let Some(bytes) = batch.get(&Key::Layout.encode())? {
+        return match layout::record::decode_number(Key::Layout, &bytes)? {
+            LAYOUT_VERSION => Ok(()),
+            found => Err(OpenError::OtherLayout { found }),
+        };
+    }
+    batch.put(
+        Key::Layout.encode(),
+        layout::record::encode_number(LAYOUT_VERSION),
+    );
+    namespace::initialize(batch);
+    Ok(())
+}
+
+/// Returns the position of the last applied log entry.
+pub fn applied(reader: &dyn Reader) -> Result<Option<Position>, EngineError> {
+    match reader.get(&Key::Applied.encode())? {
+        Some(bytes) => layout::record::decode(Key::Applied, &bytes).map(Some),
+        None => Ok(None),
+    }
+}
+
+/// Returns the clock of the cluster in milliseconds: the latest time in an applied log entry.
+pub fn clock(reader: &dyn Reader) -> Result<u64, EngineError> {
+    match reader.get(&Key::Clock.encode())? {
+        Some(bytes) => layout::record::decode(Key::Clock, &bytes),
+        None => Ok(0),
+    }
+}
+
+/// Returns the last membership, in the format of the Raft layer.
+pub fn membership(reader: &dyn Reader) -> Result<Option<Slice>, EngineError> {
+    reader.get(&Key::Membership.encode())
+}
+
+/// Returns the number of leases and the number of sessions. It reads all of them.
+pub fn count_leases_and_sessions(reader: &dyn Reader) -> [usize; 2] {
+    [layout::keys::leases(None), layout::keys::sessions()]
+        .map(|range| scan(reader, range, false).map_while(Result::ok).count())
+}
+
+/// Returns the level of a state.
+pub fn level(reader: &dyn Reader) -> Result<FeatureLevel, EngineError> {
+    match reader.get(&Key::Level.encode())? {
+        Some(bytes) => record::decode(Key::Level, &bytes),
+        None => Ok(0),
+    }
+}
+
+const _: () = assert!(Feature::LATEST.at_level(SUPPORTED_LEVEL));

@@ -1,0 +1,137 @@
+use bytes::Bytes;
+use common::{
+    Error,
+    protocol::Revert,
+    types::{LargeChange, UndoReply, WatchTarget},
+};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    keys::{self, Key, NamespaceId},
+    record::{self, Life},
+};
+use crate::engine::{EngineError, Lock, Reader};
+use crate::state_machine::derived::history::log::Place;
+use crate::state_machine::range::KeyRange;
+
+/// The changes that one log entry reverts, in the order of the history.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Piece(pub(crate) Vec<Span>);
+
+/// Adjacent changes. Each key gets the entry that its change replaced, or is deleted if there was no live one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Span {
+    pub(crate) first: Place,
+    pub(crate) count: u32,
+    /// Replaces the life of the entries, even if they had expired.
+    pub(crate) life: Option<Life>,
+}
+
+impl Job {
+    pub(crate) fn locked(&self) -> EngineError {
+        EngineError::Locked {
+            revision: self.revision,
+        }
+    }
+
+    pub(crate) fn lock(&self) -> Lock {
+        Lock {
+            revision: self.revision,
+            range: keys::entries(self.id, self.keys()),
+        }
+    }
+}
+
+/// A change that runs in pieces.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Job {
+    /// The index of its first log entry.
+    pub revision: u64,
+    pub(crate) date: u64,
+    pub(crate) user: u64,
+    pub(crate) id: NamespaceId,
+    pub(crate) namespace: String,
+    pub(crate) target: WatchTarget,
+    pub(crate) task: Task,
+    pub(crate) done: u64,
+    pub(crate) total: Option<u64>,
+    /// The keys and the bytes that its pieces have added to the namespace. Descriptions subtract them.
+    pub(crate) growth: (i64, i64),
+}
+
+impl Job {
+    pub(crate) fn keys(&self) -> KeyRange<'_> {
+        KeyRange::from(&self.target)
+    }
+
+    pub(crate) fn has_key(&self, id: NamespaceId, key: &[u8]) -> bool {
+        id == self.id && self.keys().contains(key)
+    }
+
+    pub(crate) fn is_delete(&self) -> bool {
+        matches!(self.task, Task::Delete(_))
+    }
+
+    /// Returns the bytes that its pieces have removed from the namespace.
+    pub fn removed_bytes(&self) -> u64 {
+        self.growth.1.min(0).unsigned_abs()
+    }
+
+    /// Returns whether it has locked keys of a range.
+    pub fn locks(&self, namespace: &str, keys: KeyRange<'_>) -> bool {
+        self.namespace == namespace && self.keys().overlaps(keys)
+    }
+
+    /// Returns the undo that the leader must plan next, if there is one.
+    pub fn unplanned(&self) -> Option<&Revert> {
+        match &self.task {
+            Task::Plan(revert) => Some(revert),
+            Task::Delete(_) | Task::Restore(_) | Task::Postpone { .. } => None,
+        }
+    }
+
+    /// Returns its progress.
+    pub fn describe(&self) -> LargeChange {
+        let mut change = LargeChange::default();
+        (change.revision, change.prefix) = (self.revision, self.target.prefix().clone());
+        change.is_undo = !self.is_delete();
+        (change.done, change.total) = (self.done, self.total);
+        change
+    }
+}
+
+/// The work that a job has left.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Task {
+    /// Deletes the keys after this one.
+    Delete(Option<Bytes>),
+    /// Waits for a [`Decision`].
+    Plan(Revert),
+    /// Applies the stored pieces with these numbers.
+    Restore(std::ops::Range<u32>),
+    /// Has its outcome. [Postpones](postpone) the deadlines before a time, from a key of their index on.
+    Postpone { until: u64, next: Bytes },
+}
+
+/// Returns the running jobs, oldest first.
+pub fn jobs(reader: &dyn Reader) -> Result<Vec<Job>, EngineError> {
+    Ok(record::find(reader, Key::Jobs)?.unwrap_or_default())
+}
+
+/// The leader's decision on an undo that runs as a job.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Decision {
+    /// The job ends, and has changed nothing.
+    Refuse(Error),
+    /// The job runs.
+    Run {
+        /// The reply to its command.
+        reply: UndoReply,
+        /// Its changes.
+        pieces: Vec<Piece>,
+        /// The first revision that it reverts.
+        first: u64,
+        /// Whether the history has room for it.
+        is_recorded: bool,
+    },
+}

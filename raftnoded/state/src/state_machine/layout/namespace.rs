@@ -1,0 +1,142 @@
+use bytes::Bytes;
+use common::{
+    protocol::Feature,
+    types::{FeatureLevel, NamespaceSettings, Rejection},
+};
+
+use super::{
+    keys::{Key, NamespaceId},
+    record::{self, DroppedRecord, NamespaceRecord},
+};
+use crate::engine::{Batch, EngineError, Reader};
+use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::range::KeyRange;
+use crate::state_machine::refusal::StoreError;
+
+/// The namespace that exists from the start.
+pub const DEFAULT_NAMESPACE: &str = "default";
+
+const DEFAULT_ID: NamespaceId = 1;
+
+/// The number of keys above which deleting all of them takes constant time. Their events would not fit in
+/// the default history of watches.
+pub(crate) const MANY_KEYS: u64 = 200_000;
+
+/// Whether a namespace exists.
+pub fn exists(reader: &dyn Reader, name: &str) -> Result<bool, EngineError> {
+    find(reader, name).map(|found| found.is_some())
+}
+
+/// Returns the namespaces that a recent revision has created.
+pub fn created_by(reader: &dyn Reader, revision: u64) -> Result<Vec<String>, EngineError> {
+    let mut names = Vec::new();
+    for id in (DEFAULT_ID..next_id(reader)?).rev() {
+        match by_id(reader, id)? {
+            Some((name, space)) if space.create_revision == revision => names.push(name),
+            Some((_, space)) if space.create_revision > revision => {}
+            _ => break,
+        }
+    }
+    Ok(names)
+}
+
+pub(crate) fn initialize(batch: &mut Batch<'_>) {
+    let next = record::encode_number(DEFAULT_ID + 1);
+    batch.put(Key::NextNamespaceId.encode(), next);
+    let record = NamespaceRecord {
+        id: DEFAULT_ID,
+        create_revision: 0,
+        keys: 0,
+        bytes: 0,
+        settings: NamespaceSettings::default(),
+        cache: None,
+    };
+    batch.put(Key::Name(DEFAULT_ID).encode(), DEFAULT_NAMESPACE.as_bytes());
+    store(batch, DEFAULT_NAMESPACE, &record);
+}
+
+/// Returns the namespace `default` if it is empty, and no other one was ever created.
+pub(crate) fn of_new_cluster(reader: &dyn Reader) -> Result<Option<NamespaceRecord>, EngineError> {
+    let is_only = next_id(reader)? == DEFAULT_ID + 1;
+    Ok(find(reader, DEFAULT_NAMESPACE)?.filter(|space| is_only && space.keys == 0))
+}
+
+pub(crate) fn next_id(reader: &dyn Reader) -> Result<NamespaceId, EngineError> {
+    let key = Key::NextNamespaceId;
+    let next = reader.get(&key.encode())?;
+    let next = next.ok_or_else(|| record::corrupt(key, "the data was never initialized"))?;
+    record::decode_number(key, &next)
+}
+
+pub(crate) fn find(
+    reader: &dyn Reader,
+    name: &str,
+) -> Result<Option<NamespaceRecord>, EngineError> {
+    let key = Key::Namespace(name);
+    match reader.get(&key.encode())? {
+        Some(bytes) => record::decode(key, &bytes).map(Some),
+        None => Ok(None),
+    }
+}
+
+pub(crate) fn require(reader: &dyn Reader, name: &str) -> Result<NamespaceRecord, StoreError> {
+    find(reader, name)?.ok_or_else(|| not_found(name))
+}
+
+pub(crate) fn not_found(name: &str) -> StoreError {
+    let namespace = name.to_owned();
+    Rejection::NamespaceNotFound { namespace }.into()
+}
+
+/// Returns name and record of a namespace, unless it was deleted.
+pub(crate) fn by_id(
+    reader: &dyn Reader,
+    id: NamespaceId,
+) -> Result<Option<(String, NamespaceRecord)>, EngineError> {
+    let key = Key::Name(id);
+    let Some(name) = reader.get(&key.encode())? else {
+        return Ok(None);
+    };
+    let name = String::from_utf8(name.to_vec())
+        .map_err(|error| record::corrupt(key, error.to_string()))?;
+    let record =
+        find(reader, &name)?.ok_or_else(|| record::corrupt(key, "no namespace has the name"))?;
+    Ok(Some((name, record)))
+}
+
+/// Writes a record to a batch that has no [`Applier`].
+pub(crate) fn store(batch: &mut Batch<'_>, name: &str, record: &NamespaceRecord) {
+    batch.put(Key::Namespace(name).encode(), record::encode(record));
+}
+
+pub(crate) fn reserve_id(applier: &mut Applier<'_>, name: &str, space: &NamespaceRecord) {
+    let next = record::encode_number(space.id + 1);
+    applier.batch.put(Key::NextNamespaceId.encode(), next);
+    applier
+        .batch
+        .put(Key::Name(space.id).encode(), name.as_bytes());
+}
+
+pub(crate) fn store_dropped(batch: &mut Batch<'_>, id: NamespaceId, reclaimed_to: Option<Bytes>) {
+    let record = record::encode(&DroppedRecord { reclaimed_to });
+    batch.put(Key::Dropped(id).encode(), record);
+}
+
+/// Returns the namespace and the user's key of an entry.
+pub(crate) fn entry_key(place: &[u8]) -> Result<(NamespaceId, &[u8]), EngineError> {
+    let decoded = Key::decode(place)?;
+    let Key::Entry(id, key) = decoded else {
+        return Err(record::corrupt(decoded, "it is among the entries"));
+    };
+    Ok((id, key))
+}
+
+/// Whether a delete may leave the entries to [`namespace::reclaim`], because it deletes all of very many. It does
+/// unless a history keeps them.
+pub(crate) fn is_replaced_by(
+    level: FeatureLevel,
+    range: KeyRange<'_>,
+    space: &NamespaceRecord,
+) -> bool {
+    Feature::FastClear.at_level(level) && range == KeyRange::ALL && space.keys > MANY_KEYS
+}

@@ -1,0 +1,441 @@
+//! Log entries: a command with what the leader adds to it, or upkeep by the leader.
+//!
+//! ```text
+//! version: u8, time: u64, date: u64 (little-endian), then in postcard: Head, and for a write Command
+//! ```
+//!
+//! The version names the lowest feature level that has the head and the command. So an entry of an earlier
+//! release keeps its bytes at every level.
+//!
+//! The leader stamps time and date when it proposes the entry. The time is the clock of the cluster
+//! in milliseconds. The [date](super::date) is the one that a majority of the wall clocks has reached, in
+//! milliseconds since 1970.
+
+use bytes::Bytes;
+use common::{
+    protocol::{Command, FIRST_COMMAND_VERSION, Feature, decode_sharing},
+    transport::Appender,
+    types::{FeatureLevel, Tag},
+};
+use postcard::ser_flavors::Size;
+use serde::{Deserialize, Serialize};
+
+use super::{globals::SUPPORTED_LEVEL, large_change::Decision, user::Author};
+use crate::limits::{MAX_CHANGED, MAX_WORK, Scale};
+
+/// The highest version of this format.
+pub const COMMAND_VERSION: u8 = FIRST_COMMAND_VERSION + SUPPORTED_LEVEL;
+
+/// The size of version, time and date.
+const FRAME: usize = 17;
+
+/// The fields after the date.
+#[derive(Serialize, Deserialize)]
+enum Head {
+    Write {
+        tag: Option<Tag>,
+        policy: Policy,
+        author: Author,
+    },
+    Upkeep(Upkeep),
+    /// A write with [`Policy::room`]. It needs [`Feature::Histories`].
+    WriteWithRoom {
+        tag: Option<Tag>,
+        policy: Policy,
+        author: Author,
+        room: u64,
+    },
+    /// A write with the effects of scripts. It needs [`Feature::Scripts`]; see [`rehearsal`](super::rehearsal).
+    Rehearsed {
+        tag: Option<Tag>,
+        policy: Policy,
+        author: Author,
+        room: Option<u64>,
+        fingerprint: u64,
+        index: u64,
+    },
+    /// Any write with [`Policy::scale`]. It needs [`Feature::ScaledLimits`].
+    Scaled {
+        tag: Option<Tag>,
+        policy: Policy,
+        author: Author,
+        room: Option<u64>,
+        /// The fingerprint and the index, if it was rehearsed.
+        rehearsed: Option<(u64, u64)>,
+        scale: u64,
+    },
+}
+
+impl Head {
+    /// Returns the oldest form that has all fields of a write, and the feature that it needs.
+    fn of_write(
+        tag: Option<Tag>,
+        policy: Policy,
+        author: Author,
+        rehearsed: Option<(u64, u64)>,
+    ) -> (Self, Feature) {
+        match (policy.room, rehearsed) {
+            (room, _) if policy.scale != Scale::SMALL => {
+                let scale = policy.scale.get();
+                (
+                    Self::Scaled {
+                        tag,
+                        policy,
+                        author,
+                        room,
+                        rehearsed,
+                        scale,
+                    },
+                    Feature::ScaledLimits,
+                )
+            }
+            (room, Some((fingerprint, index))) => (
+                Self::Rehearsed {
+                    tag,
+                    policy,
+                    author,
+                    room,
+                    fingerprint,
+                    index,
+                },
+                Feature::Scripts,
+            ),
+            (Some(room), None) => (
+                Self::WriteWithRoom {
+                    tag,
+                    policy,
+                    author,
+                    room,
+                },
+                Feature::Histories,
+            ),
+            (None, None) => (
+                Self::Write {
+                    tag,
+                    policy,
+                    author,
+                },
+                Feature::Base,
+            ),
+        }
+    }
+}
+
+/// The leader's policy for a command. It is part of the entry, so that all members apply it equally.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Policy {
+    /// Whether the command creates missing namespaces.
+    pub create_namespaces: bool,
+    /// The maximum size of a value that an [`Edit`](common::types::Edit) makes.
+    pub max_value_bytes: u64,
+    /// The free memory that a history or an undo may take. It needs [`Feature::Histories`].
+    #[serde(skip)]
+    pub room: Option<u64>,
+    /// The factor for the limits of an atomic command. A larger one than the default needs [`Feature::ScaledLimits`].
+    #[serde(skip)]
+    pub scale: Scale,
+}
+
+impl Policy {
+    /// Returns the maximum size of the values that an atomic command leaves changed.
+    pub(crate) fn max_changed(self) -> u64 {
+        (MAX_CHANGED * self.scale.get()).max(self.max_value_bytes.saturating_mul(2))
+    }
+
+    /// Returns the maximum work of an atomic command.
+    pub(crate) fn max_work(self) -> u64 {
+        (MAX_WORK * self.scale.get()).max(self.max_value_bytes.saturating_mul(32))
+    }
+}
+
+/// Work that the leader proposes in small steps.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Upkeep {
+    /// Removes entries of deleted namespaces, at most this many.
+    Reclaim {
+        /// The limit.
+        limit: u32,
+    },
+    /// Removes expired entries, leases and sessions, at most this many.
+    Expire {
+        /// The limit.
+        limit: u32,
+    },
+    /// Removes the oldest changes of a history: some that are beyond its limits, and others to free space.
+    Trim {
+        /// The id of the namespace.
+        namespace: u32,
+        /// The space to free.
+        bytes: u64,
+    },
+    /// Applies the next piece of a job.
+    Advance {
+        /// The revision of the job.
+        job: u64,
+        /// The maximum number of keys that a delete removes.
+        limit: u32,
+    },
+    /// Runs or refuses an undo that is a job.
+    Decide {
+        /// The revision of the job.
+        job: u64,
+        /// The result of its plan.
+        decision: Box<Decision>,
+    },
+    /// Lets the limits of a history apply to a job.
+    Unspare {
+        /// The id of the namespace.
+        namespace: u32,
+        /// The revision of the job.
+        revision: u64,
+    },
+    /// Reports that the date has jumped to that of this entry.
+    Jump {
+        /// The date without the jump.
+        from: u64,
+    },
+    /// Removes erased values from some kept replies.
+    Sweep {
+        /// The revision that the sweep covers.
+        revision: u64,
+    },
+    /// Continues the index of a cache, and evicts keys: some that are beyond its quotas, and others to free memory.
+    Evict {
+        /// The id of the namespace.
+        namespace: u32,
+        /// The memory to free.
+        bytes: u64,
+    },
+}
+
+impl Upkeep {
+    /// Returns the log entry, without time and date. See [`stamp`].
+    pub fn encode(&self) -> Vec<u8> {
+        let feature = match self {
+            Self::Reclaim { .. } | Self::Expire { .. } => Feature::Base,
+            Self::Trim { .. } => Feature::Histories,
+            Self::Sweep { .. } => Feature::Erasure,
+            Self::Advance { .. } | Self::Decide { .. } | Self::Unspare { .. } => Feature::Jobs,
+            Self::Jump { .. } => Feature::Dates,
+            Self::Evict { .. } => Feature::Caches,
+        };
+        encode_head(feature.level(), &Head::Upkeep(self.clone()), 0)
+    }
+}
+
+/// Returns the log entry of a command, without time and date. See [`stamp`].
+pub fn encode(command: &Command, tag: Option<Tag>, policy: Policy, author: Author) -> Vec<u8> {
+    let size = postcard::serialize_with_flavor(command, Size::default()).unwrap_or_default();
+    let (head, feature) = Head::of_write(tag, policy, author, None);
+    let level = command.since().and(feature).level;
+    extend(encode_head(level, &head, size), command)
+}
+
+/// Returns the log entry of a rehearsed write, with its time and date.
+pub(crate) fn encode_rehearsed(proposal: &Proposal, index: u64) -> Vec<u8> {
+    let mut encoded = match &proposal.action {
+        Action::Upkeep(upkeep) => upkeep.encode(),
+        Action::Write {
+            tag,
+            fingerprint,
+            policy,
+            command,
+        } => {
+            let rehearsed = Some((*fingerprint, index));
+            let (head, feature) = Head::of_write(*tag, *policy, proposal.author, rehearsed);
+            let level = command.since().and(feature).level;
+            extend(encode_head(level, &head, 0), command)
+        }
+    };
+    stamp(&mut encoded, proposal.now, proposal.date);
+    encoded
+}
+
+/// Returns the feature level that an encoded entry needs.
+pub fn level_of(encoded: &[u8]) -> FeatureLevel {
+    let version = encoded.first().copied().unwrap_or_default();
+    version.saturating_sub(FIRST_COMMAND_VERSION)
+}
+
+fn encode_head(level: FeatureLevel, head: &Head, more: usize) -> Vec<u8> {
+    const SMALL_FIELDS: usize = 96;
+    let mut buffer = Vec::with_capacity(SMALL_FIELDS + more);
+    buffer.push(FIRST_COMMAND_VERSION.saturating_add(level));
+    buffer.extend_from_slice(&[0; FRAME - 1]);
+    extend(buffer, head)
+}
+
+pub(crate) fn extend<T: Serialize>(mut buffer: Vec<u8>, value: &T) -> Vec<u8> {
+    postcard::serialize_with_flavor(value, Appender(&mut buffer))
+        .expect("numbers, strings and bytes always fit in a vector");
+    buffer
+}
+
+/// Writes the time of the cluster and the date, both in milliseconds, into an encoded entry.
+pub fn stamp(encoded: &mut [u8], now: u64, date: u64) {
+    if let Some(frame) = encoded.get_mut(1..FRAME) {
+        let (time, day) = frame.split_at_mut(8);
+        time.copy_from_slice(&now.to_le_bytes());
+        day.copy_from_slice(&date.to_le_bytes());
+    }
+}
+
+/// A log entry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Proposal {
+    /// The time of the cluster, in milliseconds.
+    pub now: u64,
+    /// The date, in milliseconds since 1970.
+    pub date: u64,
+    /// The author of a command. Upkeep is from the cluster itself.
+    pub author: Author,
+    /// The only index at which the entry has an effect, if it was rehearsed.
+    pub index: Option<u64>,
+    /// The action.
+    pub action: Action,
+}
+
+/// The action of a log entry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Action {
+    /// Applies a command of a client.
+    Write {
+        /// Identifies the command in a retry.
+        tag: Option<Tag>,
+        /// Length and CRC32C of the command, to detect a tag that is used twice.
+        fingerprint: u64,
+        /// The leader's policy.
+        policy: Policy,
+        /// The command.
+        command: Command,
+    },
+    /// Does upkeep.
+    Upkeep(Upkeep),
+}
+
+impl Proposal {
+    /// Decodes a copy of a log entry.
+    ///
+    /// # Errors
+    /// [`CommandError`]
+    pub fn decode(bytes: &[u8]) -> Result<Self, CommandError> {
+        Self::decode_sharing(&Bytes::copy_from_slice(bytes))
+    }
+
+    /// The same, but the keys and values of puts share the memory of the entry.
+    ///
+    /// # Errors
+    /// [`CommandError`]
+    pub fn decode_sharing(bytes: &Bytes) -> Result<Self, CommandError> {
+        if let Some(&found) = bytes.first()
+            && !(FIRST_COMMAND_VERSION..=COMMAND_VERSION).contains(&found)
+        {
+            return Err(CommandError::OtherVersion { found });
+        }
+        let malformed = |reason: String| CommandError::Malformed { reason };
+        let Some((frame, body)) = bytes.split_first_chunk::<FRAME>() else {
+            return Err(malformed("it is too short".to_owned()));
+        };
+        let number = |at: usize| {
+            let mut bytes = [0; 8];
+            bytes.copy_from_slice(&frame[at..at + 8]);
+            u64::from_le_bytes(bytes)
+        };
+        let unreadable = |error: postcard::Error| malformed(error.to_string());
+        let (head, body) = postcard::take_from_bytes(body).map_err(unreadable)?;
+        let (room, rehearsed, scale) = match head {
+            Head::WriteWithRoom { room, .. } => (Some(room), None, Scale::SMALL),
+            Head::Rehearsed {
+                room,
+                fingerprint,
+                index,
+                ..
+            } => (room, Some((fingerprint, index)), Scale::SMALL),
+            Head::Scaled {
+                room,
+                rehearsed,
+                scale,
+                ..
+            } => (room, rehearsed, Scale::new(scale)),
+            Head::Write { .. } | Head::Upkeep(_) => (None, None, Scale::SMALL),
+        };
+        let (request, index) = rehearsed.unzip();
+        let (author, action, rest) = match head {
+            Head::Upkeep(upkeep) => (Author::default(), Action::Upkeep(upkeep), body.len()),
+            Head::Write {
+                tag,
+                policy,
+                author,
+            }
+            | Head::WriteWithRoom {
+                tag,
+                policy,
+                author,
+                ..
+            }
+            | Head::Rehearsed {
+                tag,
+                policy,
+                author,
+                ..
+            }
+            | Head::Scaled {
+                tag,
+                policy,
+                author,
+                ..
+            } => {
+                let (command, rest) = decode_sharing(bytes.slice_ref(body)).map_err(unreadable)?;
+                let fingerprint = match (request, tag) {
+                    (Some(request), _) => request,
+                    (None, Some(_)) => {
+                        ((body.len() as u64) << 32) | u64::from(crc32c::crc32c(body))
+                    }
+                    (None, None) => 0,
+                };
+                let write = Action::Write {
+                    tag,
+                    fingerprint,
+                    policy: Policy {
+                        room,
+                        scale,
+                        ..policy
+                    },
+                    command,
+                };
+                (author, write, rest)
+            }
+        };
+        if rest > 0 {
+            return Err(malformed(format!("{rest} bytes follow its end")));
+        }
+        Ok(Self {
+            now: number(1),
+            date: number(9),
+            author,
+            index,
+            action,
+        })
+    }
+}
+
+/// Why a log entry cannot be decoded.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CommandError {
+    /// Another version of the program wrote the entry.
+    #[error(
+        "the log has an entry with format version {found}, but this program (raftnode {}) reads \
+         versions {FIRST_COMMAND_VERSION} to {COMMAND_VERSION}; run the program that wrote it",
+        env!("CARGO_PKG_VERSION")
+    )]
+    OtherVersion {
+        /// The version of the entry.
+        found: u8,
+    },
+    /// The entry is damaged.
+    #[error("the log has a malformed entry: {reason}; restore this member from the others")]
+    Malformed {
+        /// The reason.
+        reason: String,
+    },
+}

@@ -1,0 +1,287 @@
+//! Reads of entries: get, list, count.
+
+use std::ops::Bound::{Excluded, Unbounded};
+
+use bytes::Bytes;
+use common::{
+    protocol::{End, TypedPage},
+    types::{CollectionKind, Count, Entry, Get, List, ListReply, MAX_GET_KEYS, Rejection},
+};
+
+use super::usage;
+use crate::engine::{Batch, Engine, EngineError, Reader, Record};
+use crate::limits::{MAX_PAGE, MAX_REPLY};
+use crate::state_machine::context::elements::State;
+use crate::state_machine::context::locks::{require_unlocked, respecting_locks};
+use crate::state_machine::context::lookup;
+use crate::state_machine::context::meter::Meter;
+use crate::state_machine::layout::entry::{self, Found};
+use crate::state_machine::layout::fields::Fields;
+use crate::state_machine::layout::globals::{applied, clock};
+use crate::state_machine::layout::keys::{self, Key, NamespaceId};
+use crate::state_machine::layout::record::scan;
+use crate::state_machine::layout::{collection, namespace};
+use crate::state_machine::range::KeyRange;
+use crate::state_machine::refusal::StoreError;
+
+/// The format of page tokens: this byte, the direction, and the last key of the page.
+const TOKEN_FORM: u8 = 1;
+
+/// Returns an entry, with its TTL from `now` on.
+///
+/// # Errors
+/// [`Rejection::NamespaceNotFound`], [`Rejection::NoValue`]
+pub fn get(reader: &dyn Reader, get: &Get, now: u64) -> Result<Option<Entry>, StoreError> {
+    let Some(found) = find(reader, get)? else {
+        return Ok(None);
+    };
+    // Most keys never expire, and need no look at the clock.
+    match found.expires() {
+        Some(end) if end <= clock(reader)? => Ok(None),
+        _ => with_value(reader, &found, get, now).map(Some),
+    }
+}
+
+/// Does the same while writes are applied, except for a large hash.
+///
+/// It looks up entry, lease and clock one after the other. If they show an expired entry, its TTL may
+/// have changed in between, and only a snapshot can tell.
+///
+/// # Errors
+/// [`Rejection::NamespaceNotFound`]
+pub fn get_live(engine: &dyn Engine, get: &Get, now: u64) -> Result<Option<Entry>, StoreError> {
+    // A job that starts after this check is later than the revision of the read, like any concurrent write.
+    require_unlocked(engine, &get.namespace, KeyRange::of_key(&get.key))?;
+    let Some(found) = find(engine, get)? else {
+        return Ok(None);
+    };
+    match found.expires() {
+        Some(end) if end <= clock(engine)? => {
+            respecting_locks(&*engine.snapshot(), |state| self::get(state, get, now))
+        }
+        _ => {
+            found.value(&get.namespace, &get.key)?;
+            Ok(Some(found.entry(get.key.clone(), false, now)))
+        }
+    }
+}
+
+/// Returns the entries of the first keys: as many as fit in `max_bytes`, at most [`MAX_GET_KEYS`], and at least
+/// one. In a missing namespace, no key exists.
+pub fn get_many(
+    reader: &dyn Reader,
+    keys: &[Get],
+    max_bytes: u64,
+    now: u64,
+) -> Result<Vec<Option<Entry>>, EngineError> {
+    let clock = clock(reader)?;
+    let keys = &keys[..keys.len().min(MAX_GET_KEYS)];
+    let mut batch = Batch::new(reader);
+    let names = keys.iter().map(|get| Some((&*get.namespace, &*get.key)));
+    lookup::prepare(&mut batch, names);
+    let reader = &batch;
+    let mut entries = Vec::with_capacity(keys.len().min(MAX_PAGE));
+    let mut bytes = 0;
+    let mut space: Option<(&str, Option<NamespaceId>)> = None;
+    for get in keys {
+        let id = match space {
+            Some((name, id)) if name == get.namespace => id,
+            _ => namespace::find(reader, &get.namespace)?.map(|space| space.id),
+        };
+        space = Some((&get.namespace, id));
+        let mut entry = None;
+        if let Some(id) = id {
+            let key = Key::Entry(id, &get.key);
+            if let Some(stored) = reader.get(&key.encode())? {
+                let found = Found::read(reader, key, stored)?;
+                if found.is_live(clock) {
+                    entry = Some(found.answer(reader, get, now)?);
+                }
+            }
+        }
+        if let Some(entry) = &entry {
+            let layers = entry
+                .bloom
+                .as_ref()
+                .map_or(0, |it| size_of_val(&*it.layers));
+            bytes += (entry.value.len() + layers) as u64;
+        }
+        if bytes > max_bytes && !entries.is_empty() {
+            break;
+        }
+        entries.push(entry);
+    }
+    Ok(entries)
+}
+
+fn find(reader: &dyn Reader, get: &Get) -> Result<Option<Found>, StoreError> {
+    let id = namespace::require(reader, &get.namespace)?.id;
+    let key = Key::Entry(id, &get.key);
+    match reader.get(&key.encode())? {
+        Some(stored) => Ok(Some(Found::read(reader, key, stored)?)),
+        None => Ok(None),
+    }
+}
+
+/// Returns a page of entries with at most `max_bytes` of keys and values, but at least one entry.
+/// Their TTLs are from `now` on.
+///
+/// # Errors
+/// [`Rejection::NamespaceNotFound`]; [`Rejection::InvalidPage`] if the token is from a listing in the
+/// other direction.
+pub fn list(
+    reader: &dyn Reader,
+    list: &List,
+    max_bytes: usize,
+    now: u64,
+) -> Result<ListReply, StoreError> {
+    Ok(list_typed(reader, list, max_bytes, now)?.page)
+}
+
+/// Like [`list`], with the types of the values.
+pub fn list_typed(
+    reader: &dyn Reader,
+    list: &List,
+    max_bytes: usize,
+    now: u64,
+) -> Result<TypedPage, StoreError> {
+    let id = namespace::require(reader, &list.namespace)?.id;
+    let found = live(reader, id, remaining(list)?, list.reverse)?;
+    let revision = applied(reader)?.map_or(0, |position| position.index);
+    page(list, found, max_bytes, revision, now)
+}
+
+/// Returns the keys of a range that have not expired, with their records.
+pub(crate) fn live<'r>(
+    reader: &'r dyn Reader,
+    id: NamespaceId,
+    range: KeyRange<'_>,
+    reverse: bool,
+) -> Result<impl Iterator<Item = Result<(Bytes, Found), StoreError>> + use<'r>, StoreError> {
+    let clock = clock(reader)?;
+    let read = move |found: Result<Record, EngineError>| {
+        let (place, stored) = found?;
+        let (_, key) = namespace::entry_key(&place)?;
+        let found = Found::read(reader, Key::Entry(id, key), stored)?;
+        Ok(found
+            .is_live(clock)
+            .then(|| (Bytes::copy_from_slice(key), found)))
+    };
+    let stored = scan(reader, keys::entries(id, range), reverse);
+    Ok(stored.map(read).filter_map(Result::transpose))
+}
+
+/// Returns the maximum number of entries in a page.
+pub(crate) fn page_limit(list: &List) -> usize {
+    match list.limit as usize {
+        0 => MAX_PAGE,
+        limit => limit.min(MAX_PAGE),
+    }
+}
+
+/// Returns the first keys as a page, with their TTLs from `now` on.
+pub fn page(
+    list: &List,
+    keys: impl Iterator<Item = Result<(Bytes, Found), StoreError>>,
+    max_bytes: usize,
+    revision: u64,
+    now: u64,
+) -> Result<TypedPage, StoreError> {
+    let mut reply = ListReply {
+        entries: Vec::new(),
+        next: None,
+        revision,
+        staleness: None,
+    };
+    let (mut types, mut bytes) = (Vec::new(), 0);
+    for found in keys {
+        let value_type = found.as_ref().ok().and_then(|(_, it)| it.head.value_type);
+        let entry = found.map(|(key, found)| found.entry(key, list.keys_only, now));
+        bytes += entry.as_ref().map_or(0, |it| {
+            let layers = it.bloom.as_ref().map_or(0, |it| size_of_val(&*it.layers));
+            it.key.len() + it.value.len() + layers
+        });
+        if let Some(last) = reply.entries.last()
+            && (reply.entries.len() >= page_limit(list) || bytes > max_bytes)
+        {
+            let token = [&[TOKEN_FORM, u8::from(list.reverse)], &last.key[..]];
+            reply.next = Some(token.concat().into());
+            break;
+        }
+        reply.entries.push(entry?);
+        types.push(value_type);
+    }
+    Ok(TypedPage { page: reply, types })
+}
+
+/// Counts keys. Without a prefix, the cost is constant.
+///
+/// # Errors
+/// [`Rejection::NamespaceNotFound`]
+pub fn count(reader: &dyn Reader, count: &Count) -> Result<u64, StoreError> {
+    let range = KeyRange::from(count);
+    if range == KeyRange::ALL {
+        require_unlocked(reader, &count.namespace, range)?;
+        return Ok(usage::describe(reader, &count.namespace)?.keys);
+    }
+    let id = namespace::require(reader, &count.namespace)?.id;
+    let clock = clock(reader)?;
+    let mut keys = 0;
+    for found in scan(reader, keys::entries(id, range), false) {
+        let (place, stored) = found?;
+        let found = Found::read(reader, Key::decode(&place)?, stored)?;
+        keys += u64::from(found.is_live(clock));
+    }
+    Ok(keys)
+}
+
+/// Returns the keys of a listing that its earlier pages have not passed.
+pub(crate) fn remaining(list: &List) -> Result<KeyRange<'_>, Rejection> {
+    let range = KeyRange::from(list);
+    match list.page.as_deref() {
+        None => Ok(range),
+        Some([TOKEN_FORM, reverse, last @ ..]) if *reverse == u8::from(list.reverse) => {
+            Ok(match list.reverse {
+                true => range.within(Unbounded, Excluded(last)),
+                false => range.within(Excluded(last), Unbounded),
+            })
+        }
+        Some(_) => Err(Rejection::InvalidPage),
+    }
+}
+
+/// Returns an entry for a get, with its TTL from `now` on. The value of a large hash is its JSON.
+///
+/// # Errors
+/// [`Rejection::NoValue`], [`Rejection::ReplyTooLarge`]
+pub(crate) fn with_value(
+    reader: &dyn Reader,
+    found: &Found,
+    get: &Get,
+    now: u64,
+) -> Result<Entry, StoreError> {
+    let entry = found.entry(get.key.clone(), false, now);
+    if !entry::is_large_hash(found) {
+        found.value(&get.namespace, &get.key)?;
+        return Ok(entry);
+    }
+    if found.size() > MAX_REPLY {
+        let (size, limit) = (found.size(), MAX_REPLY);
+        return Err(Rejection::ReplyTooLarge { size, limit }.into());
+    }
+    let state = State {
+        reader,
+        clock: 0,
+        meter: &Meter::default(),
+    };
+    let hash = state.elements(Some(found), CollectionKind::Hash)?;
+    let fields = hash.collect(hash.all(End::Front))?.into_iter();
+    let fields =
+        fields.filter_map(|it| Some((it.name().to_vec(), collection::value_of(it)?.into())));
+    let value = Bytes::from(Fields(fields.collect()).to_json());
+    Ok(Entry {
+        size: value.len() as u64,
+        value,
+        ..entry
+    })
+}

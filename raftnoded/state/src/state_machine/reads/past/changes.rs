@@ -1,0 +1,273 @@
+//! The changes in a history as events: newest first for users, and oldest first for watches.
+//!
+//! The log has no new values. That of a change is the entry that the next change of the key replaced, or the
+//! current entry.
+
+use std::{collections::HashMap, sync::Arc};
+
+use bytes::Bytes;
+use common::{
+    protocol::ListChanges,
+    types::{Cursor, EventKind, HistoryPage, PastChange, Rejection},
+};
+
+use super::values::Values;
+use crate::engine::{EngineError, Reader};
+use crate::state_machine::context::locks::require_unlocked;
+use crate::state_machine::derived::events::Event;
+use crate::state_machine::derived::history::log::{
+    self, CONTINUE, Change, Head, Log, Old, Place, STOP,
+};
+use crate::state_machine::layout::{keys::Key, record, user};
+use crate::state_machine::range::KeyRange;
+use crate::state_machine::refusal::StoreError;
+
+/// The maximum number of changes in a page. Each page scans the log.
+pub(crate) const MAX_CHANGES: usize = 5000;
+
+/// The maximum size of the keys in a page.
+const MAX_KEY_BYTES: usize = 1 << 20;
+
+/// A page without values may read this many times its size.
+pub(crate) const UNSENT_FACTOR: usize = 16;
+
+/// A change in a page.
+struct Picked {
+    head: Head,
+    key: Vec<u8>,
+    place: Place,
+    old: Option<Old>,
+    /// The entry that the change wrote, unless it is current.
+    new: Option<Old>,
+}
+
+/// The changes for a page.
+#[derive(Default)]
+struct Selection {
+    picked: Vec<Picked>,
+    key_bytes: usize,
+}
+
+impl Selection {
+    /// Adds a change, unless the page is full.
+    fn add(&mut self, change: &Change<'_>, limit: usize) -> bool {
+        let has_room = self.picked.len() < limit && self.key_bytes < MAX_KEY_BYTES;
+        if has_room {
+            self.key_bytes += change.key.len();
+            self.picked.push(Picked {
+                head: change.head,
+                key: change.key.to_vec(),
+                place: change.place,
+                old: change.old,
+                new: None,
+            });
+        }
+        has_room
+    }
+}
+
+/// Finds the entries that some changes wrote. The changes are in the order of the log.
+fn find_written(log: &Log<'_>, picked: &mut [Picked]) -> Result<(), EngineError> {
+    let Some(first) = picked.first() else {
+        return Ok(());
+    };
+    let mut written = vec![None; picked.len()];
+    let mut latest = HashMap::<&[u8], usize>::new();
+    let mut ahead = picked.iter().enumerate().peekable();
+    log.visit(first.place.0, false, |change| {
+        if let Some(number) = latest.remove(change.key) {
+            written[number] = change.old;
+        }
+        if let Some((number, own)) = ahead.next_if(|(_, it)| it.place == change.place)
+            && own.head.leaves_key()
+        {
+            latest.insert(&own.key, number);
+        }
+        if latest.is_empty() && ahead.peek().is_none() {
+            STOP
+        } else {
+            CONTINUE
+        }
+    })?;
+    for (picked, new) in picked.iter_mut().zip(written) {
+        picked.new = new;
+    }
+    Ok(())
+}
+
+/// Returns the events of the first changes: as many as fit in `max_bytes`, and at least one.
+fn events_of(
+    log: &Log<'_>,
+    picked: &[Picked],
+    max_bytes: usize,
+) -> Result<Vec<Event>, EngineError> {
+    let (reader, id, namespace) = (log.reader, log.space.id, Arc::<str>::from(log.name));
+    let mut olds = Values::new(
+        log,
+        picked.iter().filter_map(|it| Some((&it.key[..], it.old?))),
+    )?;
+    let mut news = Values::new(
+        log,
+        picked.iter().filter_map(|it| Some((&it.key[..], it.new?))),
+    )?;
+    let (mut events, mut bytes) = (Vec::new(), 0);
+    for Picked {
+        head,
+        key,
+        old,
+        new,
+        ..
+    } in picked
+    {
+        let place = Key::Entry(id, key);
+        let mut old = old.map(|old| olds.read(key, old)).transpose()?;
+        let mut new = match new {
+            Some(new) => Some(news.read(key, *new)?),
+            None if head.leaves_key() => Some(log::require(reader, place)?),
+            None => None,
+        };
+        if head.kind == EventKind::Change {
+            (old, new) = (None, new.map(|new| record::brief(place, &new)).transpose()?);
+        }
+        let event = Event {
+            revision: head.revision,
+            date: head.date,
+            kind: head.kind,
+            namespace: Arc::clone(&namespace),
+            place: place.encode(),
+            new,
+            old,
+        };
+        bytes += event.size();
+        events.push(event);
+        if bytes >= max_bytes {
+            break;
+        }
+    }
+    Ok(events)
+}
+
+/// Returns the events of a watch from a position on, and the position after them.
+///
+/// # Errors
+/// [`Error::RevisionUnavailable`](common::Error::RevisionUnavailable) if the position is too old, or the namespace
+/// has no history.
+pub fn events(
+    view: &dyn Reader,
+    namespace: &str,
+    range: KeyRange<'_>,
+    from: Cursor,
+    max_bytes: usize,
+) -> Result<(Vec<(Event, Cursor)>, Cursor), StoreError> {
+    require_unlocked(view, namespace, range)?;
+    let log = Log::of_view(view, namespace)?;
+    if let Some(last) = log.history.breaks.last()
+        && from.revision <= last.resumed
+    {
+        return Err(log.interrupted(from.revision, last));
+    }
+    if from.revision <= log.history.floor {
+        return Err(log.unavailable(from.revision.into(), false));
+    }
+    let (mut page, mut cursors, mut is_complete) = (Selection::default(), Vec::new(), true);
+    let mut current = Cursor::at(from.revision);
+    log.after(from.revision - 1, |change| {
+        if range.contains(change.key) {
+            current = current.max(Cursor::at(change.head.revision));
+            current.seen += 1;
+            if current > from {
+                is_complete = page.add(change, MAX_CHANGES);
+                cursors.push(current);
+            }
+        }
+        if is_complete { CONTINUE } else { STOP }
+    })?;
+    find_written(&log, &mut page.picked)?;
+    let events = events_of(&log, &page.picked, max_bytes)?;
+    let next = match events.len().checked_sub(1) {
+        Some(last) if events.len() < cursors.len() => cursors[last],
+        _ => from.max(Cursor::at(log.newest + 1)),
+    };
+    Ok((events.into_iter().zip(cursors).collect(), next))
+}
+
+/// Returns a page of changes, newest first.
+///
+/// # Errors
+/// [`Error::NoHistory`](common::Error::NoHistory), or the requested revision or page is not valid.
+pub fn list_changes(
+    view: &dyn Reader,
+    list: &ListChanges,
+    max_bytes: usize,
+) -> Result<HistoryPage, StoreError> {
+    let log = Log::of_view(view, &list.namespace)?;
+    let mut before = list
+        .page
+        .as_deref()
+        .map_or(Ok((u64::MAX, 0)), decode_token)?;
+    if let Some(revision) = list.revision {
+        log.check_changes(revision)?;
+        before = before.min((log.search(|head| head.revision > revision)?, u32::MAX));
+    }
+    let limit = match list.limit as usize {
+        0 => MAX_CHANGES,
+        limit => limit.min(MAX_CHANGES),
+    };
+    let range = KeyRange::from(&list.target);
+    require_unlocked(view, &list.namespace, range)?;
+    let (mut selection, mut is_complete) = (Selection::default(), true);
+    log.visit(before.0, true, |change| {
+        let revision = change.head.revision;
+        if list.revision.is_some_and(|wanted| revision < wanted) {
+            return STOP;
+        }
+        let is_deleted = || -> Result<bool, EngineError> {
+            let place = Key::Entry(log.space.id, change.key);
+            Ok(!change.head.leaves_key() && view.get(&place.encode())?.is_none())
+        };
+        if change.place < before
+            && list.revision.is_none_or(|wanted| revision == wanted)
+            && range.contains(change.key)
+            && (!list.only_deleted || is_deleted()?)
+        {
+            is_complete = selection.add(change, limit);
+        }
+        if is_complete { CONTINUE } else { STOP }
+    })?;
+    let picked = &mut selection.picked;
+    picked.reverse();
+    find_written(&log, picked)?;
+    picked.reverse();
+    let factor = if list.with_values { 1 } else { UNSENT_FACTOR };
+    let events = events_of(&log, picked, max_bytes.saturating_mul(factor))?;
+    let users = user::user_names(view, picked.iter().map(|it| it.head.user))?;
+    let mut page = HistoryPage::default();
+    for (event, picked) in events.iter().zip(&*picked) {
+        let mut change = PastChange::from(event.read(true, !list.with_values)?);
+        change.user = users.get(&picked.head.user).cloned();
+        let is_sketch = event.kind == EventKind::Change;
+        change.lacks_value = is_sketch || event.lacks_value();
+        change.lacks_previous = (is_sketch && picked.old.is_some()) || event.lacks_previous();
+        page.changes.push(change);
+    }
+    if !is_complete || events.len() < picked.len() {
+        page.next = picked[..events.len()]
+            .last()
+            .map(|it| encode_token(it.place));
+    }
+    (page.oldest, page.since_ms) = (log.history.floor, log.history.floor_ms);
+    page.revision = log.newest;
+    Ok(page)
+}
+
+fn encode_token((chunk, number): Place) -> Bytes {
+    [&chunk.to_be_bytes()[..], &number.to_be_bytes()]
+        .concat()
+        .into()
+}
+
+fn decode_token(token: &[u8]) -> Result<Place, Rejection> {
+    let (chunk, number) = token.split_first_chunk().ok_or(Rejection::InvalidPage)?;
+    let number = number.try_into().map_err(|_| Rejection::InvalidPage)?;
+    Ok((u64::from_be_bytes(*chunk), u32::from_be_bytes(number)))
+}

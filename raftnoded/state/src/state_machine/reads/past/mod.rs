@@ -1,0 +1,309 @@
+//! Reads of a past state.
+
+pub(crate) mod changes;
+pub(crate) mod diff;
+pub(crate) mod moment;
+pub(crate) mod values;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use common::{
+    Error,
+    protocol::TypedPage,
+    types::{BloomBlock, Count, ElementPage, Entry, Get, List, Moment, ReadBlocks},
+};
+
+use super::{filter, kv};
+use crate::engine::{EngineError, Reader, Slice};
+use crate::state_machine::context::locks::require_unlocked;
+use crate::state_machine::derived::history::log::{CONTINUE, Change, Log, Old, STOP};
+use crate::state_machine::layout::entry::{Found, not_a_filter};
+use crate::state_machine::layout::keys::{self, Key};
+use crate::state_machine::layout::namespace;
+use crate::state_machine::layout::record::{self, scan};
+use crate::state_machine::range::KeyRange;
+use crate::state_machine::refusal::StoreError;
+use values::Values;
+
+/// A namespace after a revision.
+pub struct Past<'a> {
+    log: Log<'a>,
+    revision: u64,
+}
+
+impl<'a> Past<'a> {
+    /// Finds a past state of a namespace. `now_ms` is today's date.
+    ///
+    /// # Errors
+    /// [`Error::NoHistory`], [`Error::RevisionUnavailable`], or the namespace does not exist.
+    pub fn new(
+        view: &'a dyn Reader,
+        namespace: &'a str,
+        moment: Moment,
+        now_ms: u64,
+    ) -> Result<Self, StoreError> {
+        let log = Log::of_view(view, namespace)?;
+        let revision = moment::revision_at(&log, moment, now_ms)?;
+        Ok(Self { log, revision })
+    }
+
+    /// Finds the state after a revision, in a batch that has the state at `newest`.
+    pub(crate) fn within(
+        batch: &'a dyn Reader,
+        namespace: &'a str,
+        revision: u64,
+        newest: u64,
+    ) -> Result<Self, StoreError> {
+        let log = Log::open(batch, namespace, newest)?;
+        log.check_state(revision)?;
+        Ok(Self { log, revision })
+    }
+
+    /// Calls `visit` once for each change that a read may scan, until it fails.
+    pub(crate) fn for_each_later_change(
+        &self,
+        visit: impl Fn() -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let mut result = Ok(());
+        self.log.after(self.revision, |_| {
+            result = visit();
+            if result.is_ok() { CONTINUE } else { STOP }
+        })?;
+        result
+    }
+
+    /// Returns the revision of the state.
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    fn place<'k>(&self, key: &'k [u8]) -> Key<'k> {
+        Key::Entry(self.log.space.id, key)
+    }
+
+    /// Returns the entry that a later change replaced, if it is part of this state.
+    fn replaced_by(&self, change: &Change<'_>) -> Option<Old> {
+        change
+            .old
+            .filter(|_| change.head.old_revision <= self.revision)
+    }
+
+    /// Whether a current entry is part of this state.
+    fn has(&self, key: &[u8], stored: &[u8]) -> Result<bool, EngineError> {
+        Ok(record::decode_entry(self.place(key), stored)?.0.revision <= self.revision)
+    }
+
+    /// Returns the record of a key, and whether it is still current.
+    fn find(&self, key: &[u8]) -> Result<Option<(Slice, bool)>, EngineError> {
+        let reader = self.log.reader;
+        if let Some(stored) = reader.get(&self.place(key).encode())?
+            && self.has(key, &stored)?
+        {
+            return Ok(Some((stored, true)));
+        }
+        let mut old = None;
+        self.log.after(self.revision, |change| {
+            if change.key != key {
+                return CONTINUE;
+            }
+            old = change.old;
+            STOP
+        })?;
+        old.map(|old| Ok((Values::new(&self.log, [(key, old)])?.read(key, old)?, false)))
+            .transpose()
+    }
+
+    fn not_kept(&self, key: &[u8], stored: &[u8]) -> StoreError {
+        match record::decode_entry(self.place(key), stored) {
+            Ok((head, _)) => StoreError::from(Error::ValueNotKept {
+                namespace: self.log.name.to_owned(),
+                key: Bytes::copy_from_slice(key),
+                revision: head.revision,
+            }),
+            Err(error) => error.into(),
+        }
+    }
+
+    /// Returns the record of a key.
+    pub(crate) fn record(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
+        Ok(self.find(key)?.map(|(stored, _)| stored))
+    }
+
+    /// Fails with [`Error::ValueNotKept`] if a record of this state lacks its value.
+    pub(crate) fn require_value(&self, key: &[u8], stored: &[u8]) -> Result<(), StoreError> {
+        match record::is_brief(stored) {
+            true => Err(self.not_kept(key, stored)),
+            false => Ok(()),
+        }
+    }
+
+    fn read(&self, key: &[u8], stored: Slice, keys_only: bool) -> Result<Found, StoreError> {
+        if !keys_only {
+            self.require_value(key, &stored)?;
+        }
+        Ok(Found::read(self.log.reader, self.place(key), stored)?)
+    }
+
+    /// Returns an entry, with its TTL from `now` on.
+    ///
+    /// # Errors
+    /// [`Error::ValueNotKept`], or the key is a Bloom filter or a collection.
+    pub fn get(&self, get: &Get, now: u64) -> Result<Option<Entry>, StoreError> {
+        let Some((stored, _)) = self.find(&get.key)? else {
+            return Ok(None);
+        };
+        let found = self.read(&get.key, stored, false)?;
+        found.value(&get.namespace, &get.key)?;
+        Ok(Some(found.entry(get.key.clone(), false, now)))
+    }
+
+    /// Returns blocks of a Bloom filter that has not changed since.
+    ///
+    /// # Errors
+    /// [`Error::ValueNotKept`], or the key is no Bloom filter.
+    pub fn read_blocks(
+        &self,
+        read: &ReadBlocks,
+        max_bytes: usize,
+    ) -> Result<Vec<BloomBlock>, StoreError> {
+        match self.find(&read.key)? {
+            Some((_, true)) => filter::read_blocks(self.log.reader, read, max_bytes),
+            Some((stored, false)) => Err(self.not_kept(&read.key, &stored)),
+            None => Err(not_a_filter(&read.namespace, &read.key).into()),
+        }
+    }
+
+    /// Returns a page of a collection that has not changed since. `read` gets the current state.
+    ///
+    /// # Errors
+    /// [`Error::ValueNotKept`], or the token is from another collection.
+    pub fn read_collection(
+        &self,
+        key: &Bytes,
+        read: impl FnOnce(&dyn Reader) -> Result<ElementPage, StoreError>,
+    ) -> Result<ElementPage, StoreError> {
+        match self.find(key)? {
+            Some((_, true)) => read(self.log.reader),
+            Some((stored, false)) => Err(self.not_kept(key, &stored)),
+            None => Ok(ElementPage::default()),
+        }
+    }
+
+    /// Counts keys.
+    pub fn count(&self, count: &Count) -> Result<u64, EngineError> {
+        let Log { reader, space, .. } = &self.log;
+        let range = KeyRange::from(count);
+        require_unlocked(*reader, self.log.name, range)?;
+        let keys = match range == KeyRange::ALL {
+            true => space.keys,
+            false => {
+                let mut current = scan(*reader, keys::entries(space.id, range), false);
+                current.try_fold(0, |keys, found| found.map(|_| keys + 1))?
+            }
+        };
+        self.count_given(range, keys)
+    }
+
+    /// Counts the keys of a range that has `keys` now.
+    pub(crate) fn count_given(
+        &self,
+        range: KeyRange<'_>,
+        mut keys: u64,
+    ) -> Result<u64, EngineError> {
+        let mut written = 0;
+        self.log.after(self.revision, |change| {
+            if range.contains(change.key) {
+                keys += u64::from(change.old.is_some());
+                written += u64::from(change.head.leaves_key());
+            }
+            CONTINUE
+        })?;
+        Ok(keys.saturating_sub(written))
+    }
+
+    /// Returns a page, like [`kv::list_typed`].
+    ///
+    /// # Errors
+    /// [`Error::ValueNotKept`], or the token is from another listing.
+    pub fn list(&self, list: &List, max_bytes: usize, now: u64) -> Result<TypedPage, StoreError> {
+        // One more than fits, to learn whether a page follows.
+        let records = self.records(kv::remaining(list)?, list.reverse, kv::page_limit(list) + 1)?;
+        let keys = records.map(|record| {
+            let (key, stored) = record?;
+            let found = self.read(&key, stored, list.keys_only)?;
+            Ok((key, found))
+        });
+        kv::page(list, keys, max_bytes, self.revision, now)
+    }
+
+    /// Returns the first keys of a range with their records, at most `most`.
+    pub(crate) fn records<'s>(
+        &'s self,
+        range: KeyRange<'_>,
+        reverse: bool,
+        most: usize,
+    ) -> Result<impl Iterator<Item = Result<(Bytes, Slice), EngineError>> + use<'s, 'a>, EngineError>
+    {
+        let (reader, id) = (self.log.reader, self.log.space.id);
+        let earlier = self.first_replaced(range, reverse, most)?;
+        let mut values = Values::new(&self.log, earlier.iter().map(|(key, old)| (&key[..], *old)))?;
+        let mut earlier = earlier.into_iter().peekable();
+        let mut current = scan(reader, keys::entries(id, range), reverse).peekable();
+        let mut next = move || loop {
+            let is_first = |(key, _): &(Vec<u8>, Old)| match current.peek() {
+                Some(Ok((place, _))) => (key[..] < place[Key::ENTRY_PREFIX..]) != reverse,
+                Some(Err(_)) => false,
+                None => true,
+            };
+            if let Some((key, old)) = earlier.next_if(is_first) {
+                let stored = values.read(&key, old)?;
+                return Ok(Some((Bytes::from(key), stored)));
+            }
+            let Some((place, stored)) = current.next().transpose()? else {
+                return Ok(None);
+            };
+            let (_, key) = namespace::entry_key(&place)?;
+            if self.has(key, &stored)? {
+                return Ok(Some((Bytes::copy_from_slice(key), stored)));
+            }
+        };
+        Ok(std::iter::from_fn(move || next().transpose()).take(most))
+    }
+
+    /// Returns the first replaced entries of this state in the order of a listing, at most `most`.
+    fn first_replaced(
+        &self,
+        range: KeyRange<'_>,
+        reverse: bool,
+        most: usize,
+    ) -> Result<Vec<(Vec<u8>, Old)>, EngineError> {
+        let mut first = BTreeMap::<Vec<u8>, Old>::new();
+        self.log.after(self.revision, |change| {
+            let Some(old) = self.replaced_by(change) else {
+                return CONTINUE;
+            };
+            if !range.contains(change.key) {
+                return CONTINUE;
+            }
+            if first.len() >= most {
+                let last = if reverse {
+                    first.first_entry()
+                } else {
+                    first.last_entry()
+                };
+                match last {
+                    Some(last) if (change.key < &last.key()[..]) != reverse => last.remove(),
+                    _ => return CONTINUE,
+                };
+            }
+            first.insert(change.key.to_vec(), old);
+            CONTINUE
+        })?;
+        let mut first: Vec<_> = first.into_iter().collect();
+        if reverse {
+            first.reverse();
+        }
+        Ok(first)
+    }
+}

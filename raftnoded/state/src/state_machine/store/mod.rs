@@ -1,0 +1,3 @@
+pub(super) mod net;
+pub(super) mod state;
+pub(super) mod write;
