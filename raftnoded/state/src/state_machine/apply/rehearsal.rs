@@ -33,7 +33,8 @@ use crate::state_machine::layout::globals::applied;
 use crate::state_machine::layout::proposal::{self, Action, Proposal};
 use crate::state_machine::reads::kv;
 use crate::state_machine::refusal::{Refusal, StoreError};
-use crate::state_machine::store::net::NetEffect;
+use crate::state_machine::store::Store;
+use crate::state_machine::store::net::{self, NetEffect};
 
 /// A run that may end early does so after this many bytes of effects and replies.
 const RUN_BYTES: u64 = 1 << 20;
@@ -68,7 +69,7 @@ pub enum Halt {
 
 /// The state as a script sees it.
 pub struct Stage<'a, 'b> {
-    applier: &'a mut Applier<'b>,
+    store: &'a mut Store<'b>,
     steps: Vec<u8>,
     texts: TextChange,
     error: Option<StoreError>,
@@ -93,19 +94,19 @@ impl Stage<'_, '_> {
         let shorter = self.or_halt(shorter)?;
         let steps = shorter.as_ref().map_or(steps, std::slice::from_ref);
         let taken = execute(
-            self.applier,
+            self.store,
             steps,
             Mode::atomic_if(steps.len() > 1),
             StepResult::size,
-            |applier, rest, results| {
-                let result = run::take(applier, &rest[0])?;
+            |store, rest, results| {
+                let result = run::take(store, &rest[0])?;
                 run::check_limits(rest, std::slice::from_ref(&result))?;
                 results.push(result);
                 Ok(())
             },
         );
         if !matches!(taken, Err(StoreError::Engine(_))) {
-            self.applier.check_cost().map_err(|_| Halt::TooMuchWork)?;
+            self.store.check_cost().map_err(|_| Halt::TooMuchWork)?;
         }
         let results = self.or_halt(taken)?;
         debug_assert_eq!(results.len(), steps.len());
@@ -141,9 +142,9 @@ impl Stage<'_, '_> {
         }
         let mut keys = Vec::new();
         for key in &delete.keys {
-            keys.extend(lookup::shown(self.applier, &delete.namespace, key)?.map(|_| key.clone()));
+            keys.extend(lookup::shown(self.store, &delete.namespace, key)?.map(|_| key.clone()));
         }
-        self.applier
+        self.store
             .charge((delete.keys.len() - keys.len()) as u64 * cost::INDEX_WORK)?;
         let mut shorter = Delete::new(&delete.namespace, keys);
         shorter.previous = delete.previous;
@@ -152,23 +153,23 @@ impl Stage<'_, '_> {
 
     /// Returns the limits of the script.
     pub fn limits(&self) -> ScriptLimits {
-        let policy = self.applier.policy;
+        let policy = self.store.policy;
         ScriptLimits::new(policy.max_value_bytes as usize, policy.scale)
     }
 
     /// Returns whether the cluster has a feature.
     pub fn has(&self, feature: Feature) -> bool {
-        self.applier.has(feature)
+        self.store.has(feature)
     }
 
     /// Returns a page of keys. A missing namespace has none.
     pub fn list(&mut self, list: &List) -> Result<Option<TypedPage>, Halt> {
-        self.applier.store_clock();
+        self.store.store_clock();
         let page = match kv::list_typed(
-            &self.applier.batch,
+            &self.store.batch,
             list,
             RUN_BYTES as usize,
-            self.applier.clock,
+            self.store.clock,
         ) {
             Err(StoreError::Refused(_)) => Ok(None),
             page => page.map(Some),
@@ -178,7 +179,7 @@ impl Stage<'_, '_> {
 
     /// Returns a stored script.
     pub fn text(&mut self, id: ScriptId) -> Result<Option<Slice>, Halt> {
-        let text = script::text(&self.applier.batch, id);
+        let text = script::text(&self.store.batch, id);
         self.or_halt(text.map_err(StoreError::from))
     }
 
@@ -208,8 +209,7 @@ impl<'a> Rehearsal<'a> {
     pub fn pass(&mut self, entry: &[u8]) -> Result<(), EngineError> {
         // The members will report the reply.
         let _ = self.applier.apply(self.index, decode(entry)?)?;
-        // A scratch state reads sessions from the batch.
-        self.applier.sessions.flush(&mut self.applier.batch);
+        self.applier.flush_sessions();
         self.index += 1;
         Ok(())
     }
@@ -239,7 +239,7 @@ impl<'a> Rehearsal<'a> {
                 };
                 debug_assert!(!run.has_scripts(), "no script is in the log");
             } else if !is_retry {
-                match scratch.as_whole(|applier| commands::run(applier, command)) {
+                match net::as_whole(&mut scratch, |store| commands::run(store, command)) {
                     Ok((_, effect)) => {
                         if let Err(error) = interpreter.admit(effect) {
                             return Ok(Err(error));
@@ -275,12 +275,12 @@ fn decode(entry: &[u8]) -> Result<Proposal, EngineError> {
 
 /// Runs `change` as a whole, and undoes it unless the cluster has room for its net effect.
 fn admitted<T>(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     interpreter: &mut dyn Interpreter,
-    change: impl FnOnce(&mut Applier<'_>, &mut dyn Interpreter) -> Result<T, StoreError>,
+    change: impl FnOnce(&mut Store<'_>, &mut dyn Interpreter) -> Result<T, StoreError>,
 ) -> Result<T, StoreError> {
-    applier.atomically(|applier| {
-        let (result, effect) = applier.as_whole(|applier| change(applier, interpreter))?;
+    store.atomically(|store| {
+        let (result, effect) = net::as_whole(store, |store| change(store, interpreter))?;
         interpreter.admit(effect).map_err(Refusal::from)?;
         Ok(result)
     })
@@ -296,14 +296,14 @@ fn refused(interpreter: &mut dyn Interpreter, refusal: Refusal) -> Effects {
 
 /// Takes the steps of a run, and returns those for the log.
 fn replace_scripts(
-    scratch: &mut Applier<'_>,
+    scratch: &mut Store<'_>,
     run: &Run,
     interpreter: &mut dyn Interpreter,
     has_time: impl Fn(Option<Scale>) -> bool,
 ) -> Result<Vec<Step>, EngineError> {
     let taken = match run.all_or_none {
-        true => admitted(scratch, interpreter, |applier, interpreter| {
-            take_all(applier, run, interpreter, has_time)
+        true => admitted(scratch, interpreter, |store, interpreter| {
+            take_all(store, run, interpreter, has_time)
         }),
         false => take_all(scratch, run, interpreter, has_time),
     };
@@ -319,17 +319,17 @@ fn replace_scripts(
 }
 
 fn take_all(
-    scratch: &mut Applier<'_>,
+    scratch: &mut Store<'_>,
     run: &Run,
     interpreter: &mut dyn Interpreter,
     has_time: impl Fn(Option<Scale>) -> bool,
 ) -> Result<Vec<Step>, StoreError> {
     let (mut steps, mut bytes, mut scripts) = (Vec::with_capacity(run.steps.len()), 0, 0);
     let mut joiner = run::Joiner::default();
-    run::take_all(scratch, run, |applier, rest, results| {
+    run::take_all(scratch, run, |store, rest, results| {
         let Step::Script(script) = &rest[0] else {
             let done = results.len();
-            joiner.take(applier, rest, results)?;
+            joiner.take(store, rest, results)?;
             if run.all_or_none {
                 run::check_limits(rest, &results[done..])?;
             }
@@ -337,25 +337,25 @@ fn take_all(
             return Ok(());
         };
         let is_full = match run.all_or_none {
-            true => bytes > MAX_REPLY * applier.policy.scale.get(),
+            true => bytes > MAX_REPLY * store.policy.scale.get(),
             false => bytes > RUN_BYTES,
         };
-        if scripts > 0 && (is_full || !has_time(run.all_or_none.then_some(applier.policy.scale))) {
+        if scripts > 0 && (is_full || !has_time(run.all_or_none.then_some(store.policy.scale))) {
             return Ok(());
         }
         let mut texts = TextChange::Keep;
-        let mut play = |applier: &mut Applier<'_>, interpreter: &mut dyn Interpreter| {
-            perform(applier, script, interpreter, &mut texts)
+        let mut play = |store: &mut Store<'_>, interpreter: &mut dyn Interpreter| {
+            perform(store, script, interpreter, &mut texts)
         };
         let played = match run.all_or_none {
-            true => play(applier, interpreter),
-            false => admitted(applier, interpreter, play),
+            true => play(store, interpreter),
+            false => admitted(store, interpreter, play),
         };
         let effects = match played {
             Err(StoreError::Refused(refusal)) if !run.all_or_none => refused(interpreter, refusal),
             played => played?,
         };
-        script::change_texts(applier, &texts)?;
+        script::change_texts(store, &texts)?;
         bytes += (effects.steps.len() + effects.reply.len()) as u64;
         scripts += 1;
         results.push(StepResult::Scripted(effects.reply.clone()));
@@ -367,21 +367,21 @@ fn take_all(
 
 /// Runs a script. If it fails, the caller undoes its steps. Its change of the stored `texts` holds in either case.
 fn perform(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     script: &Script,
     interpreter: &mut dyn Interpreter,
     texts: &mut TextChange,
 ) -> Result<Effects, StoreError> {
     // A script has the limits of a transaction. Its reads are not in the log, so they do not count for the run.
-    let spent = std::mem::replace(&mut applier.cost, cost::Spent::tracking());
+    let spent = std::mem::replace(&mut store.cost, cost::Spent::tracking());
     let mut stage = Stage {
-        applier,
+        store,
         steps: Vec::new(),
         texts: TextChange::Keep,
         error: None,
     };
     let reply = interpreter.run(script, &mut stage);
-    (stage.applier.cost, *texts) = (spent, stage.texts);
+    (stage.store.cost, *texts) = (spent, stage.texts);
     if let Some(error) = stage.error {
         return Err(error);
     }

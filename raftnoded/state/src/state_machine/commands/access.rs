@@ -16,14 +16,13 @@ use common::{
         Revision, SetGrants, TokenInfo,
     },
 };
-use serde::Deserialize;
 
 use crate::engine::{EngineError, Reader};
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::layout::keys::{self, Due, Key};
 use crate::state_machine::layout::record::{self, GranteeRecord, TokenRecord, scan};
 use crate::state_machine::layout::time;
 use crate::state_machine::refusal::StoreError;
+use crate::state_machine::store::Store;
 
 /// The user of a token, as it was at one access revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,7 +45,7 @@ pub struct Account {
 
 /// Returns the access revision.
 pub fn access_revision(reader: &dyn Reader) -> Result<u64, EngineError> {
-    Ok(find(reader, Key::Access)?.unwrap_or(0))
+    Ok(record::find(reader, Key::Access)?.unwrap_or(0))
 }
 
 /// Returns the user of a token, even if the token has expired. `reader` must not change.
@@ -56,17 +55,17 @@ pub fn account(reader: &dyn Reader, token: TokenId) -> Result<Option<Account>, E
         ends,
         etcd,
         ..
-    }) = find(reader, Key::Token(token.0))?
+    }) = record::find(reader, Key::Token(token.0))?
     else {
         return Ok(None);
     };
     let key = Key::User(&name);
-    let user: GranteeRecord =
-        find(reader, key)?.ok_or_else(|| record::corrupt(key, "it has tokens and is missing"))?;
+    let user: GranteeRecord = record::find(reader, key)?
+        .ok_or_else(|| record::corrupt(key, "it has tokens and is missing"))?;
     let mut grants = Vec::new();
     for grant in user.grants {
         if let Grant::Role(role) = grant {
-            let role: Option<GranteeRecord> = find(reader, Key::Role(&role))?;
+            let role: Option<GranteeRecord> = record::find(reader, Key::Role(&role))?;
             grants.extend(role.into_iter().flat_map(|role| role.grants));
         } else {
             grants.push(grant);
@@ -91,7 +90,7 @@ pub fn has_token(
     joins: bool,
     now: u64,
 ) -> Result<bool, EngineError> {
-    let found: Option<TokenRecord> = find(reader, Key::Token(TokenId::from(hash).0))?;
+    let found: Option<TokenRecord> = record::find(reader, Key::Token(TokenId::from(hash).0))?;
     Ok(found.is_some_and(|token| {
         token.hash == *hash && token.user.is_none() == joins && !token.has_expired(now)
     }))
@@ -143,16 +142,6 @@ pub fn etcd_tokens(reader: &dyn Reader) -> Result<Vec<(TokenId, String)>, Engine
     Ok(tokens)
 }
 
-fn find<T: for<'a> Deserialize<'a>>(
-    reader: &dyn Reader,
-    key: Key<'_>,
-) -> Result<Option<T>, EngineError> {
-    match reader.get(&key.encode())? {
-        Some(bytes) => record::decode(key, &bytes).map(Some),
-        None => Ok(None),
-    }
-}
-
 fn key(grantee: &Grantee) -> Key<'_> {
     match grantee {
         Grantee::User(name) => Key::User(name),
@@ -162,7 +151,7 @@ fn key(grantee: &Grantee) -> Key<'_> {
 
 /// Returns the record of a user or role.
 fn require(reader: &dyn Reader, grantee: &Grantee) -> Result<GranteeRecord, StoreError> {
-    find(reader, key(grantee))?.ok_or_else(|| not_found(grantee))
+    record::find(reader, key(grantee))?.ok_or_else(|| not_found(grantee))
 }
 
 fn not_found(what: impl std::fmt::Display) -> StoreError {
@@ -170,41 +159,38 @@ fn not_found(what: impl std::fmt::Display) -> StoreError {
     Rejection::AccessNotFound { what }.into()
 }
 
-pub(crate) fn change(
-    applier: &mut Applier<'_>,
-    change: &ChangeAccess,
-) -> Result<Revision, StoreError> {
+pub(crate) fn change(store: &mut Store<'_>, change: &ChangeAccess) -> Result<Revision, StoreError> {
     match change {
-        ChangeAccess::SetGrants(set) => set_grants(applier, set)?,
+        ChangeAccess::SetGrants(set) => set_grants(store, set)?,
         ChangeAccess::Remove(grantee) => {
-            require(&applier.batch, grantee)?;
-            applier.batch.delete(key(grantee).encode());
+            require(&store.batch, grantee)?;
+            store.batch.delete(key(grantee).encode());
             if let Grantee::User(name) = grantee {
-                remove_tokens_of(applier, name)?;
+                remove_tokens_of(store, name)?;
             }
         }
-        ChangeAccess::CreateToken(create) => create_token(applier, create, None)?,
+        ChangeAccess::CreateToken(create) => create_token(store, create, None)?,
         ChangeAccess::RemoveToken(id) => {
-            if !remove_token(applier, id.0)? {
+            if !remove_token(store, id.0)? {
                 return Err(not_found(format_args!("token {id}")));
             }
         }
     }
-    Ok(note_change(applier))
+    Ok(note_change(store))
 }
 
 /// Makes the current revision the access revision, and returns it.
-pub(crate) fn note_change(applier: &mut Applier<'_>) -> Revision {
-    let revision = applier.index;
-    applier
+pub(crate) fn note_change(store: &mut Store<'_>) -> Revision {
+    let revision = store.index;
+    store
         .batch
         .put(Key::Access.encode(), record::encode(&revision));
-    applier.access = Some(revision);
+    store.access = Some(revision);
     revision
 }
 
-fn set_grants(applier: &mut Applier<'_>, set: &SetGrants) -> Result<(), StoreError> {
-    let found: Option<GranteeRecord> = find(&applier.batch, key(&set.to))?;
+fn set_grants(store: &mut Store<'_>, set: &SetGrants) -> Result<(), StoreError> {
+    let found: Option<GranteeRecord> = record::find(&store.batch, key(&set.to))?;
     let mut record = match (found, set.mode, &set.to) {
         (Some(_), GrantMode::Create, _) => {
             let what = set.to.to_string();
@@ -215,7 +201,7 @@ fn set_grants(applier: &mut Applier<'_>, set: &SetGrants) -> Result<(), StoreErr
             return Err(not_found(&set.to));
         }
         (None, ..) => GranteeRecord {
-            id: applier.index,
+            id: store.index,
             grants: Vec::new(),
         },
     };
@@ -224,13 +210,13 @@ fn set_grants(applier: &mut Applier<'_>, set: &SetGrants) -> Result<(), StoreErr
     }
     for grant in &set.grants {
         if let Grant::Role(name) = grant {
-            require(&applier.batch, &Grantee::Role(name.clone()))?;
+            require(&store.batch, &Grantee::Role(name.clone()))?;
         }
         if !record.grants.contains(grant) {
             record.grants.push(grant.clone());
         }
     }
-    applier
+    store
         .batch
         .put(key(&set.to).encode(), record::encode(&record));
     Ok(())
@@ -238,50 +224,50 @@ fn set_grants(applier: &mut Applier<'_>, set: &SetGrants) -> Result<(), StoreErr
 
 /// Creates a token, or replaces it.
 pub(crate) fn create_token(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     create: &CreateToken,
     etcd: Option<String>,
 ) -> Result<(), StoreError> {
     if let Some(name) = &create.user {
-        require(&applier.batch, &Grantee::User(name.clone()))?;
+        require(&store.batch, &Grantee::User(name.clone()))?;
     }
     let TokenId(id) = TokenId::from(&create.hash);
-    remove_token(applier, id)?;
+    remove_token(store, id)?;
     let token = TokenRecord {
         hash: create.hash,
         user: create.user.clone(),
         label: create.label.clone(),
         ttl: create.ttl,
-        ends: create.ttl.map(|ttl| time::after(applier.clock, ttl)),
+        ends: create.ttl.map(|ttl| time::after(store.clock, ttl)),
         etcd,
     };
     if let Some(ends) = token.ends {
         let due = Key::Deadline(ends, Due::Token(id)).encode();
-        applier.batch.put(due, &[][..]);
+        store.batch.put(due, &[][..]);
     }
-    applier
+    store
         .batch
         .put(Key::Token(id).encode(), record::encode(&token));
     Ok(())
 }
 
 /// Removes a token. Returns whether it existed.
-pub(crate) fn remove_token(applier: &mut Applier<'_>, id: u64) -> Result<bool, EngineError> {
-    let found: Option<TokenRecord> = find(&applier.batch, Key::Token(id))?;
+pub(crate) fn remove_token(store: &mut Store<'_>, id: u64) -> Result<bool, EngineError> {
+    let found: Option<TokenRecord> = record::find(&store.batch, Key::Token(id))?;
     let Some(token) = found else {
         return Ok(false);
     };
     if let Some(ends) = token.ends {
         let due = Key::Deadline(ends, Due::Token(id)).encode();
-        applier.batch.delete(due);
+        store.batch.delete(due);
     }
-    applier.batch.delete(Key::Token(id).encode());
+    store.batch.delete(Key::Token(id).encode());
     Ok(true)
 }
 
-fn remove_tokens_of(applier: &mut Applier<'_>, name: &str) -> Result<(), EngineError> {
+fn remove_tokens_of(store: &mut Store<'_>, name: &str) -> Result<(), EngineError> {
     let mut doomed = Vec::new();
-    for found in scan(&applier.batch, keys::tokens(), false) {
+    for found in scan(&store.batch, keys::tokens(), false) {
         let (place, bytes) = found?;
         let key = Key::decode(&place)?;
         let Key::Token(id) = key else {
@@ -293,7 +279,7 @@ fn remove_tokens_of(applier: &mut Applier<'_>, name: &str) -> Result<(), EngineE
         }
     }
     for id in doomed {
-        remove_token(applier, id)?;
+        remove_token(store, id)?;
     }
     Ok(())
 }

@@ -21,26 +21,26 @@ use common::{
 };
 
 use crate::engine::EngineError;
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::context::lookup;
 use crate::state_machine::derived::parts;
 use crate::state_machine::layout::entry::{self, FilterRecord};
 use crate::state_machine::layout::keys::Key;
 use crate::state_machine::reads::filter::{Blocks, Hash};
 use crate::state_machine::refusal::StoreError;
+use crate::state_machine::store::Store;
 use crate::state_machine::store::write::{self, Content};
 
-pub(crate) fn add(applier: &mut Applier<'_>, add: &AddItems) -> Result<AddItemsReply, StoreError> {
+pub(crate) fn add(store: &mut Store<'_>, add: &AddItems) -> Result<AddItemsReply, StoreError> {
     let (name, key) = (&add.namespace, &add.key);
-    let found = lookup::shown(applier, name, key)?;
+    let found = lookup::shown(store, name, key)?;
     entry::check(add.condition, name, key, found.as_ref())?;
     let mut record = match &found {
         Some(found) => found.filter(name, key)?.clone(),
-        None => draft(applier, &add.filter)?,
+        None => draft(store, &add.filter)?,
     };
-    charge(applier, &add.items)?;
+    charge(store, &add.items)?;
     let filter = &mut record.filter;
-    let mut blocks = Blocks::new(&applier.batch, record.id);
+    let mut blocks = Blocks::new(&store.batch, record.id);
     let mut added = Vec::with_capacity(add.items.len());
     for item in &add.items {
         let item = Hash::of(filter, item);
@@ -66,17 +66,17 @@ pub(crate) fn add(applier: &mut Applier<'_>, add: &AddItems) -> Result<AddItemsR
     }
     let changed = blocks.changed;
     if found.is_none() || !changed.is_empty() {
-        store(applier, (name, key), &record, changed, Lifetime::Keep)?;
+        save(store, (name, key), &record, changed, Lifetime::Keep)?;
     }
     Ok(AddItemsReply {
-        revision: applier.index,
+        revision: store.index,
         added,
     })
 }
 
-pub(crate) fn load(applier: &mut Applier<'_>, load: &LoadFilter) -> Result<PutReply, StoreError> {
+pub(crate) fn load(store: &mut Store<'_>, load: &LoadFilter) -> Result<PutReply, StoreError> {
     let (name, key) = (&load.namespace, &load.key);
-    let found = lookup::shown(applier, name, key)?;
+    let found = lookup::shown(store, name, key)?;
     entry::check(load.condition, name, key, found.as_ref())?;
     let existing = found
         .as_ref()
@@ -86,7 +86,7 @@ pub(crate) fn load(applier: &mut Applier<'_>, load: &LoadFilter) -> Result<PutRe
         Some(record) => record.clone(),
         None => {
             entry::check(Some(Condition::Absent), name, key, found.as_ref())?;
-            draft(applier, &load.filter)?
+            draft(store, &load.filter)?
         }
     };
     let layers = &mut record.filter.layers;
@@ -94,7 +94,7 @@ pub(crate) fn load(applier: &mut Applier<'_>, load: &LoadFilter) -> Result<PutRe
         layer.items = layer.items.max(loaded.items);
     }
     layers.extend(load.filter.layers.iter().skip(layers.len()));
-    let mut blocks = Blocks::new(&applier.batch, record.id);
+    let mut blocks = Blocks::new(&store.batch, record.id);
     for BloomBlock { layer, block, bits } in &load.blocks {
         let stored = blocks.change(*layer, *block)?;
         stored
@@ -103,17 +103,17 @@ pub(crate) fn load(applier: &mut Applier<'_>, load: &LoadFilter) -> Result<PutRe
             .for_each(|(one, other)| *one |= other);
     }
     let changed = blocks.changed;
-    store(applier, (name, key), &record, changed, load.lifetime)
+    save(store, (name, key), &record, changed, load.lifetime)
 }
 
 /// Returns the record of a new filter. [`store`] takes its id.
-fn draft(applier: &Applier<'_>, filter: &BloomFilter) -> Result<FilterRecord, EngineError> {
-    let (id, filter) = (parts::next_id(&applier.batch)?, filter.clone());
+fn draft(store: &Store<'_>, filter: &BloomFilter) -> Result<FilterRecord, EngineError> {
+    let (id, filter) = (parts::next_id(&store.batch)?, filter.clone());
     Ok(FilterRecord { id, filter })
 }
 
-fn store(
-    applier: &mut Applier<'_>,
+fn save(
+    store: &mut Store<'_>,
     (name, key): (&str, &Bytes),
     record: &FilterRecord,
     changed: BTreeMap<(u8, u32), Vec<u8>>,
@@ -126,7 +126,7 @@ fn store(
     };
     let (id, size) = (record.id, record.filter.size());
     let reply = write::put(
-        applier,
+        store,
         &put,
         Content::Parts {
             id,
@@ -137,16 +137,16 @@ fn store(
         None,
     )?;
     if reply.version == 1 {
-        parts::take_id(applier, id);
+        parts::take_id(store, id);
     }
     for ((layer, block), bits) in changed {
         let key = Key::Block(record.id, layer, block);
-        applier.put_value(key.encode(), bits.into());
+        store.put_value(key.encode(), bits.into());
     }
     Ok(reply)
 }
 
 /// Counts the work of looking up items.
-pub(crate) fn charge(applier: &Applier<'_>, items: &[Bytes]) -> Result<(), EngineError> {
-    applier.charge((items.len() * BLOOM_BLOCK_BYTES) as u64)
+pub(crate) fn charge(store: &Store<'_>, items: &[Bytes]) -> Result<(), EngineError> {
+    store.charge((items.len() * BLOOM_BLOCK_BYTES) as u64)
 }

@@ -13,7 +13,6 @@ use common::{
 use super::large_change;
 use crate::engine::{EngineError, Record};
 use crate::limits::{MAX_REPLY, PIECE_BYTES};
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::context::cost::{INDEX_WORK, check_reply};
 use crate::state_machine::context::lookup;
 use crate::state_machine::derived::history::{self, recorder};
@@ -25,19 +24,16 @@ use crate::state_machine::layout::namespace;
 use crate::state_machine::layout::record::{NamespaceRecord, scan};
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::refusal::StoreError;
-use crate::state_machine::store::write;
+use crate::state_machine::store::{Store, write};
 
 /// The overhead of a record in a piece. It decides where a piece ends, so a change needs a new feature level.
 const RECORD_BYTES: usize = 32;
 
-pub(crate) fn delete(
-    applier: &mut Applier<'_>,
-    delete: &Delete,
-) -> Result<DeleteReply, StoreError> {
+pub(crate) fn delete(store: &mut Store<'_>, delete: &Delete) -> Result<DeleteReply, StoreError> {
     let name = &delete.namespace;
-    let mut space = namespace::require(&applier.batch, name)?;
+    let mut space = namespace::require(&store.batch, name)?;
     // Sorting is work, too.
-    applier.charge(delete.keys.len() as u64 * INDEX_WORK)?;
+    store.charge(delete.keys.len() as u64 * INDEX_WORK)?;
     // A key given twice counts once.
     let mut keys: Vec<&Bytes> = delete.keys.iter().collect();
     keys.sort_unstable();
@@ -45,7 +41,7 @@ pub(crate) fn delete(
     let mut doomed = Vec::new();
     let (mut bytes, mut no_value) = (0, None);
     for key in keys {
-        let found = lookup::find_live(applier, Key::Entry(space.id, key))?;
+        let found = lookup::find_live(store, Key::Entry(space.id, key))?;
         entry::check(delete.condition, name, key, found.as_ref())?;
         let Some(found) = found else { continue };
         bytes += size(key, &found);
@@ -60,56 +56,54 @@ pub(crate) fn delete(
     for (key, found) in &mut doomed {
         let found = match found.take() {
             Some(found) => *found,
-            None => lookup::require(applier, Key::Entry(space.id, key))?,
+            None => lookup::require(store, Key::Entry(space.id, key))?,
         };
         if delete.previous {
-            previous.push(found.entry(Bytes::clone(key), false, applier.clock));
+            previous.push(found.entry(Bytes::clone(key), false, store.clock));
         }
-        write::remove(applier, name, &mut space, key, &found)?;
+        write::remove(store, name, &mut space, key, &found)?;
     }
     if !doomed.is_empty() {
-        applier.store_namespace(name, &space);
+        store.store_namespace(name, &space);
     }
     Ok(DeleteReply {
         deleted: doomed.len() as u64,
-        revision: applier.index,
+        revision: store.index,
         previous,
     })
 }
 
 /// Deletes the keys with a prefix, or starts a job if that would take long.
 pub(crate) fn start_prefix(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     delete: &DeletePrefix,
 ) -> Result<Outcome, StoreError> {
-    let space = namespace::require(&applier.batch, &delete.namespace)?;
-    if applier.has(Feature::Jobs) && needs_job(applier, &space, delete.into())? {
+    let space = namespace::require(&store.batch, &delete.namespace)?;
+    if store.has(Feature::Jobs) && needs_job(store, &space, delete.into())? {
         let target = WatchTarget::Prefix(delete.prefix.clone());
         return Ok(large_change::start(
-            applier,
+            store,
             (&delete.namespace, &space),
             target,
             Task::Delete(None),
         )?);
     }
-    delete_prefix(applier, delete).map(Outcome::Deleted)
+    delete_prefix(store, delete).map(Outcome::Deleted)
 }
 
 fn needs_job(
-    applier: &Applier<'_>,
+    store: &Store<'_>,
     space: &NamespaceRecord,
     range: KeyRange<'_>,
 ) -> Result<bool, EngineError> {
-    if namespace::is_replaced_by(applier.level, range, space) {
-        return Ok(
-            !applier.recorder.is_short() && history::find(&applier.batch, space.id)?.is_some()
-        );
+    if namespace::is_replaced_by(store.level, range, space) {
+        return Ok(!store.recorder.is_short() && history::find(&store.batch, space.id)?.is_some());
     }
     let mut bytes = 0;
-    for (count, found) in (1..).zip(scan(&applier.batch, keys::entries(space.id, range), false)) {
+    for (count, found) in (1..).zip(scan(&store.batch, keys::entries(space.id, range), false)) {
         let (place, stored) = found?;
         bytes += recorder::memory_of(&place, Some(&stored));
-        if !recorder::is_small(count, bytes, applier.max_small_keys) {
+        if !recorder::is_small(count, bytes, store.max_small_keys) {
             return Ok(true);
         }
     }
@@ -118,35 +112,36 @@ fn needs_job(
 
 /// Deletes the keys with a prefix in the current log entry.
 pub(crate) fn delete_prefix(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     delete: &DeletePrefix,
 ) -> Result<DeleteReply, StoreError> {
     let (name, range) = (&delete.namespace, KeyRange::from(delete));
-    let space = namespace::require(&applier.batch, name)?;
-    let deleted = match namespace::is_replaced_by(applier.level, range, &space)
-        && !applier.can_record_all(&space)?
-    {
-        true => replace_namespace(applier, name, &space)?,
-        false => all_keys(applier, name, range)?,
+    let space = namespace::require(&store.batch, name)?;
+    let is_replaced = namespace::is_replaced_by(store.level, range, &space)
+        && !store.recorder.can_record_all(&store.cx, &space)?;
+    let deleted = if is_replaced {
+        replace_namespace(store, name, &space)?
+    } else {
+        all_keys(store, name, range)?
     };
     Ok(DeleteReply {
         deleted,
-        revision: applier.index,
+        revision: store.index,
         previous: Vec::new(),
     })
 }
 
 /// Deletes the keys of a range, and returns the number of live ones.
 pub(crate) fn all_keys(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     name: &str,
     range: KeyRange<'_>,
 ) -> Result<u64, StoreError> {
-    let (mut deleted, mut last) = first_keys(applier, name, range, usize::MAX)?;
+    let (mut deleted, mut last) = first_keys(store, name, range, usize::MAX)?;
     while let Some(after) = last {
         let rest = range.within(Bound::Excluded(&after), Bound::Unbounded);
         let more;
-        (more, last) = first_keys(applier, name, rest, usize::MAX)?;
+        (more, last) = first_keys(store, name, rest, usize::MAX)?;
         deleted += more;
     }
     Ok(deleted)
@@ -155,41 +150,41 @@ pub(crate) fn all_keys(
 /// Deletes the first keys of a range: at most `limit`, and about [`PIECE_BYTES`]. Returns the number of live ones, and
 /// the last key if others may follow.
 pub(crate) fn first_keys(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     name: &str,
     range: KeyRange<'_>,
     limit: usize,
 ) -> Result<(u64, Option<Bytes>), StoreError> {
-    let mut space = namespace::require(&applier.batch, name)?;
-    let (doomed, is_last) = first_records(applier, keys::entries(space.id, range), limit)?;
+    let mut space = namespace::require(&store.batch, name)?;
+    let (doomed, is_last) = first_records(store, keys::entries(space.id, range), limit)?;
     let Some((last, _)) = doomed.last() else {
         return Ok((0, None));
     };
     let (mut deleted, last) = (0, Bytes::copy_from_slice(namespace::entry_key(last)?.1));
-    let notices = applier.notices.len();
+    let notifications = store.notifications.len();
     for (place, stored) in doomed {
         let (_, key) = namespace::entry_key(&place)?;
-        let found = Found::read(&applier.batch, Key::Entry(space.id, key), stored)?;
-        deleted += u64::from(found.is_live(applier.clock));
-        write::remove(applier, name, &mut space, key, &found)?;
+        let found = Found::read(&store.batch, Key::Entry(space.id, key), stored)?;
+        deleted += u64::from(found.is_live(store.clock));
+        write::remove(store, name, &mut space, key, &found)?;
     }
     // Redis does not announce the keys of a flush, either.
     if range.prefix().is_empty() {
-        applier.notices.truncate(notices);
+        store.notifications.truncate(notifications);
     }
-    applier.store_namespace(name, &space);
+    store.store_namespace(name, &space);
     Ok((deleted, (!is_last).then_some(last)))
 }
 
 /// Returns the first records of a range, and whether there are no others.
 fn first_records(
-    applier: &Applier<'_>,
+    store: &Store<'_>,
     range: keys::Range,
     limit: usize,
 ) -> Result<(Vec<Record>, bool), EngineError> {
     let mut records = Vec::new();
     let mut bytes = 0;
-    for found in scan(&applier.batch, range, false) {
+    for found in scan(&store.batch, range, false) {
         let (place, stored) = found?;
         bytes += RECORD_BYTES + place.len() + stored.len();
         records.push((place, stored));
@@ -201,33 +196,33 @@ fn first_records(
 }
 
 /// Deletes a key, unless it is missing or has expired.
-pub(crate) fn one(applier: &mut Applier<'_>, name: &str, key: &Bytes) -> Result<(), StoreError> {
-    delete(applier, &Delete::new(name, vec![key.clone()])).map(drop)
+pub(crate) fn one(store: &mut Store<'_>, name: &str, key: &Bytes) -> Result<(), StoreError> {
+    delete(store, &Delete::new(name, vec![key.clone()])).map(drop)
 }
 
 /// Empties a namespace in constant time: it gets a new id, and the old one is dropped. Returns the number of
 /// its keys.
-pub(crate) fn replace_namespace(
-    applier: &mut Applier<'_>,
+fn replace_namespace(
+    store: &mut Store<'_>,
     name: &str,
     old: &NamespaceRecord,
 ) -> Result<u64, StoreError> {
-    applier.require_no_job(old.id)?;
-    let hidden = quota::hidden(&applier.batch, old.id, applier.clock, usize::MAX)?;
+    store.locks.require_none(old.id)?;
+    let hidden = quota::hidden(&store.batch, old.id, store.clock, usize::MAX)?;
     let mut new = NamespaceRecord {
         create_revision: old.create_revision,
-        ..write::draft_namespace(applier, old.settings)?
+        ..write::draft_namespace(store, old.settings)?
     };
     new.cache = old
         .cache
         .as_ref()
-        .map(|it| cache::clear(applier, it))
+        .map(|it| cache::clear(store, it))
         .transpose()?;
-    applier.batch.delete(Key::Name(old.id).encode());
-    namespace::store_dropped(&mut applier.batch, old.id, None);
-    namespace::reserve_id(applier, name, &new);
-    applier.store_namespace(name, &new);
-    history::limits::restart(applier, old.id, new.id)?;
-    applier.skip_events();
+    store.batch.delete(Key::Name(old.id).encode());
+    namespace::store_dropped(&mut store.batch, old.id, None);
+    namespace::reserve_id(&mut store.batch, name, &new);
+    store.store_namespace(name, &new);
+    history::limits::restart(&mut store.recorder, &mut store.cx, old.id, new.id)?;
+    store.events.skip();
     Ok(old.keys.saturating_sub(hidden.keys))
 }

@@ -12,20 +12,20 @@ use super::{
     collections::hash,
     put::{self, number},
 };
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::context::{cost::SKETCH_WORK, lookup};
 use crate::state_machine::layout::{entry, keys::Key, namespace};
 use crate::state_machine::refusal::StoreError;
+use crate::state_machine::store::Store;
 use crate::state_machine::store::write::{self, Content};
 
 /// A new value, unless it stays the same, and the result of the edit.
 type Edited = (Option<(Vec<u8>, Content)>, i64);
 
-pub(crate) fn edit(applier: &mut Applier<'_>, edit: &Edit) -> Result<EditReply, StoreError> {
+pub(crate) fn edit(store: &mut Store<'_>, edit: &Edit) -> Result<EditReply, StoreError> {
     let (namespace, key) = (&edit.namespace, &edit.key);
-    let limit = applier.policy.max_value_bytes;
+    let limit = store.policy.max_value_bytes;
     let result = match &edit.change {
-        ValueChange::Append(bytes) => rewrite(applier, edit, |_, old| {
+        ValueChange::Append(bytes) => rewrite(store, edit, |_, old| {
             Ok(splice(
                 old,
                 old.map_or(0, <[u8]>::len) as u64,
@@ -34,7 +34,7 @@ pub(crate) fn edit(applier: &mut Applier<'_>, edit: &Edit) -> Result<EditReply, 
             )?)
         }),
         ValueChange::Overwrite { offset, bytes } => {
-            rewrite(applier, edit, |_, old| match bytes.is_empty() {
+            rewrite(store, edit, |_, old| match bytes.is_empty() {
                 true => Ok((None, signed(old.map_or(0, <[u8]>::len)))),
                 false => Ok(splice(old, *offset, bytes, limit)?),
             })
@@ -43,13 +43,13 @@ pub(crate) fn edit(applier: &mut Applier<'_>, edit: &Edit) -> Result<EditReply, 
         ValueChange::SetFields {
             fields,
             only_new: false,
-        } if fields.is_empty() => rewrite(applier, edit, |applier, old| {
-            let json = hash::parse(applier, namespace, key, old)?.to_json();
+        } if fields.is_empty() => rewrite(store, edit, |store, old| {
+            let json = hash::parse(store, namespace, key, old)?.to_json();
             put::check_size(json.len() as u64, old.map_or(0, <[u8]>::len) as u64, limit)?;
             Ok((Some((json, Content::Value(Some(ValueType::Hash)))), 0))
         }),
         ValueChange::SetFields { fields, only_new } => {
-            hash::change(applier, namespace, key, |hash| {
+            hash::change(store, namespace, key, |hash| {
                 let mut added = 0;
                 for (name, value) in fields {
                     if !*only_new || hash.get(name)?.is_none() {
@@ -59,49 +59,45 @@ pub(crate) fn edit(applier: &mut Applier<'_>, edit: &Edit) -> Result<EditReply, 
                 Ok(added)
             })
         }
-        ValueChange::RemoveFields(names) => hash::change(applier, namespace, key, |hash| {
+        ValueChange::RemoveFields(names) => hash::change(store, namespace, key, |hash| {
             Ok(hash.remove(names)?.cast_signed())
         }),
-        ValueChange::IncrementField { field, by } => {
-            hash::change(applier, namespace, key, |hash| {
-                let current = hash.get(field)?.map_or(Some(0), |value| number(&value));
-                let current = current.ok_or_else(|| Rejection::NotAnInteger {
-                    namespace: namespace.clone(),
-                    key: key.clone(),
-                })?;
-                let (by, sum) = (*by, current.checked_add(*by));
-                let sum = sum.ok_or(Rejection::IntegerOverflow { current, by })?;
-                hash.set(field, sum.to_string().into()).map(|_| sum)
-            })
-        }
-        ValueChange::Merge(other) => rewrite(applier, edit, |applier, old| {
-            merge(applier, edit, old, parse(edit, key, other))
+        ValueChange::IncrementField { field, by } => hash::change(store, namespace, key, |hash| {
+            let current = hash.get(field)?.map_or(Some(0), |value| number(&value));
+            let current = current.ok_or_else(|| Rejection::NotAnInteger {
+                namespace: namespace.clone(),
+                key: key.clone(),
+            })?;
+            let (by, sum) = (*by, current.checked_add(*by));
+            let sum = sum.ok_or(Rejection::IntegerOverflow { current, by })?;
+            hash.set(field, sum.to_string().into()).map(|_| sum)
+        }),
+        ValueChange::Merge(other) => rewrite(store, edit, |store, old| {
+            merge(store, edit, old, parse(edit, key, other))
         }),
         ValueChange::MergeKeys(keys) => {
-            let others = union(applier, edit, keys)?;
-            rewrite(applier, edit, |applier, old| {
-                merge(applier, edit, old, others)
-            })
+            let others = union(store, edit, keys)?;
+            rewrite(store, edit, |store, old| merge(store, edit, old, others))
         }
     };
     Ok(EditReply {
-        revision: applier.index,
+        revision: store.index,
         result: result?,
     })
 }
 
 /// Computes a new value from the old one. Returns the result of the edit.
 fn rewrite(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     edit: &Edit,
-    compute: impl FnOnce(&Applier<'_>, Option<&[u8]>) -> Result<Edited, StoreError>,
+    compute: impl FnOnce(&Store<'_>, Option<&[u8]>) -> Result<Edited, StoreError>,
 ) -> Result<i64, StoreError> {
     let (namespace, key) = (&edit.namespace, &edit.key);
-    let found = lookup::shown(applier, namespace, key)?;
+    let found = lookup::shown(store, namespace, key)?;
     let old = found.as_ref().map(|found| found.value(namespace, key));
-    let (new, result) = compute(applier, old.transpose()?)?;
+    let (new, result) = compute(store, old.transpose()?)?;
     if let Some((value, content)) = new {
-        put::keep(applier, namespace, key, value.into(), content)?;
+        put::keep(store, namespace, key, value.into(), content)?;
     }
     Ok(result)
 }
@@ -118,15 +114,15 @@ fn parse(edit: &Edit, key: &Bytes, value: &[u8]) -> Parsed {
 
 /// Merges the HyperLogLogs of keys, with one in memory at a time. The inner rejection is for a caller that has
 /// no other.
-fn union(applier: &Applier<'_>, edit: &Edit, keys: &[Bytes]) -> Result<Parsed, StoreError> {
+fn union(store: &Store<'_>, edit: &Edit, keys: &[Bytes]) -> Result<Parsed, StoreError> {
     let mut union = Ok(HyperLogLog::new());
     let mut seen = BTreeSet::new();
     for key in keys.iter().filter(|key| seen.insert(*key)) {
-        let Some(found) = lookup::shown(applier, &edit.namespace, key)? else {
+        let Some(found) = lookup::shown(store, &edit.namespace, key)? else {
             continue;
         };
         let value = found.value(&edit.namespace, key)?;
-        applier.charge(SKETCH_WORK)?;
+        store.charge(SKETCH_WORK)?;
         union = union.and_then(|mut union| {
             union.merge(&parse(edit, key, value)?);
             Ok(union)
@@ -137,12 +133,12 @@ fn union(applier: &Applier<'_>, edit: &Edit, keys: &[Bytes]) -> Result<Parsed, S
 
 /// Merges a HyperLogLog into the value. A missing value counts as empty.
 fn merge(
-    applier: &Applier<'_>,
+    store: &Store<'_>,
     edit: &Edit,
     old: Option<&[u8]>,
     other: Parsed,
 ) -> Result<Edited, StoreError> {
-    applier.charge(SKETCH_WORK)?;
+    store.charge(SKETCH_WORK)?;
     let mut all = match old {
         Some(value) => parse(edit, &edit.key, value)?,
         None => HyperLogLog::new(),
@@ -150,7 +146,7 @@ fn merge(
     if !all.merge(&other?) && old.is_some() {
         return Ok((None, 0));
     }
-    let (value, limit) = (all.to_bytes(), applier.policy.max_value_bytes);
+    let (value, limit) = (all.to_bytes(), store.policy.max_value_bytes);
     put::check_size(value.len() as u64, old.map_or(0, <[u8]>::len) as u64, limit)?;
     Ok((Some((value, Content::HyperLogLog)), 1))
 }
@@ -175,30 +171,27 @@ fn signed(count: usize) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }
 
-pub(crate) fn rename(
-    applier: &mut Applier<'_>,
-    rename: &Rename,
-) -> Result<RenameReply, StoreError> {
+pub(crate) fn rename(store: &mut Store<'_>, rename: &Rename) -> Result<RenameReply, StoreError> {
     let Rename {
         namespace,
         from,
         to,
         condition,
     } = rename;
-    let space = namespace::require(&applier.batch, namespace)?;
-    let source = lookup::find_live(applier, Key::Entry(space.id, from))?;
-    let target = lookup::find_live(applier, Key::Entry(space.id, to))?;
+    let space = namespace::require(&store.batch, namespace)?;
+    let source = lookup::find_live(store, Key::Entry(space.id, from))?;
+    let target = lookup::find_live(store, Key::Entry(space.id, to))?;
     if let Some(source) = &source {
         entry::check(*condition, namespace, to, target.as_ref())?;
         if from != to {
-            applier.atomically(|applier| {
-                write::remove_without_parts(applier, namespace, from, source.parts_id())?;
-                put::moved(applier, namespace, to, source)
+            store.atomically(|store| {
+                write::remove_without_parts(store, namespace, from, source.parts_id())?;
+                put::moved(store, namespace, to, source)
             })?;
         }
     }
     Ok(RenameReply {
-        revision: applier.index,
+        revision: store.index,
         found: source.is_some(),
     })
 }

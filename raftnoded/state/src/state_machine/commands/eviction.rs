@@ -2,14 +2,13 @@ use bytes::Bytes;
 
 use crate::engine::{EngineError, Reader};
 use crate::limits::{MAX_CHANGED, MAX_EVICTED, PREFETCH_FROM};
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::context::lookup;
-use crate::state_machine::derived::cache::{Amount, BY_AGE, BY_DATE, BY_END};
+use crate::state_machine::derived::cache::{self, Amount, BY_AGE, BY_DATE, BY_END};
 use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::keys::Key;
 use crate::state_machine::layout::namespace;
 use crate::state_machine::layout::record::{CacheRecord, NamespaceRecord};
-use crate::state_machine::store::write;
+use crate::state_machine::store::{Store, write};
 
 /// A cache that exceeds its quota frees this fraction of it ahead, so that most writes need no scan ...
 const AHEAD_DIVISOR: u64 = 1024;
@@ -69,16 +68,16 @@ fn prefetched<'r>(
 
 /// Chooses keys until the cache is within its quotas, and `memory` is free. Also returns the floors of the index.
 fn choose(
-    applier: &Applier<'_>,
+    store: &Store<'_>,
     space: &NamespaceRecord,
     cache: &CacheRecord,
     memory: u64,
 ) -> Result<(Victims, [u64; 3]), EngineError> {
     let needed = Amount::excess(space, |limit| limit);
     let useful = Amount::excess(space, |limit| limit - limit / AHEAD_DIVISOR);
-    let reader = &applier.batch;
+    let reader = &store.batch;
     let mut sections = [BY_END, BY_DATE, BY_AGE]
-        .map(|it| prefetched(reader.base(), space, cache.section(reader, it)));
+        .map(|it| prefetched(reader.base(), space, cache::section(cache, reader, it)));
     let mut firsts = [None, None, None];
     for (first, section) in firsts.iter_mut().zip(&mut sections) {
         *first = section.next().transpose()?;
@@ -96,7 +95,7 @@ fn choose(
             return Ok((victims, floors));
         }
         let section = match &firsts {
-            [Some((end, _)), Some((date, _)), _] if applier.epoch.clock(*date) < *end => BY_DATE,
+            [Some((end, _)), Some((date, _)), _] if store.epoch.clock(*date) < *end => BY_DATE,
             [Some(_), ..] => BY_END,
             [None, Some(_), _] => BY_DATE,
             [None, None, _] => BY_AGE,
@@ -105,9 +104,9 @@ fn choose(
         let Some((_, key)) = std::mem::replace(&mut firsts[section], next) else {
             break;
         };
-        let found = lookup::require(applier, Key::Entry(space.id, &key))?;
+        let found = lookup::require(store, Key::Entry(space.id, &key))?;
         // A client expects to find what it has just written.
-        match found.head.revision == applier.index {
+        match found.head.revision == store.index {
             true => own.push(key),
             false => victims.add(key, found),
         }
@@ -116,7 +115,7 @@ fn choose(
         if victims.is_full() || victims.freed.covers(needed) {
             break;
         }
-        let found = lookup::require(applier, Key::Entry(space.id, &key))?;
+        let found = lookup::require(store, Key::Entry(space.id, &key))?;
         victims.add(key, found);
     }
     Ok((victims, floors))
@@ -124,7 +123,7 @@ fn choose(
 
 /// Evicts keys until a cache is within its quotas, and about `memory` bytes are free, as far as one log entry can.
 pub(crate) fn evict(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     (name, mut space): (String, NamespaceRecord),
     memory: u64,
 ) -> Result<(), EngineError> {
@@ -133,32 +132,32 @@ pub(crate) fn evict(
         return Ok(());
     };
     // The plan of an undo must stay valid.
-    if applier.require_no_job(space.id).is_err() {
+    if store.locks.require_none(space.id).is_err() {
         return Ok(());
     }
-    let (victims, floors) = choose(applier, &space, cache, memory)?;
-    let (mut evicted, notices) = (0, applier.notices.len());
+    let (victims, floors) = choose(store, &space, cache, memory)?;
+    let (mut evicted, notifications) = (0, store.notifications.len());
     for (key, found) in victims.all {
         // The history would have a gap. Upkeep evicts the rest.
-        if evicted > 0 && applier.recorder.is_half_full() {
+        if evicted > 0 && store.recorder.is_half_full() {
             break;
         }
-        evicted += u64::from(found.is_live(applier.clock));
-        write::remove(applier, &name, &mut space, &key, &found)?;
+        evicted += u64::from(found.is_live(store.clock));
+        write::remove(store, &name, &mut space, &key, &found)?;
     }
-    applier.notices.call_evicted(notices);
+    store.notifications.call_evicted(notifications);
     if let Some(cache) = &mut space.cache {
         (cache.floors, cache.evicted) = (floors, cache.evicted + evicted);
     }
-    applier.store_namespace(&name, &space);
+    store.store_namespace(&name, &space);
     Ok(())
 }
 
 /// Makes room in the caches that the current log entry has written to, unless it was refused.
-pub(crate) fn evict_grown(applier: &mut Applier<'_>, is_refused: bool) -> Result<(), EngineError> {
-    while let Some(id) = applier.grown_caches.pop_first() {
-        if !is_refused && let Some(found) = namespace::by_id(&applier.batch, id)? {
-            evict(applier, found, 0)?;
+pub(crate) fn evict_grown(store: &mut Store<'_>, is_refused: bool) -> Result<(), EngineError> {
+    while let Some(id) = store.caches.pop_grown() {
+        if !is_refused && let Some(found) = namespace::by_id(&store.batch, id)? {
+            evict(store, found, 0)?;
         }
     }
     Ok(())

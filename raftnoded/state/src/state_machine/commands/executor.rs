@@ -13,9 +13,9 @@
 use common::protocol::Feature;
 
 use crate::limits::MAX_REPLY;
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::context::cost::check_reply;
 use crate::state_machine::refusal::{Refusal, StoreError};
+use crate::state_machine::store::{Store, net};
 
 /// The behaviour when operations exceed the limit of the reply size or of the work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,21 +41,21 @@ impl Mode {
 /// `take` gets the remaining operations. It runs the first ones, and adds a result for each. The loop ends when it
 /// adds none. `size_of` returns what a result counts against [`MAX_REPLY`].
 pub(crate) fn execute<O, R>(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     operations: &[O],
     mode: Mode,
     size_of: impl Fn(&R) -> u64,
-    mut take: impl FnMut(&mut Applier<'_>, &[O], &mut Vec<R>) -> Result<(), StoreError>,
+    mut take: impl FnMut(&mut Store<'_>, &[O], &mut Vec<R>) -> Result<(), StoreError>,
 ) -> Result<Vec<R>, StoreError> {
-    let mut in_order = |applier: &mut Applier<'_>| {
+    let mut in_order = |store: &mut Store<'_>| {
         let mut results = Vec::with_capacity(operations.len());
-        let (mut size, start) = (0, applier.cost.work());
+        let (mut size, start) = (0, store.cost.work());
         while results.len() < operations.len() {
             let done = results.len();
-            match take(applier, &operations[done..], &mut results) {
+            match take(store, &operations[done..], &mut results) {
                 // No result can carry this refusal. It must not hide the effects of the earlier operations.
                 Err(StoreError::Refused(Refusal::Other(_)))
-                    if mode == Mode::Partial && done > 0 && applier.has(Feature::Etcd) =>
+                    if mode == Mode::Partial && done > 0 && store.has(Feature::Etcd) =>
                 {
                     break;
                 }
@@ -69,16 +69,16 @@ pub(crate) fn execute<O, R>(
             match mode {
                 Mode::Atomic => {
                     check_reply(size)?;
-                    applier.check_cost()?;
+                    store.check_cost()?;
                 }
-                Mode::Partial if size > MAX_REPLY || applier.has_run_enough(start) => break,
+                Mode::Partial if size > MAX_REPLY || store.has_run_enough(start) => break,
                 Mode::Partial => {}
             }
         }
         Ok(results)
     };
     match mode {
-        Mode::Atomic => applier.as_whole(in_order).map(|(results, _)| results),
-        Mode::Partial => in_order(applier),
+        Mode::Atomic => net::as_whole(store, in_order).map(|(results, _)| results),
+        Mode::Partial => in_order(store),
     }
 }

@@ -7,10 +7,9 @@ use bytes::Bytes;
 use common::protocol::{AddFloat, Fault};
 
 use super::{collections::hash, put};
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::context::lookup;
 use crate::state_machine::refusal::StoreError;
-use crate::state_machine::store::write::Content;
+use crate::state_machine::store::{Store, write::Content};
 
 /// The decimal places of a sum.
 const PLACES: u32 = 17;
@@ -18,19 +17,19 @@ const PLACES: u32 = 17;
 /// No number has more text.
 const MAX_TEXT: usize = 5000;
 
-pub(crate) fn add(applier: &mut Applier<'_>, add: &AddFloat) -> Result<Bytes, StoreError> {
+pub(crate) fn add(store: &mut Store<'_>, add: &AddFloat) -> Result<Bytes, StoreError> {
     let (namespace, key) = (&add.namespace, &add.key);
     if let Some(field) = &add.field {
-        return hash::change(applier, namespace, key, |hash| {
+        return hash::change(store, namespace, key, |hash| {
             let sum = sum(hash.get(field)?.as_deref(), &add.by)?;
             hash.set(field, sum.clone()).map(|_| sum)
         });
     }
-    let found = lookup::shown(applier, namespace, key)?;
+    let found = lookup::shown(store, namespace, key)?;
     let old = found.as_ref().map(|it| it.value(namespace, key));
     let sum = sum(old.transpose()?, &add.by)?;
     let content = Content::Value(found.and_then(|it| it.head.value_type));
-    put::keep(applier, namespace, key, sum.clone(), content).map(|_| sum)
+    put::keep(store, namespace, key, sum.clone(), content).map(|_| sum)
 }
 
 fn sum(old: Option<&[u8]>, by: &[u8]) -> Result<Bytes, Fault> {

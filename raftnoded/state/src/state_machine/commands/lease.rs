@@ -18,7 +18,6 @@ use common::types::{DeleteReply, DescribeLeaseReply, LeaseInfo, ListLeasesReply}
 
 use crate::engine::{EngineError, Reader};
 use crate::limits::ETCD_LEASE_KEYS;
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::context::locks::require_unlocked;
 use crate::state_machine::layout::globals::clock;
 use crate::state_machine::layout::keys::{self, Due, Key, NamespaceId};
@@ -27,7 +26,7 @@ use crate::state_machine::layout::user::Author;
 use crate::state_machine::layout::{lease, namespace, time};
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::refusal::StoreError;
-use crate::state_machine::store::write;
+use crate::state_machine::store::{Store, write};
 
 /// Returns the leases that a user may use, after an id, at most `limit`, with their remaining time from `now`
 /// on.
@@ -136,98 +135,94 @@ pub fn leased_outside(
     Ok(None)
 }
 
-pub(crate) fn grant(
-    applier: &mut Applier<'_>,
-    ttl: Duration,
-    etcd: Option<EtcdLease>,
-) -> LeaseInfo {
-    let id = applier.index;
+pub(crate) fn grant(store: &mut Store<'_>, ttl: Duration, etcd: Option<EtcdLease>) -> LeaseInfo {
+    let id = store.index;
     let lease = LeaseRecord {
-        owner: applier.author.user,
+        owner: store.author.user,
         ttl,
-        ends: time::after(applier.clock, ttl),
+        ends: time::after(store.clock, ttl),
         keys: 0,
         removed_to: None,
         etcd,
     };
-    lease::store(applier, id, &lease);
+    lease::store(&mut store.batch, id, &lease);
     let due = Key::Deadline(lease.ends, Due::Lease(id)).encode();
-    applier.batch.put(due, &[][..]);
-    info(id, &lease, applier.clock)
+    store.batch.put(due, &[][..]);
+    info(id, &lease, store.clock)
 }
 
-pub(crate) fn keep_alive(applier: &mut Applier<'_>, id: u64) -> Result<LeaseInfo, StoreError> {
-    let mut lease = lease::live(&applier.batch, applier.author, id, applier.clock)?;
-    let ends = time::after(applier.clock, lease.ttl);
-    end_at(applier, id, &mut lease, ends);
-    Ok(info(id, &lease, applier.clock))
+pub(crate) fn keep_alive(store: &mut Store<'_>, id: u64) -> Result<LeaseInfo, StoreError> {
+    let mut lease = lease::live(&store.batch, store.author, id, store.clock)?;
+    let ends = time::after(store.clock, lease.ttl);
+    end_at(store, id, &mut lease, ends);
+    Ok(info(id, &lease, store.clock))
 }
 
-pub(crate) fn revoke(applier: &mut Applier<'_>, id: u64) -> Result<DeleteReply, StoreError> {
-    let lease = lease::live(&applier.batch, applier.author, id, applier.clock)?;
+pub(crate) fn revoke(store: &mut Store<'_>, id: u64) -> Result<DeleteReply, StoreError> {
+    let lease = lease::live(&store.batch, store.author, id, store.clock)?;
     let deleted = lease.keys;
-    end(applier, id, lease)?;
+    end(store, id, lease)?;
     Ok(DeleteReply {
         deleted,
-        revision: applier.index,
+        revision: store.index,
         previous: Vec::new(),
     })
 }
 
 /// Ends a lease now. Returns whether no read shows its keys any more.
 pub(crate) fn end(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     id: u64,
     mut lease: LeaseRecord,
 ) -> Result<bool, EngineError> {
-    let now = applier.clock.min(lease.ends);
-    end_at(applier, id, &mut lease, now);
+    let now = store.clock.min(lease.ends);
+    end_at(store, id, &mut lease, now);
     match lease.etcd {
-        Some(_) => remove_etcd_lease(applier, id).map(|(_, is_gone)| is_gone),
+        Some(_) => remove_etcd_lease(store, id).map(|(_, is_gone)| is_gone),
         None => Ok(true),
     }
 }
 
-fn end_at(applier: &mut Applier<'_>, id: u64, lease: &mut LeaseRecord, ends: u64) {
+fn end_at(store: &mut Store<'_>, id: u64, lease: &mut LeaseRecord, ends: u64) {
     let due = |at| Key::Deadline(at, Due::Lease(id)).encode();
-    applier.batch.delete(due(lease.ends));
+    store.batch.delete(due(lease.ends));
     lease.ends = ends;
-    applier.batch.put(due(ends), &[][..]);
-    lease::store(applier, id, lease);
+    store.batch.put(due(ends), &[][..]);
+    lease::store(&mut store.batch, id, lease);
 }
 
 /// Stores which entries of an expired lease are removed.
 pub(crate) fn removed_to(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     id: u64,
     space: NamespaceId,
     key: &[u8],
 ) -> Result<(), EngineError> {
-    let mut lease = lease::require(&applier.batch, id)?;
+    let mut lease = lease::require(&store.batch, id)?;
     lease.removed_to = Some((space, Bytes::copy_from_slice(key)));
-    lease::store(applier, id, &lease);
+    lease::store(&mut store.batch, id, &lease);
     Ok(())
 }
 
 /// Removes a lease without entries.
-pub(crate) fn forget(applier: &mut Applier<'_>, id: u64) -> Result<(), EngineError> {
-    let lease = lease::require(&applier.batch, id)?;
-    applier
+pub(crate) fn forget(store: &mut Store<'_>, id: u64) -> Result<(), EngineError> {
+    let lease = lease::require(&store.batch, id)?;
+    store
         .batch
         .delete(Key::Deadline(lease.ends, Due::Lease(id)).encode());
-    applier.batch.delete(Key::Lease(id).encode());
+    store.batch.delete(Key::Lease(id).encode());
     if let Some(etcd) = lease.etcd {
-        applier.batch.delete(etcd.key().encode());
+        store.batch.delete(etcd.key().encode());
     }
     Ok(())
 }
 
 /// Removes an etcd lease that has ended, as far as one revision can. See [`remove_lease`].
 pub(crate) fn remove_etcd_lease(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     id: u64,
 ) -> Result<(usize, bool), EngineError> {
-    remove_lease(applier, id, ETCD_LEASE_KEYS + 1, true)
+    remove_lease(store, id, ETCD_LEASE_KEYS + 1, true)
 }
 
 /// Removes entries of an expired lease, at most `limit`, and the lease itself if that was not reached. If it
@@ -235,33 +230,33 @@ pub(crate) fn remove_etcd_lease(
 ///
 /// Returns the number of entries, and whether the lease was removed.
 pub(crate) fn remove_lease(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     id: u64,
     limit: usize,
     may_stop: bool,
 ) -> Result<(usize, bool), EngineError> {
-    let entries = lease::entries(&applier.batch, id)?.take(limit);
+    let entries = lease::entries(&store.batch, id)?.take(limit);
     let mut doomed = entries
         .map(|found| found.map(|(place, _)| place))
         .collect::<Result<Vec<_>, _>>()?;
     let (mut removed, mut is_last) = (0, doomed.len() < limit);
     for place in &doomed {
-        if may_stop && applier.recorder.is_half_full() {
+        if may_stop && store.recorder.is_half_full() {
             is_last = false;
             break;
         }
         let (space, key) = lease::attached(place)?;
-        write::remove_ended(applier, space, key)?;
+        write::remove_ended(store, space, key)?;
         removed += 1;
     }
     doomed.truncate(removed);
     if is_last {
-        forget(applier, id)?;
+        forget(store, id)?;
         return Ok((doomed.len(), true));
     }
     if let Some(last) = doomed.last() {
         let (space, key) = lease::attached(last)?;
-        removed_to(applier, id, space, key)?;
+        removed_to(store, id, space, key)?;
     }
     Ok((doomed.len(), false))
 }

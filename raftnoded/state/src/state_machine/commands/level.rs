@@ -7,25 +7,22 @@
 use common::{protocol::Feature, types::FeatureLevel};
 
 use crate::engine::EngineError;
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::derived::history;
 use crate::state_machine::layout::{keys::Key, namespace, record};
+use crate::state_machine::store::Store;
 
-pub(crate) fn raise(
-    applier: &mut Applier<'_>,
-    to: FeatureLevel,
-) -> Result<FeatureLevel, EngineError> {
-    if to > applier.level {
-        let had_histories = applier.has(Feature::Histories);
-        applier.level = to;
-        applier.batch.put(Key::Level.encode(), record::encode(&to));
+pub(crate) fn raise(store: &mut Store<'_>, to: FeatureLevel) -> Result<FeatureLevel, EngineError> {
+    if to > store.level {
+        let had_histories = store.has(Feature::Histories);
+        store.level = to;
+        store.batch.put(Key::Level.encode(), record::encode(&to));
         // A new cluster starts at level 0, too.
         if !had_histories
-            && applier.has(Feature::Histories)
-            && let Some(space) = namespace::of_new_cluster(&applier.batch)?
+            && store.has(Feature::Histories)
+            && let Some(space) = namespace::of_new_cluster(&store.batch)?
         {
-            history::limits::start(applier, &space);
+            history::limits::start(store, &space);
         }
     }
-    Ok(applier.level)
+    Ok(store.level)
 }

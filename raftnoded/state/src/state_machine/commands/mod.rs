@@ -25,55 +25,69 @@ pub(super) mod undo;
 
 use common::protocol::{Command, Outcome};
 
-use crate::state_machine::apply::applier::Applier;
+use crate::engine::EngineError;
 use crate::state_machine::derived::erasure;
-use crate::state_machine::refusal::StoreError;
+use crate::state_machine::refusal::{Reply, StoreError};
+use crate::state_machine::store::Store;
 
-/// Applies a command.
-pub(crate) fn run(applier: &mut Applier<'_>, command: &Command) -> Result<Outcome, StoreError> {
+/// Passes a command to its part.
+pub(crate) fn run(store: &mut Store<'_>, command: &Command) -> Result<Outcome, StoreError> {
     Ok(match command {
-        Command::Put(put) => Outcome::Put(put::put(applier, put)?),
-        Command::PutTyped(typed) => Outcome::Put(put::typed(applier, typed, None)?),
-        Command::Delete(delete) => Outcome::Deleted(delete::delete(applier, delete)?),
-        Command::DeletePrefix(delete) => delete::start_prefix(applier, delete)?,
-        Command::Touch(touch) => Outcome::Touched(put::touch(applier, touch)?),
-        Command::Increment(add) => Outcome::Incremented(put::increment(applier, add)?),
-        Command::Edit(edit) => Outcome::Edited(edit::edit(applier, edit)?),
-        Command::Rename(rename) => Outcome::Renamed(edit::rename(applier, rename)?),
-        Command::Txn(txn) => Outcome::Txn(txn::run(applier, txn)?),
-        Command::Run(run) => Outcome::Ran(run::run(applier, run)?),
-        Command::CreateNamespace(create) => Outcome::Namespace(namespace::create(applier, create)?),
-        Command::SetNamespace(set) => Outcome::Namespace(namespace::set(applier, set)?),
-        Command::DeleteNamespace(delete) => Outcome::Deleted(namespace::delete(applier, delete)?),
-        Command::GrantLease(grant) => Outcome::Lease(lease::grant(applier, grant.ttl, None)),
-        Command::KeepAliveLease(lease) => Outcome::Lease(lease::keep_alive(applier, lease.id)?),
-        Command::RevokeLease(lease) => Outcome::Deleted(lease::revoke(applier, lease.id)?),
-        Command::OpenSession(open) => Outcome::Session(session::open(applier, open.ttl)),
-        Command::AddItems(add) => Outcome::ItemsAdded(bloom::add(applier, add)?),
-        Command::LoadFilter(load) => Outcome::Put(bloom::load(applier, load)?),
-        Command::ChangeSchedule(change) => Outcome::Schedule(schedule::change(applier, change)?),
-        Command::ChangeAccess(change) => Outcome::Access(access::change(applier, change)?),
-        Command::RaiseLevel(to) => Outcome::Level(level::raise(applier, *to)?),
-        Command::Undo(undo) => undo::undo(applier, undo)?,
-        Command::Revert(revert) => undo::revert(applier, revert)?,
-        Command::SetHistory(set) => Outcome::History(history::set(applier, set)?),
-        Command::PurgeHistory(purge) => Outcome::Purged(history::purge(applier, purge)?),
-        Command::Scrub(_) => Outcome::Purged(erasure::scrub(applier)?),
+        Command::Put(put) => Outcome::Put(put::put(store, put)?),
+        Command::PutTyped(typed) => Outcome::Put(put::typed(store, typed, None)?),
+        Command::Delete(delete) => Outcome::Deleted(delete::delete(store, delete)?),
+        Command::DeletePrefix(delete) => delete::start_prefix(store, delete)?,
+        Command::Touch(touch) => Outcome::Touched(put::touch(store, touch)?),
+        Command::Increment(add) => Outcome::Incremented(put::increment(store, add)?),
+        Command::Edit(edit) => Outcome::Edited(edit::edit(store, edit)?),
+        Command::Rename(rename) => Outcome::Renamed(edit::rename(store, rename)?),
+        Command::Txn(txn) => Outcome::Txn(txn::run(store, txn)?),
+        Command::Run(run) => Outcome::Ran(run::run(store, run)?),
+        Command::CreateNamespace(create) => Outcome::Namespace(namespace::create(store, create)?),
+        Command::SetNamespace(set) => Outcome::Namespace(namespace::set(store, set)?),
+        Command::DeleteNamespace(delete) => Outcome::Deleted(namespace::delete(store, delete)?),
+        Command::GrantLease(grant) => Outcome::Lease(lease::grant(store, grant.ttl, None)),
+        Command::KeepAliveLease(lease) => Outcome::Lease(lease::keep_alive(store, lease.id)?),
+        Command::RevokeLease(lease) => Outcome::Deleted(lease::revoke(store, lease.id)?),
+        Command::OpenSession(open) => Outcome::Session(session::open(store, open.ttl)),
+        Command::AddItems(add) => Outcome::ItemsAdded(bloom::add(store, add)?),
+        Command::LoadFilter(load) => Outcome::Put(bloom::load(store, load)?),
+        Command::ChangeSchedule(change) => Outcome::Schedule(schedule::change(store, change)?),
+        Command::ChangeAccess(change) => Outcome::Access(access::change(store, change)?),
+        Command::RaiseLevel(to) => Outcome::Level(level::raise(store, *to)?),
+        Command::Undo(undo) => undo::undo(store, undo)?,
+        Command::Revert(revert) => undo::revert(store, revert)?,
+        Command::SetHistory(set) => Outcome::History(history::set(store, set)?),
+        Command::PurgeHistory(purge) => Outcome::Purged(history::purge(store, purge)?),
+        Command::Scrub(_) => Outcome::Purged(erasure::scrub(store)?),
         Command::SetLargeHashes(set) => {
-            collections::hash::set_large(applier, set).map(|()| Outcome::Done)?
+            collections::hash::set_large(store, set).map(|()| Outcome::Done)?
         }
-        Command::CreateEtcdNamespace(create) => Outcome::Namespace(etcd::create(applier, create)?),
-        Command::CreateEtcdToken(create) => Outcome::Access(etcd::create_token(applier, create)?),
-        Command::Etcd(write) => etcd::run(applier, write)?,
-        Command::SetEviction(set) => {
-            namespace::set_eviction(applier, set).map(|()| Outcome::Done)?
-        }
+        Command::CreateEtcdNamespace(create) => Outcome::Namespace(etcd::create(store, create)?),
+        Command::CreateEtcdToken(create) => Outcome::Access(etcd::create_token(store, create)?),
+        Command::Etcd(write) => etcd::run(store, write)?,
+        Command::SetEviction(set) => namespace::set_eviction(store, set).map(|()| Outcome::Done)?,
         Command::Configure(change) => {
-            Outcome::Configured(Box::new(settings::configure(applier, change)?))
+            Outcome::Configured(Box::new(settings::configure(store, change)?))
         }
         Command::SetNotifications(set) => {
-            namespace::set_notifications(applier, set);
+            namespace::set_notifications(store, set);
             Outcome::Done
         }
     })
+}
+
+/// Applies a command. A refusal is its reply.
+pub(crate) fn execute(store: &mut Store<'_>, command: &Command) -> Result<Reply, EngineError> {
+    match store.checked(|store| run(store, command)) {
+        Ok(outcome) => {
+            debug_assert!(
+                command.expects(&outcome) || matches!(outcome, Outcome::Started(_)),
+                "{outcome:?} is not in the table"
+            );
+            Ok(Ok(outcome))
+        }
+        Err(StoreError::Refused(refusal)) => Ok(Err(refusal)),
+        Err(StoreError::Engine(error)) => Err(error),
+    }
 }

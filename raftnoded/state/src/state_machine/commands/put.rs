@@ -10,31 +10,31 @@ use common::{
     },
 };
 
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::context::lookup;
 use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::keys::Key;
 use crate::state_machine::layout::namespace;
-use crate::state_machine::layout::record::{self, EntryHead, Life};
+use crate::state_machine::layout::record::Life;
 use crate::state_machine::refusal::StoreError;
+use crate::state_machine::store::Store;
 use crate::state_machine::store::write::{self, Content, ONLY_PLAIN};
 
-pub(crate) fn put(applier: &mut Applier<'_>, put: &Put) -> Result<PutReply, StoreError> {
-    write::put(applier, put, Content::Value(None), None)
+pub(crate) fn put(store: &mut Store<'_>, put: &Put) -> Result<PutReply, StoreError> {
+    write::put(store, put, Content::Value(None), None)
 }
 
 /// Stores a value with its type. A `life` replaces the lifetime in the command.
 pub(crate) fn typed(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     typed: &TypedPut,
     life: Option<Life>,
 ) -> Result<PutReply, StoreError> {
-    write::put(applier, &typed.put, Content::Value(typed.value_type), life)
+    write::put(store, &typed.put, Content::Value(typed.value_type), life)
 }
 
 /// Replaces a value. The key keeps its expiry.
 pub(crate) fn keep(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     namespace: &str,
     key: &Bytes,
     value: Bytes,
@@ -44,12 +44,12 @@ pub(crate) fn keep(
         lifetime: Lifetime::Keep,
         ..Put::new(namespace, key.clone(), value)
     };
-    write::put(applier, &put, content, None)
+    write::put(store, &put, content, None)
 }
 
 /// Stores the value of another entry, with its type and its expiry.
 pub(crate) fn moved(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     namespace: &str,
     key: &Bytes,
     from: &Found,
@@ -59,7 +59,7 @@ pub(crate) fn moved(
         .head
         .life
         .lease()
-        .filter(|_| from.has_ended(applier.clock))
+        .filter(|_| from.has_ended(store.clock))
     {
         return Err(Rejection::LeaseNotFound { id }.into());
     }
@@ -75,35 +75,35 @@ pub(crate) fn moved(
             largest,
             uses_reserve: false,
         });
-    write::put(applier, &put, content, Some(from.head.life))
+    write::put(store, &put, content, Some(from.head.life))
 }
 
 /// Changes the life of an entry, and nothing else. There is no event.
-pub(crate) fn touch(applier: &mut Applier<'_>, touch: &Touch) -> Result<TouchReply, StoreError> {
-    touch_with(applier, touch, None)
+pub(crate) fn touch(store: &mut Store<'_>, touch: &Touch) -> Result<TouchReply, StoreError> {
+    touch_with(store, touch, None)
 }
 
 /// The same, but a `life` replaces the lifetime in the command.
 pub(crate) fn touch_with(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     touch: &Touch,
     life: Option<Life>,
 ) -> Result<TouchReply, StoreError> {
     let (name, key) = (&touch.namespace, &touch.key);
-    let mut space = namespace::require(&applier.batch, name)?;
-    applier.refuse_in_etcd(name, space.id, ONLY_PLAIN)?;
+    let space = namespace::require(&store.batch, name)?;
+    store.refuse_in_etcd(name, space.id, ONLY_PLAIN)?;
     let place = Key::Entry(space.id, key);
-    let found = lookup::find_live(applier, place)?;
+    let found = lookup::find_live(store, place)?;
     let mut changed = false;
     if let Some(found) = &found {
         let before = Some(found.head.life);
         let life = match life {
             Some(life) => life,
-            None => write::life(applier, touch.lifetime, before, &space.settings)?,
+            None => write::life(store, touch.lifetime, before, &space.settings)?,
         };
         // Nothing expires later than never.
         let end = |at: Option<u64>| at.unwrap_or(u64::MAX);
-        let (old, new) = (found.expires(), entry::end_of(&applier.batch, life)?);
+        let (old, new) = (found.expires(), entry::end_of(&store.batch, life)?);
         changed = match touch.when {
             TouchWhen::Always => true,
             TouchWhen::Forever => old.is_none(),
@@ -111,42 +111,19 @@ pub(crate) fn touch_with(
             TouchWhen::Later => end(new) > end(old),
             TouchWhen::Earlier => end(new) < end(old),
         };
-        if !changed {
-            return Ok(TouchReply {
-                revision: applier.index,
-                found: true,
-                changed,
-            });
-        }
-        let head = EntryHead { life, ..found.head };
-        write::follow(applier, &mut space, key, found.size(), &head, Some(found))?;
-        if space.cache.is_some() {
-            applier.store_namespace(name, &space);
-        }
-        let stored = record::encode_entry(&head, found.stored_value());
-        applier.put_value(place.encode(), stored);
-        if before != Some(life) {
-            applier.emit_touch(name, place.encode());
-            applier.notify(
-                name,
-                key,
-                if life == Life::Forever {
-                    "persist"
-                } else {
-                    "expire"
-                },
-            );
+        if changed {
+            write::touch(store, (name, space), key, found, life)?;
         }
     }
     Ok(TouchReply {
-        revision: applier.index,
+        revision: store.index,
         found: found.is_some(),
         changed,
     })
 }
 
 pub(crate) fn increment(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     increment: &Increment,
 ) -> Result<IncrementReply, StoreError> {
     let Increment {
@@ -155,7 +132,7 @@ pub(crate) fn increment(
         by,
         lifetime,
     } = increment;
-    let found = lookup::shown(applier, namespace, key)?;
+    let found = lookup::shown(store, namespace, key)?;
     let current = match &found {
         None => 0,
         Some(found) => {
@@ -173,7 +150,7 @@ pub(crate) fn increment(
         ..Put::new(namespace, key.clone(), value.to_string())
     };
     let value_type = found.and_then(|it| it.head.value_type);
-    let stored = write::put(applier, &sum, Content::Value(value_type), None)?;
+    let stored = write::put(store, &sum, Content::Value(value_type), None)?;
     Ok(IncrementReply {
         revision: stored.revision,
         version: stored.version,

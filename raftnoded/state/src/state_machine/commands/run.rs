@@ -16,55 +16,58 @@ use super::{
     executor::{Mode, execute},
     float, put, script, txn,
 };
-use crate::engine::{EngineError, Reader};
+use crate::engine::Reader;
 use crate::limits::RUN_WORK;
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::context::{elements::State, lookup, meter::Meter};
 use crate::state_machine::layout::{globals::clock, record::Life};
+use crate::state_machine::reads::filter;
 use crate::state_machine::refusal::StoreError;
+use crate::state_machine::store::{Store, net};
 
 /// The maximum size of the values that were read and are kept for a retry.
 const MAX_KEPT: u64 = 4096;
 
-pub fn run(applier: &mut Applier<'_>, run: &Run) -> Result<RunReply, StoreError> {
+pub fn run(store: &mut Store<'_>, run: &Run) -> Result<RunReply, StoreError> {
     let puts = run.steps.iter().map(|step| {
         let (Step::Put(put) | Step::PutTyped(TypedPut { put, .. })) = step else {
             return None;
         };
         Some((&*put.namespace, &*put.key))
     });
-    lookup::prepare(&mut applier.batch, puts);
+    lookup::prepare(&mut store.batch, puts);
     let mut joiner = Joiner::default();
-    let is_whole = run.all_or_none && applier.has(Feature::NetEffects);
-    let results = take_all(applier, run, |applier, steps, results| {
+    let is_whole = run.all_or_none && store.has(Feature::NetEffects);
+    let results = take_all(store, run, |store, steps, results| {
         let done = results.len();
-        joiner.take(applier, steps, results)?;
+        joiner.take(store, steps, results)?;
         match is_whole {
             true => Ok(check_limits(steps, &results[done..])?),
             false => Ok(()),
         }
     })?;
-    applier.note_pops(&run.steps, results.as_deref().unwrap_or_default());
+    store
+        .events
+        .note_pops(&run.steps, results.as_deref().unwrap_or_default());
     Ok(RunReply {
-        revision: applier.index,
+        revision: store.index,
         results,
     })
 }
 
 /// Takes the steps of a run, unless a comparison fails. See [`execute`] for `take`.
 pub(crate) fn take_all(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     run: &Run,
-    take: impl FnMut(&mut Applier<'_>, &[Step], &mut Vec<StepResult>) -> Result<(), StoreError>,
+    take: impl FnMut(&mut Store<'_>, &[Step], &mut Vec<StepResult>) -> Result<(), StoreError>,
 ) -> Result<Option<Vec<StepResult>>, StoreError> {
-    if !txn::all_hold(applier, &run.compare)? {
+    if !txn::all_hold(store, &run.compare)? {
         return Ok(None);
     }
     if run.all_or_none {
-        applier.cost.track_changes();
+        store.cost.track_changes();
     }
     let mode = Mode::atomic_if(run.all_or_none);
-    execute(applier, &run.steps, mode, StepResult::size, take).map(Some)
+    execute(store, &run.steps, mode, StepResult::size, take).map(Some)
 }
 
 /// Fails if one of our limits has refused a step.
@@ -106,16 +109,18 @@ impl Joiner {
     /// Takes at least one of the steps, and adds the results.
     pub fn take(
         &mut self,
-        applier: &mut Applier<'_>,
+        store: &mut Store<'_>,
         steps: &[Step],
         results: &mut Vec<StepResult>,
     ) -> Result<(), StoreError> {
         let done = results.len();
         if !self.has_failed {
-            let notices = applier.notices.len();
-            match series::mutate_series(applier, steps) {
+            let notifications = store.notifications.len();
+            match series::mutate_series(store, steps) {
                 Ok(answers) => {
-                    applier.notices.call_after(notices, &steps[..answers.len()]);
+                    store
+                        .notifications
+                        .call_after(notifications, &steps[..answers.len()]);
                     results.extend(answers.into_iter().map(StepResult::Mutated));
                 }
                 Err(StoreError::Engine(error)) => return Err(error.into()),
@@ -124,21 +129,21 @@ impl Joiner {
             }
         }
         if let Some(first) = steps.first().filter(|_| results.len() == done) {
-            results.push(take(applier, first)?);
+            results.push(take(store, first)?);
         }
         Ok(())
     }
 }
 
 /// Takes a step. A refusal is its result.
-pub(crate) fn take(applier: &mut Applier<'_>, step: &Step) -> Result<StepResult, StoreError> {
-    let notices = applier.notices.len();
-    let result = applier.checked(|applier| attempt(applier, step));
-    // The steps of a script have named their notices.
+pub(crate) fn take(store: &mut Store<'_>, step: &Step) -> Result<StepResult, StoreError> {
+    let notifications = store.notifications.len();
+    let result = store.checked(|store| attempt(store, step));
+    // The steps of a script have named their notifications.
     if !matches!(step, Step::Effects(_)) {
-        applier
-            .notices
-            .call_after(notices, std::slice::from_ref(step));
+        store
+            .notifications
+            .call_after(notifications, std::slice::from_ref(step));
     }
     debug_assert!(
         result.iter().all(|it| step.expects(it)),
@@ -154,76 +159,76 @@ fn as_result(attempt: Result<StepResult, StoreError>) -> Result<StepResult, Stor
     }
 }
 
-fn attempt(applier: &mut Applier<'_>, step: &Step) -> Result<StepResult, StoreError> {
+fn attempt(store: &mut Store<'_>, step: &Step) -> Result<StepResult, StoreError> {
     Ok(match step {
         Step::Get(get) => {
-            bloom::charge(applier, &get.items)?;
-            let found = lookup::shown(applier, &get.namespace, &get.key)?;
-            let answer = found.map(|found| found.answer(&applier.batch, get, applier.clock));
+            bloom::charge(store, &get.items)?;
+            let found = lookup::shown(store, &get.namespace, &get.key)?;
+            let answer = found.map(|found| filter::answer(&store.batch, &found, get, store.clock));
             StepResult::Entry(answer.transpose()?)
         }
-        Step::Put(put) => StepResult::Put(put::put(applier, put)?),
-        Step::PutTyped(typed) => StepResult::Put(put::typed(applier, typed, None)?),
-        Step::Delete(delete) => StepResult::Deleted(delete::delete(applier, delete)?),
-        Step::Touch(touch) => StepResult::Touched(put::touch(applier, touch)?),
-        Step::Increment(add) => StepResult::Incremented(put::increment(applier, add)?),
-        Step::Edit(edit) => StepResult::Edited(edit::edit(applier, edit)?),
-        Step::Rename(rename) => StepResult::Renamed(edit::rename(applier, rename)?),
-        Step::AddItems(add) => StepResult::ItemsAdded(bloom::add(applier, add)?),
+        Step::Put(put) => StepResult::Put(put::put(store, put)?),
+        Step::PutTyped(typed) => StepResult::Put(put::typed(store, typed, None)?),
+        Step::Delete(delete) => StepResult::Deleted(delete::delete(store, delete)?),
+        Step::Touch(touch) => StepResult::Touched(put::touch(store, touch)?),
+        Step::Increment(add) => StepResult::Incremented(put::increment(store, add)?),
+        Step::Edit(edit) => StepResult::Edited(edit::edit(store, edit)?),
+        Step::Rename(rename) => StepResult::Renamed(edit::rename(store, rename)?),
+        Step::AddItems(add) => StepResult::ItemsAdded(bloom::add(store, add)?),
         Step::Lookup(lookup) => {
-            let meter = Meter::new(applier.policy);
-            let result = collections::look_up(State::of(applier, &meter), lookup, applier.clock);
-            applier.cost.add(meter.work());
+            let meter = Meter::new(store.policy);
+            let result = collections::look_up(State::of(store, &meter), lookup, store.clock);
+            store.cost.add(meter.work());
             result?
         }
-        Step::Mutate(mutation) => StepResult::Mutated(collections::mutate(applier, mutation)?),
-        Step::AddFloat(add) => StepResult::Float(float::add(applier, add)?),
-        Step::TouchValue(touch) => touch_value(applier, touch, None)?,
+        Step::Mutate(mutation) => StepResult::Mutated(collections::mutate(store, mutation)?),
+        Step::AddFloat(add) => StepResult::Float(float::add(store, add)?),
+        Step::TouchValue(touch) => touch_value(store, touch, None)?,
         Step::Dated(dated) => {
             let life = Some(Life::Date(dated.date));
             match &dated.write {
-                ExpiringWrite::Put(typed) => StepResult::Put(put::typed(applier, typed, life)?),
+                ExpiringWrite::Put(typed) => StepResult::Put(put::typed(store, typed, life)?),
                 ExpiringWrite::Touch(touch) => {
-                    StepResult::Touched(put::touch_with(applier, touch, life)?)
+                    StepResult::Touched(put::touch_with(store, touch, life)?)
                 }
-                ExpiringWrite::TouchValue(touch) => touch_value(applier, touch, life)?,
+                ExpiringWrite::TouchValue(touch) => touch_value(store, touch, life)?,
             }
         }
         Step::GetDate(get) => {
-            let found = lookup::shown(applier, &get.namespace, &get.key)?;
+            let found = lookup::shown(store, &get.namespace, &get.key)?;
             StepResult::Date(found.and_then(|it| it.date()))
         }
         Step::GetType(get) => {
-            let found = lookup::shown(applier, &get.namespace, &get.key)?;
+            let found = lookup::shown(store, &get.namespace, &get.key)?;
             StepResult::Type(found.and_then(|it| it.head.value_type))
         }
         Step::Publish(message) => {
-            applier.cost.add(message.content.len() as u64);
-            applier.messages.push(message.clone());
+            store.cost.add(message.content.len() as u64);
+            store.events.publish(message.clone());
             StepResult::Published
         }
         Step::Bookmark(bookmark) => {
-            applier.bookmarks.push(bookmark.clone());
+            store.events.note_bookmark(bookmark.clone());
             StepResult::Published
         }
         Step::Requeue(_) => {
-            applier.tally.taken += 1;
+            store.quotas.count_taken(true);
             StepResult::Requeued
         }
         Step::Script(_) => return Err(Fault::Unsupported.into()),
-        Step::Effects(effects) => StepResult::Scripted(apply_effects(applier, effects)?),
+        Step::Effects(effects) => StepResult::Scripted(apply_effects(store, effects)?),
     })
 }
 
 fn touch_value(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     touch: &Touch,
     life: Option<Life>,
 ) -> Result<StepResult, StoreError> {
-    if let Some(found) = lookup::shown(applier, &touch.namespace, &touch.key)? {
+    if let Some(found) = lookup::shown(store, &touch.namespace, &touch.key)? {
         found.value(&touch.namespace, &touch.key)?;
     }
-    put::touch_with(applier, touch, life).map(StepResult::Touched)
+    put::touch_with(store, touch, life).map(StepResult::Touched)
 }
 
 /// Takes the first steps that only read, until their results have `max_bytes`. TTLs are from `now` on.
@@ -274,7 +279,7 @@ fn read(state: State<'_>, step: &Step, now: u64) -> Result<StepResult, StoreErro
     if let Step::GetType(_) = step {
         return Ok(StepResult::Type(found.and_then(|it| it.head.value_type)));
     }
-    let entry: Option<Result<_, EngineError>> = found.map(|it| it.answer(state.reader, get, now));
+    let entry = found.map(|found| filter::answer(state.reader, &found, get, now));
     Ok(StepResult::Entry(entry.transpose()?))
 }
 
@@ -314,14 +319,12 @@ pub(crate) fn without_large_values(command: &Command, outcome: &Outcome) -> Opti
 }
 
 /// Repeats what a script did, and returns its reply.
-pub fn apply_effects(applier: &mut Applier<'_>, effects: &Effects) -> Result<Bytes, StoreError> {
+fn apply_effects(store: &mut Store<'_>, effects: &Effects) -> Result<Bytes, StoreError> {
     // The rehearsal has checked the quotas on the same state.
-    let is_part = applier.defers_quotas;
-    applier.defers_quotas |= applier.has(Feature::NetEffects);
     let mut steps = effects.steps().filter(|it| !matches!(it, Step::Effects(_)));
-    let taken = steps.try_for_each(|step| take(applier, &step).map(drop));
-    applier.defers_quotas = is_part;
-    taken?;
-    script::change_texts(applier, &effects.texts)?;
+    net::deferring_quotas(store, |store| {
+        steps.try_for_each(|step| take(store, &step).map(drop))
+    })?;
+    script::change_texts(store, &effects.texts)?;
     Ok(effects.reply.clone())
 }

@@ -18,11 +18,11 @@ use common::{
 };
 
 use crate::engine::{EngineError, Reader, Record};
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::layout::globals::level;
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::record::{self, scan};
 use crate::state_machine::refusal::{Refusal, StoreError};
+use crate::state_machine::store::Store;
 
 /// How long a claim lasts without being renewed.
 pub const CLAIM_TTL: Duration = Duration::from_secs(20);
@@ -45,11 +45,8 @@ pub fn schedules(reader: &dyn Reader) -> Result<Vec<Schedule>, EngineError> {
 /// # Errors
 /// [`Rejection::ScheduleNotFound`]
 pub fn schedule(reader: &dyn Reader, name: &str) -> Result<Schedule, StoreError> {
-    let key = Key::Schedule(name);
-    match reader.get(&key.encode())? {
-        Some(bytes) => Ok(record::decode(key, &bytes)?),
-        None => Err(Rejection::ScheduleNotFound { name: name.into() }.into()),
-    }
+    record::find(reader, Key::Schedule(name))?
+        .ok_or_else(|| Rejection::ScheduleNotFound { name: name.into() }.into())
 }
 
 /// Returns the record of a paused schedule for that of a schedule, and other records as they are. The
@@ -90,11 +87,11 @@ pub fn is_free(schedule: &Schedule, member: u64, clock: u64) -> bool {
 }
 
 pub(crate) fn change(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     ChangeSchedule { name, change }: &ChangeSchedule,
 ) -> Result<Box<Schedule>, StoreError> {
-    let date = applier.date;
-    let mut schedule = match (schedule(&applier.batch, name), change) {
+    let date = store.date;
+    let mut schedule = match (schedule(&store.batch, name), change) {
         (
             Err(StoreError::Refused(Refusal::Rejected(Rejection::ScheduleNotFound { .. }))),
             ScheduleChange::Set(settings),
@@ -103,7 +100,7 @@ pub(crate) fn change(
     };
     match change {
         ScheduleChange::Set(settings) => {
-            schedule = set(schedule, settings, date, level(&applier.batch)?);
+            schedule = set(schedule, settings, date, level(&store.batch)?);
         }
         ScheduleChange::Pause => schedule.paused = true,
         ScheduleChange::Resume => {
@@ -111,26 +108,26 @@ pub(crate) fn change(
             schedule.done_until = date;
         }
         ScheduleChange::Delete => {
-            applier.batch.delete(Key::Schedule(name).encode());
+            store.batch.delete(Key::Schedule(name).encode());
             return Ok(Box::new(schedule));
         }
         ScheduleChange::Run => schedule.requested = Some(date),
         ScheduleChange::Claim { member, due } => {
-            if !is_wanted(&schedule, *due, date) || !is_free(&schedule, *member, applier.clock) {
+            if !is_wanted(&schedule, *due, date) || !is_free(&schedule, *member, store.clock) {
                 return Err(Rejection::BackupTaken.into());
             }
             schedule.running = Some(RunningBackup {
-                claim: applier.index,
+                claim: store.index,
                 member: *member,
                 due: *due,
                 began: date,
-                renewed: applier.clock,
+                renewed: store.clock,
                 bytes: 0,
             });
         }
         ScheduleChange::Progress { claim, bytes } => {
             schedule.running = Some(RunningBackup {
-                renewed: applier.clock,
+                renewed: store.clock,
                 bytes: *bytes,
                 ..claimed(&mut schedule, *claim)?
             });
@@ -164,7 +161,7 @@ pub(crate) fn change(
         }
     }
     let stored = record::encode(&schedule);
-    applier.batch.put(Key::Schedule(name).encode(), stored);
+    store.batch.put(Key::Schedule(name).encode(), stored);
     Ok(Box::new(schedule))
 }
 

@@ -7,9 +7,9 @@ use common::protocol::{Feature, TextChange};
 
 use crate::engine::{EngineError, Reader, Slice};
 use crate::limits::{MAX_STORED_SCRIPTS, MIN_STORED_SCRIPTS};
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::record::{self, scan};
+use crate::state_machine::store::Store;
 
 /// The storage overhead of a script.
 const OVERHEAD: u64 = 512;
@@ -26,36 +26,30 @@ pub(crate) fn text(reader: &dyn Reader, id: ScriptId) -> Result<Option<Slice>, E
     reader.get(&Key::Script(id).encode())
 }
 
-pub(crate) fn change_texts(
-    applier: &mut Applier<'_>,
-    change: &TextChange,
-) -> Result<(), EngineError> {
+pub(crate) fn change_texts(store: &mut Store<'_>, change: &TextChange) -> Result<(), EngineError> {
     let new = match change {
         TextChange::Keep => return Ok(()),
         TextChange::Store(new) => Some((script_id(new), new)),
         TextChange::Clear => None,
     };
-    let mut bytes: u64 = match applier.batch.get(&Key::ScriptBytes.encode())? {
-        Some(stored) => record::decode(Key::ScriptBytes, &stored)?,
-        None => 0,
-    };
-    let room = match (new, applier.policy.room) {
+    let mut bytes: u64 = record::find(&store.batch, Key::ScriptBytes)?.unwrap_or(0);
+    let room = match (new, store.policy.room) {
         (None, _) => 0,
         // The texts must not take the reserve of a full cluster.
-        (_, Some(free)) if applier.has(Feature::NetEffects) => bytes
+        (_, Some(free)) if store.has(Feature::NetEffects) => bytes
             .saturating_add(free)
             .clamp(MIN_STORED_SCRIPTS, MAX_STORED_SCRIPTS),
         _ => MAX_STORED_SCRIPTS,
     };
     if let Some((id, new)) = new {
-        if text(&applier.batch, id)?.is_some() {
+        if text(&store.batch, id)?.is_some() {
             return Ok(());
         }
         bytes += OVERHEAD + new.len() as u64;
     }
     // The texts after the new one make room, which is a random choice.
     let ranges = keys::scripts_around(new.map_or([0; 20], |(id, _)| id)).into_iter();
-    let mut texts = ranges.flat_map(|range| scan(&applier.batch, range, false));
+    let mut texts = ranges.flat_map(|range| scan(&store.batch, range, false));
     let mut evicted = Vec::new();
     while bytes > room
         && let Some((place, text)) = texts.next().transpose()?
@@ -64,11 +58,11 @@ pub(crate) fn change_texts(
         evicted.push(place);
     }
     drop(texts);
-    evicted.into_iter().for_each(|it| applier.batch.delete(it));
+    evicted.into_iter().for_each(|it| store.batch.delete(it));
     if let Some((id, new)) = new {
-        applier.put_value(Key::Script(id).encode(), new[..].into());
+        store.put_value(Key::Script(id).encode(), new[..].into());
     }
-    applier
+    store
         .batch
         .put(Key::ScriptBytes.encode(), record::encode(&bytes));
     Ok(())

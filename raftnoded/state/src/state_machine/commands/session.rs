@@ -1,22 +1,24 @@
 use std::time::Duration;
 
-use crate::state_machine::apply::{applier::Applier, retry::session};
 use crate::state_machine::layout::keys::{Due, Key};
-use crate::state_machine::layout::record::SessionRecord;
+use crate::state_machine::layout::record::{self, SessionRecord};
 use crate::state_machine::layout::time;
+use crate::state_machine::store::Store;
 
-pub(crate) fn open(applier: &mut Applier<'_>, ttl: Duration) -> u64 {
-    let id = applier.index;
+pub(crate) fn open(store: &mut Store<'_>, ttl: Duration) -> u64 {
+    let id = store.index;
     let session = SessionRecord {
-        owner: applier.author.user,
+        owner: store.author.user,
         ttl,
-        used: applier.clock,
-        due: time::after(applier.clock, ttl),
+        used: store.clock,
+        due: time::after(store.clock, ttl),
         low: 1,
         saved: 0,
     };
     let due = Key::Deadline(session.due, Due::Session(id)).encode();
-    applier.batch.put(due, &[][..]);
-    session::store(&mut applier.batch, id, &session, &[]);
+    store.batch.put(due, &[][..]);
+    store
+        .batch
+        .put(Key::Session(id).encode(), record::encode(&session));
     id
 }

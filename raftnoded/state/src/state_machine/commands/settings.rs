@@ -5,19 +5,18 @@
 
 use common::{
     Error,
-    protocol::{Configure, Description, Losses, SettingsPreview},
+    protocol::{Command, Configure, Description, Fault, Losses, SettingsPreview},
     types::{DEFAULT_HISTORY_BYTES, HistoryInfo},
 };
 
 use super::{collections::hash, eviction};
 use crate::engine::Reader;
-use crate::state_machine::apply::applier::Applier;
-use crate::state_machine::commands;
 use crate::state_machine::derived::cache;
 use crate::state_machine::derived::history::{self, describe_histories};
 use crate::state_machine::layout::{globals::applied, keys::Key, namespace};
 use crate::state_machine::reads::usage;
 use crate::state_machine::refusal::StoreError;
+use crate::state_machine::store::Store;
 
 /// Returns the size and all settings of a namespace.
 ///
@@ -34,36 +33,52 @@ pub fn describe_settings(reader: &dyn Reader, name: &str) -> Result<Description,
 }
 
 pub(crate) fn configure(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     change: &Configure,
 ) -> Result<Description, StoreError> {
-    apply_parts(applier, change)?;
-    evict_and_describe(applier, change.name())
+    apply_parts(store, change)?;
+    evict_and_describe(store, change.name())
 }
 
 /// Applies all parts or none. A rollback would not withdraw the erasure of a history, but that is the last part.
-fn apply_parts(applier: &mut Applier<'_>, change: &Configure) -> Result<(), StoreError> {
-    applier.atomically(|applier| {
+fn apply_parts(store: &mut Store<'_>, change: &Configure) -> Result<(), StoreError> {
+    store.atomically(|store| {
         // A history that starts now must keep the keys that this log entry evicts.
         if change.names_history() && !change.ends_history() && !change.creates() {
-            let id = namespace::require(&applier.batch, change.name())?.id;
-            if history::find(&applier.batch, id)?.is_none() {
-                history::limits::start_now(applier, id);
+            let id = namespace::require(&store.batch, change.name())?.id;
+            if history::find(&store.batch, id)?.is_none() {
+                history::limits::start_now(store, id);
             }
         }
         change
             .parts()
             .iter()
-            .try_for_each(|part| commands::run(applier, part).map(drop))
+            .try_for_each(|part| apply_part(store, part))
     })
 }
 
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "a change has no other parts"
+)]
+fn apply_part(store: &mut Store<'_>, part: &Command) -> Result<(), StoreError> {
+    match part {
+        Command::CreateNamespace(create) => super::namespace::create(store, create).map(drop),
+        Command::CreateEtcdNamespace(create) => super::etcd::create(store, create).map(drop),
+        Command::SetNamespace(set) => super::namespace::set(store, set).map(drop),
+        Command::SetEviction(set) => super::namespace::set_eviction(store, set),
+        Command::SetLargeHashes(set) => hash::set_large(store, set),
+        Command::SetHistory(set) => super::history::set(store, set).map(drop),
+        _ => Err(Fault::Unsupported.into()),
+    }
+}
+
 /// Evicts before the end of the log entry, so that the reply has the remaining keys.
-fn evict_and_describe(applier: &mut Applier<'_>, name: &str) -> Result<Description, StoreError> {
-    eviction::evict_grown(applier, false)?;
+fn evict_and_describe(store: &mut Store<'_>, name: &str) -> Result<Description, StoreError> {
+    eviction::evict_grown(store, false)?;
     // The result must not depend on where the batch began.
-    applier.store_clock();
-    describe_settings(&applier.batch, name)
+    store.store_clock();
+    describe_settings(&store.batch, name)
 }
 
 /// Returns what a change would do at a date. It does the work of at most three log entries, and extrapolates the rest.
@@ -75,36 +90,36 @@ pub fn preview_settings(
     change: &Configure,
     date: u64,
 ) -> Result<SettingsPreview, StoreError> {
-    let (name, mut applier) = (change.name(), Applier::new(view)?);
+    let (name, mut store) = (change.name(), Store::new(view)?);
     let parts = change.parts();
     let levels = parts
         .iter()
         .filter(|part| !part.ends_history())
         .map(|part| part.since().level);
-    if let Some(needed) = levels.max().filter(|needed| *needed > applier.level) {
+    if let Some(needed) = levels.max().filter(|needed| *needed > store.level) {
         let reason = format!(
             "the request needs feature level {needed}, and the cluster has {}",
-            applier.level
+            store.level
         );
         return Err(Error::UpgradeRequired { reason }.into());
     }
-    applier.index = applied(view)?.map_or(0, |position| position.index) + 1;
-    applier.date = date;
-    applier.limit_events(0);
-    applier.recorder.begin(0, None);
+    store.index = applied(view)?.map_or(0, |position| position.index) + 1;
+    store.date = date;
+    store.events.limit(0);
+    store.recorder.begin(0, None);
     let mut losses = Losses::default();
     if change.ends_history() && !change.creates() {
         // Erasing would visit the whole history.
         let id = namespace::require(view, name)?.id;
         losses.erases_history_bytes = history::find(view, id)?.map_or(0, |history| history.bytes);
-        applier.batch.delete(Key::History(id).encode());
+        store.batch.delete(Key::History(id).encode());
     }
-    apply_parts(&mut applier, change)?;
+    apply_parts(&mut store, change)?;
     if change.names_history() {
-        trim(&mut applier, name, &mut losses)?;
+        trim(&mut store, name, &mut losses)?;
     }
-    let before = usage::describe(&applier.batch, name)?;
-    let mut after = evict_and_describe(&mut applier, name)?;
+    let before = usage::describe(&store.batch, name)?;
+    let mut after = evict_and_describe(&mut store, name)?;
     if after.evicted.is_some() {
         losses.is_estimate |= evict_rest(&mut after);
     }
@@ -114,14 +129,14 @@ pub fn preview_settings(
 }
 
 /// Takes the first two steps by which the leader would trim a history. If both erase something, it estimates the rest.
-fn trim(applier: &mut Applier<'_>, name: &str, losses: &mut Losses) -> Result<(), StoreError> {
-    let id = namespace::require(&applier.batch, name)?.id;
-    let mut history = describe_histories(&applier.batch, Some(name))?
+fn trim(store: &mut Store<'_>, name: &str, losses: &mut Losses) -> Result<(), StoreError> {
+    let id = namespace::require(&store.batch, name)?.id;
+    let mut history = describe_histories(&store.batch, Some(name))?
         .pop()
         .unwrap_or_default();
     for _ in 0..2 {
-        history::limits::trim(applier, id, 0)?;
-        let trimmed = describe_histories(&applier.batch, Some(name))?
+        history::limits::trim(&mut store.recorder, &mut store.cx, id, 0)?;
+        let trimmed = describe_histories(&store.batch, Some(name))?
             .pop()
             .unwrap_or_default();
         if trimmed.bytes >= history.bytes {
@@ -130,7 +145,7 @@ fn trim(applier: &mut Applier<'_>, name: &str, losses: &mut Losses) -> Result<()
         losses.erases_history_bytes += history.bytes - trimmed.bytes;
         history = trimmed;
     }
-    losses.erases_history_bytes += excess(&history, applier.date);
+    losses.erases_history_bytes += excess(&history, store.date);
     losses.is_estimate = true;
     Ok(())
 }

@@ -9,65 +9,62 @@ use super::{
     executor::{Mode, execute},
     put,
 };
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::context::lookup;
 use crate::state_machine::layout::record::EntryHead;
 use crate::state_machine::refusal::StoreError;
+use crate::state_machine::store::Store;
 
-pub fn run(applier: &mut Applier<'_>, txn: &Txn) -> Result<TxnReply, StoreError> {
+pub fn run(store: &mut Store<'_>, txn: &Txn) -> Result<TxnReply, StoreError> {
     let puts = txn.then.iter().map(|operation| match operation {
         Operation::Put(put) => Some((&*put.namespace, &*put.key)),
         Operation::Get(_) | Operation::Delete(_) | Operation::DeletePrefix(_) => None,
     });
-    lookup::prepare(&mut applier.batch, puts);
-    let succeeded = all_hold(applier, &txn.compare)?;
+    lookup::prepare(&mut store.batch, puts);
+    let succeeded = all_hold(store, &txn.compare)?;
     let operations = match succeeded {
         true => &txn.then,
         false => &txn.otherwise,
     };
     let results = execute(
-        applier,
+        store,
         operations,
         Mode::Atomic,
         size,
-        |applier, rest, results| {
-            results.push(take(applier, &rest[0])?);
+        |store, rest, results| {
+            results.push(take(store, &rest[0])?);
             Ok(())
         },
     )?;
     Ok(TxnReply {
-        revision: applier.index,
+        revision: store.index,
         succeeded,
         results,
     })
 }
 
-pub(crate) fn all_hold(
-    applier: &Applier<'_>,
-    comparisons: &[Comparison],
-) -> Result<bool, StoreError> {
+pub(crate) fn all_hold(store: &Store<'_>, comparisons: &[Comparison]) -> Result<bool, StoreError> {
     for comparison in comparisons {
-        if !holds(applier, comparison)? {
+        if !holds(store, comparison)? {
             return Ok(false);
         }
-        applier.check_cost()?;
+        store.check_cost()?;
     }
     Ok(true)
 }
 
-fn take(applier: &mut Applier<'_>, operation: &Operation) -> Result<TxnResult, StoreError> {
+fn take(store: &mut Store<'_>, operation: &Operation) -> Result<TxnResult, StoreError> {
     Ok(match operation {
-        Operation::Put(put) => TxnResult::Put(put::put(applier, put)?),
+        Operation::Put(put) => TxnResult::Put(put::put(store, put)?),
         Operation::Get(get) => {
-            let found = lookup::shown(applier, &get.namespace, &get.key)?;
+            let found = lookup::shown(store, &get.namespace, &get.key)?;
             if let Some(found) = &found {
                 found.value(&get.namespace, &get.key)?;
             }
-            TxnResult::Get(found.map(|found| found.entry(get.key.clone(), false, applier.clock)))
+            TxnResult::Get(found.map(|found| found.entry(get.key.clone(), false, store.clock)))
         }
-        Operation::Delete(delete) => TxnResult::Deleted(delete::delete(applier, delete)?),
+        Operation::Delete(delete) => TxnResult::Deleted(delete::delete(store, delete)?),
         Operation::DeletePrefix(delete) => {
-            TxnResult::Deleted(delete::delete_prefix(applier, delete)?)
+            TxnResult::Deleted(delete::delete_prefix(store, delete)?)
         }
     })
 }
@@ -82,8 +79,8 @@ fn size(result: &TxnResult) -> u64 {
     entries.iter().map(|entry| entry.size).sum()
 }
 
-fn holds(applier: &Applier<'_>, comparison: &Comparison) -> Result<bool, StoreError> {
-    let found = lookup::shown(applier, &comparison.namespace, &comparison.key)?;
+fn holds(store: &Store<'_>, comparison: &Comparison) -> Result<bool, StoreError> {
+    let found = lookup::shown(store, &comparison.namespace, &comparison.key)?;
     let number = |number: fn(&EntryHead) -> u64| found.as_ref().map_or(0, |it| number(&it.head));
     Ok(match &comparison.target {
         Target::Exists(wanted) => found.is_some() == *wanted,

@@ -13,11 +13,11 @@
 
 use std::{cell::Cell, collections::BTreeMap};
 
-use common::{protocol::Feature, types::Rejection};
+use common::types::Rejection;
 
-use crate::engine::{EngineError, RawKey, Slice};
-use crate::limits::{MAX_REPLY, RUN_WORK};
-use crate::state_machine::apply::applier::Applier;
+use crate::engine::RawKey;
+use crate::limits::MAX_REPLY;
+use crate::state_machine::layout::proposal::Policy;
 
 /// The work of parsing and formatting one byte of a value with fields.
 pub(crate) const FIELDS_WORK: u64 = 6;
@@ -58,53 +58,32 @@ impl Spent {
     pub(crate) fn track_changes(&mut self) {
         self.sizes = Some(BTreeMap::new());
     }
+
+    /// Counts a value that the command writes.
+    pub(crate) fn count_value(&mut self, place: &RawKey, size: u64) {
+        self.work.set(self.work() + size);
+        if let Some(sizes) = &mut self.sizes {
+            self.changed += size;
+            self.changed -= sizes.insert(place.clone(), size).unwrap_or(0);
+        }
+    }
+
+    /// Rejects a cost that is too high for an atomic command.
+    pub(crate) fn check(&self, policy: Policy) -> Result<(), Rejection> {
+        check_limit(self.work(), policy.max_work())?;
+        check_limit(self.changed, policy.max_changed())
+    }
 }
 
-/// Rejects a reply that is too large.
-pub(crate) fn check_reply(size: u64) -> Result<(), Rejection> {
-    if size > MAX_REPLY {
-        let limit = MAX_REPLY;
+/// Rejects a size above a limit. [`Rejection`] is frozen, so all limits on cost share one variant.
+pub(crate) fn check_limit(size: u64, limit: u64) -> Result<(), Rejection> {
+    if size > limit {
         return Err(Rejection::ReplyTooLarge { size, limit });
     }
     Ok(())
 }
 
-impl Applier<'_> {
-    /// Counts work, if possible before it is done.
-    ///
-    /// # Errors
-    /// [`EngineError::Interrupted`]
-    pub(crate) fn charge(&self, work: u64) -> Result<(), EngineError> {
-        self.cost.add(work);
-        self.batch.spend(work)
-    }
-
-    /// Writes a record with data of a user, and counts it.
-    pub(crate) fn put_value(&mut self, place: RawKey, stored: Slice) {
-        let (cost, size) = (&mut self.cost, stored.len() as u64);
-        cost.work.set(cost.work() + size);
-        if let Some(sizes) = &mut cost.sizes {
-            cost.changed += size;
-            cost.changed -= sizes.insert(place.clone(), size).unwrap_or(0);
-        }
-        self.batch.put(place, stored);
-    }
-
-    /// Whether a run that started at this work should leave its other steps to another command.
-    pub(crate) fn has_run_enough(&self, start: u64) -> bool {
-        self.has(Feature::CostLimits) && self.cost.work() - start > RUN_WORK
-    }
-
-    /// Rejects an atomic command that costs too much.
-    pub(crate) fn check_cost(&self) -> Result<(), Rejection> {
-        for (size, limit) in [
-            (self.cost.work(), self.policy.max_work()),
-            (self.cost.changed, self.policy.max_changed()),
-        ] {
-            if self.has(Feature::CostLimits) && size > limit {
-                return Err(Rejection::ReplyTooLarge { size, limit });
-            }
-        }
-        Ok(())
-    }
+/// Rejects a reply that is too large.
+pub(crate) fn check_reply(size: u64) -> Result<(), Rejection> {
+    check_limit(size, MAX_REPLY)
 }

@@ -21,9 +21,9 @@ use std::time::Duration;
 use common::protocol::Feature;
 use serde::{Deserialize, Serialize};
 
+use super::current::Context;
 use crate::engine::{EngineError, Reader};
 use crate::limits::MAX_CLOCK_SKEW;
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::layout::keys::Key;
 use crate::state_machine::layout::proposal::Upkeep;
 use crate::state_machine::layout::time::{self, Epoch};
@@ -90,72 +90,6 @@ pub fn due_jump(reader: &dyn Reader, clock: u64, date: u64) -> Result<Option<Upk
         .map(|from| Upkeep::Jump { from }))
 }
 
-impl Applier<'_> {
-    /// Takes over the clock and the date of a log entry.
-    pub(crate) fn set_time(&mut self, now: u64, date: u64) -> Result<(), EngineError> {
-        let before = self.clock;
-        (self.clock, self.date) = (before.max(now), date);
-        if !self.has(Feature::Dates) {
-            return Ok(());
-        }
-        let expected = self.epoch.date(self.clock);
-        if (expected..=expected.saturating_add(JITTER_MS)).contains(&date) {
-            return Ok(());
-        }
-        let reached = self.epoch.date(before);
-        let must_wait = date < reached
-            && deadlines::first_date(&self.batch)?.is_some_and(|first| first <= reached);
-        // The first entry with this feature has no earlier date to compare with.
-        if are_apart(date, expected) && self.epoch != Epoch::default() {
-            match date.checked_sub(expected) {
-                Some(millis) => self.note_gap(millis)?,
-                None => self.note_jump(expected)?,
-            }
-        }
-        let date = if must_wait { reached } else { date };
-        self.epoch = Epoch(date.wrapping_sub(self.clock).cast_signed());
-        self.batch
-            .put(Key::Epoch.encode(), record::encode(&self.epoch));
-        Ok(())
-    }
-
-    fn note_gap(&mut self, millis: u64) -> Result<(), EngineError> {
-        let (mut shifts, clock) = (shifts(&self.batch)?, self.clock);
-        let gaps = &mut shifts.gaps;
-        gaps.push(Gap { clock, millis });
-        if gaps.len() > MAX_GAPS {
-            let oldest = gaps.remove(0);
-            gaps[0].millis = gaps[0].millis.saturating_add(oldest.millis);
-        }
-        self.batch.put(Key::Jumps.encode(), record::encode(&shifts));
-        Ok(())
-    }
-
-    /// Notes a jump to the date of the current entry.
-    pub(crate) fn note_jump(&mut self, from: u64) -> Result<(), EngineError> {
-        let (mut shifts, clock, to) = (shifts(&self.batch)?, self.clock, self.date);
-        // Each entry shows a jump back again, until the epoch can follow it.
-        let is_known = |last: &Jump| {
-            let since = clock.saturating_sub(last.clock);
-            last.to < last.from && !are_apart(last.to.saturating_add(since), to)
-        };
-        if to < from && shifts.jumps.last().is_some_and(is_known) {
-            return Ok(());
-        }
-        shifts.jumps.push(Jump {
-            revision: self.index,
-            clock,
-            from,
-            to,
-        });
-        if shifts.jumps.len() > MAX_JUMPS {
-            shifts.jumps.remove(0);
-        }
-        self.batch.put(Key::Jumps.encode(), record::encode(&shifts));
-        Ok(())
-    }
-}
-
 /// Returns whether the state misjudges a key with a date, until another log entry corrects the epoch.
 pub fn is_date_outdated(reader: &dyn Reader, clock: u64, date: u64) -> Result<bool, EngineError> {
     let Some(epoch) = record::find::<Epoch>(reader, Key::Epoch)? else {
@@ -192,4 +126,67 @@ impl Today {
         let without_gaps = recent.fold(self.date, |today, it| today.saturating_sub(it.millis));
         time::until(without_gaps, date) > age
     }
+}
+
+/// Takes over the clock and the date of a log entry.
+pub(crate) fn set_time(cx: &mut Context<'_>, now: u64, date: u64) -> Result<(), EngineError> {
+    let before = cx.clock;
+    (cx.clock, cx.date) = (before.max(now), date);
+    if !cx.has(Feature::Dates) {
+        return Ok(());
+    }
+    let expected = cx.epoch.date(cx.clock);
+    if (expected..=expected.saturating_add(JITTER_MS)).contains(&date) {
+        return Ok(());
+    }
+    let reached = cx.epoch.date(before);
+    let must_wait =
+        date < reached && deadlines::first_date(&cx.batch)?.is_some_and(|first| first <= reached);
+    // The first entry with this feature has no earlier date to compare with.
+    if are_apart(date, expected) && cx.epoch != Epoch::default() {
+        match date.checked_sub(expected) {
+            Some(millis) => note_gap(cx, millis)?,
+            None => note_jump(cx, expected)?,
+        }
+    }
+    let date = if must_wait { reached } else { date };
+    cx.epoch = Epoch(date.wrapping_sub(cx.clock).cast_signed());
+    cx.batch.put(Key::Epoch.encode(), record::encode(&cx.epoch));
+    Ok(())
+}
+
+fn note_gap(cx: &mut Context<'_>, millis: u64) -> Result<(), EngineError> {
+    let (mut shifts, clock) = (shifts(&cx.batch)?, cx.clock);
+    let gaps = &mut shifts.gaps;
+    gaps.push(Gap { clock, millis });
+    if gaps.len() > MAX_GAPS {
+        let oldest = gaps.remove(0);
+        gaps[0].millis = gaps[0].millis.saturating_add(oldest.millis);
+    }
+    cx.batch.put(Key::Jumps.encode(), record::encode(&shifts));
+    Ok(())
+}
+
+/// Notes a jump to the date of the current entry.
+pub(crate) fn note_jump(cx: &mut Context<'_>, from: u64) -> Result<(), EngineError> {
+    let (mut shifts, clock, to) = (shifts(&cx.batch)?, cx.clock, cx.date);
+    // Each entry shows a jump back again, until the epoch can follow it.
+    let is_known = |last: &Jump| {
+        let since = clock.saturating_sub(last.clock);
+        last.to < last.from && !are_apart(last.to.saturating_add(since), to)
+    };
+    if to < from && shifts.jumps.last().is_some_and(is_known) {
+        return Ok(());
+    }
+    shifts.jumps.push(Jump {
+        revision: cx.index,
+        clock,
+        from,
+        to,
+    });
+    if shifts.jumps.len() > MAX_JUMPS {
+        shifts.jumps.remove(0);
+    }
+    cx.batch.put(Key::Jumps.encode(), record::encode(&shifts));
+    Ok(())
 }

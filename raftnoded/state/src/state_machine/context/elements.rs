@@ -8,9 +8,8 @@ use common::{
     types::{CollectionKind, Element, Score, StreamId},
 };
 
-use super::meter::Meter;
+use super::{current::Context, meter::Meter};
 use crate::engine::{self, RawKey, Reader, Slice};
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::layout::collection::{self, NAMED, ORDERED, Record};
 use crate::state_machine::layout::entry::Found;
 use crate::state_machine::layout::keys::Key;
@@ -33,10 +32,10 @@ pub struct State<'a> {
 }
 
 impl<'a> State<'a> {
-    pub fn of(applier: &'a Applier<'_>, meter: &'a Meter) -> Self {
+    pub fn of(cx: &'a Context<'_>, meter: &'a Meter) -> Self {
         Self {
-            reader: &applier.batch,
-            clock: applier.clock,
+            reader: &cx.batch,
+            clock: cx.clock,
             meter,
         }
     }

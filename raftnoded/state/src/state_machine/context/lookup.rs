@@ -1,9 +1,9 @@
 //! Makes the lookups of many keys cheaper. The keys of an import are often in order and new, which one scan shows for all of
 //! them. Other keys are prefetched.
 
+use super::current::Context;
 use crate::engine::{Batch, EngineError, Reader};
 use crate::limits::PREFETCH_FROM;
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::layout::{entry::Found, keys::Key, namespace, record};
 
 /// Fewer lookups cost less than a scan of RocksDB.
@@ -42,41 +42,37 @@ pub(crate) fn prepare<'k>(
 }
 
 /// Returns an entry, even if it has expired.
-pub fn find(applier: &Applier<'_>, key: Key<'_>) -> Result<Option<Found>, EngineError> {
-    find_at(applier, key, &key.encode())
+pub fn find(cx: &Context<'_>, key: Key<'_>) -> Result<Option<Found>, EngineError> {
+    find_at(cx, key, &key.encode())
 }
 
 /// The same, for a key that is already encoded.
 pub(crate) fn find_at(
-    applier: &Applier<'_>,
+    cx: &Context<'_>,
     key: Key<'_>,
     place: &[u8],
 ) -> Result<Option<Found>, EngineError> {
-    let Some(stored) = applier.batch.get(place)? else {
+    let Some(stored) = cx.batch.get(place)? else {
         return Ok(None);
     };
-    applier.charge(stored.len() as u64)?;
-    Found::read(&applier.batch, key, stored).map(Some)
+    cx.charge(stored.len() as u64)?;
+    Found::read(&cx.batch, key, stored).map(Some)
 }
 
 /// Returns an entry that is known to be stored.
-pub fn require(applier: &Applier<'_>, key: Key<'_>) -> Result<Found, EngineError> {
-    find(applier, key)?.ok_or_else(|| record::corrupt(key, "it is missing"))
+pub fn require(cx: &Context<'_>, key: Key<'_>) -> Result<Found, EngineError> {
+    find(cx, key)?.ok_or_else(|| record::corrupt(key, "it is missing"))
 }
 
 /// Returns an entry, unless it has expired.
-pub(crate) fn find_live(applier: &Applier<'_>, key: Key<'_>) -> Result<Option<Found>, EngineError> {
-    Ok(find(applier, key)?.filter(|found| found.is_live(applier.clock)))
+pub(crate) fn find_live(cx: &Context<'_>, key: Key<'_>) -> Result<Option<Found>, EngineError> {
+    Ok(find(cx, key)?.filter(|found| found.is_live(cx.clock)))
 }
 
 /// Returns an entry, unless it has expired. In a missing namespace, no key exists.
-pub fn shown(
-    applier: &Applier<'_>,
-    namespace: &str,
-    key: &[u8],
-) -> Result<Option<Found>, EngineError> {
-    match namespace::find(&applier.batch, namespace)? {
-        Some(space) => find_live(applier, Key::Entry(space.id, key)),
+pub fn shown(cx: &Context<'_>, namespace: &str, key: &[u8]) -> Result<Option<Found>, EngineError> {
+    match namespace::find(&cx.batch, namespace)? {
+        Some(space) => find_live(cx, Key::Entry(space.id, key)),
         None => Ok(None),
     }
 }

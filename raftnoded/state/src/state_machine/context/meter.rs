@@ -7,7 +7,7 @@ use std::cell::Cell;
 
 use common::{protocol::Answer, types::Rejection};
 
-use super::cost::check_reply;
+use super::cost;
 use crate::state_machine::layout::proposal::Policy;
 
 /// The work of reading a record, without its bytes: a step scans at most about a million.
@@ -41,10 +41,7 @@ pub(crate) struct Meter {
 fn add(total: &Cell<u64>, more: u64, limit: u64) -> Result<(), Rejection> {
     let size = total.get().saturating_add(more);
     total.set(size);
-    match size > limit {
-        true => Err(Rejection::ReplyTooLarge { size, limit }),
-        false => Ok(()),
-    }
+    cost::check_limit(size, limit)
 }
 
 impl Meter {
@@ -106,7 +103,7 @@ impl Meter {
         if is_one {
             Ok(())
         } else {
-            check_reply(answer.size())
+            cost::check_reply(answer.size())
         }
     }
 }

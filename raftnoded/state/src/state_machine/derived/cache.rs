@@ -22,16 +22,16 @@
 //!
 //! A cache exceeds its quota until upkeep has caught up if one log entry cannot evict enough, or while it has a job.
 
-use std::ops::Bound;
+use std::{collections::BTreeSet, ops::Bound};
 
 use bytes::Bytes;
 use common::protocol::Cache;
 
 use super::parts;
-use crate::engine::{EngineError, RawKey, Reader};
+use crate::engine::{Batch, EngineError, RawKey, Reader};
 use crate::limits::{MAX_CHANGED, PIECE_KEYS};
-use crate::state_machine::apply::applier::Applier;
-use crate::state_machine::layout::keys::{self, Key};
+use crate::state_machine::context::Context;
+use crate::state_machine::layout::keys::{self, Key, NamespaceId};
 use crate::state_machine::layout::namespace;
 use crate::state_machine::layout::record::{
     self, CacheRecord, EntryHead, Life, NamespaceRecord, scan,
@@ -60,49 +60,102 @@ pub(crate) fn rank(head: &EntryHead) -> (usize, u64) {
     }
 }
 
-/// Moves a key in the index, if its namespace is a cache. The caller stores the record of the namespace.
-#[inline]
-pub(crate) fn reindex(
-    applier: &mut Applier<'_>,
-    space: &mut NamespaceRecord,
-    key: &[u8],
-    [old, new]: [Option<&EntryHead>; 2],
-) {
-    let Some(cache) = &mut space.cache else {
-        return;
-    };
-    let (old, new) = (old.map(rank), new.map(rank));
-    if let Some(old) = old.filter(|old| Some(*old) != new) {
-        applier.batch.delete(cache.place(old, key));
+/// Returns a cache with an empty index.
+pub(crate) fn new_index(cx: &mut Context<'_>, evicted: u64) -> Result<CacheRecord, EngineError> {
+    let index = parts::next_id(&cx.batch)?;
+    parts::take_id(cx, index);
+    Ok(CacheRecord {
+        index,
+        floors: [u64::MAX; 3],
+        evicted,
+        unindexed: None,
+    })
+}
+
+pub(crate) fn place(cache: &CacheRecord, (section, time): (usize, u64), key: &[u8]) -> RawKey {
+    let start = Key::Element(cache.index, SECTION + section as u8, &[]).encode();
+    RawKey::join(&[&start, &time.to_be_bytes(), key])
+}
+
+fn add(cache: &mut CacheRecord, batch: &mut Batch<'_>, rank: (usize, u64), key: &[u8]) {
+    batch.put(place(cache, rank, key), &[][..]);
+    cache.floors[rank.0] = cache.floors[rank.0].min(rank.1);
+}
+
+/// Returns the times and the keys of a section, in order.
+pub(crate) fn section<'r>(
+    cache: &CacheRecord,
+    reader: &'r dyn Reader,
+    section: usize,
+) -> impl Iterator<Item = Result<(u64, Bytes), EngineError>> + use<'r> {
+    let start = Bound::Included(place(cache, (section, cache.floors[section]), &[]));
+    let end = Key::Element(cache.index, SECTION + section as u8 + 1, &[]).encode();
+    scan(reader, (start, Bound::Excluded(end)), false).map(|found| {
+        let (place, _) = found?;
+        match place[Key::ELEMENT_PREFIX..].split_first_chunk() {
+            Some((time, key)) => Ok((u64::from_be_bytes(*time), Bytes::copy_from_slice(key))),
+            None => Err(record::corrupt(Key::decode(&place)?, "it has no time")),
+        }
+    })
+}
+
+/// The caches that the current log entry may have filled.
+#[derive(Default)]
+pub(crate) struct Caches(BTreeSet<NamespaceId>);
+
+impl Caches {
+    /// Moves a key in the index, if its namespace is a cache. The caller stores the record of the namespace.
+    #[inline]
+    pub fn reindex(
+        &mut self,
+        batch: &mut Batch<'_>,
+        space: &mut NamespaceRecord,
+        key: &[u8],
+        [old, new]: [Option<&EntryHead>; 2],
+    ) {
+        let Some(cache) = &mut space.cache else {
+            return;
+        };
+        let (old, new) = (old.map(rank), new.map(rank));
+        if let Some(old) = old.filter(|old| Some(*old) != new) {
+            batch.delete(place(cache, old, key));
+        }
+        if let Some(new) = new.filter(|new| Some(*new) != old) {
+            add(cache, batch, new, key);
+        }
+        if new.is_some() {
+            self.0.insert(space.id);
+        }
     }
-    if let Some(new) = new.filter(|new| Some(*new) != old) {
-        cache.add(applier, new, key);
+
+    /// Notes that a namespace may exceed its quotas, if it is a cache.
+    pub fn note_growth(&mut self, space: &NamespaceRecord) {
+        self.0.extend(space.cache.as_ref().map(|_| space.id));
     }
-    if new.is_some() {
-        applier.grown_caches.insert(space.id);
+
+    /// Removes and returns a cache that may exceed its quotas.
+    pub fn pop_grown(&mut self) -> Option<NamespaceId> {
+        self.0.pop_first()
     }
 }
 
 /// Drops the index and the mark of a namespace that stops being a cache.
-pub(crate) fn forget(applier: &mut Applier<'_>, name: &str, space: &NamespaceRecord) {
+pub(crate) fn forget(cx: &mut Context<'_>, name: &str, space: &NamespaceRecord) {
     if let Some(cache) = &space.cache {
-        parts::store_dropped(applier, cache.index, None);
-        applier.batch.delete(Key::Cache(name).encode());
+        parts::store_dropped(cx, cache.index, None);
+        cx.batch.delete(Key::Cache(name).encode());
     }
 }
 
 /// Drops the index of a cache whose keys are all gone, and returns its new record.
-pub(crate) fn clear(
-    applier: &mut Applier<'_>,
-    old: &CacheRecord,
-) -> Result<CacheRecord, EngineError> {
-    parts::store_dropped(applier, old.index, None);
-    CacheRecord::new(applier, old.evicted)
+pub(crate) fn clear(cx: &mut Context<'_>, old: &CacheRecord) -> Result<CacheRecord, EngineError> {
+    parts::store_dropped(cx, old.index, None);
+    new_index(cx, old.evicted)
 }
 
 /// Adds some of the keys that the index may lack.
 pub(crate) fn fill_index(
-    applier: &mut Applier<'_>,
+    cx: &mut Context<'_>,
     space: &mut NamespaceRecord,
 ) -> Result<(), EngineError> {
     let Some(cache) = &mut space.cache else {
@@ -113,7 +166,7 @@ pub(crate) fn fill_index(
     };
     let range = KeyRange::ALL.within(Bound::Included(&first), Bound::Unbounded);
     let (mut ranks, mut bytes) = (Vec::new(), 0);
-    for found in scan(&applier.batch, keys::entries(space.id, range), false) {
+    for found in scan(&cx.batch, keys::entries(space.id, range), false) {
         let (place, stored) = found?;
         let key = Bytes::copy_from_slice(namespace::entry_key(&place)?.1);
         if ranks.len() >= PIECE_KEYS as usize || bytes >= MAX_CHANGED {
@@ -127,7 +180,7 @@ pub(crate) fn fill_index(
         ));
     }
     for (rank, key) in ranks {
-        cache.add(applier, rank, &key);
+        add(cache, &mut cx.batch, rank, &key);
     }
     Ok(())
 }
@@ -191,45 +244,4 @@ pub fn evicted(reader: &dyn Reader, name: &str) -> Result<Option<u64>, EngineErr
     Ok(namespace::find(reader, name)?
         .and_then(|it| it.cache)
         .map(|it| it.evicted))
-}
-
-impl CacheRecord {
-    /// Returns a cache with an empty index.
-    pub(crate) fn new(applier: &mut Applier<'_>, evicted: u64) -> Result<Self, EngineError> {
-        let index = parts::next_id(&applier.batch)?;
-        parts::take_id(applier, index);
-        Ok(Self {
-            index,
-            floors: [u64::MAX; 3],
-            evicted,
-            unindexed: None,
-        })
-    }
-
-    pub(crate) fn place(&self, (section, time): (usize, u64), key: &[u8]) -> RawKey {
-        let start = Key::Element(self.index, SECTION + section as u8, &[]).encode();
-        RawKey::join(&[&start, &time.to_be_bytes(), key])
-    }
-
-    fn add(&mut self, applier: &mut Applier<'_>, rank: (usize, u64), key: &[u8]) {
-        applier.batch.put(self.place(rank, key), &[][..]);
-        self.floors[rank.0] = self.floors[rank.0].min(rank.1);
-    }
-
-    /// Returns the times and the keys of a section, in order.
-    pub(crate) fn section<'r>(
-        &self,
-        reader: &'r dyn Reader,
-        section: usize,
-    ) -> impl Iterator<Item = Result<(u64, Bytes), EngineError>> + use<'r> {
-        let start = Bound::Included(self.place((section, self.floors[section]), &[]));
-        let end = Key::Element(self.index, SECTION + section as u8 + 1, &[]).encode();
-        scan(reader, (start, Bound::Excluded(end)), false).map(|found| {
-            let (place, _) = found?;
-            match place[Key::ELEMENT_PREFIX..].split_first_chunk() {
-                Some((time, key)) => Ok((u64::from_be_bytes(*time), Bytes::copy_from_slice(key))),
-                None => Err(record::corrupt(Key::decode(&place)?, "it has no time")),
-            }
-        })
-    }
 }

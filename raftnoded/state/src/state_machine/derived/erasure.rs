@@ -18,9 +18,9 @@ use common::{protocol::Feature, types::ONCE_RETENTION};
 use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
 
-use super::events::Erased;
+use super::events::{Erased, Events};
 use crate::engine::{EngineError, Reader};
-use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::context::Context;
 use crate::state_machine::layout::{globals::clock, keys::Key, proposal::Upkeep, record};
 
 /// The milliseconds after which the replies to single commands have expired.
@@ -67,10 +67,8 @@ impl Erasure {
         });
     }
 
-    pub(crate) fn store(&self, applier: &mut Applier<'_>) {
-        applier
-            .batch
-            .put(Key::Erasure.encode(), record::encode(self));
+    pub(crate) fn store(&self, cx: &mut Context<'_>) {
+        cx.batch.put(Key::Erasure.encode(), record::encode(self));
     }
 }
 
@@ -90,10 +88,8 @@ impl Mark<'_> {
         Key::Erased(SipHasher13::new().hash(&record::encode(&self)))
     }
 
-    fn set(self, applier: &mut Applier<'_>) {
-        applier
-            .batch
-            .put(self.key().encode(), record::encode(&applier.index));
+    fn set(self, cx: &mut Context<'_>) {
+        cx.batch.put(self.key().encode(), record::encode(&cx.index));
     }
 
     pub(crate) fn is_after(self, reader: &dyn Reader, revision: u64) -> Result<bool, EngineError> {
@@ -103,39 +99,40 @@ impl Mark<'_> {
 
 /// Notes that the current command erases the past values of a key, or of all keys. It takes constant time.
 pub(crate) fn note(
-    applier: &mut Applier<'_>,
+    cx: &mut Context<'_>,
+    events: &mut Events,
     namespace: &str,
     key: Option<&[u8]>,
 ) -> Result<(), EngineError> {
-    applier.erased.push(Erased {
+    events.note_erased(Erased {
         namespace: namespace.to_owned(),
-        revision: applier.index,
+        revision: cx.index,
         is_whole: key.is_none(),
     });
-    if applier.has(Feature::Erasure) {
-        Mark::In(namespace, key).set(applier);
-        Mark::Anywhere(key).set(applier);
-        let mut erasure = Erasure::of(&applier.batch)?;
-        erasure.latest = applier.index;
-        erasure.plan(applier.clock);
-        erasure.store(applier);
+    if cx.has(Feature::Erasure) {
+        Mark::In(namespace, key).set(cx);
+        Mark::Anywhere(key).set(cx);
+        let mut erasure = Erasure::of(&cx.batch)?;
+        erasure.latest = cx.index;
+        erasure.plan(cx.clock);
+        erasure.store(cx);
     }
     Ok(())
 }
 
 /// Requests a scrub, unless nothing was erased since the last request. Returns the revision that it covers.
-pub(crate) fn scrub(applier: &mut Applier<'_>) -> Result<u64, EngineError> {
-    let mut erasure = Erasure::of(&applier.batch)?;
+pub(crate) fn scrub(cx: &mut Context<'_>) -> Result<u64, EngineError> {
+    let mut erasure = Erasure::of(&cx.batch)?;
     // Commands before the upgrade have left no marks.
     if erasure.latest == 0 {
-        Mark::Anywhere(None).set(applier);
-        erasure.latest = applier.index;
+        Mark::Anywhere(None).set(cx);
+        erasure.latest = cx.index;
     }
     if erasure.requested < erasure.latest {
         erasure.requested = erasure.latest;
         erasure.sweep.take_if(|sweep| sweep.due.is_some());
-        erasure.plan(applier.clock);
-        erasure.store(applier);
+        erasure.plan(cx.clock);
+        erasure.store(cx);
     }
     Ok(erasure.requested)
 }

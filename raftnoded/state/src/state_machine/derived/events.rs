@@ -18,14 +18,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use common::{
-    protocol::{Bookmark, End, Message, etcd::Pair},
-    types::{self, EventKind, PreviousValue, WatchTarget},
+    protocol::{Answer, Bookmark, End, Message, Mutation, Step, StepResult, etcd::Pair},
+    types::{self, CollectionKind, EventKind, PreviousValue, WatchTarget},
 };
 
 use crate::engine::{EngineError, RawKey, Slice, Writes};
-use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::context::Context;
 use crate::state_machine::layout::entry;
 use crate::state_machine::layout::keys::Key;
+use crate::state_machine::layout::large_change::Job;
 use crate::state_machine::layout::record::{self, EntryHead};
 
 /// A change of an entry, or the deletion of a namespace.
@@ -163,64 +164,6 @@ impl Names {
     }
 }
 
-impl Applier<'_> {
-    /// Notes that an entry has a new expiry.
-    pub(crate) fn emit_touch(&mut self, namespace: &str, place: RawKey) {
-        self.touched.push(Event {
-            revision: self.index,
-            date: self.date,
-            kind: EventKind::Change,
-            namespace: self.names.shared(namespace),
-            place,
-            new: None,
-            old: None,
-        });
-    }
-
-    /// Adds an event with the record of the entry after and before the change.
-    pub(crate) fn emit(
-        &mut self,
-        kind: EventKind,
-        namespace: &str,
-        place: RawKey,
-        new: Option<Slice>,
-        old: Option<Slice>,
-    ) {
-        self.notify_of(kind, namespace, &place, new.as_ref());
-        let namespace = self.names.shared(namespace);
-        let job = self.job_at(&place).map(|job| (job.revision, job.date));
-        let (revision, date) = job.unwrap_or((self.index, self.date));
-        let event = Event {
-            revision,
-            date,
-            kind,
-            namespace,
-            place,
-            new,
-            old,
-        };
-        if job.is_some() {
-            return self.job_events.events.push(event);
-        }
-        self.event_bytes = self.event_bytes.saturating_add(event.size());
-        if self.event_bytes <= self.max_event_bytes {
-            self.events.push(event);
-        }
-    }
-
-    /// Purges the events of this batch, and notes the purge for earlier ones.
-    pub(crate) fn purge_events(&mut self, purge: Purge) {
-        let events = self.events.iter_mut().chain(&mut self.job_events.events);
-        events.for_each(|event| event.purge(&purge));
-        self.purges.push(purge);
-    }
-
-    /// Notes that the current entry has too many events, without creating them.
-    pub(crate) fn skip_events(&mut self) {
-        self.event_bytes = usize::MAX;
-    }
-}
-
 /// Jobs that clients have popped. They may [store them again](crate::hub::Loans).
 #[derive(Debug)]
 pub struct Popped {
@@ -235,6 +178,7 @@ pub struct Popped {
 }
 
 /// The effect of a run of log entries.
+#[derive(Default)]
 pub struct Applied {
     /// The changes, for the engine.
     pub writes: Writes,
@@ -291,4 +235,173 @@ pub struct Erased {
     pub revision: u64,
     /// Whether it covers all keys.
     pub is_whole: bool,
+}
+
+/// Collects everything that a batch tells the layers above the state machine.
+pub(crate) struct Events {
+    applied: Applied,
+    /// The size of the events of the current log entry, including those that were not kept.
+    bytes: usize,
+    max_bytes: usize,
+    names: Names,
+}
+
+/// The numbers of events, touched keys and messages, and the size of the events.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Savepoint(usize, usize, usize, usize);
+
+impl Events {
+    pub fn new() -> Self {
+        Self {
+            applied: Applied::default(),
+            bytes: 0,
+            max_bytes: usize::MAX - 1,
+            names: Names::default(),
+        }
+    }
+
+    /// Drops the events of each log entry that has more than `bytes` of them.
+    pub fn limit(&mut self, bytes: usize) {
+        self.max_bytes = self.max_bytes.min(bytes);
+    }
+
+    /// Adds an event with the record of the entry after and before the change.
+    pub fn emit(
+        &mut self,
+        cx: &Context<'_>,
+        kind: EventKind,
+        namespace: &str,
+        place: RawKey,
+        [new, old]: [Option<Slice>; 2],
+    ) {
+        let namespace = self.names.shared(namespace);
+        let job = cx.locks.holder_of(&place);
+        let (revision, date) = job.map_or((cx.index, cx.date), |job| (job.revision, job.date));
+        let event = Event {
+            revision,
+            date,
+            kind,
+            namespace,
+            place,
+            new,
+            old,
+        };
+        if job.is_some() {
+            return self.applied.jobs.events.push(event);
+        }
+        self.bytes = self.bytes.saturating_add(event.size());
+        if self.bytes <= self.max_bytes {
+            self.applied.events.push(event);
+        }
+    }
+
+    /// Notes that an entry has a new expiry.
+    pub fn touch(&mut self, cx: &Context<'_>, namespace: &str, place: RawKey) {
+        self.applied.touched.push(Event {
+            revision: cx.index,
+            date: cx.date,
+            kind: EventKind::Change,
+            namespace: self.names.shared(namespace),
+            place,
+            new: None,
+            old: None,
+        });
+    }
+
+    /// Purges the events of this batch, and notes the purge for earlier ones.
+    pub fn purge(&mut self, purge: Purge) {
+        let applied = &mut self.applied;
+        let events = applied.events.iter_mut().chain(&mut applied.jobs.events);
+        events.for_each(|event| event.purge(&purge));
+        applied.purges.push(purge);
+    }
+
+    /// Notes that the current log entry has too many events, without creating them.
+    pub fn skip(&mut self) {
+        self.bytes = usize::MAX;
+    }
+
+    pub fn publish(&mut self, message: Message) {
+        self.applied.messages.push(message);
+    }
+
+    pub fn note_lost_notifications(&mut self) {
+        self.applied.lost_notifications = true;
+    }
+
+    pub fn note_bookmark(&mut self, bookmark: Bookmark) {
+        self.applied.bookmarks.push(bookmark);
+    }
+
+    pub fn note_erased(&mut self, erased: Erased) {
+        self.applied.erased.push(erased);
+    }
+
+    pub fn note_start(&mut self, job: &Job) {
+        let started = (job.revision, job.namespace.clone(), job.target.clone());
+        self.applied.jobs.started.push(started);
+    }
+
+    pub fn note_completion(&mut self, job: &Job) {
+        self.applied.jobs.completed.push(job.revision);
+    }
+
+    /// Notes the jobs that steps have popped.
+    pub fn note_pops(&mut self, steps: &[Step], results: &[StepResult]) {
+        for pair in steps.iter().zip(results) {
+            let (Step::Mutate(step), StepResult::Mutated(answer @ Answer::Numbered(..))) = pair
+            else {
+                continue;
+            };
+            let Mutation::Pop { end, .. } = step.operation else {
+                continue;
+            };
+            let (end, bytes) = (
+                (step.kind == CollectionKind::List).then_some(end),
+                answer.size(),
+            );
+            match self.applied.popped.last_mut() {
+                Some(last) if (&last.namespace, last.end) == (&step.namespace, end) => {
+                    (last.pops, last.bytes) = (last.pops + 1, last.bytes + bytes);
+                }
+                _ => self.applied.popped.push(Popped {
+                    namespace: step.namespace.clone(),
+                    end,
+                    pops: 1,
+                    bytes,
+                }),
+            }
+        }
+    }
+
+    /// Returns numbers that change with each event, message and purge.
+    pub fn progress(&self) -> [usize; 3] {
+        let applied = &self.applied;
+        [self.bytes, applied.messages.len(), applied.purges.len()]
+    }
+
+    pub fn savepoint(&self) -> Savepoint {
+        let applied = &self.applied;
+        let (events, touched) = (applied.events.len(), applied.touched.len());
+        Savepoint(events, touched, applied.messages.len(), self.bytes)
+    }
+
+    pub fn roll_back(&mut self, Savepoint(events, touched, messages, bytes): Savepoint) {
+        self.applied.events.truncate(events);
+        self.applied.touched.truncate(touched);
+        self.applied.messages.truncate(messages);
+        self.bytes = bytes;
+    }
+
+    /// Ends a log entry. If it has too many events, all events so far are dropped.
+    pub fn end_entry(&mut self, index: u64) {
+        if std::mem::take(&mut self.bytes) > self.max_bytes {
+            self.applied.events.clear();
+            self.applied.skipped = Some(index);
+        }
+    }
+
+    pub fn finish(self) -> Applied {
+        self.applied
+    }
 }

@@ -13,7 +13,7 @@
 //!   walk over its own tombstones.
 
 use crate::engine::{EngineError, RawKey};
-use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::context::Context;
 use crate::state_machine::layout::keys::{Due, Key, NamespaceId};
 use crate::state_machine::layout::lease;
 use crate::state_machine::layout::record::{self, Life};
@@ -21,21 +21,20 @@ use crate::state_machine::layout::record::{self, Life};
 /// Adds an entry to the index of its deadline or lease. The caller counts the entries of a lease with
 /// [`lease::recount`].
 pub(crate) fn track(
-    applier: &mut Applier<'_>,
+    cx: &mut Context<'_>,
     id: NamespaceId,
     key: &[u8],
     life: Life,
     size: u64,
 ) -> Result<(), EngineError> {
     if let Some(place) = place(id, key, life) {
-        applier.batch.put(place, record::encode(&size));
+        cx.batch.put(place, record::encode(&size));
     }
     // Unlike the end of a TTL, a date can be in the past.
     if let Life::Date(date) = life
-        && record::find(&applier.batch, Key::SweptDates)?.is_none_or(|swept: u64| date < swept)
+        && record::find(&cx.batch, Key::SweptDates)?.is_none_or(|swept: u64| date < swept)
     {
-        applier
-            .batch
+        cx.batch
             .put(Key::SweptDates.encode(), record::encode(&date));
     }
     Ok(())
@@ -43,16 +42,16 @@ pub(crate) fn track(
 
 /// Removes an entry from the index of its deadline or lease.
 pub(crate) fn untrack(
-    applier: &mut Applier<'_>,
+    cx: &mut Context<'_>,
     id: NamespaceId,
     key: &[u8],
     life: Life,
 ) -> Result<(), EngineError> {
     if let Some(place) = place(id, key, life) {
-        applier.batch.delete(place);
+        cx.batch.delete(place);
     }
     let lease = life.lease();
-    lease.map_or(Ok(()), |lease| recount(applier, lease, -1))
+    lease.map_or(Ok(()), |lease| recount(cx, lease, -1))
 }
 
 fn place(id: NamespaceId, key: &[u8], life: Life) -> Option<RawKey> {
@@ -67,16 +66,12 @@ fn place(id: NamespaceId, key: &[u8], life: Life) -> Option<RawKey> {
 }
 
 /// Adds to the number of entries of a lease.
-pub(crate) fn recount(
-    applier: &mut Applier<'_>,
-    id: u64,
-    difference: i64,
-) -> Result<(), EngineError> {
-    let mut lease = lease::require(&applier.batch, id)?;
+pub(crate) fn recount(cx: &mut Context<'_>, id: u64, difference: i64) -> Result<(), EngineError> {
+    let mut lease = lease::require(&cx.batch, id)?;
     lease.keys = lease
         .keys
         .checked_add_signed(difference)
         .ok_or_else(|| record::corrupt(Key::Lease(id), "it has more entries than it counts"))?;
-    lease::store(applier, id, &lease);
+    lease::store(&mut cx.batch, id, &lease);
     Ok(())
 }

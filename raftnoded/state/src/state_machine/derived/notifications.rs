@@ -16,34 +16,33 @@ use common::{
     types::{CollectionKind, EventKind, Lifetime, ValueChange},
 };
 
+use super::events::{Events, Names};
 use crate::engine::{EngineError, Reader, Slice};
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::layout::{keys::Key, record};
 
-/// The most notices of one log entry. Beyond that, their subscribers learn that they have missed some.
-const MAX_NOTICES: usize = 100_000;
+/// The most notifications of one log entry. Beyond that, their subscribers learn that they have missed some.
+const MAX_NOTIFICATIONS: usize = 100_000;
 
 const SET: &str = "set";
 const DEL: &str = "del";
 
 #[derive(Clone)]
-struct Notice {
+struct Notification {
     namespace: Arc<str>,
     key: Bytes,
     name: &'static str,
 }
 
-/// The notices of the current log entry.
+/// The notifications of the current log entry.
 #[derive(Default)]
-pub(crate) struct Notices {
+pub(crate) struct Notifications {
     /// Whether this member has a subscriber for them.
-    pub is_wanted: bool,
-    /// Whether a log entry of the batch had too many.
-    pub are_lost: bool,
-    all: Vec<Notice>,
+    is_wanted: bool,
+    names: Names,
+    all: Vec<Notification>,
 }
 
-impl Notices {
+impl Notifications {
     pub(crate) fn len(&self) -> usize {
         self.all.len()
     }
@@ -58,38 +57,120 @@ impl Notices {
         deletes.for_each(|it| it.name = "evicted");
     }
 
-    /// Names the notices from a position on after the steps that made them. Several steps are a series.
+    /// Names the notifications from a position on after the steps that made them. Several steps are a series.
     #[inline]
     pub(crate) fn call_after(&mut self, from: usize, steps: &[Step]) {
         if from >= self.all.len() {
             return;
         }
-        for notice in self.all.split_off(from) {
+        for notification in self.all.split_off(from) {
             let mut names = Vec::new();
-            match notice.name {
+            match notification.name {
                 SET | DEL => steps
                     .iter()
-                    .for_each(|step| add_names(step, &notice, &mut names)),
+                    .for_each(|step| add_names(step, &notification, &mut names)),
                 other => names.push(other),
             }
             // A collection goes with its last element.
-            if notice.name == DEL && !matches!(steps, [Step::Rename(_)]) {
+            if notification.name == DEL && !matches!(steps, [Step::Rename(_)]) {
                 names.push(DEL);
             }
-            let named = names.into_iter().map(|name| Notice {
+            let named = names.into_iter().map(|name| Notification {
                 name,
-                ..notice.clone()
+                ..notification.clone()
             });
             self.all.extend(named);
         }
     }
+
+    /// Makes notifications from now on, because this member has a subscriber for them.
+    pub(crate) fn enable(&mut self) {
+        self.is_wanted = true;
+    }
+
+    #[inline]
+    pub(crate) fn notify(&mut self, namespace: &str, key: &[u8], name: &'static str) {
+        if self.is_wanted && self.all.len() < MAX_NOTIFICATIONS {
+            self.all.push(Notification {
+                namespace: self.names.shared(namespace),
+                key: Bytes::copy_from_slice(key),
+                name,
+            });
+        }
+    }
+
+    /// Leaves the notification for an event, given the new record of its entry.
+    #[inline]
+    pub(crate) fn notify_of(
+        &mut self,
+        kind: EventKind,
+        namespace: &str,
+        place: &[u8],
+        new: Option<&Slice>,
+    ) {
+        if !self.is_wanted {
+            return;
+        }
+        let key = place.get(Key::ENTRY_PREFIX..).unwrap_or_default();
+        let head = new.and_then(|new| record::decode_entry(Key::Entry(0, key), new).ok());
+        if head.is_some_and(|(head, _)| head.version == 1) {
+            self.notify(namespace, key, "new");
+        }
+        let name = match kind {
+            EventKind::Put | EventKind::Change => SET,
+            EventKind::Delete => DEL,
+            EventKind::Expire => "expired",
+            EventKind::NamespaceDeleted => return,
+        };
+        self.notify(namespace, key, name);
+    }
+
+    /// Turns the notifications of the current log entry into messages.
+    pub(crate) fn publish(
+        &mut self,
+        reader: &dyn Reader,
+        events: &mut Events,
+    ) -> Result<(), EngineError> {
+        let (all, mut known) = (std::mem::take(&mut self.all), None);
+        let is_cut = all.len() >= MAX_NOTIFICATIONS;
+        for Notification {
+            namespace,
+            key,
+            name,
+        } in all
+        {
+            let setting = match &known {
+                Some((other, setting)) if *other == namespace => *setting,
+                _ => notified(reader, &namespace)?,
+            };
+            if is_cut && setting != Notified::default() {
+                events.note_lost_notifications();
+                break;
+            }
+            let (class, name) = (class_of(name), Bytes::from_static(name.as_bytes()));
+            for (letter, start, rest, content) in
+                [(b'K', KEYSPACE, &key, &name), (b'E', KEYEVENT, &name, &key)]
+            {
+                if setting.has(class) && setting.has(letter) {
+                    events.publish(Message {
+                        namespace: space_of(&namespace),
+                        channel: [start, b"__:", rest].concat().into(),
+                        is_sharded: false,
+                        content: content.clone(),
+                    });
+                }
+            }
+            known = Some((namespace, setting));
+        }
+        Ok(())
+    }
 }
 
-/// Adds the names of what a step has done to the key of a notice, except for `del`.
-fn add_names(step: &Step, notice: &Notice, names: &mut Vec<&'static str>) {
-    let is_deleted = notice.name == DEL;
+/// Adds the names of what a step has done to the key of a notification, except for `del`.
+fn add_names(step: &Step, notification: &Notification, names: &mut Vec<&'static str>) {
+    let is_deleted = notification.name == DEL;
     names.extend_from_slice(match step {
-        Step::Mutate(step) => return add_mutation(step, notice, names),
+        Step::Mutate(step) => return add_mutation(step, notification, names),
         Step::Rename(_) if is_deleted => &["rename_from"],
         Step::Rename(_) => &["rename_to"],
         Step::Put(put) | Step::PutTyped(TypedPut { put, .. })
@@ -126,7 +207,11 @@ fn add_names(step: &Step, notice: &Notice, names: &mut Vec<&'static str>) {
     });
 }
 
-fn add_mutation(step: &OnCollection<Mutation>, notice: &Notice, names: &mut Vec<&'static str>) {
+fn add_mutation(
+    step: &OnCollection<Mutation>,
+    notification: &Notification,
+    names: &mut Vec<&'static str>,
+) {
     let at =
         |end: End, [front, back]: [&'static str; 2]| if end == End::Front { front } else { back };
     let (pops, pushes) = (["lpop", "rpop"], ["lpush", "rpush"]);
@@ -137,12 +222,12 @@ fn add_mutation(step: &OnCollection<Mutation>, notice: &Notice, names: &mut Vec<
             plain
         }
     };
-    let is_own = notice.key == step.key;
+    let is_own = notification.key == step.key;
     let name = match &step.operation {
         Mutation::Push { end, .. } => at(*end, pushes),
         Mutation::Pop { end, .. } => of_set(at(*end, pops), at(*end, ["zpopmin", "zpopmax"])),
         Mutation::Move { from, to, onto } => {
-            names.extend((notice.key == to).then(|| at(*onto, pushes)));
+            names.extend((notification.key == to).then(|| at(*onto, pushes)));
             return names.extend(is_own.then(|| at(*from, pops)));
         }
         Mutation::Replace { .. } => "lset",
@@ -160,7 +245,7 @@ fn add_mutation(step: &OnCollection<Mutation>, notice: &Notice, names: &mut Vec<
         Mutation::MoveMember { .. } => "sadd",
         // An empty result only deletes its key.
         Mutation::StoreSelection(..) | Mutation::StoreCombination(..) | Mutation::Load { .. }
-            if notice.name == DEL =>
+            if notification.name == DEL =>
         {
             return;
         }
@@ -175,13 +260,13 @@ fn add_mutation(step: &OnCollection<Mutation>, notice: &Notice, names: &mut Vec<
         Mutation::Trim(_) => "xtrim",
         Mutation::RemoveItems(_) => "xdel",
         Mutation::SetCounters { .. } => "xsetid",
-        // It makes its own notices.
+        // It makes its own notifications.
         Mutation::Group(..) => return,
     };
     names.push(name);
 }
 
-/// Returns the letter of the setting that turns a notice on.
+/// Returns the letter of the setting that turns a notification on.
 fn class_of(name: &str) -> u8 {
     match name {
         DEL | "expire" | "persist" | "rename_from" | "rename_to" | "restore" => b'g',
@@ -194,86 +279,6 @@ fn class_of(name: &str) -> u8 {
             [class @ (b'h' | b's' | b'z'), ..] => *class,
             _ => b'l',
         },
-    }
-}
-
-impl Applier<'_> {
-    /// Makes notices, because this member has a subscriber for them.
-    pub fn make_notices(&mut self) {
-        self.notices.is_wanted = true;
-    }
-
-    #[inline]
-    pub(crate) fn notify(&mut self, namespace: &str, key: &[u8], name: &'static str) {
-        if self.notices.is_wanted && self.notices.len() < MAX_NOTICES {
-            self.notices.all.push(Notice {
-                namespace: self.names.shared(namespace),
-                key: Bytes::copy_from_slice(key),
-                name,
-            });
-        }
-    }
-
-    /// Leaves the notice for an event, given the new record of its entry.
-    #[inline]
-    pub(crate) fn notify_of(
-        &mut self,
-        kind: EventKind,
-        namespace: &str,
-        place: &[u8],
-        new: Option<&Slice>,
-    ) {
-        if !self.notices.is_wanted {
-            return;
-        }
-        let key = place.get(Key::ENTRY_PREFIX..).unwrap_or_default();
-        let head = new.and_then(|new| record::decode_entry(Key::Entry(0, key), new).ok());
-        if head.is_some_and(|(head, _)| head.version == 1) {
-            self.notify(namespace, key, "new");
-        }
-        let name = match kind {
-            EventKind::Put | EventKind::Change => SET,
-            EventKind::Delete => DEL,
-            EventKind::Expire => "expired",
-            EventKind::NamespaceDeleted => return,
-        };
-        self.notify(namespace, key, name);
-    }
-
-    /// Turns the notices of the current log entry into messages.
-    pub(crate) fn publish_notices(&mut self) -> Result<(), EngineError> {
-        let (all, mut known) = (std::mem::take(&mut self.notices.all), None);
-        let is_cut = all.len() >= MAX_NOTICES;
-        for Notice {
-            namespace,
-            key,
-            name,
-        } in all
-        {
-            let setting = match &known {
-                Some((other, setting)) if *other == namespace => *setting,
-                _ => notified(&self.batch, &namespace)?,
-            };
-            if is_cut && setting != Notified::default() {
-                self.notices.are_lost = true;
-                break;
-            }
-            let (class, name) = (class_of(name), Bytes::from_static(name.as_bytes()));
-            for (letter, start, rest, content) in
-                [(b'K', KEYSPACE, &key, &name), (b'E', KEYEVENT, &name, &key)]
-            {
-                if setting.has(class) && setting.has(letter) {
-                    self.messages.push(Message {
-                        namespace: space_of(&namespace),
-                        channel: [start, b"__:", rest].concat().into(),
-                        is_sharded: false,
-                        content: content.clone(),
-                    });
-                }
-            }
-            known = Some((namespace, setting));
-        }
-        Ok(())
     }
 }
 

@@ -13,8 +13,8 @@ use bytes::Bytes;
 use common::types::CollectionKind;
 
 use crate::engine::{EngineError, Reader};
-use crate::state_machine::apply::applier::Applier;
-use crate::state_machine::commands::collections::writer::{Target, Writer};
+use crate::state_machine::context::Context;
+use crate::state_machine::context::elements::{Elements, State};
 use crate::state_machine::context::meter::Meter;
 use crate::state_machine::layout::collection::Record;
 use crate::state_machine::layout::entry::Found;
@@ -30,61 +30,56 @@ const BUSY_WORK: u64 = 1 << 20;
 
 /// Returns the id for new parts. [`take_id`] reserves it.
 pub(crate) fn next_id(reader: &dyn Reader) -> Result<u64, EngineError> {
-    match reader.get(&Key::NextPartsId.encode())? {
-        Some(next) => record::decode(Key::NextPartsId, &next),
-        None => Ok(1),
-    }
+    Ok(record::find(reader, Key::NextPartsId)?.unwrap_or(1))
 }
 
-pub(crate) fn take_id(applier: &mut Applier<'_>, id: u64) {
-    applier
-        .batch
+pub(crate) fn take_id(cx: &mut Context<'_>, id: u64) {
+    cx.batch
         .put(Key::NextPartsId.encode(), record::encode(&(id + 1)));
 }
 
 /// Removes the parts of an entry that is removed or replaced, now or later.
-pub(crate) fn abandon(applier: &mut Applier<'_>, found: &Found) -> Result<(), EngineError> {
+pub(crate) fn abandon(cx: &mut Context<'_>, found: &Found) -> Result<(), EngineError> {
     if let Some(record) = found.collection()
         && record.length <= SHORT.0
         && record.bytes <= SHORT.1
         && record.groups.is_none()
-        && applier.cost.work() < BUSY_WORK
+        && cx.cost.work() < BUSY_WORK
     {
-        match erase(applier, record) {
+        match erase(cx, *record) {
             Ok(()) => return Ok(()),
             Err(StoreError::Engine(error)) => return Err(error),
             Err(StoreError::Refused(_)) => {}
         }
     }
     if let Some(id) = found.parts_id() {
-        store_dropped(applier, id, None);
+        store_dropped(cx, id, None);
     }
     Ok(())
 }
 
 /// Lets the leader remove the parts after a key.
-pub(crate) fn store_dropped(applier: &mut Applier<'_>, id: u64, reclaimed_to: Option<Bytes>) {
+pub(crate) fn store_dropped(cx: &mut Context<'_>, id: u64, reclaimed_to: Option<Bytes>) {
     let record = record::encode(&DroppedRecord { reclaimed_to });
-    applier.batch.put(Key::DroppedParts(id).encode(), record);
+    cx.batch.put(Key::DroppedParts(id).encode(), record);
 }
 
 /// Deletes the records of a short collection whose entry is gone.
-pub(crate) fn erase(applier: &mut Applier<'_>, record: &Record) -> Result<(), StoreError> {
-    let meter = Meter::default();
-    let (namespace, key, kind) = ("", &Bytes::new(), record.kind);
-    let target = Target {
-        meter: &meter,
-        namespace,
-        key,
-        kind,
-    };
-    let mut writer = Writer::new(applier, target, *record);
-    if kind == CollectionKind::List {
-        (0..record.length).try_for_each(|rank| writer.delete(record.ranked(rank)))?;
+fn erase(cx: &mut Context<'_>, record: Record) -> Result<(), StoreError> {
+    let (meter, mut places) = (Meter::default(), Vec::new());
+    if record.kind == CollectionKind::List {
+        places.extend((0..record.length).map(|rank| record.ranked(rank)));
     } else {
-        let elements = writer.read().ranked(0..record.length)?;
-        elements.iter().try_for_each(|it| writer.remove(it))?;
+        let state = State::of(cx, &meter);
+        for element in (Elements { state, record }).ranked(0..record.length)? {
+            places.extend(record.has_names().then(|| record.named(element.name())));
+            places.extend(record.ordered(&element).map(|(place, _)| place));
+        }
     }
-    applier.cost.add(meter.work());
+    for place in places {
+        meter.write(0)?;
+        cx.batch.delete(place);
+    }
+    cx.cost.add(meter.work());
     Ok(())
 }

@@ -21,8 +21,7 @@ use common::{
 
 use crate::engine::{EngineError, Reader};
 use crate::limits::{MIN_QUOTA_RESERVE_BYTES, MIN_QUOTA_RESERVE_KEYS, RESERVE_DIVISOR};
-use crate::state_machine::apply::applier::Applier;
-use crate::state_machine::context::cost;
+use crate::state_machine::context::{Context, cost};
 use crate::state_machine::layout::entry::{self, Found, size};
 use crate::state_machine::layout::keys::{Due, Key, NamespaceId};
 use crate::state_machine::layout::record::{self, NamespaceRecord};
@@ -94,51 +93,6 @@ fn exceeded(name: &str, quota: Quota, wanted: u64, limit: u64) -> StoreError {
     })
 }
 
-/// Rejects a value of `length` bytes that would exceed a quota. It accepts each one that does not increase
-/// the usage, so that a namespace stays usable after its quota was lowered. In a collection, the `largest` new
-/// element counts as one value.
-pub(crate) fn check(
-    applier: &Applier<'_>,
-    put: &Put,
-    (length, largest): (u64, u64),
-    space: &NamespaceRecord,
-    found: Option<&Found>,
-    share: impl FnOnce() -> Share,
-) -> Result<(), StoreError> {
-    let (name, key) = (&put.namespace, &put.key);
-    check_value(name, space, largest)?;
-    if space.cache.is_some() {
-        if found.is_none_or(|found| length > found.size()) {
-            let is_collection = found.is_some_and(|it| it.collection().is_some());
-            let leaves_reserve = is_collection && share() == Share::Nothing;
-            let size = key.len() as u64 + length;
-            check_fits(name, &space.settings, size, leaves_reserve)?;
-        }
-        return Ok(());
-    }
-    if applier.defers_quotas
-        || space
-            .settings
-            .max_keys
-            .or(space.settings.max_bytes)
-            .is_none()
-    {
-        return Ok(());
-    }
-    let live = found.filter(|found| found.is_live(applier.clock));
-    let old = live.map_or(0, |found| size(key, found));
-    let new = key.len() as u64 + length;
-    let wanted = Wanted {
-        keys: live.is_none().then(|| space.keys + 1),
-        bytes: (new > old).then(|| space.bytes + new - old),
-        share: match applier.has(Feature::NetEffects) {
-            true => share(),
-            false => Share::Nothing,
-        },
-    };
-    check_usage(applier, name, space, wanted)
-}
-
 /// Rejects a value that exceeds the quota on one value.
 pub(crate) fn check_value(
     name: &str,
@@ -153,7 +107,7 @@ pub(crate) fn check_value(
 
 /// Rejects a usage that exceeds the quota on keys or on bytes. A [`cache`] makes room instead.
 pub(crate) fn check_usage(
-    applier: &Applier<'_>,
+    cx: &Context<'_>,
     name: &str,
     space: &NamespaceRecord,
     wanted: Wanted,
@@ -183,8 +137,8 @@ pub(crate) fn check_usage(
     if space.cache.is_some() || check_both(Hidden::default()).is_ok() {
         return Ok(());
     }
-    let hidden = hidden(&applier.batch, space.id, applier.clock, MAX_LOOKUPS)?;
-    applier.charge(hidden.lookups as u64 * cost::INDEX_WORK)?;
+    let hidden = hidden(&cx.batch, space.id, cx.clock, MAX_LOOKUPS)?;
+    cx.charge(hidden.lookups as u64 * cost::INDEX_WORK)?;
     check_both(hidden).map_err(|(quota, used, limit)| exceeded(name, quota, used, limit))
 }
 
@@ -273,12 +227,12 @@ fn bytes(place: Key<'_>, key: &[u8], length: &[u8]) -> Result<u64, EngineError> 
 /// Rejects an entry of `size` bytes that would exceed the quotas of a cache even alone.
 ///
 /// With `leaves_reserve`, a part of the quota stays free. A consumer group needs it to deliver the items of a full stream.
-pub(crate) fn check_fits(
+fn check_fits(
     name: &str,
     settings: &NamespaceSettings,
     size: u64,
     leaves_reserve: bool,
-) -> Result<(), Rejection> {
+) -> Result<(), StoreError> {
     let reserve = settings.max_bytes.filter(|_| leaves_reserve);
     let size = size + reserve.map_or(0, |limit| limit / RESERVE_DIVISOR);
     for (quota, wanted, limit) in [
@@ -286,48 +240,10 @@ pub(crate) fn check_fits(
         (Quota::Bytes, size, settings.max_bytes),
     ] {
         if let Some(limit) = limit.filter(|limit| wanted > *limit) {
-            let namespace = name.to_owned();
-            return Err(Rejection::QuotaExceeded {
-                namespace,
-                quota,
-                wanted,
-                limit,
-            });
+            return Err(exceeded(name, quota, wanted, limit));
         }
     }
     Ok(())
-}
-
-/// Counts the steps that decide whether a change may use the reserve.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Tally {
-    /// The steps that took elements out of a collection.
-    pub taken: u64,
-    /// The steps that added data, other than a lock.
-    grown: u64,
-    /// The steps that took a lock in the style of Redis.
-    locked: u64,
-}
-
-impl Tally {
-    /// Counts a step that added data.
-    pub(crate) fn add(&mut self, share: Share) {
-        self.grown += u64::from(share == Share::Nothing);
-        self.locked += u64::from(share == Share::Half);
-    }
-
-    /// Returns the share of the steps since an earlier count.
-    pub(crate) fn share_since(self, before: Self) -> Share {
-        if self.taken > before.taken {
-            Share::Whole
-        } else if self.grown > before.grown {
-            Share::Nothing
-        } else if self.locked > before.locked {
-            Share::Half
-        } else {
-            Share::Whole
-        }
-    }
 }
 
 /// Subtracts an entry from the counts of its namespace.
@@ -346,4 +262,97 @@ pub(crate) fn subtract_usage(
     };
     (space.keys, space.bytes) = (keys, bytes);
     Ok(())
+}
+
+/// The state of the quotas during a batch. Its counts decide whether a change may use the reserve.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Quotas {
+    /// Whether the current step is part of a whole that checks the quotas at its end.
+    is_deferred: bool,
+    /// The steps that took elements out of a collection.
+    taken: u64,
+    /// The steps that added data, other than a lock.
+    grown: u64,
+    /// The steps that took a lock in the style of Redis.
+    locked: u64,
+}
+
+impl Quotas {
+    pub fn is_deferred(&self) -> bool {
+        self.is_deferred
+    }
+
+    pub fn set_deferred(&mut self, is_deferred: bool) {
+        self.is_deferred = is_deferred;
+    }
+
+    /// Counts a step that added data.
+    pub fn count_growth(&mut self, share: Share) {
+        self.grown += u64::from(share == Share::Nothing);
+        self.locked += u64::from(share == Share::Half);
+    }
+
+    /// Counts a step if it has taken or finished a job.
+    pub fn count_taken(&mut self, has_taken: bool) {
+        self.taken += u64::from(has_taken);
+    }
+
+    pub fn has_taken_since(&self, before: Self) -> bool {
+        self.taken > before.taken
+    }
+
+    /// Returns the share of the steps since an earlier count.
+    pub fn share_since(&self, before: Self) -> Share {
+        if self.has_taken_since(before) {
+            Share::Whole
+        } else if self.grown > before.grown {
+            Share::Nothing
+        } else if self.locked > before.locked {
+            Share::Half
+        } else {
+            Share::Whole
+        }
+    }
+
+    /// Rejects a value of `length` bytes that would exceed a quota. It accepts each one that does not increase
+    /// the usage, so that a namespace stays usable after its quota was lowered. In a collection, the `largest` new
+    /// element counts as one value.
+    pub fn check(
+        &self,
+        cx: &Context<'_>,
+        put: &Put,
+        (length, largest): (u64, u64),
+        space: &NamespaceRecord,
+        found: Option<&Found>,
+        share: impl FnOnce() -> Share,
+    ) -> Result<(), StoreError> {
+        let (name, key) = (&put.namespace, &put.key);
+        check_value(name, space, largest)?;
+        if space.cache.is_some() {
+            if found.is_none_or(|found| length > found.size()) {
+                let is_collection = found.is_some_and(|it| it.collection().is_some());
+                let leaves_reserve = is_collection && share() == Share::Nothing;
+                let size = key.len() as u64 + length;
+                check_fits(name, &space.settings, size, leaves_reserve)?;
+            }
+            return Ok(());
+        }
+        let settings = &space.settings;
+        if self.is_deferred || settings.max_keys.or(settings.max_bytes).is_none() {
+            return Ok(());
+        }
+        let live = found.filter(|found| found.is_live(cx.clock));
+        let old = live.map_or(0, |found| size(key, found));
+        let new = key.len() as u64 + length;
+        let wanted = Wanted {
+            keys: live.is_none().then(|| space.keys + 1),
+            bytes: (new > old).then(|| space.bytes + new - old),
+            share: if cx.has(Feature::NetEffects) {
+                share()
+            } else {
+                Share::Nothing
+            },
+        };
+        check_usage(cx, name, space, wanted)
+    }
 }

@@ -6,7 +6,7 @@ use bytes::{Buf, Bytes};
 use common::{
     BloomFilter,
     protocol::etcd::Pair,
-    types::{Collection, CollectionKind, Condition, Current, Entry, Get, Rejection},
+    types::{Collection, CollectionKind, Condition, Current, Entry, Rejection},
 };
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,6 @@ use super::{
     time::Epoch,
 };
 use crate::engine::{EngineError, Reader, Slice};
-use crate::state_machine::reads::filter;
 
 /// A stored entry. It may have expired.
 pub struct Found {
@@ -69,6 +68,15 @@ pub(crate) fn parts_id(key: Key<'_>, stored: &[u8]) -> Result<Option<u64>, Engin
 }
 
 impl Found {
+    /// Reads an entry, even if it has expired.
+    #[inline]
+    pub(crate) fn get(reader: &dyn Reader, key: Key<'_>) -> Result<Option<Self>, EngineError> {
+        let stored = reader.get(&key.encode())?;
+        stored
+            .map(|stored| Self::read(reader, key, stored))
+            .transpose()
+    }
+
     pub fn read(reader: &dyn Reader, key: Key<'_>, stored: Slice) -> Result<Self, EngineError> {
         let (head, value) = record::decode_entry(key, &stored)?;
         Ok(Self {
@@ -130,7 +138,7 @@ impl Found {
         self.as_filter().ok_or_else(|| not_a_filter(namespace, key))
     }
 
-    fn as_filter(&self) -> Option<&FilterRecord> {
+    pub(crate) fn as_filter(&self) -> Option<&FilterRecord> {
         match self.parts.as_deref()? {
             Parts::Filter(filter) => Some(filter),
             Parts::Collection(_) => None,
@@ -180,15 +188,6 @@ impl Found {
             lease: self.head.life.lease(),
             bloom: self.as_filter().map(|it| Box::new(it.filter.clone())),
         }
-    }
-
-    /// Returns the entry for a read, with what the Bloom filter says about the items of the read.
-    pub fn answer(&self, reader: &dyn Reader, get: &Get, now: u64) -> Result<Entry, EngineError> {
-        let mut entry = self.entry(get.key.clone(), false, now);
-        if let Some(filter) = self.as_filter() {
-            entry.value = filter::look_up(reader, filter, &get.items)?;
-        }
-        Ok(entry)
     }
 }
 

@@ -64,18 +64,12 @@ pub fn initialize(batch: &mut Batch<'_>) -> Result<(), OpenError> {
 
 /// Returns the position of the last applied log entry.
 pub fn applied(reader: &dyn Reader) -> Result<Option<Position>, EngineError> {
-    match reader.get(&Key::Applied.encode())? {
-        Some(bytes) => layout::record::decode(Key::Applied, &bytes).map(Some),
-        None => Ok(None),
-    }
+    record::find(reader, Key::Applied)
 }
 
 /// Returns the clock of the cluster in milliseconds: the latest time in an applied log entry.
 pub fn clock(reader: &dyn Reader) -> Result<u64, EngineError> {
-    match reader.get(&Key::Clock.encode())? {
-        Some(bytes) => layout::record::decode(Key::Clock, &bytes),
-        None => Ok(0),
-    }
+    Ok(record::find(reader, Key::Clock)?.unwrap_or(0))
 }
 
 /// Returns the last membership, in the format of the Raft layer.
@@ -91,10 +85,7 @@ pub fn count_leases_and_sessions(reader: &dyn Reader) -> [usize; 2] {
 
 /// Returns the level of a state.
 pub fn level(reader: &dyn Reader) -> Result<FeatureLevel, EngineError> {
-    match reader.get(&Key::Level.encode())? {
-        Some(bytes) => record::decode(Key::Level, &bytes),
-        None => Ok(0),
-    }
+    Ok(record::find(reader, Key::Level)?.unwrap_or(0))
 }
 
 const _: () = assert!(Feature::LATEST.at_level(SUPPORTED_LEVEL));

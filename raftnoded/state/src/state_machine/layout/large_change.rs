@@ -11,7 +11,6 @@ use super::{
     record::{self, Life},
 };
 use crate::engine::{EngineError, Lock, Reader};
-use crate::state_machine::derived::history::log::Place;
 use crate::state_machine::range::KeyRange;
 
 /// The changes that one log entry reverts, in the order of the history.
@@ -21,7 +20,8 @@ pub struct Piece(pub(crate) Vec<Span>);
 /// Adjacent changes. Each key gets the entry that its change replaced, or is deleted if there was no live one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Span {
-    pub(crate) first: Place,
+    /// The chunk of the first change, and its number in that chunk.
+    pub(crate) first: (u64, u32),
     pub(crate) count: u32,
     /// Replaces the life of the entries, even if they had expired.
     pub(crate) life: Option<Life>,
@@ -40,26 +40,7 @@ impl Job {
             range: keys::entries(self.id, self.keys()),
         }
     }
-}
 
-/// A change that runs in pieces.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Job {
-    /// The index of its first log entry.
-    pub revision: u64,
-    pub(crate) date: u64,
-    pub(crate) user: u64,
-    pub(crate) id: NamespaceId,
-    pub(crate) namespace: String,
-    pub(crate) target: WatchTarget,
-    pub(crate) task: Task,
-    pub(crate) done: u64,
-    pub(crate) total: Option<u64>,
-    /// The keys and the bytes that its pieces have added to the namespace. Descriptions subtract them.
-    pub(crate) growth: (i64, i64),
-}
-
-impl Job {
     pub(crate) fn keys(&self) -> KeyRange<'_> {
         KeyRange::from(&self.target)
     }
@@ -98,6 +79,23 @@ impl Job {
         (change.done, change.total) = (self.done, self.total);
         change
     }
+}
+
+/// A change that runs in pieces.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Job {
+    /// The index of its first log entry.
+    pub revision: u64,
+    pub(crate) date: u64,
+    pub(crate) user: u64,
+    pub(crate) id: NamespaceId,
+    pub(crate) namespace: String,
+    pub(crate) target: WatchTarget,
+    pub(crate) task: Task,
+    pub(crate) done: u64,
+    pub(crate) total: Option<u64>,
+    /// The keys and the bytes that its pieces have added to the namespace. Descriptions subtract them.
+    pub(crate) growth: (i64, i64),
 }
 
 /// The work that a job has left.

@@ -10,16 +10,11 @@ use super::{
     record::{self, LeaseRecord, scan},
     user::{self, Author},
 };
-use crate::engine::{EngineError, Reader, Scan};
-use crate::state_machine::apply::applier::Applier;
+use crate::engine::{Batch, EngineError, Reader, Scan};
 use crate::state_machine::refusal::StoreError;
 
 pub(crate) fn find(reader: &dyn Reader, id: u64) -> Result<Option<LeaseRecord>, EngineError> {
-    let key = Key::Lease(id);
-    match reader.get(&key.encode())? {
-        Some(bytes) => record::decode(key, &bytes).map(Some),
-        None => Ok(None),
-    }
+    record::find(reader, Key::Lease(id))
 }
 
 /// Returns a lease that an index refers to.
@@ -83,8 +78,6 @@ pub(crate) fn attached(place: &[u8]) -> Result<(NamespaceId, &[u8]), EngineError
     Ok((id, key))
 }
 
-pub(crate) fn store(applier: &mut Applier<'_>, id: u64, lease: &LeaseRecord) {
-    applier
-        .batch
-        .put(Key::Lease(id).encode(), record::encode(lease));
+pub(crate) fn store(batch: &mut Batch<'_>, id: u64, lease: &LeaseRecord) {
+    batch.put(Key::Lease(id).encode(), record::encode(lease));
 }

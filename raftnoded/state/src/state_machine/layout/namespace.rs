@@ -9,7 +9,6 @@ use super::{
     record::{self, DroppedRecord, NamespaceRecord},
 };
 use crate::engine::{Batch, EngineError, Reader};
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::refusal::StoreError;
 
@@ -72,11 +71,7 @@ pub(crate) fn find(
     reader: &dyn Reader,
     name: &str,
 ) -> Result<Option<NamespaceRecord>, EngineError> {
-    let key = Key::Namespace(name);
-    match reader.get(&key.encode())? {
-        Some(bytes) => record::decode(key, &bytes).map(Some),
-        None => Ok(None),
-    }
+    record::find(reader, Key::Namespace(name))
 }
 
 pub(crate) fn require(reader: &dyn Reader, name: &str) -> Result<NamespaceRecord, StoreError> {
@@ -104,17 +99,15 @@ pub(crate) fn by_id(
     Ok(Some((name, record)))
 }
 
-/// Writes a record to a batch that has no [`Applier`].
+/// Writes a record. A command uses `Store::store_namespace` instead, which also updates its decoded copy.
 pub(crate) fn store(batch: &mut Batch<'_>, name: &str, record: &NamespaceRecord) {
     batch.put(Key::Namespace(name).encode(), record::encode(record));
 }
 
-pub(crate) fn reserve_id(applier: &mut Applier<'_>, name: &str, space: &NamespaceRecord) {
+pub(crate) fn reserve_id(batch: &mut Batch<'_>, name: &str, space: &NamespaceRecord) {
     let next = record::encode_number(space.id + 1);
-    applier.batch.put(Key::NextNamespaceId.encode(), next);
-    applier
-        .batch
-        .put(Key::Name(space.id).encode(), name.as_bytes());
+    batch.put(Key::NextNamespaceId.encode(), next);
+    batch.put(Key::Name(space.id).encode(), name.as_bytes());
 }
 
 pub(crate) fn store_dropped(batch: &mut Batch<'_>, id: NamespaceId, reclaimed_to: Option<Bytes>) {

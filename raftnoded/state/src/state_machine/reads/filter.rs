@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use common::{
     BloomFilter, BloomLayer,
-    types::{BLOOM_BLOCK_BYTES, BloomBlock, ReadBlocks},
+    types::{BLOOM_BLOCK_BYTES, BloomBlock, Entry, Get, ReadBlocks},
 };
 use siphasher::sip128::SipHasher24;
 
@@ -101,7 +101,7 @@ impl<'a> Blocks<'a> {
 }
 
 /// Returns a byte for each item: 1 if the filter may have it, 0 if it does not.
-pub(crate) fn look_up(
+fn look_up(
     reader: &dyn Reader,
     record: &FilterRecord,
     items: &[Bytes],
@@ -127,11 +127,7 @@ pub fn read_blocks(
     let space = namespace::require(reader, namespace)?;
     let place = Key::Entry(space.id, key);
     let clock = clock(reader)?;
-    let found = match reader.get(&place.encode())? {
-        Some(stored) => Some(Found::read(reader, place, stored)?),
-        None => None,
-    };
-    let Some(found) = found.filter(|found| found.is_live(clock)) else {
+    let Some(found) = Found::get(reader, place)?.filter(|found| found.is_live(clock)) else {
         return Err(entry::not_a_filter(namespace, key).into());
     };
     let id = found.filter(namespace, key)?.id;
@@ -153,4 +149,18 @@ pub fn read_blocks(
         }
     }
     Ok(blocks)
+}
+
+/// Returns an entry for a read, with what its Bloom filter says about the items of the read.
+pub(crate) fn answer(
+    reader: &dyn Reader,
+    found: &Found,
+    get: &Get,
+    now: u64,
+) -> Result<Entry, EngineError> {
+    let mut entry = found.entry(get.key.clone(), false, now);
+    if let Some(filter) = found.as_filter() {
+        entry.value = look_up(reader, filter, &get.items)?;
+    }
+    Ok(entry)
 }

@@ -8,13 +8,13 @@ use common::{
     types::{CollectionKind, Count, Entry, Get, List, ListReply, MAX_GET_KEYS, Rejection},
 };
 
-use super::usage;
+use super::{filter, usage};
 use crate::engine::{Batch, Engine, EngineError, Reader, Record};
-use crate::limits::{MAX_PAGE, MAX_REPLY};
+use crate::limits::MAX_PAGE;
 use crate::state_machine::context::elements::State;
 use crate::state_machine::context::locks::{require_unlocked, respecting_locks};
-use crate::state_machine::context::lookup;
 use crate::state_machine::context::meter::Meter;
+use crate::state_machine::context::{cost, lookup};
 use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::fields::Fields;
 use crate::state_machine::layout::globals::{applied, clock};
@@ -90,14 +90,11 @@ pub fn get_many(
         };
         space = Some((&get.namespace, id));
         let mut entry = None;
-        if let Some(id) = id {
-            let key = Key::Entry(id, &get.key);
-            if let Some(stored) = reader.get(&key.encode())? {
-                let found = Found::read(reader, key, stored)?;
-                if found.is_live(clock) {
-                    entry = Some(found.answer(reader, get, now)?);
-                }
-            }
+        if let Some(id) = id
+            && let Some(found) = Found::get(reader, Key::Entry(id, &get.key))?
+            && found.is_live(clock)
+        {
+            entry = Some(filter::answer(reader, &found, get, now)?);
         }
         if let Some(entry) = &entry {
             let layers = entry
@@ -116,11 +113,7 @@ pub fn get_many(
 
 fn find(reader: &dyn Reader, get: &Get) -> Result<Option<Found>, StoreError> {
     let id = namespace::require(reader, &get.namespace)?.id;
-    let key = Key::Entry(id, &get.key);
-    match reader.get(&key.encode())? {
-        Some(stored) => Ok(Some(Found::read(reader, key, stored)?)),
-        None => Ok(None),
-    }
+    Ok(Found::get(reader, Key::Entry(id, &get.key))?)
 }
 
 /// Returns a page of entries with at most `max_bytes` of keys and values, but at least one entry.
@@ -265,10 +258,7 @@ pub(crate) fn with_value(
         found.value(&get.namespace, &get.key)?;
         return Ok(entry);
     }
-    if found.size() > MAX_REPLY {
-        let (size, limit) = (found.size(), MAX_REPLY);
-        return Err(Rejection::ReplyTooLarge { size, limit }.into());
-    }
+    cost::check_reply(found.size())?;
     let state = State {
         reader,
         clock: 0,

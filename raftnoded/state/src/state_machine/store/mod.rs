@@ -1,3 +1,5 @@
 pub(super) mod net;
-pub(super) mod state;
+mod state;
 pub(super) mod write;
+
+pub(crate) use state::Store;

@@ -8,14 +8,10 @@
 
 use std::ops::Bound;
 
-use common::{
-    protocol::{Answer, Feature, Mutation, Step, StepResult},
-    types::CollectionKind,
-};
+use common::protocol::Feature;
 
+use super::state::Store;
 use crate::engine::{EngineError, RawKey};
-use crate::state_machine::apply::applier::Applier;
-use crate::state_machine::derived::events::Popped;
 use crate::state_machine::derived::quota::{self, Wanted};
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::record::{self, NamespaceRecord};
@@ -33,6 +29,49 @@ pub struct NetEffect {
     pub has_taken: bool,
 }
 
+/// Runs steps whose quotas on keys and bytes something else checks, with [`Feature::NetEffects`].
+pub(crate) fn deferring_quotas<'a, T>(
+    store: &mut Store<'a>,
+    change: impl FnOnce(&mut Store<'a>) -> T,
+) -> T {
+    let (is_part, may_defer) = (store.quotas.is_deferred(), store.has(Feature::NetEffects));
+    store.quotas.set_deferred(is_part || may_defer);
+    let result = change(store);
+    store.quotas.set_deferred(is_part);
+    result
+}
+
+/// Runs steps [`atomically`](Store::atomically). With [`Feature::NetEffects`], the quotas on keys and bytes apply only
+/// to the result.
+pub(crate) fn as_whole<'a, T>(
+    store: &mut Store<'a>,
+    change: impl FnOnce(&mut Store<'a>) -> Result<T, StoreError>,
+) -> Result<(T, NetEffect), StoreError> {
+    store.atomically(|store| {
+        let before = store.quotas;
+        let checks_quotas = store.has(Feature::NetEffects) && !before.is_deferred();
+        let result = deferring_quotas(store, change)?;
+        let mut effect = NetEffect {
+            growth: 0,
+            has_taken: store.quotas.has_taken_since(before),
+        };
+        for changed in changed_namespaces(store)? {
+            let (space, (keys, bytes)) = (&changed.space, changed.before);
+            effect.growth += space.bytes.wrapping_sub(bytes).cast_signed()
+                + space.keys.wrapping_sub(keys).cast_signed() * KEY_BYTES;
+            if checks_quotas {
+                let wanted = Wanted {
+                    keys: (space.keys > keys).then_some(space.keys),
+                    bytes: (space.bytes > bytes).then_some(space.bytes),
+                    share: store.quotas.share_since(before),
+                };
+                quota::check_usage(store, &changed.name, space, wanted)?;
+            }
+        }
+        Ok((result, effect))
+    })
+}
+
 /// A namespace whose record has changed.
 struct Changed {
     name: String,
@@ -41,78 +80,14 @@ struct Changed {
     space: NamespaceRecord,
 }
 
-impl Applier<'_> {
-    /// Notes the jobs that steps have popped.
-    pub(crate) fn note_pops(&mut self, steps: &[Step], results: &[StepResult]) {
-        for pair in steps.iter().zip(results) {
-            let (Step::Mutate(step), StepResult::Mutated(answer @ Answer::Numbered(..))) = pair
-            else {
-                continue;
-            };
-            let Mutation::Pop { end, .. } = step.operation else {
-                continue;
-            };
-            let (end, bytes) = (
-                (step.kind == CollectionKind::List).then_some(end),
-                answer.size(),
-            );
-            match self.popped.last_mut() {
-                Some(last) if (&last.namespace, last.end) == (&step.namespace, end) => {
-                    (last.pops, last.bytes) = (last.pops + 1, last.bytes + bytes);
-                }
-                _ => self.popped.push(Popped {
-                    namespace: step.namespace.clone(),
-                    end,
-                    pops: 1,
-                    bytes,
-                }),
-            }
-        }
-    }
-
-    /// Runs steps [`atomically`](Self::atomically). With [`Feature::NetEffects`], the quotas on keys and bytes apply
-    /// only to the result.
-    pub(crate) fn as_whole<T>(
-        &mut self,
-        change: impl FnOnce(&mut Self) -> Result<T, StoreError>,
-    ) -> Result<(T, NetEffect), StoreError> {
-        self.atomically(|applier| {
-            let (is_part, before) = (applier.defers_quotas, applier.tally);
-            let checks_quotas = applier.has(Feature::NetEffects) && !is_part;
-            applier.defers_quotas |= checks_quotas;
-            let result = change(applier);
-            applier.defers_quotas = is_part;
-            let result = result?;
-            let mut effect = NetEffect {
-                growth: 0,
-                has_taken: applier.tally.taken > before.taken,
-            };
-            for changed in changed_namespaces(applier)? {
-                let (space, (keys, bytes)) = (&changed.space, changed.before);
-                effect.growth += space.bytes.wrapping_sub(bytes).cast_signed()
-                    + space.keys.wrapping_sub(keys).cast_signed() * KEY_BYTES;
-                if checks_quotas {
-                    let wanted = Wanted {
-                        keys: (space.keys > keys).then_some(space.keys),
-                        bytes: (space.bytes > bytes).then_some(space.bytes),
-                        share: applier.tally.share_since(before),
-                    };
-                    quota::check_usage(applier, &changed.name, space, wanted)?;
-                }
-            }
-            Ok((result, effect))
-        })
-    }
-}
-
 /// Returns the namespaces that have changed since the last savepoint.
-fn changed_namespaces(applier: &Applier<'_>) -> Result<Vec<Changed>, EngineError> {
+fn changed_namespaces(store: &Store<'_>) -> Result<Vec<Changed>, EngineError> {
     fn bytes(bound: &Bound<RawKey>) -> Bound<&[u8]> {
         bound.as_ref().map(AsRef::as_ref)
     }
     let (start, end) = keys::namespaces();
     let mut all = Vec::new();
-    for change in applier.batch.changes(bytes(&start), bytes(&end)) {
+    for change in store.batch.changes(bytes(&start), bytes(&end)) {
         let change = change?;
         let key = Key::decode(change.key)?;
         let (Key::Namespace(name), Some(after)) = (key, change.after) else {

@@ -1,26 +1,139 @@
+use std::ops::{Deref, DerefMut};
+
 use common::{Error, protocol::Feature};
 
 use crate::engine::{EngineError, Reader};
-use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::context::Context;
+use crate::state_machine::derived::cache::Caches;
+use crate::state_machine::derived::events::{Applied, Events};
+use crate::state_machine::derived::history::recorder::Recorder;
+use crate::state_machine::derived::notifications::Notifications;
+use crate::state_machine::derived::quota::Quotas;
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::namespace;
 use crate::state_machine::layout::record::NamespaceRecord;
 use crate::state_machine::refusal::StoreError;
 
-/// Records of the batch that nearly every write reads. A rollback forgets them.
-#[derive(Default)]
-pub(crate) struct Decoded {
-    /// The namespace of the last put.
-    pub(crate) namespace: Option<(String, NamespaceRecord)>,
-    /// A namespace, and whether it is for etcd.
-    pub(crate) etcd: Option<(NamespaceId, bool)>,
-    /// The last user, and the size of the large replies in its sessions.
-    pub(crate) session_bytes: Option<(u64, u64)>,
+/// A [`Context`] with the state of each derived part. It dereferences to the context.
+pub(crate) struct Store<'a> {
+    pub cx: Context<'a>,
+    pub recorder: Recorder,
+    pub quotas: Quotas,
+    pub caches: Caches,
+    pub events: Events,
+    pub notifications: Notifications,
+    decoded: Decoded,
 }
 
-impl Applier<'_> {
+/// Records of the batch that nearly every write reads. A rollback forgets them.
+#[derive(Default)]
+struct Decoded {
+    /// The namespace of the last put.
+    namespace: Option<(String, NamespaceRecord)>,
+    /// A namespace, and whether it is for etcd.
+    etcd: Option<(NamespaceId, bool)>,
+}
+
+impl<'a> Deref for Store<'a> {
+    type Target = Context<'a>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.cx
+    }
+}
+
+impl DerefMut for Store<'_> {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.cx
+    }
+}
+
+impl<'a> Store<'a> {
+    /// Starts a batch on top of the state in `base`.
+    pub fn new(base: &'a dyn Reader) -> Result<Self, EngineError> {
+        Ok(Self {
+            cx: Context::new(base)?,
+            recorder: Recorder::default(),
+            quotas: Quotas::default(),
+            caches: Caches::default(),
+            events: Events::new(),
+            notifications: Notifications::default(),
+            decoded: Decoded::default(),
+        })
+    }
+
+    /// Ends a log entry. Its changes can no longer be undone, so they go to subscribers and histories.
+    pub fn end_entry(&mut self) -> Result<(), EngineError> {
+        self.notifications
+            .publish(&self.cx.batch, &mut self.events)?;
+        self.recorder.append_changes(&mut self.cx)?;
+        self.events.end_entry(self.cx.index);
+        Ok(())
+    }
+
+    /// Returns the effect of all log entries.
+    pub fn finish(mut self) -> Applied {
+        self.recorder.flush(&mut self.cx.batch);
+        self.store_clock();
+        let mut applied = self.events.finish();
+        (applied.writes, applied.access) = (self.cx.batch.into_writes(), self.cx.access);
+        applied
+    }
+
+    /// Runs a command or a step, and asserts that a refusal leaves nothing for watchers. So `change` must make all
+    /// checks before its first write, or work [`atomically`](Self::atomically).
+    #[inline]
+    pub fn checked<T>(
+        &mut self,
+        change: impl FnOnce(&mut Self) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        let before = self.events.progress();
+        let result = change(self);
+        debug_assert!(
+            !matches!(result, Err(StoreError::Refused(_))) || self.events.progress() == before,
+            "a refusal has no events, messages or purges"
+        );
+        result
+    }
+
+    /// Undoes the changes and events of `change` if it fails.
+    pub fn atomically<T>(
+        &mut self,
+        change: impl FnOnce(&mut Self) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        self.tentatively(change, Result::is_ok)
+    }
+
+    /// Undoes the changes and events of `change`, unless `keeps` accepts its result.
+    pub fn tentatively<T>(
+        &mut self,
+        change: impl FnOnce(&mut Self) -> T,
+        keeps: impl FnOnce(&T) -> bool,
+    ) -> T {
+        let (recorded, events) = (self.recorder.savepoint(), self.events.savepoint());
+        let (notifications, quotas) = (self.notifications.len(), self.quotas);
+        self.batch.set_savepoint();
+        let result = change(self);
+        if keeps(&result) {
+            self.batch.release_savepoint();
+        } else {
+            self.batch.roll_back();
+            self.recorder.roll_back(recorded);
+            self.events.roll_back(events);
+            self.notifications.truncate(notifications);
+            (self.quotas, self.decoded) = (quotas, Decoded::default());
+        }
+        result
+    }
+
+    /// Removes the record of a namespace.
+    pub fn remove_namespace(&mut self, name: &str) {
+        self.batch.delete(Key::Namespace(name).encode());
+        self.decoded.namespace = None;
+    }
+
     /// Returns whether a namespace is for etcd. It looks that up once for consecutive writes.
-    fn is_etcd(&mut self, name: &str, id: NamespaceId) -> Result<bool, EngineError> {
+    pub fn is_etcd(&mut self, name: &str, id: NamespaceId) -> Result<bool, EngineError> {
         let is_etcd = match self.decoded.etcd {
             Some((known, is_etcd)) if known == id => is_etcd,
             _ => self.has(Feature::Etcd) && self.batch.get(&Key::Etcd(name).encode())?.is_some(),
@@ -30,7 +143,7 @@ impl Applier<'_> {
     }
 
     /// Refuses a change if the namespace is for etcd. `lack` says what such a namespace does not have.
-    pub(crate) fn refuse_in_etcd(
+    pub fn refuse_in_etcd(
         &mut self,
         name: &str,
         id: NamespaceId,
@@ -42,11 +155,9 @@ impl Applier<'_> {
         let message = format!("namespace {name:?} is for etcd clients, so {lack}");
         Err(Error::Invalid { message }.into())
     }
-}
 
-impl Applier<'_> {
-    /// Like [`find`], but decodes the record once for consecutive writes to a namespace.
-    pub(crate) fn namespace(&mut self, name: &str) -> Result<Option<NamespaceRecord>, EngineError> {
+    /// Like [`namespace::find`], but decodes the record once for consecutive writes to a namespace.
+    pub fn namespace(&mut self, name: &str) -> Result<Option<NamespaceRecord>, EngineError> {
         if let Some((known, record)) = &self.decoded.namespace
             && known == name
         {
@@ -57,7 +168,7 @@ impl Applier<'_> {
         Ok(found)
     }
 
-    pub(crate) fn store_namespace(&mut self, name: &str, record: &NamespaceRecord) {
+    pub fn store_namespace(&mut self, name: &str, record: &NamespaceRecord) {
         namespace::store(&mut self.batch, name, record);
         if let Some((known, decoded)) = &mut self.decoded.namespace
             && known == name

@@ -4,10 +4,11 @@ use common::{
     types::{EventKind, Lifetime, NamespaceSettings, Put, PutReply, Rejection, ValueType},
 };
 
-use crate::engine::{EngineError, Slice};
-use crate::state_machine::apply::applier::Applier;
-use crate::state_machine::context::lookup;
-use crate::state_machine::derived::{cache, expiry, history, parts, quota};
+use super::state::Store;
+use crate::engine::{EngineError, RawKey, Slice};
+use crate::state_machine::context::{Context, lookup};
+use crate::state_machine::derived::quota::{self, Share};
+use crate::state_machine::derived::{expiry, history, parts};
 use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::record::{self, EntryHead, Life, NamespaceRecord};
@@ -17,31 +18,6 @@ use crate::state_machine::refusal::StoreError;
 /// Why an etcd namespace refuses other keys. etcd could not describe them.
 pub(crate) const ONLY_PLAIN: &str =
     "it has no TTLs, native leases, sketches or collections; use another namespace for those";
-
-/// Returns the record of a new namespace. It writes nothing; [`start`] does.
-pub(crate) fn draft_namespace(
-    applier: &Applier<'_>,
-    settings: NamespaceSettings,
-) -> Result<NamespaceRecord, StoreError> {
-    let id = namespace::next_id(&applier.batch)?;
-    if id == NamespaceId::MAX {
-        return Err(Rejection::NamespacesExhausted.into());
-    }
-    Ok(NamespaceRecord {
-        id,
-        create_revision: applier.index,
-        keys: 0,
-        bytes: 0,
-        settings,
-        cache: None,
-    })
-}
-
-/// Gives a new namespace its id and its history. The caller stores its record.
-pub(crate) fn start_namespace(applier: &mut Applier<'_>, name: &str, space: &NamespaceRecord) {
-    namespace::reserve_id(applier, name, space);
-    history::limits::start(applier, space);
-}
 
 /// The content of a write.
 #[derive(Clone, Copy)]
@@ -62,40 +38,41 @@ pub enum Content {
     },
 }
 
+/// Writes an entry, after all checks. A `life` replaces the lifetime in the command.
 pub(crate) fn put(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     put: &Put,
     content: Content,
     life: Option<Life>,
 ) -> Result<PutReply, StoreError> {
     let (name, key) = (&put.namespace, &put.key);
-    let existing = applier.namespace(name)?;
+    let existing = store.namespace(name)?;
     let namespace_created = existing.is_none();
     let mut space = match existing {
         Some(space) => space,
-        None if applier.policy.create_namespaces => {
-            draft_namespace(applier, NamespaceSettings::default())?
+        None if store.policy.create_namespaces => {
+            draft_namespace(store, NamespaceSettings::default())?
         }
         None => return Err(namespace::not_found(name)),
     };
     let usage = (space.keys, space.bytes);
     let place = Key::Entry(space.id, key);
     let encoded = place.encode();
-    let found = lookup::find_at(applier, place, &encoded)?;
-    let clock = applier.clock;
+    let found = lookup::find_at(store, place, &encoded)?;
+    let clock = store.clock;
     let live = found.as_ref().filter(|found| found.is_live(clock));
     entry::check(put.condition, name, key, live)?;
     let before = live.map(|found| found.head.life);
     let life = match life {
         Some(life) => life,
-        None => self::life(applier, put.lifetime, before, &space.settings)?,
+        None => self::life(store, put.lifetime, before, &space.settings)?,
     };
     let is_plain = matches!(
         (content, life),
         (Content::Value(_), Life::Forever | Life::EtcdLease { .. }) | (Content::Restored(_), _)
     );
     if !is_plain && !namespace_created {
-        applier.refuse_in_etcd(name, space.id, ONLY_PLAIN)?;
+        store.refuse_in_etcd(name, space.id, ONLY_PLAIN)?;
     }
     let length = put.value.len() as u64;
     let (sketch, parts_id, largest) = match content {
@@ -105,24 +82,21 @@ pub(crate) fn put(
         Content::Value(_) | Content::Restored(_) | Content::HyperLogLog => (None, None, length),
     };
     let value_type = match content {
-        Content::Value(it) | Content::Restored(it) => {
-            it.filter(|_| applier.has(Feature::ValueTypes))
-        }
+        Content::Value(it) | Content::Restored(it) => it.filter(|_| store.has(Feature::ValueTypes)),
         Content::HyperLogLog | Content::Parts { .. } => None,
     };
     let size = sketch.unwrap_or(length);
-    let share = || match matches!(
-        content,
-        Content::Parts {
-            uses_reserve: true,
-            ..
+    let uses_reserve = matches!(content, Content::Parts { uses_reserve, .. } if uses_reserve);
+    let share = || {
+        if uses_reserve {
+            Share::Whole
+        } else {
+            Share::of(put)
         }
-    ) {
-        true => quota::Share::Whole,
-        false => quota::Share::of(put),
     };
     if !matches!(content, Content::Restored(_)) {
-        quota::check(applier, put, (size, largest), &space, found.as_ref(), share)?;
+        let (quotas, found) = (&store.quotas, found.as_ref());
+        quotas.check(store, put, (size, largest), &space, found, share)?;
     }
     let mut previous = None;
     if let Some(found) = live.filter(|_| put.previous) {
@@ -130,98 +104,65 @@ pub(crate) fn put(
         previous = Some(found.entry(key.clone(), false, clock));
     }
     let head = EntryHead {
-        create_revision: live.map_or(applier.index, |found| found.head.create_revision),
-        revision: applier.index,
+        create_revision: live.map_or(store.index, |found| found.head.create_revision),
+        revision: store.index,
         version: live.map_or(0, |found| found.head.version) + 1,
         life,
         sketch,
         value_type,
     };
     if namespace_created {
-        start_namespace(applier, name, &space);
+        start_namespace(store, name, &space);
     }
     let stored = record::encode_entry(&head, &put.value);
-    follow(applier, &mut space, key, size, &head, found.as_ref())?;
+    update_indexes(store, &mut space, key, found.as_ref(), Some((&head, size)))?;
     if let Some(found) = &found
         && found.parts_id() != parts_id
     {
-        parts::abandon(applier, found)?;
+        parts::abandon(store, found)?;
     }
-    applier.put_value(encoded.clone(), Slice::clone(&stored));
+    store.put_value(encoded.clone(), Slice::clone(&stored));
     if usage != (space.keys, space.bytes) || space.cache.is_some() {
         if space.bytes > usage.1 {
-            applier.tally.add(share());
+            store.quotas.count_growth(share());
         }
-        applier.store_namespace(name, &space);
+        store.store_namespace(name, &space);
     }
+    let owner = (&name[..], space.id);
     let replaced = match found {
         Some(found) if found.is_live(clock) => Some(found.stored),
         Some(expired) => {
-            let place = encoded.clone();
-            applier.record(space.id, EventKind::Expire, &place, Some(&expired.stored))?;
-            applier.emit(EventKind::Expire, name, place, None, Some(expired.stored));
+            let records = [None, Some(expired.stored)];
+            announce(store, owner, EventKind::Expire, encoded.clone(), records)?;
             None
         }
         None => None,
     };
-    match content {
-        Content::Value(_) | Content::Restored(_) => {
-            applier.record(space.id, EventKind::Put, &encoded, replaced.as_ref())?;
-            applier.emit(EventKind::Put, name, encoded, Some(stored), replaced);
-        }
+    let (kind, new, old) = match content {
+        Content::Value(_) | Content::Restored(_) => (EventKind::Put, stored, replaced),
         Content::HyperLogLog => {
-            let replaced = replaced.map(|it| record::brief(place, &it)).transpose()?;
-            applier.record(space.id, EventKind::Change, &encoded, replaced.as_ref())?;
-            let brief = record::brief(place, &stored)?;
-            applier.emit(EventKind::Change, name, encoded, Some(brief), None);
+            let old = replaced.map(|old| record::brief(place, &old)).transpose()?;
+            (EventKind::Change, record::brief(place, &stored)?, old)
         }
-        Content::Parts { .. } => {
-            applier.record(space.id, EventKind::Change, &encoded, replaced.as_ref())?;
-            applier.emit(EventKind::Change, name, encoded, Some(stored), None);
-        }
-    }
+        Content::Parts { .. } => (EventKind::Change, stored, replaced),
+    };
+    announce(store, owner, kind, encoded, [Some(new), old])?;
     Ok(PutReply {
-        revision: applier.index,
+        revision: store.index,
         version: head.version,
         namespace_created,
         previous,
     })
 }
 
-/// Updates counts and indexes for an entry that replaces `found`. The caller stores the entry and the
-/// record of the namespace.
-pub(crate) fn follow(
-    applier: &mut Applier<'_>,
-    space: &mut NamespaceRecord,
-    key: &[u8],
-    size: u64,
-    head: &EntryHead,
-    found: Option<&Found>,
-) -> Result<(), EngineError> {
-    let life = head.life;
-    cache::reindex(applier, space, key, [found.map(|it| &it.head), Some(head)]);
-    if let Some(found) = found {
-        quota::subtract_usage(space, key, found)?;
-    }
-    space.keys += 1;
-    space.bytes += key.len() as u64 + size;
-    let before = found.map_or(Life::Forever, |found| found.head.life);
-    if before != life {
-        expiry::untrack(applier, space.id, key, before)?;
-        if let Some(lease) = life.lease() {
-            expiry::recount(applier, lease, 1)?;
-        }
-    }
-    expiry::track(applier, space.id, key, life, size)
-}
-
+/// Returns the life that a lifetime gives a key, which had the life `before`.
 pub(crate) fn life(
-    applier: &Applier<'_>,
+    store: &Store<'_>,
     lifetime: Lifetime,
     before: Option<Life>,
     settings: &NamespaceSettings,
 ) -> Result<Life, StoreError> {
-    let until = |ttl| Life::Until(time::after(applier.clock, ttl));
+    let until = |ttl| Life::Until(time::after(store.clock, ttl));
     let default = || settings.default_ttl.map_or(Life::Forever, until);
     Ok(match lifetime {
         Lifetime::Default => default(),
@@ -230,7 +171,7 @@ pub(crate) fn life(
         Lifetime::Ttl(ttl) => until(ttl),
         Lifetime::Initial(ttl) => before.unwrap_or_else(|| until(ttl)),
         Lifetime::Lease(id) => {
-            let lease = lease::live(&applier.batch, applier.author, id, applier.clock)?;
+            let lease = lease::live(&store.batch, store.author, id, store.clock)?;
             if lease.etcd.is_some() {
                 return Err(Rejection::LeaseNotFound { id }.into());
             }
@@ -239,100 +180,211 @@ pub(crate) fn life(
     })
 }
 
+/// Changes the life of an entry, and nothing else. There is no event.
+pub(crate) fn touch(
+    store: &mut Store<'_>,
+    (name, mut space): (&str, NamespaceRecord),
+    key: &[u8],
+    found: &Found,
+    life: Life,
+) -> Result<(), EngineError> {
+    set_life(store, &mut space, key, found, life)?;
+    if space.cache.is_some() {
+        store.store_namespace(name, &space);
+    }
+    if life != found.head.life {
+        let place = Key::Entry(space.id, key).encode();
+        store.events.touch(&store.cx, name, place);
+        let expires = life != Life::Forever;
+        let command = if expires { "expire" } else { "persist" };
+        store.notifications.notify(name, key, command);
+    }
+    Ok(())
+}
+
 /// Moves the end of an entry's TTL, even if it has passed. Returns the size of the entry. There is no event.
 pub(crate) fn postpone(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     id: NamespaceId,
     key: &[u8],
     until: u64,
 ) -> Result<u64, EngineError> {
     let place = Key::Entry(id, key);
-    let found = lookup::require(applier, place)?;
-    let space = namespace::by_id(&applier.batch, id)?;
+    let found = lookup::require(store, place)?;
+    let space = namespace::by_id(&store.batch, id)?;
     let (name, mut space) = space.ok_or_else(|| record::corrupt(place, "it has no namespace"))?;
-    let head = EntryHead {
-        life: Life::Until(until),
-        ..found.head
-    };
-    follow(applier, &mut space, key, found.size(), &head, Some(&found))?;
-    applier.store_namespace(&name, &space);
-    let stored = record::encode_entry(&head, found.stored_value());
-    applier.put_value(place.encode(), stored);
+    set_life(store, &mut space, key, &found, Life::Until(until))?;
+    store.store_namespace(&name, &space);
     Ok(found.stored.len() as u64)
 }
 
-/// Deletes a key if it exists. The parts with this id are gone already, or another entry takes them.
-pub(crate) fn remove_without_parts(
-    applier: &mut Applier<'_>,
-    name: &str,
-    key: &Bytes,
-    id: Option<u64>,
-) -> Result<(), StoreError> {
-    let Some(mut space) = namespace::find(&applier.batch, name)? else {
-        return Ok(());
-    };
-    if let Some(found) = lookup::find_live(applier, Key::Entry(space.id, key))? {
-        if found.parts_id() != id {
-            parts::abandon(applier, &found)?;
-        }
-        unlink(applier, name, &mut space, key, &found)?;
-        applier.store_namespace(name, &space);
-    }
+fn set_life(
+    store: &mut Store<'_>,
+    space: &mut NamespaceRecord,
+    key: &[u8],
+    found: &Found,
+    life: Life,
+) -> Result<(), EngineError> {
+    let head = EntryHead { life, ..found.head };
+    update_indexes(store, space, key, Some(found), Some((&head, found.size())))?;
+    let stored = record::encode_entry(&head, found.stored_value());
+    store.put_value(Key::Entry(space.id, key).encode(), stored);
     Ok(())
 }
 
 /// Removes an entry. The caller stores the record of the namespace.
 pub(crate) fn remove(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     name: &str,
     space: &mut NamespaceRecord,
     key: &[u8],
     found: &Found,
 ) -> Result<(), EngineError> {
-    parts::abandon(applier, found)?;
-    unlink(applier, name, space, key, found)
+    parts::abandon(store, found)?;
+    unlink(store, name, space, key, found)
 }
 
-fn unlink(
-    applier: &mut Applier<'_>,
+/// Deletes a key if it exists. The parts with this id are gone already, or another entry takes them.
+pub(crate) fn remove_without_parts(
+    store: &mut Store<'_>,
     name: &str,
-    space: &mut NamespaceRecord,
-    key: &[u8],
-    found: &Found,
-) -> Result<(), EngineError> {
-    quota::subtract_usage(space, key, found)?;
-    cache::reindex(applier, space, key, [Some(&found.head), None]);
-    expiry::untrack(applier, space.id, key, found.head.life)?;
-    let place = Key::Entry(space.id, key).encode();
-    applier.batch.delete(place.clone());
-    let kind = match found.has_ended(applier.clock) {
-        true => EventKind::Expire,
-        false => EventKind::Delete,
+    key: &Bytes,
+    id: Option<u64>,
+) -> Result<(), StoreError> {
+    let Some(mut space) = namespace::find(&store.batch, name)? else {
+        return Ok(());
     };
-    applier.record(space.id, kind, &place, Some(&found.stored))?;
-    applier.emit(kind, name, place, None, Some(Slice::clone(&found.stored)));
+    if let Some(found) = lookup::find_live(store, Key::Entry(space.id, key))? {
+        if found.parts_id() != id {
+            parts::abandon(store, &found)?;
+        }
+        unlink(store, name, &mut space, key, &found)?;
+        store.store_namespace(name, &space);
+    }
     Ok(())
 }
 
 /// Removes an expired entry.
 pub(crate) fn remove_ended(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     id: NamespaceId,
     key: &[u8],
 ) -> Result<(), EngineError> {
     let place = Key::Entry(id, key);
-    let found = lookup::require(applier, place)?;
-    match namespace::by_id(&applier.batch, id)? {
+    let found = lookup::require(store, place)?;
+    match namespace::by_id(&store.batch, id)? {
         Some((name, mut space)) => {
-            remove(applier, &name, &mut space, key, &found)?;
-            applier.store_namespace(&name, &space);
+            remove(store, &name, &mut space, key, &found)?;
+            store.store_namespace(&name, &space);
         }
-        // Entries of a deleted namespace have no counts and no events.
         None => {
-            expiry::untrack(applier, id, key, found.head.life)?;
-            parts::abandon(applier, &found)?;
-            applier.batch.delete(place.encode());
+            parts::abandon(store, &found)?;
+            forget(store, id, key, found.head.life)?;
         }
     }
     Ok(())
+}
+
+fn unlink(
+    store: &mut Store<'_>,
+    name: &str,
+    space: &mut NamespaceRecord,
+    key: &[u8],
+    found: &Found,
+) -> Result<(), EngineError> {
+    update_indexes(store, space, key, Some(found), None)?;
+    let place = Key::Entry(space.id, key).encode();
+    store.batch.delete(place.clone());
+    let kind = if found.has_ended(store.clock) {
+        EventKind::Expire
+    } else {
+        EventKind::Delete
+    };
+    let records = [None, Some(Slice::clone(&found.stored))];
+    announce(store, (name, space.id), kind, place, records)
+}
+
+/// Removes an entry of a deleted namespace, which has no counts and no events. The caller drops its parts.
+pub(crate) fn forget(
+    cx: &mut Context<'_>,
+    id: NamespaceId,
+    key: &[u8],
+    life: Life,
+) -> Result<(), EngineError> {
+    cx.batch.delete(Key::Entry(id, key).encode());
+    expiry::untrack(cx, id, key, life)
+}
+
+/// Updates the order of a cache, the counts of the namespace, and the indexes of expiry. `new` has the size of the
+/// value. The caller stores the entry and the record of the namespace.
+#[inline]
+fn update_indexes(
+    store: &mut Store<'_>,
+    space: &mut NamespaceRecord,
+    key: &[u8],
+    old: Option<&Found>,
+    new: Option<(&EntryHead, u64)>,
+) -> Result<(), EngineError> {
+    let heads = [old.map(|old| &old.head), new.map(|new| new.0)];
+    let cx = &mut store.cx;
+    store.caches.reindex(&mut cx.batch, space, key, heads);
+    if let Some(old) = old {
+        quota::subtract_usage(space, key, old)?;
+    }
+    let before = old.map_or(Life::Forever, |old| old.head.life);
+    let Some((&EntryHead { life, .. }, size)) = new else {
+        return expiry::untrack(cx, space.id, key, before);
+    };
+    space.keys += 1;
+    space.bytes += key.len() as u64 + size;
+    if before != life {
+        expiry::untrack(cx, space.id, key, before)?;
+        if let Some(lease) = life.lease() {
+            expiry::recount(cx, lease, 1)?;
+        }
+    }
+    expiry::track(cx, space.id, key, life, size)
+}
+
+/// Tells the history, subscribers and watchers of a change, with the records of the entry after and before it.
+#[inline]
+fn announce(
+    store: &mut Store<'_>,
+    (name, id): (&str, NamespaceId),
+    kind: EventKind,
+    place: RawKey,
+    [new, old]: [Option<Slice>; 2],
+) -> Result<(), EngineError> {
+    let (cx, notifications) = (&store.cx, &mut store.notifications);
+    store.recorder.record(cx, id, kind, &place, old.as_ref())?;
+    notifications.notify_of(kind, name, &place, new.as_ref());
+    // Watchers get no earlier state of a sketch or a collection.
+    let old = old.filter(|_| kind != EventKind::Change);
+    store.events.emit(cx, kind, name, place, [new, old]);
+    Ok(())
+}
+
+/// Returns the record of a new namespace. It writes nothing; [`start`] does.
+pub(crate) fn draft_namespace(
+    store: &Store<'_>,
+    settings: NamespaceSettings,
+) -> Result<NamespaceRecord, StoreError> {
+    let id = namespace::next_id(&store.batch)?;
+    if id == NamespaceId::MAX {
+        return Err(Rejection::NamespacesExhausted.into());
+    }
+    Ok(NamespaceRecord {
+        id,
+        create_revision: store.index,
+        keys: 0,
+        bytes: 0,
+        settings,
+        cache: None,
+    })
+}
+
+/// Gives a new namespace its id and its history. The caller stores its record.
+pub(crate) fn start_namespace(store: &mut Store<'_>, name: &str, space: &NamespaceRecord) {
+    namespace::reserve_id(&mut store.batch, name, space);
+    history::limits::start(store, space);
 }

@@ -44,6 +44,7 @@ fn damage_in_a_record_is_a_fault_and_not_a_reply_on_every_engine() {
         for bytes in [&b""[..], b"\xff", b"\x00\xff"] {
             let mut applier = Applier::new(&**store.engine()).unwrap();
             applier
+                .store()
                 .batch
                 .put(keys::Key::Entry(id, b"a").encode(), bytes);
             let refused = applier.apply(9, proposal(put("default", b"a", b"2")));
@@ -51,7 +52,7 @@ fn damage_in_a_record_is_a_fault_and_not_a_reply_on_every_engine() {
                 matches!(refused, Err(EngineError::Corrupt { .. })),
                 "{refused:?}"
             );
-            let refused = get(&applier.batch, &Get::new("default", "a"), 0);
+            let refused = get(&applier.store().batch, &Get::new("default", "a"), 0);
             assert!(
                 matches!(
                     refused,

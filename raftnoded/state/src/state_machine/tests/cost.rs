@@ -57,7 +57,8 @@ impl Costs {
         let mut applier = Applier::new(&self.counting).unwrap();
         let proposal = Request::new(now, work).decoded();
         let reply = applier.apply(self.index, proposal).unwrap();
-        let cost = self.counting.read.load(Ordering::Relaxed) + applier.writes().len();
+        let cost =
+            self.counting.read.load(Ordering::Relaxed) + applier.store().batch.writes().len();
         let writes = applier.finish(None).writes;
         self.counting.engine.write(writes).unwrap();
         (reply, cost)

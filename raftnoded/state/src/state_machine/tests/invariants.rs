@@ -515,7 +515,7 @@ fn check_caches(walk: &Walk) {
         let mut stored = BTreeSet::from_iter(sections.flat_map(|(_, places)| places.clone()));
         for ((_, key), (head, _)) in walk.entries.iter().filter(|it| it.0.0 == id) {
             let rank = cache::rank(head);
-            match stored.remove(&cache.place(rank, key)[..]) {
+            match stored.remove(&cache::place(cache, rank, key)[..]) {
                 true => assert!(cache.floors[rank.0] <= rank.1, "{key:?} is passed over"),
                 false => assert!(
                     cache.unindexed.as_ref().is_some_and(|it| it <= key),

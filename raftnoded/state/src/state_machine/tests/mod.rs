@@ -158,7 +158,7 @@ impl Store {
     /// Applies log entries in one batch.
     fn run(&mut self, requests: &[Request]) -> Vec<Reply> {
         let mut applier = Applier::new(&**self.engine.get()).unwrap();
-        applier.max_small_keys = self.max_small_keys;
+        applier.store().max_small_keys = self.max_small_keys;
         let mut replies = Vec::new();
         for request in requests {
             self.index += 1;
@@ -167,11 +167,13 @@ impl Store {
             if let Action::Write { policy, .. } = &mut proposal.action {
                 policy.room = self.room;
             }
-            let (before, told) = (applier.writes().clone(), applier.events.len());
+            let before = applier.store().batch.writes().clone();
+            let told = applier.store().events.savepoint();
             let reply = applier.apply(self.index, proposal).unwrap();
             if reply.is_err() {
-                assert_eq!(applier.events.len(), told, "a rejected command has events");
-                check_untouched(&before, applier.writes());
+                let after = applier.store();
+                assert_eq!(after.events.savepoint(), told, "a refusal has events");
+                check_untouched(&before, after.batch.writes());
             }
             replies.push(reply);
         }

@@ -1,9 +1,18 @@
+use common::{
+    protocol::{Command, Feature},
+    types::{ONCE_RETENTION, Rejection},
+};
 use serde::{Deserialize, Serialize};
 
+use super::{decode_reply, encode_reply, once_recent};
 use crate::engine::{EngineError, Reader};
-use crate::state_machine::apply::applier::Applier;
+use crate::limits::MAX_ONCE_BYTES;
+use crate::state_machine::commands;
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::record::{self, scan};
+use crate::state_machine::layout::time;
+use crate::state_machine::refusal::Reply;
+use crate::state_machine::store::Store;
 
 /// The estimated overhead of a reply in the engine: two records and their keys.
 const OVERHEAD: u64 = 256;
@@ -21,30 +30,59 @@ pub(crate) struct Outcomes {
     pub from: u64,
 }
 
-pub(crate) fn remove_expired(
-    applier: &mut Applier<'_>,
-    all: &mut Outcomes,
-) -> Result<(), EngineError> {
+/// Applies a command with its own id at feature level 0, or while replies of that level are left.
+pub(super) fn once(
+    store: &mut Store<'_>,
+    mut all: Outcomes,
+    id: u128,
+    fingerprint: u64,
+    command: &Command,
+) -> Result<Reply, EngineError> {
+    let key = Key::Outcome(id);
+    if let Some(stored) = store.batch.get(&key.encode())? {
+        return decode_reply(store, key, &stored, fingerprint, command);
+    }
+    remove_expired(store, &mut all)?;
+    let reply = if store.has(Feature::CompactReplies) {
+        once_recent(store, id, fingerprint, command)?
+    } else if all.bytes < MAX_ONCE_BYTES {
+        let reply = commands::execute(store, command)?;
+        let stored = encode_reply(fingerprint, command, &reply);
+        all.bytes += size(&stored);
+        store.batch.put(key.encode(), stored);
+        let end = Key::OutcomeEnd(time::after(store.clock, ONCE_RETENTION), id);
+        store.batch.put(end.encode(), &[][..]);
+        reply
+    } else {
+        Err(Rejection::SessionRequired.into())
+    };
+    store
+        .batch
+        .put(Key::Outcomes.encode(), record::encode(&all));
+    Ok(reply)
+}
+
+fn remove_expired(store: &mut Store<'_>, all: &mut Outcomes) -> Result<(), EngineError> {
     let mut expired = Vec::new();
-    for found in scan(&applier.batch, keys::outcome_ends(all.from), false).take(MAX_REMOVED) {
+    for found in scan(&store.batch, keys::outcome_ends(all.from), false).take(MAX_REMOVED) {
         let (place, _) = found?;
         let Key::OutcomeEnd(end, id) = Key::decode(&place)? else {
             return Err(record::corrupt(Key::Outcomes, "its index has other keys"));
         };
-        if end > applier.clock {
+        if end > store.clock {
             break;
         }
         expired.push((place, end, id));
     }
     for (place, end, id) in expired {
         let key = Key::Outcome(id);
-        let stored = applier.batch.get(&key.encode())?;
+        let stored = store.batch.get(&key.encode())?;
         let stored = stored.ok_or_else(|| record::corrupt(key, "it is missing"))?;
         let left = all.bytes.checked_sub(size(&stored));
         all.bytes = left.ok_or_else(|| record::corrupt(Key::Outcomes, "it counts too little"))?;
         all.from = end;
-        applier.batch.delete(key.encode());
-        applier.batch.delete(place);
+        store.batch.delete(key.encode());
+        store.batch.delete(place);
     }
     Ok(())
 }

@@ -25,22 +25,21 @@ use std::borrow::Cow;
 use common::{
     Error,
     protocol::{Command, Feature},
-    types::{ONCE_RETENTION, Rejection, Tag},
+    types::{Rejection, Tag},
 };
 use serde::Serialize;
 
-use super::applier::Applier;
 use crate::engine::{EngineError, Reader, Slice};
-use crate::limits::MAX_ONCE_BYTES;
-use crate::state_machine::commands::run;
-use crate::state_machine::layout::{keys::Key, record, time};
+use crate::state_machine::commands::{self, run};
+use crate::state_machine::context::Context;
+use crate::state_machine::layout::{keys::Key, record};
 use crate::state_machine::refusal::{self, Reply, StoredReply};
-use compat::Outcomes;
+use crate::state_machine::store::Store;
 use erased::has_erased;
 
 /// Returns the stored reply to an earlier attempt, unless its values were [erased](super::erase).
 fn decode_reply(
-    applier: &Applier<'_>,
+    store: &Store<'_>,
     key: Key<'_>,
     stored: &[u8],
     fingerprint: u64,
@@ -49,7 +48,7 @@ fn decode_reply(
     let (first, mut reply): (u64, StoredReply) = record::decode(key, stored)?;
     if let Ok(outcome) = &mut reply
         && (first == fingerprint ^ blank::BLANK
-            || (first == fingerprint && has_erased(&applier.batch, command, outcome)?))
+            || (first == fingerprint && has_erased(&store.batch, command, outcome)?))
     {
         let revision = values::Values::of(outcome).revision;
         return Ok(Err(Error::ReplyErased { revision }.into()));
@@ -77,16 +76,18 @@ fn encode_reply(fingerprint: u64, command: &Command, reply: &Reply) -> Slice {
 
 /// Returns whether a state has the reply for a tag.
 pub fn has_reply(state: &dyn Reader, tag: Tag) -> Result<bool, EngineError> {
-    is_answered(&Applier::new(state)?, tag)
+    is_answered(&Context::new(state)?, tag)
 }
 
 /// Returns whether an earlier attempt has left its reply.
-pub(crate) fn is_answered(applier: &Applier<'_>, tag: Tag) -> Result<bool, EngineError> {
+pub(crate) fn is_answered(cx: &Context<'_>, tag: Tag) -> Result<bool, EngineError> {
     match tag {
-        Tag::Once(id) => Ok(applier.batch.get(&Key::Outcome(id).encode())?.is_some()
-            || recent::find(applier, id)?.is_some()),
+        Tag::Once(id) => {
+            Ok(cx.batch.get(&Key::Outcome(id).encode())?.is_some()
+                || recent::find(cx, id)?.is_some())
+        }
         Tag::Session { session, seq, .. } => {
-            let stored = applier.batch.get(&Key::Session(session).encode())?;
+            let stored = cx.batch.get(&Key::Session(session).encode())?;
             stored.map_or(Ok(false), |it| {
                 Ok(session::is_saved(&session::decode(session, &it)?.0, seq))
             })
@@ -96,55 +97,31 @@ pub(crate) fn is_answered(applier: &Applier<'_>, tag: Tag) -> Result<bool, Engin
 
 /// Applies a command with its own id, or returns the reply to an earlier attempt.
 pub(crate) fn once(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     id: u128,
     fingerprint: u64,
     command: &Command,
 ) -> Result<Reply, EngineError> {
-    let mut all = match applier.batch.get(&Key::Outcomes.encode())? {
-        Some(stored) => record::decode(Key::Outcomes, &stored)?,
-        None => Outcomes::default(),
-    };
-    if applier.has(Feature::CompactReplies) && all.bytes == 0 {
-        return once_recent(applier, id, fingerprint, command);
+    let all: compat::Outcomes = record::find(&store.batch, Key::Outcomes)?.unwrap_or_default();
+    if store.has(Feature::CompactReplies) && all.bytes == 0 {
+        return once_recent(store, id, fingerprint, command);
     }
-    let key = Key::Outcome(id);
-    if let Some(stored) = applier.batch.get(&key.encode())? {
-        return decode_reply(applier, key, &stored, fingerprint, command);
-    }
-    compat::remove_expired(applier, &mut all)?;
-    let reply = if applier.has(Feature::CompactReplies) {
-        once_recent(applier, id, fingerprint, command)?
-    } else if all.bytes < MAX_ONCE_BYTES {
-        let reply = applier.execute(command)?;
-        let stored = encode_reply(fingerprint, command, &reply);
-        all.bytes += compat::size(&stored);
-        applier.batch.put(key.encode(), stored);
-        let end = Key::OutcomeEnd(time::after(applier.clock, ONCE_RETENTION), id);
-        applier.batch.put(end.encode(), &[][..]);
-        reply
-    } else {
-        Err(Rejection::SessionRequired.into())
-    };
-    applier
-        .batch
-        .put(Key::Outcomes.encode(), record::encode(&all));
-    Ok(reply)
+    compat::once(store, all, id, fingerprint, command)
 }
 
 fn once_recent(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     id: u128,
     fingerprint: u64,
     command: &Command,
 ) -> Result<Reply, EngineError> {
-    if let Some((key, stored)) = recent::find(applier, id)? {
-        return decode_reply(applier, key, &stored, fingerprint, command);
+    if let Some((key, stored)) = recent::find(store, id)? {
+        return decode_reply(store, key, &stored, fingerprint, command);
     }
-    if !recent::has_room(applier)? {
+    if !recent::has_room(store)? {
         return Ok(Err(Rejection::SessionRequired.into()));
     }
-    let reply = applier.execute(command)?;
-    recent::store(applier, id, &encode_reply(fingerprint, command, &reply))?;
+    let reply = commands::execute(store, command)?;
+    recent::store(store, id, &encode_reply(fingerprint, command, &reply))?;
     Ok(reply)
 }

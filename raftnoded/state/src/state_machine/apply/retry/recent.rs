@@ -20,7 +20,7 @@ use siphasher::sip::SipHasher13;
 
 use crate::engine::{EngineError, Reader, Scan, Slice, join};
 use crate::limits::{MAX_KEPT_BY_ALL, MAX_KEPT_PER_USER, MIN_KEPT_PER_USER};
-use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::context::Context;
 use crate::state_machine::layout::globals::clock;
 use crate::state_machine::layout::keys::{self, Key, Slot};
 use crate::state_machine::layout::pieces;
@@ -58,11 +58,11 @@ const EVERYONE: u64 = u64::MAX;
 struct Usage([u64; KEPT]);
 
 impl Usage {
-    fn read(applier: &Applier<'_>, user: u64) -> Result<Self, EngineError> {
+    fn read(cx: &Context<'_>, user: u64) -> Result<Self, EngineError> {
         let mut usage = Self::default();
-        for (age, minute) in kept_minutes(applier.clock).enumerate() {
+        for (age, minute) in kept_minutes(cx.clock).enumerate() {
             let key = Key::Recent(minute, user, Slot::Usage);
-            if let Some(stored) = applier.batch.get(&key.encode())? {
+            if let Some(stored) = cx.batch.get(&key.encode())? {
                 let Self(then) = record::decode(key, &stored)?;
                 usage.0[age..].copy_from_slice(&then[..KEPT - age]);
                 break;
@@ -87,22 +87,22 @@ fn bucket_of(id: u128) -> Slot {
 
 /// Returns the stored reply to a command of the current author, and the key of its record.
 pub(crate) fn find(
-    applier: &Applier<'_>,
+    cx: &Context<'_>,
     id: u128,
 ) -> Result<Option<(Key<'static>, Slice)>, EngineError> {
-    let user = applier.author.user;
-    let Usage(sizes) = Usage::read(applier, user)?;
-    let tables = kept_minutes(applier.clock).zip(sizes);
+    let user = cx.author.user;
+    let Usage(sizes) = Usage::read(cx, user)?;
+    let tables = kept_minutes(cx.clock).zip(sizes);
     for (minute, _) in tables.filter(|(_, size)| *size > 0) {
         let key = Key::Recent(minute, user, bucket_of(id));
-        let Some(bucket) = applier.batch.get(&key.encode())? else {
+        let Some(bucket) = cx.batch.get(&key.encode())? else {
             continue;
         };
         match find_in(key, &bucket, id)? {
             None if bucket.len() < FULL_BUCKET => {}
             None | Some([]) => {
                 let key = |piece| Key::Recent(minute, user, Slot::Reply(id, piece));
-                if let Some(reply) = pieces::get(&applier.batch, key)? {
+                if let Some(reply) = pieces::get(&cx.batch, key)? {
                     return Ok(Some((key(0), reply)));
                 }
             }
@@ -140,20 +140,20 @@ fn find_in<'a>(key: Key<'_>, bucket: &'a [u8], id: u128) -> Result<Option<&'a [u
 }
 
 /// Whether the current author may store another reply.
-pub(crate) fn has_room(applier: &Applier<'_>) -> Result<bool, EngineError> {
-    Ok(match Usage::read(applier, applier.author.user)?.total() {
+pub(crate) fn has_room(cx: &Context<'_>) -> Result<bool, EngineError> {
+    Ok(match Usage::read(cx, cx.author.user)?.total() {
         ..MIN_KEPT_PER_USER => true,
         MAX_KEPT_PER_USER.. => false,
-        _ => Usage::read(applier, EVERYONE)?.total() < MAX_KEPT_BY_ALL,
+        _ => Usage::read(cx, EVERYONE)?.total() < MAX_KEPT_BY_ALL,
     })
 }
 
 /// Stores the reply to a command of the current author.
-pub(crate) fn store(applier: &mut Applier<'_>, id: u128, reply: &[u8]) -> Result<(), EngineError> {
+pub(crate) fn store(cx: &mut Context<'_>, id: u128, reply: &[u8]) -> Result<(), EngineError> {
     debug_assert!(!reply.is_empty(), "an empty reply stands for pieces");
-    let (minute, user) = (applier.clock / MINUTE, applier.author.user);
+    let (minute, user) = (cx.clock / MINUTE, cx.author.user);
     let place = Key::Recent(minute, user, bucket_of(id)).encode();
-    let bucket = applier.batch.get(&place)?;
+    let bucket = cx.batch.get(&place)?;
     let mut size = if bucket.is_none() { RECORD_BYTES } else { 0 };
     let bucket = bucket.as_deref().unwrap_or_default();
     let (is_full, is_small) = (bucket.len() >= FULL_BUCKET, reply.len() <= SMALL_REPLY);
@@ -162,18 +162,18 @@ pub(crate) fn store(applier: &mut Applier<'_>, id: u128, reply: &[u8]) -> Result
         let length = (inside.len() as u16).to_be_bytes();
         let longer = join(&[bucket, &id.to_be_bytes(), &length, inside]);
         size += (longer.len() - bucket.len()) as u64;
-        applier.batch.put(place, longer);
+        cx.batch.put(place, longer);
     }
     if is_full || !is_small {
         size += RECORD_BYTES + reply.len() as u64 * LARGE_WEIGHT;
         let key = |piece| Key::Recent(minute, user, Slot::Reply(id, piece));
-        pieces::put(&mut applier.batch, key, reply);
+        pieces::put(&mut cx.batch, key, reply);
     }
     for user in [user, EVERYONE] {
-        let mut usage = Usage::read(applier, user)?;
+        let mut usage = Usage::read(cx, user)?;
         usage.0[0] = usage.0[0].saturating_add(size);
         let place = Key::Recent(minute, user, Slot::Usage).encode();
-        applier.batch.put(place, record::encode(&usage));
+        cx.batch.put(place, record::encode(&usage));
     }
     Ok(())
 }
@@ -196,16 +196,16 @@ pub(crate) fn has_expired(reader: &dyn Reader) -> Result<bool, EngineError> {
 }
 
 /// Removes records of the tables that are no longer kept, at most `limit`.
-pub(crate) fn reclaim(applier: &mut Applier<'_>, limit: usize) -> Result<(), EngineError> {
-    let doomed = expired(&applier.batch, applier.clock)?
+pub(crate) fn reclaim(cx: &mut Context<'_>, limit: usize) -> Result<(), EngineError> {
+    let doomed = expired(&cx.batch, cx.clock)?
         .take(limit)
         .map(|found| found.map(|(place, _)| place))
         .collect::<Result<Vec<_>, _>>()?;
     if let Some(last) = doomed.last() {
-        applier.batch.put(Key::RecentReclaimed.encode(), &last[..]);
+        cx.batch.put(Key::RecentReclaimed.encode(), &last[..]);
     }
     for place in doomed {
-        applier.batch.delete(place);
+        cx.batch.delete(place);
     }
     Ok(())
 }

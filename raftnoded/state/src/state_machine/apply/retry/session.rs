@@ -28,11 +28,12 @@ use common::{
 use super::{decode_reply, kept_reply};
 use crate::engine::{Batch, EngineError, Reader};
 use crate::limits::MAX_SESSION_BYTES;
-use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::commands;
 use crate::state_machine::layout::keys::{Due, Key};
 use crate::state_machine::layout::record::{self, SessionRecord};
 use crate::state_machine::layout::{pieces, time};
 use crate::state_machine::refusal::Reply;
+use crate::state_machine::store::Store;
 
 /// The size up to which a reply in a session is small.
 const SMALL_REPLY: usize = 48;
@@ -140,11 +141,15 @@ impl Open {
 ///
 /// A session changes only after its command has run, so no rollback concerns it.
 #[derive(Default)]
-pub(crate) struct Sessions(BTreeMap<u64, Open>);
+pub(crate) struct Sessions {
+    open: BTreeMap<u64, Open>,
+    /// The last user, and the size of the large replies in its sessions.
+    bytes: Option<(u64, u64)>,
+}
 
 impl Sessions {
     fn open(&mut self, batch: &Batch<'_>, id: u64) -> Result<Option<&mut Open>, EngineError> {
-        let new = match self.0.entry(id) {
+        let new = match self.open.entry(id) {
             btree_map::Entry::Occupied(known) => return Ok(Some(known.into_mut())),
             btree_map::Entry::Vacant(new) => new,
         };
@@ -165,11 +170,16 @@ impl Sessions {
     /// Writes all sessions to the batch, so that they can be read or changed there. No savepoint may be set.
     pub(crate) fn flush(&mut self, batch: &mut Batch<'_>) {
         debug_assert!(!batch.has_savepoint());
-        for (id, open) in mem::take(&mut self.0) {
+        for (id, open) in mem::take(&mut self.open) {
             if open.is_changed {
-                store(batch, id, &open.record, &open.small);
+                save(batch, id, &open.record, &open.small);
             }
         }
+    }
+
+    /// Forgets what it has read from the batch, after a rollback of [`apply`].
+    pub(crate) fn roll_back(&mut self) {
+        self.bytes = None;
     }
 }
 
@@ -199,100 +209,110 @@ pub(crate) fn decode(
     }
 }
 
-pub(crate) fn store(batch: &mut Batch<'_>, id: u64, session: &SessionRecord, small: &[u8]) {
+fn save(batch: &mut Batch<'_>, id: u64, session: &SessionRecord, small: &[u8]) {
     let stored = record::encode_with_tail(session, small);
     batch.put(Key::Session(id).encode(), stored);
 }
 
 /// Returns the size of the large replies in the sessions of a user. It is 0 at level 0.
-fn session_bytes(applier: &mut Applier<'_>, user: u64) -> Result<u64, EngineError> {
-    let bytes = match applier.decoded.session_bytes {
+fn session_bytes(
+    store: &mut Store<'_>,
+    sessions: &mut Sessions,
+    user: u64,
+) -> Result<u64, EngineError> {
+    let bytes = match sessions.bytes {
         Some((known, bytes)) if known == user => bytes,
-        _ => record::find(&applier.batch, Key::SessionBytes(user))?.unwrap_or(0),
+        _ => record::find(&store.batch, Key::SessionBytes(user))?.unwrap_or(0),
     };
-    applier.decoded.session_bytes = Some((user, bytes));
+    sessions.bytes = Some((user, bytes));
     Ok(bytes)
 }
 
-fn set_session_bytes(applier: &mut Applier<'_>, user: u64, bytes: u64) {
-    applier.decoded.session_bytes = Some((user, bytes));
+fn set_session_bytes(store: &mut Store<'_>, sessions: &mut Sessions, user: u64, bytes: u64) {
+    sessions.bytes = Some((user, bytes));
     let place = Key::SessionBytes(user).encode();
     match bytes {
-        0 => applier.batch.delete(place),
-        _ => applier.batch.put(place, record::encode(&bytes)),
+        0 => store.batch.delete(place),
+        _ => store.batch.put(place, record::encode(&bytes)),
     }
 }
 
 /// Removes the records of the replies to the first `count` numbers of the window, except for the `small` ones.
 /// Returns the new [`session_bytes`].
 fn remove_replies(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
+    sessions: &mut Sessions,
     id: u64,
     session: &SessionRecord,
     small: u64,
     count: u64,
 ) -> Result<u64, EngineError> {
-    let before = session_bytes(applier, session.owner)?;
+    let before = session_bytes(store, sessions, session.owner)?;
     let mut bytes = before;
     for ahead in 0..count.min(SESSION_WINDOW) {
         if session.saved & !small & 1 << ahead != 0 {
             let seq = session.low.wrapping_add(ahead);
             let key = Key::LargeReply(id, seq);
             if bytes > 0
-                && let Some(size) = applier.batch.get(&key.encode())?
+                && let Some(size) = store.batch.get(&key.encode())?
             {
                 let size = record::decode(key, &size)?;
                 let left = bytes.checked_sub(size);
                 bytes = left.ok_or_else(|| record::corrupt(key, "it exceeds the total"))?;
                 let piece = |piece| Key::ReplyPiece(id, seq, piece);
-                pieces::delete(&mut applier.batch, piece, size);
-                applier.batch.delete(key.encode());
+                pieces::delete(&mut store.batch, piece, size);
+                store.batch.delete(key.encode());
             } else {
-                applier.batch.delete(Key::Reply(id, seq).encode());
+                store.batch.delete(Key::Reply(id, seq).encode());
             }
         }
     }
     if bytes != before {
-        set_session_bytes(applier, session.owner, bytes);
+        set_session_bytes(store, sessions, session.owner, bytes);
     }
     Ok(bytes)
 }
 
 /// Removes a session at its deadline, or moves the deadline if the session was used. So a use does
 /// not have to update the index.
-pub(crate) fn expire(applier: &mut Applier<'_>, id: u64) -> Result<(), EngineError> {
+pub(crate) fn expire(
+    store: &mut Store<'_>,
+    sessions: &mut Sessions,
+    id: u64,
+) -> Result<(), EngineError> {
     let key = Key::Session(id);
-    let stored = applier.batch.get(&key.encode())?;
+    let stored = store.batch.get(&key.encode())?;
     let stored = stored.ok_or_else(|| record::corrupt(key, "it is missing"))?;
     let (mut session, small) = decode(id, &stored)?;
     let due = |at| Key::Deadline(at, Due::Session(id)).encode();
-    applier.batch.delete(due(session.due));
+    store.batch.delete(due(session.due));
     session.due = time::after(session.used, session.ttl);
-    if session.due <= applier.clock {
-        remove_replies(applier, id, &session, small.present, SESSION_WINDOW)?;
-        applier.batch.delete(key.encode());
+    if session.due <= store.clock {
+        remove_replies(store, sessions, id, &session, small.present, SESSION_WINDOW)?;
+        store.batch.delete(key.encode());
     } else {
-        applier.batch.put(due(session.due), &[][..]);
-        store(&mut applier.batch, id, &session, small.bytes);
+        store.batch.put(due(session.due), &[][..]);
+        save(&mut store.batch, id, &session, small.bytes);
     }
     Ok(())
 }
 
 /// Applies a command of a session, or returns the reply to an earlier attempt.
 pub fn apply(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
+    sessions: &mut Sessions,
     id: u64,
     (seq, first_unacked): (u64, u64),
     fingerprint: u64,
     command: &Command,
 ) -> Result<Reply, EngineError> {
     let expired = || Ok(Err(Rejection::SessionExpired { session: id }.into()));
-    let Some(open) = applier.sessions.open(&applier.batch, id)? else {
+    let Some(open) = sessions.open(&store.batch, id)? else {
         return expired();
     };
     let (session, small) = (open.record, open.present);
-    let has_expired = time::after(session.used, session.ttl) <= applier.clock;
-    if has_expired || session.owner != applier.author.user {
+    let has_expired = time::after(session.used, session.ttl) <= store.clock;
+    if has_expired || session.owner != store.author.user {
         return expired();
     }
     let low = session.low.max(first_unacked);
@@ -303,24 +323,24 @@ pub fn apply(
     if is_saved(&session, seq) {
         let found = open.small().iter().find(|(other, _)| *other == seq);
         if let Some(saved) = found.map(|(_, saved)| saved.to_vec()) {
-            return decode_reply(applier, key, &saved, fingerprint, command);
+            return decode_reply(store, key, &saved, fingerprint, command);
         }
-        let saved = match applier.batch.get(&key.encode())? {
-            None => pieces::get(&applier.batch, |piece| Key::ReplyPiece(id, seq, piece))?,
+        let saved = match store.batch.get(&key.encode())? {
+            None => pieces::get(&store.batch, |piece| Key::ReplyPiece(id, seq, piece))?,
             whole => whole,
         };
         let saved = saved.ok_or_else(|| record::corrupt(key, "it is missing"))?;
-        return decode_reply(applier, key, &saved, fingerprint, command);
+        return decode_reply(store, key, &saved, fingerprint, command);
     }
-    let bytes = remove_replies(applier, id, &session, small, low - session.low)?;
+    let bytes = remove_replies(store, sessions, id, &session, small, low - session.low)?;
     let (reply, is_applied) = match bytes < MAX_SESSION_BYTES || command.only_reads() {
-        true => (applier.execute(command)?, true),
-        false => match execute_if_small(applier, fingerprint, command)? {
+        true => (commands::execute(store, command)?, true),
+        false => match execute_if_small(store, fingerprint, command)? {
             Some(reply) => (reply, true),
             None => (Err(Rejection::SessionRequired.into()), false),
         },
     };
-    let is_compact = applier.has(Feature::CompactReplies);
+    let is_compact = store.has(Feature::CompactReplies);
     let is_kept = is_applied && (!is_compact || !command.only_reads());
     let (mut buffer, mut small) = ([0; SMALL_REPLY], None);
     if is_kept {
@@ -329,19 +349,19 @@ pub fn apply(
         if small.is_none() {
             let saved = record::encode(&kept);
             if is_compact && saved.len() > LARGE_REPLY {
-                let (batch, size) = (&mut applier.batch, saved.len() as u64);
+                let (batch, size) = (&mut store.batch, saved.len() as u64);
                 batch.put(Key::LargeReply(id, seq).encode(), record::encode(&size));
                 pieces::put(batch, |piece| Key::ReplyPiece(id, seq, piece), &saved);
-                set_session_bytes(applier, session.owner, bytes + size);
+                set_session_bytes(store, sessions, session.owner, bytes + size);
             } else {
-                applier.batch.put(key.encode(), saved);
+                store.batch.put(key.encode(), saved);
             }
         }
     }
-    let open = applier.sessions.open(&applier.batch, id)?;
+    let open = sessions.open(&store.batch, id)?;
     let open = open.ok_or_else(|| record::corrupt(Key::Session(id), "it is missing"))?;
     open.advance(low);
-    (open.record.used, open.is_changed) = (applier.clock, true);
+    (open.record.used, open.is_changed) = (store.clock, true);
     if is_kept {
         open.save(seq, small);
     }
@@ -355,14 +375,14 @@ pub(super) fn is_saved(session: &SessionRecord, seq: u64) -> bool {
 
 /// Applies a command, and undoes it if its reply is large.
 fn execute_if_small(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     fingerprint: u64,
     command: &Command,
 ) -> Result<Option<Reply>, EngineError> {
-    let execute = |applier: &mut Applier<'_>| {
-        let reply = applier.execute(command)?;
+    let execute = |store: &mut Store<'_>| {
+        let reply = commands::execute(store, command)?;
         let size = record::size(&kept_reply(fingerprint, command, &reply));
         Ok((size <= LARGE_REPLY).then_some(reply))
     };
-    applier.tentatively(execute, |result| matches!(result, Ok(Some(_))))
+    store.tentatively(execute, |result| matches!(result, Ok(Some(_))))
 }

@@ -1,7 +1,6 @@
 use super::reclaim;
 use crate::engine::{EngineError, Reader};
 use crate::limits::MAX_EVICTED;
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::commands::eviction;
 use crate::state_machine::derived::cache::{self, Amount};
 use crate::state_machine::derived::history;
@@ -10,23 +9,24 @@ use crate::state_machine::layout::large_change::jobs;
 use crate::state_machine::layout::namespace;
 use crate::state_machine::layout::proposal::Upkeep;
 use crate::state_machine::layout::record::NamespaceRecord;
+use crate::state_machine::store::Store;
 
 /// Applies [`Upkeep::Evict`].
 pub(crate) fn keep_up(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     id: NamespaceId,
     mut memory: u64,
 ) -> Result<(), EngineError> {
     // Deleted data goes first. It may be the elements of a key that the last step has evicted.
-    if memory > 0 && !reclaim::reclaim_rest(applier, MAX_EVICTED as u32)? {
+    if memory > 0 && !reclaim::reclaim_rest(store, MAX_EVICTED as u32)? {
         memory = 0;
     }
-    let Some((name, mut space)) = namespace::by_id(&applier.batch, id)? else {
+    let Some((name, mut space)) = namespace::by_id(&store.batch, id)? else {
         return Ok(());
     };
-    cache::fill_index(applier, &mut space)?;
-    applier.store_namespace(&name, &space);
-    eviction::evict(applier, (name, space), memory)
+    cache::fill_index(store, &mut space)?;
+    store.store_namespace(&name, &space);
+    eviction::evict(store, (name, space), memory)
 }
 
 fn memory_of(space: &NamespaceRecord) -> u64 {

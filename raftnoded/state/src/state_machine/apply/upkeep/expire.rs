@@ -1,18 +1,23 @@
 use crate::engine::EngineError;
 use crate::limits::PIECE_BYTES;
-use crate::state_machine::apply::{applier::Applier, retry};
+use crate::state_machine::apply::retry::{self, session::Sessions};
 use crate::state_machine::commands::{access, large_change::postpone, lease};
 use crate::state_machine::layout::deadlines::{self, Index};
 use crate::state_machine::layout::keys::{Due, Key};
 use crate::state_machine::layout::{self, record};
-use crate::state_machine::store::write;
+use crate::state_machine::store::{Store, write};
 
 /// Removes expired entries, leases, sessions and tokens, at most `limit`, earliest first. It stops early if
 /// histories could not keep more. One etcd lease may exceed the limit.
-pub(crate) fn expire(applier: &mut Applier<'_>, limit: u32) -> Result<(), EngineError> {
+pub(crate) fn expire(
+    store: &mut Store<'_>,
+    sessions: &mut Sessions,
+    limit: u32,
+) -> Result<(), EngineError> {
     let mut left = limit as usize;
-    for (index, epoch) in Index::both(&applier.batch)? {
-        let used = sweep(applier, index, epoch.date(applier.clock), left)?;
+    for (index, epoch) in Index::both(&store.batch)? {
+        let now = epoch.date(store.clock);
+        let used = sweep(store, sessions, index, now, left)?;
         left = left.saturating_sub(used);
     }
     Ok(())
@@ -20,42 +25,43 @@ pub(crate) fn expire(applier: &mut Applier<'_>, limit: u32) -> Result<(), Engine
 
 /// Does that for one index, whose time is `now`. Returns how much of the limit it has used.
 fn sweep(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
+    sessions: &mut Sessions,
     index: Index,
     now: u64,
     limit: usize,
 ) -> Result<usize, EngineError> {
     // One more than is removed, to learn whether more are left. Removing something never makes
     // something else due.
-    let due = index.due(&applier.batch, now)?.take(limit + 1);
+    let due = index.due(&store.batch, now)?.take(limit + 1);
     let due = due.collect::<Result<Vec<_>, _>>()?;
     let mut removed = 0;
     let mut left = None;
     for (place, _) in &due {
         let (at, what) = deadlines::decode(place)?;
-        if removed >= limit || applier.recorder.is_half_full() {
+        if removed >= limit || store.recorder.is_half_full() {
             left = Some(at);
             break;
         }
         match what {
             Due::Entry(id, key) => {
                 let postponed = match index {
-                    Index::Clock => postpone::instead_of_expiry(applier, (id, key), at)?,
+                    Index::Clock => postpone::instead_of_expiry(store, (id, key), at)?,
                     Index::Dates => None,
                 };
                 match postponed {
                     // That copies its value, so a large one counts as several.
                     Some(bytes) => removed += (bytes >> 10) as usize,
-                    None => write::remove_ended(applier, id, key)?,
+                    None => write::remove_ended(store, id, key)?,
                 }
                 removed += 1;
             }
             Due::Lease(id) => {
-                let (entries, gone) = match layout::lease::require(&applier.batch, id)?.etcd {
-                    None => lease::remove_lease(applier, id, limit - removed, true)?,
-                    Some(_) if removed == 0 => lease::remove_etcd_lease(applier, id)?,
-                    Some(_) if is_small(applier, id, limit - removed)? => {
-                        lease::remove_lease(applier, id, limit - removed, false)?
+                let (entries, gone) = match layout::lease::require(&store.batch, id)?.etcd {
+                    None => lease::remove_lease(store, id, limit - removed, true)?,
+                    Some(_) if removed == 0 => lease::remove_etcd_lease(store, id)?,
+                    Some(_) if is_small(store, id, limit - removed)? => {
+                        lease::remove_lease(store, id, limit - removed, false)?
                     }
                     // Its keys go together, so it gets the next log entry for itself.
                     Some(_) => (0, false),
@@ -67,18 +73,18 @@ fn sweep(
                 }
             }
             Due::Session(id) => {
-                retry::session::expire(applier, id)?;
+                retry::session::expire(store, sessions, id)?;
                 removed += 1;
             }
             Due::Token(id) => {
-                access::remove_token(applier, id)?;
+                access::remove_token(store, id)?;
                 removed += 1;
             }
         }
     }
     if removed > 0 {
         let swept = left.unwrap_or(now);
-        applier
+        store
             .batch
             .put(index.swept().encode(), record::encode(&swept));
     }
@@ -86,9 +92,9 @@ fn sweep(
 }
 
 /// Returns whether a lease has fewer than `limit` entries, and their values fit in a piece.
-fn is_small(applier: &Applier<'_>, id: u64, limit: usize) -> Result<bool, EngineError> {
+fn is_small(store: &Store<'_>, id: u64, limit: usize) -> Result<bool, EngineError> {
     let mut bytes = 0;
-    for (count, found) in (1..).zip(layout::lease::entries(&applier.batch, id)?) {
+    for (count, found) in (1..).zip(layout::lease::entries(&store.batch, id)?) {
         let (place, length) = found?;
         bytes += record::decode::<u64>(Key::decode(&place)?, &length)?;
         if count >= limit || bytes > PIECE_BYTES {

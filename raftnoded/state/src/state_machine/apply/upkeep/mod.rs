@@ -1,6 +1,39 @@
-pub(super) mod advance;
+mod advance;
 pub(crate) mod evict;
-pub(super) mod expire;
+mod expire;
 pub(crate) mod outcome;
 pub(crate) mod reclaim;
-pub(super) mod sweep;
+mod sweep;
+
+use super::retry::session::Sessions;
+use crate::engine::EngineError;
+use crate::state_machine::context::date;
+use crate::state_machine::derived::history::{large, limits};
+use crate::state_machine::layout::proposal::Upkeep;
+use crate::state_machine::store::Store;
+
+/// Applies a step of upkeep.
+pub(super) fn run(
+    store: &mut Store<'_>,
+    sessions: &mut Sessions,
+    upkeep: &Upkeep,
+) -> Result<(), EngineError> {
+    store.recorder.begin(0, None);
+    // Expiry and sweeps read sessions from the batch.
+    sessions.flush(&mut store.batch);
+    let (recorder, cx) = (&mut store.recorder, &mut store.cx);
+    match *upkeep {
+        Upkeep::Reclaim { limit } => reclaim::reclaim(store, limit),
+        Upkeep::Expire { limit } => expire::expire(store, sessions, limit),
+        Upkeep::Evict { namespace, bytes } => evict::keep_up(store, namespace, bytes),
+        Upkeep::Sweep { revision } => sweep::sweep(store, revision),
+        Upkeep::Jump { from } => date::note_jump(cx, from),
+        Upkeep::Advance { job, limit } => advance::advance(store, job, limit),
+        Upkeep::Decide { job, ref decision } => advance::decide(store, job, decision),
+        Upkeep::Unspare {
+            namespace,
+            revision,
+        } => large::unspare(recorder, cx, namespace, revision),
+        Upkeep::Trim { namespace, bytes } => limits::trim(recorder, cx, namespace, bytes),
+    }
+}

@@ -6,30 +6,23 @@
 use common::Error;
 
 use crate::engine::{EngineError, Reader};
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::large_change::{Job, jobs};
 use crate::state_machine::layout::record::{self, scan};
 use crate::state_machine::refusal::{self, Reply, StoredReply};
+use crate::state_machine::store::Store;
 
 /// The number of outcomes that are kept.
 const KEPT: usize = 64;
 
 /// Stores the outcome of a running job, and removes the oldest ones.
-pub(crate) fn store(
-    applier: &mut Applier<'_>,
-    job: &Job,
-    reply: &Reply,
-) -> Result<(), EngineError> {
+pub(crate) fn store(store: &mut Store<'_>, job: &Job, reply: &Reply) -> Result<(), EngineError> {
     let mut complete = Vec::new();
-    for found in scan(&applier.batch, keys::job_outcomes(), false) {
+    for found in scan(&store.batch, keys::job_outcomes(), false) {
         let (place, stored) = found?;
         let key = Key::decode(&place)?;
-        if applier
-            .jobs
-            .iter()
-            .all(|it| key != Key::JobOutcome(it.revision))
-        {
+        let mut running = store.locks.holders().iter();
+        if running.all(|it| key != Key::JobOutcome(it.revision)) {
             let (index, _): (u64, _) = record::split(key, &stored)?;
             complete.push((index, place));
         }
@@ -37,10 +30,10 @@ pub(crate) fn store(
     // A long job has an early revision, but its client still waits.
     complete.sort_unstable();
     for (_, place) in complete.into_iter().rev().skip(KEPT - 1) {
-        applier.batch.delete(place);
+        store.batch.delete(place);
     }
-    let stored = record::encode(&(applier.index, job.user, refusal::to_stored(reply)));
-    applier
+    let stored = record::encode(&(store.index, job.user, refusal::to_stored(reply)));
+    store
         .batch
         .put(Key::JobOutcome(job.revision).encode(), stored);
     Ok(())

@@ -3,14 +3,15 @@ use std::ops::Bound;
 use bytes::Bytes;
 
 use crate::engine::{EngineError, Reader};
-use crate::state_machine::apply::{applier::Applier, retry::recent};
+use crate::state_machine::apply::retry::recent;
 use crate::state_machine::commands::collections;
-use crate::state_machine::derived::{expiry, parts};
+use crate::state_machine::derived::parts;
 use crate::state_machine::layout::entry::Found;
 use crate::state_machine::layout::keys::{self, Key, NamespaceId};
 use crate::state_machine::layout::namespace;
 use crate::state_machine::layout::record::{self, DroppedRecord, scan};
 use crate::state_machine::range::KeyRange;
+use crate::state_machine::store::{Store, write};
 
 /// Whether entries of deleted namespaces are left, parts of deleted keys, or expired replies.
 pub fn has_dropped(reader: &dyn Reader) -> Result<bool, EngineError> {
@@ -23,8 +24,8 @@ pub fn has_dropped(reader: &dyn Reader) -> Result<bool, EngineError> {
 
 /// Removes entries of dropped namespaces and dropped parts, at most `limit`, lowest id
 /// first. Also removes as many records of expired replies.
-pub(crate) fn reclaim(applier: &mut Applier<'_>, limit: u32) -> Result<(), EngineError> {
-    let dropped = scan(&applier.batch, keys::dropped(), false)
+pub(crate) fn reclaim(store: &mut Store<'_>, limit: u32) -> Result<(), EngineError> {
+    let dropped = scan(&store.batch, keys::dropped(), false)
         .take(limit as usize)
         .collect::<Result<Vec<_>, _>>()?;
     let mut left = limit as usize;
@@ -36,23 +37,23 @@ pub(crate) fn reclaim(applier: &mut Applier<'_>, limit: u32) -> Result<(), Engin
         let Key::Dropped(id) = key else {
             return Err(record::corrupt(key, "it is among the dropped namespaces"));
         };
-        left -= reclaim_from(applier, id, record::decode(key, state)?, left)?;
+        left -= reclaim_from(store, id, record::decode(key, state)?, left)?;
     }
-    reclaim_parts(applier, left)?;
-    recent::reclaim(applier, limit as usize)
+    reclaim_parts(store, left)?;
+    recent::reclaim(store, limit as usize)
 }
 
 /// Like [`reclaim`]. Returns whether nothing is left.
-pub(crate) fn reclaim_rest(applier: &mut Applier<'_>, limit: u32) -> Result<bool, EngineError> {
-    reclaim(applier, limit)?;
+pub(crate) fn reclaim_rest(store: &mut Store<'_>, limit: u32) -> Result<bool, EngineError> {
+    reclaim(store, limit)?;
     // The result must not depend on where the batch began.
-    applier.store_clock();
-    Ok(!has_dropped(&applier.batch)?)
+    store.store_clock();
+    Ok(!has_dropped(&store.batch)?)
 }
 
 /// Removes entries of one dropped namespace, and its mark if none are left. Returns their number.
 fn reclaim_from(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     id: NamespaceId,
     state: DroppedRecord,
     limit: usize,
@@ -62,12 +63,12 @@ fn reclaim_from(
         start = Bound::Excluded(Key::Entry(id, &last).encode());
     }
     // One more than is removed, to learn whether more are left.
-    let mut doomed = scan(&applier.batch, (start, end), false)
+    let mut doomed = scan(&store.batch, (start, end), false)
         .take(limit + 1)
         // Without the values, which may be large.
         .map(|found| {
             let (place, stored) = found?;
-            let found = Found::read(&applier.batch, Key::decode(&place)?, stored)?;
+            let found = Found::read(&store.batch, Key::decode(&place)?, stored)?;
             Ok::<_, EngineError>((place, found.head.life, found.parts_id()))
         })
         .collect::<Result<Vec<_>, _>>()?;
@@ -77,24 +78,23 @@ fn reclaim_from(
         Some((last, ..)) if more => {
             let (_, last) = namespace::entry_key(last)?;
             let last = Bytes::copy_from_slice(last);
-            namespace::store_dropped(&mut applier.batch, id, Some(last));
+            namespace::store_dropped(&mut store.batch, id, Some(last));
         }
-        _ => applier.batch.delete(Key::Dropped(id).encode()),
+        _ => store.batch.delete(Key::Dropped(id).encode()),
     }
     for (place, life, parts_id) in &doomed {
         let (_, key) = namespace::entry_key(place)?;
-        expiry::untrack(applier, id, key, *life)?;
+        write::forget(store, id, key, *life)?;
         if let Some(parts_id) = parts_id {
-            parts::store_dropped(applier, *parts_id, None);
+            parts::store_dropped(store, *parts_id, None);
         }
-        applier.batch.delete(place.clone());
     }
     Ok(doomed.len())
 }
 
 /// Removes dropped parts, at most `limit`, lowest id first.
-pub(crate) fn reclaim_parts(applier: &mut Applier<'_>, limit: usize) -> Result<(), EngineError> {
-    let marks = scan(&applier.batch, keys::dropped_parts(), false).take(limit);
+pub(crate) fn reclaim_parts(store: &mut Store<'_>, limit: usize) -> Result<(), EngineError> {
+    let marks = scan(&store.batch, keys::dropped_parts(), false).take(limit);
     let mut left = limit;
     for (place, state) in marks.collect::<Result<Vec<_>, _>>()? {
         if left == 0 {
@@ -107,7 +107,7 @@ pub(crate) fn reclaim_parts(applier: &mut Applier<'_>, limit: usize) -> Result<(
         let state: DroppedRecord = record::decode(key, &state)?;
         let ranges = keys::parts(id, state.reclaimed_to.as_deref()).into_iter();
         let doomed = ranges
-            .flat_map(|range| scan(&applier.batch, range, false))
+            .flat_map(|range| scan(&store.batch, range, false))
             .take(left)
             .map(|found| {
                 let (place, stored) = found?;
@@ -117,17 +117,17 @@ pub(crate) fn reclaim_parts(applier: &mut Applier<'_>, limit: usize) -> Result<(
         match doomed.last() {
             // There may be more.
             Some((_, last)) if doomed.len() == left => {
-                parts::store_dropped(applier, id, Some(Bytes::copy_from_slice(last)));
+                parts::store_dropped(store, id, Some(Bytes::copy_from_slice(last)));
             }
-            _ => applier.batch.delete(place.clone()),
+            _ => store.batch.delete(place.clone()),
         }
         // The mark counts, too.
         left -= (doomed.len() + 1).min(left);
         for (group, place) in doomed {
             if let Some(id) = group {
-                parts::store_dropped(applier, id, None);
+                parts::store_dropped(store, id, None);
             }
-            applier.batch.delete(place);
+            store.batch.delete(place);
         }
     }
     Ok(())

@@ -4,43 +4,43 @@ use bytes::Bytes;
 
 use super::reclaim;
 use crate::engine::EngineError;
-use crate::state_machine::apply::{applier::Applier, retry::blank};
+use crate::state_machine::apply::retry::blank;
 use crate::state_machine::derived::erasure::{Erasure, Mark, Sweep};
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::record::{self, scan};
+use crate::state_machine::store::Store;
 
 /// A step of a sweep ends after this many records or bytes: a few milliseconds of work.
 const STEP_RECORDS: u32 = 500;
 const STEP_BYTES: usize = 256 << 10;
 
 /// Takes a step of the sweep for a revision, unless another sweep has replaced it.
-pub(crate) fn sweep(applier: &mut Applier<'_>, revision: u64) -> Result<(), EngineError> {
-    let mut erasure = Erasure::of(&applier.batch)?;
+pub(crate) fn sweep(store: &mut Store<'_>, revision: u64) -> Result<(), EngineError> {
+    let mut erasure = Erasure::of(&store.batch)?;
     let Some(sweep) = erasure.sweep.as_mut().filter(|it| it.revision == revision) else {
         return Ok(());
     };
     let is_scrub = sweep.due.is_none();
-    if pass_records(applier, sweep)? && (!is_scrub || reclaim::reclaim_rest(applier, STEP_RECORDS)?)
-    {
+    if pass_records(store, sweep)? && (!is_scrub || reclaim::reclaim_rest(store, STEP_RECORDS)?) {
         erasure.sweep = None;
         if is_scrub {
             erasure.clean = revision;
         }
         if erasure.latest > revision {
-            erasure.plan(applier.clock);
+            erasure.plan(store.clock);
         }
     }
-    erasure.store(applier);
+    erasure.store(store);
     Ok(())
 }
 
 /// Blanks the next replies, or removes the next marks, which follow them. Returns whether it has reached the end.
-fn pass_records(applier: &mut Applier<'_>, sweep: &mut Sweep) -> Result<bool, EngineError> {
+fn pass_records(store: &mut Store<'_>, sweep: &mut Sweep) -> Result<bool, EngineError> {
     let (mut start, end) = keys::replies_and_marks();
     if let Some(after) = &sweep.after {
         start = Bound::Excluded(after[..].into());
     }
-    let state = &applier.batch;
+    let state = &store.batch;
     let may_be_erased = |revision: u64, key: Option<&[u8]>| {
         Ok(revision < sweep.revision
             && (key.is_none()
@@ -63,10 +63,10 @@ fn pass_records(applier: &mut Applier<'_>, sweep: &mut Sweep) -> Result<bool, En
         sweep.after = Some(Bytes::from_owner(place));
     }
     for (place, stored) in blanked {
-        applier.batch.put(place, stored);
+        store.batch.put(place, stored);
     }
     for place in marks {
-        applier.batch.delete(place);
+        store.batch.delete(place);
     }
     Ok(is_complete)
 }

@@ -14,13 +14,12 @@ use super::{
     writer::{Target, Writer},
 };
 use crate::engine::{EngineError, Reader};
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::commands::delete;
 use crate::state_machine::commands::put::{self, check_size};
 use crate::state_machine::context::{cost::FIELDS_WORK, lookup, meter::Meter};
 use crate::state_machine::layout::{collection, entry, fields::Fields, keys::Key, namespace};
 use crate::state_machine::refusal::StoreError;
-use crate::state_machine::store::write::Content;
+use crate::state_machine::store::{Store, write::Content};
 
 /// The most fields of a JSON value in a namespace with large hashes.
 const MANY_FIELDS: usize = 128;
@@ -84,15 +83,15 @@ fn target<'a>(meter: &'a Meter, namespace: &'a str, key: &'a Bytes) -> Target<'a
 
 /// Changes the fields of a key. It keeps its expiry, and is deleted with its last field.
 pub(crate) fn change<T>(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     namespace: &str,
     key: &Bytes,
     change: impl FnOnce(&mut dyn Hash) -> Result<T, StoreError>,
 ) -> Result<T, StoreError> {
-    let found = lookup::shown(applier, namespace, key)?;
+    let found = lookup::shown(store, namespace, key)?;
     if found.as_ref().is_some_and(entry::is_large_hash) {
-        return metered(applier, |applier, meter| {
-            target(meter, namespace, key).change(applier, |hash| change(hash))
+        return metered(store, |store, meter| {
+            target(meter, namespace, key).change(store, |hash| change(hash))
         });
     }
     let old = found
@@ -100,22 +99,22 @@ pub(crate) fn change<T>(
         .map(|it| it.value(namespace, key))
         .transpose()?;
     let before = old.map_or(0, <[u8]>::len) as u64;
-    let mut parsed = Parsed(parse(applier, namespace, key, old)?, false);
+    let mut parsed = Parsed(parse(store, namespace, key, old)?, false);
     let result = change(&mut parsed)?;
     if let Parsed(fields, true) = parsed {
-        store(applier, namespace, key, fields, before)?;
+        save(store, namespace, key, fields, before)?;
     }
     Ok(result)
 }
 
 /// Returns the fields of a value, and counts the work. A missing value has none.
 pub(crate) fn parse(
-    applier: &Applier<'_>,
+    store: &Store<'_>,
     namespace: &str,
     key: &Bytes,
     value: Option<&[u8]>,
 ) -> Result<Fields, StoreError> {
-    applier.charge(value.map_or(0, <[u8]>::len) as u64 * FIELDS_WORK)?;
+    store.charge(value.map_or(0, <[u8]>::len) as u64 * FIELDS_WORK)?;
     let fields = value.map_or_else(|| Some(Fields::default()), Fields::parse);
     Ok(fields.ok_or_else(|| Rejection::NoFields {
         namespace: namespace.to_owned(),
@@ -124,28 +123,28 @@ pub(crate) fn parse(
 }
 
 /// Stores fields instead of a value of `before` bytes.
-fn store(
-    applier: &mut Applier<'_>,
+fn save(
+    store: &mut Store<'_>,
     namespace: &str,
     key: &Bytes,
     fields: Fields,
     before: u64,
 ) -> Result<(), StoreError> {
     if fields.0.is_empty() {
-        return delete::one(applier, namespace, key);
+        return delete::one(store, namespace, key);
     }
     let json = fields.to_json();
-    let fits = check_size(json.len() as u64, before, applier.policy.max_value_bytes);
+    let fits = check_size(json.len() as u64, before, store.policy.max_value_bytes);
     let has_many = fields.0.len() > MANY_FIELDS;
-    if !applier.has(Feature::Collections)
-        || (fits.is_ok() && !(has_many && is_on(&applier.batch, namespace)?))
+    if !store.has(Feature::Collections)
+        || (fits.is_ok() && !(has_many && is_on(&store.batch, namespace)?))
     {
         fits?;
         let content = Content::Value(Some(ValueType::Hash));
-        return put::keep(applier, namespace, key, json.into(), content).map(drop);
+        return put::keep(store, namespace, key, json.into(), content).map(drop);
     }
-    metered(applier, |applier, meter| {
-        let mut hash = Writer::replacing(applier, target(meter, namespace, key))?;
+    metered(store, |store, meter| {
+        let mut hash = Writer::replacing(store, target(meter, namespace, key))?;
         for (name, value) in fields.0 {
             hash.insert(&Element::Field(name.into(), value.into()))?;
         }
@@ -166,23 +165,20 @@ pub fn has_large_hashes(reader: &dyn Reader, namespace: &str) -> Result<bool, St
     Ok(is_on(reader, namespace)?)
 }
 
-pub(crate) fn set_large(applier: &mut Applier<'_>, set: &SetLargeHashes) -> Result<(), StoreError> {
-    namespace::require(&applier.batch, &set.namespace)?;
+pub(crate) fn set_large(store: &mut Store<'_>, set: &SetLargeHashes) -> Result<(), StoreError> {
+    namespace::require(&store.batch, &set.namespace)?;
     let place = Key::LargeHashes(&set.namespace).encode();
     match set.is_on {
-        true => applier.batch.put(place, &[][..]),
-        false => applier.batch.delete(place),
+        true => store.batch.put(place, &[][..]),
+        false => store.batch.delete(place),
     }
     Ok(())
 }
 
 /// Forgets the setting of a deleted namespace.
-pub(crate) fn forget_setting(
-    applier: &mut Applier<'_>,
-    namespace: &str,
-) -> Result<(), EngineError> {
-    if is_on(&applier.batch, namespace)? {
-        applier.batch.delete(Key::LargeHashes(namespace).encode());
+pub(crate) fn forget_setting(store: &mut Store<'_>, namespace: &str) -> Result<(), EngineError> {
+    if is_on(&store.batch, namespace)? {
+        store.batch.delete(Key::LargeHashes(namespace).encode());
     }
     Ok(())
 }

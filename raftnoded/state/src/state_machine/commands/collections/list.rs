@@ -10,10 +10,10 @@ use super::{
     number,
     writer::{Target, Writer},
 };
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::context::elements::{Elements, ranks, to_usize};
 use crate::state_machine::layout::collection;
 use crate::state_machine::refusal::StoreError;
+use crate::state_machine::store::Store;
 
 /// Removing more elements than this one by one is slower than starting again with those that stay.
 pub(super) const MANY: u64 = 1000;
@@ -52,7 +52,7 @@ pub(super) fn pop(
 }
 
 pub(super) fn move_value(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     source: Target<'_>,
     from: End,
     to: &Bytes,
@@ -62,7 +62,7 @@ pub(super) fn move_value(
         let mut values = moved.iter().map(Element::name);
         values.try_for_each(|value| push(list, onto, std::slice::from_ref(value)))
     };
-    let moved = source.change(applier, |list| {
+    let moved = source.change(store, |list| {
         let moved = pop(list, from, 1)?;
         // Otherwise a list with one value would lose its expiry.
         if to == source.key {
@@ -73,7 +73,7 @@ pub(super) fn move_value(
     if to != source.key && !moved.is_empty() {
         source
             .with_key(to)
-            .change(applier, |list| push_all(list, &moved))?;
+            .change(store, |list| push_all(list, &moved))?;
     }
     Ok(Answer::Elements(moved))
 }

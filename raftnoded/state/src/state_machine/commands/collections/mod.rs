@@ -33,7 +33,7 @@ pub(crate) mod sample;
 pub(super) mod series;
 mod set;
 mod stream;
-pub(crate) mod writer;
+mod writer;
 
 use bytes::Bytes;
 use common::{
@@ -42,10 +42,10 @@ use common::{
 };
 
 use crate::engine::Reader;
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::context::{elements::State, meter::Meter};
 use crate::state_machine::layout::globals::clock;
 use crate::state_machine::refusal::StoreError;
+use crate::state_machine::store::{Store, net};
 use page::scan;
 use writer::{Target, Writer};
 
@@ -133,14 +133,14 @@ pub fn length(
 
 /// Runs a write.
 pub(crate) fn mutate(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     step: &OnCollection<Mutation>,
 ) -> Result<Answer, StoreError> {
     if !step.operation.suits(step.kind) {
         return Err(Fault::Unsupported.into());
     }
-    metered(applier, |applier, meter| {
-        let answer = run(applier, Target::of(step, meter), &step.operation)?;
+    metered(store, |store, meter| {
+        let answer = run(store, Target::of(step, meter), &step.operation)?;
         Meter::check_reply(&answer)?;
         Ok(answer)
     })
@@ -148,17 +148,17 @@ pub(crate) fn mutate(
 
 /// Runs a step within its limits, and undoes it if it fails.
 fn metered<T>(
-    applier: &mut Applier<'_>,
-    step: impl FnOnce(&mut Applier<'_>, &Meter) -> Result<T, StoreError>,
+    store: &mut Store<'_>,
+    step: impl FnOnce(&mut Store<'_>, &Meter) -> Result<T, StoreError>,
 ) -> Result<T, StoreError> {
-    let meter = Meter::new(applier.policy);
-    let result = applier.atomically(|applier| step(applier, &meter));
-    applier.cost.add(meter.work());
+    let meter = Meter::new(store.policy);
+    let result = store.atomically(|store| step(store, &meter));
+    store.cost.add(meter.work());
     result
 }
 
 fn run(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     target: Target<'_>,
     mutation: &Mutation,
 ) -> Result<Answer, StoreError> {
@@ -167,70 +167,66 @@ fn run(
             end,
             values,
             only_existing,
-        } => target.change(applier, |list| {
+        } => target.change(store, |list| {
             if !(*only_existing && list.is_new()) {
                 list::push(list, *end, values)?;
             }
             Ok(number(list.len()))
         }),
-        Mutation::Pop { others, end, count } => pop(applier, target, others, *end, *count),
-        Mutation::Move { from, to, onto } => applier
-            .as_whole(|applier| list::move_value(applier, target, *from, to, *onto))
-            .map(|(answer, _)| answer),
+        Mutation::Pop { others, end, count } => pop(store, target, others, *end, *count),
+        Mutation::Move { from, to, onto } => net::as_whole(store, |store| {
+            list::move_value(store, target, *from, to, *onto)
+        })
+        .map(|(answer, _)| answer),
         Mutation::Replace { rank, value } => {
-            target.change(applier, |list| list::replace(list, *rank, value))
+            target.change(store, |list| list::replace(list, *rank, value))
         }
         Mutation::Insert { pivot, side, value } => {
-            target.change(applier, |list| list::insert(list, pivot, *side, value))
+            target.change(store, |list| list::insert(list, pivot, *side, value))
         }
         Mutation::RemoveValue { value, from, limit } => {
-            target.change(applier, |list| list::remove(list, value, *from, *limit))
+            target.change(store, |list| list::remove(list, value, *from, *limit))
         }
-        Mutation::Keep(first, last) => {
-            target.change(applier, |list| list::keep(list, *first, *last))
-        }
-        Mutation::Add(elements, rule) => {
-            target.change(applier, |set| set::add(set, elements, *rule))
-        }
+        Mutation::Keep(first, last) => target.change(store, |list| list::keep(list, *first, *last)),
+        Mutation::Add(elements, rule) => target.change(store, |set| set::add(set, elements, *rule)),
         Mutation::AddScore(name, by, rule) => {
-            target.change(applier, |set| set::add_score(set, name, *by, *rule))
+            target.change(store, |set| set::add_score(set, name, *by, *rule))
         }
-        Mutation::Remove(names) => {
-            target.change(applier, |set| set::remove(set, names).map(number))
+        Mutation::Remove(names) => target.change(store, |set| set::remove(set, names).map(number)),
+        Mutation::RemoveSpan(span) => target.change(store, |set| set::remove_span(set, span)),
+        Mutation::PopRandom(sample) => target.change(store, |set| set::pop_random(set, *sample)),
+        Mutation::MoveMember { name, to } => {
+            net::as_whole(store, |store| set::move_member(store, target, name, to))
+                .map(|(answer, _)| answer)
         }
-        Mutation::RemoveSpan(span) => target.change(applier, |set| set::remove_span(set, span)),
-        Mutation::PopRandom(sample) => target.change(applier, |set| set::pop_random(set, *sample)),
-        Mutation::MoveMember { name, to } => applier
-            .as_whole(|applier| set::move_member(applier, target, name, to))
-            .map(|(answer, _)| answer),
         Mutation::StoreSelection(source, selection) => {
-            let source = target.with_key(source).read(applier)?;
+            let source = target.with_key(source).read(store)?;
             let elements = source.select(selection)?;
-            store(applier, target, &elements)
+            save(store, target, &elements)
         }
         Mutation::StoreCombination(first, combination) => {
-            let (state, first) = (State::of(applier, target.meter), (target.namespace, first));
+            let (state, first) = (State::of(store, target.meter), (target.namespace, first));
             let elements = combine::combine(state, first, target.kind, combination)?;
-            store(applier, target, &elements)
+            save(store, target, &elements)
         }
         Mutation::Append {
             id,
             fields,
             only_existing,
             trim,
-        } => target.change(applier, |stream| match *only_existing && stream.is_new() {
+        } => target.change(store, |stream| match *only_existing && stream.is_new() {
             true => Ok(Answer::Missing),
             false => stream::append(stream, *id, fields, *trim),
         }),
         Mutation::Trim(trim) => {
-            target.change(applier, |stream| stream::trim(stream, *trim).map(number))
+            target.change(store, |stream| stream::trim(stream, *trim).map(number))
         }
-        Mutation::RemoveItems(ids) => target.change(applier, |stream| stream::remove(stream, ids)),
+        Mutation::RemoveItems(ids) => target.change(store, |stream| stream::remove(stream, ids)),
         Mutation::SetCounters {
             last,
             added,
             last_removed,
-        } => target.change(applier, |stream| {
+        } => target.change(store, |stream| {
             stream::set_counters(stream, *last, *added, *last_removed)
         }),
         Mutation::Load {
@@ -240,8 +236,8 @@ fn run(
             lifetime,
         } => {
             let writer = match is_first {
-                true => Writer::replacing(applier, target)?,
-                false => Writer::open(applier, target)?,
+                true => Writer::replacing(store, target)?,
+                false => Writer::open(store, target)?,
             };
             if writer.is_new() && !is_first {
                 return Err(Fault::NoKey.into());
@@ -249,24 +245,24 @@ fn run(
             load(writer, elements, *last_id, *lifetime)
         }
         Mutation::Group(name, GroupChange::Deliver(delivery)) => {
-            group::change::deliver(applier, target, name, delivery)
+            group::change::deliver(store, target, name, delivery)
         }
-        Mutation::Group(name, change) => target.change(applier, |stream| {
-            group::change::change(stream, name, change)
-        }),
+        Mutation::Group(name, change) => {
+            target.change(store, |stream| group::change::change(stream, name, change))
+        }
     }
 }
 
 /// Removes elements from an end of the first key that has any.
 fn pop(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     target: Target<'_>,
     others: &[Bytes],
     end: End,
     count: u64,
 ) -> Result<Answer, StoreError> {
     for (position, key) in (0..).zip([target.key].into_iter().chain(others)) {
-        let popped = target.with_key(key).change(applier, |writer| {
+        let popped = target.with_key(key).change(store, |writer| {
             match target.kind == CollectionKind::List {
                 _ if writer.is_new() => Ok(None),
                 true => list::pop(writer, end, count).map(Some),
@@ -281,12 +277,12 @@ fn pop(
 }
 
 /// Replaces a key of any type, and its expiry.
-fn store(
-    applier: &mut Applier<'_>,
+fn save(
+    store: &mut Store<'_>,
     target: Target<'_>,
     elements: &[Element],
 ) -> Result<Answer, StoreError> {
-    let writer = Writer::replacing(applier, target)?;
+    let writer = Writer::replacing(store, target)?;
     load(writer, elements, None, Lifetime::Default)
 }
 

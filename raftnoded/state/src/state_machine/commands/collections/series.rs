@@ -15,9 +15,9 @@ use super::{
     writer::{Target, Writer},
 };
 use crate::limits::MAX_REPLY;
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::context::{elements::to_usize, meter::Meter};
 use crate::state_machine::refusal::StoreError;
+use crate::state_machine::store::Store;
 
 /// A series ends after this much work. Its answers are then far below the limit of a reply.
 const MAX_WORK: u64 = 1 << 20;
@@ -32,7 +32,7 @@ const MAX_ELEMENTS: usize = 100;
 /// # Errors
 /// If any step fails. Nothing has changed then.
 pub(crate) fn mutate_series(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     steps: &[Step],
 ) -> Result<Vec<Answer>, StoreError> {
     let [Step::Mutate(first), Step::Mutate(second), ..] = steps else {
@@ -54,8 +54,8 @@ pub(crate) fn mutate_series(
         };
         belongs(step).then_some(&step.operation)
     });
-    metered(applier, |applier, meter| {
-        Target::of(first, meter).change(applier, |writer| {
+    metered(store, |store, meter| {
+        Target::of(first, meter).change(store, |writer| {
             let series = series.take_while(|_| meter.work() < MAX_WORK);
             let answers = if let Mutation::Pop { end, .. } = first.operation
                 && first.kind == CollectionKind::List

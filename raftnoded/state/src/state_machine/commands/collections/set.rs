@@ -10,9 +10,9 @@ use super::{
     number, sample,
     writer::{Target, Writer},
 };
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::context::elements::Elements;
 use crate::state_machine::refusal::StoreError;
+use crate::state_machine::store::Store;
 
 pub(super) fn find(set: &Elements<'_>, names: &[Bytes]) -> Result<Vec<Element>, StoreError> {
     let mut found = Vec::new();
@@ -169,23 +169,23 @@ pub(super) fn pop_random(set: &mut Writer<'_, '_>, sample: Sample) -> Result<Ans
 }
 
 pub(super) fn move_member(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     source: Target<'_>,
     name: &Bytes,
     to: &Bytes,
 ) -> Result<Answer, StoreError> {
-    let set = source.read(applier)?;
+    let set = source.read(store)?;
     let found = set.named(name)?;
     if set.len() > 0 {
         // Its type is checked even if the member is missing.
-        source.with_key(to).read(applier)?;
+        source.with_key(to).read(store)?;
     }
     if let Some(element) = found.as_ref().filter(|_| to != source.key) {
-        source.change(applier, |set| set.remove(element))?;
+        source.change(store, |set| set.remove(element))?;
         let elements = std::slice::from_ref(element);
         source
             .with_key(to)
-            .change(applier, |set| add(set, elements, AddRule::default()))?;
+            .change(store, |set| add(set, elements, AddRule::default()))?;
     }
     Ok(number(found.is_some().into()))
 }

@@ -9,12 +9,12 @@ use common::{
 };
 
 use crate::engine::{RawKey, Slice};
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::context::elements::{Elements, State};
 use crate::state_machine::context::meter::Meter;
 use crate::state_machine::derived::parts;
 use crate::state_machine::layout::collection::{self, Record};
 use crate::state_machine::refusal::StoreError;
+use crate::state_machine::store::Store;
 use crate::state_machine::store::write::{self, Content};
 
 /// The key that a step changes.
@@ -40,26 +40,26 @@ impl<'a> Target<'a> {
         Self { key, ..self }
     }
 
-    pub(super) fn read<'r>(self, applier: &'r Applier<'_>) -> Result<Elements<'r>, StoreError>
+    pub(super) fn read<'r>(self, store: &'r Store<'_>) -> Result<Elements<'r>, StoreError>
     where
         'a: 'r,
     {
-        let state = State::of(applier, self.meter);
+        let state = State::of(store, self.meter);
         state.elements(state.find(self.namespace, self.key)?.as_ref(), self.kind)
     }
 
     /// Changes the collection. The key keeps its expiry.
     pub(super) fn change<T>(
         self,
-        applier: &mut Applier<'_>,
+        store: &mut Store<'_>,
         change: impl FnOnce(&mut Writer<'_, '_>) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
-        let mut writer = Writer::open(applier, self)?;
+        let mut writer = Writer::open(store, self)?;
         let length = writer.len();
         let result = change(&mut writer)?;
         // Producers trim streams, and a small hash is no collection.
         let holds_jobs = !matches!(self.kind, CollectionKind::Stream | CollectionKind::Hash);
-        writer.applier.tally.taken += u64::from(holds_jobs && writer.len() < length);
+        writer.count_taken(holds_jobs && writer.len() < length);
         writer.finish(Lifetime::Keep)?;
         Ok(result)
     }
@@ -67,7 +67,7 @@ impl<'a> Target<'a> {
 
 /// A collection while a step changes it. A new one takes its id at the end, so only one may be open.
 pub(crate) struct Writer<'a, 'b> {
-    applier: &'a mut Applier<'b>,
+    store: &'a mut Store<'b>,
     target: Target<'a>,
     record: Record,
     is_new: bool,
@@ -84,12 +84,9 @@ pub(crate) struct Writer<'a, 'b> {
 
 impl<'a, 'b> Writer<'a, 'b> {
     /// Opens a collection. A missing one is stored if it changes.
-    pub(super) fn open(
-        applier: &'a mut Applier<'b>,
-        target: Target<'a>,
-    ) -> Result<Self, StoreError> {
-        let record = target.read(applier)?.record;
-        let mut writer = Self::new(applier, target, record);
+    pub(super) fn open(store: &'a mut Store<'b>, target: Target<'a>) -> Result<Self, StoreError> {
+        let record = target.read(store)?.record;
+        let mut writer = Self::new(store, target, record);
         if record.id == 0 {
             writer.restart()?;
             writer.is_changed = false;
@@ -99,17 +96,17 @@ impl<'a, 'b> Writer<'a, 'b> {
 
     /// Starts a collection that replaces a key of any type.
     pub(super) fn replacing(
-        applier: &'a mut Applier<'b>,
+        store: &'a mut Store<'b>,
         target: Target<'a>,
     ) -> Result<Self, StoreError> {
-        let mut writer = Self::new(applier, target, Record::new(0, target.kind));
+        let mut writer = Self::new(store, target, Record::new(0, target.kind));
         writer.restart()?;
         Ok(writer)
     }
 
-    fn new(applier: &'a mut Applier<'b>, target: Target<'a>, record: Record) -> Self {
+    fn new(store: &'a mut Store<'b>, target: Target<'a>, record: Record) -> Self {
         Self {
-            applier,
+            store,
             target,
             record,
             is_new: false,
@@ -127,7 +124,7 @@ impl<'a, 'b> Writer<'a, 'b> {
     pub(super) fn restart(&mut self) -> Result<(), StoreError> {
         self.record = Record {
             counters: self.record.counters,
-            ..Record::new(parts::next_id(&self.applier.batch)?, self.record.kind)
+            ..Record::new(parts::next_id(&self.store.batch)?, self.record.kind)
         };
         (self.is_new, self.is_changed, self.has_id) = (true, true, false);
         Ok(())
@@ -148,42 +145,42 @@ impl<'a, 'b> Writer<'a, 'b> {
 
     /// Returns the date of the log entry.
     pub(super) fn date(&self) -> u64 {
-        self.applier.date
+        self.store.date
     }
 
     /// Returns the clock of the cluster.
     pub(super) fn clock(&self) -> u64 {
-        self.applier.clock
+        self.store.clock
     }
 
     /// Leaves a [notice](crate::state_machine::notices) for the key.
     pub(super) fn notify(&mut self, name: &'static str) {
-        self.applier
-            .notify(self.target.namespace, self.target.key, name);
+        let Target { namespace, key, .. } = self.target;
+        self.store.notifications.notify(namespace, key, name);
     }
 
     /// Notes whether the step has taken or finished a job. See [`net`](crate::state_machine::net).
     pub(super) fn count_taken(&mut self, has_taken: bool) {
-        self.applier.tally.taken += u64::from(has_taken);
+        self.store.quotas.count_taken(has_taken);
     }
 
     /// Reserves the id of a new collection.
     fn take_id(&mut self) {
         if self.is_new && !std::mem::replace(&mut self.has_id, true) {
-            parts::take_id(self.applier, self.record.id);
+            parts::take_id(self.store, self.record.id);
         }
     }
 
     /// Returns a new id for other parts.
     pub(super) fn take_other_id(&mut self) -> Result<u64, StoreError> {
         self.take_id();
-        let id = parts::next_id(&self.applier.batch)?;
-        parts::take_id(self.applier, id);
+        let id = parts::next_id(&self.store.batch)?;
+        parts::take_id(self.store, id);
         Ok(id)
     }
 
     pub(super) fn drop_other_id(&mut self, id: u64) {
-        parts::store_dropped(self.applier, id, None);
+        parts::store_dropped(self.store, id, None);
     }
 
     /// Notes a change of the consumer groups, and adds to their number and their size.
@@ -202,20 +199,20 @@ impl<'a, 'b> Writer<'a, 'b> {
 
     pub(super) fn read(&self) -> Elements<'_> {
         Elements {
-            state: State::of(self.applier, self.target.meter),
+            state: State::of(self.store, self.target.meter),
             record: self.record,
         }
     }
 
     pub(super) fn put(&mut self, place: RawKey, stored: Slice) -> Result<(), StoreError> {
         self.target.meter.write(place.len() + stored.len())?;
-        self.applier.batch.put(place, stored);
+        self.store.batch.put(place, stored);
         Ok(())
     }
 
     pub(super) fn delete(&mut self, place: RawKey) -> Result<(), StoreError> {
         self.target.meter.write(0)?;
-        self.applier.batch.delete(place);
+        self.store.batch.delete(place);
         Ok(())
     }
 
@@ -354,7 +351,7 @@ impl<'a, 'b> Writer<'a, 'b> {
             return Ok(());
         }
         if self.len() == 0 && self.kind() != CollectionKind::Stream {
-            return write::remove_without_parts(self.applier, namespace, key, Some(self.record.id));
+            return write::remove_without_parts(self.store, namespace, key, Some(self.record.id));
         }
         self.find_edges()?;
         self.take_id();
@@ -368,6 +365,6 @@ impl<'a, 'b> Writer<'a, 'b> {
             largest: self.largest,
             uses_reserve: self.uses_reserve,
         };
-        write::put(self.applier, &put, content, None).map(drop)
+        write::put(self.store, &put, content, None).map(drop)
     }
 }

@@ -17,7 +17,6 @@ use common::{
 
 use super::Space;
 use crate::engine::{EngineError, Reader};
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::commands::lease as native;
 use crate::state_machine::context::{cost::check_reply, locks::require_unlocked};
 use crate::state_machine::layout::keys::{self, Key};
@@ -28,6 +27,7 @@ use crate::state_machine::layout::user::Author;
 use crate::state_machine::layout::{lease, namespace, time};
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::refusal::StoreError;
+use crate::state_machine::store::Store;
 
 /// Returns the native id and the record of a lease, if it [is usable](native::is_usable).
 fn find(
@@ -56,11 +56,11 @@ pub fn native_lease(
 
 /// Like [`find`] for the author of the current command, unless the lease has ended.
 fn find_live(
-    applier: &Applier<'_>,
+    store: &Store<'_>,
     lease: EtcdLease,
 ) -> Result<Option<(u64, LeaseRecord)>, StoreError> {
-    let found = find(&applier.batch, applier.author, lease)?;
-    Ok(found.filter(|(_, record)| applier.clock < record.ends))
+    let found = find(&store.batch, store.author, lease)?;
+    Ok(found.filter(|(_, record)| store.clock < record.ends))
 }
 
 fn not_found(id: LeaseId) -> StoreError {
@@ -70,63 +70,63 @@ fn not_found(id: LeaseId) -> StoreError {
 
 /// Returns the life of a key that is put with a lease, or with 0 for none.
 pub(super) fn life(
-    applier: &Applier<'_>,
+    store: &Store<'_>,
     space: &NamespaceRecord,
     id: LeaseId,
 ) -> Result<Life, StoreError> {
     if id == 0 {
         return Ok(Life::Forever);
     }
-    let found = find_live(applier, EtcdLease::of(space, id))?;
+    let found = find_live(store, EtcdLease::of(space, id))?;
     let (lease, _) = found.ok_or_else(|| not_found(id))?;
     Ok(Life::EtcdLease { lease, id })
 }
 
 pub(super) fn grant(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     space: &NamespaceRecord,
     chosen: LeaseId,
     ttl: Duration,
 ) -> Result<Answer, EngineError> {
     let mut lease = match chosen {
-        0 => EtcdLease::of(space, applier.index.cast_signed()),
+        0 => EtcdLease::of(space, store.index.cast_signed()),
         id => EtcdLease::of(space, id),
     };
-    while applier.batch.get(&lease.key().encode())?.is_some() {
+    while store.batch.get(&lease.key().encode())?.is_some() {
         if chosen != 0 {
             return Ok(Answer::Lease(None));
         }
         // A pseudorandom step, so that no client can prepare a long chain of used ids for all later grants.
-        let step = applier.index.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
+        let step = store.index.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
         lease.id = (lease.id.wrapping_add_unsigned(step) & LeaseId::MAX).max(1);
     }
-    let native = native::grant(applier, ttl, Some(lease)).id;
+    let native = native::grant(store, ttl, Some(lease)).id;
     let place = lease.key().encode();
-    applier.batch.put(place, record::encode(&native));
+    store.batch.put(place, record::encode(&native));
     Ok(Answer::Lease(Some((lease.id, ttl))))
 }
 
 pub(super) fn keep_alive(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     space: &NamespaceRecord,
     id: LeaseId,
 ) -> Result<Answer, StoreError> {
     Ok(Answer::Lease(
-        match find_live(applier, EtcdLease::of(space, id))? {
-            Some((native, _)) => Some((id, native::keep_alive(applier, native)?.ttl)),
+        match find_live(store, EtcdLease::of(space, id))? {
+            Some((native, _)) => Some((id, native::keep_alive(store, native)?.ttl)),
             None => None,
         },
     ))
 }
 
 pub(super) fn revoke(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     space: &NamespaceRecord,
     id: LeaseId,
 ) -> Result<Answer, StoreError> {
-    let found = find(&applier.batch, applier.author, EtcdLease::of(space, id))?;
+    let found = find(&store.batch, store.author, EtcdLease::of(space, id))?;
     let (native, record) = found.ok_or_else(|| not_found(id))?;
-    Ok(Answer::Revoked(native::end(applier, native, record)?))
+    Ok(Answer::Revoked(native::end(store, native, record)?))
 }
 
 /// A lease as etcd clients see it.

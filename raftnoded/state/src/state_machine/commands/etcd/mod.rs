@@ -34,13 +34,13 @@ use serde::{Deserialize, Serialize};
 
 use super::access;
 use crate::engine::{EngineError, Reader};
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::commands;
 use crate::state_machine::derived::history;
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::namespace;
 use crate::state_machine::layout::record::{self, NamespaceRecord, scan};
 use crate::state_machine::refusal::StoreError;
+use crate::state_machine::store::Store;
 pub use counts::Counts;
 pub use lease::{LeaseState, describe_lease, leases, native_lease};
 pub use range::Limits;
@@ -165,38 +165,38 @@ pub fn start_of_watch(
 }
 
 pub(crate) fn create(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     CreateNamespace(create): &CreateNamespace,
 ) -> Result<NamespaceInfo, StoreError> {
-    let info = commands::namespace::create(applier, create)?;
-    store(applier, &create.name, EtcdRecord::default());
+    let info = commands::namespace::create(store, create)?;
+    save(store, &create.name, EtcdRecord::default());
     let limits = SetHistory {
         namespace: create.name.clone(),
         max_age: Change::Keep,
         max_bytes: Change::Set(HISTORY_BYTES),
     };
-    commands::history::set(applier, &limits)?;
+    commands::history::set(store, &limits)?;
     Ok(info)
 }
 
-fn store(applier: &mut Applier<'_>, name: &str, record: EtcdRecord) {
+fn save(store: &mut Store<'_>, name: &str, record: EtcdRecord) {
     let place = Key::Etcd(name).encode();
-    applier.batch.put(place, record::encode(&record));
+    store.batch.put(place, record::encode(&record));
 }
 
 pub(crate) fn create_token(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     create: &CreateToken,
 ) -> Result<Revision, StoreError> {
-    if Space::find(&applier.batch, &create.namespace).is_err_and(|it| it.is_refusal()) {
+    if Space::find(&store.batch, &create.namespace).is_err_and(|it| it.is_refusal()) {
         let name = &create.namespace;
         let message = format!(
             "{name:?} is not an etcd namespace; `raftctl ns create NAME --etcd` creates one"
         );
         return Err(Error::Invalid { message }.into());
     }
-    access::create_token(applier, &create.token, Some(create.namespace.clone()))?;
-    Ok(access::note_change(applier))
+    access::create_token(store, &create.token, Some(create.namespace.clone()))?;
+    Ok(access::note_change(store))
 }
 
 /// Returns whether a write reads a history, or may start a job.
@@ -204,33 +204,33 @@ pub(crate) fn needs_history(write: &Write) -> bool {
     matches!(&write.action, Action::Txn(txn) if txn.reads_past() || txn.only_delete().is_some())
 }
 
-pub(crate) fn run(applier: &mut Applier<'_>, write: &Write) -> Result<Outcome, StoreError> {
+pub(crate) fn run(store: &mut Store<'_>, write: &Write) -> Result<Outcome, StoreError> {
     let name = &*write.namespace;
-    let space = match applier.namespace(name)? {
-        Some(space) if applier.is_etcd(name, space.id)? => space,
+    let space = match store.namespace(name)? {
+        Some(space) if store.is_etcd(name, space.id)? => space,
         _ => return Err(namespace::not_found(name)),
     };
     let answers = match write.action {
-        Action::Txn(ref txn) => match txn::delete_as_job(applier, name, txn)? {
+        Action::Txn(ref txn) => match txn::delete_as_job(store, name, txn)? {
             Some(outcome) => return Ok(outcome),
-            None => txn::run(applier, name, &space, txn)?,
+            None => txn::run(store, name, &space, txn)?,
         },
-        Action::Compact(revision) => compact(applier, name, revision).map(|()| Vec::new())?,
-        Action::Grant { id, ttl } => vec![lease::grant(applier, &space, id, ttl)?],
-        Action::KeepAlive(id) => vec![lease::keep_alive(applier, &space, id)?],
-        Action::Revoke(id) => vec![lease::revoke(applier, &space, id)?],
+        Action::Compact(revision) => compact(store, name, revision).map(|()| Vec::new())?,
+        Action::Grant { id, ttl } => vec![lease::grant(store, &space, id, ttl)?],
+        Action::KeepAlive(id) => vec![lease::keep_alive(store, &space, id)?],
+        Action::Revoke(id) => vec![lease::revoke(store, &space, id)?],
     };
-    let revision = applier.index;
+    let revision = store.index;
     Ok(Outcome::Etcd(Reply { revision, answers }))
 }
 
 /// Raises the mark, and leaves the history. So the compactions of Kubernetes do not prevent an undo.
-fn compact(applier: &mut Applier<'_>, name: &str, revision: i64) -> Result<(), StoreError> {
-    let (space, newest) = (Space::find(&applier.batch, name)?, applier.index - 1);
+fn compact(store: &mut Store<'_>, name: &str, revision: i64) -> Result<(), StoreError> {
+    let (space, newest) = (Space::find(&store.batch, name)?, store.index - 1);
     let compacted = u64::try_from(revision).ok();
     if compacted <= space.compacted || compacted > Some(newest) {
         return Err(space.unavailable(compacted.unwrap_or(0), newest));
     }
-    store(applier, name, EtcdRecord { compacted });
+    save(store, name, EtcdRecord { compacted });
     Ok(())
 }

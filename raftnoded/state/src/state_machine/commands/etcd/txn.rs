@@ -19,14 +19,13 @@ use super::{
 };
 use crate::engine::Reader;
 use crate::limits::MAX_REPLY;
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::commands::delete;
 use crate::state_machine::commands::executor::{Mode, execute};
 use crate::state_machine::context::lookup;
 use crate::state_machine::layout::{entry::pair, keys::Key, record::NamespaceRecord};
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::refusal::{Refusal, StoreError};
-use crate::state_machine::store::write;
+use crate::state_machine::store::{Store, write};
 
 /// The work of deleting a key. It limits a transaction to about 100,000 of them.
 const DELETE_WORK: u64 = 4 << 10;
@@ -124,7 +123,7 @@ pub fn read(
 
 /// Runs a delete by prefix as the native one does, which has no limit on the number of keys.
 pub(super) fn delete_as_job(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     name: &str,
     txn: &Txn,
 ) -> Result<Option<Outcome>, StoreError> {
@@ -136,11 +135,11 @@ pub(super) fn delete_as_job(
         namespace: name.to_owned(),
         prefix: Bytes::copy_from_slice(range.prefix()),
     };
-    delete::start_prefix(applier, &delete).map(Some)
+    delete::start_prefix(store, &delete).map(Some)
 }
 
 pub(super) fn run(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     name: &str,
     space: &NamespaceRecord,
     txn: &Txn,
@@ -149,32 +148,32 @@ pub(super) fn run(
     if let [Operation::Put(only)] = &txn.0[..] {
         // etcd names a missing lease before a missing key, but only outside a transaction.
         if let (None, Some(id)) = (&only.value, only.lease) {
-            lease::life(applier, space, id)?;
+            lease::life(store, space, id)?;
         }
-        return Ok(vec![put(applier, name, space, only)?]);
+        return Ok(vec![put(store, name, space, only)?]);
     }
-    applier.cost.track_changes();
-    let steps = metered(applier, |limits| {
-        let (before, is_past) = ((name, applier.index - 1), |it: &Range| it.revision > 0);
-        plan(&applier.batch, before, txn, limits, is_past)
+    store.cost.track_changes();
+    let steps = metered(store, |limits| {
+        let (before, is_past) = ((name, store.index - 1), |it: &Range| it.revision > 0);
+        plan(&store.batch, before, txn, limits, is_past)
     })?;
-    let take = |applier: &mut Applier<'_>, rest: &[Step<'_>], answers: &mut Vec<Answer>| {
+    let take = |store: &mut Store<'_>, rest: &[Step<'_>], answers: &mut Vec<Answer>| {
         answers.push(match rest[0] {
             Step::Done(ref answer) => answer.clone(),
-            Step::Range(range) => read_current(applier, name, range).map(Answer::Range)?,
-            Step::Put(it) => put(applier, name, space, it)?,
-            Step::Delete(it) => remove(applier, name, it)?,
+            Step::Range(range) => read_current(store, name, range).map(Answer::Range)?,
+            Step::Put(it) => put(store, name, space, it)?,
+            Step::Delete(it) => remove(store, name, it)?,
         });
         Ok(())
     };
-    execute(applier, &steps, Mode::Atomic, Answer::size, take)
+    execute(store, &steps, Mode::Atomic, Answer::size, take)
 }
 
 /// Runs a read with the limits of a command.
-fn metered<T>(applier: &Applier<'_>, read: impl FnOnce(Limits<'_>) -> T) -> T {
+fn metered<T>(store: &Store<'_>, read: impl FnOnce(Limits<'_>) -> T) -> T {
     let spend = |work| {
-        applier.charge(work)?;
-        Ok(applier.check_cost()?)
+        store.charge(work)?;
+        Ok(store.check_cost()?)
     };
     read(Limits {
         spend: &spend,
@@ -185,25 +184,25 @@ fn metered<T>(applier: &Applier<'_>, read: impl FnOnce(Limits<'_>) -> T) -> T {
 
 /// Reads the state with the writes of the transaction so far.
 fn read_current(
-    applier: &Applier<'_>,
+    store: &Store<'_>,
     name: &str,
     range: &Range,
 ) -> Result<common::protocol::etcd::Page, StoreError> {
-    let space = Space::find(&applier.batch, name)?;
-    metered(applier, |limits| {
-        State::at(&applier.batch, &space, (0, applier.index), limits)?.read(range)
+    let space = Space::find(&store.batch, name)?;
+    metered(store, |limits| {
+        State::at(&store.batch, &space, (0, store.index), limits)?.read(range)
     })
 }
 
 fn put(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     name: &str,
     space: &NamespaceRecord,
     put: &Put,
 ) -> Result<Answer, StoreError> {
-    let life = put.lease.map(|id| lease::life(applier, space, id));
+    let life = put.lease.map(|id| lease::life(store, space, id));
     let found = match put.previous || put.value.is_none() || life.is_none() {
-        true => lookup::find(applier, Key::Entry(space.id, &put.key))?,
+        true => lookup::find(store, Key::Entry(space.id, &put.key))?,
         false => None,
     };
     let previous = found.as_ref();
@@ -218,11 +217,11 @@ fn put(
         }));
     };
     let native = types::Put::new(name, put.key.clone(), value.clone());
-    write::put(applier, &native, write::Content::Value(None), Some(life?))?;
+    write::put(store, &native, write::Content::Value(None), Some(life?))?;
     Ok(Answer::Put(previous.filter(|_| put.previous)))
 }
 
-fn remove(applier: &mut Applier<'_>, name: &str, delete: &Delete) -> Result<Answer, StoreError> {
+fn remove(store: &mut Store<'_>, name: &str, delete: &Delete) -> Result<Answer, StoreError> {
     let doomed = Range {
         keys: delete.keys.clone(),
         content: match delete.previous {
@@ -231,14 +230,14 @@ fn remove(applier: &mut Applier<'_>, name: &str, delete: &Delete) -> Result<Answ
         },
         ..Range::default()
     };
-    let page = read_current(applier, name, &doomed)?;
+    let page = read_current(store, name, &doomed)?;
     // The cost is known now, and a rollback of many keys would take long.
-    applier.charge(page.count * DELETE_WORK)?;
-    applier.check_cost()?;
+    store.charge(page.count * DELETE_WORK)?;
+    store.check_cost()?;
     match (page.count, delete.keys.is_one()) {
         (0, _) => {}
-        (_, true) => delete::one(applier, name, &delete.keys.key)?,
-        (_, false) => drop(delete::all_keys(applier, name, (&delete.keys).into())?),
+        (_, true) => delete::one(store, name, &delete.keys.key)?,
+        (_, false) => drop(delete::all_keys(store, name, (&delete.keys).into())?),
     }
     Ok(Answer::Deleted(page))
 }

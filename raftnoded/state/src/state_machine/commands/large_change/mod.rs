@@ -26,56 +26,42 @@ use common::{protocol::Outcome, types::WatchTarget};
 
 use crate::engine::EngineError;
 use crate::limits::MAX_JOBS;
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::derived::history;
-use crate::state_machine::layout::keys::Key;
 use crate::state_machine::layout::large_change::{Job, Task};
-use crate::state_machine::layout::record::{self, NamespaceRecord};
+use crate::state_machine::layout::record::NamespaceRecord;
+use crate::state_machine::store::Store;
 
 /// Turns the current command into a job.
 pub(crate) fn start(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     (name, space): (&str, &NamespaceRecord),
     target: WatchTarget,
     task: Task,
 ) -> Result<Outcome, EngineError> {
-    applier.require_no_job(space.id)?;
-    if applier.jobs.len() >= MAX_JOBS {
-        return Err(applier.jobs[0].locked());
+    store.locks.require_none(space.id)?;
+    if store.locks.holders().len() >= MAX_JOBS {
+        return Err(store.locks.holders()[0].locked());
     }
-    let (revision, is_delete) = (applier.index, matches!(task, Task::Delete(_)));
+    let (revision, is_delete) = (store.index, matches!(task, Task::Delete(_)));
     let job = Job {
         revision,
-        date: applier.date,
-        user: applier.author.user,
+        date: store.date,
+        user: store.author.user,
         id: space.id,
         namespace: name.to_owned(),
         total: (is_delete && target.prefix().is_empty()).then_some(space.keys),
-        target: target.clone(),
+        target,
         task,
         done: 0,
         growth: (0, 0),
     };
-    history::large::begin(applier, &job, !is_delete)?;
+    history::large::begin(&mut store.recorder, &mut store.cx, &job, !is_delete)?;
     // A delete must free space if that is short.
-    if is_delete && applier.recorder.is_short() {
-        history::large::abandon(applier, &job)?;
+    if is_delete && store.recorder.is_short() {
+        history::large::abandon(&mut store.recorder, &mut store.cx, &job)?;
     }
-    postpone::begin(applier, &job);
-    applier.jobs.push(job);
-    store(applier);
-    applier
-        .job_events
-        .started
-        .push((revision, name.to_owned(), target));
+    postpone::begin(store, &job);
+    store.events.note_start(&job);
+    store.cx.locks.put(&mut store.cx.batch, job);
     Ok(Outcome::Started(revision))
-}
-
-pub(crate) fn store(applier: &mut Applier<'_>) {
-    match applier.jobs.is_empty() {
-        true => applier.batch.delete(Key::Jobs.encode()),
-        false => applier
-            .batch
-            .put(Key::Jobs.encode(), record::encode(&applier.jobs)),
-    }
 }

@@ -15,24 +15,21 @@ use common::protocol::Feature;
 
 use crate::engine::{EngineError, RawKey, Reader};
 use crate::limits::{PIECE_BYTES, PIECE_KEYS};
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::context::lookup;
 use crate::state_machine::layout::deadlines;
 use crate::state_machine::layout::keys::{self, Due, Key, NamespaceId};
 use crate::state_machine::layout::large_change::{Job, Task, jobs};
 use crate::state_machine::layout::record::{self, Life, scan};
-use crate::state_machine::store::write;
+use crate::state_machine::store::{Store, write};
 
 /// The shortest time that an owner gets for its renewal.
 const MIN_REPRIEVE_MS: u64 = 1000;
 
 /// Notes the start of a job. The keys of a delete are lost anyway.
-pub(crate) fn begin(applier: &mut Applier<'_>, job: &Job) {
-    if applier.has(Feature::Owners) && !job.is_delete() {
-        let start = record::encode(&applier.clock);
-        applier
-            .batch
-            .put(Key::JobStart(job.revision).encode(), start);
+pub(crate) fn begin(store: &mut Store<'_>, job: &Job) {
+    if store.has(Feature::Owners) && !job.is_delete() {
+        let start = record::encode(&store.clock);
+        store.batch.put(Key::JobStart(job.revision).encode(), start);
     }
 }
 
@@ -55,41 +52,46 @@ fn new_end(start: u64, clock: u64) -> u64 {
 
 /// Postpones a key whose TTL ends at `end`, if a job has kept its owner away. Returns the bytes that this has written.
 pub(crate) fn instead_of_expiry(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     (id, key): (NamespaceId, &[u8]),
     end: u64,
 ) -> Result<Option<u64>, EngineError> {
-    let start = match applier.jobs.iter().find(|job| job.has_key(id, key)) {
-        Some(job) => start_of(&applier.batch, job)?,
+    let start = match store
+        .locks
+        .holders()
+        .iter()
+        .find(|job| job.has_key(id, key))
+    {
+        Some(job) => start_of(&store.batch, job)?,
         None => None,
     };
     // A key that had expired before must not return.
     let start = start.filter(|start| *start < end);
-    let until = start.map(|start| new_end(start, applier.clock));
+    let until = start.map(|start| new_end(start, store.clock));
     until
-        .map(|until| write::postpone(applier, id, key, until))
+        .map(|until| write::postpone(store, id, key, until))
         .transpose()
 }
 
 /// Postpones a key that is due, and that expiry has not reached yet. An undo would otherwise take it for gone, and its
 /// last steps would bring it back.
 pub(crate) fn before_change(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     id: NamespaceId,
     key: &[u8],
 ) -> Result<(), EngineError> {
-    let life = lookup::find(applier, Key::Entry(id, key))?.map(|found| found.head.life);
+    let life = lookup::find(store, Key::Entry(id, key))?.map(|found| found.head.life);
     if let Some(Life::Until(end)) = life
-        && end <= applier.clock
+        && end <= store.clock
     {
-        instead_of_expiry(applier, (id, key), end)?;
+        instead_of_expiry(store, (id, key), end)?;
     }
     Ok(())
 }
 
 /// Postpones the next keys of a job that has made all its changes. Returns whether none are left.
-pub(crate) fn finish(applier: &mut Applier<'_>, job: &mut Job) -> Result<bool, EngineError> {
-    let Some(start) = start_of(&applier.batch, job)? else {
+pub(crate) fn finish(store: &mut Store<'_>, job: &mut Job) -> Result<bool, EngineError> {
+    let Some(start) = start_of(&store.batch, job)? else {
         return Ok(true);
     };
     let (until, range) = match &job.task {
@@ -98,11 +100,11 @@ pub(crate) fn finish(applier: &mut Applier<'_>, job: &mut Job) -> Result<bool, E
             (*until, (next, keys::deadlines(0).1))
         }
         Task::Delete(_) | Task::Plan(_) | Task::Restore(_) => (
-            new_end(start, applier.clock),
+            new_end(start, store.clock),
             keys::deadlines(start.saturating_add(1)),
         ),
     };
-    let deadlines = scan(&applier.batch, range, false).take(PIECE_KEYS as usize + 1);
+    let deadlines = scan(&store.batch, range, false).take(PIECE_KEYS as usize + 1);
     let mut bytes = 0;
     for (count, (place, _)) in (0..).zip(deadlines.collect::<Result<Vec<_>, _>>()?) {
         let (end, due) = deadlines::decode(&place)?;
@@ -118,9 +120,9 @@ pub(crate) fn finish(applier: &mut Applier<'_>, job: &mut Job) -> Result<bool, E
             && job.has_key(id, key)
         {
             // Expiry does not look before its last sweep.
-            bytes += write::postpone(applier, id, key, until.max(applier.clock))?;
+            bytes += write::postpone(store, id, key, until.max(store.clock))?;
         }
     }
-    applier.batch.delete(Key::JobStart(job.revision).encode());
+    store.batch.delete(Key::JobStart(job.revision).encode());
     Ok(true)
 }

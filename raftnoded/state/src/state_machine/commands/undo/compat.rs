@@ -11,7 +11,6 @@ use common::{
 
 use crate::engine::Reader;
 use crate::limits::PIECE_KEYS;
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::commands::{delete, undo};
 use crate::state_machine::derived::history::log::{CONTINUE, Log, Old, Replaced, STOP};
 use crate::state_machine::layout::collection::Record;
@@ -20,6 +19,7 @@ use crate::state_machine::layout::keys::Key;
 use crate::state_machine::layout::{entry, record, user};
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::refusal::StoreError;
+use crate::state_machine::store::Store;
 use crate::state_machine::store::write::{self, Content};
 
 /// The memory that restoring a key takes, without its key and value.
@@ -186,11 +186,11 @@ pub fn plan_undo(view: &dyn Reader, undo: &Undo) -> Result<UndoReply, StoreError
     Ok(plan(&log, undo, clock(view)?)?.reply)
 }
 
-pub fn undo(applier: &mut Applier<'_>, undo: &Undo) -> Result<UndoReply, StoreError> {
+pub fn undo(store: &mut Store<'_>, undo: &Undo) -> Result<UndoReply, StoreError> {
     let name = &undo.namespace;
-    let log = Log::open(&applier.batch, name, applier.index - 1)?;
-    let (id, mut plan) = (log.space.id, plan(&log, undo, applier.clock)?);
-    let limit = applier.recorder.room_for_undo();
+    let log = Log::open(&store.batch, name, store.index - 1)?;
+    let (id, mut plan) = (log.space.id, plan(&log, undo, store.clock)?);
+    let limit = store.recorder.room_for_undo();
     if plan.bytes > limit {
         return Err(StoreError::from(Error::TooLarge {
             what: "undo".to_owned(),
@@ -199,18 +199,18 @@ pub fn undo(applier: &mut Applier<'_>, undo: &Undo) -> Result<UndoReply, StoreEr
             setting: "free memory; undo longer prefixes one by one".to_owned(),
         }));
     }
-    applier.atomically(|applier| {
+    store.atomically(|store| {
         // Deletes come first, because they make room in the quotas.
         for key in &plan.deletes {
-            delete::one(applier, name, key)?;
+            delete::one(store, name, key)?;
         }
         let mut replaced = Replaced::new(id);
         for (key, old) in std::mem::take(&mut plan.puts) {
-            let stored = replaced.read(&applier.batch, old)?;
+            let stored = replaced.read(&store.batch, old)?;
             let (head, value) = record::decode_entry(Key::Entry(id, &key), stored)?;
             let put = Put::new(name, key, Bytes::copy_from_slice(value));
             write::put(
-                applier,
+                store,
                 &put,
                 Content::Value(head.value_type),
                 Some(head.life),
@@ -218,7 +218,7 @@ pub fn undo(applier: &mut Applier<'_>, undo: &Undo) -> Result<UndoReply, StoreEr
         }
         Ok(())
     })?;
-    plan.reply.revision = applier.index;
+    plan.reply.revision = store.index;
     Ok(plan.reply)
 }
 

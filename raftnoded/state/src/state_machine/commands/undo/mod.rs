@@ -25,8 +25,7 @@ use common::protocol::{Feature, Outcome, Revert, Reverted, Undo};
 use super::large_change::{self, postpone};
 use crate::engine::{EngineError, Reader};
 use crate::limits::PIECE_KEYS;
-use crate::state_machine::apply::applier::Applier;
-use crate::state_machine::context::locks::require_unlocked;
+use crate::state_machine::context::{Context, locks::require_unlocked};
 use crate::state_machine::derived::history::{
     limits::{self, Shortage},
     log::Log,
@@ -36,57 +35,58 @@ use crate::state_machine::layout::large_change::Task;
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::reads::past::moment::revision_at;
 use crate::state_machine::refusal::StoreError;
+use crate::state_machine::store::Store;
 use plan::Plan;
 
 /// The most [work](crate::engine::Batch::work) of a plan in `apply`. The leader makes longer ones on another thread.
 const MAX_PLAN_WORK: u64 = 1 << 20;
 
-pub(crate) fn undo(applier: &mut Applier<'_>, undo: &Undo) -> Result<Outcome, StoreError> {
-    match applier.has(Feature::SafeUndo) {
-        true => revert(applier, &undo.clone().into()),
-        false => Ok(Outcome::Undone(Box::new(compat::undo(applier, undo)?))),
+pub(crate) fn undo(store: &mut Store<'_>, undo: &Undo) -> Result<Outcome, StoreError> {
+    match store.has(Feature::SafeUndo) {
+        true => revert(store, &undo.clone().into()),
+        false => Ok(Outcome::Undone(Box::new(compat::undo(store, undo)?))),
     }
 }
 
-pub(crate) fn revert(applier: &mut Applier<'_>, request: &Revert) -> Result<Outcome, StoreError> {
+pub(crate) fn revert(store: &mut Store<'_>, request: &Revert) -> Result<Outcome, StoreError> {
     let name = &request.namespace;
-    let log = Log::open(&applier.batch, name, applier.index - 1)?;
-    applier.require_no_job(log.space.id)?;
+    let log = Log::open(&store.batch, name, store.index - 1)?;
+    store.locks.require_none(log.space.id)?;
     let mut revert = request.clone();
     // A job is planned later, when a duration would name another moment.
     if let Reverted::After(moment) = &mut revert.changes {
-        *moment = revision_at(&log, *moment, applier.date)?.into();
+        *moment = revision_at(&log, *moment, store.date)?.into();
     }
     let space = log.space;
-    let Some(plan) = plan_if_small(applier, &revert)? else {
+    let Some(plan) = plan_if_small(store, &revert)? else {
         return Ok(large_change::start(
-            applier,
+            store,
             (name, &space),
             request.target.clone(),
             Task::Plan(revert),
         )?);
     };
-    applier.atomically(|applier| {
+    store.atomically(|store| {
         let mut pieces = plan.pieces.iter();
-        pieces.try_for_each(|piece| restore::apply(applier, name, piece).map(drop))
+        pieces.try_for_each(|piece| restore::apply(store, name, piece).map(drop))
     })?;
     let mut reply = Box::new(plan.preview.effects);
-    reply.revision = applier.index;
+    reply.revision = store.index;
     Ok(Outcome::Undone(reply))
 }
 
 /// Returns the plan of an undo, unless making or applying it would delay other writes.
-fn plan_if_small(applier: &Applier<'_>, revert: &Revert) -> Result<Option<Plan>, StoreError> {
-    let mut state = Applier::new(&applier.batch)?;
-    (state.clock, state.date) = (applier.clock, applier.date);
-    state.interrupt_at(MAX_PLAN_WORK);
-    let log = Log::open(&state.batch, &revert.namespace, applier.index - 1)?;
+fn plan_if_small(store: &Store<'_>, revert: &Revert) -> Result<Option<Plan>, StoreError> {
+    let mut state = Context::new(&store.batch)?;
+    (state.clock, state.date) = (store.clock, store.date);
+    state.batch.interrupt_at(MAX_PLAN_WORK);
+    let log = Log::open(&state.batch, &revert.namespace, store.index - 1)?;
     match plan::plan(&state, &log, revert, PIECE_KEYS) {
-        Err(StoreError::Engine(EngineError::Interrupted)) if state.work() > MAX_PLAN_WORK => {
+        Err(StoreError::Engine(EngineError::Interrupted)) if state.batch.work() > MAX_PLAN_WORK => {
             Ok(None)
         }
         plan => Ok(Some(plan?).filter(|plan| {
-            recorder::is_small(plan.needs.keys, plan.needs.recorded, applier.max_small_keys)
+            recorder::is_small(plan.needs.keys, plan.needs.recorded, store.max_small_keys)
         })),
     }
 }
@@ -101,7 +101,7 @@ pub fn plan_revert(
     now_ms: u64,
     piece_keys: u32,
 ) -> Result<Plan, StoreError> {
-    let mut state = Applier::new(view)?;
+    let mut state = Context::new(view)?;
     state.date = now_ms;
     state.clock = postpone::start_in(view, &revert.namespace)?.unwrap_or(state.clock);
     plan::plan(

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::engine::EngineError;
 use crate::limits::MAX_PLAN_BYTES;
-use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::context::Context;
 use crate::state_machine::derived::history::{
     log::{Change, Head, Log, Replaced},
     recorder,
@@ -83,7 +83,7 @@ impl Plan {
 
 /// Plans an undo. `state` has the same records as the log, and the time.
 pub(super) fn plan(
-    state: &Applier<'_>,
+    state: &Context<'_>,
     log: &Log<'_>,
     revert: &Revert,
     piece_keys: u32,
@@ -108,7 +108,7 @@ pub(super) fn plan(
 }
 
 struct Planner<'a> {
-    state: &'a Applier<'a>,
+    state: &'a Context<'a>,
     log: &'a Log<'a>,
     scope: Scope,
     pieces: Pieces,
@@ -191,10 +191,7 @@ impl Planner<'_> {
         let (reader, key) = (self.log.reader, change.key);
         let place = Key::Entry(self.log.space.id, key);
         let encoded = place.encode();
-        let stored = reader.get(&encoded)?;
-        let found = stored
-            .map(|it| Found::read(reader, place, it))
-            .transpose()?;
+        let found = Found::get(reader, place)?;
         let mut other_life = None;
         let before = match change.old {
             None => Before::Missing,

@@ -7,7 +7,6 @@ use common::{protocol::Feature, types::Put};
 
 use crate::engine::{EngineError, Slice};
 use crate::limits::PIECE_BYTES;
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::commands::{delete, large_change::postpone};
 use crate::state_machine::derived::history::log::{self, CONTINUE, Change, Log, Place, STOP};
 use crate::state_machine::layout::entry;
@@ -16,6 +15,7 @@ use crate::state_machine::layout::large_change::{Piece, Span};
 use crate::state_machine::layout::record::{self, Life};
 use crate::state_machine::reads::past::values::Values;
 use crate::state_machine::refusal::StoreError;
+use crate::state_machine::store::Store;
 use crate::state_machine::store::write::{self, Content};
 
 /// The size of a change in the log without its key and entry, approximately.
@@ -130,19 +130,19 @@ fn steps(log: &Log<'_>, piece: &Piece) -> Result<Vec<Step>, EngineError> {
 
 /// Applies a piece, and returns the places of its changes. The plan has checked the quotas.
 pub(crate) fn apply(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     name: &str,
     piece: &Piece,
 ) -> Result<Vec<Place>, StoreError> {
-    let log = Log::open(&applier.batch, name, applier.index)?;
+    let log = Log::open(&store.batch, name, store.index)?;
     let (id, steps) = (log.space.id, steps(&log, piece)?);
     for Step {
         key, entry, life, ..
     } in &steps
     {
-        postpone::before_change(applier, id, key)?;
+        postpone::before_change(store, id, key)?;
         let Some(stored) = entry else {
-            delete::one(applier, name, key)?;
+            delete::one(store, name, key)?;
             continue;
         };
         let (head, value) = record::decode_entry(Key::Entry(id, key), stored)?;
@@ -152,18 +152,13 @@ pub(crate) fn apply(
         }
         let mut life = life.unwrap_or(head.life);
         // It was live at the revision of the job, and expires next. Its lease may be gone.
-        let has_ended = entry::end_of(&applier.batch, life)?.is_some_and(|it| it <= applier.clock);
+        let has_ended = entry::end_of(&store.batch, life)?.is_some_and(|it| it <= store.clock);
         // As a TTL, a date would be postponed.
-        if has_ended && !(matches!(life, Life::Date(_)) && applier.has(Feature::Owners)) {
-            life = Life::Until(applier.clock);
+        if has_ended && !(matches!(life, Life::Date(_)) && store.has(Feature::Owners)) {
+            life = Life::Until(store.clock);
         }
         let put = Put::new(name, key.clone(), Bytes::copy_from_slice(value));
-        write::put(
-            applier,
-            &put,
-            Content::Restored(head.value_type),
-            Some(life),
-        )?;
+        write::put(store, &put, Content::Restored(head.value_type), Some(life))?;
     }
     Ok(steps.into_iter().map(|step| step.place).collect())
 }

@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 use super::{
     HistoryRecord, limits,
     log::{self, CHUNK_OVERHEAD, Place},
-    recorder::Waiting,
+    recorder::{Recorder, Waiting},
 };
 use crate::engine::EngineError;
-use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::context::Context;
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::large_change::Job;
 use crate::state_machine::layout::record;
@@ -74,24 +74,26 @@ impl JobState {
 
 /// Changes the history of a namespace, if it has one.
 fn change(
-    applier: &mut Applier<'_>,
+    recorder: &mut Recorder,
+    cx: &mut Context<'_>,
     id: NamespaceId,
-    change: impl FnOnce(&mut Applier<'_>, &mut HistoryRecord) -> Result<(), EngineError>,
+    change: impl FnOnce(&mut Context<'_>, &mut HistoryRecord) -> Result<(), EngineError>,
 ) -> Result<(), EngineError> {
-    if let Some(mut history) = limits::current(applier, id)? {
-        change(applier, &mut history)?;
-        limits::store(&mut applier.batch, id, &history);
+    if let Some(mut history) = limits::current(recorder, cx, id)? {
+        change(cx, &mut history)?;
+        limits::store(&mut cx.batch, id, &history);
     }
     Ok(())
 }
 
 /// Reserves the chunks of a new job. If it `reads_past`, all earlier ones stay, too.
 pub(crate) fn begin(
-    applier: &mut Applier<'_>,
+    recorder: &mut Recorder,
+    cx: &mut Context<'_>,
     job: &Job,
     reads_past: bool,
 ) -> Result<(), EngineError> {
-    change(applier, job.id, |_, history| {
+    change(recorder, cx, job.id, |_, history| {
         history.jobs.running = Some(Running {
             pinned: if reads_past {
                 history.first
@@ -109,8 +111,12 @@ pub(crate) fn begin(
 }
 
 /// Records no more changes of a job. The history then starts after it, and the leader trims the earlier chunks.
-pub(crate) fn abandon(applier: &mut Applier<'_>, job: &Job) -> Result<(), EngineError> {
-    change(applier, job.id, |_, history| {
+pub(crate) fn abandon(
+    recorder: &mut Recorder,
+    cx: &mut Context<'_>,
+    job: &Job,
+) -> Result<(), EngineError> {
+    change(recorder, cx, job.id, |_, history| {
         history.raise_floor(job.revision, job.date);
         Ok(())
     })
@@ -118,11 +124,12 @@ pub(crate) fn abandon(applier: &mut Applier<'_>, job: &Job) -> Result<(), Engine
 
 /// Spares a large revision again when an undo uses it, because the undo of another part of it may follow.
 pub(crate) fn renew(
-    applier: &mut Applier<'_>,
+    recorder: &mut Recorder,
+    cx: &mut Context<'_>,
     job: &Job,
     revision: u64,
 ) -> Result<(), EngineError> {
-    change(applier, job.id, |_, history| {
+    change(recorder, cx, job.id, |_, history| {
         let bytes = history.sizes_of(revision).next().copied();
         if let Some(bytes) = bytes {
             history.jobs.spare(Spared {
@@ -136,22 +143,26 @@ pub(crate) fn renew(
 }
 
 /// Appends the changes that the current log entry has made to locked keys.
-pub(crate) fn append_changes(applier: &mut Applier<'_>) -> Result<(), EngineError> {
-    if applier.recorder.of_jobs.is_empty() {
+pub(crate) fn append_changes(
+    recorder: &mut Recorder,
+    cx: &mut Context<'_>,
+) -> Result<(), EngineError> {
+    if recorder.of_jobs.is_empty() {
         return Ok(());
     }
-    let waiting = std::mem::take(&mut applier.recorder.of_jobs);
-    for job in applier.jobs.clone() {
+    let waiting = std::mem::take(&mut recorder.of_jobs);
+    let running = cx.locks.holders().to_vec();
+    for job in &running {
         let own = waiting.iter().filter(|it| it.id == job.id);
-        change(applier, job.id, |applier, history| {
-            append(applier, history, &job, own)
+        change(recorder, cx, job.id, |cx, history| {
+            append(cx, history, job, own)
         })?;
     }
     Ok(())
 }
 
 fn append<'a>(
-    applier: &mut Applier<'_>,
+    cx: &mut Context<'_>,
     history: &mut HistoryRecord,
     job: &Job,
     waiting: impl Iterator<Item = &'a Waiting>,
@@ -169,13 +180,7 @@ fn append<'a>(
         replaced.extend_from_slice(change.old.as_deref().unwrap_or_default());
         let size = changes.len() + replaced.len();
         if size >= CHUNK_BYTES || waiting.peek().is_none() {
-            log::write(
-                &mut applier.batch,
-                job.id,
-                running.next,
-                &changes,
-                &replaced,
-            );
+            log::write(&mut cx.batch, job.id, running.next, &changes, &replaced);
             running.next += 1;
             running.bytes += size as u64 + CHUNK_OVERHEAD;
             history.bytes += size as u64 + CHUNK_OVERHEAD;
@@ -189,28 +194,23 @@ fn append<'a>(
 /// Frees the values of the changes that a job has reverted, because the current entries have them now. The places
 /// are in the order of the log.
 pub(crate) fn release(
-    applier: &mut Applier<'_>,
+    recorder: &mut Recorder,
+    cx: &mut Context<'_>,
     job: &Job,
     reverted: &[Place],
 ) -> Result<(), EngineError> {
-    change(applier, job.id, |applier, history| {
+    change(recorder, cx, job.id, |cx, history| {
         for places in reverted.chunk_by(|a, b| a.0 == b.0) {
             let chunk = places[0].0;
-            limits::rewrite(
-                &mut applier.batch,
-                (job.id, chunk),
-                history,
-                |change, stored| {
-                    let (head, value) =
-                        record::decode_entry(Key::Entry(job.id, change.key), stored)?;
-                    // The undo of an expiry may have deleted the key instead.
-                    let is_restored =
-                        !change.head.is_expiry() && places.binary_search(&change.place).is_ok();
-                    let reference = (is_restored && head.sketch.is_none())
-                        .then(|| record::reference(&head, value.len() as u64, job.revision));
-                    Ok(reference.filter(|it| it.len() < stored.len()))
-                },
-            )?;
+            limits::rewrite(&mut cx.batch, (job.id, chunk), history, |change, stored| {
+                let (head, value) = record::decode_entry(Key::Entry(job.id, change.key), stored)?;
+                // The undo of an expiry may have deleted the key instead.
+                let is_restored =
+                    !change.head.is_expiry() && places.binary_search(&change.place).is_ok();
+                let reference = (is_restored && head.sketch.is_none())
+                    .then(|| record::reference(&head, value.len() as u64, job.revision));
+                Ok(reference.filter(|it| it.len() < stored.len()))
+            })?;
             if let Some(running) = &mut history.jobs.running {
                 running.pinned = chunk.min(running.first);
             }
@@ -219,14 +219,18 @@ pub(crate) fn release(
         Ok(())
     })?;
     // A job that is not recorded needs the memory of the chunks that it has passed.
-    limits::trim(applier, job.id, 0)
+    limits::trim(recorder, cx, job.id, 0)
 }
 
 /// Completes the changes of a job.
-pub(crate) fn end(applier: &mut Applier<'_>, job: &Job) -> Result<(), EngineError> {
-    append_changes(applier)?;
-    change(applier, job.id, |applier, history| {
-        let (revision, date) = (job.revision, applier.date);
+pub(crate) fn end(
+    recorder: &mut Recorder,
+    cx: &mut Context<'_>,
+    job: &Job,
+) -> Result<(), EngineError> {
+    append_changes(recorder, cx)?;
+    change(recorder, cx, job.id, |cx, history| {
+        let (revision, date) = (job.revision, cx.date);
         let bytes = history.jobs.running.take().map_or(0, |it| it.bytes);
         if history.floor < revision && bytes > 0 {
             history.jobs.spare(Spared {
@@ -243,14 +247,16 @@ pub(crate) fn end(applier: &mut Applier<'_>, job: &Job) -> Result<(), EngineErro
 
 /// Stops sparing a revision. If that is a running delete, it stops recording, and its chunks can go.
 pub(crate) fn unspare(
-    applier: &mut Applier<'_>,
+    recorder: &mut Recorder,
+    cx: &mut Context<'_>,
     id: NamespaceId,
     revision: u64,
 ) -> Result<(), EngineError> {
-    change(applier, id, |applier, history| {
+    change(recorder, cx, id, |cx, history| {
         history.jobs.spared.retain(|it| it.revision != revision);
-        if let Some(job) = applier
-            .jobs
+        if let Some(job) = cx
+            .locks
+            .holders()
             .iter()
             .find(|it| it.revision == revision && it.is_delete())
             && let Some(running) = &mut history.jobs.running

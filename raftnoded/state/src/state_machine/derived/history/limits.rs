@@ -12,10 +12,10 @@ use super::{
     HistoryRecord,
     large::SPARED_FOR,
     log::{self, Chunk, Head, Replaced},
+    recorder::Recorder,
 };
 use crate::engine::{Batch, EngineError, Reader, Slice};
-use crate::state_machine::apply::applier::Applier;
-use crate::state_machine::context::date::Today;
+use crate::state_machine::context::{Context, date::Today};
 use crate::state_machine::derived::history;
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::large_change::{Job, jobs};
@@ -50,44 +50,46 @@ pub(crate) fn new(floor: u64, date: u64) -> HistoryRecord {
 }
 
 /// Gives a new namespace its history, unless its keys are meant to expire.
-pub(crate) fn start(applier: &mut Applier<'_>, space: &NamespaceRecord) {
-    if applier.has(Feature::Histories) && space.settings.default_ttl.is_none() {
-        start_now(applier, space.id);
+pub(crate) fn start(cx: &mut Context<'_>, space: &NamespaceRecord) {
+    if cx.has(Feature::Histories) && space.settings.default_ttl.is_none() {
+        start_now(cx, space.id);
     }
 }
 
 /// Starts a history with the default limits. It also gets the changes of the current log entry.
-pub(crate) fn start_now(applier: &mut Applier<'_>, id: NamespaceId) {
-    let history = new(applier.index.saturating_sub(1), applier.date);
-    store(&mut applier.batch, id, &history);
+pub(crate) fn start_now(cx: &mut Context<'_>, id: NamespaceId) {
+    let history = new(cx.index.saturating_sub(1), cx.date);
+    store(&mut cx.batch, id, &history);
 }
 
 /// Moves the limits of a history to the new id of its namespace.
 pub(crate) fn restart(
-    applier: &mut Applier<'_>,
+    recorder: &mut Recorder,
+    cx: &mut Context<'_>,
     from: NamespaceId,
     to: NamespaceId,
 ) -> Result<(), EngineError> {
-    if let Some(old) = history::find(&applier.batch, from)? {
+    if let Some(old) = history::find(&cx.batch, from)? {
         // The batch may lack chunks of the old history, so the numbers start again.
         let history = HistoryRecord {
             max_age: old.max_age,
             max_bytes: old.max_bytes,
-            ..new(applier.index, applier.date)
+            ..new(cx.index, cx.date)
         };
-        store(&mut applier.batch, to, &history);
-        applier.recorder.skip(from);
+        store(&mut cx.batch, to, &history);
+        recorder.skip(from);
     }
     Ok(())
 }
 
 /// Returns a history with all changes of the batch.
 pub(crate) fn current(
-    applier: &mut Applier<'_>,
+    recorder: &mut Recorder,
+    cx: &mut Context<'_>,
     id: NamespaceId,
 ) -> Result<Option<HistoryRecord>, EngineError> {
-    applier.recorder.flush(&mut applier.batch);
-    history::find(&applier.batch, id)
+    recorder.flush(&mut cx.batch);
+    history::find(&cx.batch, id)
 }
 
 fn delete_chunk(batch: &mut Batch<'_>, id: NamespaceId, chunk: u64) {
@@ -96,22 +98,22 @@ fn delete_chunk(batch: &mut Batch<'_>, id: NamespaceId, chunk: u64) {
 }
 
 /// Removes all changes of a history. Removes its record, too, if the namespace no longer has this id.
-pub(crate) fn clear(applier: &mut Applier<'_>, id: NamespaceId) -> Result<(), EngineError> {
-    let Some(history) = current(applier, id)? else {
+pub(crate) fn clear(
+    recorder: &mut Recorder,
+    cx: &mut Context<'_>,
+    id: NamespaceId,
+) -> Result<(), EngineError> {
+    let Some(history) = current(recorder, cx, id)? else {
         return Ok(());
     };
-    let chunks = log::chunks(&applier.batch, id, history.first..history.end, false);
+    let chunks = log::chunks(&cx.batch, id, history.first..history.end, false);
     let numbers = chunks.map(|found| found.map(|(number, _)| number));
     for number in numbers.collect::<Result<Vec<_>, _>>()? {
-        delete_chunk(&mut applier.batch, id, number);
+        delete_chunk(&mut cx.batch, id, number);
     }
-    match namespace::by_id(&applier.batch, id)? {
-        Some(_) => store(
-            &mut applier.batch,
-            id,
-            &history.emptied(applier.index, applier.date),
-        ),
-        None => applier.batch.delete(Key::History(id).encode()),
+    match namespace::by_id(&cx.batch, id)? {
+        Some(_) => store(&mut cx.batch, id, &history.emptied(cx.index, cx.date)),
+        None => cx.batch.delete(Key::History(id).encode()),
     }
     Ok(())
 }
@@ -133,14 +135,15 @@ pub(crate) fn remove_first(
 
 /// Makes each replaced entry of a key brief, also below the floor.
 pub(crate) fn purge_key(
-    applier: &mut Applier<'_>,
+    recorder: &mut Recorder,
+    cx: &mut Context<'_>,
     id: NamespaceId,
     key: &[u8],
 ) -> Result<(), EngineError> {
-    let Some(mut history) = current(applier, id)? else {
+    let Some(mut history) = current(recorder, cx, id)? else {
         return Ok(());
     };
-    let (batch, mut chunks) = (&mut applier.batch, Vec::new());
+    let (batch, mut chunks) = (&mut cx.batch, Vec::new());
     log::visit(batch, id, history.first..history.end, false, |change| {
         if change.key == key && change.old.is_some() && chunks.last() != Some(&change.place.0) {
             chunks.push(change.place.0);
@@ -198,29 +201,30 @@ fn is_due(history: &HistoryRecord, last: &Head, today: &Today) -> bool {
 
 /// Removes the chunks that are beyond the limits of a history, and others until `bytes` are removed.
 pub(crate) fn trim(
-    applier: &mut Applier<'_>,
+    recorder: &mut Recorder,
+    cx: &mut Context<'_>,
     id: NamespaceId,
     bytes: u64,
 ) -> Result<(), EngineError> {
-    let Some(mut history) = current(applier, id)? else {
+    let Some(mut history) = current(recorder, cx, id)? else {
         return Ok(());
     };
-    let today = Today::new(&applier.batch, applier.date)?;
+    let today = Today::new(&cx.batch, cx.date)?;
     let mut removed = 0;
     for _ in 0..TRIM_CHUNKS {
-        let Some(first) = log::first_chunk(&applier.batch, id, history.unpinned())? else {
+        let Some(first) = log::first_chunk(&cx.batch, id, history.unpinned())? else {
             break;
         };
         let is_wanted = removed < bytes && !history.spares(first.last.revision);
         if !is_wanted && !is_due(&history, &first.last, &today) {
             break;
         }
-        removed += remove_first(&mut applier.batch, id, &mut history, &first);
-        if removed >= TRIM_BYTES && applier.has(Feature::Jobs) {
+        removed += remove_first(&mut cx.batch, id, &mut history, &first);
+        if removed >= TRIM_BYTES && cx.has(Feature::Jobs) {
             break;
         }
     }
-    store(&mut applier.batch, id, &history);
+    store(&mut cx.batch, id, &history);
     Ok(())
 }
 

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::engine::{Batch, EngineError, RawKey, Slice};
 use crate::limits::MAX_REVISION_BYTES;
-use crate::state_machine::apply::applier::Applier;
+use crate::state_machine::context::Context;
 use crate::state_machine::derived::history;
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::record::{self, NamespaceRecord};
@@ -189,6 +189,78 @@ impl Recorder {
             }
         }
     }
+
+    /// Notes a change of an entry, with the record that it replaced.
+    pub fn record(
+        &mut self,
+        cx: &Context<'_>,
+        id: NamespaceId,
+        kind: EventKind,
+        place: &RawKey,
+        old: Option<&Slice>,
+    ) -> Result<(), EngineError> {
+        if !cx.has(Feature::Histories) || self.open(&cx.batch, id)?.is_none() {
+            return Ok(());
+        }
+        self.bytes += memory_of(place, old);
+        let change = Waiting {
+            id,
+            kind,
+            place: place.clone(),
+            old: old.cloned(),
+        };
+        if cx.locks.holder_of(place).is_some() {
+            self.of_jobs.push(change);
+        } else if self.has_room(0) {
+            self.waiting.push(change);
+        } else {
+            // A gap would clear the history that a job needs. A command can wait for the job, but expiry cannot.
+            match cx.locks.require_none(id) {
+                Ok(()) => self.skip(id),
+                Err(_) if kind == EventKind::Expire => self.waiting.push(change),
+                Err(locked) => return Err(locked),
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the namespace has a history that can keep the deletion of all its entries.
+    pub(crate) fn can_record_all(
+        &mut self,
+        cx: &Context<'_>,
+        space: &NamespaceRecord,
+    ) -> Result<bool, EngineError> {
+        let per_key = CHANGE_BYTES + ENTRY_HEAD_BYTES;
+        let fits = self.has_room(space.keys * per_key + space.bytes);
+        Ok(fits && self.open(&cx.batch, space.id)?.is_some())
+    }
+
+    /// Appends the changes of the current log entry.
+    pub(crate) fn append_changes(&mut self, cx: &mut Context<'_>) -> Result<(), EngineError> {
+        large::append_changes(self, cx)?;
+        for id in std::mem::take(&mut self.gaps) {
+            limits::clear(self, cx, id)?;
+        }
+        let mut waiting = std::mem::take(&mut self.waiting);
+        let user = self.user;
+        let is_short = self.is_short();
+        for change in waiting.drain(..) {
+            let open = self.open(&cx.batch, change.id)?;
+            let Some(open) = open.filter(|open| open.history.floor < cx.index) else {
+                continue;
+            };
+            let head = change.head(cx.index, cx.date, user)?;
+            open.append(&mut cx.batch, &change, head)?;
+            // Writes could fill the memory before the leader trims.
+            if is_short && open.history.jobs.spared.is_empty() {
+                open.trim(&mut cx.batch, change.id, |history, _| {
+                    history.bytes > RESERVED_HISTORY_BYTES
+                })?;
+            }
+        }
+        self.waiting = waiting;
+        Ok(())
+    }
 }
 
 impl Open {
@@ -282,75 +354,6 @@ impl Open {
             history.large.retain(|(_, other)| *other > bytes);
             history.large.push((revision, bytes));
         }
-    }
-}
-
-impl Applier<'_> {
-    /// Notes a change of an entry, with the record that it replaced.
-    pub fn record(
-        &mut self,
-        id: NamespaceId,
-        kind: EventKind,
-        place: &RawKey,
-        old: Option<&Slice>,
-    ) -> Result<(), EngineError> {
-        if !self.has(Feature::Histories) || self.recorder.open(&self.batch, id)?.is_none() {
-            return Ok(());
-        }
-        self.recorder.bytes += memory_of(place, old);
-        let change = Waiting {
-            id,
-            kind,
-            place: place.clone(),
-            old: old.cloned(),
-        };
-        if self.job_at(place).is_some() {
-            self.recorder.of_jobs.push(change);
-        } else if self.recorder.has_room(0) {
-            self.recorder.waiting.push(change);
-        } else {
-            // A gap would clear the history that a job needs. A command can wait for the job, but expiry cannot.
-            match self.require_no_job(id) {
-                Ok(()) => self.recorder.skip(id),
-                Err(_) if kind == EventKind::Expire => self.recorder.waiting.push(change),
-                Err(locked) => return Err(locked),
-            }
-        }
-        Ok(())
-    }
-
-    /// Whether the namespace has a history that can keep the deletion of all its entries.
-    pub(crate) fn can_record_all(&mut self, space: &NamespaceRecord) -> Result<bool, EngineError> {
-        let per_key = CHANGE_BYTES + ENTRY_HEAD_BYTES;
-        let fits = self.recorder.has_room(space.keys * per_key + space.bytes);
-        Ok(fits && self.recorder.open(&self.batch, space.id)?.is_some())
-    }
-
-    /// Appends the changes of the current log entry.
-    pub(crate) fn append_changes(&mut self) -> Result<(), EngineError> {
-        large::append_changes(self)?;
-        for id in std::mem::take(&mut self.recorder.gaps) {
-            limits::clear(self, id)?;
-        }
-        let mut waiting = std::mem::take(&mut self.recorder.waiting);
-        let user = self.recorder.user;
-        let is_short = self.recorder.is_short();
-        for change in waiting.drain(..) {
-            let open = self.recorder.open(&self.batch, change.id)?;
-            let Some(open) = open.filter(|open| open.history.floor < self.index) else {
-                continue;
-            };
-            let head = change.head(self.index, self.date, user)?;
-            open.append(&mut self.batch, &change, head)?;
-            // Writes could fill the memory before the leader trims.
-            if is_short && open.history.jobs.spared.is_empty() {
-                open.trim(&mut self.batch, change.id, |history, _| {
-                    history.bytes > RESERVED_HISTORY_BYTES
-                })?;
-            }
-        }
-        self.recorder.waiting = waiting;
-        Ok(())
     }
 }
 

@@ -16,7 +16,6 @@ use super::{
     pending_place, place, require, since,
 };
 use crate::limits::DELIVERY_BYTES;
-use crate::state_machine::apply::applier::Applier;
 use crate::state_machine::commands::collections::{
     group, number,
     writer::{Target, Writer},
@@ -24,6 +23,7 @@ use crate::state_machine::commands::collections::{
 use crate::state_machine::context::elements::to_usize;
 use crate::state_machine::layout::{collection, record};
 use crate::state_machine::refusal::StoreError;
+use crate::state_machine::store::Store;
 
 /// How many pending items a claim considers for each one that it may take, as in Redis.
 const ATTEMPTS: u64 = 10;
@@ -532,7 +532,7 @@ pub(crate) fn change(
 
 /// Delivers the items of all streams. If one lacks the group, it fails, so that none is pending without a reply.
 pub(crate) fn deliver(
-    applier: &mut Applier<'_>,
+    store: &mut Store<'_>,
     target: Target<'_>,
     name: &Bytes,
     delivery: &Delivery,
@@ -541,7 +541,7 @@ pub(crate) fn deliver(
     for (position, key) in (0..).zip([target.key].into_iter().chain(&delivery.others)) {
         let deliver =
             |stream: &mut Writer<'_, '_>| deliver_from(stream, name, delivery, position, &mut room);
-        streams.push(target.with_key(key).change(applier, deliver)?);
+        streams.push(target.with_key(key).change(store, deliver)?);
     }
     Ok(Answer::Delivered(streams))
 }

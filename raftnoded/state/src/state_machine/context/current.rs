@@ -1,0 +1,100 @@
+use common::{
+    protocol::Feature,
+    types::{FeatureLevel, Rejection},
+};
+
+use super::{cost::Spent, locks::Locks};
+use crate::engine::{Batch, EngineError, RawKey, Reader, Slice};
+use crate::limits::{PIECE_KEYS, RUN_WORK};
+use crate::state_machine::layout::globals::{clock, level};
+use crate::state_machine::layout::keys::Key;
+use crate::state_machine::layout::proposal::Policy;
+use crate::state_machine::layout::record;
+use crate::state_machine::layout::time::Epoch;
+use crate::state_machine::layout::user::Author;
+
+/// The batch, and the facts about the log entry that is being applied to it.
+pub(crate) struct Context<'a> {
+    pub batch: Batch<'a>,
+    /// The log index of the entry.
+    pub index: u64,
+    /// The clock of the cluster: the latest time of all entries up to this one.
+    pub clock: u64,
+    stored_clock: u64,
+    /// The date of the entry, in milliseconds since 1970.
+    pub date: u64,
+    pub epoch: Epoch,
+    pub level: FeatureLevel,
+    /// The leader's policy for the command.
+    pub policy: Policy,
+    pub author: Author,
+    /// The access revision, if it was needed.
+    pub access: Option<u64>,
+    pub cost: Spent,
+    pub locks: Locks,
+    /// The number of keys above which a change is large. Only tests lower it.
+    pub max_small_keys: u32,
+}
+
+impl<'a> Context<'a> {
+    /// Starts a batch on top of the state in `base`.
+    pub fn new(base: &'a dyn Reader) -> Result<Self, EngineError> {
+        let clock = clock(base)?;
+        Ok(Self {
+            batch: Batch::new(base),
+            index: 0,
+            clock,
+            stored_clock: clock,
+            date: 0,
+            epoch: Epoch::of(base)?,
+            level: level(base)?,
+            policy: Policy::default(),
+            author: Author::default(),
+            access: None,
+            cost: Spent::default(),
+            locks: Locks::of(base)?,
+            max_small_keys: PIECE_KEYS,
+        })
+    }
+
+    /// Returns whether the feature level of the state has a feature.
+    pub fn has(&self, feature: Feature) -> bool {
+        feature.at_level(self.level)
+    }
+
+    /// Writes the clock to the batch, where reads look for it.
+    pub fn store_clock(&mut self) {
+        if self.clock > self.stored_clock {
+            let clock = record::encode(&self.clock);
+            self.batch.put(Key::Clock.encode(), clock);
+        }
+    }
+
+    /// Counts work, if possible before it is done.
+    ///
+    /// # Errors
+    /// [`EngineError::Interrupted`]
+    pub fn charge(&self, work: u64) -> Result<(), EngineError> {
+        self.cost.add(work);
+        self.batch.spend(work)
+    }
+
+    /// Writes a record with data of a user, and counts it.
+    pub fn put_value(&mut self, place: RawKey, stored: Slice) {
+        self.cost.count_value(&place, stored.len() as u64);
+        self.batch.put(place, stored);
+    }
+
+    /// Returns whether a run that started at this work should leave its other steps to another command.
+    pub fn has_run_enough(&self, start: u64) -> bool {
+        self.has(Feature::CostLimits) && self.cost.work() - start > RUN_WORK
+    }
+
+    /// Rejects an atomic command that costs too much.
+    pub fn check_cost(&self) -> Result<(), Rejection> {
+        if !self.has(Feature::CostLimits) {
+            return Ok(());
+        }
+        self.cost.check(self.policy)
+    }
+}
