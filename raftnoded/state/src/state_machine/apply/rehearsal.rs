@@ -165,12 +165,8 @@ impl Stage<'_, '_> {
     /// Returns a page of keys. A missing namespace has none.
     pub fn list(&mut self, list: &List) -> Result<Option<TypedPage>, Halt> {
         self.store.store_clock();
-        let page = match kv::list_typed(
-            &self.store.batch,
-            list,
-            RUN_BYTES as usize,
-            self.store.clock,
-        ) {
+        let (batch, clock) = (&self.store.batch, self.store.clock);
+        let page = match kv::list_typed(batch, list, RUN_BYTES as usize, clock) {
             Err(StoreError::Refused(_)) => Ok(None),
             page => page.map(Some),
         };

@@ -125,17 +125,13 @@ fn save(
         ..Put::new(name, key.clone(), value)
     };
     let (id, size) = (record.id, record.filter.size());
-    let reply = write::put(
-        store,
-        &put,
-        Content::Parts {
-            id,
-            size,
-            largest: size,
-            uses_reserve: false,
-        },
-        None,
-    )?;
+    let content = Content::Parts {
+        id,
+        size,
+        largest: size,
+        uses_reserve: false,
+    };
+    let reply = write::put(store, &put, content, None)?;
     if reply.version == 1 {
         parts::take_id(store, id);
     }

@@ -81,12 +81,8 @@ pub(crate) fn start_prefix(
     let space = namespace::require(&store.batch, &delete.namespace)?;
     if store.has(Feature::Jobs) && needs_job(store, &space, delete.into())? {
         let target = WatchTarget::Prefix(delete.prefix.clone());
-        return Ok(large_change::start(
-            store,
-            (&delete.namespace, &space),
-            target,
-            Task::Delete(None),
-        )?);
+        let (name, task) = (&delete.namespace, Task::Delete(None));
+        return Ok(large_change::start(store, (name, &space), target, task)?);
     }
     delete_prefix(store, delete).map(Outcome::Deleted)
 }

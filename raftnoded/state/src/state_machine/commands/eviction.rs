@@ -45,22 +45,12 @@ fn prefetched<'r>(
     space: &NamespaceRecord,
     mut section: impl Iterator<Item = Result<(u64, Bytes), EngineError>> + 'r,
 ) -> impl Iterator<Item = Result<(u64, Bytes), EngineError>> + 'r {
-    let (id, count) = (
-        space.id,
-        if space.keys < PREFETCH_FROM {
-            1
-        } else {
-            AHEAD_KEYS
-        },
-    );
+    let (id, is_small) = (space.id, space.keys < PREFETCH_FROM);
+    let count = if is_small { 1 } else { AHEAD_KEYS };
     let part = move || {
         let part = Vec::from_iter(section.by_ref().take(count));
-        reader.prefetch(
-            &mut part
-                .iter()
-                .flatten()
-                .map(|(_, key)| Key::Entry(id, key).encode()),
-        );
+        let keys = part.iter().flatten();
+        reader.prefetch(&mut keys.map(|(_, key)| Key::Entry(id, key).encode()));
         Some(part).filter(|it| !it.is_empty())
     };
     std::iter::from_fn(part).flatten()

@@ -55,11 +55,8 @@ pub(crate) fn moved(
     from: &Found,
 ) -> Result<PutReply, StoreError> {
     // The removal of its lease may have passed the new key already.
-    if let Some(id) = from
-        .head
-        .life
-        .lease()
-        .filter(|_| from.has_ended(store.clock))
+    if let Some(id) = from.head.life.lease()
+        && from.has_ended(store.clock)
     {
         return Err(Rejection::LeaseNotFound { id }.into());
     }

@@ -246,15 +246,7 @@ pub fn read_steps(
             break;
         }
         let meter = &Meter::default();
-        let result = as_result(read(
-            State {
-                reader,
-                clock,
-                meter,
-            },
-            step,
-            now,
-        ))?;
+        let result = as_result(read(State::new(reader, clock, meter), step, now))?;
         has_expired |= meter.has_expired(now);
         (bytes, work) = (bytes + result.size(), work + meter.work());
         results.push(result);

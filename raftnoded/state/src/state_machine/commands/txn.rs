@@ -25,16 +25,10 @@ pub fn run(store: &mut Store<'_>, txn: &Txn) -> Result<TxnReply, StoreError> {
         true => &txn.then,
         false => &txn.otherwise,
     };
-    let results = execute(
-        store,
-        operations,
-        Mode::Atomic,
-        size,
-        |store, rest, results| {
-            results.push(take(store, &rest[0])?);
-            Ok(())
-        },
-    )?;
+    let step = |store: &mut Store<'_>, rest: &[Operation], results: &mut Vec<TxnResult>| {
+        take(store, &rest[0]).map(|result| results.push(result))
+    };
+    let results = execute(store, operations, Mode::Atomic, size, step)?;
     Ok(TxnReply {
         revision: store.index,
         succeeded,

@@ -32,12 +32,16 @@ pub struct State<'a> {
 }
 
 impl<'a> State<'a> {
-    pub fn of(cx: &'a Context<'_>, meter: &'a Meter) -> Self {
+    pub fn new(reader: &'a dyn Reader, clock: u64, meter: &'a Meter) -> Self {
         Self {
-            reader: &cx.batch,
-            clock: cx.clock,
+            reader,
+            clock,
             meter,
         }
+    }
+
+    pub fn of(cx: &'a Context<'_>, meter: &'a Meter) -> Self {
+        Self::new(&cx.batch, cx.clock, meter)
     }
 
     /// Returns an entry, unless it has expired. In a missing namespace, no key exists.

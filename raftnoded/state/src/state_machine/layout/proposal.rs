@@ -29,94 +29,38 @@ pub const COMMAND_VERSION: u8 = FIRST_COMMAND_VERSION + SUPPORTED_LEVEL;
 /// The size of version, time and date.
 const FRAME: usize = 17;
 
+/// The fields that each write has.
+#[derive(Serialize, Deserialize)]
+struct Write(Option<Tag>, Policy, Author);
+
+/// The fingerprint of the request, and the index for which the leader has rehearsed it.
+type Rehearsed = (u64, u64);
+
 /// The fields after the date.
 #[derive(Serialize, Deserialize)]
 enum Head {
-    Write {
-        tag: Option<Tag>,
-        policy: Policy,
-        author: Author,
-    },
+    Write(Write),
     Upkeep(Upkeep),
     /// A write with [`Policy::room`]. It needs [`Feature::Histories`].
-    WriteWithRoom {
-        tag: Option<Tag>,
-        policy: Policy,
-        author: Author,
-        room: u64,
-    },
-    /// A write with the effects of scripts. It needs [`Feature::Scripts`]; see [`rehearsal`](super::rehearsal).
-    Rehearsed {
-        tag: Option<Tag>,
-        policy: Policy,
-        author: Author,
-        room: Option<u64>,
-        fingerprint: u64,
-        index: u64,
-    },
-    /// Any write with [`Policy::scale`]. It needs [`Feature::ScaledLimits`].
-    Scaled {
-        tag: Option<Tag>,
-        policy: Policy,
-        author: Author,
-        room: Option<u64>,
-        /// The fingerprint and the index, if it was rehearsed.
-        rehearsed: Option<(u64, u64)>,
-        scale: u64,
-    },
+    WriteWithRoom(Write, u64),
+    /// A write with any room, and with the effects of scripts. It needs [`Feature::Scripts`].
+    Rehearsed(Write, Option<u64>, Rehearsed),
+    /// Any write, and then its [`Policy::scale`]. It needs [`Feature::ScaledLimits`].
+    Scaled(Write, Option<u64>, Option<Rehearsed>, u64),
 }
 
 impl Head {
     /// Returns the oldest form that has all fields of a write, and the feature that it needs.
-    fn of_write(
-        tag: Option<Tag>,
-        policy: Policy,
-        author: Author,
-        rehearsed: Option<(u64, u64)>,
-    ) -> (Self, Feature) {
-        match (policy.room, rehearsed) {
-            (room, _) if policy.scale != Scale::SMALL => {
-                let scale = policy.scale.get();
-                (
-                    Self::Scaled {
-                        tag,
-                        policy,
-                        author,
-                        room,
-                        rehearsed,
-                        scale,
-                    },
-                    Feature::ScaledLimits,
-                )
+    fn of_write(write: Write, rehearsed: Option<Rehearsed>) -> (Self, Feature) {
+        let Write(_, Policy { room, scale, .. }, _) = write;
+        match (room, rehearsed) {
+            _ if scale != Scale::SMALL => {
+                let head = Self::Scaled(write, room, rehearsed, scale.get());
+                (head, Feature::ScaledLimits)
             }
-            (room, Some((fingerprint, index))) => (
-                Self::Rehearsed {
-                    tag,
-                    policy,
-                    author,
-                    room,
-                    fingerprint,
-                    index,
-                },
-                Feature::Scripts,
-            ),
-            (Some(room), None) => (
-                Self::WriteWithRoom {
-                    tag,
-                    policy,
-                    author,
-                    room,
-                },
-                Feature::Histories,
-            ),
-            (None, None) => (
-                Self::Write {
-                    tag,
-                    policy,
-                    author,
-                },
-                Feature::Base,
-            ),
+            (_, Some(rehearsed)) => (Self::Rehearsed(write, room, rehearsed), Feature::Scripts),
+            (Some(room), None) => (Self::WriteWithRoom(write, room), Feature::Histories),
+            (None, None) => (Self::Write(write), Feature::Base),
         }
     }
 }
@@ -226,7 +170,7 @@ impl Upkeep {
 /// Returns the log entry of a command, without time and date. See [`stamp`].
 pub fn encode(command: &Command, tag: Option<Tag>, policy: Policy, author: Author) -> Vec<u8> {
     let size = postcard::serialize_with_flavor(command, Size::default()).unwrap_or_default();
-    let (head, feature) = Head::of_write(tag, policy, author, None);
+    let (head, feature) = Head::of_write(Write(tag, policy, author), None);
     let level = command.since().and(feature).level;
     extend(encode_head(level, &head, size), command)
 }
@@ -241,8 +185,8 @@ pub(crate) fn encode_rehearsed(proposal: &Proposal, index: u64) -> Vec<u8> {
             policy,
             command,
         } => {
-            let rehearsed = Some((*fingerprint, index));
-            let (head, feature) = Head::of_write(*tag, *policy, proposal.author, rehearsed);
+            let write = Write(*tag, *policy, proposal.author);
+            let (head, feature) = Head::of_write(write, Some((*fingerprint, index)));
             let level = command.since().and(feature).level;
             extend(encode_head(level, &head, 0), command)
         }
@@ -343,79 +287,41 @@ impl Proposal {
         };
         let unreadable = |error: postcard::Error| malformed(error.to_string());
         let (head, body) = postcard::take_from_bytes(body).map_err(unreadable)?;
-        let (room, rehearsed, scale) = match head {
-            Head::WriteWithRoom { room, .. } => (Some(room), None, Scale::SMALL),
-            Head::Rehearsed {
-                room,
-                fingerprint,
+        let complete = |author: Author, index: Option<u64>, action: Action, rest: usize| match rest
+        {
+            0 => Ok(Self {
+                now: number(1),
+                date: number(9),
+                author,
                 index,
-                ..
-            } => (room, Some((fingerprint, index)), Scale::SMALL),
-            Head::Scaled {
-                room,
-                rehearsed,
-                scale,
-                ..
-            } => (room, rehearsed, Scale::new(scale)),
-            Head::Write { .. } | Head::Upkeep(_) => (None, None, Scale::SMALL),
+                action,
+            }),
+            _ => Err(malformed(format!("{rest} bytes follow its end"))),
         };
+        let (Write(tag, mut policy, author), room, rehearsed, scale) = match head {
+            Head::Upkeep(upkeep) => {
+                return complete(Author::default(), None, Action::Upkeep(upkeep), body.len());
+            }
+            Head::Write(write) => (write, None, None, Scale::SMALL),
+            Head::WriteWithRoom(write, room) => (write, Some(room), None, Scale::SMALL),
+            Head::Rehearsed(write, room, rehearsed) => (write, room, Some(rehearsed), Scale::SMALL),
+            Head::Scaled(write, room, rehearsed, by) => (write, room, rehearsed, Scale::new(by)),
+        };
+        (policy.room, policy.scale) = (room, scale);
         let (request, index) = rehearsed.unzip();
-        let (author, action, rest) = match head {
-            Head::Upkeep(upkeep) => (Author::default(), Action::Upkeep(upkeep), body.len()),
-            Head::Write {
-                tag,
-                policy,
-                author,
-            }
-            | Head::WriteWithRoom {
-                tag,
-                policy,
-                author,
-                ..
-            }
-            | Head::Rehearsed {
-                tag,
-                policy,
-                author,
-                ..
-            }
-            | Head::Scaled {
-                tag,
-                policy,
-                author,
-                ..
-            } => {
-                let (command, rest) = decode_sharing(bytes.slice_ref(body)).map_err(unreadable)?;
-                let fingerprint = match (request, tag) {
-                    (Some(request), _) => request,
-                    (None, Some(_)) => {
-                        ((body.len() as u64) << 32) | u64::from(crc32c::crc32c(body))
-                    }
-                    (None, None) => 0,
-                };
-                let write = Action::Write {
-                    tag,
-                    fingerprint,
-                    policy: Policy {
-                        room,
-                        scale,
-                        ..policy
-                    },
-                    command,
-                };
-                (author, write, rest)
-            }
+        let (command, rest) = decode_sharing(bytes.slice_ref(body)).map_err(unreadable)?;
+        let fingerprint = match (request, tag) {
+            (Some(request), _) => request,
+            (None, Some(_)) => ((body.len() as u64) << 32) | u64::from(crc32c::crc32c(body)),
+            (None, None) => 0,
         };
-        if rest > 0 {
-            return Err(malformed(format!("{rest} bytes follow its end")));
-        }
-        Ok(Self {
-            now: number(1),
-            date: number(9),
-            author,
-            index,
-            action,
-        })
+        let write = Action::Write {
+            tag,
+            fingerprint,
+            policy,
+            command,
+        };
+        complete(author, index, write, rest)
     }
 }
 

@@ -259,12 +259,8 @@ pub(crate) fn with_value(
         return Ok(entry);
     }
     cost::check_reply(found.size())?;
-    let state = State {
-        reader,
-        clock: 0,
-        meter: &Meter::default(),
-    };
-    let hash = state.elements(Some(found), CollectionKind::Hash)?;
+    let meter = Meter::default();
+    let hash = State::new(reader, 0, &meter).elements(Some(found), CollectionKind::Hash)?;
     let fields = hash.collect(hash.all(End::Front))?.into_iter();
     let fields =
         fields.filter_map(|it| Some((it.name().to_vec(), collection::value_of(it)?.into())));

@@ -121,11 +121,8 @@ pub fn length(
     key: &[u8],
     kind: CollectionKind,
 ) -> Result<u64, StoreError> {
-    let state = State {
-        reader,
-        clock: clock(reader)?,
-        meter: &Meter::default(),
-    };
+    let meter = Meter::default();
+    let state = State::new(reader, clock(reader)?, &meter);
     Ok(state
         .elements(state.find(namespace, key)?.as_ref(), kind)?
         .len())

@@ -47,12 +47,7 @@ pub(super) fn start_page<'a>(
     now: u64,
 ) -> Result<(ElementPage, Option<Elements<'a>>), StoreError> {
     namespace::require(reader, &read.namespace)?;
-    let clock = clock(reader)?;
-    let state = State {
-        reader,
-        clock,
-        meter,
-    };
+    let state = State::new(reader, clock(reader)?, meter);
     let found = state.find(&read.namespace, &read.key)?;
     let mut page = ElementPage::default();
     page.entry = found

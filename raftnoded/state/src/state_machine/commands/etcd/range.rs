@@ -142,11 +142,8 @@ impl<'a> State<'a> {
             require_unlocked(self.reader, self.space.name, range)?;
             current = self.space.record.keys;
         } else {
-            for found in scan(
-                self.reader,
-                keys::entries(self.space.record.id, range),
-                false,
-            ) {
+            let entries = keys::entries(self.space.record.id, range);
+            for found in scan(self.reader, entries, false) {
                 (self.limits.spend)(VISIT_WORK + found?.1.len() as u64)?;
                 current += 1;
             }

@@ -209,12 +209,8 @@ pub fn undo(store: &mut Store<'_>, undo: &Undo) -> Result<UndoReply, StoreError>
             let stored = replaced.read(&store.batch, old)?;
             let (head, value) = record::decode_entry(Key::Entry(id, &key), stored)?;
             let put = Put::new(name, key, Bytes::copy_from_slice(value));
-            write::put(
-                store,
-                &put,
-                Content::Value(head.value_type),
-                Some(head.life),
-            )?;
+            let content = Content::Value(head.value_type);
+            write::put(store, &put, content, Some(head.life))?;
         }
         Ok(())
     })?;

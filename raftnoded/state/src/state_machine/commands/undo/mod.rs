@@ -59,12 +59,8 @@ pub(crate) fn revert(store: &mut Store<'_>, request: &Revert) -> Result<Outcome,
     }
     let space = log.space;
     let Some(plan) = plan_if_small(store, &revert)? else {
-        return Ok(large_change::start(
-            store,
-            (name, &space),
-            request.target.clone(),
-            Task::Plan(revert),
-        )?);
+        let (target, task) = (request.target.clone(), Task::Plan(revert));
+        return Ok(large_change::start(store, (name, &space), target, task)?);
     };
     store.atomically(|store| {
         let mut pieces = plan.pieces.iter();
@@ -104,12 +100,8 @@ pub fn plan_revert(
     let mut state = Context::new(view)?;
     state.date = now_ms;
     state.clock = postpone::start_in(view, &revert.namespace)?.unwrap_or(state.clock);
-    plan::plan(
-        &state,
-        &Log::of_view(view, &revert.namespace)?,
-        revert,
-        piece_keys,
-    )
+    let log = Log::of_view(view, &revert.namespace)?;
+    plan::plan(&state, &log, revert, piece_keys)
 }
 
 /// Plans an undo for a client.

@@ -204,14 +204,8 @@ impl Planner<'_> {
                 match (record::referred(place, old)?, &found) {
                     (None, _) => Before::Entry(head, value),
                     (Some(revision), Some(found)) if found.head.revision == revision => {
-                        Before::Entry(
-                            EntryHead {
-                                sketch: None,
-                                value_type: found.head.value_type,
-                                ..head
-                            },
-                            found.stored_value(),
-                        )
+                        (head.sketch, head.value_type) = (None, found.head.value_type);
+                        Before::Entry(head, found.stored_value())
                     }
                     (Some(revision), _) => {
                         self.moved.insert(scope::hash(key), (revision, head.life));

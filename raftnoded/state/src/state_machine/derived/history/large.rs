@@ -202,7 +202,7 @@ pub(crate) fn release(
     change(recorder, cx, job.id, |cx, history| {
         for places in reverted.chunk_by(|a, b| a.0 == b.0) {
             let chunk = places[0].0;
-            limits::rewrite(&mut cx.batch, (job.id, chunk), history, |change, stored| {
+            let shorten = |change: &log::Change<'_>, stored: &[u8]| -> Result<_, EngineError> {
                 let (head, value) = record::decode_entry(Key::Entry(job.id, change.key), stored)?;
                 // The undo of an expiry may have deleted the key instead.
                 let is_restored =
@@ -210,7 +210,8 @@ pub(crate) fn release(
                 let reference = (is_restored && head.sketch.is_none())
                     .then(|| record::reference(&head, value.len() as u64, job.revision));
                 Ok(reference.filter(|it| it.len() < stored.len()))
-            })?;
+            };
+            limits::rewrite(&mut cx.batch, (job.id, chunk), history, shorten)?;
             if let Some(running) = &mut history.jobs.running {
                 running.pinned = chunk.min(running.first);
             }

@@ -266,13 +266,8 @@ impl Recorder {
 impl Open {
     fn write_chunk(&mut self, batch: &mut Batch<'_>, id: NamespaceId) {
         if !self.changes.is_empty() {
-            log::write(
-                batch,
-                id,
-                self.history.end - 1,
-                &self.changes,
-                &self.replaced,
-            );
+            let chunk = self.history.end - 1;
+            log::write(batch, id, chunk, &self.changes, &self.replaced);
             self.changes.clear();
             self.replaced.clear();
         }

@@ -102,14 +102,11 @@ fn events_of(
     max_bytes: usize,
 ) -> Result<Vec<Event>, EngineError> {
     let (reader, id, namespace) = (log.reader, log.space.id, Arc::<str>::from(log.name));
-    let mut olds = Values::new(
-        log,
-        picked.iter().filter_map(|it| Some((&it.key[..], it.old?))),
-    )?;
-    let mut news = Values::new(
-        log,
-        picked.iter().filter_map(|it| Some((&it.key[..], it.new?))),
-    )?;
+    let values = |side: fn(&Picked) -> Option<Old>| {
+        let all = picked.iter();
+        Values::new(log, all.filter_map(|it| Some((&it.key[..], side(it)?))))
+    };
+    let (mut olds, mut news) = (values(|it| it.old)?, values(|it| it.new)?);
     let (mut events, mut bytes) = (Vec::new(), 0);
     for Picked {
         head,

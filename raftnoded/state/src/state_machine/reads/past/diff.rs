@@ -47,36 +47,22 @@ pub fn diff(
     let log = Log::of_view(view, &diff.namespace)?;
     let (mut page, range) = start(&log, diff, now_ms)?;
     let changed = first_changed(&log, range, &page)?;
-    let mut earlier = Values::new(
-        &log,
-        changed
-            .iter()
-            .filter_map(|(key, it)| Some((&key[..], it.before?))),
-    )?;
-    let mut later = Values::new(
-        &log,
-        changed
-            .iter()
-            .filter_map(|(key, it)| Some((&key[..], it.after?))),
-    )?;
+    let values = |side: fn(&Changed) -> Option<Old>| {
+        let all = changed.iter();
+        Values::new(
+            &log,
+            all.filter_map(|(key, it)| Some((&key[..], side(it)?))),
+        )
+    };
+    let (mut earlier, mut later) = (values(|it| it.before)?, values(|it| it.after)?);
     let users = user::user_names(view, changed.values().map(|it| it.last.user))?;
     let (mut read, mut sent) = (0, 0);
-    for (
-        count,
-        (
-            key,
-            Changed {
-                before,
-                last,
-                after,
-            },
-        ),
-    ) in (1..).zip(&changed)
-    {
+    for (count, (key, sides)) in (1..).zip(&changed) {
+        let (before, last, after) = (sides.before, sides.last, sides.after);
         let place = Key::Entry(log.space.id, key);
         let before = before.map(|old| earlier.read(key, old)).transpose()?;
         let after = match after {
-            Some(old) => Some(later.read(key, *old)?),
+            Some(old) => Some(later.read(key, old)?),
             None => last
                 .leaves_key()
                 .then(|| log::require(view, place))

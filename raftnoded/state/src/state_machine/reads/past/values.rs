@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashMap};
 use crate::engine::{EngineError, Reader, Slice};
 use crate::state_machine::derived::history::log::{self, CONTINUE, Log, Old, Replaced, STOP};
 use crate::state_machine::layout::keys::{Key, NamespaceId};
-use crate::state_machine::layout::record::{self, EntryHead};
+use crate::state_machine::layout::record;
 
 /// No reference is longer: it has two bytes and seven numbers.
 const MAX_REFERENCE: usize = 72;
@@ -92,25 +92,13 @@ impl<'a> Values<'a> {
         if passed == 0 {
             return Ok(stored);
         }
-        let (head, _) = record::decode_entry(place, &stored)?;
-        match record::decode_entry(place, &holder)? {
-            (
-                EntryHead {
-                    sketch: None,
-                    value_type,
-                    ..
-                },
-                value,
-            ) => Ok(record::encode_entry(
-                &EntryHead {
-                    sketch: None,
-                    value_type,
-                    ..head
-                },
-                value,
-            )),
-            _ => record::brief(place, &stored),
+        let (mut head, _) = record::decode_entry(place, &stored)?;
+        let (held, value) = record::decode_entry(place, &holder)?;
+        if held.sketch.is_some() {
+            return record::brief(place, &stored);
         }
+        (head.sketch, head.value_type) = (None, held.value_type);
+        Ok(record::encode_entry(&head, value))
     }
 }
 

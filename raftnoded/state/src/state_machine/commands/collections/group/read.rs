@@ -184,11 +184,8 @@ pub fn backlog(
     key: &[u8],
     group: &[u8],
 ) -> Result<Option<u64>, StoreError> {
-    let state = State {
-        reader,
-        clock: clock(reader)?,
-        meter: &Meter::default(),
-    };
+    let meter = Meter::default();
+    let state = State::new(reader, clock(reader)?, &meter);
     let stream = state.elements(state.find(namespace, key)?.as_ref(), CollectionKind::Stream)?;
     let of_group = |it: GroupRecord| match stream.len() > 0 && it.last < stream.record.high.into() {
         true => it.lag(&stream.record).unwrap_or(stream.len()).max(1),
