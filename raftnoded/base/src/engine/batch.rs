@@ -11,10 +11,7 @@ use std::ops::{Bound, RangeInclusive};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use super::{EngineError, RawKey, Reader, Record, Scan, Slice, is_empty_range};
-
-/// The work of finding or writing a record, without its bytes. It decides whether an undo runs in pieces, so a change
-/// needs a new feature level.
-const RECORD_WORK: u64 = 256;
+use crate::limits::RECORD_WORK;
 
 /// Puts and deletes, at most one per key.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]

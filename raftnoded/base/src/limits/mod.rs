@@ -4,9 +4,13 @@
 //! A limit that follows from others is calculated from them, and each other relation is an assertion. So a change
 //! that breaks a relation does not compile.
 //!
+//! The numbers that decide a result of the state machine are in [`apply`].
+//!
 //! Three kinds of numbers are elsewhere. The limits that clients check are public, in [`common::types`]. The sizes of
 //! memory pools depend on the machine, and are in [`Pools`](crate::process::memory::Pools). A number that only tunes
 //! one module is in that module.
+
+mod apply;
 
 use std::time::Duration;
 
@@ -16,6 +20,7 @@ use common::{
 };
 
 use crate::process::memory::OVERDRAFT;
+pub use apply::*;
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
@@ -59,11 +64,6 @@ impl Default for Scale {
         Self::SMALL
     }
 }
-
-// Time
-
-/// How much two wall clocks may differ before one counts as wrong.
-pub const MAX_CLOCK_SKEW: Duration = Duration::from_secs(5);
 
 // Requests
 
@@ -126,12 +126,6 @@ pub const MIN_OVERSHOOT: u64 = MAX_CHANGED + MAX_CHANGED / 8;
 /// The least memory above `--max-memory` that jobs and locks may take. Operators get as much again.
 pub const MIN_MEMORY_RESERVE: u64 = 8 << 20;
 
-/// The least that jobs and locks may exceed a quota on bytes.
-pub const MIN_QUOTA_RESERVE_BYTES: u64 = 256 << 10;
-
-/// The least that jobs and locks may exceed a quota on keys.
-pub const MIN_QUOTA_RESERVE_KEYS: u64 = 256;
-
 /// The bytes that a worker may add to a job when it stores it again, such as an error message.
 pub const JOB_GROWTH: u64 = 16 << 10;
 
@@ -140,86 +134,19 @@ pub const MAX_LOAN: u64 = 2 << 20;
 
 const _: () = assert!(JOB_GROWTH < MIN_QUOTA_RESERVE_BYTES && MAX_LOAN < MIN_MEMORY_RESERVE);
 
-/// A large limit has a reserve of this fraction.
-pub const RESERVE_DIVISOR: u64 = 16;
-
 // A follower with the same limit stores what the leader takes from the reserve.
 const _: () = assert!(2 * MIN_MEMORY_RESERVE < MIN_OVERSHOOT);
 const _: () = assert!(max_request(DEFAULT_MAX_VALUE_BYTES) as u64 <= MAX_CHANGED);
 const _: () = assert!(RUN_WORK <= MAX_CHANGED && MAX_CHANGED < MAX_WORK);
 
-// Apply. These decide results, so a change needs a new feature level.
-
-/// The maximum size of the entries in the reply to a command.
-pub const MAX_REPLY: u64 = 8 << 20;
-
-/// The maximum work of an atomic command, times its [`Scale`]. Work is counted in bytes that are read or written.
-pub const MAX_WORK: u64 = 512 << 20;
-
-/// The maximum size of the values that an atomic command leaves changed, times its [`Scale`]. They are in memory
-/// together.
-pub const MAX_CHANGED: u64 = 32 << 20;
-
-/// The size after which a scan of a collection ends.
-pub const SCAN_BYTES: u64 = 1 << 20;
-
-/// The maximum number of elements that a scan of a collection can ask for.
-pub const MAX_SCAN: u64 = 10_000;
-
 /// The number of keys from which a namespace outgrows the cache of the processor, approximately.
 pub const PREFETCH_FROM: u64 = 50_000;
-
-/// The maximum size of the items in a delivery or a claim of a consumer group. The first item may exceed it.
-pub const DELIVERY_BYTES: u64 = MAX_REPLY / 2;
-
-/// The maximum number of keys that one log entry evicts from a cache.
-pub const MAX_EVICTED: usize = 10_000;
-
-/// The work after which a run ends early.
-pub const RUN_WORK: u64 = 8 << 20;
-
-/// The maximum number of keys that a delete by prefix or an undo changes in one log entry.
-pub const PIECE_KEYS: u32 = 1000;
-
-/// The size of the records at which such a piece is complete.
-pub const PIECE_BYTES: u64 = 512 << 10;
-
-/// The maximum number of keys of an etcd lease that one revision removes.
-pub const ETCD_LEASE_KEYS: usize = 10_000;
-
-/// The maximum number of changes that run in pieces at the same time.
-pub const MAX_JOBS: usize = 16;
-
-/// The maximum memory of the changes that a history records for one log entry. Other writes wait for them.
-pub const MAX_REVISION_BYTES: u64 = 512 << 20;
-
-/// The maximum size of the texts of all stored scripts.
-pub const MAX_STORED_SCRIPTS: u64 = 16 << 20;
-
-/// The size that they may reach even in a full cluster.
-pub const MIN_STORED_SCRIPTS: u64 = 1 << 20;
-
-const _: () = assert!(MIN_STORED_SCRIPTS < MIN_MEMORY_RESERVE / 2);
-
-/// The maximum size of the large replies that are kept in the sessions of a user.
-pub const MAX_SESSION_BYTES: u64 = 32 << 20;
-
-/// The maximum size of all replies that are kept for idempotency keys at feature level 0.
-pub const MAX_ONCE_BYTES: u64 = 32 << 20;
-
-/// The maximum size of the replies that are kept for the idempotency keys of one user.
-pub const MAX_KEPT_PER_USER: u64 = 128 << 20;
-
-/// The size of all such replies above which each user gets only [`MIN_KEPT_PER_USER`].
-pub const MAX_KEPT_BY_ALL: u64 = 2 * MAX_KEPT_PER_USER;
-
-/// The size of such replies that a user may have, whatever the others do.
-pub const MIN_KEPT_PER_USER: u64 = 4 << 20;
 
 // The events of a run fit in the default history of watches.
 const _: () = assert!(RUN_WORK < DEFAULT_WATCH_HISTORY);
 const _: () = assert!(MAX_REPLY < MAX_SESSION_BYTES && MAX_REPLY < MAX_ONCE_BYTES);
 const _: () = assert!(MIN_KEPT_PER_USER < MAX_KEPT_PER_USER);
+const _: () = assert!(MIN_STORED_SCRIPTS < MIN_MEMORY_RESERVE / 2);
 
 // The log
 

@@ -24,7 +24,7 @@ use common::{
 
 use super::{applier::Applier, retry};
 use crate::engine::{EngineError, Reader, Slice};
-use crate::limits::{MAX_ENTRY, MAX_REPLY, Scale, ScriptLimits};
+use crate::limits::{INDEX_WORK, MAX_ENTRY, MAX_REPLY, Scale, ScriptLimits};
 use crate::state_machine::commands::executor::{Mode, execute};
 use crate::state_machine::commands::script::{self, ScriptId};
 use crate::state_machine::commands::{self, run};
@@ -145,7 +145,7 @@ impl Stage<'_, '_> {
             keys.extend(lookup::shown(self.store, &delete.namespace, key)?.map(|_| key.clone()));
         }
         self.store
-            .charge((delete.keys.len() - keys.len()) as u64 * cost::INDEX_WORK)?;
+            .charge((delete.keys.len() - keys.len()) as u64 * INDEX_WORK)?;
         let mut shorter = Delete::new(&delete.namespace, keys);
         shorter.previous = delete.previous;
         Ok(Some(Step::Delete(shorter)))

@@ -12,9 +12,8 @@ use common::{
 
 use super::large_change;
 use crate::engine::{EngineError, Record};
-use crate::limits::{MAX_REPLY, PIECE_BYTES};
-use crate::state_machine::context::cost::{INDEX_WORK, check_reply};
-use crate::state_machine::context::lookup;
+use crate::limits::{INDEX_WORK, MAX_REPLY, PIECE_BYTES, PIECE_RECORD_BYTES};
+use crate::state_machine::context::{cost::check_reply, lookup};
 use crate::state_machine::derived::history::{self, recorder};
 use crate::state_machine::derived::{cache, quota};
 use crate::state_machine::layout::entry::{self, Found, size};
@@ -25,9 +24,6 @@ use crate::state_machine::layout::record::{NamespaceRecord, scan};
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::{Store, write};
-
-/// The overhead of a record in a piece. It decides where a piece ends, so a change needs a new feature level.
-const RECORD_BYTES: usize = 32;
 
 pub(crate) fn delete(store: &mut Store<'_>, delete: &Delete) -> Result<DeleteReply, StoreError> {
     let name = &delete.namespace;
@@ -182,7 +178,7 @@ fn first_records(
     let mut bytes = 0;
     for found in scan(&store.batch, range, false) {
         let (place, stored) = found?;
-        bytes += RECORD_BYTES + place.len() + stored.len();
+        bytes += PIECE_RECORD_BYTES + place.len() + stored.len();
         records.push((place, stored));
         if bytes as u64 > PIECE_BYTES || records.len() >= limit {
             return Ok((records, false));

@@ -12,7 +12,8 @@ use super::{
     collections::hash,
     put::{self, number},
 };
-use crate::state_machine::context::{cost::SKETCH_WORK, lookup};
+use crate::limits::SKETCH_WORK;
+use crate::state_machine::context::lookup;
 use crate::state_machine::layout::{entry, keys::Key, namespace};
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;

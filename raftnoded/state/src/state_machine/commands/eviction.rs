@@ -1,7 +1,9 @@
 use bytes::Bytes;
 
 use crate::engine::{EngineError, Reader};
-use crate::limits::{MAX_CHANGED, MAX_EVICTED, PREFETCH_FROM};
+use crate::limits::{
+    EVICT_AHEAD_DIVISOR, EVICT_AHEAD_KEYS, MAX_CHANGED, MAX_EVICTED, PREFETCH_FROM,
+};
 use crate::state_machine::context::lookup;
 use crate::state_machine::derived::cache::{self, Amount, BY_AGE, BY_DATE, BY_END};
 use crate::state_machine::layout::entry::{self, Found};
@@ -9,13 +11,6 @@ use crate::state_machine::layout::keys::Key;
 use crate::state_machine::layout::namespace;
 use crate::state_machine::layout::record::{CacheRecord, NamespaceRecord};
 use crate::state_machine::store::{Store, write};
-
-/// A cache that exceeds its quota frees this fraction of it ahead, so that most writes need no scan ...
-const AHEAD_DIVISOR: u64 = 1024;
-
-/// ... but no more than this many keys, because larger groups are slower. Both numbers decide which keys a log entry evicts,
-/// so a change needs a new feature level.
-const AHEAD_KEYS: usize = 32;
 
 /// The keys that a log entry evicts.
 #[derive(Default)]
@@ -46,7 +41,7 @@ fn prefetched<'r>(
     mut section: impl Iterator<Item = Result<(u64, Bytes), EngineError>> + 'r,
 ) -> impl Iterator<Item = Result<(u64, Bytes), EngineError>> + 'r {
     let (id, is_small) = (space.id, space.keys < PREFETCH_FROM);
-    let count = if is_small { 1 } else { AHEAD_KEYS };
+    let count = if is_small { 1 } else { EVICT_AHEAD_KEYS };
     let part = move || {
         let part = Vec::from_iter(section.by_ref().take(count));
         let keys = part.iter().flatten();
@@ -64,7 +59,7 @@ fn choose(
     memory: u64,
 ) -> Result<(Victims, [u64; 3]), EngineError> {
     let needed = Amount::excess(space, |limit| limit);
-    let useful = Amount::excess(space, |limit| limit - limit / AHEAD_DIVISOR);
+    let useful = Amount::excess(space, |limit| limit - limit / EVICT_AHEAD_DIVISOR);
     let reader = &store.batch;
     let mut sections = [BY_END, BY_DATE, BY_AGE]
         .map(|it| prefetched(reader.base(), space, cache::section(cache, reader, it)));
@@ -80,7 +75,7 @@ fn choose(
         let freed = victims.freed;
         let has_room = freed.covers(needed) && freed.memory() >= memory;
         if victims.is_full()
-            || (has_room && (freed.covers(useful) || victims.all.len() >= AHEAD_KEYS))
+            || (has_room && (freed.covers(useful) || victims.all.len() >= EVICT_AHEAD_KEYS))
         {
             return Ok((victims, floors));
         }

@@ -7,15 +7,10 @@ use bytes::Bytes;
 use common::protocol::{AddFloat, Fault};
 
 use super::{collections::hash, put};
+use crate::limits::{FLOAT_PLACES, MAX_FLOAT_TEXT};
 use crate::state_machine::context::lookup;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::{Store, write::Content};
-
-/// The decimal places of a sum.
-const PLACES: u32 = 17;
-
-/// No number has more text.
-const MAX_TEXT: usize = 5000;
 
 pub(crate) fn add(store: &mut Store<'_>, add: &AddFloat) -> Result<Bytes, StoreError> {
     let (namespace, key) = (&add.namespace, &add.key);
@@ -44,13 +39,13 @@ fn sum(old: Option<&[u8]>, by: &[u8]) -> Result<Bytes, Fault> {
             .then(|| sum.to_string().into())
             .ok_or(Fault::NotANumber);
     };
-    let (units, one) = (sum.unsigned_abs(), 10u128.pow(PLACES));
+    let (units, one) = (sum.unsigned_abs(), 10u128.pow(FLOAT_PLACES));
     let sign = if sum < 0 { "-" } else { "" };
     let text = format!(
         "{sign}{}.{:0places$}",
         units / one,
         units % one,
-        places = PLACES as usize
+        places = FLOAT_PLACES as usize
     );
     Ok(text
         .trim_end_matches('0')
@@ -61,7 +56,9 @@ fn sum(old: Option<&[u8]>, by: &[u8]) -> Result<Bytes, Fault> {
 
 /// Returns a number, and its multiple of the last place if that fits.
 fn parse(text: &[u8]) -> Result<(f64, Option<i128>), Fault> {
-    let text = str::from_utf8(text).ok().filter(|it| it.len() <= MAX_TEXT);
+    let text = str::from_utf8(text)
+        .ok()
+        .filter(|it| it.len() <= MAX_FLOAT_TEXT);
     let text = text.ok_or(Fault::NotAFloat)?;
     let rough = text.parse::<f64>().ok().filter(|it| !it.is_nan());
     Ok((rough.ok_or(Fault::NotAFloat)?, units(text)))
@@ -71,7 +68,8 @@ fn units(text: &str) -> Option<i128> {
     let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let unsigned = mantissa.trim_start_matches(['+', '-']);
     let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
-    let places = i64::from(exponent.parse::<i16>().ok()?) + i64::from(PLACES) + whole.len() as i64;
+    let places =
+        i64::from(exponent.parse::<i16>().ok()?) + i64::from(FLOAT_PLACES) + whole.len() as i64;
     let mut digits = whole
         .chars()
         .chain(fraction.chars())

@@ -17,15 +17,12 @@ use super::{
     float, put, script, txn,
 };
 use crate::engine::Reader;
-use crate::limits::RUN_WORK;
+use crate::limits::{MAX_KEPT_READS, RUN_WORK};
 use crate::state_machine::context::{elements::State, lookup, meter::Meter};
 use crate::state_machine::layout::{globals::clock, record::Life};
 use crate::state_machine::reads::filter;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::{Store, net};
-
-/// The maximum size of the values that were read and are kept for a retry.
-const MAX_KEPT: u64 = 4096;
 
 pub fn run(store: &mut Store<'_>, run: &Run) -> Result<RunReply, StoreError> {
     let puts = run.steps.iter().map(|step| {
@@ -292,14 +289,14 @@ pub(crate) fn without_large_values(command: &Command, outcome: &Outcome) -> Opti
             false => 0,
         }
     };
-    if results.iter().map(read_bytes).sum::<u64>() <= MAX_KEPT {
+    if results.iter().map(read_bytes).sum::<u64>() <= MAX_KEPT_READS {
         return None;
     }
     let mut size = 0;
     let kept = results.iter().map(|result| {
         let bytes = read_bytes(result);
         size += bytes;
-        match bytes > 0 && size > MAX_KEPT {
+        match bytes > 0 && size > MAX_KEPT_READS {
             true => StepResult::Forgotten,
             false => result.clone(),
         }

@@ -2,12 +2,10 @@
 //!
 //! A member that wants to make a backup claims it first. The claim is in the state, so a new leader
 //! changes nothing. A member that works on a backup renews its claim; without that, another member can
-//! claim the backup after [`CLAIM_TTL`].
+//! claim the backup after [`BACKUP_CLAIM_TTL`].
 //!
 //! Scheduled times are dates. Members may have wrong clocks, so only the date of the log entry counts,
 //! which is the leader's.
-
-use std::time::Duration;
 
 use common::{
     protocol::Feature,
@@ -18,17 +16,12 @@ use common::{
 };
 
 use crate::engine::{EngineError, Reader, Record};
+use crate::limits::{BACKUP_CLAIM_TTL, WRONG_CLOCK_MS};
 use crate::state_machine::layout::globals::level;
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::record::{self, scan};
 use crate::state_machine::refusal::{Refusal, StoreError};
 use crate::state_machine::store::Store;
-
-/// How long a claim lasts without being renewed.
-pub const CLAIM_TTL: Duration = Duration::from_secs(20);
-
-/// A leader whose clock was this far ahead had a wrong clock, in milliseconds.
-const WRONG_CLOCK: u64 = 60 * 60 * 1000;
 
 /// Returns all schedules, ordered by name.
 pub fn schedules(reader: &dyn Reader) -> Result<Vec<Schedule>, EngineError> {
@@ -72,7 +65,7 @@ pub(crate) fn paused((place, bytes): Record) -> Record {
 /// Returns whether a backup is wanted for a time. Times of a paused schedule are never wanted, unless
 /// somebody requests a backup.
 pub fn is_wanted(schedule: &Schedule, due: u64, now: u64) -> bool {
-    let is_missing = schedule.done_until < due || schedule.done_until > now + WRONG_CLOCK;
+    let is_missing = schedule.done_until < due || schedule.done_until > now + WRONG_CLOCK_MS;
     schedule.requested == Some(due) || (!schedule.paused && is_missing && due <= now)
 }
 
@@ -82,7 +75,7 @@ pub fn is_free(schedule: &Schedule, member: u64, clock: u64) -> bool {
     schedule.running.as_ref().is_none_or(|running| {
         let silent = clock.saturating_sub(running.renewed);
         // A member makes one backup of a schedule at a time, so it has given up this one.
-        running.member == member || silent > CLAIM_TTL.as_millis() as u64
+        running.member == member || silent > BACKUP_CLAIM_TTL.as_millis() as u64
     })
 }
 

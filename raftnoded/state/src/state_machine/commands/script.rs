@@ -6,13 +6,10 @@
 use common::protocol::{Feature, TextChange};
 
 use crate::engine::{EngineError, Reader, Slice};
-use crate::limits::{MAX_STORED_SCRIPTS, MIN_STORED_SCRIPTS};
+use crate::limits::{MAX_STORED_SCRIPTS, MIN_STORED_SCRIPTS, SCRIPT_OVERHEAD};
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::record::{self, scan};
 use crate::state_machine::store::Store;
-
-/// The storage overhead of a script.
-const OVERHEAD: u64 = 512;
 
 /// The SHA-1 of a script.
 pub type ScriptId = [u8; 20];
@@ -45,7 +42,7 @@ pub(crate) fn change_texts(store: &mut Store<'_>, change: &TextChange) -> Result
         if text(&store.batch, id)?.is_some() {
             return Ok(());
         }
-        bytes += OVERHEAD + new.len() as u64;
+        bytes += SCRIPT_OVERHEAD + new.len() as u64;
     }
     // The texts after the new one make room, which is a random choice.
     let ranges = keys::scripts_around(new.map_or([0; 20], |(id, _)| id)).into_iter();
@@ -54,7 +51,7 @@ pub(crate) fn change_texts(store: &mut Store<'_>, change: &TextChange) -> Result
     while bytes > room
         && let Some((place, text)) = texts.next().transpose()?
     {
-        bytes = bytes.saturating_sub(OVERHEAD + text.len() as u64);
+        bytes = bytes.saturating_sub(SCRIPT_OVERHEAD + text.len() as u64);
         evicted.push(place);
     }
     drop(texts);

@@ -9,8 +9,9 @@ use common::{
     types::{DEFAULT_HISTORY_BYTES, HistoryInfo},
 };
 
-use super::{collections::hash, eviction};
+use super::{collections::hash, etcd, eviction};
 use crate::engine::Reader;
+use crate::state_machine::commands;
 use crate::state_machine::derived::cache;
 use crate::state_machine::derived::history::{self, describe_histories};
 use crate::state_machine::layout::{globals::applied, keys::Key, namespace};
@@ -63,12 +64,12 @@ fn apply_parts(store: &mut Store<'_>, change: &Configure) -> Result<(), StoreErr
 )]
 fn apply_part(store: &mut Store<'_>, part: &Command) -> Result<(), StoreError> {
     match part {
-        Command::CreateNamespace(create) => super::namespace::create(store, create).map(drop),
-        Command::CreateEtcdNamespace(create) => super::etcd::create(store, create).map(drop),
-        Command::SetNamespace(set) => super::namespace::set(store, set).map(drop),
-        Command::SetEviction(set) => super::namespace::set_eviction(store, set),
+        Command::CreateNamespace(create) => commands::namespace::create(store, create).map(drop),
+        Command::CreateEtcdNamespace(create) => etcd::create(store, create).map(drop),
+        Command::SetNamespace(set) => commands::namespace::set(store, set).map(drop),
+        Command::SetEviction(set) => commands::namespace::set_eviction(store, set),
         Command::SetLargeHashes(set) => hash::set_large(store, set),
-        Command::SetHistory(set) => super::history::set(store, set).map(drop),
+        Command::SetHistory(set) => commands::history::set(store, set).map(drop),
         _ => Err(Fault::Unsupported.into()),
     }
 }

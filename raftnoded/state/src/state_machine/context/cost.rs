@@ -7,8 +7,7 @@
 //!
 //! # Invariants
 //!
-//! - The work depends only on the command and the state, not on the engine or on batches. All numbers here decide
-//!   results, so a change to them needs a new feature level.
+//! - The work depends only on the command and the state, not on the engine or on batches.
 //! - Limits are checked after each step, not within one.
 
 use std::{cell::Cell, collections::BTreeMap};
@@ -18,15 +17,6 @@ use common::types::Rejection;
 use crate::engine::RawKey;
 use crate::limits::MAX_REPLY;
 use crate::state_machine::layout::proposal::Policy;
-
-/// The work of parsing and formatting one byte of a value with fields.
-pub(crate) const FIELDS_WORK: u64 = 6;
-
-/// The work of unpacking a HyperLogLog, however short its value is.
-pub(crate) const SKETCH_WORK: u64 = 16 << 10;
-
-/// The work of reading one record of an index, or of sorting one key.
-pub(crate) const INDEX_WORK: u64 = 128;
 
 /// The cost of the current command so far.
 #[derive(Default)]

@@ -10,7 +10,7 @@
 //! # Invariants
 //!
 //! - A key that has expired never returns. So the date goes back only after all such keys are removed.
-//! - Otherwise, the date of the state is that of the last entry, or up to [`JITTER_MS`] earlier.
+//! - Otherwise, the date of the state is that of the last entry, or up to [`DATE_JITTER_MS`] earlier.
 //!
 //! # Caveats
 //!
@@ -23,26 +23,17 @@ use serde::{Deserialize, Serialize};
 
 use super::current::Context;
 use crate::engine::{EngineError, Reader};
-use crate::limits::MAX_CLOCK_SKEW;
+use crate::limits::{DATE_JITTER_MS, MAX_CLOCK_SKEW, MAX_DATE_GAPS, MAX_DATE_JUMPS};
 use crate::state_machine::layout::keys::Key;
 use crate::state_machine::layout::proposal::Upkeep;
 use crate::state_machine::layout::time::{self, Epoch};
 use crate::state_machine::layout::{deadlines, record};
-
-/// Both stamps are rounded, so their difference varies. That is not worth a write.
-const JITTER_MS: u64 = 2;
 
 /// The error of the epoch up to which a read ignores it. A member's copy of the clock is late by one commit.
 const SMALL_ERROR_MS: u64 = 20;
 
 /// The error of the epoch from which TTLs are visibly wrong.
 const LARGE_ERROR_MS: u64 = 1000;
-
-/// The most gaps that are stored. Older ones are merged, which only keeps a history for longer.
-const MAX_GAPS: usize = 64;
-
-/// The most jumps that are stored. No time before them can be read.
-pub(crate) const MAX_JUMPS: usize = 64;
 
 /// The date has advanced while the clock has not: in an outage, or in a jump.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -136,7 +127,7 @@ pub(crate) fn set_time(cx: &mut Context<'_>, now: u64, date: u64) -> Result<(), 
         return Ok(());
     }
     let expected = cx.epoch.date(cx.clock);
-    if (expected..=expected.saturating_add(JITTER_MS)).contains(&date) {
+    if (expected..=expected.saturating_add(DATE_JITTER_MS)).contains(&date) {
         return Ok(());
     }
     let reached = cx.epoch.date(before);
@@ -159,7 +150,7 @@ fn note_gap(cx: &mut Context<'_>, millis: u64) -> Result<(), EngineError> {
     let (mut shifts, clock) = (shifts(&cx.batch)?, cx.clock);
     let gaps = &mut shifts.gaps;
     gaps.push(Gap { clock, millis });
-    if gaps.len() > MAX_GAPS {
+    if gaps.len() > MAX_DATE_GAPS {
         let oldest = gaps.remove(0);
         gaps[0].millis = gaps[0].millis.saturating_add(oldest.millis);
     }
@@ -184,7 +175,7 @@ pub(crate) fn note_jump(cx: &mut Context<'_>, from: u64) -> Result<(), EngineErr
         from,
         to,
     });
-    if shifts.jumps.len() > MAX_JUMPS {
+    if shifts.jumps.len() > MAX_DATE_JUMPS {
         shifts.jumps.remove(0);
     }
     cx.batch.put(Key::Jumps.encode(), record::encode(&shifts));

@@ -10,15 +10,13 @@ use common::{
 
 use super::{current::Context, meter::Meter};
 use crate::engine::{self, RawKey, Reader, Slice};
+use crate::limits::FEW_VALUES;
 use crate::state_machine::layout::collection::{self, NAMED, ORDERED, Record};
 use crate::state_machine::layout::entry::Found;
 use crate::state_machine::layout::keys::Key;
 use crate::state_machine::layout::namespace;
 use crate::state_machine::layout::record::{self, scan};
 use crate::state_machine::refusal::StoreError;
-
-/// Up to this many values of a list are looked up one by one, which is faster than a scan.
-const FEW: u64 = 8;
 
 /// Records that were counted, but not decoded.
 pub(crate) type Records<'a> = Box<dyn Iterator<Item = Result<engine::Record, StoreError>> + 'a>;
@@ -207,7 +205,7 @@ impl<'a> Elements<'a> {
     /// Returns the records with these ranks in a list.
     pub(crate) fn listed(&self, ranks: Range<u64>) -> Records<'a> {
         let (list, record) = (*self, self.record);
-        if ranks.end - ranks.start > FEW {
+        if ranks.end - ranks.start > FEW_VALUES {
             return self.between(
                 record.ranked(ranks.start),
                 record.ranked(ranks.end),

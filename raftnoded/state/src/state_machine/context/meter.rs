@@ -1,32 +1,15 @@
 //! The limits of one step.
 //!
 //! A short step can name a million elements. It is rejected as soon as it has done more [work](super::super::cost)
-//! than an atomic command may, or holds too much in memory. All numbers here decide results.
+//! than an atomic command may, or holds too much in memory.
 
 use std::cell::Cell;
 
 use common::{protocol::Answer, types::Rejection};
 
 use super::cost;
+use crate::limits::{BYTE_WORK, HASH_WORK, HELD_BYTES, READ_WORK, SEARCH_WORK, WRITE_WORK};
 use crate::state_machine::layout::proposal::Policy;
-
-/// The work of reading a record, without its bytes: a step scans at most about a million.
-const READ_WORK: u64 = 400;
-
-/// The further work of finding a record, or the start of a scan. An LSM tree searches several tables for it.
-const SEARCH_WORK: u64 = 1200;
-
-/// The work of writing or deleting a record, without its bytes: a step changes at most about 250,000.
-const WRITE_WORK: u64 = 2048;
-
-/// The work of writing a byte: a step writes at most 32 MiB.
-const BYTE_WORK: u64 = 16;
-
-/// The work of hashing a byte.
-const HASH_WORK: u64 = 4;
-
-/// The memory of an element without its size.
-const HELD_BYTES: u64 = 80;
 
 /// The cost of a step so far. The default has the limits of a small member.
 #[derive(Default)]

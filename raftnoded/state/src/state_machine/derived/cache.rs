@@ -29,7 +29,7 @@ use common::protocol::Cache;
 
 use super::parts;
 use crate::engine::{Batch, EngineError, RawKey, Reader};
-use crate::limits::{MAX_CHANGED, PIECE_KEYS};
+use crate::limits::{CACHED_KEY_BYTES, MAX_CHANGED, PIECE_KEYS};
 use crate::state_machine::context::Context;
 use crate::state_machine::layout::keys::{self, Key, NamespaceId};
 use crate::state_machine::layout::namespace;
@@ -47,9 +47,6 @@ pub(crate) const BY_END: usize = 0;
 pub(crate) const BY_DATE: usize = 1;
 
 pub(crate) const BY_AGE: usize = 2;
-
-/// The memory of a key in a cache without its name and value, approximately.
-const KEY_BYTES: u64 = 300;
 
 /// Returns the section of an entry in the index, and its time.
 pub(crate) fn rank(head: &EntryHead) -> (usize, u64) {
@@ -208,7 +205,7 @@ impl Amount {
     }
 
     pub(crate) fn memory(self) -> u64 {
-        self.bytes + self.bytes / 8 + self.keys * KEY_BYTES
+        self.bytes + self.bytes / 8 + self.keys * CACHED_KEY_BYTES
     }
 }
 

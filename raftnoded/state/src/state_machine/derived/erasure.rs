@@ -14,17 +14,15 @@
 //! - Only a state with [`Feature::Erasure`] has these records. Watches and [`backup`]s need none.
 
 use bytes::Bytes;
-use common::{protocol::Feature, types::ONCE_RETENTION};
+use common::protocol::Feature;
 use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
 
 use super::events::{Erased, Events};
 use crate::engine::{EngineError, Reader};
+use crate::limits::SWEEP_DELAY;
 use crate::state_machine::context::Context;
 use crate::state_machine::layout::{globals::clock, keys::Key, proposal::Upkeep, record};
-
-/// The milliseconds after which the replies to single commands have expired.
-const SWEEP_DELAY: u64 = ONCE_RETENTION.as_millis() as u64 + 60_000;
 
 /// The progress of erasing, in revisions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use common::types::CollectionKind;
 
 use crate::engine::{EngineError, Reader};
+use crate::limits::{BUSY_WORK, SHORT_COLLECTION};
 use crate::state_machine::context::Context;
 use crate::state_machine::context::elements::{Elements, State};
 use crate::state_machine::context::meter::Meter;
@@ -21,12 +22,6 @@ use crate::state_machine::layout::entry::Found;
 use crate::state_machine::layout::keys::Key;
 use crate::state_machine::layout::record::{self, DroppedRecord};
 use crate::state_machine::refusal::StoreError;
-
-/// A collection up to this length and size is removed at once, because programs delete such keys constantly ...
-const SHORT: (u64, u64) = (32, 64 << 10);
-
-/// ... unless the command has done this much work. It may delete a million keys.
-const BUSY_WORK: u64 = 1 << 20;
 
 /// Returns the id for new parts. [`take_id`] reserves it.
 pub(crate) fn next_id(reader: &dyn Reader) -> Result<u64, EngineError> {
@@ -41,8 +36,8 @@ pub(crate) fn take_id(cx: &mut Context<'_>, id: u64) {
 /// Removes the parts of an entry that is removed or replaced, now or later.
 pub(crate) fn abandon(cx: &mut Context<'_>, found: &Found) -> Result<(), EngineError> {
     if let Some(record) = found.collection()
-        && record.length <= SHORT.0
-        && record.bytes <= SHORT.1
+        && record.length <= SHORT_COLLECTION.0
+        && record.bytes <= SHORT_COLLECTION.1
         && record.groups.is_none()
         && cx.cost.work() < BUSY_WORK
     {

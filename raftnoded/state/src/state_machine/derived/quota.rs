@@ -9,7 +9,7 @@
 //!
 //! # Caveats
 //!
-//! A put subtracts at most [`MAX_LOOKUPS`] expired entries. If more are left, it may be rejected
+//! A put subtracts at most [`QUOTA_LOOKUPS`] expired entries. If more are left, it may be rejected
 //! until they are removed. Otherwise one burst of expiries could stall all writes.
 
 use std::collections::BTreeMap;
@@ -20,22 +20,16 @@ use common::{
 };
 
 use crate::engine::{EngineError, Reader};
-use crate::limits::{MIN_QUOTA_RESERVE_BYTES, MIN_QUOTA_RESERVE_KEYS, RESERVE_DIVISOR};
-use crate::state_machine::context::{Context, cost};
+use crate::limits::{
+    INDEX_WORK, MAX_CONTENDER_BYTES, MAX_OWNER_BYTES, MIN_QUOTA_RESERVE_BYTES,
+    MIN_QUOTA_RESERVE_KEYS, QUOTA_LOOKUPS, RESERVE_DIVISOR,
+};
+use crate::state_machine::context::Context;
 use crate::state_machine::layout::entry::{self, Found, size};
 use crate::state_machine::layout::keys::{Due, Key, NamespaceId};
 use crate::state_machine::layout::record::{self, NamespaceRecord};
 use crate::state_machine::layout::{deadlines, lease};
 use crate::state_machine::refusal::StoreError;
-
-/// The maximum number of expired entries that a put reads.
-const MAX_LOOKUPS: usize = 1000;
-
-/// The maximum size of the value of a contender for a lock.
-const MAX_CONTENDER_BYTES: usize = 1024;
-
-/// The maximum size of the value of a lock in the style of Redis. It is a random token.
-const MAX_OWNER_BYTES: usize = 64;
 
 /// The part of the reserve that a change may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,8 +131,8 @@ pub(crate) fn check_usage(
     if space.cache.is_some() || check_both(Hidden::default()).is_ok() {
         return Ok(());
     }
-    let hidden = hidden(&cx.batch, space.id, cx.clock, MAX_LOOKUPS)?;
-    cx.charge(hidden.lookups as u64 * cost::INDEX_WORK)?;
+    let hidden = hidden(&cx.batch, space.id, cx.clock, QUOTA_LOOKUPS)?;
+    cx.charge(hidden.lookups as u64 * INDEX_WORK)?;
     check_both(hidden).map_err(|(quota, used, limit)| exceeded(name, quota, used, limit))
 }
 

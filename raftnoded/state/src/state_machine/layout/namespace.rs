@@ -9,6 +9,7 @@ use super::{
     record::{self, DroppedRecord, NamespaceRecord},
 };
 use crate::engine::{Batch, EngineError, Reader};
+use crate::limits::MANY_KEYS;
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::refusal::StoreError;
 
@@ -16,10 +17,6 @@ use crate::state_machine::refusal::StoreError;
 pub const DEFAULT_NAMESPACE: &str = "default";
 
 const DEFAULT_ID: NamespaceId = 1;
-
-/// The number of keys above which deleting all of them takes constant time. Their events would not fit in
-/// the default history of watches.
-pub(crate) const MANY_KEYS: u64 = 200_000;
 
 /// Whether a namespace exists.
 pub fn exists(reader: &dyn Reader, name: &str) -> Result<bool, EngineError> {

@@ -3,10 +3,10 @@
 use super::*;
 use crate::{
     engine::EngineError,
+    limits::MANY_KEYS,
     state_machine::{
         cost::estimate::{self, DataUse, UseCounts},
         layout::keys::Key,
-        layout::namespace::MANY_KEYS,
     },
 };
 

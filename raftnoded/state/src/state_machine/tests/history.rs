@@ -5,10 +5,8 @@ use common::{
     protocol::{ListChanges, PurgeHistory, SetHistory, Undo},
 };
 
-use super::{
-    super::{derived::history::limits::RESERVED_HISTORY_BYTES, layout::namespace::MANY_KEYS},
-    *,
-};
+use super::*;
+use crate::limits::{MANY_KEYS, RESERVED_HISTORY_BYTES};
 
 const DEFAULT: &str = DEFAULT_NAMESPACE;
 const HOUR: u64 = 3_600_000;

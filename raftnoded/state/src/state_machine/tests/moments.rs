@@ -2,7 +2,8 @@
 
 use common::Error;
 
-use super::{super::context::date::MAX_JUMPS, *};
+use super::*;
+use crate::limits::MAX_DATE_JUMPS;
 
 const MINUTE: u64 = 60_000;
 
@@ -123,7 +124,7 @@ fn a_repeated_date_is_known_if_nothing_has_changed_in_between() {
 fn the_times_before_forgotten_jumps_are_unknown() {
     let mut time = Timeline::new();
     let a = time.write_at(1010);
-    for number in 0..=MAX_JUMPS as u64 {
+    for number in 0..=MAX_DATE_JUMPS as u64 {
         time.jump_to(1020 + number);
     }
     let b = time.write_at(1200);

@@ -6,19 +6,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{decode_reply, encode_reply, once_recent};
 use crate::engine::{EngineError, Reader};
-use crate::limits::MAX_ONCE_BYTES;
+use crate::limits::{LEVEL0_REMOVED_REPLIES, LEVEL0_REPLY_BYTES, MAX_ONCE_BYTES};
 use crate::state_machine::commands;
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::record::{self, scan};
 use crate::state_machine::layout::time;
 use crate::state_machine::refusal::Reply;
 use crate::state_machine::store::Store;
-
-/// The estimated overhead of a reply in the engine: two records and their keys.
-const OVERHEAD: u64 = 256;
-
-/// How many expired replies a single command removes.
-const MAX_REMOVED: usize = 4;
 
 /// The totals of the replies to single commands.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,7 +58,9 @@ pub(super) fn once(
 
 fn remove_expired(store: &mut Store<'_>, all: &mut Outcomes) -> Result<(), EngineError> {
     let mut expired = Vec::new();
-    for found in scan(&store.batch, keys::outcome_ends(all.from), false).take(MAX_REMOVED) {
+    for found in
+        scan(&store.batch, keys::outcome_ends(all.from), false).take(LEVEL0_REMOVED_REPLIES)
+    {
         let (place, _) = found?;
         let Key::OutcomeEnd(end, id) = Key::decode(&place)? else {
             return Err(record::corrupt(Key::Outcomes, "its index has other keys"));
@@ -89,5 +85,5 @@ fn remove_expired(store: &mut Store<'_>, all: &mut Outcomes) -> Result<(), Engin
 
 /// Returns what a reply counts.
 pub(crate) fn size(stored: &[u8]) -> u64 {
-    stored.len() as u64 + OVERHEAD
+    stored.len() as u64 + LEVEL0_REPLY_BYTES
 }

@@ -19,36 +19,21 @@ use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
 
 use crate::engine::{EngineError, Reader, Scan, Slice, join};
-use crate::limits::{MAX_KEPT_BY_ALL, MAX_KEPT_PER_USER, MIN_KEPT_PER_USER};
+use crate::limits::{
+    FULL_BUCKET, LARGE_REPLY_WEIGHT, MAX_KEPT_BY_ALL, MAX_KEPT_PER_USER, MIN_KEPT_PER_USER,
+    REPLY_BUCKETS, REPLY_RECORD_BYTES, REPLY_TABLE_MS, SMALL_BUCKET_REPLY,
+};
 use crate::state_machine::context::Context;
 use crate::state_machine::layout::globals::clock;
 use crate::state_machine::layout::keys::{self, Key, Slot};
 use crate::state_machine::layout::pieces;
 use crate::state_machine::layout::record::{self, scan};
 
-/// The milliseconds that one table covers.
-const MINUTE: u64 = 60_000;
-
 /// The number of minutes whose tables are kept, with the current one.
-const KEPT: usize = (ONCE_RETENTION.as_millis() as u64 / MINUTE) as usize + 1;
-
-/// The number of buckets in a table. At 5,000 commands per second, each gets 18 replies.
-const BUCKETS: u64 = 1 << 14;
-
-/// The size at which a bucket is full. Each reply rewrites its bucket, and clients choose the ids.
-const FULL_BUCKET: usize = 4096;
-
-/// The maximum size of a reply in a bucket.
-const SMALL_REPLY: usize = 256;
-
-/// The estimated overhead of a record in the engine.
-const RECORD_BYTES: u64 = 128;
-
-/// A large reply counts this many times, because few requests are enough to store many bytes.
-const LARGE_WEIGHT: u64 = 4;
+const KEPT: usize = (ONCE_RETENTION.as_millis() as u64 / REPLY_TABLE_MS) as usize + 1;
 
 // The number of a bucket and the length of a reply in it have two bytes each.
-const _: () = assert!(BUCKETS <= 1 << 16 && SMALL_REPLY <= u16::MAX as usize);
+const _: () = assert!(REPLY_BUCKETS <= 1 << 16 && SMALL_BUCKET_REPLY <= u16::MAX as usize);
 
 /// The user whose tables have only the usage of all users. The ids of real users are log indexes.
 const EVERYONE: u64 = u64::MAX;
@@ -78,11 +63,11 @@ impl Usage {
 
 /// Returns the minutes whose tables are kept, latest first.
 fn kept_minutes(clock: u64) -> impl Iterator<Item = u64> {
-    (0..=clock / MINUTE).rev().take(KEPT)
+    (0..=clock / REPLY_TABLE_MS).rev().take(KEPT)
 }
 
 fn bucket_of(id: u128) -> Slot {
-    Slot::Bucket((SipHasher13::new().hash(&id.to_be_bytes()) % BUCKETS) as u16)
+    Slot::Bucket((SipHasher13::new().hash(&id.to_be_bytes()) % REPLY_BUCKETS) as u16)
 }
 
 /// Returns the stored reply to a command of the current author, and the key of its record.
@@ -151,12 +136,19 @@ pub(crate) fn has_room(cx: &Context<'_>) -> Result<bool, EngineError> {
 /// Stores the reply to a command of the current author.
 pub(crate) fn store(cx: &mut Context<'_>, id: u128, reply: &[u8]) -> Result<(), EngineError> {
     debug_assert!(!reply.is_empty(), "an empty reply stands for pieces");
-    let (minute, user) = (cx.clock / MINUTE, cx.author.user);
+    let (minute, user) = (cx.clock / REPLY_TABLE_MS, cx.author.user);
     let place = Key::Recent(minute, user, bucket_of(id)).encode();
     let bucket = cx.batch.get(&place)?;
-    let mut size = if bucket.is_none() { RECORD_BYTES } else { 0 };
+    let mut size = if bucket.is_none() {
+        REPLY_RECORD_BYTES
+    } else {
+        0
+    };
     let bucket = bucket.as_deref().unwrap_or_default();
-    let (is_full, is_small) = (bucket.len() >= FULL_BUCKET, reply.len() <= SMALL_REPLY);
+    let (is_full, is_small) = (
+        bucket.len() >= FULL_BUCKET,
+        reply.len() <= SMALL_BUCKET_REPLY,
+    );
     if !is_full {
         let inside = if is_small { reply } else { &[] };
         let length = (inside.len() as u16).to_be_bytes();
@@ -165,7 +157,7 @@ pub(crate) fn store(cx: &mut Context<'_>, id: u128, reply: &[u8]) -> Result<(), 
         cx.batch.put(place, longer);
     }
     if is_full || !is_small {
-        size += RECORD_BYTES + reply.len() as u64 * LARGE_WEIGHT;
+        size += REPLY_RECORD_BYTES + reply.len() as u64 * LARGE_REPLY_WEIGHT;
         let key = |piece| Key::Recent(minute, user, Slot::Reply(id, piece));
         pieces::put(&mut cx.batch, key, reply);
     }

@@ -27,7 +27,7 @@ use common::{
 
 use super::{decode_reply, kept_reply};
 use crate::engine::{Batch, EngineError, Reader};
-use crate::limits::MAX_SESSION_BYTES;
+use crate::limits::{LARGE_SESSION_REPLY, MAX_SESSION_BYTES, SMALL_SESSION_REPLY};
 use crate::state_machine::commands;
 use crate::state_machine::layout::keys::{Due, Key};
 use crate::state_machine::layout::record::{self, SessionRecord};
@@ -35,14 +35,10 @@ use crate::state_machine::layout::{pieces, time};
 use crate::state_machine::refusal::Reply;
 use crate::state_machine::store::Store;
 
-/// The size up to which a reply in a session is small.
-const SMALL_REPLY: usize = 48;
-
-/// The size above which a reply in a session is large.
-const LARGE_REPLY: usize = 16 << 10;
-
 // A small reply has one byte for its length, and each number of the window has one bit of a `u64`.
-const _: () = assert!(SMALL_REPLY <= u8::MAX as usize && SMALL_REPLY < LARGE_REPLY);
+const _: () =
+    assert!(SMALL_SESSION_REPLY <= u8::MAX as usize && SMALL_SESSION_REPLY < LARGE_SESSION_REPLY);
+
 const _: () = assert!(SESSION_WINDOW <= u64::BITS as u64);
 
 /// The bytes after a [`SessionRecord`]. Each reply is stored as the low byte of its number, its length, and its bytes.
@@ -157,7 +153,7 @@ impl Sessions {
             return Ok(None);
         };
         let (record, small) = decode(id, &stored)?;
-        let mut bytes = Vec::with_capacity(small.bytes.len() + 2 + SMALL_REPLY);
+        let mut bytes = Vec::with_capacity(small.bytes.len() + 2 + SMALL_SESSION_REPLY);
         bytes.extend_from_slice(small.bytes);
         Ok(Some(new.insert(Open {
             record,
@@ -342,13 +338,13 @@ pub fn apply(
     };
     let is_compact = store.has(Feature::CompactReplies);
     let is_kept = is_applied && (!is_compact || !command.only_reads());
-    let (mut buffer, mut small) = ([0; SMALL_REPLY], None);
+    let (mut buffer, mut small) = ([0; SMALL_SESSION_REPLY], None);
     if is_kept {
         let kept = kept_reply(fingerprint, command, &reply);
         small = record::encode_into(&kept, &mut buffer).filter(|_| is_compact);
         if small.is_none() {
             let saved = record::encode(&kept);
-            if is_compact && saved.len() > LARGE_REPLY {
+            if is_compact && saved.len() > LARGE_SESSION_REPLY {
                 let (batch, size) = (&mut store.batch, saved.len() as u64);
                 batch.put(Key::LargeReply(id, seq).encode(), record::encode(&size));
                 pieces::put(batch, |piece| Key::ReplyPiece(id, seq, piece), &saved);
@@ -382,7 +378,7 @@ fn execute_if_small(
     let execute = |store: &mut Store<'_>| {
         let reply = commands::execute(store, command)?;
         let size = record::size(&kept_reply(fingerprint, command, &reply));
-        Ok((size <= LARGE_REPLY).then_some(reply))
+        Ok((size <= LARGE_SESSION_REPLY).then_some(reply))
     };
     store.tentatively(execute, |result| matches!(result, Ok(Some(_))))
 }

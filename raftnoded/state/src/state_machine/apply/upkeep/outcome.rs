@@ -6,14 +6,12 @@
 use common::Error;
 
 use crate::engine::{EngineError, Reader};
+use crate::limits::KEPT_OUTCOMES;
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::large_change::{Job, jobs};
 use crate::state_machine::layout::record::{self, scan};
 use crate::state_machine::refusal::{self, Reply, StoredReply};
 use crate::state_machine::store::Store;
-
-/// The number of outcomes that are kept.
-const KEPT: usize = 64;
 
 /// Stores the outcome of a running job, and removes the oldest ones.
 pub(crate) fn store(store: &mut Store<'_>, job: &Job, reply: &Reply) -> Result<(), EngineError> {
@@ -29,7 +27,7 @@ pub(crate) fn store(store: &mut Store<'_>, job: &Job, reply: &Reply) -> Result<(
     }
     // A long job has an early revision, but its client still waits.
     complete.sort_unstable();
-    for (_, place) in complete.into_iter().rev().skip(KEPT - 1) {
+    for (_, place) in complete.into_iter().rev().skip(KEPT_OUTCOMES - 1) {
         store.batch.delete(place);
     }
     let stored = record::encode(&(store.index, job.user, refusal::to_stored(reply)));

@@ -4,15 +4,12 @@ use bytes::Bytes;
 
 use super::reclaim;
 use crate::engine::EngineError;
+use crate::limits::{SWEEP_BYTES, SWEEP_RECORDS};
 use crate::state_machine::apply::retry::blank;
 use crate::state_machine::derived::erasure::{Erasure, Mark, Sweep};
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::record::{self, scan};
 use crate::state_machine::store::Store;
-
-/// A step of a sweep ends after this many records or bytes: a few milliseconds of work.
-const STEP_RECORDS: u32 = 500;
-const STEP_BYTES: usize = 256 << 10;
 
 /// Takes a step of the sweep for a revision, unless another sweep has replaced it.
 pub(crate) fn sweep(store: &mut Store<'_>, revision: u64) -> Result<(), EngineError> {
@@ -21,7 +18,7 @@ pub(crate) fn sweep(store: &mut Store<'_>, revision: u64) -> Result<(), EngineEr
         return Ok(());
     };
     let is_scrub = sweep.due.is_none();
-    if pass_records(store, sweep)? && (!is_scrub || reclaim::reclaim_rest(store, STEP_RECORDS)?) {
+    if pass_records(store, sweep)? && (!is_scrub || reclaim::reclaim_rest(store, SWEEP_RECORDS)?) {
         erasure.sweep = None;
         if is_scrub {
             erasure.clean = revision;
@@ -49,7 +46,7 @@ fn pass_records(store: &mut Store<'_>, sweep: &mut Sweep) -> Result<bool, Engine
     };
     let (mut blanked, mut marks, mut bytes, mut is_complete) = (Vec::new(), Vec::new(), 0, true);
     for (count, found) in (0..).zip(scan(state, (start, end), false)) {
-        if count == STEP_RECORDS || bytes >= STEP_BYTES {
+        if count == SWEEP_RECORDS || bytes >= SWEEP_BYTES {
             is_complete = false;
             break;
         }

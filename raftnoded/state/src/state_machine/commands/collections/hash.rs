@@ -14,15 +14,13 @@ use super::{
     writer::{Target, Writer},
 };
 use crate::engine::{EngineError, Reader};
+use crate::limits::{FIELDS_WORK, MANY_FIELDS};
 use crate::state_machine::commands::delete;
 use crate::state_machine::commands::put::{self, check_size};
-use crate::state_machine::context::{cost::FIELDS_WORK, lookup, meter::Meter};
+use crate::state_machine::context::{lookup, meter::Meter};
 use crate::state_machine::layout::{collection, entry, fields::Fields, keys::Key, namespace};
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::{Store, write::Content};
-
-/// The most fields of a JSON value in a namespace with large hashes.
-const MANY_FIELDS: usize = 128;
 
 /// The fields of a hash in either form.
 pub trait Hash {

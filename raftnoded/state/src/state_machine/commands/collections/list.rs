@@ -10,13 +10,11 @@ use super::{
     number,
     writer::{Target, Writer},
 };
+use crate::limits::MANY_ELEMENTS;
 use crate::state_machine::context::elements::{Elements, ranks, to_usize};
 use crate::state_machine::layout::collection;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
-
-/// Removing more elements than this one by one is slower than starting again with those that stay.
-pub(super) const MANY: u64 = 1000;
 
 /// Adds values one after the other.
 pub(super) fn push(
@@ -151,7 +149,7 @@ pub(super) fn remove(
 pub(super) fn keep(list: &mut Writer<'_, '_>, first: i64, last: i64) -> Result<Answer, StoreError> {
     let (length, kept) = (list.len(), ranks(first, last, list.len()));
     let count = kept.end - kept.start;
-    if length - count > count.max(MANY) {
+    if length - count > count.max(MANY_ELEMENTS) {
         let kept = list.read().ranked(kept)?;
         list.restart()?;
         list.splice(0..0, &kept)?;

@@ -7,21 +7,15 @@ use common::{
 };
 
 use crate::engine::{RawKey, Reader};
-use crate::limits::{MAX_PAGE, MAX_SCAN, PAGE_BYTES, SCAN_BYTES};
+use crate::limits::{CURSOR_BYTES, MAX_PAGE, MAX_SCAN, PAGE_BYTES, SCAN_BYTES, SHORT_SCAN};
 use crate::state_machine::context::elements::{Elements, State};
 use crate::state_machine::context::meter::Meter;
 use crate::state_machine::layout::{collection, globals::clock, namespace};
 use crate::state_machine::refusal::StoreError;
 
-/// A scan returns a collection up to this length at once, as Redis does.
-const SHORT: u64 = 128;
-
-/// The bytes of a hash in a cursor. Some clients store cursors as floating point numbers.
-const CURSOR_BYTES: usize = 6;
-
 /// Continues a scan in the order of the hashes. Any member can, because the cursor is a position.
 pub(super) fn scan(set: &Elements<'_>, cursor: u64, count: u64) -> Result<Answer, StoreError> {
-    if cursor == 0 && set.len() <= SHORT && set.record.bytes <= SCAN_BYTES {
+    if cursor == 0 && set.len() <= SHORT_SCAN && set.record.bytes <= SCAN_BYTES {
         return Ok(Answer::Numbered(0, set.collect(set.all(End::Front))?));
     }
     let (mut elements, mut bytes, mut last) = (Vec::new(), 0, 0);

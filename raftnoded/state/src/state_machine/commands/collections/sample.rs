@@ -4,15 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use common::{protocol::Sample, types::Element};
 
+use crate::limits::{SAMPLE_NEIGHBOURS, SHORT_SAMPLE};
 use crate::state_machine::context::elements::{Elements, Records, skip, to_usize};
 use crate::state_machine::layout::collection;
 use crate::state_machine::refusal::StoreError;
-
-/// A random hash favours elements after wide gaps. So the choice is among this many from there on.
-const NEIGHBOURS: u64 = 16;
-
-/// Collections up to this length are scanned, which makes all elements equally likely.
-const SHORT: u64 = 128;
 
 /// The generator SplitMix64.
 struct Random(u64);
@@ -73,7 +68,7 @@ pub(super) fn choose(set: &Elements<'_>, sample: Sample) -> Result<Vec<Element>,
         chosen.push(element);
         Ok::<_, StoreError>(())
     };
-    if length <= SHORT.max(count * NEIGHBOURS) {
+    if length <= SHORT_SAMPLE.max(count * SAMPLE_NEIGHBOURS) {
         let ranks = random.ranks(length, count, sample.repeats);
         let (mut records, mut found, mut next) = (set.named_from(&[]), BTreeMap::new(), 0);
         for rank in ranks.iter().copied().collect::<BTreeSet<_>>() {
@@ -97,7 +92,7 @@ pub(super) fn choose(set: &Elements<'_>, sample: Sample) -> Result<Vec<Element>,
         let onwards = set.named_from(&random.next().to_be_bytes());
         let wrapped = std::iter::once_with(|| set.named_from(&[])).flatten();
         let mut records: Records<'_> = Box::new(onwards.chain(wrapped));
-        skip(&mut records, random.below(NEIGHBOURS))?;
+        skip(&mut records, random.below(SAMPLE_NEIGHBOURS))?;
         let Some((place, stored)) = records.next().transpose()? else {
             break;
         };

@@ -14,18 +14,12 @@ use super::{
     group, list, metered, number, set, stream,
     writer::{Target, Writer},
 };
-use crate::limits::MAX_REPLY;
+use crate::limits::{MAX_REPLY, SERIES_ELEMENTS, SERIES_WORK};
 use crate::state_machine::context::{elements::to_usize, meter::Meter};
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
 
-/// A series ends after this much work. Its answers are then far below the limit of a reply.
-const MAX_WORK: u64 = 1 << 20;
-
-const _: () = assert!(MAX_WORK < MAX_REPLY);
-
-/// A step with more elements runs alone. It would gain nothing, and do its work twice if it fails.
-const MAX_ELEMENTS: usize = 100;
+const _: () = assert!(SERIES_WORK < MAX_REPLY);
 
 /// Takes the first steps together, and returns their answers. There are none unless the steps form a series.
 ///
@@ -56,7 +50,7 @@ pub(crate) fn mutate_series(
     });
     metered(store, |store, meter| {
         Target::of(first, meter).change(store, |writer| {
-            let series = series.take_while(|_| meter.work() < MAX_WORK);
+            let series = series.take_while(|_| meter.work() < SERIES_WORK);
             let answers = if let Mutation::Pop { end, .. } = first.operation
                 && first.kind == CollectionKind::List
             {
@@ -83,7 +77,7 @@ fn pop_all<'a>(
     while (popped.len() as u64) < values.len()
         && let Some(&Mutation::Pop { end, count, .. }) = series.next()
         && end == from
-        && to_usize(count) <= MAX_ELEMENTS
+        && to_usize(count) <= SERIES_ELEMENTS
     {
         let elements = values.collect(records.by_ref().take(to_usize(count)))?;
         popped.extend_from_slice(&elements);
@@ -113,15 +107,15 @@ fn take_all<'a>(
 /// Changes a collection that has elements. Returns `None` for an operation that must run alone.
 fn take(writer: &mut Writer<'_, '_>, mutation: &Mutation) -> Result<Option<Answer>, StoreError> {
     Ok(Some(match mutation {
-        Mutation::Push { end, values, .. } if values.len() <= MAX_ELEMENTS => {
+        Mutation::Push { end, values, .. } if values.len() <= SERIES_ELEMENTS => {
             list::push(writer, *end, values)?;
             number(writer.len())
         }
-        Mutation::Add(elements, rule) if elements.len() <= MAX_ELEMENTS => {
+        Mutation::Add(elements, rule) if elements.len() <= SERIES_ELEMENTS => {
             set::add(writer, elements, *rule)?
         }
         Mutation::AddScore(name, by, rule) => set::add_score(writer, name, *by, *rule)?,
-        Mutation::Remove(names) if names.len() <= MAX_ELEMENTS => {
+        Mutation::Remove(names) if names.len() <= SERIES_ELEMENTS => {
             number(set::remove(writer, names)?)
         }
         Mutation::Append {
@@ -129,12 +123,12 @@ fn take(writer: &mut Writer<'_, '_>, mutation: &Mutation) -> Result<Option<Answe
             fields,
             trim: None,
             ..
-        } if fields.len() <= MAX_ELEMENTS => stream::append(writer, *id, fields, None)?,
+        } if fields.len() <= SERIES_ELEMENTS => stream::append(writer, *id, fields, None)?,
         Mutation::Group(name, change @ GroupChange::Deliver(it)) if it.others.is_empty() => {
             group::change::change(writer, name, change)?
         }
         Mutation::Group(name, change @ GroupChange::Acknowledge(ids))
-            if ids.len() <= MAX_ELEMENTS =>
+            if ids.len() <= SERIES_ELEMENTS =>
         {
             group::change::change(writer, name, change)?
         }

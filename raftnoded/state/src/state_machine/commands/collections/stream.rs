@@ -6,7 +6,8 @@ use common::{
     types::{Element, StreamId},
 };
 
-use super::{group, list::MANY, number, set, writer::Writer};
+use super::{group, number, set, writer::Writer};
+use crate::limits::MANY_ELEMENTS;
 use crate::state_machine::refusal::StoreError;
 
 pub(super) fn append(
@@ -73,7 +74,7 @@ pub(super) fn trim(stream: &mut Writer<'_, '_>, trim: Trim) -> Result<u64, Store
             (older.unwrap_or(Span::NONE), trim.limit)
         }
     };
-    if span == Span::ALL && limit > (before - limit).max(MANY) {
+    if span == Span::ALL && limit > (before - limit).max(MANY_ELEMENTS) {
         let kept = stream.read().ranked(limit..before)?;
         group::change::restart(stream)?;
         kept.iter().try_for_each(|item| stream.insert(item))?;

@@ -17,6 +17,7 @@ use super::{
     counts::{Counts, Listing},
 };
 use crate::engine::{EngineError, Reader, Slice};
+use crate::limits::ETCD_VISIT_WORK;
 use crate::state_machine::commands::txn::compares;
 use crate::state_machine::context::locks::require_unlocked;
 use crate::state_machine::layout::entry::pair;
@@ -26,9 +27,6 @@ use crate::state_machine::layout::record::scan;
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::reads::past::Past;
 use crate::state_machine::refusal::StoreError;
-
-/// The work of visiting a key or a change, without its bytes.
-const VISIT_WORK: u64 = 1 << 10;
 
 /// The limits on the work and the memory of a read.
 #[derive(Clone, Copy)]
@@ -75,10 +73,10 @@ impl<'a> State<'a> {
         let past = past.transpose()?;
         match (&past, limits.counts) {
             // A command must not scan a history without a limit.
-            (Some(past), None) => past.for_each_later_change(|| (limits.spend)(VISIT_WORK))?,
+            (Some(past), None) => past.for_each_later_change(|| (limits.spend)(ETCD_VISIT_WORK))?,
             // For a client, an estimate is enough: it only chooses the thread, and lets the read check its deadline.
             (Some(_), Some(_)) => {
-                (limits.spend)((newest - revision).min(u32::MAX.into()) * VISIT_WORK)?
+                (limits.spend)((newest - revision).min(u32::MAX.into()) * ETCD_VISIT_WORK)?
             }
             (None, _) => {}
         }
@@ -124,7 +122,7 @@ impl<'a> State<'a> {
         with_value: bool,
     ) -> Result<Pair, StoreError> {
         let (key, stored) = found?;
-        (self.limits.spend)(VISIT_WORK + stored.len() as u64)?;
+        (self.limits.spend)(ETCD_VISIT_WORK + stored.len() as u64)?;
         if let Some(past) = self.past.as_ref().filter(|_| with_value) {
             past.require_value(&key, &stored)?;
         }
@@ -134,7 +132,9 @@ impl<'a> State<'a> {
     fn count(&self, range: KeyRange<'_>) -> Result<u64, StoreError> {
         if range.as_key().is_some() {
             let found = self.records(range, false, 1)?.next().transpose()?;
-            (self.limits.spend)(VISIT_WORK + found.as_ref().map_or(0, |it| it.1.len() as u64))?;
+            (self.limits.spend)(
+                ETCD_VISIT_WORK + found.as_ref().map_or(0, |it| it.1.len() as u64),
+            )?;
             return Ok(found.is_some().into());
         }
         let mut current = 0;
@@ -144,7 +144,7 @@ impl<'a> State<'a> {
         } else {
             let entries = keys::entries(self.space.record.id, range);
             for found in scan(self.reader, entries, false) {
-                (self.limits.spend)(VISIT_WORK + found?.1.len() as u64)?;
+                (self.limits.spend)(ETCD_VISIT_WORK + found?.1.len() as u64)?;
                 current += 1;
             }
         }
@@ -181,7 +181,7 @@ impl<'a> State<'a> {
     /// Returns whether a test holds for all keys of a range.
     pub(super) fn holds(&self, keys: &Keys, test: &Test) -> Result<bool, StoreError> {
         let (with_value, mut is_empty) = (test.field == Field::Value, true);
-        (self.limits.spend)(VISIT_WORK)?;
+        (self.limits.spend)(ETCD_VISIT_WORK)?;
         for found in self.records(keys.into(), false, usize::MAX)? {
             if !passes(&self.visit(found, with_value)?, test) {
                 return Ok(false);
@@ -194,7 +194,7 @@ impl<'a> State<'a> {
     /// Reads a range. Its revision must be that of this state.
     pub(super) fn read(&self, request: &Range) -> Result<Page, StoreError> {
         let range = KeyRange::from(&request.keys);
-        (self.limits.spend)(VISIT_WORK)?;
+        (self.limits.spend)(ETCD_VISIT_WORK)?;
         if request.content == Content::Count {
             let count = self.count(range)?;
             return Ok(Page {

@@ -18,7 +18,7 @@ use super::{
     range::{Limits, State},
 };
 use crate::engine::Reader;
-use crate::limits::MAX_REPLY;
+use crate::limits::{ETCD_DELETE_WORK, MAX_REPLY};
 use crate::state_machine::commands::delete;
 use crate::state_machine::commands::executor::{Mode, execute};
 use crate::state_machine::context::lookup;
@@ -26,9 +26,6 @@ use crate::state_machine::layout::{entry::pair, keys::Key, record::NamespaceReco
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::refusal::{Refusal, StoreError};
 use crate::state_machine::store::{Store, write};
-
-/// The work of deleting a key. It limits a transaction to about 100,000 of them.
-const DELETE_WORK: u64 = 4 << 10;
 
 /// An operation on the path that the branches have chosen.
 enum Step<'a> {
@@ -232,7 +229,7 @@ fn remove(store: &mut Store<'_>, name: &str, delete: &Delete) -> Result<Answer, 
     };
     let page = read_current(store, name, &doomed)?;
     // The cost is known now, and a rollback of many keys would take long.
-    store.charge(page.count * DELETE_WORK)?;
+    store.charge(page.count * ETCD_DELETE_WORK)?;
     store.check_cost()?;
     match (page.count, delete.keys.is_one()) {
         (0, _) => {}

@@ -25,7 +25,7 @@ pub(crate) mod postpone;
 use common::{protocol::Outcome, types::WatchTarget};
 
 use crate::engine::EngineError;
-use crate::limits::MAX_JOBS;
+use crate::limits::MAX_LARGE_CHANGES;
 use crate::state_machine::derived::history;
 use crate::state_machine::layout::large_change::{Job, Task};
 use crate::state_machine::layout::record::NamespaceRecord;
@@ -39,7 +39,7 @@ pub(crate) fn start(
     task: Task,
 ) -> Result<Outcome, EngineError> {
     store.locks.require_none(space.id)?;
-    if store.locks.holders().len() >= MAX_JOBS {
+    if store.locks.holders().len() >= MAX_LARGE_CHANGES {
         return Err(store.locks.holders()[0].locked());
     }
     let (revision, is_delete) = (store.index, matches!(task, Task::Delete(_)));

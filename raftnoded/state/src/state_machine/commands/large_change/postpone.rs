@@ -14,16 +14,13 @@ use bytes::Bytes;
 use common::protocol::Feature;
 
 use crate::engine::{EngineError, RawKey, Reader};
-use crate::limits::{PIECE_BYTES, PIECE_KEYS};
+use crate::limits::{MIN_REPRIEVE_MS, PIECE_BYTES, PIECE_KEYS};
 use crate::state_machine::context::lookup;
 use crate::state_machine::layout::deadlines;
 use crate::state_machine::layout::keys::{self, Due, Key, NamespaceId};
 use crate::state_machine::layout::large_change::{Job, Task, jobs};
 use crate::state_machine::layout::record::{self, Life, scan};
 use crate::state_machine::store::{Store, write};
-
-/// The shortest time that an owner gets for its renewal.
-const MIN_REPRIEVE_MS: u64 = 1000;
 
 /// Notes the start of a job. The keys of a delete are lost anyway.
 pub(crate) fn begin(store: &mut Store<'_>, job: &Job) {

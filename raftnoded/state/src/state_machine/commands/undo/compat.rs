@@ -10,7 +10,7 @@ use common::{
 };
 
 use crate::engine::Reader;
-use crate::limits::PIECE_KEYS;
+use crate::limits::{LEVEL1_UNDO_KEY_BYTES, PIECE_KEYS};
 use crate::state_machine::commands::{delete, undo};
 use crate::state_machine::derived::history::log::{CONTINUE, Log, Old, Replaced, STOP};
 use crate::state_machine::layout::collection::Record;
@@ -21,9 +21,6 @@ use crate::state_machine::range::KeyRange;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
 use crate::state_machine::store::write::{self, Content};
-
-/// The memory that restoring a key takes, without its key and value.
-const KEY_BYTES: u64 = 512;
 
 /// The change of a key in one revision.
 struct Changed {
@@ -151,7 +148,7 @@ fn plan(log: &Log<'_>, undo: &Undo, clock: u64) -> Result<Plan, StoreError> {
             }
         };
         overwrites |= matches!(effect, UndoEffect::Delete | UndoEffect::Revert);
-        plan.bytes += KEY_BYTES + key.len() as u64;
+        plan.bytes += LEVEL1_UNDO_KEY_BYTES + key.len() as u64;
         let reply = &mut plan.reply;
         (reply.restored, reply.deleted) = (plan.puts.len() as u64, plan.deletes.len() as u64);
         reply.skipped += u64::from(effect.is_skip());

@@ -24,7 +24,7 @@ use common::protocol::{Feature, Outcome, Revert, Reverted, Undo};
 
 use super::large_change::{self, postpone};
 use crate::engine::{EngineError, Reader};
-use crate::limits::PIECE_KEYS;
+use crate::limits::{MAX_PLAN_WORK, PIECE_KEYS};
 use crate::state_machine::context::{Context, locks::require_unlocked};
 use crate::state_machine::derived::history::{
     limits::{self, Shortage},
@@ -37,9 +37,6 @@ use crate::state_machine::reads::past::moment::revision_at;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
 use plan::Plan;
-
-/// The most [work](crate::engine::Batch::work) of a plan in `apply`. The leader makes longer ones on another thread.
-const MAX_PLAN_WORK: u64 = 1 << 20;
 
 pub(crate) fn undo(store: &mut Store<'_>, undo: &Undo) -> Result<Outcome, StoreError> {
     match store.has(Feature::SafeUndo) {

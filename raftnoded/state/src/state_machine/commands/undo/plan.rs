@@ -10,12 +10,11 @@ use common::{
 };
 
 use super::{
-    MAX_PLAN_WORK,
     restore::Pieces,
     scope::{self, KeyHash, Role, Scope},
 };
 use crate::engine::EngineError;
-use crate::limits::MAX_PLAN_BYTES;
+use crate::limits::{MAX_PLAN_BYTES, MAX_PLAN_WORK};
 use crate::state_machine::context::Context;
 use crate::state_machine::derived::history::{
     log::{Change, Head, Log, Replaced},

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use common::{protocol::Feature, types::Put};
 
 use crate::engine::{EngineError, Slice};
-use crate::limits::PIECE_BYTES;
+use crate::limits::{PIECE_BYTES, PIECE_CHANGE_BYTES};
 use crate::state_machine::commands::{delete, large_change::postpone};
 use crate::state_machine::derived::history::log::{self, CONTINUE, Change, Log, Place, STOP};
 use crate::state_machine::layout::entry;
@@ -17,9 +17,6 @@ use crate::state_machine::reads::past::values::Values;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
 use crate::state_machine::store::write::{self, Content};
-
-/// The size of a change in the log without its key and entry, approximately.
-const HEAD_BYTES: u64 = 24;
 
 /// Collects the pieces of a plan.
 #[derive(Default)]
@@ -45,7 +42,7 @@ impl Pieces {
     /// Moves on to the next change in the history. A piece also reads those between its spans.
     pub(super) fn pass(&mut self, change: &Change<'_>) {
         self.distance += 1;
-        self.bytes += HEAD_BYTES + (change.key.len() + change.head.old_length) as u64;
+        self.bytes += PIECE_CHANGE_BYTES + (change.key.len() + change.head.old_length) as u64;
     }
 
     /// Adds the current change. Reverting it writes this many bytes.

@@ -11,10 +11,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     HistoryRecord, limits,
-    log::{self, CHUNK_OVERHEAD, Place},
+    log::{self, Place},
     recorder::{Recorder, Waiting},
 };
 use crate::engine::EngineError;
+use crate::limits::{CHUNK_OVERHEAD, LARGE_CHUNK_BYTES, MAX_SPARED, RESERVED_CHUNKS};
 use crate::state_machine::context::Context;
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::large_change::Job;
@@ -22,15 +23,6 @@ use crate::state_machine::layout::record;
 
 /// How long a history spares a job.
 pub(crate) const SPARED_FOR: Duration = Duration::from_secs(3600);
-
-/// The number of revisions that a history spares. The smallest one makes room for another.
-const MAX_SPARED: usize = 16;
-
-/// The chunk numbers that a job reserves.
-const RESERVED_CHUNKS: u64 = 1 << 32;
-
-/// The size at which a chunk of a job is complete. No batch adds to it later, so it can be larger than others.
-const CHUNK_BYTES: usize = 28 << 10;
 
 /// The part of a history's record that concerns jobs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -179,7 +171,7 @@ fn append<'a>(
             .append(change.key(), &mut changes);
         replaced.extend_from_slice(change.old.as_deref().unwrap_or_default());
         let size = changes.len() + replaced.len();
-        if size >= CHUNK_BYTES || waiting.peek().is_none() {
+        if size >= LARGE_CHUNK_BYTES || waiting.peek().is_none() {
             log::write(&mut cx.batch, job.id, running.next, &changes, &replaced);
             running.next += 1;
             running.bytes += size as u64 + CHUNK_OVERHEAD;

@@ -15,6 +15,7 @@ use super::{
     recorder::Recorder,
 };
 use crate::engine::{Batch, EngineError, Reader, Slice};
+use crate::limits::{RESERVED_HISTORY_BYTES, TRIM_BYTES, TRIM_CHUNKS};
 use crate::state_machine::context::{Context, date::Today};
 use crate::state_machine::derived::history;
 use crate::state_machine::layout::keys::{Key, NamespaceId};
@@ -22,16 +23,6 @@ use crate::state_machine::layout::large_change::{Job, jobs};
 use crate::state_machine::layout::namespace;
 use crate::state_machine::layout::proposal::Upkeep;
 use crate::state_machine::layout::record::{self, NamespaceRecord};
-
-/// The maximum number of chunks that one [`Upkeep::Trim`] removes.
-const TRIM_CHUNKS: usize = 500;
-
-/// The size after which it stops, from [`Feature::Jobs`] on. The chunks of jobs are larger than others.
-const TRIM_BYTES: u64 = 4 << 20;
-
-/// The total size that histories keep if space is short, and the minimum for a revision. Small mistakes are
-/// most likely when an operator frees space in a hurry.
-pub(crate) const RESERVED_HISTORY_BYTES: u64 = 256 << 10;
 
 /// How far the leader trims below a limit, so that the next write does not exceed it again.
 const SLACK_BYTES: u64 = 1 << 20;

@@ -21,15 +21,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{Break, HistoryRecord};
 use crate::engine::{Batch, EngineError, Reader, Slice};
+use crate::limits::CHUNK_OVERHEAD;
 use crate::state_machine::derived::history;
 use crate::state_machine::layout::globals::applied;
 use crate::state_machine::layout::keys::{self, Key, NamespaceId};
 use crate::state_machine::layout::namespace;
 use crate::state_machine::layout::record::{self, NamespaceRecord, scan};
 use crate::state_machine::refusal::StoreError;
-
-/// The size of the two records of a chunk in an engine, without their contents.
-pub(crate) const CHUNK_OVERHEAD: u64 = 256;
 
 /// The fields of a change before its key.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]

@@ -8,34 +8,18 @@ use std::collections::{BTreeMap, btree_map};
 use common::{protocol::Feature, types::EventKind};
 
 use super::{
-    HistoryRecord, large,
-    limits::{self, RESERVED_HISTORY_BYTES},
-    log::{self, CHUNK_OVERHEAD, Head},
+    HistoryRecord, large, limits,
+    log::{self, Head},
 };
 use crate::engine::{Batch, EngineError, RawKey, Slice};
-use crate::limits::MAX_REVISION_BYTES;
+use crate::limits::{
+    CHANGE_BYTES, CHUNK_BYTES, CHUNK_OVERHEAD, CHUNKS_PER_AGE, DEFAULT_ROOM, ENTRY_HEAD_BYTES,
+    LARGE_FRACTION, MAX_REVISION_BYTES, RESERVED_HISTORY_BYTES,
+};
 use crate::state_machine::context::Context;
 use crate::state_machine::derived::history;
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::record::{self, NamespaceRecord};
-
-/// A chunk takes no more changes at this size. A batch rewrites the last chunk, so it is small.
-const CHUNK_BYTES: usize = 4 << 10;
-
-/// A chunk spans at most this fraction of the maximum age, because it is trimmed as a whole.
-const CHUNKS_PER_AGE: u32 = 24;
-
-/// A revision is large from this fraction of the limit on.
-const LARGE_FRACTION: u64 = 16;
-
-/// The memory of a waiting change, without its key and entry.
-const CHANGE_BYTES: u64 = 96;
-
-/// The maximum size of an entry without its value.
-const ENTRY_HEAD_BYTES: u64 = 64;
-
-/// The room for a log entry that names none.
-const DEFAULT_ROOM: u64 = 32 << 20;
 
 /// A change of the current log entry.
 pub(super) struct Waiting {

@@ -12,7 +12,7 @@ use std::{ops::RangeInclusive, time::Duration};
 use common::{Error, types::Moment};
 
 use crate::engine::EngineError;
-use crate::limits::MAX_CLOCK_SKEW;
+use crate::limits::{MAX_CLOCK_SKEW, MAX_DATE_JUMPS};
 use crate::state_machine::context::date;
 use crate::state_machine::derived::history::log::{CONTINUE, Head, Log, STOP};
 use crate::state_machine::refusal::StoreError;
@@ -105,7 +105,7 @@ fn periods(log: &Log<'_>, end: u64) -> Result<Vec<Period>, EngineError> {
     let (last, dates) = (log.newest, start..=end);
     periods.push(Period { first, last, dates });
     // The first period may have jumps that are forgotten.
-    if jumps.len() == date::MAX_JUMPS {
+    if jumps.len() == MAX_DATE_JUMPS {
         periods.remove(0);
     }
     Ok(periods)

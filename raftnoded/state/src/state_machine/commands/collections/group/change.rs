@@ -15,7 +15,7 @@ use super::{
     CONSUMERS, ConsumerRecord, GROUPS, GroupRecord, PendingRecord, Time, before, find, get, groups,
     pending_place, place, require, since,
 };
-use crate::limits::DELIVERY_BYTES;
+use crate::limits::{CLAIM_ATTEMPTS, DELIVERY_BYTES};
 use crate::state_machine::commands::collections::{
     group, number,
     writer::{Target, Writer},
@@ -24,9 +24,6 @@ use crate::state_machine::context::elements::to_usize;
 use crate::state_machine::layout::{collection, record};
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
-
-/// How many pending items a claim considers for each one that it may take, as in Redis.
-const ATTEMPTS: u64 = 10;
 
 /// The bytes that the items of a delivery or a claim may still take, with their pending rows.
 struct Room {
@@ -368,7 +365,7 @@ impl<'w, 'a, 'b> Open<'w, 'a, 'b> {
         claimed: &mut Claimed,
     ) -> Result<StreamId, StoreError> {
         let (mut attempts, room) = (
-            limit.saturating_mul(ATTEMPTS),
+            limit.saturating_mul(CLAIM_ATTEMPTS),
             &mut Room::new(DELIVERY_BYTES),
         );
         loop {
