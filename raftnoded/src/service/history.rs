@@ -100,14 +100,14 @@ impl Read for HistoryQuery {
             }
             Self::FindJob(find) => {
                 let (jobs, keys) = (
-                    state_machine::jobs(state)?,
+                    state_machine::large_changes(state)?,
                     KeyRange::with_prefix(&find.prefix),
                 );
                 let job = jobs.iter().find(|job| job.locks(&find.namespace, keys));
-                HistoryReply::Job(job.map(state_machine::Job::describe))
+                HistoryReply::Job(job.map(state_machine::LargeChange::describe))
             }
             Self::JobOutcome(JobOutcome(job)) => {
-                let reply = state_machine::job_outcome(state, *job, permit.author().user)?;
+                let reply = state_machine::large_change_outcome(state, *job, permit.author().user)?;
                 HistoryReply::JobOutcome(reply.map(|it| Box::new(it.map_err(Error::from))))
             }
             Self::Scrub(_) => return Err(internal("no view has the progress of members").into()),

@@ -1,6 +1,6 @@
 //! Large deletes and undos: the leader proposes their steps, and requests wait for them.
 //!
-//! A [`Job`] proposes one piece at a time, and jobs take turns. So another write waits for about two pieces.
+//! A [`LargeChange`] proposes one piece at a time, and jobs take turns. So another write waits for about two pieces.
 
 use std::{
     collections::BTreeSet,
@@ -25,7 +25,7 @@ use super::{
 };
 use crate::{
     limits::PIECE_KEYS,
-    state_machine::{self, Decision, Job, KeyRange, Shortage, Upkeep},
+    state_machine::{self, Decision, LargeChange, KeyRange, Shortage, Upkeep},
 };
 
 /// How often a member looks for the jobs of an earlier leader, and retries a step.
@@ -35,9 +35,9 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 pub(super) const POLL_EVERY: Duration = Duration::from_millis(5);
 
 /// Returns the jobs that this member must run. If the state cannot be read, it stops when it applies the next entry.
-fn due(replica: &Replica) -> Vec<Job> {
+fn due(replica: &Replica) -> Vec<LargeChange> {
     match replica.consensus.leads() {
-        true => state_machine::jobs(&*replica.engine).unwrap_or_default(),
+        true => state_machine::large_changes(&*replica.engine).unwrap_or_default(),
         false => Vec::new(),
     }
 }
@@ -128,7 +128,7 @@ async fn decide<'a>(
 }
 
 /// Returns whether a step names a key of a job. It may miss further keys, such as those of a script.
-pub(crate) fn is_locked_by(job: &Job, step: &Step) -> bool {
+pub(crate) fn is_locked_by(job: &LargeChange, step: &Step) -> bool {
     matches!(of_step(step).activity().place, Place::Keys(namespace, keys)
         if keys.iter().any(|key| job.locks(namespace, KeyRange::of_key(key))))
 }
@@ -158,13 +158,13 @@ impl Service {
     }
 
     /// Returns a job while it runs on this member. It waits a moment for the start, because a follower lags.
-    pub(crate) async fn running_job(&self, revision: u64) -> Option<Job> {
+    pub(crate) async fn running_job(&self, revision: u64) -> Option<LargeChange> {
         let replica = self.replica.get()?;
         replica
             .consensus
             .wait_for_applied(revision, Instant::now() + CHECK_EVERY)
             .await;
-        let jobs = state_machine::jobs(&*replica.engine).ok()?;
+        let jobs = state_machine::large_changes(&*replica.engine).ok()?;
         jobs.into_iter().find(|job| job.revision == revision)
     }
 
@@ -177,7 +177,7 @@ impl Service {
     ) -> Result<Outcome, Error> {
         self.job_started.notify_one();
         loop {
-            match state_machine::job_outcome(&*self.replica()?.engine, revision, user) {
+            match state_machine::large_change_outcome(&*self.replica()?.engine, revision, user) {
                 Ok(Some(reply)) => return reply.map_err(Error::from),
                 Ok(None)
                     if Instant::now() + POLL_EVERY < until && !self.stopping.is_cancelled() =>

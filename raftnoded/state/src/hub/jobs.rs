@@ -1,4 +1,4 @@
-//! The events of [jobs](crate::state_machine::Job).
+//! The events of [jobs](crate::state_machine::LargeChange).
 //!
 //! They arrive after those of later revisions. So the watchers of their keys wait before the revision of the job, and
 //! get its events when it is complete. Other watchers continue.

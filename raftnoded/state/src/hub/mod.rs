@@ -40,7 +40,7 @@ use common::types::Cursor;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::{sync::mpsc, time::timeout_at};
 
-use crate::state_machine::{Event, EventKind, JobEvents, KeyRange, Purge};
+use crate::state_machine::{Event, EventKind, LargeChangeEvents, KeyRange, Purge};
 pub use bookmarks::Bookmarks;
 pub use channels::{Channels, Lost, Subscriber, Topic, kind_of};
 pub use erased::Erasures;
@@ -165,11 +165,11 @@ impl Hub {
 
     /// Publishes the events up to the index `applied`.
     pub fn publish(&self, applied: u64, events: Vec<Event>) {
-        self.publish_with_jobs(applied, events, JobEvents::default());
+        self.publish_with_jobs(applied, events, LargeChangeEvents::default());
     }
 
     /// The same, for log entries that may have started or continued jobs.
-    pub fn publish_with_jobs(&self, applied: u64, events: Vec<Event>, jobs: JobEvents) {
+    pub fn publish_with_jobs(&self, applied: u64, events: Vec<Event>, jobs: LargeChangeEvents) {
         let mut state = self.state();
         // This comes first, because a watcher that an event wakes skips all earlier revisions.
         if !jobs.started.is_empty() || !jobs.completed.is_empty() {

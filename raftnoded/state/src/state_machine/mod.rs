@@ -16,7 +16,7 @@
 //!   lease, and nothing else is.
 //! - A refused command changes nothing except the reply that is stored for its retries, and has no
 //!   events.
-//! - The cost of a log entry is limited by its size, its `limit`, or [`cost`]. Larger changes are a [`job`].
+//! - The cost of a log entry is limited by its size, its `limit`, or [`cost`]. Larger changes are a [`large change`].
 //!   Exceptions are deletes by prefix in a transaction, which [`cost::estimate`] limits, commands for namespaces, which
 //!   grow with the expired keys that are not removed yet, and purges of a [`history`], which grow with its size.
 //!
@@ -56,7 +56,7 @@ pub use apply::rehearsal::{Halt, Interpreter, Rehearsal, Stage};
 pub use apply::retry::has_reply;
 pub use apply::upkeep::{
     evict::{CacheShortage, caches_exceed, due_evictions},
-    outcome::job_outcome,
+    outcome::large_change_outcome,
     reclaim::has_dropped,
 };
 pub use commands::access::{
@@ -88,7 +88,7 @@ pub use context::date::{due_jump, is_date_outdated};
 pub use context::locks::{require_unlocked, respecting_locks};
 pub use derived::cache::{caches, evicted};
 pub use derived::erasure::{Erasure, due_sweep};
-pub use derived::events::{Applied, Erased, Event, JobEvents, Popped, Purge};
+pub use derived::events::{Applied, Erased, Event, LargeChangeEvents, Popped, Purge};
 pub use derived::history::{
     describe_histories,
     limits::{Shortage, due_trims},
@@ -101,7 +101,7 @@ pub use layout::globals::{
     OpenError, SUPPORTED_LEVEL, applied, clock, count_leases_and_sessions, initialize, level,
     membership,
 };
-pub use layout::large_change::{Decision, Job, jobs};
+pub use layout::large_change::{Decision, LargeChange, large_changes};
 pub use layout::namespace::{DEFAULT_NAMESPACE, created_by, exists};
 pub use layout::proposal::{
     Action, COMMAND_VERSION, Policy, Proposal, Upkeep, encode, level_of, stamp,

@@ -53,7 +53,7 @@ use crate::{
     hub::Hub,
     process::metrics::Durations,
     state_machine::{
-        self, Action, Applied, Applier, Erased, Event, JobEvents, Popped, Proposal, Purge, Upkeep,
+        self, Action, Applied, Applier, Erased, Event, LargeChangeEvents, Popped, Proposal, Purge, Upkeep,
     },
 };
 use backlog::Backlog;
@@ -267,11 +267,11 @@ impl Machine {
             }
             if let Some(last) = done.last {
                 if done.events.len() > MANY_EVENTS {
-                    let (hub, events, jobs) = (self.hub.clone(), done.events, done.jobs);
-                    run_blocking(move || hub.publish_with_jobs(last.index(), events, jobs)).await?;
+                    let (hub, events, large_changes) = (self.hub.clone(), done.events, done.large_changes);
+                    run_blocking(move || hub.publish_with_jobs(last.index(), events, large_changes)).await?;
                 } else {
                     self.hub
-                        .publish_with_jobs(last.index(), done.events, done.jobs);
+                        .publish_with_jobs(last.index(), done.events, done.large_changes);
                 }
             }
             if done.work > YIELD_WORK {
@@ -378,7 +378,7 @@ struct Done {
     /// The cluster's clock after the entries.
     clock: u64,
     events: Vec<Event>,
-    jobs: JobEvents,
+    large_changes: LargeChangeEvents,
     touched: Vec<Event>,
     purges: Vec<Purge>,
     erased: Vec<Erased>,
@@ -434,7 +434,7 @@ fn apply_batch(
     let mut applier = Applier::new(bulk.as_deref().unwrap_or(engine)).map_err(io::Error::other)?;
     applier.limit_events(audience.max_event_bytes);
     if audience.wants_notifications {
-        applier.make_notices();
+        applier.make_notifications();
     }
     applier.interrupt_at(max_work);
     let mut replies = Vec::with_capacity(steps.len());
@@ -472,7 +472,7 @@ fn apply_batch(
     let Applied {
         writes,
         events,
-        jobs,
+        large_changes,
         skipped,
         touched,
         purges,
@@ -493,7 +493,7 @@ fn apply_batch(
         last,
         clock,
         events,
-        jobs,
+        large_changes,
         skipped,
         touched,
         purges,

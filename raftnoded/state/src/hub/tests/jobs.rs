@@ -14,7 +14,7 @@ fn prefix(prefix: &str) -> Selection<'_> {
 /// Publishes a running job with keys below `a/` at revision 1, and a put of `b` at revision 2.
 fn start(hub: &Hub, keys: &[&str]) {
     let mut source = Source::new();
-    let jobs = JobEvents {
+    let jobs = LargeChangeEvents {
         started: vec![(1, "n".to_owned(), WatchTarget::Prefix("a/".into()))],
         events: source.put_all("n", keys),
         completed: Vec::new(),
@@ -26,9 +26,9 @@ fn complete(hub: &Hub) {
     hub.publish_with_jobs(
         3,
         Vec::new(),
-        JobEvents {
+        LargeChangeEvents {
             completed: vec![1],
-            ..JobEvents::default()
+            ..LargeChangeEvents::default()
         },
     );
 }

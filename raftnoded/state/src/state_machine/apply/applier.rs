@@ -50,7 +50,7 @@ impl<'a> Applier<'a> {
     }
 
     /// Makes keyspace notifications, because this member has a subscriber for them.
-    pub fn make_notices(&mut self) {
+    pub fn make_notifications(&mut self) {
         self.store.notifications.enable();
     }
 

@@ -69,13 +69,13 @@ pub(crate) fn delete(store: &mut Store<'_>, delete: &Delete) -> Result<DeleteRep
     })
 }
 
-/// Deletes the keys with a prefix, or starts a job if that would take long.
+/// Deletes the keys with a prefix, or starts a large change if that would take long.
 pub(crate) fn start_prefix(
     store: &mut Store<'_>,
     delete: &DeletePrefix,
 ) -> Result<Outcome, StoreError> {
     let space = namespace::require(&store.batch, &delete.namespace)?;
-    if store.has(Feature::Jobs) && needs_job(store, &space, delete.into())? {
+    if store.has(Feature::Jobs) && is_large(store, &space, delete.into())? {
         let target = WatchTarget::Prefix(delete.prefix.clone());
         let (name, task) = (&delete.namespace, Task::Delete(None));
         return Ok(large_change::start(store, (name, &space), target, task)?);
@@ -83,7 +83,7 @@ pub(crate) fn start_prefix(
     delete_prefix(store, delete).map(Outcome::Deleted)
 }
 
-fn needs_job(
+fn is_large(
     store: &Store<'_>,
     space: &NamespaceRecord,
     range: KeyRange<'_>,

@@ -89,7 +89,7 @@ pub fn describe_lease(
                     }
                 },
             };
-            // A job may have changed only some of the keys.
+            // A large change may have changed only some of the keys.
             require_unlocked(reader, &name, KeyRange::of_key(key))?;
             keys.push((name.clone(), Bytes::copy_from_slice(key)));
             named = Some((space, name));

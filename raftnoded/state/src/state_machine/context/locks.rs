@@ -1,11 +1,11 @@
-//! Keeps commands and reads away from the keys of jobs.
+//! Keeps commands and reads away from the keys of large changes.
 //!
 //! The locks are on the batch through which they read, so no command or query can forget them. They fail with
 //! [`EngineError::Locked`]. That is no reply, so it is not kept for retries.
 
 use crate::engine::{Batch, EngineError, Reader};
 use crate::state_machine::layout::keys::{Key, NamespaceId};
-use crate::state_machine::layout::large_change::{Job, jobs};
+use crate::state_machine::layout::large_change::{LargeChange, large_changes};
 use crate::state_machine::layout::record;
 use crate::state_machine::range::KeyRange;
 
@@ -29,60 +29,58 @@ pub fn require_unlocked(
     namespace: &str,
     keys: KeyRange<'_>,
 ) -> Result<(), EngineError> {
-    let jobs = jobs(state)?;
-    let job = jobs.iter().find(|job| job.locks(namespace, keys));
-    job.map_or(Ok(()), |job| Err(job.locked()))
+    let running = large_changes(state)?;
+    let large = running.iter().find(|large| large.locks(namespace, keys));
+    large.map_or(Ok(()), |large| Err(large.locked()))
 }
 
 /// The running large changes, oldest first. Each holds the lock on its keys.
-pub(crate) struct Locks(Vec<Job>);
+pub(crate) struct Locks(Vec<LargeChange>);
 
 impl Locks {
     pub fn of(reader: &dyn Reader) -> Result<Self, EngineError> {
-        Ok(Self(jobs(reader)?))
+        Ok(Self(large_changes(reader)?))
     }
 
-    pub fn holders(&self) -> &[Job] {
+    pub fn holders(&self) -> &[LargeChange] {
         &self.0
     }
 
     /// Returns the large change that has locked an entry.
-    pub fn holder_of(&self, place: &[u8]) -> Option<&Job> {
-        let has_entry = |job: &&Job| matches!(Key::decode(place), Ok(Key::Entry(id, key)) if job.has_key(id, key));
-        self.0.iter().find(has_entry)
+    pub fn holder_of(&self, place: &[u8]) -> Option<&LargeChange> {
+        self.0.iter().find(
+            |large| matches!(Key::decode(place), Ok(Key::Entry(id, key)) if large.has_key(id, key)),
+        )
     }
 
     /// Fails if a namespace has a large change.
     pub fn require_none(&self, id: NamespaceId) -> Result<(), EngineError> {
-        let job = self.0.iter().find(|job| job.id == id);
-        job.map_or(Ok(()), |job| Err(job.locked()))
+        let large = self.0.iter().find(|large| large.id == id);
+        large.map_or(Ok(()), |large| Err(large.locked()))
     }
 
     /// Makes reads of locked entries fail in a batch.
     pub fn enforce(&self, batch: &mut Batch<'_>) {
-        batch.set_locks(self.0.iter().map(Job::lock).collect());
+        batch.set_locks(self.0.iter().map(LargeChange::lock).collect());
     }
 
     /// Stores a new large change, or the progress of a running one.
-    pub fn put(&mut self, batch: &mut Batch<'_>, job: Job) {
-        match self
-            .0
-            .iter_mut()
-            .find(|known| known.revision == job.revision)
-        {
-            Some(known) => *known = job,
-            None => self.0.push(job),
+    pub fn put(&mut self, batch: &mut Batch<'_>, large: LargeChange) {
+        let mut running = self.0.iter_mut();
+        match running.find(|known| known.revision == large.revision) {
+            Some(known) => *known = large,
+            None => self.0.push(large),
         }
-        batch.put(Key::Jobs.encode(), record::encode(&self.0));
+        batch.put(Key::LargeChanges.encode(), record::encode(&self.0));
     }
 
     /// Removes a large change that is complete.
     pub fn release(&mut self, batch: &mut Batch<'_>, revision: u64) {
-        self.0.retain(|job| job.revision != revision);
+        self.0.retain(|large| large.revision != revision);
         if self.0.is_empty() {
-            batch.delete(Key::Jobs.encode());
+            batch.delete(Key::LargeChanges.encode());
         } else {
-            batch.put(Key::Jobs.encode(), record::encode(&self.0));
+            batch.put(Key::LargeChanges.encode(), record::encode(&self.0));
         }
     }
 }

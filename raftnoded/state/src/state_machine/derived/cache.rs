@@ -20,7 +20,7 @@
 //!
 //! # Caveats
 //!
-//! A cache exceeds its quota until upkeep has caught up if one log entry cannot evict enough, or while it has a job.
+//! A cache exceeds its quota until upkeep has caught up if one log entry cannot evict enough, or while it has a large change.
 
 use std::{collections::BTreeSet, ops::Bound};
 

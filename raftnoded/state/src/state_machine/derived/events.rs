@@ -26,7 +26,7 @@ use crate::engine::{EngineError, RawKey, Slice, Writes};
 use crate::state_machine::context::Context;
 use crate::state_machine::layout::entry;
 use crate::state_machine::layout::keys::Key;
-use crate::state_machine::layout::large_change::Job;
+use crate::state_machine::layout::large_change::LargeChange;
 use crate::state_machine::layout::record::{self, EntryHead};
 
 /// A change of an entry, or the deletion of a namespace.
@@ -184,8 +184,8 @@ pub struct Applied {
     pub writes: Writes,
     /// The events, to be published after the changes are written.
     pub events: Vec<Event>,
-    /// The events of jobs.
-    pub jobs: JobEvents,
+    /// The events of large changes.
+    pub large_changes: LargeChangeEvents,
     /// The last entry with too many events. `events` has only those after it.
     pub skipped: Option<u64>,
     /// The keys whose expiry may have changed. Watchers get no event for that.
@@ -215,14 +215,14 @@ pub struct Purge {
     pub key: Option<Bytes>,
 }
 
-/// The starts, events and completions of jobs, for watchers.
+/// The starts, events and completions of large changes, for watchers.
 #[derive(Debug, Default)]
-pub struct JobEvents {
-    /// The revision, the namespace and the keys of each job that has started.
+pub struct LargeChangeEvents {
+    /// The revision, the namespace and the keys of each large change that has started.
     pub started: Vec<(u64, String, WatchTarget)>,
-    /// The events of jobs. Watchers get them when their job is complete.
+    /// The events of large changes. Watchers get them when their change is complete.
     pub events: Vec<Event>,
-    /// The revisions of the jobs that are complete.
+    /// The revisions of the large changes that are complete.
     pub completed: Vec<u64>,
 }
 
@@ -275,8 +275,9 @@ impl Events {
         [new, old]: [Option<Slice>; 2],
     ) {
         let namespace = self.names.shared(namespace);
-        let job = cx.locks.holder_of(&place);
-        let (revision, date) = job.map_or((cx.index, cx.date), |job| (job.revision, job.date));
+        let large = cx.locks.holder_of(&place);
+        let (revision, date) =
+            large.map_or((cx.index, cx.date), |large| (large.revision, large.date));
         let event = Event {
             revision,
             date,
@@ -286,8 +287,8 @@ impl Events {
             new,
             old,
         };
-        if job.is_some() {
-            return self.applied.jobs.events.push(event);
+        if large.is_some() {
+            return self.applied.large_changes.events.push(event);
         }
         self.bytes = self.bytes.saturating_add(event.size());
         if self.bytes <= self.max_bytes {
@@ -311,7 +312,10 @@ impl Events {
     /// Purges the events of this batch, and notes the purge for earlier ones.
     pub fn purge(&mut self, purge: Purge) {
         let applied = &mut self.applied;
-        let events = applied.events.iter_mut().chain(&mut applied.jobs.events);
+        let events = applied
+            .events
+            .iter_mut()
+            .chain(&mut applied.large_changes.events);
         events.for_each(|event| event.purge(&purge));
         applied.purges.push(purge);
     }
@@ -337,13 +341,17 @@ impl Events {
         self.applied.erased.push(erased);
     }
 
-    pub fn note_start(&mut self, job: &Job) {
-        let started = (job.revision, job.namespace.clone(), job.target.clone());
-        self.applied.jobs.started.push(started);
+    pub fn note_start(&mut self, large: &LargeChange) {
+        let started = (
+            large.revision,
+            large.namespace.clone(),
+            large.target.clone(),
+        );
+        self.applied.large_changes.started.push(started);
     }
 
-    pub fn note_completion(&mut self, job: &Job) {
-        self.applied.jobs.completed.push(job.revision);
+    pub fn note_completion(&mut self, large: &LargeChange) {
+        self.applied.large_changes.completed.push(large.revision);
     }
 
     /// Notes the jobs that steps have popped.

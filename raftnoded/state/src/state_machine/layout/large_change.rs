@@ -2,7 +2,7 @@ use bytes::Bytes;
 use common::{
     Error,
     protocol::Revert,
-    types::{LargeChange, UndoReply, WatchTarget},
+    types::{self, UndoReply, WatchTarget},
 };
 use serde::{Deserialize, Serialize};
 
@@ -27,7 +27,7 @@ pub(crate) struct Span {
     pub(crate) life: Option<Life>,
 }
 
-impl Job {
+impl LargeChange {
     pub(crate) fn locked(&self) -> EngineError {
         EngineError::Locked {
             revision: self.revision,
@@ -72,8 +72,8 @@ impl Job {
     }
 
     /// Returns its progress.
-    pub fn describe(&self) -> LargeChange {
-        let mut change = LargeChange::default();
+    pub fn describe(&self) -> types::LargeChange {
+        let mut change = types::LargeChange::default();
         (change.revision, change.prefix) = (self.revision, self.target.prefix().clone());
         change.is_undo = !self.is_delete();
         (change.done, change.total) = (self.done, self.total);
@@ -83,7 +83,7 @@ impl Job {
 
 /// A change that runs in pieces.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Job {
+pub struct LargeChange {
     /// The index of its first log entry.
     pub revision: u64,
     pub(crate) date: u64,
@@ -98,7 +98,7 @@ pub struct Job {
     pub(crate) growth: (i64, i64),
 }
 
-/// The work that a job has left.
+/// The work that a large change has left.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Task {
     /// Deletes the keys after this one.
@@ -111,17 +111,17 @@ pub(crate) enum Task {
     Postpone { until: u64, next: Bytes },
 }
 
-/// Returns the running jobs, oldest first.
-pub fn jobs(reader: &dyn Reader) -> Result<Vec<Job>, EngineError> {
-    Ok(record::find(reader, Key::Jobs)?.unwrap_or_default())
+/// Returns the running large changes, oldest first.
+pub fn large_changes(reader: &dyn Reader) -> Result<Vec<LargeChange>, EngineError> {
+    Ok(record::find(reader, Key::LargeChanges)?.unwrap_or_default())
 }
 
-/// The leader's decision on an undo that runs as a job.
+/// The leader's decision on a large undo.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Decision {
-    /// The job ends, and has changed nothing.
+    /// The large change ends, and has changed nothing.
     Refuse(Error),
-    /// The job runs.
+    /// The large change runs.
     Run {
         /// The reply to its command.
         reply: UndoReply,

@@ -112,25 +112,25 @@ pub enum Upkeep {
         /// The space to free.
         bytes: u64,
     },
-    /// Applies the next piece of a job.
+    /// Applies the next piece of a large change.
     Advance {
-        /// The revision of the job.
+        /// The revision of the large change.
         job: u64,
         /// The maximum number of keys that a delete removes.
         limit: u32,
     },
-    /// Runs or refuses an undo that is a job.
+    /// Runs or refuses a large undo.
     Decide {
-        /// The revision of the job.
+        /// The revision of the large change.
         job: u64,
         /// The result of its plan.
         decision: Box<Decision>,
     },
-    /// Lets the limits of a history apply to a job.
+    /// Lets the limits of a history apply to a large change.
     Unspare {
         /// The id of the namespace.
         namespace: u32,
-        /// The revision of the job.
+        /// The revision of the large change.
         revision: u64,
     },
     /// Reports that the date has jumped to that of this entry.

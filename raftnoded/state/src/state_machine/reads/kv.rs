@@ -50,7 +50,7 @@ pub fn get(reader: &dyn Reader, get: &Get, now: u64) -> Result<Option<Entry>, St
 /// # Errors
 /// [`Rejection::NamespaceNotFound`]
 pub fn get_live(engine: &dyn Engine, get: &Get, now: u64) -> Result<Option<Entry>, StoreError> {
-    // A job that starts after this check is later than the revision of the read, like any concurrent write.
+    // A large change that starts after this check is later than the revision of the read, like any concurrent write.
     require_unlocked(engine, &get.namespace, KeyRange::of_key(&get.key))?;
     let Some(found) = find(engine, get)? else {
         return Ok(None);

@@ -69,7 +69,7 @@ pub fn preview_delete(
             recorder::is_small(stored_keys, bytes, PIECE_KEYS)
                 || (!recorder::is_short(room) && disk_has(bytes))
         }
-        // Only a job is spared in a shortage.
+        // Only a large change is spared in a shortage.
         PreviewDelete::Keys(_) => recorder::fits(bytes, if shortage.bytes > 0 { 0 } else { room }),
     };
     preview.irreversible = match history::find(view, id)? {

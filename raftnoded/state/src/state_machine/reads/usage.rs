@@ -4,20 +4,20 @@ use crate::engine::{EngineError, Reader};
 use crate::state_machine::derived::quota::{self, Hidden};
 use crate::state_machine::layout::globals::clock;
 use crate::state_machine::layout::keys::{self, Key};
-use crate::state_machine::layout::large_change::{Job, jobs};
+use crate::state_machine::layout::large_change::{LargeChange, large_changes};
 use crate::state_machine::layout::namespace;
 use crate::state_machine::layout::record::{self, NamespaceRecord, scan};
 use crate::state_machine::refusal::StoreError;
 
-/// Describes a namespace. A job counts only when it is complete.
+/// Describes a namespace. A large change counts only when it is complete.
 pub(crate) fn info(
     name: &str,
     record: &NamespaceRecord,
     hidden: Hidden,
-    jobs: &[Job],
+    running: &[LargeChange],
 ) -> NamespaceInfo {
-    let job = jobs.iter().find(|job| job.id == record.id);
-    let (keys, bytes) = job.map_or((0, 0), |job| job.growth);
+    let large = running.iter().find(|large| large.id == record.id);
+    let (keys, bytes) = large.map_or((0, 0), |large| large.growth);
     let before = |count: u64, growth: i64| count.saturating_add_signed(growth.saturating_neg());
     NamespaceInfo {
         name: name.to_owned(),
@@ -36,13 +36,13 @@ pub(crate) fn info(
 pub fn describe(reader: &dyn Reader, name: &str) -> Result<NamespaceInfo, StoreError> {
     let record = namespace::require(reader, name)?;
     let hidden = quota::hidden(reader, record.id, clock(reader)?, usize::MAX)?;
-    Ok(info(name, &record, hidden, &jobs(reader)?))
+    Ok(info(name, &record, hidden, &large_changes(reader)?))
 }
 
 /// Returns all namespaces, ordered by name.
 pub fn namespaces(reader: &dyn Reader) -> Result<Vec<NamespaceInfo>, EngineError> {
     let hidden = quota::all_hidden(reader, clock(reader)?)?;
-    let (mut all, jobs) = (Vec::new(), jobs(reader)?);
+    let (mut all, running) = (Vec::new(), large_changes(reader)?);
     for found in scan(reader, keys::namespaces(), false) {
         let (key, value) = found?;
         let key = Key::decode(&key)?;
@@ -51,7 +51,7 @@ pub fn namespaces(reader: &dyn Reader) -> Result<Vec<NamespaceInfo>, EngineError
         };
         let record: NamespaceRecord = record::decode(key, &value)?;
         let hidden = hidden.get(&record.id).copied().unwrap_or_default();
-        all.push(info(name, &record, hidden, &jobs));
+        all.push(info(name, &record, hidden, &running));
     }
     Ok(all)
 }

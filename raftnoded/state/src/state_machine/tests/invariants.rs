@@ -151,9 +151,12 @@ fn read(reader: &dyn Reader) -> Walk {
             Key::Swept => walk.swept = record::decode(key, &value).unwrap(),
             Key::Epoch => walk.epoch = record::decode(key, &value).unwrap(),
             Key::SweptDates => walk.swept_dates = record::find(reader, key).unwrap(),
-            Key::Jumps | Key::Jobs | Key::JobOutcome(_) | Key::JobPiece(..) => {}
-            Key::JobStart(job) => {
-                let running = crate::state_machine::jobs(reader).unwrap();
+            Key::Jumps
+            | Key::LargeChanges
+            | Key::LargeChangeOutcome(_)
+            | Key::LargeChangePiece(..) => {}
+            Key::LargeChangeStart(job) => {
+                let running = crate::state_machine::large_changes(reader).unwrap();
                 assert!(running.iter().any(|it| it.revision == job));
             }
             Key::Date(date, id, user_key) => {
@@ -326,7 +329,7 @@ fn check_histories(walk: &Walk) {
             history.bytes
         );
         assert!(
-            history.large.is_sorted_by(|a, b| a.0 < b.0 && a.1 > b.1),
+            history.largest.is_sorted_by(|a, b| a.0 < b.0 && a.1 > b.1),
             "{history:?}"
         );
     }

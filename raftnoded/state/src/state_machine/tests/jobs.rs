@@ -55,7 +55,7 @@ impl Store {
     /// Applies the step that a leader would propose. Returns the outcome after the last one.
     pub(super) fn step_job(&mut self, job: u64, limit: u32) -> Option<Result<Outcome, Error>> {
         let view = self.engine().snapshot();
-        let step = match super::jobs(&*view).unwrap()[0].unplanned() {
+        let step = match super::large_changes(&*view).unwrap()[0].unplanned() {
             None => Upkeep::Advance { job, limit },
             Some(revert) => {
                 let decision = Box::new(match plan_revert(&*view, revert, 0, limit) {
@@ -67,7 +67,7 @@ impl Store {
         };
         self.apply(&[Work::Upkeep(step)]);
         Some(
-            job_outcome(&**self.engine(), job, 0)
+            large_change_outcome(&**self.engine(), job, 0)
                 .unwrap()?
                 .map_err(Error::from),
         )
@@ -209,7 +209,7 @@ fn a_retry_finds_its_job_and_a_locked_write_runs_later() {
         limit: 9,
     })]);
     assert_eq!(store.keys_with(""), Ok(1));
-    let of_other_user = job_outcome(&**store.engine(), revision, 7).unwrap();
+    let of_other_user = large_change_outcome(&**store.engine(), revision, 7).unwrap();
     assert!(of_other_user.unwrap().is_err());
 }
 

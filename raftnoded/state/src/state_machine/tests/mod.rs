@@ -42,7 +42,7 @@ use common::{
 };
 
 use super::{
-    Event,
+    Event, LargeChange,
     apply::retry,
     layout::{
         keys, namespace,

@@ -113,9 +113,9 @@ fn with_decision(engine: &dyn Engine, last: Option<Position>, input: &str) -> St
     for (key, value) in Applier::new(engine).unwrap().finish(last).writes.iter() {
         view.put(key, value.unwrap().clone());
     }
-    let all = crate::state_machine::jobs(&view).unwrap();
+    let all = crate::state_machine::large_changes(&view).unwrap();
     let found = all.iter().find(|it| it.revision == job);
-    let revert = found.and_then(Job::unplanned).expect(input);
+    let revert = found.and_then(LargeChange::unplanned).expect(input);
     let keys = crate::limits::PIECE_KEYS;
     let decision = Box::new(match plan_revert(&view, revert, EPOCH + now, keys) {
         Ok(plan) => plan.accept(true),
@@ -210,7 +210,7 @@ fn replay(store: &Store, fixture: &str) -> Vec<String> {
             format!("reply {}", serde_json::to_string(&reply).unwrap()),
         ]);
         let effects = lines.len();
-        for event in applied.events.iter().chain(&applied.jobs.events) {
+        for event in applied.events.iter().chain(&applied.large_changes.events) {
             let read = event.read(true, false).unwrap();
             let (key, bytes) = (read.key.escape_ascii(), postcard::to_stdvec(&read).unwrap());
             lines.push(format!("event {}/{key} {}", event.namespace, hex(&bytes)));
@@ -228,10 +228,10 @@ fn replay(store: &Store, fixture: &str) -> Vec<String> {
             let bytes = postcard::to_stdvec(bookmark).unwrap();
             lines.push(format!("bookmark {}", hex(&bytes)));
         }
-        for (job, ..) in &applied.jobs.started {
+        for (job, ..) in &applied.large_changes.started {
             lines.push(format!("job {job} starts"));
         }
-        for job in &applied.jobs.completed {
+        for job in &applied.large_changes.completed {
             lines.push(format!("job {job} ends"));
         }
         write(&mut lines, applied.writes);

@@ -1,4 +1,4 @@
-//! The log entries that continue a job. Two leaders may propose the same step, so one that is not due changes nothing.
+//! The log entries that continue a large change. Two leaders may propose the same step, so one that is not due changes nothing.
 
 use std::ops::Bound;
 
@@ -10,27 +10,31 @@ use crate::engine::EngineError;
 use crate::state_machine::commands::{delete, large_change::postpone, undo::restore};
 use crate::state_machine::derived::history::large;
 use crate::state_machine::layout::keys::Key;
-use crate::state_machine::layout::large_change::{Decision, Job, Piece, Task};
+use crate::state_machine::layout::large_change::{Decision, LargeChange, Piece, Task};
 use crate::state_machine::layout::{namespace, record};
 use crate::state_machine::refusal::{Reply, StoreError};
 use crate::state_machine::store::Store;
 
-fn find(store: &Store<'_>, revision: u64) -> Option<Job> {
+fn find(store: &Store<'_>, revision: u64) -> Option<LargeChange> {
     let mut running = store.locks.holders().iter();
-    running.find(|job| job.revision == revision).cloned()
+    running.find(|large| large.revision == revision).cloned()
 }
 
-/// Stores the progress of a job, or ends it with its reply.
-fn update(store: &mut Store<'_>, job: &mut Job, reply: Option<Reply>) -> Result<(), EngineError> {
+/// Stores the progress of a large change, or ends it with its reply.
+fn update(
+    store: &mut Store<'_>,
+    large: &mut LargeChange,
+    reply: Option<Reply>,
+) -> Result<(), EngineError> {
     if let Some(reply) = &reply {
-        outcome::store(store, job, reply)?;
+        outcome::store(store, large, reply)?;
     }
-    if reply.is_some() && postpone::finish(store, job)? {
-        large::end(&mut store.recorder, &mut store.cx, job)?;
-        store.cx.locks.release(&mut store.cx.batch, job.revision);
-        store.events.note_completion(job);
+    if reply.is_some() && postpone::finish(store, large)? {
+        large::end(&mut store.recorder, &mut store.cx, large)?;
+        store.cx.locks.release(&mut store.cx.batch, large.revision);
+        store.events.note_completion(large);
     } else {
-        store.cx.locks.put(&mut store.cx.batch, job.clone());
+        store.cx.locks.put(&mut store.cx.batch, large.clone());
     }
     Ok(())
 }
@@ -40,11 +44,11 @@ pub(crate) fn decide(
     revision: u64,
     decision: &Decision,
 ) -> Result<(), EngineError> {
-    let Some(mut job) = find(store, revision).filter(|job| job.unplanned().is_some()) else {
+    let Some(mut large) = find(store, revision).filter(|large| large.unplanned().is_some()) else {
         return Ok(());
     };
     match decision {
-        Decision::Refuse(error) => update(store, &mut job, Some(Err(error.clone().into()))),
+        Decision::Refuse(error) => update(store, &mut large, Some(Err(error.clone().into()))),
         Decision::Run {
             reply,
             pieces,
@@ -53,56 +57,58 @@ pub(crate) fn decide(
         } => {
             for (number, piece) in (0..).zip(pieces) {
                 store.batch.put(
-                    Key::JobPiece(revision, number).encode(),
+                    Key::LargeChangePiece(revision, number).encode(),
                     record::encode(piece),
                 );
             }
-            job.task = Task::Restore(0..pieces.len() as u32);
-            job.total = Some(reply.restored.saturating_add(reply.deleted));
+            large.task = Task::Restore(0..pieces.len() as u32);
+            large.total = Some(reply.restored.saturating_add(reply.deleted));
             match is_recorded {
-                true => large::renew(&mut store.recorder, &mut store.cx, &job, *first)?,
-                false => large::abandon(&mut store.recorder, &mut store.cx, &job)?,
+                true => large::renew(&mut store.recorder, &mut store.cx, &large, *first)?,
+                false => large::abandon(&mut store.recorder, &mut store.cx, &large)?,
             }
             let mut reply = Box::new(reply.clone());
             reply.revision = revision;
-            outcome::store(store, &job, &Ok(Outcome::Undone(reply)))?;
-            update(store, &mut job, None)
+            outcome::store(store, &large, &Ok(Outcome::Undone(reply)))?;
+            update(store, &mut large, None)
         }
     }
 }
 
-/// Applies the next piece of a job. That of a delete has at most `limit` keys.
+/// Applies the next piece of a large change. That of a delete has at most `limit` keys.
 pub(crate) fn advance(store: &mut Store<'_>, revision: u64, limit: u32) -> Result<(), EngineError> {
-    let Some(mut job) = find(store, revision) else {
+    let Some(mut large) = find(store, revision) else {
         return Ok(());
     };
     let index = std::mem::replace(&mut store.index, revision);
-    let reply = apply_piece(store, &mut job, limit);
+    let reply = apply_piece(store, &mut large, limit);
     store.index = index;
     match reply {
-        Ok(reply) => update(store, &mut job, reply),
+        Ok(reply) => update(store, &mut large, reply),
         Err(StoreError::Engine(error)) => Err(error),
         // The namespace exists, and no quota applies.
-        Err(StoreError::Refused(refusal)) => Err(record::corrupt(Key::Jobs, refusal.to_string())),
+        Err(StoreError::Refused(refusal)) => {
+            Err(record::corrupt(Key::LargeChanges, refusal.to_string()))
+        }
     }
 }
 
 /// Returns the reply after the last piece.
 fn apply_piece(
     store: &mut Store<'_>,
-    job: &mut Job,
+    large: &mut LargeChange,
     limit: u32,
 ) -> Result<Option<Reply>, StoreError> {
-    let before = namespace::require(&store.batch, &job.namespace)?;
-    let reply = match job.task.clone() {
+    let before = namespace::require(&store.batch, &large.namespace)?;
+    let reply = match large.task.clone() {
         Task::Plan(_) => None,
-        Task::Delete(after) => delete_piece(store, job, after, limit)?,
-        Task::Restore(numbers) => restore_piece(store, job, numbers)?,
-        Task::Postpone { .. } => Some(stored_reply(store, job)?),
+        Task::Delete(after) => delete_piece(store, large, after, limit)?,
+        Task::Restore(numbers) => restore_piece(store, large, numbers)?,
+        Task::Postpone { .. } => Some(stored_reply(store, large)?),
     };
-    let after = namespace::require(&store.batch, &job.namespace)?;
-    let (keys, bytes) = job.growth;
-    job.growth = (
+    let after = namespace::require(&store.batch, &large.namespace)?;
+    let (keys, bytes) = large.growth;
+    large.growth = (
         keys.wrapping_add_unsigned(after.keys.wrapping_sub(before.keys)),
         bytes.wrapping_add_unsigned(after.bytes.wrapping_sub(before.bytes)),
     );
@@ -111,47 +117,47 @@ fn apply_piece(
 
 fn delete_piece(
     store: &mut Store<'_>,
-    job: &mut Job,
+    large: &mut LargeChange,
     after: Option<Bytes>,
     limit: u32,
 ) -> Result<Option<Reply>, StoreError> {
     let start = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-    let rest = job.keys().within(start, Bound::Unbounded);
-    let (deleted, last) = delete::first_keys(store, &job.namespace, rest, limit as usize)?;
-    job.done += deleted;
+    let rest = large.keys().within(start, Bound::Unbounded);
+    let (deleted, last) = delete::first_keys(store, &large.namespace, rest, limit as usize)?;
+    large.done += deleted;
     let reply = last.is_none().then_some(DeleteReply {
-        deleted: job.done,
-        revision: job.revision,
+        deleted: large.done,
+        revision: large.revision,
         previous: Vec::new(),
     });
-    job.task = Task::Delete(last);
+    large.task = Task::Delete(last);
     Ok(reply.map(|reply| Ok(Outcome::Deleted(reply))))
 }
 
 fn restore_piece(
     store: &mut Store<'_>,
-    job: &mut Job,
+    large: &mut LargeChange,
     mut numbers: std::ops::Range<u32>,
 ) -> Result<Option<Reply>, StoreError> {
     if let Some(number) = numbers.next() {
-        let key = Key::JobPiece(job.revision, number);
+        let key = Key::LargeChangePiece(large.revision, number);
         let piece: Piece = record::find(&store.batch, key)?.ok_or_else(|| missing(key))?;
         store.batch.delete(key.encode());
         store.recorder.flush(&mut store.cx.batch);
-        let reverted = restore::apply(store, &job.namespace, &piece)?;
-        job.done += reverted.len() as u64;
-        large::release(&mut store.recorder, &mut store.cx, job, &reverted)?;
+        let reverted = restore::apply(store, &large.namespace, &piece)?;
+        large.done += reverted.len() as u64;
+        large::release(&mut store.recorder, &mut store.cx, large, &reverted)?;
     }
     if !numbers.is_empty() {
-        job.task = Task::Restore(numbers);
+        large.task = Task::Restore(numbers);
         return Ok(None);
     }
-    Ok(Some(stored_reply(store, job)?))
+    Ok(Some(stored_reply(store, large)?))
 }
 
-fn stored_reply(store: &Store<'_>, job: &Job) -> Result<Reply, EngineError> {
-    let reply = outcome::find(&store.batch, job.revision, job.user)?;
-    reply.ok_or_else(|| missing(Key::JobOutcome(job.revision)))
+fn stored_reply(store: &Store<'_>, large: &LargeChange) -> Result<Reply, EngineError> {
+    let reply = outcome::find(&store.batch, large.revision, large.user)?;
+    reply.ok_or_else(|| missing(Key::LargeChangeOutcome(large.revision)))
 }
 
 fn missing(key: Key<'_>) -> EngineError {

@@ -5,7 +5,7 @@ use crate::state_machine::commands::eviction;
 use crate::state_machine::derived::cache::{self, Amount};
 use crate::state_machine::derived::history;
 use crate::state_machine::layout::keys::NamespaceId;
-use crate::state_machine::layout::large_change::jobs;
+use crate::state_machine::layout::large_change::large_changes;
 use crate::state_machine::layout::namespace;
 use crate::state_machine::layout::proposal::Upkeep;
 use crate::state_machine::layout::record::NamespaceRecord;
@@ -66,8 +66,8 @@ pub fn due_evictions(
         .map(memory_of)
         .sum::<u64>()
         .saturating_sub(shortage.spared);
-    let jobs = jobs(reader)?;
-    spaces.retain(|space| jobs.iter().all(|job| job.id != space.id));
+    let running = large_changes(reader)?;
+    spaces.retain(|space| running.iter().all(|large| large.id != space.id));
     let largest = spaces
         .iter()
         .filter(|it| it.keys > 0)

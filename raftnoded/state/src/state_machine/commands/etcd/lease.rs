@@ -157,7 +157,7 @@ pub fn describe_lease(
     };
     let (mut keys, mut bytes) = (Vec::new(), 0);
     if with_keys {
-        // A job may have changed only some of them.
+        // A large change may have changed only some of them.
         require_unlocked(view, namespace, KeyRange::ALL)?;
         for found in lease::entries(view, native)? {
             let (place, _) = found?;

@@ -199,7 +199,7 @@ pub(crate) fn create_token(
     Ok(access::note_change(store))
 }
 
-/// Returns whether a write reads a history, or may start a job.
+/// Returns whether a write reads a history, or may start a large change.
 pub(crate) fn needs_history(write: &Write) -> bool {
     matches!(&write.action, Action::Txn(txn) if txn.reads_past() || txn.only_delete().is_some())
 }
@@ -211,7 +211,7 @@ pub(crate) fn run(store: &mut Store<'_>, write: &Write) -> Result<Outcome, Store
         _ => return Err(namespace::not_found(name)),
     };
     let answers = match write.action {
-        Action::Txn(ref txn) => match txn::delete_as_job(store, name, txn)? {
+        Action::Txn(ref txn) => match txn::delete_prefix(store, name, txn)? {
             Some(outcome) => return Ok(outcome),
             None => txn::run(store, name, &space, txn)?,
         },

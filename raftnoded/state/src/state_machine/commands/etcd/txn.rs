@@ -119,7 +119,7 @@ pub fn read(
 }
 
 /// Runs a delete by prefix as the native one does, which has no limit on the number of keys.
-pub(super) fn delete_as_job(
+pub(super) fn delete_prefix(
     store: &mut Store<'_>,
     name: &str,
     txn: &Txn,

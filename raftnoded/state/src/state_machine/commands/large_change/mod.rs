@@ -1,7 +1,7 @@
-//! Jobs: deletes by prefix and undos that are too large for one log entry.
+//! Large changes: deletes by prefix and undos that are too large for one log entry.
 //!
-//! The command stores a [`Job`], which locks a range of keys. The leader then proposes
-//! [`Upkeep::Advance`](super::Upkeep::Advance) until the job is complete, and other entries run in between. A new
+//! The command stores a [`LargeChange`], which locks a range of keys. The leader then proposes
+//! [`Upkeep::Advance`](super::Upkeep::Advance) until the large change is complete, and other entries run in between. A new
 //! leader continues, because the state has what is left. An undo first waits for its [`Decision`]: the leader plans
 //! it on a view, while the lock keeps that plan valid.
 //!
@@ -14,11 +14,11 @@
 //!
 //! # Invariants
 //!
-//! - All changes in the range have the revision of the first entry, until the job is complete. That includes the
+//! - All changes in the range have the revision of the first entry, until the large change is complete. That includes the
 //!   expiry of its keys, unless that is postponed.
-//! - No command and no read sees the range while the job runs. So the whole job appears to happen at its revision.
-//! - A job cannot fail after its first piece.
-//! - A namespace has at most one job. It keeps its id and its history until then.
+//! - No command and no read sees the range while the large change runs. So the whole large change appears to happen at its revision.
+//! - A large change cannot fail after its first piece.
+//! - A namespace has at most one large change. It keeps its id and its history until then.
 
 pub(crate) mod postpone;
 
@@ -27,11 +27,11 @@ use common::{protocol::Outcome, types::WatchTarget};
 use crate::engine::EngineError;
 use crate::limits::MAX_LARGE_CHANGES;
 use crate::state_machine::derived::history;
-use crate::state_machine::layout::large_change::{Job, Task};
+use crate::state_machine::layout::large_change::{LargeChange, Task};
 use crate::state_machine::layout::record::NamespaceRecord;
 use crate::state_machine::store::Store;
 
-/// Turns the current command into a job.
+/// Turns the current command into a large change.
 pub(crate) fn start(
     store: &mut Store<'_>,
     (name, space): (&str, &NamespaceRecord),
@@ -43,7 +43,7 @@ pub(crate) fn start(
         return Err(store.locks.holders()[0].locked());
     }
     let (revision, is_delete) = (store.index, matches!(task, Task::Delete(_)));
-    let job = Job {
+    let large = LargeChange {
         revision,
         date: store.date,
         user: store.author.user,
@@ -55,13 +55,13 @@ pub(crate) fn start(
         done: 0,
         growth: (0, 0),
     };
-    history::large::begin(&mut store.recorder, &mut store.cx, &job, !is_delete)?;
+    history::large::begin(&mut store.recorder, &mut store.cx, &large, !is_delete)?;
     // A delete must free space if that is short.
     if is_delete && store.recorder.is_short() {
-        history::large::abandon(&mut store.recorder, &mut store.cx, &job)?;
+        history::large::abandon(&mut store.recorder, &mut store.cx, &large)?;
     }
-    postpone::begin(store, &job);
-    store.events.note_start(&job);
-    store.cx.locks.put(&mut store.cx.batch, job);
+    postpone::begin(store, &large);
+    store.events.note_start(&large);
+    store.cx.locks.put(&mut store.cx.batch, large);
     Ok(Outcome::Started(revision))
 }

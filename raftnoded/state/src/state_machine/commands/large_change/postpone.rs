@@ -18,27 +18,32 @@ use crate::limits::{MIN_REPRIEVE_MS, PIECE_BYTES, PIECE_KEYS};
 use crate::state_machine::context::lookup;
 use crate::state_machine::layout::deadlines;
 use crate::state_machine::layout::keys::{self, Due, Key, NamespaceId};
-use crate::state_machine::layout::large_change::{Job, Task, jobs};
+use crate::state_machine::layout::large_change::{LargeChange, Task, large_changes};
 use crate::state_machine::layout::record::{self, Life, scan};
 use crate::state_machine::store::{Store, write};
 
-/// Notes the start of a job. The keys of a delete are lost anyway.
-pub(crate) fn begin(store: &mut Store<'_>, job: &Job) {
-    if store.has(Feature::Owners) && !job.is_delete() {
+/// Notes the start of a large change. The keys of a delete are lost anyway.
+pub(crate) fn begin(store: &mut Store<'_>, large: &LargeChange) {
+    if store.has(Feature::Owners) && !large.is_delete() {
         let start = record::encode(&store.clock);
-        store.batch.put(Key::JobStart(job.revision).encode(), start);
+        store
+            .batch
+            .put(Key::LargeChangeStart(large.revision).encode(), start);
     }
 }
 
-/// Returns the clock at the start of a job, if it postpones expiry.
-fn start_of(reader: &dyn Reader, job: &Job) -> Result<Option<u64>, EngineError> {
-    record::find(reader, Key::JobStart(job.revision))
+/// Returns the clock at the start of a large change, if it postpones expiry.
+fn start_of(reader: &dyn Reader, large: &LargeChange) -> Result<Option<u64>, EngineError> {
+    record::find(reader, Key::LargeChangeStart(large.revision))
 }
 
-/// Returns that start for the job in a namespace. The keys that were live then are still live for its plan.
+/// Returns that start for the large change in a namespace. The keys that were live then are still live for its plan.
 pub(crate) fn start_in(reader: &dyn Reader, namespace: &str) -> Result<Option<u64>, EngineError> {
-    match jobs(reader)?.iter().find(|job| job.namespace == namespace) {
-        Some(job) => start_of(reader, job),
+    match large_changes(reader)?
+        .iter()
+        .find(|large| large.namespace == namespace)
+    {
+        Some(large) => start_of(reader, large),
         None => Ok(None),
     }
 }
@@ -47,7 +52,7 @@ fn new_end(start: u64, clock: u64) -> u64 {
     clock.saturating_add(MIN_REPRIEVE_MS.max(clock.saturating_sub(start)))
 }
 
-/// Postpones a key whose TTL ends at `end`, if a job has kept its owner away. Returns the bytes that this has written.
+/// Postpones a key whose TTL ends at `end`, if a large change has kept its owner away. Returns the bytes that this has written.
 pub(crate) fn instead_of_expiry(
     store: &mut Store<'_>,
     (id, key): (NamespaceId, &[u8]),
@@ -57,9 +62,9 @@ pub(crate) fn instead_of_expiry(
         .locks
         .holders()
         .iter()
-        .find(|job| job.has_key(id, key))
+        .find(|large| large.has_key(id, key))
     {
-        Some(job) => start_of(&store.batch, job)?,
+        Some(large) => start_of(&store.batch, large)?,
         None => None,
     };
     // A key that had expired before must not return.
@@ -86,12 +91,12 @@ pub(crate) fn before_change(
     Ok(())
 }
 
-/// Postpones the next keys of a job that has made all its changes. Returns whether none are left.
-pub(crate) fn finish(store: &mut Store<'_>, job: &mut Job) -> Result<bool, EngineError> {
-    let Some(start) = start_of(&store.batch, job)? else {
+/// Postpones the next keys of a large change that has made all its changes. Returns whether none are left.
+pub(crate) fn finish(store: &mut Store<'_>, large: &mut LargeChange) -> Result<bool, EngineError> {
+    let Some(start) = start_of(&store.batch, large)? else {
         return Ok(true);
     };
-    let (until, range) = match &job.task {
+    let (until, range) = match &large.task {
         Task::Postpone { until, next } => {
             let next = Bound::Included(RawKey::join(&[next]));
             (*until, (next, keys::deadlines(0).1))
@@ -110,16 +115,18 @@ pub(crate) fn finish(store: &mut Store<'_>, job: &mut Job) -> Result<bool, Engin
         }
         if count == PIECE_KEYS || bytes >= PIECE_BYTES {
             let next = Bytes::copy_from_slice(&place);
-            job.task = Task::Postpone { until, next };
+            large.task = Task::Postpone { until, next };
             return Ok(false);
         }
         if let Due::Entry(id, key) = due
-            && job.has_key(id, key)
+            && large.has_key(id, key)
         {
             // Expiry does not look before its last sweep.
             bytes += write::postpone(store, id, key, until.max(store.clock))?;
         }
     }
-    store.batch.delete(Key::JobStart(job.revision).encode());
+    store
+        .batch
+        .delete(Key::LargeChangeStart(large.revision).encode());
     Ok(true)
 }

@@ -1,6 +1,6 @@
 //! Reverts changes, as a new revision.
 //!
-//! A preview, a small undo and a [job] all make the same [`plan`](mod@plan), so a dry run agrees with the real one.
+//! A preview, a small undo and a large one all make the same [`plan`](mod@plan), so a dry run agrees with the real one.
 //!
 //! | file | job |
 //! | --- | --- |
@@ -50,7 +50,7 @@ pub(crate) fn revert(store: &mut Store<'_>, request: &Revert) -> Result<Outcome,
     let log = Log::open(&store.batch, name, store.index - 1)?;
     store.locks.require_none(log.space.id)?;
     let mut revert = request.clone();
-    // A job is planned later, when a duration would name another moment.
+    // A large undo is planned later, when a duration would name another moment.
     if let Reverted::After(moment) = &mut revert.changes {
         *moment = revision_at(&log, *moment, store.date)?.into();
     }

@@ -69,7 +69,7 @@ impl UndoNeeds {
 }
 
 impl Plan {
-    /// Returns the decision that runs the plan as a job.
+    /// Returns the decision that runs the plan in pieces.
     pub fn accept(self, is_recorded: bool) -> Decision {
         Decision::Run {
             reply: self.preview.effects,
@@ -157,7 +157,7 @@ impl Planner<'_> {
     ) -> Result<(), EngineError> {
         let head = change.head;
         if role == Role::OtherKey {
-            let mut spared = self.log.history.jobs.spared.iter();
+            let mut spared = self.log.history.large.spared.iter();
             self.plan.needs.is_partial |= change.old.is_some()
                 && (!self.is_to_moment() || spared.any(|it| it.revision == head.revision));
             return Ok(());

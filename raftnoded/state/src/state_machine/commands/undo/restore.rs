@@ -143,12 +143,12 @@ pub(crate) fn apply(
             continue;
         };
         let (head, value) = record::decode_entry(Key::Entry(id, key), stored)?;
-        // The entry that held the value has expired during a job that is not recorded.
+        // The entry that held the value has expired during a large change that is not recorded.
         if head.sketch.is_some() {
             continue;
         }
         let mut life = life.unwrap_or(head.life);
-        // It was live at the revision of the job, and expires next. Its lease may be gone.
+        // It was live at the revision of the large change, and expires next. Its lease may be gone.
         let has_ended = entry::end_of(&store.batch, life)?.is_some_and(|it| it <= store.clock);
         // As a TTL, a date would be postponed.
         if has_ended && !(matches!(life, Life::Date(_)) && store.has(Feature::Owners)) {

@@ -1,6 +1,6 @@
-//! The changes of [jobs](crate::state_machine::job) in a history.
+//! The pieces of [large changes](crate::state_machine::commands::large_change) in a history.
 //!
-//! The log is ordered by revision, but other keys change while a job runs. So a job reserves a range of chunk numbers
+//! The log is ordered by revision, but other keys change while a large change runs. So it reserves a range of chunk numbers
 //! when it starts, and fills the first of them. Later revisions go after that range.
 //!
 //! A large change is the most likely to be regretted, and the first to exceed a limit. So it is [`Spared`] for a while.
@@ -18,21 +18,21 @@ use crate::engine::EngineError;
 use crate::limits::{CHUNK_OVERHEAD, LARGE_CHUNK_BYTES, MAX_SPARED, RESERVED_CHUNKS};
 use crate::state_machine::context::Context;
 use crate::state_machine::layout::keys::{Key, NamespaceId};
-use crate::state_machine::layout::large_change::Job;
+use crate::state_machine::layout::large_change::LargeChange;
 use crate::state_machine::layout::record;
 
-/// How long a history spares a job.
+/// How long a history spares a large change.
 pub(crate) const SPARED_FOR: Duration = Duration::from_secs(3600);
 
-/// The part of a history's record that concerns jobs.
+/// The part of a history's record that concerns large changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct JobState {
+pub(crate) struct LargeChangeState {
     pub running: Option<Running>,
     /// Ordered by revision.
     pub spared: Vec<Spared>,
 }
 
-/// The chunks of the running job.
+/// The chunks of the running large change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Running {
     /// The first chunk that it still needs. Trimming stops there.
@@ -54,7 +54,7 @@ pub(crate) struct Spared {
     pub bytes: u64,
 }
 
-impl JobState {
+impl LargeChangeState {
     fn spare(&mut self, spared: Spared) {
         self.spared.retain(|it| it.revision != spared.revision);
         self.spared.sort_by_key(|it| std::cmp::Reverse(it.bytes));
@@ -78,15 +78,15 @@ fn change(
     Ok(())
 }
 
-/// Reserves the chunks of a new job. If it `reads_past`, all earlier ones stay, too.
+/// Reserves the chunks of a new large change. If it `reads_past`, all earlier ones stay, too.
 pub(crate) fn begin(
     recorder: &mut Recorder,
     cx: &mut Context<'_>,
-    job: &Job,
+    large: &LargeChange,
     reads_past: bool,
 ) -> Result<(), EngineError> {
-    change(recorder, cx, job.id, |_, history| {
-        history.jobs.running = Some(Running {
+    change(recorder, cx, large.id, |_, history| {
+        history.large.running = Some(Running {
             pinned: if reads_past {
                 history.first
             } else {
@@ -97,19 +97,19 @@ pub(crate) fn begin(
             bytes: 0,
         });
         history.end += RESERVED_CHUNKS;
-        (history.open_ms, history.newest_ms) = (None, job.date);
+        (history.open_ms, history.newest_ms) = (None, large.date);
         Ok(())
     })
 }
 
-/// Records no more changes of a job. The history then starts after it, and the leader trims the earlier chunks.
+/// Stops recording a large change. The history then starts after it, and the leader trims the earlier chunks.
 pub(crate) fn abandon(
     recorder: &mut Recorder,
     cx: &mut Context<'_>,
-    job: &Job,
+    large: &LargeChange,
 ) -> Result<(), EngineError> {
-    change(recorder, cx, job.id, |_, history| {
-        history.raise_floor(job.revision, job.date);
+    change(recorder, cx, large.id, |_, history| {
+        history.raise_floor(large.revision, large.date);
         Ok(())
     })
 }
@@ -118,15 +118,15 @@ pub(crate) fn abandon(
 pub(crate) fn renew(
     recorder: &mut Recorder,
     cx: &mut Context<'_>,
-    job: &Job,
+    large: &LargeChange,
     revision: u64,
 ) -> Result<(), EngineError> {
-    change(recorder, cx, job.id, |_, history| {
+    change(recorder, cx, large.id, |_, history| {
         let bytes = history.sizes_of(revision).next().copied();
         if let Some(bytes) = bytes {
-            history.jobs.spare(Spared {
+            history.large.spare(Spared {
                 revision,
-                date: job.date,
+                date: large.date,
                 bytes,
             });
         }
@@ -139,15 +139,15 @@ pub(crate) fn append_changes(
     recorder: &mut Recorder,
     cx: &mut Context<'_>,
 ) -> Result<(), EngineError> {
-    if recorder.of_jobs.is_empty() {
+    if recorder.locked.is_empty() {
         return Ok(());
     }
-    let waiting = std::mem::take(&mut recorder.of_jobs);
+    let waiting = std::mem::take(&mut recorder.locked);
     let running = cx.locks.holders().to_vec();
-    for job in &running {
-        let own = waiting.iter().filter(|it| it.id == job.id);
-        change(recorder, cx, job.id, |cx, history| {
-            append(cx, history, job, own)
+    for large in &running {
+        let own = waiting.iter().filter(|it| it.id == large.id);
+        change(recorder, cx, large.id, |cx, history| {
+            append(cx, history, large, own)
         })?;
     }
     Ok(())
@@ -156,23 +156,23 @@ pub(crate) fn append_changes(
 fn append<'a>(
     cx: &mut Context<'_>,
     history: &mut HistoryRecord,
-    job: &Job,
+    large: &LargeChange,
     waiting: impl Iterator<Item = &'a Waiting>,
 ) -> Result<(), EngineError> {
-    let is_recorded = history.floor < job.revision;
-    let Some(running) = history.jobs.running.as_mut().filter(|_| is_recorded) else {
+    let is_recorded = history.floor < large.revision;
+    let Some(running) = history.large.running.as_mut().filter(|_| is_recorded) else {
         return Ok(());
     };
     let (mut changes, mut replaced) = (Vec::new(), Vec::new());
     let mut waiting = waiting.peekable();
     while let Some(change) = waiting.next() {
         change
-            .head(job.revision, job.date, job.user)?
+            .head(large.revision, large.date, large.user)?
             .append(change.key(), &mut changes);
         replaced.extend_from_slice(change.old.as_deref().unwrap_or_default());
         let size = changes.len() + replaced.len();
         if size >= LARGE_CHUNK_BYTES || waiting.peek().is_none() {
-            log::write(&mut cx.batch, job.id, running.next, &changes, &replaced);
+            log::write(&mut cx.batch, large.id, running.next, &changes, &replaced);
             running.next += 1;
             running.bytes += size as u64 + CHUNK_OVERHEAD;
             history.bytes += size as u64 + CHUNK_OVERHEAD;
@@ -183,55 +183,55 @@ fn append<'a>(
     Ok(())
 }
 
-/// Frees the values of the changes that a job has reverted, because the current entries have them now. The places
+/// Frees the values of the changes that a large undo has reverted, because the current entries have them now. The places
 /// are in the order of the log.
 pub(crate) fn release(
     recorder: &mut Recorder,
     cx: &mut Context<'_>,
-    job: &Job,
+    large: &LargeChange,
     reverted: &[Place],
 ) -> Result<(), EngineError> {
-    change(recorder, cx, job.id, |cx, history| {
+    change(recorder, cx, large.id, |cx, history| {
         for places in reverted.chunk_by(|a, b| a.0 == b.0) {
             let chunk = places[0].0;
             let shorten = |change: &log::Change<'_>, stored: &[u8]| -> Result<_, EngineError> {
-                let (head, value) = record::decode_entry(Key::Entry(job.id, change.key), stored)?;
+                let (head, value) = record::decode_entry(Key::Entry(large.id, change.key), stored)?;
                 // The undo of an expiry may have deleted the key instead.
                 let is_restored =
                     !change.head.is_expiry() && places.binary_search(&change.place).is_ok();
                 let reference = (is_restored && head.sketch.is_none())
-                    .then(|| record::reference(&head, value.len() as u64, job.revision));
+                    .then(|| record::reference(&head, value.len() as u64, large.revision));
                 Ok(reference.filter(|it| it.len() < stored.len()))
             };
-            limits::rewrite(&mut cx.batch, (job.id, chunk), history, shorten)?;
-            if let Some(running) = &mut history.jobs.running {
+            limits::rewrite(&mut cx.batch, (large.id, chunk), history, shorten)?;
+            if let Some(running) = &mut history.large.running {
                 running.pinned = chunk.min(running.first);
             }
         }
         history.order_large();
         Ok(())
     })?;
-    // A job that is not recorded needs the memory of the chunks that it has passed.
-    limits::trim(recorder, cx, job.id, 0)
+    // An undo that is not recorded needs the memory of the chunks that it has passed.
+    limits::trim(recorder, cx, large.id, 0)
 }
 
-/// Completes the changes of a job.
+/// Records the end of a large change.
 pub(crate) fn end(
     recorder: &mut Recorder,
     cx: &mut Context<'_>,
-    job: &Job,
+    large: &LargeChange,
 ) -> Result<(), EngineError> {
     append_changes(recorder, cx)?;
-    change(recorder, cx, job.id, |cx, history| {
-        let (revision, date) = (job.revision, cx.date);
-        let bytes = history.jobs.running.take().map_or(0, |it| it.bytes);
+    change(recorder, cx, large.id, |cx, history| {
+        let (revision, date) = (large.revision, cx.date);
+        let bytes = history.large.running.take().map_or(0, |it| it.bytes);
         if history.floor < revision && bytes > 0 {
-            history.jobs.spare(Spared {
+            history.large.spare(Spared {
                 revision,
                 date,
                 bytes,
             });
-            history.large.push((revision, bytes));
+            history.largest.push((revision, bytes));
             history.order_large();
         }
         Ok(())
@@ -246,16 +246,13 @@ pub(crate) fn unspare(
     revision: u64,
 ) -> Result<(), EngineError> {
     change(recorder, cx, id, |cx, history| {
-        history.jobs.spared.retain(|it| it.revision != revision);
-        if let Some(job) = cx
-            .locks
-            .holders()
-            .iter()
-            .find(|it| it.revision == revision && it.is_delete())
-            && let Some(running) = &mut history.jobs.running
+        history.large.spared.retain(|it| it.revision != revision);
+        let mut holders = cx.locks.holders().iter();
+        if let Some(large) = holders.find(|it| it.revision == revision && it.is_delete())
+            && let Some(running) = &mut history.large.running
         {
             running.pinned = running.next;
-            history.raise_floor(revision, job.date);
+            history.raise_floor(revision, large.date);
         }
         Ok(())
     })

@@ -19,7 +19,7 @@ use crate::limits::{RESERVED_HISTORY_BYTES, TRIM_BYTES, TRIM_CHUNKS};
 use crate::state_machine::context::{Context, date::Today};
 use crate::state_machine::derived::history;
 use crate::state_machine::layout::keys::{Key, NamespaceId};
-use crate::state_machine::layout::large_change::{Job, jobs};
+use crate::state_machine::layout::large_change::{LargeChange, large_changes};
 use crate::state_machine::layout::namespace;
 use crate::state_machine::layout::proposal::Upkeep;
 use crate::state_machine::layout::record::{self, NamespaceRecord};
@@ -266,13 +266,14 @@ pub fn due_trims(
     for found in history::all(reader) {
         let (id, history) = found?;
         // The chunks of a delete could fill the disk before compactions free its entries.
-        if shortage.is_urgent && history.jobs.running.is_some() {
-            let is_recorded =
-                |job: &Job| job.id == id && job.is_delete() && history.floor < job.revision;
-            let recorded = jobs(reader)?.into_iter().find(is_recorded);
-            due.extend(recorded.map(|job| Upkeep::Unspare {
+        if shortage.is_urgent && history.large.running.is_some() {
+            let is_recorded = |large: &LargeChange| {
+                large.id == id && large.is_delete() && history.floor < large.revision
+            };
+            let recorded = large_changes(reader)?.into_iter().find(is_recorded);
+            due.extend(recorded.map(|large| Upkeep::Unspare {
                 namespace: id,
-                revision: job.revision,
+                revision: large.revision,
             }));
         }
         let Some(first) = log::first_chunk(reader, id, history.unpinned())? else {
@@ -281,7 +282,7 @@ pub fn due_trims(
         if is_due(&history, &first.last, &today) {
             due.push(trim(id, 0));
         }
-        for spared in &history.jobs.spared {
+        for spared in &history.large.spared {
             if shortage.is_urgent || today.is_older(spared.date, SPARED_FOR) {
                 due.push(Upkeep::Unspare {
                     namespace: id,

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! So a scan reads no values. If a value is not kept, its entry is [brief](record::brief). The numbers have a gap
-//! after each [job](super::large).
+//! after each [large change](super::large).
 
 use std::ops::{ControlFlow, Range};
 

@@ -8,7 +8,7 @@
 //! | --- | --- |
 //! | [`log`] | The format, and scans. |
 //! | [`recorder`] | Appends the changes of each log entry. |
-//! | [`large`] | Appends the changes of jobs. |
+//! | [`large`] | Appends the pieces of large changes. |
 //! | [`values`] | Reads replaced entries, also those whose value an undo has taken back. |
 //! | [`limits`] | Settings, trimming and purging. |
 //! | [`moment`] | Finds the revision of a time. |
@@ -69,11 +69,11 @@ pub(crate) struct HistoryRecord {
     /// The size of all chunks.
     pub bytes: u64,
     /// Each large revision that is larger than all later ones, with its size. So the first one is the largest.
-    pub large: Vec<(u64, u64)>,
+    pub largest: Vec<(u64, u64)>,
     /// It follows the other fields unless it is empty, so that the records of earlier levels keep their bytes.
     #[serde(skip)]
-    pub jobs: large::JobState,
-    /// The breaks above the floor, oldest first. They follow `jobs` unless there are none.
+    pub large: large::LargeChangeState,
+    /// The breaks above the floor, oldest first. They follow `large` unless there are none.
     #[serde(skip)]
     pub breaks: Vec<Break>,
 }
@@ -92,19 +92,19 @@ pub(crate) struct Break {
 impl HistoryRecord {
     fn encode(&self) -> Slice {
         if !self.breaks.is_empty() {
-            let tail = record::encode_with_tail(&self.jobs, &record::encode(&self.breaks));
+            let tail = record::encode_with_tail(&self.large, &record::encode(&self.breaks));
             return record::encode_with_tail(self, &tail);
         }
-        match self.jobs == large::JobState::default() {
+        match self.large == large::LargeChangeState::default() {
             true => record::encode(self),
-            false => record::encode_with_tail(self, &record::encode(&self.jobs)),
+            false => record::encode_with_tail(self, &record::encode(&self.large)),
         }
     }
 
     pub(crate) fn decode(key: Key<'_>, stored: &[u8]) -> Result<Self, EngineError> {
         let (mut history, mut tail): (Self, _) = record::split(key, stored)?;
         if !tail.is_empty() {
-            (history.jobs, tail) = record::split(key, tail)?;
+            (history.large, tail) = record::split(key, tail)?;
         }
         if !tail.is_empty() {
             history.breaks = record::decode(key, tail)?;
@@ -116,64 +116,61 @@ impl HistoryRecord {
         self.max_bytes.unwrap_or(DEFAULT_HISTORY_BYTES)
     }
 
-    /// Returns the size without the largest revision and recent jobs. Otherwise the worst mistake would erase its own
+    /// Returns the size without the largest revision and recent large changes. Otherwise the worst mistake would erase its own
     /// undo.
     fn counted(&self) -> u64 {
-        let (largest, bytes) = self.large.first().copied().unwrap_or_default();
-        let spared = self.jobs.spared.iter().filter(|it| it.revision != largest);
-        let running = self.jobs.running.map_or(0, |it| it.bytes);
+        let (largest, bytes) = self.largest.first().copied().unwrap_or_default();
+        let spared = self.large.spared.iter().filter(|it| it.revision != largest);
+        let running = self.large.running.map_or(0, |it| it.bytes);
         let exempt = spared.map(|it| it.bytes).chain([bytes, running]);
         exempt.fold(self.bytes, u64::saturating_sub)
     }
 
     /// Whether dropping a revision would drop one that is spared.
     fn spares(&self, revision: u64) -> bool {
-        self.jobs
+        self.large
             .spared
             .first()
             .is_some_and(|it| it.revision <= revision)
     }
 
-    /// Returns the numbers of the chunks that no job needs.
+    /// Returns the numbers of the chunks that no large change needs.
     fn unpinned(&self) -> std::ops::Range<u64> {
-        self.first..self.jobs.running.map_or(self.end, |it| it.pinned)
+        self.first..self.large.running.map_or(self.end, |it| it.pinned)
     }
 
     /// Returns each field that has the size of a revision.
     fn sizes_of(&mut self, revision: u64) -> impl Iterator<Item = &mut u64> {
-        let large = self
-            .large
-            .iter_mut()
-            .map(|(revision, bytes)| (*revision, bytes));
+        let largest = self.largest.iter_mut().map(|it| (it.0, &mut it.1));
         let spared = self
-            .jobs
+            .large
             .spared
             .iter_mut()
             .map(|it| (it.revision, &mut it.bytes));
-        large
+        largest
             .chain(spared)
             .filter(move |it| it.0 == revision)
             .map(|it| it.1)
     }
 
-    /// Restores the order of [`large`](Self::large) after a change.
+    /// Restores the order of [`largest`](Self::largest) after a change.
     fn order_large(&mut self) {
         let mut later = 0;
-        self.large.sort_unstable_by(|a, b| b.cmp(a));
-        self.large.retain(|(_, bytes)| {
+        self.largest.sort_unstable_by(|a, b| b.cmp(a));
+        self.largest.retain(|(_, bytes)| {
             let is_larger = *bytes > later;
             later = later.max(*bytes);
             is_larger
         });
-        self.large.reverse();
+        self.largest.reverse();
     }
 
     /// Ignores the changes up to a revision from now on.
     fn raise_floor(&mut self, floor: u64, date: u64) {
         if floor > self.floor {
             (self.floor, self.floor_ms) = (floor, date);
-            self.large.retain(|(revision, _)| *revision > floor);
-            self.jobs.spared.retain(|it| it.revision > floor);
+            self.largest.retain(|(revision, _)| *revision > floor);
+            self.large.spared.retain(|it| it.revision > floor);
             self.breaks.retain(|it| it.resumed > floor);
         }
     }

@@ -82,7 +82,7 @@ pub(crate) struct Recorder {
     open: BTreeMap<NamespaceId, Option<Open>>,
     waiting: Vec<Waiting>,
     /// The changes of locked keys. Only upkeep makes them, and it never rolls back.
-    pub(super) of_jobs: Vec<Waiting>,
+    pub(super) locked: Vec<Waiting>,
     /// The namespaces that miss changes of the current log entry.
     gaps: Vec<NamespaceId>,
     /// The memory of the changes of the current log entry, including those that were not kept.
@@ -194,11 +194,11 @@ impl Recorder {
             old: old.cloned(),
         };
         if cx.locks.holder_of(place).is_some() {
-            self.of_jobs.push(change);
+            self.locked.push(change);
         } else if self.has_room(0) {
             self.waiting.push(change);
         } else {
-            // A gap would clear the history that a job needs. A command can wait for the job, but expiry cannot.
+            // A gap would clear the history that a large change needs. A command can wait for that, but expiry cannot.
             match cx.locks.require_none(id) {
                 Ok(()) => self.skip(id),
                 Err(_) if kind == EventKind::Expire => self.waiting.push(change),
@@ -236,7 +236,7 @@ impl Recorder {
             let head = change.head(cx.index, cx.date, user)?;
             open.append(&mut cx.batch, &change, head)?;
             // Writes could fill the memory before the leader trims.
-            if is_short && open.history.jobs.spared.is_empty() {
+            if is_short && open.history.large.spared.is_empty() {
                 open.trim(&mut cx.batch, change.id, |history, _| {
                     history.bytes > RESERVED_HISTORY_BYTES
                 })?;
@@ -330,13 +330,13 @@ impl Open {
         let (history, bytes) = (&mut self.history, earlier + added);
         self.added = (revision, bytes);
         if bytes >= history.limit() / LARGE_FRACTION && revision > history.floor {
-            history.large.retain(|(_, other)| *other > bytes);
-            history.large.push((revision, bytes));
+            history.largest.retain(|(_, other)| *other > bytes);
+            history.largest.push((revision, bytes));
         }
     }
 }
 
-/// Returns whether a change needs no job. Even a full cluster records such a change.
+/// Returns whether a change is small. Even a full cluster records such a change.
 pub(crate) fn is_small(keys: u64, recorded: u64, max_keys: u32) -> bool {
     keys <= u64::from(max_keys) && fits(recorded, 0)
 }

@@ -16,7 +16,7 @@
 //! 00 10                      the date at clock zero     milliseconds, i64
 //! 00 11                      no key has an earlier date milliseconds, u64
 //! 00 12                      jumps of the date          a list of Jump
-//! 00 18                      running jobs, if any       a list of Job
+//! 00 18                      running large changes      a list of LargeChange
 //! 00 21                      progress of erasing        Erasure
 //! 10 <name>                  namespace by name          NamespaceRecord
 //! 11 <id: u32>               dropped namespace          DroppedRecord
@@ -27,9 +27,9 @@
 //! 16 <name>                  namespace for etcd         EtcdRecord
 //! 17 <name>                  namespace that is a cache  nothing
 //! 18 <name>                  its keyspace notifications Notified
-//! 1a <job: u64>              outcome of a job           log index, user, reply
-//! 1b <job: u64> <n: u32>     planned piece of an undo   Piece
-//! 1c <job: u64>              start of a running undo    clock, u64
+//! 1a <revision: u64>         outcome of a large change  log index, user, reply
+//! 1b <revision> <n: u32>     planned piece of an undo   Piece
+//! 1c <revision: u64>         start of a running undo    clock, u64
 //! 20 <id: u32> <key>         entry of a namespace       EntryHead, value
 //! 21 <filter: u64> <layer: u8> <block: u32>             bits of a Bloom filter, 1 KiB
 //! 22 <id: u32> <chunk: u64>  changes in a history       their heads and keys
@@ -82,9 +82,9 @@ const LARGE_HASHES: u8 = 0x15;
 const ETCD: u8 = 0x16;
 const CACHE: u8 = 0x17;
 const NOTIFIED: u8 = 0x18;
-const JOB_OUTCOME: u8 = 0x1a;
-const JOB_PIECE: u8 = 0x1b;
-const JOB_START: u8 = 0x1c;
+const LARGE_CHANGE_OUTCOME: u8 = 0x1a;
+const LARGE_CHANGE_PIECE: u8 = 0x1b;
+const LARGE_CHANGE_START: u8 = 0x1c;
 const ENTRY: u8 = 0x20;
 const BLOCK: u8 = 0x21;
 const CHANGES: u8 = 0x22;
@@ -137,7 +137,7 @@ const SCRIPT_BYTES: u8 = 0x0b;
 const EPOCH: u8 = 0x10;
 const SWEPT_DATES: u8 = 0x11;
 const JUMPS: u8 = 0x12;
-const JOBS: u8 = 0x18;
+const LARGE_CHANGES: u8 = 0x18;
 const ERASURE: u8 = 0x21;
 
 /// The id of a namespace. It is never reused.
@@ -176,8 +176,8 @@ pub enum Key<'a> {
     SweptDates,
     /// The latest jumps of the date.
     Jumps,
-    /// The running jobs.
-    Jobs,
+    /// The running large changes.
+    LargeChanges,
     /// The progress of erasing.
     Erasure,
     /// A namespace, by name.
@@ -198,12 +198,12 @@ pub enum Key<'a> {
     Cache(&'a str),
     /// The keyspace notifications of a namespace, by name. It need not exist.
     Notified(&'a str),
-    /// The outcome of a job, by its revision.
-    JobOutcome(u64),
-    /// A piece that a job has yet to apply.
-    JobPiece(u64, u32),
+    /// The outcome of a large change, by its revision.
+    LargeChangeOutcome(u64),
+    /// A piece that a large change has yet to apply.
+    LargeChangePiece(u64, u32),
     /// When a running undo has started.
-    JobStart(u64),
+    LargeChangeStart(u64),
     /// An entry: the namespace and the user's key.
     Entry(NamespaceId, &'a [u8]),
     /// A block of a Bloom filter: filter, layer and block.
@@ -306,12 +306,18 @@ impl<'a> Key<'a> {
             Key::Jumps => RawKey::from([META, JUMPS]),
             Key::Erasure => RawKey::from([META, ERASURE]),
             Key::Erased(hash) => RawKey::join(&[&[ERASED], &hash.to_be_bytes()]),
-            Key::Jobs => RawKey::from([META, JOBS]),
-            Key::JobOutcome(job) => RawKey::join(&[&[JOB_OUTCOME], &job.to_be_bytes()]),
-            Key::JobPiece(job, piece) => {
-                RawKey::join(&[&[JOB_PIECE], &job.to_be_bytes(), &piece.to_be_bytes()])
+            Key::LargeChanges => RawKey::from([META, LARGE_CHANGES]),
+            Key::LargeChangeOutcome(revision) => {
+                RawKey::join(&[&[LARGE_CHANGE_OUTCOME], &revision.to_be_bytes()])
             }
-            Key::JobStart(job) => RawKey::join(&[&[JOB_START], &job.to_be_bytes()]),
+            Key::LargeChangePiece(revision, piece) => RawKey::join(&[
+                &[LARGE_CHANGE_PIECE],
+                &revision.to_be_bytes(),
+                &piece.to_be_bytes(),
+            ]),
+            Key::LargeChangeStart(revision) => {
+                RawKey::join(&[&[LARGE_CHANGE_START], &revision.to_be_bytes()])
+            }
             Key::LargeHashes(name) => RawKey::join(&[&[LARGE_HASHES], name.as_bytes()]),
             Key::Etcd(name) => RawKey::join(&[&[ETCD], name.as_bytes()]),
             Key::Cache(name) => RawKey::join(&[&[CACHE], name.as_bytes()]),
@@ -410,15 +416,16 @@ impl<'a> Key<'a> {
             [META, JUMPS] => Some(Key::Jumps),
             [META, ERASURE] => Some(Key::Erasure),
             [ERASED, hash @ ..] => exact(hash).map(|it| Key::Erased(u64::from_be_bytes(it))),
-            [META, JOBS] => Some(Key::Jobs),
-            [JOB_OUTCOME, job @ ..] => {
-                exact(job).map(|job| Key::JobOutcome(u64::from_be_bytes(job)))
-            }
-            [JOB_PIECE, rest @ ..] => leading(rest).and_then(|(job, piece)| {
+            [META, LARGE_CHANGES] => Some(Key::LargeChanges),
+            [LARGE_CHANGE_OUTCOME, revision @ ..] => exact(revision)
+                .map(|revision| Key::LargeChangeOutcome(u64::from_be_bytes(revision))),
+            [LARGE_CHANGE_PIECE, rest @ ..] => leading(rest).and_then(|(revision, piece)| {
                 let piece = u32::from_be_bytes(exact(piece)?);
-                Some(Key::JobPiece(u64::from_be_bytes(job), piece))
+                Some(Key::LargeChangePiece(u64::from_be_bytes(revision), piece))
             }),
-            [JOB_START, job @ ..] => exact(job).map(|job| Key::JobStart(u64::from_be_bytes(job))),
+            [LARGE_CHANGE_START, revision @ ..] => {
+                exact(revision).map(|revision| Key::LargeChangeStart(u64::from_be_bytes(revision)))
+            }
             [LARGE_HASHES, name @ ..] => std::str::from_utf8(name).ok().map(Key::LargeHashes),
             [ETCD, name @ ..] => std::str::from_utf8(name).ok().map(Key::Etcd),
             [CACHE, name @ ..] => std::str::from_utf8(name).ok().map(Key::Cache),
@@ -549,10 +556,12 @@ impl std::fmt::Display for Key<'_> {
             Key::Jumps => f.write_str("jumps of the date"),
             Key::Erasure => f.write_str("progress of erasing"),
             Key::Erased(hash) => write!(f, "mark {hash:016x} of erased values"),
-            Key::Jobs => f.write_str("running jobs"),
-            Key::JobOutcome(job) => write!(f, "outcome of job {job}"),
-            Key::JobPiece(job, piece) => write!(f, "piece {piece} of job {job}"),
-            Key::JobStart(job) => write!(f, "start of job {job}"),
+            Key::LargeChanges => f.write_str("running large changes"),
+            Key::LargeChangeOutcome(revision) => write!(f, "outcome of large change {revision}"),
+            Key::LargeChangePiece(revision, piece) => {
+                write!(f, "piece {piece} of large change {revision}")
+            }
+            Key::LargeChangeStart(revision) => write!(f, "start of large change {revision}"),
             Key::LargeHashes(name) => write!(f, "large hashes of namespace {name}"),
             Key::Etcd(name) => write!(f, "etcd namespace {name}"),
             Key::Cache(name) => write!(f, "cache {name}"),
@@ -652,9 +661,9 @@ pub fn histories() -> Range {
     tagged(HISTORY)
 }
 
-/// Returns the range of the outcomes of all jobs.
-pub fn job_outcomes() -> Range {
-    tagged(JOB_OUTCOME)
+/// Returns the range of the outcomes of all large changes.
+pub fn large_change_outcomes() -> Range {
+    tagged(LARGE_CHANGE_OUTCOME)
 }
 
 /// Returns the range of the changes in some chunks of a history.
