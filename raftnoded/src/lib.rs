@@ -1,7 +1,7 @@
 //! The daemon of raftnode: one member of a replicated key-value store.
 //!
 //! Each folder is a layer, and imports only the layers below it. A test checks the source against
-//! this table.
+//! this table, and against each such table in a `mod.rs`.
 //!
 //! | layer | job |
 //! | --- | --- |
@@ -49,10 +49,13 @@ mod tests {
         path::{Path, PathBuf},
     };
 
-    /// Returns the layers in the table above, from the top.
-    fn layers() -> Vec<&'static str> {
-        let lines = include_str!("lib.rs").lines();
-        let rows = lines.filter_map(|line| line.strip_prefix("//! | [`")?.split('`').next());
+    /// Returns the layers in the table of a module's docs, from the top.
+    fn layers(module: &str) -> Vec<&str> {
+        let lines = module
+            .lines()
+            .skip_while(|line| !line.starts_with("//! | layer |"));
+        let table = lines.take_while(|line| line.starts_with("//! |"));
+        let rows = table.filter_map(|line| line.strip_prefix("//! | [`")?.split('`').next());
         rows.collect()
     }
 
@@ -81,43 +84,98 @@ mod tests {
         tokens.filter(|token| !token.trim().is_empty()).collect()
     }
 
-    /// Returns the first segment of a path, or of each path in a group.
-    fn first_segments<'a>(tokens: &[&'a str]) -> Vec<&'a str> {
-        let (mut found, mut depth) = (vec![tokens[0]], 0);
-        for pair in tokens.windows(2) {
-            depth += i32::from(pair[0] == "{") - i32::from(pair[0] == "}");
-            match (depth, pair[0]) {
-                (0, _) => break,
-                (1, "{" | ",") => found.push(pair[1]),
-                _ => {}
+    /// Returns the paths in a module that start with `crate` or `super`, from the root of the crate.
+    fn paths<'a>(module: &[&'a str], code: &'a str) -> Vec<Vec<&'a str>> {
+        let (tokens, mut found, mut at) = (tokens(code), Vec::new(), 0);
+        while at < tokens.len() {
+            if !matches!(tokens[at..], ["crate" | "super", ":", ":", ..]) {
+                at += 1;
+                continue;
             }
+            let (mut path, mut groups, start) = (module.to_vec(), Vec::new(), at);
+            while let Some(&token) = tokens.get(at)
+                && (at == start || token == ":" || tokens[at - 1] == ":" || !groups.is_empty())
+            {
+                match token {
+                    ":" => {}
+                    "crate" => path.clear(),
+                    "super" => path.truncate(path.len().saturating_sub(1)),
+                    "{" => groups.push(path.clone()),
+                    "," | "}" => {
+                        found.push(path);
+                        path = groups.last().cloned().unwrap_or_default();
+                        groups.pop_if(|_| token == "}");
+                    }
+                    _ => path.push(token),
+                }
+                at += 1;
+            }
+            found.push(path);
         }
         found
     }
 
-    /// Returns the forbidden imports of a file, whose `path` starts with its layer.
-    fn forbidden<'a>(path: &str, code: &'a str) -> Vec<&'a str> {
-        let layers = layers();
-        let own = layers.iter().position(|it| Path::new(path).starts_with(it));
-        let own = own.unwrap_or_else(|| panic!("add the layer of {path} to the table in lib.rs"));
-        let depth = path.trim_end_matches("/mod.rs").split('/').count();
-        let up_to_root = ["super", ":", ":"].repeat(depth);
-        let tokens = tokens(code);
+    /// Returns the forbidden imports of a file. Its `path` starts in the folder `root` of its crate.
+    fn forbidden<'a>(root: &str, path: &'a str, code: &'a str) -> Vec<&'a str> {
+        let module = path.trim_end_matches(".rs").trim_end_matches("/mod");
+        let module: Vec<&str> = module.split('/').collect();
+        let product = code.split("\nmod tests {").next().unwrap();
         let mut found = Vec::new();
-        for rest in (0..tokens.len()).map(|start| &tokens[start..]) {
-            let absolute = rest.strip_prefix(&["crate", ":", ":"]);
-            if let Some(from_root) = absolute.or(rest.strip_prefix(&up_to_root[..])) {
-                let named = first_segments(from_root).into_iter();
-                found.extend(named.filter(|name| layers[..own].contains(name)));
+        for (depth, own) in module.iter().enumerate() {
+            let parent = &module[..depth];
+            // Within a layer of the daemon, tests may import anything.
+            let (file, code) = match depth {
+                0 => ("src/lib.rs".to_owned(), code),
+                _ => (format!("{root}/{}/mod.rs", parent.join("/")), product),
+            };
+            let docs = fs::read_to_string(&file).unwrap_or_default();
+            let layers = layers(&docs);
+            if layers.is_empty() || ["tests", "fuzz"].contains(own) {
+                continue;
             }
-            if let [name, ":", ":", ..] | ["use", name, "as" | ";", ..] = rest
-                && name.starts_with("openraft")
-                && layers[own] != "raft"
-            {
-                found.push(name);
+            let position = layers.iter().position(|layer| layer == own);
+            let position = position.unwrap_or_else(|| panic!("add {own} to the table in {file}"));
+            for target in paths(&module, code) {
+                // An item of the parent, such as a re-export, would hide its layer.
+                if let Some(&[name, ..]) = target.strip_prefix(parent)
+                    && !layers[position..].contains(&name)
+                    && (depth > 0 || layers.contains(&name))
+                {
+                    found.push(name);
+                }
             }
         }
+        let tokens = tokens(code);
+        for rest in (0..tokens.len()).map(|start| &tokens[start..]) {
+            if let [name, ":", ":", ..] | ["use", name, "as" | ";", ..] = rest
+                && name.starts_with("openraft")
+                && module[0] != "raft"
+            {
+                found.push(*name);
+            }
+        }
+        found.dedup();
         found
+    }
+
+    /// A method in another file would be a dependency that no import shows.
+    #[test]
+    fn the_state_machine_has_the_methods_of_a_type_in_its_file() {
+        let mut files = sources(Path::new("state/src/state_machine"));
+        files.retain(|file| !file.starts_with("state/src/state_machine/tests"));
+        for file in files {
+            let code = fs::read_to_string(&file).unwrap();
+            let words = tokens(&code);
+            let is_own = |name: &str| {
+                let mut pairs = words.windows(2);
+                pairs.any(|pair| ["struct", "enum"].contains(&pair[0]) && pair[1] == name)
+            };
+            for line in code.lines() {
+                if line.starts_with("impl") && !line.contains(" for ") {
+                    assert!(tokens(line).into_iter().any(is_own), "{file:?} has {line}");
+                }
+            }
+        }
     }
 
     #[test]
@@ -126,14 +184,14 @@ mod tests {
         let files = ["src", "raft/src", "state/src", "base/src"].map(Path::new);
         let files = files.map(sources).concat();
         for file in &files {
-            let (_, path) = file.to_str().unwrap().split_once("src/").unwrap();
+            let (krate, path) = file.to_str().unwrap().split_once("src/").unwrap();
             if !["lib.rs", "main.rs", "faulty.rs"].contains(&path) {
                 let code = fs::read_to_string(file).unwrap();
-                let names = forbidden(path, &code).into_iter();
+                let names = forbidden(&format!("{krate}src"), path, &code).into_iter();
                 wrong.extend(names.map(|name| format!("{path} must not import {name}")));
             }
         }
-        assert!(files.len() > layers().len());
+        assert!(files.len() > layers(include_str!("lib.rs")).len());
         assert!(wrong.is_empty(), "{wrong:#?}");
     }
 
@@ -149,8 +207,13 @@ mod tests {
             ("node/a.rs", "use openraft_rt::Instant;", "openraft_rt"),
             ("node/a.rs", "use openraft as other;", "openraft"),
             ("raft/a.rs", "use openraft::Raft;", ""),
+            ("state_machine/range.rs", "use super::{store::A};", "store"),
+            ("state_machine/range.rs", "use super::Applier;", "Applier"),
+            ("state_machine/store/state.rs", "super::net::f()", "net"),
+            ("state_machine/store/net.rs", "super::state::f()", ""),
         ] {
-            assert_eq!(forbidden(path, code).join(" "), expected, "{code}");
+            let found = forbidden("state/src", path, code);
+            assert_eq!(found.join(" "), expected, "{code}");
         }
     }
 }

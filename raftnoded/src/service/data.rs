@@ -175,7 +175,8 @@ impl RpcConnection {
     fn check_view(&self, query: &Query) -> Result<(), Error> {
         if !Feature::Jobs.in_protocol(self.protocol)
             && matches!(query, Query::OpenView(_))
-            && let Some(job) = state_machine::large_changes(&*self.service.replica()?.engine)?.first()
+            && let Some(job) =
+                state_machine::large_changes(&*self.service.replica()?.engine)?.first()
         {
             let revision = job.revision;
             return Err(Error::Locked { revision });

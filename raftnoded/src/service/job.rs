@@ -25,7 +25,7 @@ use super::{
 };
 use crate::{
     limits::PIECE_KEYS,
-    state_machine::{self, Decision, LargeChange, KeyRange, Shortage, Upkeep},
+    state_machine::{self, Decision, KeyRange, LargeChange, Shortage, Upkeep},
 };
 
 /// How often a member looks for the jobs of an earlier leader, and retries a step.

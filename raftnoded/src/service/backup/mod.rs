@@ -96,7 +96,10 @@ pub(super) struct Pinned {
 pub(super) async fn pin(replica: &Replica, until: Instant) -> Result<Pinned, Error> {
     let view = loop {
         let view = replica.engine.snapshot();
-        let Some(revision) = state_machine::large_changes(&*view)?.first().map(|job| job.revision) else {
+        let Some(revision) = state_machine::large_changes(&*view)?
+            .first()
+            .map(|job| job.revision)
+        else {
             break view;
         };
         if Instant::now() >= until {

@@ -40,7 +40,7 @@ use common::types::Cursor;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::{sync::mpsc, time::timeout_at};
 
-use crate::state_machine::{Event, EventKind, LargeChangeEvents, KeyRange, Purge};
+use crate::state_machine::{Event, EventKind, KeyRange, LargeChangeEvents, Purge};
 pub use bookmarks::Bookmarks;
 pub use channels::{Channels, Lost, Subscriber, Topic, kind_of};
 pub use erased::Erasures;

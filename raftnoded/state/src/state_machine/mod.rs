@@ -3,26 +3,56 @@
 //! It is a function of the log: it reads no clock, no random numbers and no files. All members that
 //! apply the same log have the same bytes, whichever engine they use; [`digest()`] compares them.
 //!
+//! # Layers
+//!
+//! A command only decides which entries change. The store writes them, and all else follows from that: the history, the
+//! counts for quotas, the indexes of expiry and of caches, and the events. So a new command gets these for free.
+//!
+//! ```text
+//! log entry -> apply -> commands -> store -> derived
+//!                          |          |         |
+//!                          v          v         v
+//!                        reads -> context -> layout -> engine
+//! ```
+//!
+//! Each layer imports only those below it, and never the names that this file exports. Most layers order their own
+//! files in the same way. A test in `raftnoded/src/lib.rs` checks the source against these tables.
+//!
+//! | layer | job |
+//! | --- | --- |
+//! | [`snapshot`] | Turns the whole state into a stream or a hash, and back. |
+//! | [`apply`] | Applies log entries: a command once, or a step of the leader's upkeep. |
+//! | [`commands`] | Checks each command, and decides which entries it changes. |
+//! | [`store`] | Writes and removes entries, tells each derived part, and rolls all back together. |
+//! | [`reads`] | Reads the current state or a past one. |
+//! | [`derived`] | Keeps what follows from the change of an entry. |
+//! | [`context`] | Has the batch, the time and the cost of the current log entry. |
+//! | [`layout`] | Encodes and finds records. |
+//! | [`refusal`] | Says why a command changed nothing. |
+//! | [`range`] | Selects keys. |
+//!
 //! # Invariants
 //!
 //! - [`initialize`] runs first, and gives each member the same state: the empty namespace `default`.
 //! - The revision of a change is the log index of its command. For each entry,
 //!   `create_revision <= revision <= applied index`, and `version` starts at 1.
 //! - The record of a namespace counts its stored entries and their bytes. Some entries may have
-//!   expired; [`quota`] subtracts them.
+//!   expired; [`quota`](derived::quota) subtracts them.
 //! - An id is never reused. A namespace that is created again does not show old entries.
 //! - Each entry belongs to a namespace, or to a dropped one that is being reclaimed.
 //! - All entries, leases and sessions that can expire are in the index of deadlines, of dates or of their
 //!   lease, and nothing else is.
 //! - A refused command changes nothing except the reply that is stored for its retries, and has no
 //!   events.
-//! - The cost of a log entry is limited by its size, its `limit`, or [`cost`]. Larger changes are a [`large change`].
-//!   Exceptions are deletes by prefix in a transaction, which [`cost::estimate`] limits, commands for namespaces, which
-//!   grow with the expired keys that are not removed yet, and purges of a [`history`], which grow with its size.
+//! - The cost of a log entry is limited by its size, its `limit`, or its [cost](context::cost). A larger change runs in
+//!   [pieces](commands::large_change). Exceptions are deletes by prefix in a transaction, which
+//!   [`estimate`](reads::estimate) limits, commands for namespaces, which grow with the expired keys that are not
+//!   removed yet, and purges of a history, which grow with its size.
 //!
 //! # Caveats
 //!
-//! - A [`Refusal`] is a reply, the same on all members. After an [`EngineError`], the node must stop.
+//! - A [`Refusal`] is a reply, the same on all members. After an [`EngineError`](crate::engine::EngineError), the node
+//!   must stop.
 //! - The service checks names and sizes before it proposes a command. The state machine checks only
 //!   what depends on the state.
 

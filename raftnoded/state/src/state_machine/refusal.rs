@@ -37,7 +37,7 @@ pub enum Refusal {
     /// A newer reason for a whole request.
     #[error(transparent)]
     Other(Box<Error>),
-    /// A [rehearsed](super::rehearsal) entry did not get the index that it names.
+    /// A [rehearsed](super::apply::rehearsal) entry did not get the index that it names.
     #[error("the script ran on an outdated state, and changed nothing; send it again")]
     Misplaced,
 }

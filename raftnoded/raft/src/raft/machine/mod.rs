@@ -53,7 +53,8 @@ use crate::{
     hub::Hub,
     process::metrics::Durations,
     state_machine::{
-        self, Action, Applied, Applier, Erased, Event, LargeChangeEvents, Popped, Proposal, Purge, Upkeep,
+        self, Action, Applied, Applier, Erased, Event, LargeChangeEvents, Popped, Proposal, Purge,
+        Upkeep,
     },
 };
 use backlog::Backlog;
@@ -267,8 +268,12 @@ impl Machine {
             }
             if let Some(last) = done.last {
                 if done.events.len() > MANY_EVENTS {
-                    let (hub, events, large_changes) = (self.hub.clone(), done.events, done.large_changes);
-                    run_blocking(move || hub.publish_with_jobs(last.index(), events, large_changes)).await?;
+                    let (hub, events, large_changes) =
+                        (self.hub.clone(), done.events, done.large_changes);
+                    run_blocking(move || {
+                        hub.publish_with_jobs(last.index(), events, large_changes)
+                    })
+                    .await?;
                 } else {
                     self.hub
                         .publish_with_jobs(last.index(), done.events, done.large_changes);

@@ -1,4 +1,4 @@
-//! Applying log entries: a run of them becomes one batch.
+//! The stages of a log entry.
 
 use std::borrow::Borrow;
 
@@ -54,12 +54,13 @@ impl<'a> Applier<'a> {
         self.store.notifications.enable();
     }
 
-    /// See [`Batch::interrupt_at`]. An applier that was interrupted must be dropped.
+    /// See [`Batch::interrupt_at`](crate::engine::Batch::interrupt_at). An applier that was interrupted must be
+    /// dropped.
     pub fn interrupt_at(&mut self, work: u64) {
         self.store.batch.interrupt_at(work);
     }
 
-    /// See [`Batch::work`].
+    /// See [`Batch::work`](crate::engine::Batch::work).
     pub fn work(&self) -> u64 {
         self.store.batch.work()
     }

@@ -3,8 +3,8 @@
 //! Lua is not deterministic, and a script can hang. So no script is in the log. The leader applies the entries of
 //! its next batch to a scratch copy of the state, and replaces each script by its [`Effects`].
 //!
-//! The leader thereby knows the [net effect](super::net) before it logs anything. A full cluster admits a script by
-//! that, and rehearses a transaction that both adds and removes data for the same reason.
+//! The leader thereby knows the [net effect](crate::state_machine::store::net) before it logs anything. A full cluster
+//! admits a script by that, and rehearses a transaction that both adds and removes data for the same reason.
 //!
 //! # Invariants
 //!

@@ -106,7 +106,7 @@ pub(crate) fn load(store: &mut Store<'_>, load: &LoadFilter) -> Result<PutReply,
     save(store, (name, key), &record, changed, load.lifetime)
 }
 
-/// Returns the record of a new filter. [`store`] takes its id.
+/// Returns the record of a new filter. [`save`] takes its id.
 fn draft(store: &Store<'_>, filter: &BloomFilter) -> Result<FilterRecord, EngineError> {
     let (id, filter) = (parts::next_id(&store.batch)?, filter.clone());
     Ok(FilterRecord { id, filter })

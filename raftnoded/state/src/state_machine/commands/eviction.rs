@@ -1,3 +1,5 @@
+//! Chooses the keys that a [cache] evicts, and removes them.
+
 use bytes::Bytes;
 
 use crate::engine::{EngineError, Reader};

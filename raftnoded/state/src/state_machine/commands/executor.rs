@@ -20,7 +20,8 @@ use crate::state_machine::store::{Store, net};
 /// The behaviour when operations exceed the limit of the reply size or of the work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// All operations are undone. An error undoes them, too, and quotas judge their [net effect](super::net).
+    /// All operations are undone. An error undoes them, too, and quotas judge their [net
+    /// effect](crate::state_machine::store::net).
     Atomic,
     /// The remaining operations do not run. The first one always does.
     Partial,

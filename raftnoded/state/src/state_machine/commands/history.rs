@@ -1,3 +1,5 @@
+//! Commands that configure or purge the [history](crate::state_machine::derived::history) of a namespace.
+
 use common::{
     protocol::{PurgeHistory, SetHistory},
     types::{Change, HistoryInfo},

@@ -1,7 +1,7 @@
 //! Leases: one TTL for many keys.
 //!
 //! A keep-alive extends a lease. Its entries expire with it. Ending a lease takes constant time: the
-//! entries are hidden at once, and removed in small steps. The [leases of etcd](crate::state_machine::etcd::lease)
+//! entries are hidden at once, and removed in small steps. The [leases of etcd](super::etcd::lease)
 //! differ in that.
 //!
 //! # Invariants
@@ -61,7 +61,7 @@ pub fn leases(
 /// Returns a lease, with its remaining time from `now` on, and its first keys, at most `limit`.
 ///
 /// # Errors
-/// See [`live`].
+/// See [`lease::live`].
 pub fn describe_lease(
     reader: &dyn Reader,
     user: Author,

@@ -1,4 +1,33 @@
-//! The effects of commands, and the reads that belong to them: one file for each kind.
+//! The effects of commands, and the reads of records that only one of them knows.
+//!
+//! A command checks its conditions, and then passes each new or removed entry to the store. It makes all checks before
+//! its first write, or works [atomically](Store::atomically). Larger commands are made of smaller ones, so those are at
+//! the bottom.
+//!
+//! | layer | job |
+//! | --- | --- |
+//! | [`run`](mod@run) | Takes the steps of a Redis pipeline, transaction or script. |
+//! | [`script`] | Stores the texts of scripts. |
+//! | [`settings`] | Changes all settings of a namespace at once. |
+//! | [`etcd`] | Runs the requests of etcd clients. |
+//! | [`undo`] | Reverts changes. |
+//! | [`txn`] | Runs native transactions. |
+//! | [`float`] | Adds decimal numbers. |
+//! | [`edit`] | Changes a part of a value, or the name of a key. |
+//! | [`namespace`] | Creates, configures and deletes namespaces. |
+//! | [`history`] | Configures and purges histories. |
+//! | [`collections`] | Changes and reads lists, sets, hashes and streams. |
+//! | [`bloom`] | Adds to Bloom filters. |
+//! | [`eviction`] | Makes room in the caches that a command has filled. |
+//! | [`put`] | Writes one entry. |
+//! | [`delete`] | Deletes keys and prefixes. |
+//! | [`large_change`] | Starts a delete or an undo that runs in pieces. |
+//! | [`lease`] | Grants, renews and ends leases. |
+//! | [`access`] | Changes users, roles and tokens. |
+//! | [`schedule`] | Changes the schedules of backups. |
+//! | [`session`] | Opens a session for retries. |
+//! | [`level`] | Raises the feature level. |
+//! | [`executor`] | Runs several operations within the limits of one command. |
 
 pub(super) mod access;
 mod bloom;

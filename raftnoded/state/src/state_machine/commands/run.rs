@@ -95,7 +95,7 @@ pub(crate) fn check_limits(steps: &[Step], results: &[StepResult]) -> Result<(),
     Ok(())
 }
 
-/// Takes the steps of one run, and joins those that are a [series](collections::mutate_series).
+/// Takes the steps of one run, and joins those that are a [series](collections::series::mutate_series).
 #[derive(Default)]
 pub(crate) struct Joiner {
     /// Further attempts could repeat the work of a failed series for each of its steps.

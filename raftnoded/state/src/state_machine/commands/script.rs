@@ -1,4 +1,4 @@
-//! The effects and the texts of Lua scripts. No script runs here: see [`rehearsal`](super::super::rehearsal).
+//! The texts of Lua scripts. No script runs here: see [`Rehearsal`](crate::state_machine::Rehearsal).
 //!
 //! The texts are replicated, so that a client can load a script through one member and call it through another.
 //! They are a cache, as in Redis: a client sends a text again if it is missing.

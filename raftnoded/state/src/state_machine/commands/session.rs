@@ -1,3 +1,5 @@
+//! Opens a [session](crate::state_machine::apply::retry::session).
+
 use std::time::Duration;
 
 use crate::state_machine::layout::keys::{Due, Key};

@@ -2,8 +2,8 @@
 //!
 //! A step of 30 bytes can rewrite a value of 1 MiB, and a command can have thousands of steps. So the applier
 //! counts *work*: the bytes of the values that a command reads and writes, and more for those that it parses.
-//! With [`Feature::CostLimits`], a [`Run`](common::types::Run) ends early when it has done enough work, and an
-//! atomic command with too much work is rejected.
+//! With [`Feature::CostLimits`](common::protocol::Feature::CostLimits), a [`Run`](common::types::Run) ends early when
+//! it has done enough work, and an atomic command with too much work is rejected.
 //!
 //! # Invariants
 //!

@@ -1,3 +1,5 @@
+//! The facts about the current log entry.
+
 use common::{
     protocol::Feature,
     types::{FeatureLevel, Rejection},

@@ -185,7 +185,7 @@ impl<'a> Elements<'a> {
         (record.place(ORDERED, low), self.above(record.high))
     }
 
-    /// Returns the first key whose [`edge`](format::edge) is higher.
+    /// Returns the first key whose [`edge`](collection::edge) is higher.
     fn above(&self, edge: u128) -> RawKey {
         match edge.checked_add(1) {
             Some(next) => self.record.place(ORDERED, &next.to_be_bytes()),

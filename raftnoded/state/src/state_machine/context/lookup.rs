@@ -1,5 +1,4 @@
-//! Makes the lookups of many keys cheaper. The keys of an import are often in order and new, which one scan shows for all of
-//! them. Other keys are prefetched.
+//! Finds the entries of a command, and counts the work.
 
 use super::current::Context;
 use crate::engine::{Batch, EngineError, Reader};
@@ -13,6 +12,8 @@ const MIN_KEYS: usize = 32;
 const PREFETCHED: std::ops::RangeInclusive<usize> = 4..=512;
 
 /// Prepares the lookups of keys, each after its namespace. `None` stands for any other operation.
+///
+/// The keys of an import are often in order and new, which one scan shows for all of them. Other keys are prefetched.
 pub(crate) fn prepare<'k>(
     batch: &mut Batch<'_>,
     keys: impl ExactSizeIterator<Item = Option<(&'k str, &'k [u8])>> + Clone,

@@ -1,6 +1,6 @@
 //! The limits of one step.
 //!
-//! A short step can name a million elements. It is rejected as soon as it has done more [work](super::super::cost)
+//! A short step can name a million elements. It is rejected as soon as it has done more [work](super::cost)
 //! than an atomic command may, or holds too much in memory.
 
 use std::cell::Cell;

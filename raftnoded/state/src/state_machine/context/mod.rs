@@ -1,3 +1,19 @@
+//! The surroundings of a command: its batch, its log index, the time, its author, and the work that it has done.
+//!
+//! A member may consult nothing but the log, so all of these come from the log entry or from the state. A [`Context`]
+//! has them, and the layers above pass it on. Reads through it count their work, and fail at the keys of a large
+//! change.
+//!
+//! | layer | job |
+//! | --- | --- |
+//! | [`date`] | Takes over the clock and the date of a log entry. |
+//! | [`lookup`] | Finds entries, and counts that as work. |
+//! | [`elements`] | Reads the records of a collection. |
+//! | [`current`] | Defines the context. |
+//! | [`meter`] | Limits the work and memory of one step on a collection. |
+//! | [`locks`] | Keeps commands and reads away from the keys of large changes. |
+//! | [`cost`] | Counts the work of a command. |
+
 pub(super) mod cost;
 mod current;
 pub(super) mod date;

@@ -11,7 +11,8 @@
 //! Its records are [`parts`], so dropping the index takes constant time.
 //!
 //! A log entry may exceed the quota of a cache, and evicts at its end. So no key vanishes within a transaction or a script,
-//! and a refusal evicts nothing. Members differ in their memory, so the leader proposes [`Upkeep::Evict`] when it needs some.
+//! and a refusal evicts nothing. Members differ in their memory, so the leader proposes
+//! [`Upkeep::Evict`](crate::state_machine::Upkeep::Evict) when it needs some.
 //!
 //! # Invariants
 //!
@@ -20,7 +21,8 @@
 //!
 //! # Caveats
 //!
-//! A cache exceeds its quota until upkeep has caught up if one log entry cannot evict enough, or while it has a large change.
+//! A cache exceeds its quota until upkeep has caught up if one log entry cannot evict enough, or while it has a large
+//! change.
 
 use std::{collections::BTreeSet, ops::Bound};
 

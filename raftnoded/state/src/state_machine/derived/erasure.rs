@@ -1,9 +1,9 @@
 //! Erased values: those that a purge, a history that was turned off, or a deleted namespace has left behind.
 //!
 //! Kept replies may have such values. There are too many to search in one log entry, and they name no namespace. But
-//! the command of a retry does. So erasing only stores [marks](Mark), and [`retries`] compares a retry with them.
+//! the command of a retry does. So erasing only stores [marks](Mark), and a retry is compared with them.
 //!
-//! A *sweep* later [blanks](blank) the replies that may have an erased value, and removes the marks. It cannot tell
+//! A *sweep* later blanks the replies that may have an erased value, and removes the marks. It cannot tell
 //! namespaces apart, so it waits until those replies are too old for a retry. Only a *scrub* makes it due at once.
 //! After that sweep, each member removes the old bytes from its files.
 //!
@@ -11,7 +11,7 @@
 //!
 //! - A kept reply with an erased value is blank, or a mark with a later revision covers it.
 //! - No record has a value that was erased up to [`Erasure::clean`].
-//! - Only a state with [`Feature::Erasure`] has these records. Watches and [`backup`]s need none.
+//! - Only a state with [`Feature::Erasure`] has these records. Watches and backups need none.
 
 use bytes::Bytes;
 use common::protocol::Feature;

@@ -1,4 +1,4 @@
-//! Expiry of entries, leases, unused sessions and tokens.
+//! Keeps each entry that can expire in the index of its deadline or lease.
 //!
 //! # Invariants
 //!
@@ -6,11 +6,8 @@
 //!   other clock.
 //! - An entry is live while `clock < its end`, or while `clock < the end of its lease`. Reads, writes
 //!   and counts ignore an expired entry at once, even if it is still stored. The entries of an
-//!   [etcd lease](crate::state_machine::etcd::lease) are an exception. So are those of a running undo, whose expiry is
-//!   [postponed](postpone) before any read can see them.
-//! - An [`Index`] has each end, ordered by time, so [`expire`] finds what is due without a search.
-//! - `swept <= every deadline in its index`. Scans start there, because an LSM tree would otherwise
-//!   walk over its own tombstones.
+//!   [etcd lease](crate::state_machine::commands::etcd::lease) are an exception. So are those of a running undo, whose
+//!   expiry is [postponed](crate::state_machine::commands::large_change::postpone) before any read can see them.
 
 use crate::engine::{EngineError, RawKey};
 use crate::state_machine::context::Context;
@@ -19,7 +16,7 @@ use crate::state_machine::layout::lease;
 use crate::state_machine::layout::record::{self, Life};
 
 /// Adds an entry to the index of its deadline or lease. The caller counts the entries of a lease with
-/// [`lease::recount`].
+/// [`recount`].
 pub(crate) fn track(
     cx: &mut Context<'_>,
     id: NamespaceId,

@@ -1,9 +1,12 @@
 //! Keyspace notifications: messages that tell Redis clients which command has changed a key.
 //!
-//! Each change of an entry leaves a notice, such as `set` or `del`. Its step then gives it the name that Redis has, and
-//! the end of the log entry turns it into messages, as far as the setting of its namespace asks for them.
+//! Each change of an entry leaves a notification, such as `set` or `del`. Its step then gives it the name that Redis
+//! has, and the end of the log entry publishes it, as far as the setting of its namespace asks for that. Notifications
+//! change no state, so a member makes none unless it has a subscriber for them.
 //!
-//! Notices change no state, so a member makes none unless it has a subscriber for them.
+//! A client names a channel like `__keyevent@0__:expired`. The number of a database can differ between users, so the
+//! hub has the name without it. It has the channel in a space of its own for each namespace, where no client can
+//! publish.
 
 use std::sync::Arc;
 

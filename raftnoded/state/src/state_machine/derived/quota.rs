@@ -5,7 +5,7 @@
 //! entries many times a second.
 //!
 //! A full namespace must still run its jobs and grant its locks. So they may exceed the quotas on keys and bytes by a
-//! reserve. See [`net`](super::net) for jobs.
+//! reserve. See [`net`](crate::state_machine::store::net) for jobs.
 //!
 //! # Caveats
 //!
@@ -99,7 +99,7 @@ pub(crate) fn check_value(
     }
 }
 
-/// Rejects a usage that exceeds the quota on keys or on bytes. A [`cache`] makes room instead.
+/// Rejects a usage that exceeds the quota on keys or on bytes. A [`cache`](super::cache) makes room instead.
 pub(crate) fn check_usage(
     cx: &Context<'_>,
     name: &str,

@@ -8,7 +8,7 @@
 //! 24 <id> 01 <item id: u128>       Element        stream
 //! ```
 //!
-//! A stream may also have [groups](super::group).
+//! A stream may also have [groups](crate::state_machine::commands::collections::group).
 //!
 //! Names are hashed for three reasons. Keys stay short, however long a member is. A position among them is a
 //! number, so every member can continue a scan. And a random position has a random element.

@@ -1,3 +1,8 @@
+//! The indexes of deadlines. They have each end, ordered by time, so expiry finds what is due without a search.
+//!
+//! No deadline in an index precedes its last sweep. Scans start there, because an LSM tree would otherwise walk over
+//! its own tombstones.
+
 use super::{
     globals::clock,
     keys::{self, Due, Key},

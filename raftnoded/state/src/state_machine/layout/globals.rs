@@ -1,3 +1,5 @@
+//! The records that exist once, and the first state.
+
 use common::{
     protocol::Feature,
     snapshot::{LAYOUT_VERSION, Position},

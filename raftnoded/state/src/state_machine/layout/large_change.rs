@@ -1,3 +1,5 @@
+//! The records of [large changes](crate::state_machine::commands::large_change).
+
 use bytes::Bytes;
 use common::{
     Error,
@@ -107,7 +109,8 @@ pub(crate) enum Task {
     Plan(Revert),
     /// Applies the stored pieces with these numbers.
     Restore(std::ops::Range<u32>),
-    /// Has its outcome. [Postpones](postpone) the deadlines before a time, from a key of their index on.
+    /// Has its outcome. [Postpones](crate::state_machine::commands::large_change::postpone) the deadlines before a
+    /// time, from a key of their index on.
     Postpone { until: u64, next: Bytes },
 }
 

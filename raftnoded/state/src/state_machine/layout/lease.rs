@@ -1,3 +1,5 @@
+//! Finds [leases](crate::state_machine::commands::lease) and their entries.
+
 use common::{
     Error,
     protocol::Feature,

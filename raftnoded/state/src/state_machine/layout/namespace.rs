@@ -1,3 +1,5 @@
+//! Finds the records of [namespaces](crate::state_machine::commands::namespace).
+
 use bytes::Bytes;
 use common::{
     protocol::Feature,
@@ -121,7 +123,7 @@ pub(crate) fn entry_key(place: &[u8]) -> Result<(NamespaceId, &[u8]), EngineErro
     Ok((id, key))
 }
 
-/// Whether a delete may leave the entries to [`namespace::reclaim`], because it deletes all of very many. It does
+/// Whether a delete may leave the entries to upkeep, because it deletes all of very many. It does
 /// unless a history keeps them.
 pub(crate) fn is_replaced_by(
     level: FeatureLevel,

@@ -8,8 +8,8 @@
 //! release keeps its bytes at every level.
 //!
 //! The leader stamps time and date when it proposes the entry. The time is the clock of the cluster
-//! in milliseconds. The [date](super::date) is the one that a majority of the wall clocks has reached, in
-//! milliseconds since 1970.
+//! in milliseconds. The [date](crate::state_machine::context::date) is the one that a majority of the wall clocks has
+//! reached, in milliseconds since 1970.
 
 use bytes::Bytes;
 use common::{

@@ -1,3 +1,5 @@
+//! Arithmetic on the clock of the cluster and on [dates](crate::state_machine::context::date).
+
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};

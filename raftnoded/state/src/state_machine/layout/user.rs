@@ -1,3 +1,5 @@
+//! The authors of commands, and their names.
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};

@@ -1,3 +1,5 @@
+//! Finds the bits of an item in a [Bloom filter](crate::state_machine::commands::bloom), and reads its blocks.
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -117,7 +119,8 @@ fn look_up(
 /// Returns blocks in order: about `max_bytes`, or none at the end.
 ///
 /// # Errors
-/// [`Rejection::NamespaceNotFound`], [`Rejection::NotABloomFilter`]
+/// [`Rejection::NamespaceNotFound`](common::types::Rejection::NamespaceNotFound),
+/// [`Rejection::NotABloomFilter`](common::types::Rejection::NotABloomFilter)
 pub fn read_blocks(
     reader: &dyn Reader,
     request: &ReadBlocks,

@@ -1,3 +1,5 @@
+//! Describes namespaces, with the counts that users see.
+
 use common::types::NamespaceInfo;
 
 use crate::engine::{EngineError, Reader};
@@ -32,7 +34,7 @@ pub(crate) fn info(
 /// Returns a namespace.
 ///
 /// # Errors
-/// [`Rejection::NamespaceNotFound`]
+/// [`Rejection::NamespaceNotFound`](common::types::Rejection::NamespaceNotFound)
 pub fn describe(reader: &dyn Reader, name: &str) -> Result<NamespaceInfo, StoreError> {
     let record = namespace::require(reader, name)?;
     let hidden = quota::hidden(reader, record.id, clock(reader)?, usize::MAX)?;

@@ -1,3 +1,5 @@
+//! The state of a batch, and its savepoints.
+
 use std::ops::{Deref, DerefMut};
 
 use common::{Error, protocol::Feature};

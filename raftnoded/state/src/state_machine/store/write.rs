@@ -1,3 +1,5 @@
+//! Writes, touches and removes entries. Each function makes all checks before its first write.
+
 use bytes::Bytes;
 use common::{
     protocol::Feature,
@@ -364,7 +366,7 @@ fn announce(
     Ok(())
 }
 
-/// Returns the record of a new namespace. It writes nothing; [`start`] does.
+/// Returns the record of a new namespace. It writes nothing; [`start_namespace`] does.
 pub(crate) fn draft_namespace(
     store: &Store<'_>,
     settings: NamespaceSettings,

@@ -1,3 +1,7 @@
+//! The replies to single commands at feature level 0.
+//!
+//! Each has a record, which later single commands remove. If they take [`MAX_ONCE_BYTES`], new ids are rejected.
+
 use common::{
     protocol::{Command, Feature},
     types::{ONCE_RETENTION, Rejection},

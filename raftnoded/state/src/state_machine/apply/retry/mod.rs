@@ -6,12 +6,12 @@
 //! client that writes rarely gives each command a random id, which saves the log entry for the
 //! session.
 //!
-//! The reply to a single command is kept for [`ONCE_RETENTION`], and never removed early.
+//! The reply to a single command is kept for [`ONCE_RETENTION`](common::types::ONCE_RETENTION), and never removed
+//! early.
 //!
 //! With [`Feature::CompactReplies`], [`recent`] has the replies to single commands.
 //!
-//! Without it, each reply to a single command has a record, which later single commands remove. If these replies take
-//! [`MAX_ONCE_BYTES`], new ids are rejected.
+//! Without it, [`compat`] has them.
 
 pub(crate) mod blank;
 pub(crate) mod compat;
@@ -37,7 +37,8 @@ use crate::state_machine::refusal::{self, Reply, StoredReply};
 use crate::state_machine::store::Store;
 use erased::has_erased;
 
-/// Returns the stored reply to an earlier attempt, unless its values were [erased](super::erase).
+/// Returns the stored reply to an earlier attempt, unless its values were
+/// [erased](crate::state_machine::derived::erasure).
 fn decode_reply(
     store: &Store<'_>,
     key: Key<'_>,

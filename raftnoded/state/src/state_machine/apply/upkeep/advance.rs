@@ -1,4 +1,5 @@
-//! The log entries that continue a large change. Two leaders may propose the same step, so one that is not due changes nothing.
+//! The log entries that continue a large change. Two leaders may propose the same step, so one that is not due changes
+//! nothing.
 
 use std::ops::Bound;
 

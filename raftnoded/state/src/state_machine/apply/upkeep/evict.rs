@@ -1,3 +1,5 @@
+//! Evicts the keys of a [cache] that no command has made room for.
+
 use super::reclaim;
 use crate::engine::{EngineError, Reader};
 use crate::limits::MAX_EVICTED;

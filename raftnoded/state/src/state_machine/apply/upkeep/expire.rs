@@ -1,3 +1,5 @@
+//! Removes what the [deadlines] show as due.
+
 use crate::engine::EngineError;
 use crate::limits::PIECE_BYTES;
 use crate::state_machine::apply::retry::{self, session::Sessions};

@@ -1,3 +1,18 @@
+//! The steps that the leader proposes by itself.
+//!
+//! No log entry may take long, and no member may act on its own clock or memory. So a command leaves slow work behind,
+//! such as the entries of a deleted namespace. The leader reads from the state what is due, and proposes a step with a
+//! limit. Two leaders may propose the same step, so a step that is not due does no harm.
+//!
+//! | layer | job |
+//! | --- | --- |
+//! | [`evict`] | Continues the index of a cache, and evicts for lack of memory. |
+//! | [`sweep`] | Blanks kept replies that have erased values. |
+//! | [`reclaim`] | Removes the records of deleted namespaces and collections, and expired replies. |
+//! | [`expire`] | Removes expired entries, leases, sessions and tokens. |
+//! | [`advance`] | Applies the next piece of a large change. |
+//! | [`outcome`] | Keeps the reply of a large change for its client. |
+
 mod advance;
 pub(crate) mod evict;
 mod expire;

@@ -1,3 +1,5 @@
+//! Removes records that no read shows any more, a few in each log entry.
+
 use std::ops::Bound;
 
 use bytes::Bytes;

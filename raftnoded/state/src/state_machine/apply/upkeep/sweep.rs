@@ -1,3 +1,5 @@
+//! The steps of a [sweep](crate::state_machine::derived::erasure).
+
 use std::ops::Bound;
 
 use bytes::Bytes;

@@ -1,14 +1,12 @@
 //! Collections: lists, sets, sorted sets, large hashes and streams.
 //!
-//! The entry of a collection has its [`Record`](format::Record), and each element is stored separately. So a
-//! change costs the same at any length. Each change also rewrites the entry, so revisions, watches, expiry and
-//! quotas treat a collection like any other key.
+//! The entry of a collection has its [record](crate::state_machine::layout::collection), and each element is stored
+//! separately. So a change costs the same at any length. Each change also rewrites the entry, so revisions, watches,
+//! expiry and quotas treat a collection like any other key.
 //!
 //! | file | job |
 //! | --- | --- |
-//! | [`format`](mod@format) | The stored form. |
-//! | [`meter`] | Limits the work and memory of a step. |
-//! | [`reader`], [`writer`] | Read and change the records of one collection. |
+//! | [`writer`] | Changes the records of one collection. Lower layers have their format, and read them. |
 //! | [`list`], [`set`], [`stream`], [`hash`] | The operations of each type. [`set`] also has sorted sets. |
 //! | [`group`] | The consumer groups of streams. |
 //! | [`series`] | Takes consecutive steps on one collection as one change. |
@@ -16,7 +14,7 @@
 //!
 //! # Invariants
 //!
-//! - A collection has an id, which is never reused. See [`parts`](super::commands::parts).
+//! - A collection has an id, which is never reused. See [`parts`](crate::state_machine::derived::parts).
 //! - Only a stream can be empty.
 //! - A step happens completely or not at all.
 //!

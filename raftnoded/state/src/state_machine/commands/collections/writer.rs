@@ -153,13 +153,13 @@ impl<'a, 'b> Writer<'a, 'b> {
         self.store.clock
     }
 
-    /// Leaves a [notice](crate::state_machine::notices) for the key.
+    /// Leaves a keyspace notification for the key.
     pub(super) fn notify(&mut self, name: &'static str) {
         let Target { namespace, key, .. } = self.target;
         self.store.notifications.notify(namespace, key, name);
     }
 
-    /// Notes whether the step has taken or finished a job. See [`net`](crate::state_machine::net).
+    /// Notes whether the step has taken or finished a job. See [`net`](crate::state_machine::store::net).
     pub(super) fn count_taken(&mut self, has_taken: bool) {
         self.store.quotas.count_taken(has_taken);
     }

@@ -29,7 +29,7 @@ use crate::state_machine::range::KeyRange;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
 
-/// Returns the native id and the record of a lease, if it [is usable](native::is_usable).
+/// Returns the native id and the record of a lease, if it [is usable](lease::is_usable).
 fn find(
     reader: &dyn Reader,
     user: Author,

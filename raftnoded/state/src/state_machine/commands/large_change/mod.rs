@@ -1,24 +1,18 @@
-//! Large changes: deletes by prefix and undos that are too large for one log entry.
+//! Large changes: deletes by prefix and undos that do not fit in one log entry.
 //!
-//! The command stores a [`LargeChange`], which locks a range of keys. The leader then proposes
-//! [`Upkeep::Advance`](super::Upkeep::Advance) until the large change is complete, and other entries run in between. A new
-//! leader continues, because the state has what is left. An undo first waits for its [`Decision`]: the leader plans
-//! it on a view, while the lock keeps that plan valid.
-//!
-//! | file | job |
-//! | --- | --- |
-//! | [`lock`] | Keeps commands and reads away from the keys. |
-//! | [`steps`] | The log entries after the first. |
-//! | [`postpone`] | Keeps the locked keys of an undo from expiring. |
-//! | [`outcome`] | Keeps the reply for the client. |
+//! The command stores a [`LargeChange`], which [locks](crate::state_machine::context::locks) a range of keys. The
+//! leader then proposes [steps](crate::state_machine::apply::upkeep::advance) until it is complete, and other entries
+//! run in between. A new leader continues, because the state has what is left. An undo first waits for a decision: the
+//! leader plans it on a view, while the lock keeps that plan valid. [`postpone`] keeps its keys from expiring until it
+//! ends.
 //!
 //! # Invariants
 //!
-//! - All changes in the range have the revision of the first entry, until the large change is complete. That includes the
-//!   expiry of its keys, unless that is postponed.
-//! - No command and no read sees the range while the large change runs. So the whole large change appears to happen at its revision.
+//! - All changes in the range have the revision of the first entry, until the large change is complete. That includes
+//!   the expiry of its keys, unless that is postponed.
+//! - No command and no read sees the range until then. So the whole change appears to happen at its revision.
 //! - A large change cannot fail after its first piece.
-//! - A namespace has at most one large change. It keeps its id and its history until then.
+//! - A namespace has at most one large change. It keeps its id and its history until that is complete.
 
 pub(crate) mod postpone;
 

@@ -52,7 +52,8 @@ fn new_end(start: u64, clock: u64) -> u64 {
     clock.saturating_add(MIN_REPRIEVE_MS.max(clock.saturating_sub(start)))
 }
 
-/// Postpones a key whose TTL ends at `end`, if a large change has kept its owner away. Returns the bytes that this has written.
+/// Postpones a key whose TTL ends at `end`, if a large change has kept its owner away. Returns the bytes that this has
+/// written.
 pub(crate) fn instead_of_expiry(
     store: &mut Store<'_>,
     (id, key): (NamespaceId, &[u8]),

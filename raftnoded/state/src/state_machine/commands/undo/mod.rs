@@ -7,7 +7,7 @@
 //! | [`scope`] | Finds the changes to revert, and conflicts. |
 //! | [`plan`](mod@plan) | Decides the effect on each key. |
 //! | [`restore`] | Applies a piece of a plan. |
-//! | [`level1`] | The undo of a cluster whose upgrade is not finished. |
+//! | [`compat`] | The undo of a cluster whose upgrade is not finished. |
 //!
 //! # Invariants
 //!

@@ -112,7 +112,7 @@ struct Planner<'a> {
     scope: Scope,
     pieces: Pieces,
     /// The keys whose value is in a later change: the revision that it replaced, and the life to restore. See
-    /// [`values`](crate::state_machine::history::values).
+    /// [`values`](crate::state_machine::reads::past::values).
     moved: BTreeMap<KeyHash, (u64, Life)>,
     tally: Tally,
     plan: Plan,

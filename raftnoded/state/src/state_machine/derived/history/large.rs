@@ -1,7 +1,7 @@
 //! The pieces of [large changes](crate::state_machine::commands::large_change) in a history.
 //!
-//! The log is ordered by revision, but other keys change while a large change runs. So it reserves a range of chunk numbers
-//! when it starts, and fills the first of them. Later revisions go after that range.
+//! The log is ordered by revision, but other keys change while a large change runs. So it reserves a range of chunk
+//! numbers when it starts, and fills the first of them. Later revisions go after that range.
 //!
 //! A large change is the most likely to be regretted, and the first to exceed a limit. So it is [`Spared`] for a while.
 
@@ -183,8 +183,8 @@ fn append<'a>(
     Ok(())
 }
 
-/// Frees the values of the changes that a large undo has reverted, because the current entries have them now. The places
-/// are in the order of the log.
+/// Frees the values of the changes that a large undo has reverted, because the current entries have them now. The
+/// places are in the order of the log.
 pub(crate) fn release(
     recorder: &mut Recorder,
     cx: &mut Context<'_>,

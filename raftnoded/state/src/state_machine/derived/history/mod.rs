@@ -9,14 +9,7 @@
 //! | [`log`] | The format, and scans. |
 //! | [`recorder`] | Appends the changes of each log entry. |
 //! | [`large`] | Appends the pieces of large changes. |
-//! | [`values`] | Reads replaced entries, also those whose value an undo has taken back. |
 //! | [`limits`] | Settings, trimming and purging. |
-//! | [`moment`] | Finds the revision of a time. |
-//! | [`past`] | Reads a past state. |
-//! | [`changes`] | Lists changes, for users and for watches. |
-//! | [`diff`] | Compares two states. |
-//! | [`undo`] | Reverts changes. |
-//! | [`preview`] | Tells whether a delete could be undone. |
 //!
 //! # Invariants
 //!
@@ -116,8 +109,8 @@ impl HistoryRecord {
         self.max_bytes.unwrap_or(DEFAULT_HISTORY_BYTES)
     }
 
-    /// Returns the size without the largest revision and recent large changes. Otherwise the worst mistake would erase its own
-    /// undo.
+    /// Returns the size without the largest revision and recent large changes. Otherwise the worst mistake would erase
+    /// its own undo.
     fn counted(&self) -> u64 {
         let (largest, bytes) = self.largest.first().copied().unwrap_or_default();
         let spared = self.large.spared.iter().filter(|it| it.revision != largest);

@@ -76,9 +76,10 @@ pub enum Life {
     Until(u64),
     /// Together with this lease.
     Lease(u64),
-    /// At this [date](crate::state_machine::date), in milliseconds since 1970.
+    /// At this [date](crate::state_machine::context::date), in milliseconds since 1970.
     Date(u64),
-    /// When this [lease of etcd](crate::state_machine::etcd::lease) is removed. The history keeps its second id, too.
+    /// When this [lease of etcd](crate::state_machine::commands::etcd::lease) is removed. The history keeps its second
+    /// id, too.
     EtcdLease {
         lease: u64,
         id: i64,

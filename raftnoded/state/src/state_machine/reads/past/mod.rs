@@ -1,4 +1,13 @@
-//! Reads of a past state.
+//! Reads of a [history](crate::state_machine::derived::history).
+//!
+//! A past state is the current one without the entries that were written later, and with those that they replaced.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | [`changes`] | Lists changes, for users and for watches. |
+//! | [`diff`] | Compares two states. |
+//! | [`moment`] | Finds the revision of a time. |
+//! | [`values`] | Reads replaced entries, also those whose value an undo has taken back. |
 
 pub(crate) mod changes;
 pub(crate) mod diff;

@@ -6,8 +6,9 @@
 //! 24 <id of the group>  04 <item id: u128>   PendingRecord
 //! ```
 //!
-//! A group has its own id for [parts](crate::state_machine::commands::parts). So destroying it takes constant time, and a
-//! trim that gives the stream a new id moves only one record for each group. Whoever drops a stream drops these ids, too.
+//! A group has its own id for [parts](crate::state_machine::derived::parts). So destroying it takes constant time, and
+//! a trim that gives the stream a new id moves only one record for each group. Whoever drops a stream drops these ids,
+//! too.
 //!
 //! # Invariants
 //!
