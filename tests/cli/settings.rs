@@ -26,8 +26,8 @@ async fn fill_cache(cluster: &Cluster, name: &str) {
 
 #[tokio::test]
 async fn a_former_cache_keeps_its_keys_and_a_refusal_changes_nothing_at_any_level() {
-    for level in [LATEST - 1, LATEST] {
-        let cluster = found_at_level(level, false, &[]).await;
+    let older = found_at_level(LATEST - 1, false, &[]).await;
+    for cluster in [older, Cluster::single(&[]).await] {
         let (raftctl, http) = (cluster.raftctl(0), Http::new(&cluster));
         fill_cache(&cluster, "one").await;
         fill_cache(&cluster, "two").await;
