@@ -44,6 +44,8 @@ async fn a_former_cache_keeps_its_keys_and_a_refusal_changes_nothing_at_any_leve
             );
         }
 
+        let expiring = "ns create etcd --etcd --default-ttl 1m";
+        fails(&raftctl, expiring, 2, "invalid");
         let before = object(&raftctl, "ns create etcd --etcd --history 2h");
         fails(
             &raftctl,

@@ -2,7 +2,7 @@
 
 use common::{
     Error,
-    protocol::{Configure, DescribeSettings, PreviewSettings},
+    protocol::{Configure, DescribeSettings, PreviewSettings, Recipient},
     types::{Change, OperationKind},
 };
 
@@ -10,11 +10,14 @@ use super::{
     Audit, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan, Prerequisite,
     QueryPayload, QueryRules, history::check_history,
 };
-use crate::service::limits::{check_key_ttl, check_name};
+use crate::service::limits::{check_key_ttl, check_name, invalid};
 
 fn check(change: &Configure) -> Result<(), Error> {
     check_name(change.name())?;
     if let Change::Set(ttl) = change.limits.default_ttl {
+        if change.recipient == Recipient::NewForEtcd {
+            return Err(invalid("an etcd namespace has no default TTL"));
+        }
         check_key_ttl(ttl)?;
     }
     check_history(change.history_age, change.history_bytes)
