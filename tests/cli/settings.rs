@@ -1,5 +1,12 @@
 //! The settings of a namespace change in the same way through `raftctl`, HTTP and the dashboard.
 
+use std::time::Duration;
+
+use common::{
+    ErrorCode,
+    protocol::{Configure, Recipient},
+    types::Change,
+};
 use serde_json::{Value, json};
 
 use super::{
@@ -44,8 +51,6 @@ async fn a_former_cache_keeps_its_keys_and_a_refusal_changes_nothing_at_any_leve
             );
         }
 
-        let expiring = "ns create etcd --etcd --default-ttl 1m";
-        fails(&raftctl, expiring, 2, "invalid");
         let before = object(&raftctl, "ns create etcd --etcd --history 2h");
         fails(
             &raftctl,
@@ -57,6 +62,20 @@ async fn a_former_cache_keeps_its_keys_and_a_refusal_changes_nothing_at_any_leve
             .fails(400, "invalid");
         assert_eq!(object(&raftctl, "ns describe etcd"), before);
     }
+}
+
+#[tokio::test]
+async fn a_new_etcd_namespace_takes_no_default_ttl() {
+    let cluster = Cluster::single(&[]).await;
+    // `raftctl` rejects these options itself.
+    let mut change = Configure {
+        recipient: Recipient::NewForEtcd,
+        ..Configure::default()
+    };
+    change.limits.name = "etcd".to_owned();
+    change.limits.default_ttl = Change::Set(Duration::from_secs(60));
+    let refused = cluster.client().await.configure(&change).await;
+    assert_eq!(refused.expect_err("TTL").cause.code(), ErrorCode::Invalid);
 }
 
 #[tokio::test]
