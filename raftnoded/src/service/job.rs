@@ -1,6 +1,6 @@
 //! Large deletes and undos: the leader proposes their steps, and requests wait for them.
 //!
-//! A [`LargeChange`] proposes one piece at a time, and jobs take turns. So another write waits for about two pieces.
+//! Each [`LargeChange`] gets one piece at a time, and they take turns. So another write waits for about two pieces.
 
 use std::{
     collections::BTreeSet,

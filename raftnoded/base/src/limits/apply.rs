@@ -219,7 +219,7 @@ pub const RESERVED_HISTORY_BYTES: u64 = 256 << 10;
 /// The maximum number of chunks that one trim removes.
 pub const TRIM_CHUNKS: usize = 500;
 
-/// The size after which a trim stops, if the cluster has large changes. Their chunks are larger than others.
+/// The size after which a trim stops, from the feature level of large changes on. Their chunks are larger than others.
 pub const TRIM_BYTES: u64 = 4 << 20;
 
 // Large changes and undos

@@ -17,7 +17,7 @@ use crate::{
     state_machine::{self, Applier, Position},
 };
 
-/// The first byte of session records; see `state_machine::keys`.
+/// The first byte of session records; see `state_machine::layout::keys`.
 const SESSION: u8 = 0x50;
 
 /// The first byte of namespace entries.
