@@ -172,7 +172,7 @@ pub fn fit_allocator() {
         safe fn mallopt(parameter: c_int, value: c_int) -> c_int;
     }
     const ARENA_EAGER_COMMIT: c_int = 4;
-    const ARENA_HEADROOM_KIB: c_int = 23;
+    const ARENA_RESERVE_KIB: c_int = 23;
     const PAGE_COMMIT_ON_DEMAND: c_int = 40;
     const ARENA_MAX_OBJECT_KIB: c_int = 45;
 
@@ -189,7 +189,7 @@ pub fn fit_allocator() {
     }
     let is_limited = |resource| getrlimit(resource).current.is_some();
     if is_limited(Resource::As) {
-        mi_option_set(ARENA_HEADROOM_KIB, 32 << 10);
+        mi_option_set(ARENA_RESERVE_KIB, 32 << 10);
     } else if !is_limited(Resource::Data) {
         return;
     }
