@@ -1,7 +1,7 @@
 //! Leases: one TTL for many keys.
 //!
 //! A keep-alive extends a lease. Its entries expire with it. Ending a lease takes constant time: the
-//! entries are hidden at once, and removed in small steps. The [leases of etcd](super::etcd::lease)
+//! entries are hidden at once, and removed in small steps. The [leases of etcd](super::etcd)
 //! differ in that.
 //!
 //! # Invariants

@@ -6,7 +6,7 @@
 //!   other clock.
 //! - An entry is live while `clock < its end`, or while `clock < the end of its lease`. Reads, writes
 //!   and counts ignore an expired entry at once, even if it is still stored. The entries of an
-//!   [etcd lease](crate::state_machine::commands::etcd::lease) are an exception. So are those of a running undo, whose
+//!   [etcd lease](crate::state_machine::commands::etcd) are an exception. So are those of a running undo, whose
 //!   expiry is [postponed](crate::state_machine::commands::large_change::postpone) before any read can see them.
 
 use crate::engine::{EngineError, RawKey};

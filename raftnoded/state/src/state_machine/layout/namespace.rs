@@ -1,4 +1,4 @@
-//! Finds the records of [namespaces](crate::state_machine::commands::namespace).
+//! Finds the records of namespaces.
 
 use bytes::Bytes;
 use common::{

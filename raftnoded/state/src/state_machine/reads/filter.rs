@@ -1,4 +1,4 @@
-//! Finds the bits of an item in a [Bloom filter](crate::state_machine::commands::bloom), and reads its blocks.
+//! Finds the bits of an item in a Bloom filter, and reads its blocks.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Large changes: deletes by prefix and undos that do not fit in one log entry.
 //!
 //! The command stores a [`LargeChange`], which [locks](crate::state_machine::context::locks) a range of keys. The
-//! leader then proposes [steps](crate::state_machine::apply::upkeep::advance) until it is complete, and other entries
+//! leader then proposes [steps](crate::state_machine::Upkeep::Advance) until it is complete, and other entries
 //! run in between. A new leader continues, because the state has what is left. An undo first waits for a decision: the
 //! leader plans it on a view, while the lock keeps that plan valid. [`postpone`] keeps its keys from expiring until it
 //! ends.

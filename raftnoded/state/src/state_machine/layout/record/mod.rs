@@ -78,7 +78,7 @@ pub enum Life {
     Lease(u64),
     /// At this [date](crate::state_machine::context::date), in milliseconds since 1970.
     Date(u64),
-    /// When this [lease of etcd](crate::state_machine::commands::etcd::lease) is removed. The history keeps its second
+    /// When this [lease of etcd](crate::state_machine::commands::etcd) is removed. The history keeps its second
     /// id, too.
     EtcdLease {
         lease: u64,
