@@ -5,8 +5,8 @@
 //! change no state, so a member makes none unless it has a subscriber for them.
 //!
 //! A client names a channel like `__keyevent@0__:expired`. The number of a database can differ between users, so the
-//! hub has the name without it. It has the channel in a space of its own for each namespace, where no client can
-//! publish.
+//! hub omits it from the name. The hub keeps these channels apart for each namespace, and no client can publish to
+//! them.
 
 use std::sync::Arc;
 

@@ -20,7 +20,7 @@ use crate::state_machine::refusal::StoreError;
 /// The memory of a key without its name and value, approximately.
 const KEY_BYTES: i64 = 150;
 
-/// What several steps have done as a whole.
+/// The combined effect of several steps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NetEffect {
     /// The bytes that they added, less those that they removed.

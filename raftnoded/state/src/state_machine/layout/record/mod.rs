@@ -386,7 +386,7 @@ pub struct CacheRecord {
     /// tombstones.
     pub floors: [u64; 3],
     pub evicted: u64,
-    /// Where upkeep continues to add the keys that the namespace had before it became a cache.
+    /// The key at which indexing resumes. The leader indexes the keys that existed before the namespace became a cache.
     pub unindexed: Option<Bytes>,
 }
 
