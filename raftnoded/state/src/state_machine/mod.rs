@@ -44,8 +44,8 @@
 //!   lease, and nothing else is.
 //! - A refused command changes nothing except the reply that is stored for its retries, and has no
 //!   events.
-//! - The cost of a log entry is limited by its size, its `limit`, or its [cost](context::cost). A larger change runs in
-//!   [pieces](commands::large_change). Exceptions are deletes by prefix in a transaction, which
+//! - The cost of a log entry is limited by its size, its `limit`, or its [cost](context::meter). A larger change runs
+//!   in [pieces](commands::large_change). Exceptions are deletes by prefix in a transaction, which
 //!   [`estimate`](reads::estimate) limits, commands for namespaces, which grow with the expired keys that are not
 //!   removed yet, and purges of a history, which grow with its size.
 //!

@@ -20,7 +20,7 @@ use crate::engine::{EngineError, Reader};
 #[cfg(feature = "failpoints")]
 use crate::process::failpoint::{self, Switch};
 use crate::state_machine::commands::{self, access, etcd, eviction};
-use crate::state_machine::context::{Context, cost::Spent, date};
+use crate::state_machine::context::{Context, date};
 use crate::state_machine::derived::events::Applied;
 use crate::state_machine::layout::keys::Key;
 use crate::state_machine::layout::proposal::{Action, Proposal};
@@ -75,7 +75,7 @@ impl<'a> Applier<'a> {
         proposal: impl Borrow<Proposal>,
     ) -> Result<Reply, EngineError> {
         debug_assert!(index >= self.store.index, "entries are applied in order");
-        (self.store.index, self.store.cost) = (index, Spent::default());
+        self.store.index = index;
         let reply = self.perform(proposal.borrow())?;
         debug_assert!(!self.store.batch.has_savepoint());
         eviction::evict_grown(&mut self.store, reply.is_err())?;
@@ -105,7 +105,7 @@ impl<'a> Applier<'a> {
         if author.user != 0 && author.access != access_revision(store)? {
             return Ok(Err(Rejection::AccessChanged.into()));
         }
-        (store.policy, store.author) = (policy, author);
+        store.begin(policy, author);
         store.recorder.begin(author.user, policy.room);
         // This precedes each savepoint, because it writes earlier changes.
         if reads_history(command) {
@@ -156,7 +156,7 @@ impl<'a> Applier<'a> {
         (scratch.index, scratch.clock) = (index, self.store.clock);
         date::set_time(&mut scratch, proposal.now, proposal.date)?;
         if let Action::Write { policy, .. } = proposal.action {
-            (scratch.policy, scratch.author) = (policy, proposal.author);
+            scratch.begin(policy, proposal.author);
         }
         Ok(scratch)
     }

@@ -28,7 +28,7 @@ use crate::limits::{INDEX_WORK, MAX_ENTRY, MAX_REPLY, Scale, ScriptLimits};
 use crate::state_machine::commands::executor::{Mode, execute};
 use crate::state_machine::commands::script::{self, ScriptId};
 use crate::state_machine::commands::{self, run};
-use crate::state_machine::context::{cost, lookup};
+use crate::state_machine::context::{lookup, meter::Meter};
 use crate::state_machine::layout::globals::applied;
 use crate::state_machine::layout::proposal::{self, Action, Proposal};
 use crate::state_machine::reads::kv;
@@ -369,7 +369,9 @@ fn perform(
     texts: &mut TextChange,
 ) -> Result<Effects, StoreError> {
     // A script has the limits of a transaction. Its reads are not in the log, so they do not count for the run.
-    let spent = std::mem::replace(&mut store.cost, cost::Spent::tracking());
+    let mut own = Meter::new(store.policy);
+    own.track_changes();
+    let spent = std::mem::replace(&mut store.cost, own);
     let mut stage = Stage {
         store,
         steps: Vec::new(),

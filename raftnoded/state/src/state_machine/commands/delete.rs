@@ -13,7 +13,7 @@ use common::{
 use super::large_change;
 use crate::engine::{EngineError, Record};
 use crate::limits::{INDEX_WORK, MAX_REPLY, PIECE_BYTES, PIECE_RECORD_BYTES};
-use crate::state_machine::context::{cost::check_reply, lookup};
+use crate::state_machine::context::{lookup, meter::check_reply};
 use crate::state_machine::derived::history::{self, recorder};
 use crate::state_machine::derived::{cache, quota};
 use crate::state_machine::layout::entry::{self, Found, size};

@@ -13,7 +13,7 @@
 use common::protocol::Feature;
 
 use crate::limits::MAX_REPLY;
-use crate::state_machine::context::cost::check_reply;
+use crate::state_machine::context::meter::check_reply;
 use crate::state_machine::refusal::{Refusal, StoreError};
 use crate::state_machine::store::{Store, net};
 

@@ -5,7 +5,7 @@ use common::{
     types::{FeatureLevel, Rejection},
 };
 
-use super::{cost::Spent, locks::Locks};
+use super::{locks::Locks, meter::Meter};
 use crate::engine::{Batch, EngineError, RawKey, Reader, Slice};
 use crate::limits::{PIECE_KEYS, RUN_WORK};
 use crate::state_machine::layout::globals::{clock, level};
@@ -32,7 +32,7 @@ pub(crate) struct Context<'a> {
     pub author: Author,
     /// The access revision, if it was needed.
     pub access: Option<u64>,
-    pub cost: Spent,
+    pub cost: Meter,
     pub locks: Locks,
     /// The number of keys above which a change is large. Only tests lower it.
     pub max_small_keys: u32,
@@ -53,10 +53,15 @@ impl<'a> Context<'a> {
             policy: Policy::default(),
             author: Author::default(),
             access: None,
-            cost: Spent::default(),
+            cost: Meter::default(),
             locks: Locks::of(base)?,
             max_small_keys: PIECE_KEYS,
         })
+    }
+
+    /// Starts a command.
+    pub fn begin(&mut self, policy: Policy, author: Author) {
+        (self.policy, self.author, self.cost) = (policy, author, Meter::new(policy));
     }
 
     /// Returns whether the feature level of the state has a feature.
@@ -97,6 +102,6 @@ impl<'a> Context<'a> {
         if !self.has(Feature::CostLimits) {
             return Ok(());
         }
-        self.cost.check(self.policy)
+        self.cost.check()
     }
 }

@@ -1,30 +1,39 @@
-//! The limits of one step.
+//! The cost of a command or a step: what it does with stored values, which its own size does not show.
 //!
-//! A short step can name a million elements. It is rejected as soon as it has done more [work](super::cost)
-//! than an atomic command may, or holds too much in memory.
+//! A step of 30 bytes can rewrite a value of 1 MiB, or name a million elements. So a [`Meter`] counts *work*: the bytes
+//! that are read and written, and more for those that are parsed. It also counts the bytes that stay in memory.
+//!
+//! Each command has a meter, which is checked after each of its steps. With
+//! [`Feature::CostLimits`](common::protocol::Feature::CostLimits), a [`Run`](common::types::Run) ends early when it has
+//! done enough work, and an atomic command that costs too much is rejected. A step on a collection also has a meter of
+//! its own, which rejects it at once. Its work is then added to that of the command.
+//!
+//! # Invariants
+//!
+//! - The cost depends only on the command and the state. That sets it apart from the
+//!   [work of a batch](crate::engine::Batch::work), which depends on how a member has grouped the log entries.
 
-use std::cell::Cell;
+use std::{cell::Cell, collections::BTreeMap};
 
 use common::{protocol::Answer, types::Rejection};
 
-use super::cost;
-use crate::limits::{BYTE_WORK, HASH_WORK, HELD_BYTES, READ_WORK, SEARCH_WORK, WRITE_WORK};
+use crate::engine::RawKey;
+use crate::limits::{
+    BYTE_WORK, HASH_WORK, HELD_BYTES, MAX_REPLY, READ_WORK, SEARCH_WORK, WRITE_WORK,
+};
 use crate::state_machine::layout::proposal::Policy;
 
-/// The cost of a step so far. The default has the limits of a small member.
+/// The cost of a command or a step so far. The default has the limits of a small member.
 #[derive(Default)]
 pub(crate) struct Meter {
     policy: Policy,
     work: Cell<u64>,
+    /// The memory of the values that a command has changed, or of the elements that a step has read.
     held: Cell<u64>,
-    /// The earliest end of the keys that were read.
+    /// The latest size of each changed value, if the command can change more than it contains.
+    sizes: Option<BTreeMap<RawKey, u64>>,
+    /// The earliest end of the keys that a step has read.
     pub(crate) expires: Cell<Option<u64>>,
-}
-
-fn add(total: &Cell<u64>, more: u64, limit: u64) -> Result<(), Rejection> {
-    let size = total.get().saturating_add(more);
-    total.set(size);
-    cost::check_limit(size, limit)
 }
 
 impl Meter {
@@ -44,8 +53,35 @@ impl Meter {
         self.expires.get().is_some_and(|end| end <= now)
     }
 
+    /// Counts work that is done.
+    pub(crate) fn add(&self, work: u64) {
+        self.work.set(self.work().saturating_add(work));
+    }
+
+    /// Counts the size of changed values from now on.
+    pub(crate) fn track_changes(&mut self) {
+        self.sizes = Some(BTreeMap::new());
+    }
+
+    /// Counts a value that the command writes.
+    pub(crate) fn count_value(&mut self, place: &RawKey, size: u64) {
+        *self.work.get_mut() += size;
+        if let Some(sizes) = &mut self.sizes {
+            let earlier = sizes.insert(place.clone(), size).unwrap_or(0);
+            self.held.set(self.held.get() + size - earlier);
+        }
+    }
+
+    /// Rejects a cost that is too high for an atomic command.
+    pub(crate) fn check(&self) -> Result<(), Rejection> {
+        check_limit(self.work(), self.policy.max_work())?;
+        check_limit(self.held.get(), self.policy.max_changed())
+    }
+
+    /// Counts the work of a step, and rejects too much of it.
     fn spend(&self, work: u64) -> Result<(), Rejection> {
-        add(&self.work, work, self.policy.max_work())
+        self.add(work);
+        check_limit(self.work(), self.policy.max_work())
     }
 
     pub(crate) fn read(&self, bytes: usize) -> Result<(), Rejection> {
@@ -67,26 +103,36 @@ impl Meter {
     /// Counts elements that stay in memory until the end of the step.
     pub(crate) fn hold(&self, count: u64, bytes: u64) -> Result<(), Rejection> {
         let memory = count.saturating_mul(HELD_BYTES).saturating_add(bytes);
+        self.held.set(self.held.get().saturating_add(memory));
         // The largest possible value fits, too.
-        add(&self.held, memory, self.policy.max_changed() + (1 << 20))
+        check_limit(self.held.get(), self.policy.max_changed() + (1 << 20))
     }
+}
 
-    /// Rejects a large reply, unless it is a single element. Otherwise nobody could read or pop that.
-    pub(crate) fn check_reply(answer: &Answer) -> Result<(), Rejection> {
-        let is_one = match answer {
-            Answer::Elements(it) | Answer::Numbered(_, it) => it.len() == 1,
-            Answer::Claimed(it) => it.items.len() == 1,
-            Answer::Delivered(streams) => streams.iter().map(Vec::len).sum::<usize>() == 1,
-            Answer::Missing
-            | Answer::Number(_)
-            | Answer::Numbers(_)
-            | Answer::Id(_)
-            | Answer::Stream(..) => false,
-        };
-        if is_one {
-            Ok(())
-        } else {
-            cost::check_reply(answer.size())
-        }
+/// Rejects a size above a limit. [`Rejection`] is frozen, so all limits on cost share one variant.
+fn check_limit(size: u64, limit: u64) -> Result<(), Rejection> {
+    if size > limit {
+        return Err(Rejection::ReplyTooLarge { size, limit });
     }
+    Ok(())
+}
+
+/// Rejects a reply that is too large.
+pub(crate) fn check_reply(size: u64) -> Result<(), Rejection> {
+    check_limit(size, MAX_REPLY)
+}
+
+/// Rejects a large answer, unless it is a single element. Otherwise nobody could read or pop that.
+pub(crate) fn check_answer(answer: &Answer) -> Result<(), Rejection> {
+    let is_one = match answer {
+        Answer::Elements(all) | Answer::Numbered(_, all) => all.len() == 1,
+        Answer::Claimed(claimed) => claimed.items.len() == 1,
+        Answer::Delivered(streams) => streams.iter().map(Vec::len).sum::<usize>() == 1,
+        Answer::Missing
+        | Answer::Number(_)
+        | Answer::Numbers(_)
+        | Answer::Id(_)
+        | Answer::Stream(..) => false,
+    };
+    check_reply(if is_one { 0 } else { answer.size() })
 }

@@ -10,11 +10,9 @@
 //! | [`lookup`] | Finds entries, and counts that as work. |
 //! | [`elements`] | Reads the records of a collection. |
 //! | [`current`] | Defines the context. |
-//! | [`meter`] | Limits the work and memory of one step on a collection. |
+//! | [`meter`] | Counts and limits the work and the memory of a command or a step. |
 //! | [`locks`] | Keeps commands and reads away from the keys of large changes. |
-//! | [`cost`] | Counts the work of a command. |
 
-pub(super) mod cost;
 mod current;
 pub(super) mod date;
 pub(super) mod elements;

@@ -13,8 +13,8 @@ use crate::engine::{Batch, Engine, EngineError, Reader, Record};
 use crate::limits::MAX_PAGE;
 use crate::state_machine::context::elements::State;
 use crate::state_machine::context::locks::{require_unlocked, respecting_locks};
-use crate::state_machine::context::meter::Meter;
-use crate::state_machine::context::{cost, lookup};
+use crate::state_machine::context::lookup;
+use crate::state_machine::context::meter::{Meter, check_reply};
 use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::fields::Fields;
 use crate::state_machine::layout::globals::{applied, clock};
@@ -258,7 +258,7 @@ pub(crate) fn with_value(
         found.value(&get.namespace, &get.key)?;
         return Ok(entry);
     }
-    cost::check_reply(found.size())?;
+    check_reply(found.size())?;
     let meter = Meter::default();
     let hash = State::new(reader, 0, &meter).elements(Some(found), CollectionKind::Hash)?;
     let fields = hash.collect(hash.all(End::Front))?.into_iter();

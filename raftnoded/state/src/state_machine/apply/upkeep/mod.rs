@@ -22,7 +22,7 @@ mod sweep;
 
 use super::retry::session::Sessions;
 use crate::engine::EngineError;
-use crate::state_machine::context::date;
+use crate::state_machine::context::{date, meter::Meter};
 use crate::state_machine::derived::history::{large, limits};
 use crate::state_machine::layout::proposal::Upkeep;
 use crate::state_machine::store::Store;
@@ -33,6 +33,7 @@ pub(super) fn run(
     sessions: &mut Sessions,
     upkeep: &Upkeep,
 ) -> Result<(), EngineError> {
+    store.cost = Meter::default();
     store.recorder.begin(0, None);
     // Expiry and sweeps read sessions from the batch.
     sessions.flush(&mut store.batch);

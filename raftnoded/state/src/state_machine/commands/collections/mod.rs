@@ -40,7 +40,8 @@ use common::{
 };
 
 use crate::engine::Reader;
-use crate::state_machine::context::{elements::State, meter::Meter};
+use crate::state_machine::context::elements::State;
+use crate::state_machine::context::meter::{Meter, check_answer};
 use crate::state_machine::layout::globals::clock;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::{Store, net};
@@ -105,7 +106,7 @@ pub(crate) fn look_up(
             Answer::Stream(record.length, record.counters)
         }
     };
-    Meter::check_reply(&answer)?;
+    check_answer(&answer)?;
     Ok(StepResult::Found(answer))
 }
 
@@ -136,7 +137,7 @@ pub(crate) fn mutate(
     }
     metered(store, |store, meter| {
         let answer = run(store, Target::of(step, meter), &step.operation)?;
-        Meter::check_reply(&answer)?;
+        check_answer(&answer)?;
         Ok(answer)
     })
 }

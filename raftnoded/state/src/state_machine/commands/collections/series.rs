@@ -15,7 +15,7 @@ use super::{
     writer::{Target, Writer},
 };
 use crate::limits::{MAX_REPLY, SERIES_ELEMENTS, SERIES_WORK};
-use crate::state_machine::context::{elements::to_usize, meter::Meter};
+use crate::state_machine::context::{elements::to_usize, meter::check_answer};
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
 
@@ -58,7 +58,7 @@ pub(crate) fn mutate_series(
             } else {
                 take_all(writer, series)?
             };
-            answers.iter().try_for_each(Meter::check_reply)?;
+            answers.iter().try_for_each(check_answer)?;
             Ok(answers)
         })
     })

@@ -18,7 +18,7 @@ use common::{
 use super::Space;
 use crate::engine::{EngineError, Reader};
 use crate::state_machine::commands::lease as native;
-use crate::state_machine::context::{cost::check_reply, locks::require_unlocked};
+use crate::state_machine::context::{locks::require_unlocked, meter::check_reply};
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::record::{
     self, EtcdLease, LeaseRecord, Life, NamespaceRecord, scan,

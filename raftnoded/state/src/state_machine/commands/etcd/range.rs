@@ -31,7 +31,8 @@ use crate::state_machine::refusal::StoreError;
 /// The limits on the work and the memory of a read.
 #[derive(Clone, Copy)]
 pub struct Limits<'a> {
-    /// Counts work, and ends the read with an error when it has done too much.
+    /// Counts work, and ends the read with an error when it has done too much. A command passes it to its meter. For a
+    /// client, the service also checks the deadline, which the state machine cannot.
     pub spend: &'a dyn Fn(u64) -> Result<(), StoreError>,
     /// The maximum size of the pairs in memory. Above it, the read fails with [`Rejection::ReplyTooLarge`], which has
     /// a size that is enough.
