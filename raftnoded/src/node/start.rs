@@ -98,7 +98,7 @@ impl Node {
         });
         self.tasks.extend([
             restarting("memory pools", &self.service, Service::resize_pools),
-            restarting("large changes", &self.service, Service::run_jobs),
+            restarting("large changes", &self.service, Service::run_large_changes),
             restarting("judging fitness", &self.service, Service::judge_regularly),
         ]);
         systemd::status(&systemd::describe(&consensus));

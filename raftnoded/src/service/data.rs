@@ -171,14 +171,14 @@ impl RpcConnection {
         }
     }
 
-    /// Makes a client that predates jobs retry until they are complete. Its view could not read their keys.
+    /// Makes a client that predates large changes retry until they are complete. Its view could not read their keys.
     fn check_view(&self, query: &Query) -> Result<(), Error> {
         if !Feature::Jobs.in_protocol(self.protocol)
             && matches!(query, Query::OpenView(_))
-            && let Some(job) =
+            && let Some(large) =
                 state_machine::large_changes(&*self.service.replica()?.engine)?.first()
         {
-            let revision = job.revision;
+            let revision = large.revision;
             return Err(Error::Locked { revision });
         }
         Ok(())

@@ -99,15 +99,14 @@ impl Read for HistoryQuery {
                 HistoryReply::Diff(page)
             }
             Self::FindJob(find) => {
-                let (jobs, keys) = (
-                    state_machine::large_changes(state)?,
-                    KeyRange::with_prefix(&find.prefix),
-                );
-                let job = jobs.iter().find(|job| job.locks(&find.namespace, keys));
-                HistoryReply::Job(job.map(state_machine::LargeChange::describe))
+                let running = state_machine::large_changes(state)?;
+                let keys = KeyRange::with_prefix(&find.prefix);
+                let large = running.iter().find(|it| it.locks(&find.namespace, keys));
+                HistoryReply::Job(large.map(state_machine::LargeChange::describe))
             }
-            Self::JobOutcome(JobOutcome(job)) => {
-                let reply = state_machine::large_change_outcome(state, *job, permit.author().user)?;
+            Self::JobOutcome(JobOutcome(revision)) => {
+                let user = permit.author().user;
+                let reply = state_machine::large_change_outcome(state, *revision, user)?;
                 HistoryReply::JobOutcome(reply.map(|it| Box::new(it.map_err(Error::from))))
             }
             Self::Scrub(_) => return Err(internal("no view has the progress of members").into()),

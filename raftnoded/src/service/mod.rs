@@ -26,7 +26,7 @@ pub(crate) mod etcd;
 mod fitness;
 mod follower;
 mod history;
-mod job;
+mod large_change;
 mod limits;
 mod observe;
 mod query;
@@ -91,7 +91,7 @@ pub(crate) use access::{Caller, Identity, Protocol, audit::open as open_audit_lo
 pub(crate) use api::RpcConnection;
 pub(crate) use census::Other;
 pub(crate) use fitness::{Dismissal, Stay, Unfit};
-pub(crate) use job::is_locked_by;
+pub(crate) use large_change::is_locked_by;
 pub use limits::{Bounds, check_name};
 pub(crate) use observe::clients::Visit;
 pub(crate) use rules::{adds_data, returned_values};
@@ -226,7 +226,7 @@ pub struct Service {
     /// The ports for clients.
     ports: Mutex<Vec<Places>>,
     watches: TaskTracker,
-    job_started: tokio::sync::Notify,
+    large_change_started: tokio::sync::Notify,
     /// Running requests. It is closed when the member starts to drain.
     requests: TaskTracker,
     ready: AtomicBool,
@@ -266,7 +266,7 @@ impl Service {
             clients: Clients::default(),
             ports: Mutex::default(),
             watches: TaskTracker::new(),
-            job_started: tokio::sync::Notify::new(),
+            large_change_started: tokio::sync::Notify::new(),
             requests: TaskTracker::new(),
             stopping: CancellationToken::new(),
             ready: AtomicBool::new(false),

@@ -243,9 +243,9 @@ async fn run_without_expired(reading: &Reading<'_>, query: &Query) -> Result<Que
             }
             let result = reading.on_thread(query, || Ok(view)).await;
             match result.map_err(Error::from) {
-                // A job never ends in a view. The client waits until a new one would work.
+                // A large change never ends in a view. The client waits until a new one would work.
                 Err(Error::Locked { revision })
-                    if reading.service.running_job(revision).await.is_none() =>
+                    if reading.service.large_change(revision).await.is_none() =>
                 {
                     Err(Error::ViewNotFound)
                 }

@@ -30,7 +30,7 @@ use common::{
 use super::{
     Call, Replica, Service,
     access::{Need, Permit},
-    job::POLL_EVERY,
+    large_change::POLL_EVERY,
     observe::activity::Work,
     rules::{AnyQuery, Plan},
 };
@@ -129,7 +129,7 @@ pub(super) struct ReadView {
 }
 
 impl ReadView {
-    /// Returns the reply to a read, unless it meets the keys of a job.
+    /// Returns the reply to a read, unless it meets the keys of a large change.
     pub(super) fn answer<R: Read>(
         &self,
         request: &R,

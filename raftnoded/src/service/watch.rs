@@ -28,7 +28,7 @@ pub(super) const BOUNDS: Bounds = Bounds {
 /// How often a waiting watch checks its rights.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often a watch that reads a history checks whether a job is complete.
+/// How often a watch that reads a history checks whether a large change is complete.
 const LOCKED_PAUSE: Duration = Duration::from_millis(20);
 
 /// The request of a watcher, in any protocol.

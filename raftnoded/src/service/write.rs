@@ -110,7 +110,7 @@ impl Service {
             return result;
         };
         drop(turn);
-        Box::pin(self.await_job(revision, user, call.reply_deadline())).await
+        Box::pin(self.await_large_change(revision, user, call.reply_deadline())).await
     }
 
     /// Returns the settings of this leader that go into the log with a command.

@@ -64,7 +64,7 @@ struct Submission {
     limited_by: Option<Arc<Budget>>,
     /// Whether the steps need a request of their own.
     is_alone: bool,
-    /// The job that has locked one of their keys.
+    /// The large change that has locked one of their keys.
     locked_by: Option<u64>,
     /// The connection, if it may have several submissions. They keep their order.
     connection: Option<i64>,
@@ -254,11 +254,11 @@ async fn run_all(
     let mut waiting = Waiting::new();
     // While requests succeed, the commands behind them do not time out.
     let mut earliest_deadline = Instant::now();
-    let mut jobs = JoinSet::new();
+    let mut large_changes = JoinSet::new();
     let mut last = 0;
     loop {
-        while let Some(Ok(job)) = jobs.try_join_next() {
-            waiting.resume(job);
+        while let Some(Ok(revision)) = large_changes.try_join_next() {
+            waiting.resume(revision);
         }
         if waiting.submissions.is_empty() {
             tokio::select! {
@@ -267,7 +267,7 @@ async fn run_all(
                     Some(first) => waiting.submissions.push_back(first),
                     None => return,
                 },
-                Some(Ok(job)) = jobs.join_next() => waiting.resume(job),
+                Some(Ok(revision)) = large_changes.join_next() => waiting.resume(revision),
             }
         }
         let count = || waiting.submissions.len() + submissions.len();
@@ -301,17 +301,17 @@ async fn run_all(
             }
             _ => {}
         }
-        let Err(Error::Locked { revision: job }) = ran else {
+        let Err(Error::Locked { revision }) = ran else {
             waiting.settle(together, ran, rest);
             continue;
         };
-        let running = async { service.upgrade()?.running_job(job).await }.await;
+        let running = async { service.upgrade()?.large_change(revision).await }.await;
         let is_locked = |step: &Step| running.as_ref().is_some_and(|it| is_locked_by(it, step));
-        if waiting.park(together, rest, job, is_locked) {
-            jobs.spawn(async move {
+        if waiting.park(together, rest, revision, is_locked) {
+            large_changes.spawn(async move {
                 // The steps try again after the timeout, so that reads notice an outage.
-                let _ = tokio::time::timeout(TIMEOUT, client.await_job(job)).await;
-                job
+                let _ = tokio::time::timeout(TIMEOUT, client.await_job(revision)).await;
+                revision
             });
         }
     }
@@ -332,7 +332,7 @@ async fn all_left(together: &Together, is_withdrawn: &AtomicBool) {
 /// The submissions that wait for a request, in order.
 struct Waiting {
     submissions: VecDeque<Submission>,
-    /// Those that wait for a job, by its revision.
+    /// Those that wait for a large change, by its revision.
     parked: BTreeMap<u64, Vec<Submission>>,
     window: Window,
 }
@@ -349,9 +349,9 @@ impl Waiting {
         }
     }
 
-    /// Lets the submissions that have waited for a job go first.
-    fn resume(&mut self, job: u64) {
-        for mut submission in self.parked.remove(&job).into_iter().flatten().rev() {
+    /// Lets the submissions that have waited for a large change go first.
+    fn resume(&mut self, revision: u64) {
+        for mut submission in self.parked.remove(&revision).into_iter().flatten().rev() {
             submission.deadline = Instant::now() + TIMEOUT;
             self.submissions.push_front(submission);
         }
@@ -370,12 +370,12 @@ impl Waiting {
                     .iter()
                     .find(|(_, all)| all.iter().any(is_earlier))
             };
-            let job = next
+            let revision = next
                 .connection
                 .and_then(behind)
-                .map(|(job, _)| *job)
+                .map(|(revision, _)| *revision)
                 .or(next.locked_by.take());
-            if let Some(parked) = job.and_then(|job| self.parked.get_mut(&job)) {
+            if let Some(parked) = revision.and_then(|revision| self.parked.get_mut(&revision)) {
                 parked.push(next);
                 continue;
             }
@@ -402,13 +402,13 @@ impl Waiting {
         (together, steps)
     }
 
-    /// Queues the submissions of a locked request again, and marks those that must wait for the job. Returns whether
-    /// they are the first.
+    /// Queues the submissions of a locked request again, and marks those that must wait for the large change. Returns
+    /// whether they are the first.
     fn park(
         &mut self,
         together: Together,
         mut steps: Vec<Step>,
-        job: u64,
+        revision: u64,
         is_locked: impl Fn(&Step) -> bool,
     ) -> bool {
         let was_alone = together.len() == 1;
@@ -417,12 +417,12 @@ impl Waiting {
         for (count, mut submission) in together.into_iter().rev() {
             submission.steps = steps.split_off(steps.len() - count);
             submission.locked_by =
-                (was_alone || submission.steps.iter().any(&is_locked)).then_some(job);
+                (was_alone || submission.steps.iter().any(&is_locked)).then_some(revision);
             submission.is_alone = is_unclear;
             self.submissions.push_front(submission);
         }
-        let is_first = !self.parked.contains_key(&job);
-        self.parked.entry(job).or_default();
+        let is_first = !self.parked.contains_key(&revision);
+        self.parked.entry(revision).or_default();
         is_first
     }
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use common::{Error, types::BACKUP_IDLE};
 use parking_lot::Mutex;
 
-use super::{Replica, budget::pool::Pool, internal, job::POLL_EVERY, read::applied};
+use super::{Replica, budget::pool::Pool, internal, large_change::POLL_EVERY, read::applied};
 use crate::state_machine::{self, SnapshotError, SnapshotWriter};
 
 /// The maximum number of open backups. Each keeps old data that was overwritten or deleted.
@@ -92,13 +92,14 @@ pub(super) struct Pinned {
     pub(super) estimated_bytes: u64,
 }
 
-/// Pins the state of this member. It waits for running jobs, because a backup lacks the history that completes them.
+/// Pins the state of this member. It waits for running large changes, because a backup lacks the history that
+/// completes them.
 pub(super) async fn pin(replica: &Replica, until: Instant) -> Result<Pinned, Error> {
     let view = loop {
         let view = replica.engine.snapshot();
         let Some(revision) = state_machine::large_changes(&*view)?
             .first()
-            .map(|job| job.revision)
+            .map(|large| large.revision)
         else {
             break view;
         };

@@ -78,7 +78,7 @@ const DELETE_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_SKEW: Duration = Duration::from_secs(60);
 
 /// How long a backup waits for large deletes and undos.
-const JOB_TIMEOUT: Duration = Duration::from_secs(900);
+const LARGE_CHANGE_TIMEOUT: Duration = Duration::from_secs(900);
 
 impl Service {
     /// Makes the backups that are due. Never returns.
@@ -211,7 +211,7 @@ impl Service {
             revision,
             estimated_bytes,
             ..
-        } = pin(replica, Instant::now() + JOB_TIMEOUT)
+        } = pin(replica, Instant::now() + LARGE_CHANGE_TIMEOUT)
             .await
             .map_err(|error| error.to_string())?;
         // They may take the space that this backup needs.

@@ -364,7 +364,7 @@ impl Watches {
 
     /// Returns a request for progress that this round could not answer, unless it is given up.
     fn postponed(&self, requested: Requested) -> Option<Requested> {
-        // A watch that catches up gets there. One that waits for a job or for its start may take any time.
+        // A watch that catches up gets there. One that waits for a large change or for its start may take any time.
         let revision = self.target + u64::from(self.is_idle());
         (!self.is_idle() || requested.at.elapsed() < TICK).then_some(Requested {
             revision,

@@ -157,7 +157,7 @@ impl QueryPayload for HistoryQuery {
                 Self::FindJob(find) => {
                     user.read(&find.namespace, KeyRange::with_prefix(&find.prefix))
                 }
-                // Only the user that started the job gets its outcome.
+                // Only the user that started the large change gets its outcome.
                 Self::JobOutcome(_) => Ok(()),
                 Self::Describe(Some(name)) => user.describe(name),
                 // The reply has only the namespaces that the user may describe.

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::{Bounds, Compacted, Cursor, Found, Selection, jobs::Jobs};
+use super::{Bounds, Compacted, Cursor, Found, Selection, large_changes::LargeChanges};
 use crate::state_machine::{Event, Purge};
 
 /// Events in the order of the log, oldest first.
@@ -15,7 +15,7 @@ pub(super) struct History {
     /// All events with a higher revision are here.
     floor: u64,
     /// The exceptions to that.
-    pub(super) jobs: Jobs,
+    pub(super) large: LargeChanges,
     /// How often events were inserted before others, which changes the numbers of those.
     insertions: u64,
 }
@@ -26,7 +26,7 @@ pub(super) enum Progress {
     /// The limits are reached.
     Full,
     End,
-    /// The next events belong to a running job.
+    /// The next events belong to a running large change.
     Blocked,
 }
 
@@ -38,7 +38,7 @@ impl History {
             bytes: 0,
             budget,
             floor,
-            jobs: Jobs::default(),
+            large: LargeChanges::default(),
             insertions: 0,
         }
     }
@@ -75,12 +75,12 @@ impl History {
                 self.drop_oldest();
             }
         }
-        self.jobs.forget(self.floor);
+        self.large.forget(self.floor);
     }
 
-    /// Puts the events of a job before those of later revisions.
-    pub(super) fn complete_job(&mut self, revision: u64) {
-        let Some(mut events) = self.jobs.complete(revision) else {
+    /// Puts the events of a large change before those of later revisions.
+    pub(super) fn complete_large(&mut self, revision: u64) {
+        let Some(mut events) = self.large.complete(revision) else {
             return;
         };
         let start = self
@@ -109,7 +109,7 @@ impl History {
     }
 
     pub(super) fn purge(&mut self, purge: &Purge) {
-        self.jobs.events_mut().for_each(|event| event.purge(purge));
+        self.large.events_mut().for_each(|event| event.purge(purge));
         for event in &mut self.events {
             self.bytes -= event.size();
             event.purge(purge);
@@ -123,7 +123,7 @@ impl History {
         self.events.clear();
         self.bytes = 0;
         self.floor = floor;
-        self.jobs.forget(floor);
+        self.large.forget(floor);
     }
 
     /// Continues a search over at most `piece` events.
@@ -162,7 +162,9 @@ impl History {
             }
         };
         let rest = self.events.range(start.min(self.events.len())..);
-        let barrier = self.jobs.barrier(search.selection, search.current.revision);
+        let barrier = self
+            .large
+            .barrier(search.selection, search.current.revision);
         let rest = rest.take_while(|event| barrier.is_none_or(|it| event.revision < it.revision));
         for (looked, event) in rest.enumerate() {
             if looked == piece {

@@ -13,7 +13,7 @@
 //!
 //! - Every event with a revision above `floor` is here, in the order of the log. A poll from a
 //!   lower revision gets [`Compacted`], never a gap.
-//! - A poll does not pass one of the [`jobs`] that may have events for it.
+//! - A poll does not pass one of the [`large_changes`] that may have events for it.
 //! - An event is here only after the state shows it.
 //! - An event wakes only the watchers of its key and of its prefixes, by map lookups.
 //!
@@ -28,7 +28,7 @@ mod channels;
 mod erased;
 mod guard;
 mod history;
-mod jobs;
+mod large_changes;
 mod loans;
 #[cfg(test)]
 mod tests;
@@ -95,7 +95,7 @@ pub struct Found {
 pub struct Parked {
     /// See [`Woken::ticket`].
     pub ticket: u64,
-    /// Whether it waits for a job. If not, it has seen all published events.
+    /// Whether it waits for a large change. If not, it has seen all published events.
     pub is_blocked: bool,
 }
 
@@ -163,33 +163,28 @@ impl Hub {
         self.state().history.budget()
     }
 
-    /// Publishes the events up to the index `applied`.
-    pub fn publish(&self, applied: u64, events: Vec<Event>) {
-        self.publish_with_jobs(applied, events, LargeChangeEvents::default());
-    }
-
-    /// The same, for log entries that may have started or continued jobs.
-    pub fn publish_with_jobs(&self, applied: u64, events: Vec<Event>, jobs: LargeChangeEvents) {
+    /// Publishes the events up to the index `applied`, and the progress of large changes.
+    pub fn publish(&self, applied: u64, events: Vec<Event>, large: LargeChangeEvents) {
         let mut state = self.state();
         // This comes first, because a watcher that an event wakes skips all earlier revisions.
-        if !jobs.started.is_empty() || !jobs.completed.is_empty() {
+        if !large.started.is_empty() || !large.completed.is_empty() {
             let next = state.published + 1;
             state.waiters.wake_all(next);
         }
-        for (revision, namespace, target) in jobs.started {
-            state.history.jobs.start(revision, namespace, target);
+        for (revision, namespace, target) in large.started {
+            state.history.large.start(revision, namespace, target);
         }
-        state.guards.wake_each(&jobs.events);
+        state.guards.wake_each(&large.events);
         let budget = state.history.budget();
-        for event in jobs.events {
-            state.history.jobs.add(event, budget);
+        for event in large.events {
+            state.history.large.add(event, budget);
         }
         state.published = applied;
         state.waiters.wake_each(&events);
         state.guards.wake_each(&events);
         state.history.push(events);
-        for revision in jobs.completed {
-            state.history.complete_job(revision);
+        for revision in large.completed {
+            state.history.complete_large(revision);
         }
     }
 
@@ -269,7 +264,7 @@ impl Hub {
     }
 
     /// Searches until the limits are reached, or until the last event. It then calls `at_end` before any other event is
-    /// published, and tells it whether a job blocks the search.
+    /// published, and tells it whether a large change blocks the search.
     async fn search<'s, T>(
         &self,
         search: &mut Search<'s>,
@@ -299,7 +294,7 @@ struct Waiting<'a> {
     hub: &'a Hub,
     selection: &'a Selection<'a>,
     ticket: Ticket,
-    /// Whether it waits for a job, whose events come before those that may wake it.
+    /// Whether it waits for a large change, whose events come before those that may wake it.
     is_blocked: bool,
 }
 

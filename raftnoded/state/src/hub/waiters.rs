@@ -28,7 +28,7 @@ pub struct Woken {
     pub name: i64,
     /// The ticket that has ended.
     pub ticket: u64,
-    /// It has no events before this revision, unless it waited for a job.
+    /// It has no events before this revision, unless it waited for a large change.
     pub revision: u64,
 }
 

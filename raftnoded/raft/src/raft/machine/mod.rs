@@ -270,13 +270,10 @@ impl Machine {
                 if done.events.len() > MANY_EVENTS {
                     let (hub, events, large_changes) =
                         (self.hub.clone(), done.events, done.large_changes);
-                    run_blocking(move || {
-                        hub.publish_with_jobs(last.index(), events, large_changes)
-                    })
-                    .await?;
+                    run_blocking(move || hub.publish(last.index(), events, large_changes)).await?;
                 } else {
                     self.hub
-                        .publish_with_jobs(last.index(), done.events, done.large_changes);
+                        .publish(last.index(), done.events, done.large_changes);
                 }
             }
             if done.work > YIELD_WORK {

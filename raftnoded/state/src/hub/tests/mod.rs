@@ -1,6 +1,6 @@
 //! The history and its watchers.
 
-mod jobs;
+mod large_changes;
 mod random;
 mod waiting;
 
@@ -94,7 +94,7 @@ impl Source {
     /// Puts a key and publishes the event.
     fn publish(&mut self, hub: &Hub, namespace: &str, key: &str) {
         let events = self.put(namespace, key);
-        hub.publish(self.index, events);
+        hub.publish(self.index, events, LargeChangeEvents::default());
     }
 }
 
@@ -152,7 +152,7 @@ async fn every_watcher_of_a_namespace_sees_its_deletion() {
     let (hub, mut source) = (Hub::new(1 << 20, 0), Source::new());
     source.publish(&hub, "a", "x");
     let events = source.delete_namespace("a");
-    hub.publish(source.index, events);
+    hub.publish(source.index, events, LargeChangeEvents::default());
     source.publish(&hub, "a", "x");
     for (selection, expected) in [
         (one("a", "x"), &[1, 2, 3][..]),
@@ -170,7 +170,7 @@ async fn every_watcher_of_a_namespace_sees_its_deletion() {
 async fn a_poll_can_continue_within_a_revision() {
     let (hub, mut source) = (Hub::new(1 << 20, 0), Source::new());
     let events = source.put_all("a", &["x1", "y", "x2", "x3"]);
-    hub.publish(source.index, events);
+    hub.publish(source.index, events, LargeChangeEvents::default());
     source.publish(&hub, "a", "x4");
     let selection = prefix("a", "x");
     let two = Bounds { events: 2, ..ALL };
@@ -233,7 +233,7 @@ async fn a_revision_larger_than_the_history_is_not_kept_and_leaves_room_for_the_
     let huge = source.put_all("a", &keys);
     let size = huge[0].size();
     let hub = Hub::new(100 * size, 0);
-    hub.publish(source.index, huge);
+    hub.publish(source.index, huge, LargeChangeEvents::default());
     assert_eq!(hub.extent(), (2, 0));
     let selection = prefix("a", "");
     let refused = hub.poll(&selection, at(1, 0), ALL, now()).await;
@@ -244,7 +244,7 @@ async fn a_revision_larger_than_the_history_is_not_kept_and_leaves_room_for_the_
     let mut events = source.put("a", "before");
     events.extend(source.put_all("a", &keys[..200]));
     events.extend(source.put("a", "behind"));
-    hub.publish(source.index, events);
+    hub.publish(source.index, events, LargeChangeEvents::default());
     assert_eq!(hub.extent().0, 4);
     let found = hub.poll(&selection, at(4, 0), ALL, now()).await.unwrap();
     assert_eq!(summary(&found), [(4, "behind".into())]);

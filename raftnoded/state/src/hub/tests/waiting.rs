@@ -112,7 +112,7 @@ async fn deleting_a_namespace_wakes_its_watchers() {
         .each_ref()
         .map(|selection| ByHand::waiting(&hub, selection, at(3, 0)));
     let events = source.delete_namespace("a");
-    hub.publish(source.index, events);
+    hub.publish(source.index, events, LargeChangeEvents::default());
     assert_eq!(polls.each_ref().map(ByHand::is_woken), [true, true, false]);
     for poll in &mut polls[..2] {
         let Poll::Ready(Ok(found)) = poll.run() else {
@@ -147,7 +147,7 @@ async fn many_events_of_one_run_are_found_together() {
     for key in ["x1", "x2", "y"] {
         events.extend(source.put("a", key));
     }
-    hub.publish(source.index, events);
+    hub.publish(source.index, events, LargeChangeEvents::default());
     let Poll::Ready(Ok(found)) = poll.run() else {
         panic!("the poll still waits");
     };

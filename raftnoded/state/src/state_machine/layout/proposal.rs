@@ -92,7 +92,7 @@ impl Policy {
     }
 }
 
-/// Work that the leader proposes in small steps.
+/// Work that the leader proposes in small steps. The JSON in the fixtures of releases calls a large change `job`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Upkeep {
     /// Removes entries of deleted namespaces, at most this many.
@@ -115,14 +115,16 @@ pub enum Upkeep {
     /// Applies the next piece of a large change.
     Advance {
         /// The revision of the large change.
-        job: u64,
+        #[serde(rename = "job")]
+        revision: u64,
         /// The maximum number of keys that a delete removes.
         limit: u32,
     },
     /// Runs or refuses a large undo.
     Decide {
         /// The revision of the large change.
-        job: u64,
+        #[serde(rename = "job")]
+        revision: u64,
         /// The result of its plan.
         decision: Box<Decision>,
     },

@@ -155,9 +155,9 @@ fn read(reader: &dyn Reader) -> Walk {
             | Key::LargeChanges
             | Key::LargeChangeOutcome(_)
             | Key::LargeChangePiece(..) => {}
-            Key::LargeChangeStart(job) => {
+            Key::LargeChangeStart(revision) => {
                 let running = crate::state_machine::large_changes(reader).unwrap();
-                assert!(running.iter().any(|it| it.revision == job));
+                assert!(running.iter().any(|it| it.revision == revision));
             }
             Key::Date(date, id, user_key) => {
                 assert!(walk.swept_dates.unwrap() <= date, "swept beyond {key}");
@@ -322,7 +322,7 @@ fn check_histories(walk: &Walk) {
         assert_eq!(changes, replaced);
         let known = history.first..history.end;
         assert!(changes.iter().all(|it| known.contains(it)), "{history:?}");
-        // Only a job leaves a gap, and a wide one.
+        // Only a large change leaves a gap, and a wide one.
         assert!(changes.is_sorted_by(|a, b| b - a == 1 || b - a > 1 << 31));
         assert_eq!(
             chunks.iter().map(|it| it.1 + 128).sum::<u64>(),

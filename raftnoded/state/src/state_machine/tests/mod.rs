@@ -14,7 +14,7 @@ mod folders;
 mod groups;
 mod history;
 mod invariants;
-mod jobs;
+mod large_change;
 mod level;
 mod live;
 mod model;
@@ -116,7 +116,7 @@ struct Store {
     epoch: u64,
     /// The room that the leader gives each command.
     room: Option<u64>,
-    /// The number of keys above which a change is a job.
+    /// The number of keys above which a change is a large change.
     max_small_keys: u32,
     /// The events since the last time they were taken.
     events: Vec<Event>,

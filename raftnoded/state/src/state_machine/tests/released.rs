@@ -8,7 +8,7 @@
 //! 12 {"now": ...}     the index and an [`Input`]; all other lines follow from these
 //! entry BYTES         the log entry
 //! reply JSON
-//! event ...           also `message`, `purge`, `bookmark` and `job`
+//! event ...           also `message`, `purge`, `bookmark`, and `job` for a large change
 //! put KEY VALUE       changes of records; `(00*90)` stands for a run of equal bytes
 //! append KEY BYTES    the new value is the old one with these bytes
 //! delete KEY
@@ -97,15 +97,15 @@ impl Input {
     }
 }
 
-/// Replaces an input such as `{"now":9,"plan":7}` by the leader's decision on the job with that revision. So a fixture
-/// has the decision of its release, and a later leader may plan differently.
+/// Replaces an input such as `{"now":9,"plan":7}` by the leader's decision on the large change with that revision. So
+/// a fixture has the decision of its release, and a later leader may plan differently.
 fn with_decision(engine: &dyn Engine, last: Option<Position>, input: &str) -> String {
     #[derive(Deserialize)]
     struct Request {
         now: u64,
         plan: u64,
     }
-    let Ok(Request { now, plan: job }) = serde_json::from_str(input) else {
+    let Ok(Request { now, plan }) = serde_json::from_str(input) else {
         return input.to_owned();
     };
     // A replay stores its position only at the end.
@@ -114,14 +114,15 @@ fn with_decision(engine: &dyn Engine, last: Option<Position>, input: &str) -> St
         view.put(key, value.unwrap().clone());
     }
     let all = crate::state_machine::large_changes(&view).unwrap();
-    let found = all.iter().find(|it| it.revision == job);
+    let found = all.iter().find(|it| it.revision == plan);
     let revert = found.and_then(LargeChange::unplanned).expect(input);
     let keys = crate::limits::PIECE_KEYS;
     let decision = Box::new(match plan_revert(&view, revert, EPOCH + now, keys) {
         Ok(plan) => plan.accept(true),
         Err(error) => Decision::Refuse(error.into()),
     });
-    let upkeep = serde_json::to_string(&Upkeep::Decide { job, decision }).unwrap();
+    let revision = plan;
+    let upkeep = serde_json::to_string(&Upkeep::Decide { revision, decision }).unwrap();
     format!(r#"{{"now":{now},"upkeep":{upkeep}}}"#)
 }
 
@@ -228,11 +229,11 @@ fn replay(store: &Store, fixture: &str) -> Vec<String> {
             let bytes = postcard::to_stdvec(bookmark).unwrap();
             lines.push(format!("bookmark {}", hex(&bytes)));
         }
-        for (job, ..) in &applied.large_changes.started {
-            lines.push(format!("job {job} starts"));
+        for (revision, ..) in &applied.large_changes.started {
+            lines.push(format!("job {revision} starts"));
         }
-        for job in &applied.large_changes.completed {
-            lines.push(format!("job {job} ends"));
+        for revision in &applied.large_changes.completed {
+            lines.push(format!("job {revision} ends"));
         }
         write(&mut lines, applied.writes);
         if lines.len() - effects > MAX_PARAGRAPH {

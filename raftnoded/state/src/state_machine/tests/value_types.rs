@@ -4,7 +4,7 @@ use ValueType::{Hash, Json, Text};
 use common::protocol::{AddFloat, Diff, Reverted, TypedPut};
 
 use super::{
-    jobs::{SPACE, at_level, delete_prefix, revert, undo},
+    large_change::{SPACE, at_level, delete_prefix, revert, undo},
     *,
 };
 
@@ -123,13 +123,13 @@ fn a_large_undo_and_a_snapshot_keep_the_types() {
     let (before, expected) = (store.index, [Text, Json, Hash].map(Some));
     let keys = ["a", "b", "c"].map(Bytes::from).into();
     store.submit(Delete::new(SPACE, keys)).unwrap();
-    store.run_job(undo("", store.index));
+    store.run_large(undo("", store.index));
     assert_eq!(store.types(), expected);
     assert_eq!(store.types_at(before), expected);
 
-    store.run_job(delete_prefix(""));
+    store.run_large(delete_prefix(""));
     assert_eq!(store.types_at(before), expected);
-    store.run_job(Command::Revert(revert("", Reverted::After(before.into()))));
+    store.run_large(Command::Revert(revert("", Reverted::After(before.into()))));
     let snapshot = store.save();
     let mut restored = at_level(0);
     restored.restore(&snapshot).unwrap();

@@ -44,8 +44,11 @@ pub(super) fn run(
         Upkeep::Evict { namespace, bytes } => evict::keep_up(store, namespace, bytes),
         Upkeep::Sweep { revision } => sweep::sweep(store, revision),
         Upkeep::Jump { from } => date::note_jump(cx, from),
-        Upkeep::Advance { job, limit } => advance::advance(store, job, limit),
-        Upkeep::Decide { job, ref decision } => advance::decide(store, job, decision),
+        Upkeep::Advance { revision, limit } => advance::advance(store, revision, limit),
+        Upkeep::Decide {
+            revision,
+            ref decision,
+        } => advance::decide(store, revision, decision),
         Upkeep::Unspare {
             namespace,
             revision,

@@ -1,6 +1,7 @@
 //! Differences and undos to a moment must agree with a model at every revision.
 //!
-//! The model keeps a copy of the namespace for each revision. Deletes and undos also run as jobs, between other writes.
+//! The model keeps a copy of the namespace for each revision. Deletes and undos also run as large changes, between
+//! other writes.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +18,7 @@ use proptest::{
 use super::*;
 use crate::state_machine::tests::{
     collections::{elements, mutate},
-    jobs::{SPACE, delete_prefix, revert},
+    large_change::{SPACE, delete_prefix, revert},
 };
 
 type Name = &'static str;
@@ -41,7 +42,8 @@ enum Turn {
     Pipeline(Vec<Write>),
     Wait(u64),
     Purge(Name),
-    /// Deletes a prefix or takes it back to a revision. With writes, it is a job, and they run between its pieces.
+    /// Deletes a prefix or takes it back to a revision. With writes, it is a large change, and they run between
+    /// its pieces.
     Large(Name, Option<Index>, Option<Vec<Write>>),
 }
 
@@ -292,7 +294,7 @@ impl Game {
                 );
                 self.store.restore(&self.store.save()).unwrap();
             }
-            let outcome = self.store.step_job(revision, 2);
+            let outcome = self.store.step_large(revision, 2);
             self.note();
             if let Some(outcome) = outcome {
                 return outcome.unwrap();
@@ -418,7 +420,7 @@ impl Game {
         assert_eq!(found, Vec::from_iter(expected), "from {from} to {to}");
     }
 
-    /// Checks the values that other reads take from the history, because a job replaces them by references.
+    /// Checks the values that other reads take from the history, because a large change replaces them by references.
     fn check_past(&self, revision: usize) {
         let engine = &**self.store.engine();
         let past = Past::new(engine, SPACE, (revision as u64).into(), 0).unwrap();
@@ -478,10 +480,10 @@ fn play(turns: &[Turn], mut store: Store) {
         };
         copy.store.restore(&saved).unwrap();
         copy.store.now = game.store.now;
-        let as_job = (revision % 2 == 0).then_some(&[][..]);
-        copy.undo("", revision, as_job);
+        let as_large = (revision % 2 == 0).then_some(&[][..]);
+        copy.undo("", revision, as_large);
         copy.check_current();
-        copy.undo("", newest, as_job);
+        copy.undo("", newest, as_large);
         assert_eq!(copy.check_current(), contents, "an undo can be undone");
     }
 }

@@ -9,7 +9,7 @@ use super::*;
 
 pub(super) const SPACE: &str = "default";
 
-/// A delete of this many keys is a job.
+/// A delete of this many keys is a large change.
 const KEYS: u64 = 1200;
 
 pub(super) fn delete_prefix(prefix: &'static str) -> Command {
@@ -53,45 +53,49 @@ impl Store {
     }
 
     /// Applies the step that a leader would propose. Returns the outcome after the last one.
-    pub(super) fn step_job(&mut self, job: u64, limit: u32) -> Option<Result<Outcome, Error>> {
+    pub(super) fn step_large(
+        &mut self,
+        revision: u64,
+        limit: u32,
+    ) -> Option<Result<Outcome, Error>> {
         let view = self.engine().snapshot();
         let step = match super::large_changes(&*view).unwrap()[0].unplanned() {
-            None => Upkeep::Advance { job, limit },
+            None => Upkeep::Advance { revision, limit },
             Some(revert) => {
                 let decision = Box::new(match plan_revert(&*view, revert, 0, limit) {
                     Ok(plan) => plan.accept(self.room != Some(0)),
                     Err(error) => Decision::Refuse(error.into()),
                 });
-                Upkeep::Decide { job, decision }
+                Upkeep::Decide { revision, decision }
             }
         };
         self.apply(&[Work::Upkeep(step)]);
         Some(
-            large_change_outcome(&**self.engine(), job, 0)
+            large_change_outcome(&**self.engine(), revision, 0)
                 .unwrap()?
                 .map_err(Error::from),
         )
     }
 
-    fn start_job(&mut self, command: Command) -> u64 {
+    fn start_large(&mut self, command: Command) -> u64 {
         assert_eq!(self.submit(command), Ok(Outcome::Started(self.index)));
         self.index
     }
 
-    fn finish_job(&mut self, job: u64) -> Result<Outcome, Error> {
+    fn finish_large(&mut self, revision: u64) -> Result<Outcome, Error> {
         loop {
-            if let Some(outcome) = self.step_job(job, 400) {
+            if let Some(outcome) = self.step_large(revision, 400) {
                 invariants::check(&**self.engine());
                 return outcome;
             }
         }
     }
 
-    /// Returns the revision of the job.
-    pub(super) fn run_job(&mut self, command: Command) -> u64 {
-        let job = self.start_job(command);
-        self.finish_job(job).unwrap();
-        job
+    /// Returns the revision of the large change.
+    pub(super) fn run_large(&mut self, command: Command) -> u64 {
+        let revision = self.start_large(command);
+        self.finish_large(revision).unwrap();
+        revision
     }
 
     /// Stores keys below `a/0/` and `a/1/`.
@@ -149,10 +153,10 @@ fn filled() -> Store {
 }
 
 #[test]
-fn nothing_shows_half_of_a_job() {
+fn nothing_shows_half_of_a_large_change() {
     let mut store = filled();
-    let revision = store.start_job(delete_prefix("a/"));
-    store.step_job(revision, 100);
+    let revision = store.start_large(delete_prefix("a/"));
+    store.step_large(revision, 100);
     let (locked, view) = (Some(Error::Locked { revision }), store.engine().snapshot());
     for prefix in ["", "a", "a/1/"] {
         assert_eq!(store.keys_with(prefix).err(), locked);
@@ -183,7 +187,7 @@ fn nothing_shows_half_of_a_job() {
 }
 
 #[test]
-fn a_retry_finds_its_job_and_a_locked_write_runs_later() {
+fn a_retry_finds_its_large_change_and_a_locked_write_runs_later() {
     let mut store = filled();
     let tagged = |id, work| Request {
         tag: Some(Tag::Once(id)),
@@ -201,13 +205,10 @@ fn a_retry_finds_its_job_and_a_locked_write_runs_later() {
             [started.clone(), Err(Error::Locked { revision }.into())]
         );
     }
-    store.finish_job(revision).unwrap();
+    store.finish_large(revision).unwrap();
     assert_eq!(store.run(&both)[0], started);
     // An earlier leader may have proposed one more step.
-    store.apply(&[Work::Upkeep(Upkeep::Advance {
-        job: revision,
-        limit: 9,
-    })]);
+    store.apply(&[Work::Upkeep(Upkeep::Advance { revision, limit: 9 })]);
     assert_eq!(store.keys_with(""), Ok(1));
     let of_other_user = large_change_outcome(&**store.engine(), revision, 7).unwrap();
     assert!(of_other_user.unwrap().is_err());
@@ -223,18 +224,25 @@ fn keys_expire_during_an_undo() {
         } else {
             Lifetime::Ttl(ms(50))
         });
-        let deleted = store.run_job(delete_prefix("a/"));
-        let job = store.start_job(undo("a/", deleted));
-        store.step_job(job, 100);
-        store.step_job(job, 100);
+        let deleted = store.run_large(delete_prefix("a/"));
+        let revision = store.start_large(undo("a/", deleted));
+        store.step_large(revision, 100);
+        store.step_large(revision, 100);
         store.now = 60;
         store.apply(&[put(SPACE, b"b", b"v"), expire(5000)]);
-        store.finish_job(job).unwrap();
+        store.finish_large(revision).unwrap();
         assert_eq!(store.keys_with("a/"), Ok(0));
 
         store.apply(&[expire(5000)]);
         let engine = &**store.engine();
-        let (told, _) = events(engine, SPACE, KeyRange::ALL, Cursor::at(job), usize::MAX).unwrap();
+        let (told, _) = events(
+            engine,
+            SPACE,
+            KeyRange::ALL,
+            Cursor::at(revision),
+            usize::MAX,
+        )
+        .unwrap();
         assert!(told.is_sorted_by_key(|(event, _)| event.revision));
         assert_eq!(told.len() as u64, 2 * KEYS + 1);
         assert!(
@@ -253,11 +261,11 @@ fn a_large_delete_outlives_the_limits_until_all_its_parts_are_back() {
         max_bytes: Change::Set(10_000),
     };
     store.submit(Command::SetHistory(limit)).unwrap();
-    let deleted = store.run_job(delete_prefix("a/"));
+    let deleted = store.run_large(delete_prefix("a/"));
     let with_values = store.kept().bytes;
     for part in ["a/0/", "a/1/"] {
         store.relieve(false);
-        store.run_job(undo(part, deleted));
+        store.run_large(undo(part, deleted));
     }
     assert_eq!(store.keys_with(""), Ok(KEYS));
     assert!(
@@ -267,14 +275,14 @@ fn a_large_delete_outlives_the_limits_until_all_its_parts_are_back() {
 }
 
 #[test]
-fn a_job_is_spared_until_it_is_old_or_writes_are_about_to_fail() {
+fn a_large_change_is_spared_until_it_is_old_or_writes_are_about_to_fail() {
     for (now, is_urgent, is_kept) in [
         (0, false, true),
         (0, true, false),
         (3_700_000, false, false),
     ] {
         let mut store = filled();
-        let deleted = store.run_job(delete_prefix("a/"));
+        let deleted = store.run_large(delete_prefix("a/"));
         store.now = now;
         store.relieve(is_urgent);
         assert_eq!(store.kept().oldest < deleted, is_kept, "{now} {is_urgent}");
@@ -284,22 +292,22 @@ fn a_job_is_spared_until_it_is_old_or_writes_are_about_to_fail() {
 #[test]
 fn a_delete_stops_recording_when_space_runs_out() {
     let mut store = filled();
-    let job = store.start_job(delete_prefix("a/"));
-    store.step_job(job, 200);
+    let revision = store.start_large(delete_prefix("a/"));
+    store.step_large(revision, 200);
     store.relieve(true);
-    store.finish_job(job).unwrap();
-    assert_eq!((store.kept().oldest, store.kept().bytes), (job, 0));
+    store.finish_large(revision).unwrap();
+    assert_eq!((store.kept().oldest, store.kept().bytes), (revision, 0));
 }
 
 #[test]
 fn an_undo_keeps_the_chunks_that_it_needs() {
     for room in [None, Some(0)] {
         let mut store = filled();
-        let deleted = store.run_job(delete_prefix("a/"));
+        let deleted = store.run_large(delete_prefix("a/"));
         store.room = room;
-        let job = store.start_job(undo("a/", deleted));
+        let revision = store.start_large(undo("a/", deleted));
         store.relieve(true);
-        while store.step_job(job, 100).is_none() {
+        while store.step_large(revision, 100).is_none() {
             store.apply(&[put(SPACE, b"b", b"v")]);
             store.relieve(true);
         }
@@ -325,8 +333,8 @@ fn a_preview_tells_whether_a_delete_is_recorded() {
             |_| true,
         )
         .unwrap();
-        if let Ok(Outcome::Started(job)) = store.submit(delete_prefix(prefix)) {
-            store.finish_job(job).unwrap();
+        if let Ok(Outcome::Started(revision)) = store.submit(delete_prefix(prefix)) {
+            store.finish_large(revision).unwrap();
         }
         assert_eq!(store.keys_with(""), Ok(KEYS - preview.keys));
         let is_lost = store.kept().oldest > preview.revision;
@@ -339,25 +347,25 @@ fn a_preview_tells_whether_a_delete_is_recorded() {
 }
 
 #[test]
-fn a_refused_job_changes_nothing() {
+fn a_refused_large_change_changes_nothing() {
     let mut store = filled();
-    let deleted = store.run_job(delete_prefix("a/"));
+    let deleted = store.run_large(delete_prefix("a/"));
     let quota = SetNamespace {
         name: SPACE.to_owned(),
         max_keys: Change::Set(KEYS - 1),
         ..SetNamespace::default()
     };
     store.submit(quota).unwrap();
-    let job = store.start_job(undo("a/", deleted));
+    let revision = store.start_large(undo("a/", deleted));
     assert!(matches!(
-        store.finish_job(job),
+        store.finish_large(revision),
         Err(Error::Rejected(Rejection::QuotaExceeded { .. }))
     ));
 
     store.apply(&[put(SPACE, b"a/1/1", b"new")]);
-    let job = store.start_job(undo("a/", deleted));
+    let revision = store.start_large(undo("a/", deleted));
     assert!(
-        matches!(store.finish_job(job), Err(Error::UndoConflict { key, .. }) if key == "a/1/1")
+        matches!(store.finish_large(revision), Err(Error::UndoConflict { key, .. }) if key == "a/1/1")
     );
     assert_eq!(store.keys_with(""), Ok(1));
 }
@@ -455,15 +463,15 @@ fn no_key_expires_while_an_undo_keeps_its_owner_away() {
             put_for(SPACE, b"a/wrong", ttl(1000)),
         ]);
         (store.now, store.max_small_keys) = (20, 0);
-        let job = store.start_job(undo("a/", store.index));
+        let revision = store.start_large(undo("a/", store.index));
         store.now = 2000;
         store.apply(&[expire(if is_swept { 5000 } else { 0 })]);
         store.now = 5020;
         if is_refused {
             let decision = Box::new(Decision::Refuse(Error::ShuttingDown));
-            store.apply(&[Work::Upkeep(Upkeep::Decide { job, decision })]);
+            store.apply(&[Work::Upkeep(Upkeep::Decide { revision, decision })]);
         }
-        assert_eq!(store.finish_job(job).is_err(), is_refused);
+        assert_eq!(store.finish_large(revision).is_err(), is_refused);
 
         let all = KEYS + 2 + u64::from(is_refused);
         for (now, keys) in [(10_019, all), (10_020, 1), (60_000, 0)] {
@@ -512,14 +520,14 @@ fn a_piece_of_a_delete_ends_at_a_fixed_size() {
     // Each record has 10 bytes of key and 1,004 of entry, and counts 1,046.
     let puts = (0..KEYS).map(|it| Step::Put(Put::new(SPACE, format!("k{it:04}"), vec![0; 1000])));
     store.submit(pipeline(puts)).unwrap();
-    let job = store.start_job(delete_prefix("k"));
-    store.step_job(job, 1000);
+    let revision = store.start_large(delete_prefix("k"));
+    store.step_large(revision, 1000);
     let space = namespace::find(&**store.engine(), SPACE);
     assert_eq!(KEYS - space.unwrap().unwrap().keys, 502);
 }
 
 #[test]
-fn a_recovery_at_any_step_keeps_the_job_and_the_history() {
+fn a_recovery_at_any_step_keeps_the_large_change_and_the_history() {
     let recover = |store: &mut Store| {
         let mut new = successor(store.index + 1000, 0);
         new.survived = Some(store.index);
@@ -529,14 +537,14 @@ fn a_recovery_at_any_step_keeps_the_job_and_the_history() {
     for steps in 0..3 {
         let mut store = filled();
         let interrupted = |store: &mut Store, command| {
-            let job = store.start_job(command);
+            let revision = store.start_large(command);
             for _ in 0..steps {
-                assert_eq!(store.step_job(job, 100), None);
+                assert_eq!(store.step_large(revision, 100), None);
             }
             let last = store.index;
             recover(store);
-            store.finish_job(job).unwrap();
-            (job, last)
+            store.finish_large(revision).unwrap();
+            (revision, last)
         };
         let (deleted, last) = interrupted(&mut store, delete_prefix("a/"));
         assert_eq!(store.keys_with(""), Ok(0));

@@ -1,4 +1,4 @@
-//! Watchers of the keys of a job.
+//! Watchers of the keys of a large change.
 
 use common::types::WatchTarget;
 
@@ -11,19 +11,19 @@ fn prefix(prefix: &str) -> Selection<'_> {
     }
 }
 
-/// Publishes a running job with keys below `a/` at revision 1, and a put of `b` at revision 2.
+/// Publishes a running large change with keys below `a/` at revision 1, and a put of `b` at revision 2.
 fn start(hub: &Hub, keys: &[&str]) {
     let mut source = Source::new();
-    let jobs = LargeChangeEvents {
+    let large = LargeChangeEvents {
         started: vec![(1, "n".to_owned(), WatchTarget::Prefix("a/".into()))],
         events: source.put_all("n", keys),
         completed: Vec::new(),
     };
-    hub.publish_with_jobs(2, source.put("n", "b"), jobs);
+    hub.publish(2, source.put("n", "b"), large);
 }
 
 fn complete(hub: &Hub) {
-    hub.publish_with_jobs(
+    hub.publish(
         3,
         Vec::new(),
         LargeChangeEvents {
@@ -42,21 +42,21 @@ async fn revisions(hub: &Hub, keys: &str, until: Instant) -> Result<(Vec<u64>, u
 }
 
 #[tokio::test]
-async fn only_the_watchers_of_a_job_wait_for_it() {
+async fn only_the_watchers_of_a_large_change_wait_for_it() {
     let hub = Hub::new(1 << 20, 0);
-    let job = async {
+    let running = async {
         start(&hub, &["a/1", "a/2"]);
         tokio::task::yield_now().await;
         assert_eq!(revisions(&hub, "", now()).await, Ok((vec![], 1)));
         assert_eq!(revisions(&hub, "b", now()).await, Ok((vec![2], 3)));
         complete(&hub);
     };
-    let (waited, ()) = tokio::join!(revisions(&hub, "", later()), job);
+    let (waited, ()) = tokio::join!(revisions(&hub, "", later()), running);
     assert_eq!(waited, Ok((vec![1, 1, 2], 4)));
 }
 
 #[tokio::test]
-async fn only_the_watchers_of_a_job_miss_its_many_events() {
+async fn only_the_watchers_of_a_large_change_miss_its_many_events() {
     let hub = Hub::new(1000, 0);
     start(&hub, &["a/1"; 50]);
     complete(&hub);

@@ -28,13 +28,14 @@ use crate::{
     state_machine::{self, Decision, KeyRange, LargeChange, Shortage, Upkeep},
 };
 
-/// How often a member looks for the jobs of an earlier leader, and retries a step.
+/// How often a member looks for the large changes of an earlier leader, and retries a step.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// The pause between two checks of a request that waits for a job.
+/// The pause between two checks of a request that waits for a large change.
 pub(super) const POLL_EVERY: Duration = Duration::from_millis(5);
 
-/// Returns the jobs that this member must run. If the state cannot be read, it stops when it applies the next entry.
+/// Returns the large changes that this member must run. If the state cannot be read, it stops when it applies the next
+/// entry.
 fn due(replica: &Replica) -> Vec<LargeChange> {
     match replica.consensus.leads() {
         true => state_machine::large_changes(&*replica.engine).unwrap_or_default(),
@@ -42,7 +43,7 @@ fn due(replica: &Replica) -> Vec<LargeChange> {
     }
 }
 
-/// The locks and threads that all jobs share.
+/// The locks and threads that all large changes share.
 struct Shared {
     proposing: Mutex<()>,
     /// Large undos run one after the other, so that no two count on the same free memory.
@@ -51,26 +52,26 @@ struct Shared {
     planners: Threads,
 }
 
-/// Runs a job until it is complete, or another member leads. Returns its revision.
-async fn run_job(replica: &Replica, job: u64, shared: &Shared) -> u64 {
+/// Runs a large change until it is complete, or another member leads. Returns its revision.
+async fn run(replica: &Replica, revision: u64, shared: &Shared) -> u64 {
     let (mut restoring, mut may_copy) = (None, true);
-    while let Some(current) = due(replica).into_iter().find(|it| it.revision == job) {
+    while let Some(current) = due(replica).into_iter().find(|it| it.revision == revision) {
         let space = replica.consensus.free_space();
         let step = match current.unplanned() {
             // A delete copies its values to the history faster than compactions free them.
             None if may_copy && !space.can_keep(current.removed_bytes(), 0) => {
-                let Some(step) = stop_recording(replica, job) else {
+                let Some(step) = stop_recording(replica, revision) else {
                     may_copy = false;
                     continue;
                 };
                 tracing::warn!(
-                    revision = job,
+                    revision,
                     "no space to keep a large delete: its history ends"
                 );
                 step
             }
             None => Upkeep::Advance {
-                job,
+                revision,
                 limit: PIECE_KEYS,
             },
             Some(revert) => {
@@ -81,7 +82,7 @@ async fn run_job(replica: &Replica, job: u64, shared: &Shared) -> u64 {
                     continue;
                 }
                 Upkeep::Decide {
-                    job,
+                    revision,
                     decision: Box::new(decided.unwrap_or_else(Decision::Refuse)),
                 }
             }
@@ -91,11 +92,11 @@ async fn run_job(replica: &Replica, job: u64, shared: &Shared) -> u64 {
             sleep(CHECK_EVERY).await;
         }
     }
-    job
+    revision
 }
 
 /// Returns the step after which the history keeps no values of a delete, unless it keeps none already.
-fn stop_recording(replica: &Replica, job: u64) -> Option<Upkeep> {
+fn stop_recording(replica: &Replica, delete: u64) -> Option<Upkeep> {
     let shortage = Shortage {
         bytes: 0,
         is_urgent: true,
@@ -104,7 +105,7 @@ fn stop_recording(replica: &Replica, job: u64) -> Option<Upkeep> {
     let mut steps = state_machine::due_trims(&*replica.engine, date, shortage)
         .ok()?
         .into_iter();
-    steps.find(|step| matches!(step, Upkeep::Unspare { revision, .. } if *revision == job))
+    steps.find(|step| matches!(step, Upkeep::Unspare { revision, .. } if *revision == delete))
 }
 
 /// Plans an undo, and admits it when it is its turn.
@@ -127,15 +128,15 @@ async fn decide<'a>(
     Ok(plan.accept(is_recorded))
 }
 
-/// Returns whether a step names a key of a job. It may miss further keys, such as those of a script.
-pub(crate) fn is_locked_by(job: &LargeChange, step: &Step) -> bool {
+/// Returns whether a step names a key of a large change. It may miss further keys, such as those of a script.
+pub(crate) fn is_locked_by(large: &LargeChange, step: &Step) -> bool {
     matches!(of_step(step).activity().place, Place::Keys(namespace, keys)
-        if keys.iter().any(|key| job.locks(namespace, KeyRange::of_key(key))))
+        if keys.iter().any(|key| large.locks(namespace, KeyRange::of_key(key))))
 }
 
 impl Service {
-    /// Runs all jobs while this member leads.
-    pub async fn run_jobs(self: Arc<Self>) {
+    /// Runs all large changes while this member leads.
+    pub async fn run_large_changes(self: Arc<Self>) {
         let shared = Shared {
             proposing: Mutex::new(()),
             restoring: Mutex::new(()),
@@ -143,39 +144,39 @@ impl Service {
         };
         let (mut running, mut revisions) = (FuturesUnordered::new(), BTreeSet::new());
         while let Some(replica) = self.replica.get() {
-            for job in due(replica)
+            for large in due(replica)
                 .iter()
                 .filter(|it| revisions.insert(it.revision))
             {
-                running.push(run_job(replica, job.revision, &shared));
+                running.push(run(replica, large.revision, &shared));
             }
             tokio::select! {
                 Some(revision) = running.next() => drop(revisions.remove(&revision)),
-                () = self.job_started.notified() => {}
+                () = self.large_change_started.notified() => {}
                 () = sleep(CHECK_EVERY) => {}
             }
         }
     }
 
-    /// Returns a job while it runs on this member. It waits a moment for the start, because a follower lags.
-    pub(crate) async fn running_job(&self, revision: u64) -> Option<LargeChange> {
+    /// Returns a large change while it runs on this member. It waits a moment for the start, because a follower lags.
+    pub(crate) async fn large_change(&self, revision: u64) -> Option<LargeChange> {
         let replica = self.replica.get()?;
         replica
             .consensus
             .wait_for_applied(revision, Instant::now() + CHECK_EVERY)
             .await;
-        let jobs = state_machine::large_changes(&*replica.engine).ok()?;
-        jobs.into_iter().find(|job| job.revision == revision)
+        let running = state_machine::large_changes(&*replica.engine).ok()?;
+        running.into_iter().find(|large| large.revision == revision)
     }
 
-    /// Returns the outcome of a job that a user has started, or [`Error::InProgress`] at `until`.
-    pub(super) async fn await_job(
+    /// Returns the outcome of a large change that a user has started, or [`Error::InProgress`] at `until`.
+    pub(super) async fn await_large_change(
         &self,
         revision: u64,
         user: u64,
         until: Instant,
     ) -> Result<Outcome, Error> {
-        self.job_started.notify_one();
+        self.large_change_started.notify_one();
         loop {
             match state_machine::large_change_outcome(&*self.replica()?.engine, revision, user) {
                 Ok(Some(reply)) => return reply.map_err(Error::from),

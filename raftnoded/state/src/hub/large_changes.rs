@@ -1,7 +1,7 @@
-//! The events of [jobs](crate::state_machine::LargeChange).
+//! The events of [large changes](crate::state_machine::LargeChange).
 //!
-//! They arrive after those of later revisions. So the watchers of their keys wait before the revision of the job, and
-//! get its events when it is complete. Other watchers continue.
+//! They arrive after those of later revisions. So the watchers of their keys wait before the revision of the large
+//! change, and get its events when it is complete. Other watchers continue.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +10,9 @@ use common::types::WatchTarget;
 use super::Selection;
 use crate::state_machine::Event;
 
-/// The jobs whose events are not among the others, by revision.
+/// The large changes whose events are not among the others, by revision.
 #[derive(Default)]
-pub(super) struct Jobs(BTreeMap<u64, Pending>);
+pub(super) struct LargeChanges(BTreeMap<u64, Pending>);
 
 struct Pending {
     namespace: String,
@@ -27,11 +27,11 @@ struct Pending {
 #[derive(Clone, Copy)]
 pub(super) struct Barrier {
     pub revision: u64,
-    /// If the job is complete, its events were too many.
+    /// If the large change is complete, its events were too many.
     pub is_running: bool,
 }
 
-impl Jobs {
+impl LargeChanges {
     pub(super) fn start(&mut self, revision: u64, namespace: String, target: WatchTarget) {
         let pending = Pending {
             namespace,
@@ -43,31 +43,31 @@ impl Jobs {
         self.0.insert(revision, pending);
     }
 
-    /// Keeps an event, unless those of all jobs would exceed `budget`.
+    /// Keeps an event, unless those of all large changes would exceed `budget`.
     pub(super) fn add(&mut self, event: Event, budget: usize) {
-        let total: usize = self.0.values().map(|job| job.bytes).sum();
-        if let Some(job) = self.0.get_mut(&event.revision)
-            && let Some(events) = &mut job.events
+        let total: usize = self.0.values().map(|large| large.bytes).sum();
+        if let Some(large) = self.0.get_mut(&event.revision)
+            && let Some(events) = &mut large.events
         {
             if total + event.size() > budget {
-                (job.events, job.bytes) = (None, 0);
+                (large.events, large.bytes) = (None, 0);
             } else {
-                job.bytes += event.size();
+                large.bytes += event.size();
                 events.push(event);
             }
         }
     }
 
-    /// Ends a job. Returns its events if all were kept.
+    /// Ends a large change. Returns its events if all were kept.
     pub(super) fn complete(&mut self, revision: u64) -> Option<Vec<Event>> {
-        let job = self.0.get_mut(&revision)?;
-        job.is_running = false;
-        let events = job.events.take()?;
+        let large = self.0.get_mut(&revision)?;
+        large.is_running = false;
+        let events = large.events.take()?;
         self.0.remove(&revision);
         Some(events)
     }
 
-    /// Forgets the jobs up to a revision.
+    /// Forgets the large changes up to a revision.
     pub(super) fn forget(&mut self, floor: u64) {
         self.0.retain(|revision, _| *revision > floor);
     }
@@ -75,17 +75,18 @@ impl Jobs {
     pub(super) fn events_mut(&mut self) -> impl Iterator<Item = &mut Event> {
         self.0
             .values_mut()
-            .flat_map(|job| job.events.iter_mut().flatten())
+            .flat_map(|large| large.events.iter_mut().flatten())
     }
 
-    /// Returns the first job from a revision on that has keys of a selection.
+    /// Returns the first large change from a revision on that has keys of a selection.
     pub(super) fn barrier(&self, selection: &Selection<'_>, from: u64) -> Option<Barrier> {
-        let (&revision, job) = self.0.range(from..).find(|(_, job)| {
-            job.namespace == selection.namespace && selection.keys.overlaps((&job.target).into())
+        let (&revision, large) = self.0.range(from..).find(|(_, large)| {
+            large.namespace == selection.namespace
+                && selection.keys.overlaps((&large.target).into())
         })?;
         Some(Barrier {
             revision,
-            is_running: job.is_running,
+            is_running: large.is_running,
         })
     }
 }
