@@ -16,10 +16,10 @@ use super::{
     access::Need,
     budget::{Account, Purpose, Reserved, size},
     limits::invalid,
-    rules::{self, AnyQuery},
+    rules::{self, AnyQuery, Class},
 };
 use crate::{
-    limits::Scale,
+    limits::{MAX_PARTS, Scale},
     state_machine::{self, cost::estimate},
 };
 
@@ -209,9 +209,12 @@ impl RpcConnection {
         let (bytes, results, values) = match request {
             DataRequest::Write { command, .. } => {
                 let (cost, uses) = rules::cost_of(command);
-                let scale = match matches!(command, Command::Run(_)) {
-                    true => self.service.bounds().scale,
-                    false => Scale::SMALL,
+                // Only a request with many parts pays for asking its class.
+                let is_run = || matches!(rules::of_command(command).class(), Class::Run { .. });
+                let scale = if cost.parts > MAX_PARTS && is_run() {
+                    self.service.bounds().scale
+                } else {
+                    Scale::SMALL
                 };
                 let bytes = size::of_request(command, cost.parts, scale);
                 (bytes, cost.parts, uses.returned)
