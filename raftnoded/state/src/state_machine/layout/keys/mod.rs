@@ -1,257 +1,217 @@
 //! The layout of the data: the keys of all records.
 //!
-//! ```text
-//! 00 00                      applied position           Position
-//! 00 01                      membership                 opaque bytes of the Raft layer
-//! 00 02                      layout version             u32
-//! 00 03                      next namespace id          u32
-//! 00 04                      the clock                  milliseconds, u64
-//! 00 05                      no deadline before this    milliseconds, u64
-//! 00 06                      totals of single replies   Outcomes
-//! 00 07                      next id for parts          u64
-//! 00 08                      access revision            u64
-//! 00 09                      feature level, unless 0    u8
-//! 00 0a                      reclaimed single replies   the key of the last one
-//! 00 0b                      size of all scripts        u64
-//! 00 10                      the date at clock zero     milliseconds, i64
-//! 00 11                      no key has an earlier date milliseconds, u64
-//! 00 12                      jumps of the date          a list of Jump
-//! 00 18                      running large changes      a list of LargeChange
-//! 00 21                      progress of erasing        Erasure
-//! 10 <name>                  namespace by name          NamespaceRecord
-//! 11 <id: u32>               dropped namespace          DroppedRecord
-//! 12 <id: u32>               name of a live namespace   its bytes
-//! 13 <parts: u64>            dropped parts              DroppedRecord
-//! 14 <id: u32>               history of a namespace     HistoryRecord
-//! 15 <name>                  namespace with large hashes   nothing
-//! 16 <name>                  namespace for etcd         EtcdRecord
-//! 17 <name>                  namespace that is a cache  nothing
-//! 18 <name>                  its keyspace notifications Notified
-//! 1a <revision: u64>         outcome of a large change  log index, user, reply
-//! 1b <revision> <n: u32>     planned piece of an undo   Piece
-//! 1c <revision: u64>         start of a running undo    clock, u64
-//! 20 <id: u32> <key>         entry of a namespace       EntryHead, value
-//! 21 <filter: u64> <layer: u8> <block: u32>             bits of a Bloom filter, 1 KiB
-//! 22 <id: u32> <chunk: u64>  changes in a history       their heads and keys
-//! 23 <id: u32> <chunk: u64>  the entries that they replaced
-//! 24 <parts: u64> <section: u8> <rest>                  element of a collection, or part of a consumer group or a cache
-//! 30 <at: u64> 01 <id> <key> end of an entry            length of its value, u64
-//! 30 <at: u64> 02 <lease>    end of a lease             nothing
-//! 30 <at: u64> 03 <session>  deadline of a session      nothing
-//! 30 <at: u64> 04 <token>    end of a token             nothing
-//! 31 <date: u64> <id> <key>  date of an entry           length of its value, u64
-//! 40 <lease: u64>            lease                      LeaseRecord
-//! 41 <lease> <id> <key>      entry of a lease           length of its value, u64
-//! 42 <created: u64> <id: i64>                           native id of a lease of etcd, u64
-//! 50 <session: u64>          session                    SessionRecord, small replies
-//! 51 <session> <seq: u64>    reply in a session         fingerprint, reply
-//! 52 <id: u128>              reply to a single write    fingerprint, reply
-//! 53 <at: u64> <id: u128>    end of a single reply      nothing
-//! 54 <minute: u64> <user: u64> 00                       size of the user's single replies
-//! 54 <minute: u64> <user: u64> 01 <bucket: u16>         small single replies
-//! 54 <minute: u64> <user: u64> 02 <id: u128> <n: u32>   piece of a large single reply
-//! 55 <user: u64>             large replies in sessions  their size, u64
-//! 56 <session> <seq: u64>    large reply in a session   its size, u64
-//! 57 <session> <seq: u64> <n: u32>                      piece of that reply
-//! 58 <hash: u64>             mark of erased values      the revision that erased them, u64
-//! 60 <name>                  schedule of backups        Schedule
-//! 61 <SHA-1>                 Lua script                 its text
-//! 70 <name>                  user                       GranteeRecord
-//! 71 <name>                  role                       GranteeRecord
-//! 72 <token: u64>            token                      TokenRecord
-//! ```
+//! One table defines each [`Key`]. It is encoded as its tag, followed by its [fields](field). The encoding preserves
+//! the order: `a < b` exactly if `a.encode() < b.encode()`.
 //!
-//! From feature level 1 on, new replies to single writes are in 54 instead of 52 and 53. Small replies in
-//! sessions are in 50, and large ones in 56 and 57, instead of 51.
-//!
-//! The encoding preserves the order: `a < b` exactly if `a.encode() < b.encode()`. Numbers are
-//! big-endian, and a part of variable length comes last.
+//! From feature level 1 on, new replies to single writes have the tag 0x54 instead of 0x52 and 0x53. Small replies in
+//! sessions have 0x50, and large ones 0x56 and 0x57, instead of 0x51.
 
-use std::ops::Bound;
+mod field;
+
+use std::{fmt, ops::Bound};
 
 use crate::engine::{EngineError, RawKey};
 use crate::state_machine::range::KeyRange;
+use field::{Encoder, Field};
 
-const META: u8 = 0x00;
-const NAMESPACE: u8 = 0x10;
-const DROPPED: u8 = 0x11;
-const NAME: u8 = 0x12;
-const DROPPED_PARTS: u8 = 0x13;
-const HISTORY: u8 = 0x14;
-const LARGE_HASHES: u8 = 0x15;
-const ETCD: u8 = 0x16;
-const CACHE: u8 = 0x17;
-const NOTIFIED: u8 = 0x18;
-const LARGE_CHANGE_OUTCOME: u8 = 0x1a;
-const LARGE_CHANGE_PIECE: u8 = 0x1b;
-const LARGE_CHANGE_START: u8 = 0x1c;
-const ENTRY: u8 = 0x20;
-const BLOCK: u8 = 0x21;
-const CHANGES: u8 = 0x22;
-const REPLACED: u8 = 0x23;
-const ELEMENT: u8 = 0x24;
-const DEADLINE: u8 = 0x30;
-const DATE: u8 = 0x31;
-const LEASE: u8 = 0x40;
-const LEASED: u8 = 0x41;
-const ETCD_LEASE: u8 = 0x42;
-const SESSION: u8 = 0x50;
-const REPLY: u8 = 0x51;
-const OUTCOME: u8 = 0x52;
-const OUTCOME_END: u8 = 0x53;
-const RECENT: u8 = 0x54;
-const SESSION_BYTES: u8 = 0x55;
-const LARGE_REPLY: u8 = 0x56;
-const REPLY_PIECE: u8 = 0x57;
-const ERASED: u8 = 0x58;
-const SCHEDULE: u8 = 0x60;
-const SCRIPT: u8 = 0x61;
-const USER: u8 = 0x70;
-const ROLE: u8 = 0x71;
-const TOKEN: u8 = 0x72;
+/// Defines [`Key`] with its encoding, its decoding and its description in errors. A row has this form:
+///
+/// ```text
+/// [tag] Kind(fields) => "description";
+/// ```
+///
+/// A tag has one or two bytes. `as NAME` makes the first one a constant, for ranges.
+macro_rules! table {
+    ($(
+        $(#[$doc:meta])*
+        [$tag:literal $(as $constant:ident)? $(, $second:literal)?]
+        $kind:ident $(($($field:ident: $ty:ty),+))? => $description:literal $(, $argument:expr)?;
+    )+) => {
+        $($(pub(crate) const $constant: u8 = $tag;)?)+
+
+        /// A key of the engine. The order of the variants is the order of the encoded keys.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Key<'a> {
+            $($(#[$doc])* $kind $(($($ty),+))?,)+
+        }
+
+        impl<'a> Key<'a> {
+            /// Encodes the key.
+            #[inline]
+            pub fn encode(&self) -> RawKey {
+                match *self {
+                    $(Self::$kind $(($($field),+))? => {
+                        Encoder::new(&[$tag $(, $second)?]) $($(.push($field))+)? .finish()
+                    })+
+                }
+            }
+
+            fn parse(bytes: &'a [u8]) -> Option<Self> {
+                let mut rest;
+                let key = match bytes {
+                    $([$tag, $($second,)? fields @ ..] => {
+                        rest = fields;
+                        Self::$kind $(($(<$ty as Field<'a>>::read(&mut rest)?),+))?
+                    })+
+                    _ => return None,
+                };
+                rest.is_empty().then_some(key)
+            }
+        }
+
+        impl fmt::Display for Key<'_> {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                match self {
+                    $(Self::$kind $(($($field),+))? => write!(f, $description $(, $argument)?),)+
+                }
+            }
+        }
+    };
+}
+
+// The comment of a row describes the value of its record.
+table! {
+    /// The `Position` of the last applied log entry.
+    [0x00, 0x00] Applied => "applied position";
+    /// The membership, in the format of the Raft layer.
+    [0x00, 0x01] Membership => "membership";
+    /// The version of this layout, as a `u32`.
+    [0x00, 0x02] Layout => "layout version";
+    /// The id of the next new namespace.
+    [0x00, 0x03] NextNamespaceId => "next namespace id";
+    /// The clock of the cluster, in milliseconds.
+    [0x00, 0x04] Clock => "clock";
+    /// The time before which there are no deadlines, in milliseconds.
+    [0x00, 0x05] Swept => "end of expiry";
+    /// The totals of the replies to single writes: `Outcomes`.
+    [0x00, 0x06] Outcomes => "totals of single replies";
+    /// The id of the next new Bloom filter or collection.
+    [0x00, 0x07] NextPartsId => "next id for parts";
+    /// The log index of the last change of a user, role or token.
+    [0x00, 0x08] Access => "access revision";
+    /// The feature level, unless it is 0.
+    [0x00, 0x09] Level => "feature level";
+    /// The last [`Key::Recent`] that was removed.
+    [0x00, 0x0a] RecentReclaimed => "end of reclaimed replies";
+    /// The size of all scripts.
+    [0x00, 0x0b] ScriptBytes => "size of the scripts";
+    /// The date minus the clock, in milliseconds, as an `i64`.
+    [0x00, 0x10] Epoch => "epoch";
+    /// The date before which there is no [`Key::Date`], in milliseconds.
+    [0x00, 0x11] SweptDates => "end of expiry by date";
+    /// The latest gaps and jumps of the date: `Shifts`.
+    [0x00, 0x12] Jumps => "jumps of the date";
+    /// A list with each running `LargeChange`.
+    [0x00, 0x18] LargeChanges => "running large changes";
+    /// The progress of erasing: `Erasure`.
+    [0x00, 0x21] Erasure => "progress of erasing";
+
+    /// A `NamespaceRecord`.
+    [0x10 as NAMESPACE] Namespace(name: &'a str) => "namespace {name}";
+    /// The `DroppedRecord` of a deleted namespace with entries.
+    [0x11 as DROPPED] Dropped(id: NamespaceId) => "dropped namespace {id}";
+    /// The bytes of the name of a live namespace.
+    [0x12] Name(id: NamespaceId) => "name of namespace {id}";
+    /// The `DroppedRecord` of a Bloom filter or collection without an entry.
+    [0x13 as DROPPED_PARTS] DroppedParts(id: u64) => "dropped parts {id}";
+    /// A `HistoryRecord`.
+    [0x14 as HISTORY] History(id: NamespaceId) => "history of namespace {id}";
+    /// Nothing. It marks a namespace with large hashes.
+    [0x15] LargeHashes(name: &'a str) => "large hashes of namespace {name}";
+    /// The `EtcdRecord` of a namespace for etcd clients.
+    [0x16 as ETCD] Etcd(name: &'a str) => "etcd namespace {name}";
+    /// Nothing. It marks a namespace that evicts keys.
+    [0x17 as CACHE] Cache(name: &'a str) => "cache {name}";
+    /// The keyspace notifications of a namespace, which need not exist: `Notified`.
+    [0x18] Notified(name: &'a str) => "notifications of namespace {name}";
+    /// The log index, the user and the reply with which a large change has ended.
+    [0x1a as LARGE_CHANGE_OUTCOME] LargeChangeOutcome(revision: u64) => "outcome of large change {revision}";
+    /// A `Piece` that a large undo has yet to apply.
+    [0x1b] LargeChangePiece(revision: u64, piece: u32) => "piece {piece} of large change {revision}";
+    /// The clock at the start of a running undo.
+    [0x1c] LargeChangeStart(revision: u64) => "start of large change {revision}";
+
+    /// An `EntryHead`, and then the value.
+    [0x20 as ENTRY] Entry(id: NamespaceId, key: &'a [u8]) => "entry {id}/{}", key.escape_ascii();
+    /// 1 KiB of the bits of a Bloom filter.
+    [0x21] Block(id: u64, layer: u8, block: u32) => "block {layer}/{block} of Bloom filter {id}";
+    /// The heads and keys of the changes in a chunk of a history.
+    [0x22 as CHANGES] Changes(id: NamespaceId, chunk: u64) => "changes {chunk} of namespace {id}";
+    /// The entries that those changes replaced.
+    [0x23 as REPLACED] Replaced(id: NamespaceId, chunk: u64) => "replaced entries {chunk} of namespace {id}";
+    /// An element of a collection, or a part of a consumer group or a cache.
+    [0x24] Element(id: u64, section: u8, rest: &'a [u8]) => "element {section}/{} of collection {id}", hex(rest);
+
+    /// The length of the value if an entry is due, and otherwise nothing.
+    [0x30 as DEADLINE] Deadline(at: u64, due: Due<'a>) => "deadline {at} of {due}";
+    /// The length of the value of an entry that expires at a date.
+    [0x31 as DATE] Date(date: u64, id: NamespaceId, key: &'a [u8])
+        => "date {date} of entry {id}/{}", key.escape_ascii();
+
+    /// A `LeaseRecord`.
+    [0x40 as LEASE] Lease(id: u64) => "lease {id}";
+    /// The length of the value of an entry that belongs to a lease.
+    [0x41 as LEASED] Leased(lease: u64, id: NamespaceId, key: &'a [u8])
+        => "entry {id}/{} of lease {lease}", key.escape_ascii();
+    /// The native id of a lease of etcd clients. The key has the revision that created its namespace, and its id there.
+    [0x42] EtcdLease(created: u64, id: u64) => "lease {id:016x} of the etcd namespace from revision {created}";
+
+    /// A `SessionRecord`, and then its small replies.
+    [0x50 as SESSION] Session(id: u64) => "session {id}";
+    /// The fingerprint of a command in a session, and its reply.
+    [0x51] Reply(id: u64, seq: u64) => "reply {seq} of session {id}";
+    /// The fingerprint of a single write, and its reply.
+    [0x52] Outcome(id: u128) => "reply to write {id:032x}";
+    /// Nothing. The key tells when the reply to a single write expires.
+    [0x53 as OUTCOME_END] OutcomeEnd(at: u64, id: u128) => "deadline {at} of the reply to write {id:032x}";
+    /// A part of the replies to the single writes of a minute and a user.
+    [0x54 as RECENT] Recent(minute: u64, user: u64, slot: Slot)
+        => "replies of user {user} in minute {minute}, {slot:?}";
+    /// The size of the large replies in the sessions of a user.
+    [0x55] SessionBytes(user: u64) => "size of the sessions of user {user}";
+    /// The size of a large reply in a session.
+    [0x56] LargeReply(id: u64, seq: u64) => "size of reply {seq} of session {id}";
+    /// A piece of such a reply.
+    [0x57] ReplyPiece(id: u64, seq: u64, piece: u32) => "piece {piece} of reply {seq} of session {id}";
+    /// The revision that erased the values of a mark.
+    [0x58 as ERASED] Erased(hash: u64) => "mark {hash:016x} of erased values";
+
+    /// A `Schedule` of backups.
+    [0x60 as SCHEDULE] Schedule(name: &'a str) => "schedule {name}";
+    /// The text of the Lua script with this SHA-1.
+    [0x61 as SCRIPT] Script(id: [u8; 20]) => "script {}", hex(id);
+
+    /// The `GranteeRecord` of a user.
+    [0x70 as USER] User(name: &'a str) => "user {name}";
+    /// The `GranteeRecord` of a role.
+    [0x71] Role(name: &'a str) => "role {name}";
+    /// A `TokenRecord`.
+    [0x72 as TOKEN] Token(id: u64) => "token {id:016x}";
+}
 
 /// The first bytes of the keys that make up nearly all of a large state.
 pub const BULK: std::ops::Range<u8> = ENTRY..SCHEDULE;
 
-const DEADLINE_ENTRY: u8 = 0x01;
-const DEADLINE_LEASE: u8 = 0x02;
-const DEADLINE_SESSION: u8 = 0x03;
-const DEADLINE_TOKEN: u8 = 0x04;
-
-const SLOT_USAGE: u8 = 0x00;
-const SLOT_BUCKET: u8 = 0x01;
-const SLOT_REPLY: u8 = 0x02;
-
-const APPLIED: u8 = 0x00;
-const MEMBERSHIP: u8 = 0x01;
-const LAYOUT: u8 = 0x02;
-const NEXT_NAMESPACE_ID: u8 = 0x03;
-const CLOCK: u8 = 0x04;
-const SWEPT: u8 = 0x05;
-const OUTCOMES: u8 = 0x06;
-const NEXT_PARTS_ID: u8 = 0x07;
-const ACCESS: u8 = 0x08;
-const LEVEL: u8 = 0x09;
-const RECENT_RECLAIMED: u8 = 0x0a;
-const SCRIPT_BYTES: u8 = 0x0b;
-const EPOCH: u8 = 0x10;
-const SWEPT_DATES: u8 = 0x11;
-const JUMPS: u8 = 0x12;
-const LARGE_CHANGES: u8 = 0x18;
-const ERASURE: u8 = 0x21;
-
 /// The id of a namespace. It is never reused.
 pub type NamespaceId = u32;
 
-/// A key of the engine. The order of the variants is the order of the encoded keys.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Key<'a> {
-    /// Term and index of the last applied log entry.
-    Applied,
-    /// The membership, in the format of the Raft layer.
-    Membership,
-    /// The version of this layout.
-    Layout,
-    /// The id of the next new namespace.
-    NextNamespaceId,
-    /// The clock of the cluster, in milliseconds.
-    Clock,
-    /// The time before which there are no deadlines, in milliseconds.
-    Swept,
-    /// The totals of the replies to single writes.
-    Outcomes,
-    /// The id of the next new Bloom filter or collection.
-    NextPartsId,
-    /// The log index of the last change of a user, role or token.
-    Access,
-    /// The feature level.
-    Level,
-    /// The last [`Key::Recent`] that was removed.
-    RecentReclaimed,
-    /// The size of all scripts.
-    ScriptBytes,
-    /// The date minus the clock, in milliseconds.
-    Epoch,
-    /// The date before which there is no [`Key::Date`].
-    SweptDates,
-    /// The latest jumps of the date.
-    Jumps,
-    /// The running large changes.
-    LargeChanges,
-    /// The progress of erasing.
-    Erasure,
-    /// A namespace, by name.
-    Namespace(&'a str),
-    /// A deleted namespace with entries.
-    Dropped(NamespaceId),
-    /// The name of a namespace.
-    Name(NamespaceId),
-    /// A Bloom filter or collection without an entry, by its id.
-    DroppedParts(u64),
-    /// The history of a namespace.
-    History(NamespaceId),
-    /// A namespace with large hashes, by name.
-    LargeHashes(&'a str),
-    /// A namespace for etcd clients, by name.
-    Etcd(&'a str),
-    /// A namespace that evicts keys, by name.
-    Cache(&'a str),
-    /// The keyspace notifications of a namespace, by name. It need not exist.
-    Notified(&'a str),
-    /// The outcome of a large change, by its revision.
-    LargeChangeOutcome(u64),
-    /// A piece that a large change has yet to apply.
-    LargeChangePiece(u64, u32),
-    /// When a running undo has started.
-    LargeChangeStart(u64),
-    /// An entry: the namespace and the user's key.
-    Entry(NamespaceId, &'a [u8]),
-    /// A block of a Bloom filter: filter, layer and block.
-    Block(u64, u8, u32),
-    /// The changes in a chunk of a history.
-    Changes(NamespaceId, u64),
-    /// The entries that those changes replaced.
-    Replaced(NamespaceId, u64),
-    /// A record of a collection: its id, the section, and the position in that.
-    Element(u64, u8, &'a [u8]),
-    /// A deadline.
-    Deadline(u64, Due<'a>),
-    /// An entry that expires at a date.
-    Date(u64, NamespaceId, &'a [u8]),
-    /// A lease.
-    Lease(u64),
-    /// An entry of a lease.
-    Leased(u64, NamespaceId, &'a [u8]),
-    /// A lease of etcd clients: the revision that created its namespace, and its id there.
-    EtcdLease(u64, u64),
-    /// A session.
-    Session(u64),
-    /// A reply in a session, by its number.
-    Reply(u64, u64),
-    /// The reply to a single write, by its id.
-    Outcome(u128),
-    /// When the reply to a single write expires.
-    OutcomeEnd(u64, u128),
-    /// A part of the replies to the single writes of a minute and a user.
-    Recent(u64, u64, Slot),
-    /// The size of the large replies in the sessions of a user.
-    SessionBytes(u64),
-    /// The size of a large reply in a session, by its number.
-    LargeReply(u64, u64),
-    /// A piece of such a reply.
-    ReplyPiece(u64, u64, u32),
-    /// A mark of erased values, by its hash.
-    Erased(u64),
-    /// A schedule of backups.
-    Schedule(&'a str),
-    /// A script, by its SHA-1.
-    Script([u8; 20]),
-    /// A user, by name.
-    User(&'a str),
-    /// A role, by name.
-    Role(&'a str),
-    /// A token, by its id.
-    Token(u64),
+impl<'a> Key<'a> {
+    /// The size of a [`Key::Entry`] without the user's key.
+    pub const ENTRY_PREFIX: usize = 5;
+
+    /// The size of a [`Key::Element`] without its position.
+    pub const ELEMENT_PREFIX: usize = 10;
+
+    /// Decodes a key.
+    ///
+    /// # Errors
+    /// [`EngineError::Corrupt`] if the layout has no such key.
+    pub fn decode(bytes: &'a [u8]) -> Result<Self, EngineError> {
+        Self::parse(bytes).ok_or_else(|| EngineError::Corrupt {
+            what: format!("the key 0x{}", hex(bytes)),
+            reason: "it does not belong to the layout".into(),
+        })
+    }
 }
 
 /// A part of a table of replies.
@@ -263,6 +223,26 @@ pub enum Slot {
     Bucket(u16),
     /// A piece of one reply, by its id.
     Reply(u128, u32),
+}
+
+impl<'a> Field<'a> for Slot {
+    #[inline]
+    fn write(self, encoder: &mut Encoder<'a>) {
+        match self {
+            Self::Usage => encoder.push(0_u8),
+            Self::Bucket(bucket) => encoder.push(1_u8).push(bucket),
+            Self::Reply(id, piece) => encoder.push(2_u8).push(id).push(piece),
+        };
+    }
+
+    fn read(rest: &mut &'a [u8]) -> Option<Self> {
+        match u8::read(rest)? {
+            0 => Some(Self::Usage),
+            1 => Some(Self::Bucket(Field::read(rest)?)),
+            2 => Some(Self::Reply(Field::read(rest)?, Field::read(rest)?)),
+            _ => None,
+        }
+    }
 }
 
 /// An object with a deadline.
@@ -278,347 +258,37 @@ pub enum Due<'a> {
     Token(u64),
 }
 
-impl<'a> Key<'a> {
-    /// The size of a [`Key::Entry`] without the user's key.
-    pub const ENTRY_PREFIX: usize = 5;
-
-    /// The size of a [`Key::Element`] without its position.
-    pub const ELEMENT_PREFIX: usize = 10;
-
-    /// Encodes the key.
+impl<'a> Field<'a> for Due<'a> {
     #[inline]
-    pub fn encode(&self) -> RawKey {
-        match *self {
-            Key::Applied => RawKey::from([META, APPLIED]),
-            Key::Membership => RawKey::from([META, MEMBERSHIP]),
-            Key::Layout => RawKey::from([META, LAYOUT]),
-            Key::NextNamespaceId => RawKey::from([META, NEXT_NAMESPACE_ID]),
-            Key::Clock => RawKey::from([META, CLOCK]),
-            Key::Swept => RawKey::from([META, SWEPT]),
-            Key::Outcomes => RawKey::from([META, OUTCOMES]),
-            Key::NextPartsId => RawKey::from([META, NEXT_PARTS_ID]),
-            Key::Access => RawKey::from([META, ACCESS]),
-            Key::Level => RawKey::from([META, LEVEL]),
-            Key::RecentReclaimed => RawKey::from([META, RECENT_RECLAIMED]),
-            Key::ScriptBytes => RawKey::from([META, SCRIPT_BYTES]),
-            Key::Epoch => RawKey::from([META, EPOCH]),
-            Key::SweptDates => RawKey::from([META, SWEPT_DATES]),
-            Key::Jumps => RawKey::from([META, JUMPS]),
-            Key::Erasure => RawKey::from([META, ERASURE]),
-            Key::Erased(hash) => RawKey::join(&[&[ERASED], &hash.to_be_bytes()]),
-            Key::LargeChanges => RawKey::from([META, LARGE_CHANGES]),
-            Key::LargeChangeOutcome(revision) => {
-                RawKey::join(&[&[LARGE_CHANGE_OUTCOME], &revision.to_be_bytes()])
-            }
-            Key::LargeChangePiece(revision, piece) => RawKey::join(&[
-                &[LARGE_CHANGE_PIECE],
-                &revision.to_be_bytes(),
-                &piece.to_be_bytes(),
-            ]),
-            Key::LargeChangeStart(revision) => {
-                RawKey::join(&[&[LARGE_CHANGE_START], &revision.to_be_bytes()])
-            }
-            Key::LargeHashes(name) => RawKey::join(&[&[LARGE_HASHES], name.as_bytes()]),
-            Key::Etcd(name) => RawKey::join(&[&[ETCD], name.as_bytes()]),
-            Key::Cache(name) => RawKey::join(&[&[CACHE], name.as_bytes()]),
-            Key::Notified(name) => RawKey::join(&[&[NOTIFIED], name.as_bytes()]),
-            Key::EtcdLease(created, id) => {
-                RawKey::join(&[&[ETCD_LEASE], &created.to_be_bytes(), &id.to_be_bytes()])
-            }
-            Key::Element(id, section, rest) => {
-                RawKey::join(&[&[ELEMENT], &id.to_be_bytes(), &[section], rest])
-            }
-            Key::Script(id) => RawKey::join(&[&[SCRIPT], &id]),
-            Key::Namespace(name) => RawKey::join(&[&[NAMESPACE], name.as_bytes()]),
-            Key::Dropped(id) => RawKey::from(numbered(DROPPED, id)),
-            Key::Name(id) => RawKey::from(numbered(NAME, id)),
-            Key::DroppedParts(id) => RawKey::join(&[&[DROPPED_PARTS], &id.to_be_bytes()]),
-            Key::History(id) => RawKey::from(numbered(HISTORY, id)),
-            Key::Changes(id, chunk) => {
-                RawKey::join(&[&numbered(CHANGES, id), &chunk.to_be_bytes()])
-            }
-            Key::Replaced(id, chunk) => {
-                RawKey::join(&[&numbered(REPLACED, id), &chunk.to_be_bytes()])
-            }
-            Key::Entry(id, key) => RawKey::join(&[&numbered(ENTRY, id), key]),
-            Key::Block(id, layer, block) => {
-                RawKey::join(&[&[BLOCK], &id.to_be_bytes(), &[layer], &block.to_be_bytes()])
-            }
-            Key::Deadline(at, due) => {
-                let at = at.to_be_bytes();
-                let (kind, id, key) = match due {
-                    Due::Entry(id, key) => (DEADLINE_ENTRY, &id.to_be_bytes()[..], key),
-                    Due::Lease(id) => (DEADLINE_LEASE, &id.to_be_bytes()[..], &[][..]),
-                    Due::Session(id) => (DEADLINE_SESSION, &id.to_be_bytes()[..], &[][..]),
-                    Due::Token(id) => (DEADLINE_TOKEN, &id.to_be_bytes()[..], &[][..]),
-                };
-                RawKey::join(&[&[DEADLINE], &at, &[kind], id, key])
-            }
-            Key::Date(date, id, key) => {
-                RawKey::join(&[&[DATE], &date.to_be_bytes(), &id.to_be_bytes(), key])
-            }
-            Key::Lease(id) => RawKey::join(&[&[LEASE], &id.to_be_bytes()]),
-            Key::Leased(lease, id, key) => {
-                RawKey::join(&[&[LEASED], &lease.to_be_bytes(), &id.to_be_bytes(), key])
-            }
-            Key::Session(id) => RawKey::join(&[&[SESSION], &id.to_be_bytes()]),
-            Key::Reply(id, seq) => RawKey::join(&[&[REPLY], &id.to_be_bytes(), &seq.to_be_bytes()]),
-            Key::Outcome(id) => RawKey::join(&[&[OUTCOME], &id.to_be_bytes()]),
-            Key::OutcomeEnd(at, id) => {
-                RawKey::join(&[&[OUTCOME_END], &at.to_be_bytes(), &id.to_be_bytes()])
-            }
-            Key::Recent(minute, user, slot) => {
-                let (kind, id, piece) = match slot {
-                    Slot::Usage => (SLOT_USAGE, &[][..], &[][..]),
-                    Slot::Bucket(bucket) => (SLOT_BUCKET, &bucket.to_be_bytes()[..], &[][..]),
-                    Slot::Reply(id, piece) => {
-                        (SLOT_REPLY, &id.to_be_bytes()[..], &piece.to_be_bytes()[..])
-                    }
-                };
-                let (minute, user) = (minute.to_be_bytes(), user.to_be_bytes());
-                RawKey::join(&[&[RECENT], &minute, &user, &[kind], id, piece])
-            }
-            Key::SessionBytes(user) => RawKey::join(&[&[SESSION_BYTES], &user.to_be_bytes()]),
-            Key::LargeReply(id, seq) => {
-                RawKey::join(&[&[LARGE_REPLY], &id.to_be_bytes(), &seq.to_be_bytes()])
-            }
-            Key::ReplyPiece(id, seq, piece) => {
-                let (id, seq) = (id.to_be_bytes(), seq.to_be_bytes());
-                RawKey::join(&[&[REPLY_PIECE], &id, &seq, &piece.to_be_bytes()])
-            }
-            Key::Schedule(name) => RawKey::join(&[&[SCHEDULE], name.as_bytes()]),
-            Key::User(name) => RawKey::join(&[&[USER], name.as_bytes()]),
-            Key::Role(name) => RawKey::join(&[&[ROLE], name.as_bytes()]),
-            Key::Token(id) => RawKey::join(&[&[TOKEN], &id.to_be_bytes()]),
-        }
+    fn write(self, encoder: &mut Encoder<'a>) {
+        match self {
+            Self::Entry(id, key) => encoder.push(1_u8).push(id).push(key),
+            Self::Lease(id) => encoder.push(2_u8).push(id),
+            Self::Session(id) => encoder.push(3_u8).push(id),
+            Self::Token(id) => encoder.push(4_u8).push(id),
+        };
     }
 
-    /// Decodes a key.
-    ///
-    /// # Errors
-    /// [`EngineError::Corrupt`] if the layout has no such key.
-    pub fn decode(bytes: &'a [u8]) -> Result<Self, EngineError> {
-        let key = match bytes {
-            [META, APPLIED] => Some(Key::Applied),
-            [META, MEMBERSHIP] => Some(Key::Membership),
-            [META, LAYOUT] => Some(Key::Layout),
-            [META, NEXT_NAMESPACE_ID] => Some(Key::NextNamespaceId),
-            [META, CLOCK] => Some(Key::Clock),
-            [META, SWEPT] => Some(Key::Swept),
-            [META, OUTCOMES] => Some(Key::Outcomes),
-            [META, NEXT_PARTS_ID] => Some(Key::NextPartsId),
-            [META, ACCESS] => Some(Key::Access),
-            [META, LEVEL] => Some(Key::Level),
-            [META, RECENT_RECLAIMED] => Some(Key::RecentReclaimed),
-            [META, SCRIPT_BYTES] => Some(Key::ScriptBytes),
-            [META, EPOCH] => Some(Key::Epoch),
-            [META, SWEPT_DATES] => Some(Key::SweptDates),
-            [META, JUMPS] => Some(Key::Jumps),
-            [META, ERASURE] => Some(Key::Erasure),
-            [ERASED, hash @ ..] => exact(hash).map(|it| Key::Erased(u64::from_be_bytes(it))),
-            [META, LARGE_CHANGES] => Some(Key::LargeChanges),
-            [LARGE_CHANGE_OUTCOME, revision @ ..] => exact(revision)
-                .map(|revision| Key::LargeChangeOutcome(u64::from_be_bytes(revision))),
-            [LARGE_CHANGE_PIECE, rest @ ..] => leading(rest).and_then(|(revision, piece)| {
-                let piece = u32::from_be_bytes(exact(piece)?);
-                Some(Key::LargeChangePiece(u64::from_be_bytes(revision), piece))
-            }),
-            [LARGE_CHANGE_START, revision @ ..] => {
-                exact(revision).map(|revision| Key::LargeChangeStart(u64::from_be_bytes(revision)))
-            }
-            [LARGE_HASHES, name @ ..] => std::str::from_utf8(name).ok().map(Key::LargeHashes),
-            [ETCD, name @ ..] => std::str::from_utf8(name).ok().map(Key::Etcd),
-            [CACHE, name @ ..] => std::str::from_utf8(name).ok().map(Key::Cache),
-            [NOTIFIED, name @ ..] => std::str::from_utf8(name).ok().map(Key::Notified),
-            [ETCD_LEASE, rest @ ..] => leading(rest).and_then(|(created, id)| {
-                let id = u64::from_be_bytes(exact(id)?);
-                Some(Key::EtcdLease(u64::from_be_bytes(created), id))
-            }),
-            [ELEMENT, rest @ ..] => leading(rest).and_then(|(id, rest)| {
-                let (section, rest) = rest.split_first()?;
-                Some(Key::Element(u64::from_be_bytes(id), *section, rest))
-            }),
-            [SCRIPT, id @ ..] => exact(id).map(Key::Script),
-            [NAMESPACE, name @ ..] => std::str::from_utf8(name).ok().map(Key::Namespace),
-            [DROPPED, a, b, c, d] => Some(Key::Dropped(u32::from_be_bytes([*a, *b, *c, *d]))),
-            [NAME, id @ ..] => exact(id).map(|id| Key::Name(u32::from_be_bytes(id))),
-            [HISTORY, id @ ..] => exact(id).map(|id| Key::History(u32::from_be_bytes(id))),
-            [CHANGES, rest @ ..] => chunk(rest).map(|(id, chunk)| Key::Changes(id, chunk)),
-            [REPLACED, rest @ ..] => chunk(rest).map(|(id, chunk)| Key::Replaced(id, chunk)),
-            [ENTRY, rest @ ..] => {
-                leading(rest).map(|(id, key)| Key::Entry(u32::from_be_bytes(id), key))
-            }
-            [DROPPED_PARTS, id @ ..] => {
-                exact(id).map(|id| Key::DroppedParts(u64::from_be_bytes(id)))
-            }
-            [BLOCK, rest @ ..] => leading(rest).and_then(|(id, rest)| {
-                let (layer, block) = rest.split_first()?;
-                let block = u32::from_be_bytes(exact(block)?);
-                Some(Key::Block(u64::from_be_bytes(id), *layer, block))
-            }),
-            [DEADLINE, rest @ ..] => leading(rest).and_then(|(at, due)| {
-                let due = match due {
-                    [DEADLINE_ENTRY, rest @ ..] => {
-                        leading(rest).map(|(id, key)| Due::Entry(u32::from_be_bytes(id), key))
-                    }
-                    [DEADLINE_LEASE, id @ ..] => {
-                        exact(id).map(|id| Due::Lease(u64::from_be_bytes(id)))
-                    }
-                    [DEADLINE_SESSION, id @ ..] => {
-                        exact(id).map(|id| Due::Session(u64::from_be_bytes(id)))
-                    }
-                    [DEADLINE_TOKEN, id @ ..] => {
-                        exact(id).map(|id| Due::Token(u64::from_be_bytes(id)))
-                    }
-                    _ => None,
-                };
-                due.map(|due| Key::Deadline(u64::from_be_bytes(at), due))
-            }),
-            [DATE, rest @ ..] => leading(rest).and_then(|(date, rest)| {
-                let (id, key) = leading(rest)?;
-                Some(Key::Date(
-                    u64::from_be_bytes(date),
-                    u32::from_be_bytes(id),
-                    key,
-                ))
-            }),
-            [LEASE, id @ ..] => exact(id).map(|id| Key::Lease(u64::from_be_bytes(id))),
-            [LEASED, rest @ ..] => leading(rest).and_then(|(lease, rest)| {
-                leading(rest).map(|(id, key)| {
-                    Key::Leased(u64::from_be_bytes(lease), u32::from_be_bytes(id), key)
-                })
-            }),
-            [SESSION, id @ ..] => exact(id).map(|id| Key::Session(u64::from_be_bytes(id))),
-            [REPLY, rest @ ..] => leading(rest).and_then(|(id, seq)| {
-                exact(seq).map(|seq| Key::Reply(u64::from_be_bytes(id), u64::from_be_bytes(seq)))
-            }),
-            [OUTCOME, id @ ..] => exact(id).map(|id| Key::Outcome(u128::from_be_bytes(id))),
-            [OUTCOME_END, rest @ ..] => leading(rest).and_then(|(at, id)| {
-                exact(id).map(|id| Key::OutcomeEnd(u64::from_be_bytes(at), u128::from_be_bytes(id)))
-            }),
-            [RECENT, rest @ ..] => leading(rest).and_then(|(minute, rest)| {
-                let (user, slot) = leading(rest)?;
-                let slot = match slot {
-                    [SLOT_USAGE] => Slot::Usage,
-                    [SLOT_BUCKET, bucket @ ..] => Slot::Bucket(u16::from_be_bytes(exact(bucket)?)),
-                    [SLOT_REPLY, rest @ ..] => {
-                        let (id, piece) = leading(rest)?;
-                        Slot::Reply(u128::from_be_bytes(id), u32::from_be_bytes(exact(piece)?))
-                    }
-                    _ => return None,
-                };
-                let (minute, user) = (u64::from_be_bytes(minute), u64::from_be_bytes(user));
-                Some(Key::Recent(minute, user, slot))
-            }),
-            [SESSION_BYTES, user @ ..] => {
-                exact(user).map(|user| Key::SessionBytes(u64::from_be_bytes(user)))
-            }
-            [LARGE_REPLY, rest @ ..] => leading(rest).and_then(|(id, seq)| {
-                let seq = u64::from_be_bytes(exact(seq)?);
-                Some(Key::LargeReply(u64::from_be_bytes(id), seq))
-            }),
-            [REPLY_PIECE, rest @ ..] => leading(rest).and_then(|(id, rest)| {
-                let (seq, piece) = leading(rest)?;
-                let (id, seq) = (u64::from_be_bytes(id), u64::from_be_bytes(seq));
-                Some(Key::ReplyPiece(id, seq, u32::from_be_bytes(exact(piece)?)))
-            }),
-            [SCHEDULE, name @ ..] => std::str::from_utf8(name).ok().map(Key::Schedule),
-            [USER, name @ ..] => std::str::from_utf8(name).ok().map(Key::User),
-            [ROLE, name @ ..] => std::str::from_utf8(name).ok().map(Key::Role),
-            [TOKEN, id @ ..] => exact(id).map(|id| Key::Token(u64::from_be_bytes(id))),
+    fn read(rest: &mut &'a [u8]) -> Option<Self> {
+        match u8::read(rest)? {
+            1 => Some(Self::Entry(Field::read(rest)?, Field::read(rest)?)),
+            2 => Some(Self::Lease(Field::read(rest)?)),
+            3 => Some(Self::Session(Field::read(rest)?)),
+            4 => Some(Self::Token(Field::read(rest)?)),
             _ => None,
-        };
-        key.ok_or_else(|| EngineError::Corrupt {
-            what: format!("the key 0x{}", hex(bytes)),
-            reason: "it does not belong to the layout".into(),
-        })
+        }
     }
 }
 
-/// Describes the key in errors.
-impl std::fmt::Display for Key<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Key::Applied => f.write_str("applied position"),
-            Key::Membership => f.write_str("membership"),
-            Key::Layout => f.write_str("layout version"),
-            Key::NextNamespaceId => f.write_str("next namespace id"),
-            Key::Clock => f.write_str("clock"),
-            Key::Swept => f.write_str("end of expiry"),
-            Key::Outcomes => f.write_str("totals of single replies"),
-            Key::NextPartsId => f.write_str("next id for parts"),
-            Key::Access => f.write_str("access revision"),
-            Key::Level => f.write_str("feature level"),
-            Key::RecentReclaimed => f.write_str("end of reclaimed replies"),
-            Key::ScriptBytes => f.write_str("size of the scripts"),
-            Key::Epoch => f.write_str("epoch"),
-            Key::SweptDates => f.write_str("end of expiry by date"),
-            Key::Jumps => f.write_str("jumps of the date"),
-            Key::Erasure => f.write_str("progress of erasing"),
-            Key::Erased(hash) => write!(f, "mark {hash:016x} of erased values"),
-            Key::LargeChanges => f.write_str("running large changes"),
-            Key::LargeChangeOutcome(revision) => write!(f, "outcome of large change {revision}"),
-            Key::LargeChangePiece(revision, piece) => {
-                write!(f, "piece {piece} of large change {revision}")
-            }
-            Key::LargeChangeStart(revision) => write!(f, "start of large change {revision}"),
-            Key::LargeHashes(name) => write!(f, "large hashes of namespace {name}"),
-            Key::Etcd(name) => write!(f, "etcd namespace {name}"),
-            Key::Cache(name) => write!(f, "cache {name}"),
-            Key::Notified(name) => write!(f, "notifications of namespace {name}"),
-            Key::EtcdLease(created, id) => {
-                write!(
-                    f,
-                    "lease {id:016x} of the etcd namespace from revision {created}"
-                )
-            }
-            Key::Element(id, section, rest) => {
-                write!(f, "element {section}/{} of collection {id}", hex(rest))
-            }
-            Key::Script(id) => write!(f, "script {}", hex(id)),
-            Key::Namespace(name) => write!(f, "namespace {name}"),
-            Key::Dropped(id) => write!(f, "dropped namespace {id}"),
-            Key::Name(id) => write!(f, "name of namespace {id}"),
-            Key::DroppedParts(id) => write!(f, "dropped parts {id}"),
-            Key::History(id) => write!(f, "history of namespace {id}"),
-            Key::Changes(id, chunk) => write!(f, "changes {chunk} of namespace {id}"),
-            Key::Replaced(id, chunk) => write!(f, "replaced entries {chunk} of namespace {id}"),
-            Key::Entry(id, key) => write!(f, "entry {id}/{}", key.escape_ascii()),
-            Key::Block(id, layer, block) => {
-                write!(f, "block {layer}/{block} of Bloom filter {id}")
-            }
-            Key::Deadline(at, Due::Entry(id, key)) => {
-                write!(f, "deadline {at} of entry {id}/{}", key.escape_ascii())
-            }
-            Key::Deadline(at, Due::Lease(id)) => write!(f, "deadline {at} of lease {id}"),
-            Key::Deadline(at, Due::Session(id)) => write!(f, "deadline {at} of session {id}"),
-            Key::Deadline(at, Due::Token(id)) => write!(f, "deadline {at} of token {id:016x}"),
-            Key::Date(date, id, key) => {
-                write!(f, "date {date} of entry {id}/{}", key.escape_ascii())
-            }
-            Key::Lease(id) => write!(f, "lease {id}"),
-            Key::Leased(lease, id, key) => {
-                write!(f, "entry {id}/{} of lease {lease}", key.escape_ascii())
-            }
-            Key::Session(id) => write!(f, "session {id}"),
-            Key::Reply(id, seq) => write!(f, "reply {seq} of session {id}"),
-            Key::Outcome(id) => write!(f, "reply to write {id:032x}"),
-            Key::OutcomeEnd(at, id) => {
-                write!(f, "deadline {at} of the reply to write {id:032x}")
-            }
-            Key::Recent(minute, user, slot) => {
-                write!(f, "replies of user {user} in minute {minute}, {slot:?}")
-            }
-            Key::SessionBytes(user) => write!(f, "size of the sessions of user {user}"),
-            Key::LargeReply(id, seq) => write!(f, "size of reply {seq} of session {id}"),
-            Key::ReplyPiece(id, seq, piece) => {
-                write!(f, "piece {piece} of reply {seq} of session {id}")
-            }
-            Key::Schedule(name) => write!(f, "schedule {name}"),
-            Key::User(name) => write!(f, "user {name}"),
-            Key::Role(name) => write!(f, "role {name}"),
-            Key::Token(id) => write!(f, "token {id:016x}"),
-        }
+impl fmt::Display for Due<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let key = match *self {
+            Self::Entry(id, key) => Key::Entry(id, key),
+            Self::Lease(id) => Key::Lease(id),
+            Self::Session(id) => Key::Session(id),
+            Self::Token(id) => Key::Token(id),
+        };
+        write!(f, "{key}")
     }
 }
 
@@ -829,26 +499,6 @@ fn after_prefix(prefix: &[u8]) -> Bound<RawKey> {
     let mut next = prefix[..=last].to_vec();
     next[last] += 1;
     Bound::Excluded(next.into())
-}
-
-fn numbered(tag: u8, id: u32) -> [u8; 5] {
-    let [a, b, c, d] = id.to_be_bytes();
-    [tag, a, b, c, d]
-}
-
-fn chunk(bytes: &[u8]) -> Option<(NamespaceId, u64)> {
-    let (id, chunk) = leading(bytes)?;
-    Some((u32::from_be_bytes(id), u64::from_be_bytes(exact(chunk)?)))
-}
-
-fn exact<const N: usize>(bytes: &[u8]) -> Option<[u8; N]> {
-    bytes.try_into().ok()
-}
-
-fn leading<const N: usize>(bytes: &[u8]) -> Option<([u8; N], &[u8])> {
-    bytes
-        .split_first_chunk()
-        .map(|(first, rest)| (*first, rest))
 }
 
 fn hex(bytes: &[u8]) -> String {

@@ -223,6 +223,47 @@ fn layout_is_fixed() {
     }
 }
 
+/// These are all kinds that `layout_is_fixed` lacks.
+#[test]
+fn later_kinds_keep_their_bytes() {
+    let (one, two) = ("0000000000000001", "0000000000000002");
+    let recent = |slot| Key::Recent(1, 2, slot);
+    for (key, bytes) in [
+        (Key::RecentReclaimed, "000a".to_owned()),
+        (Key::ScriptBytes, "000b".to_owned()),
+        (Key::LargeChanges, "0018".to_owned()),
+        (Key::Erasure, "0021".to_owned()),
+        (Key::DroppedParts(1), format!("13{one}")),
+        (Key::History(3), "1400000003".to_owned()),
+        (Key::LargeHashes("a"), "1561".to_owned()),
+        (Key::Etcd("a"), "1661".to_owned()),
+        (Key::Cache("a"), "1761".to_owned()),
+        (Key::Notified("a"), "1861".to_owned()),
+        (Key::LargeChangeOutcome(1), format!("1a{one}")),
+        (Key::LargeChangePiece(1, 3), format!("1b{one}00000003")),
+        (Key::LargeChangeStart(1), format!("1c{one}")),
+        (Key::Block(1, 2, 3), format!("21{one}0200000003")),
+        (Key::Changes(3, 1), format!("2200000003{one}")),
+        (Key::Replaced(3, 1), format!("2300000003{one}")),
+        (Key::Element(1, 2, b"a"), format!("24{one}0261")),
+        (Key::EtcdLease(1, 2), format!("42{one}{two}")),
+        (recent(Slot::Usage), format!("54{one}{two}00")),
+        (recent(Slot::Bucket(3)), format!("54{one}{two}010003")),
+        (
+            recent(Slot::Reply((1 << 64) + 2, 3)),
+            format!("54{one}{two}02{one}{two}00000003"),
+        ),
+        (Key::SessionBytes(1), format!("55{one}")),
+        (Key::LargeReply(1, 2), format!("56{one}{two}")),
+        (Key::ReplyPiece(1, 2, 3), format!("57{one}{two}00000003")),
+        (Key::Erased(1), format!("58{one}")),
+        (Key::Script([7; 20]), format!("61{}", "07".repeat(20))),
+    ] {
+        assert_eq!(hex(&key.encode()), bytes, "{key:?}");
+        assert_eq!(Key::decode(&key.encode()).unwrap(), key);
+    }
+}
+
 #[test]
 fn the_last_of_its_kind_has_an_end() {
     let (_, end) = entries(u32::MAX, KeyRange::with_prefix(b"\xff"));
