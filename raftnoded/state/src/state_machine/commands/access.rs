@@ -134,7 +134,7 @@ pub fn access_list(reader: &dyn Reader, now: u64) -> Result<AccessList, EngineEr
 /// Returns the tokens that name an etcd namespace, each with that name.
 pub fn etcd_tokens(reader: &dyn Reader) -> Result<Vec<(TokenId, String)>, EngineError> {
     let mut tokens = Vec::new();
-    for found in scan(reader, keys::tokens(), false) {
+    for found in scan(reader, keys::all(keys::TOKEN), false) {
         let (place, bytes) = found?;
         let token: TokenRecord = record::decode(Key::decode(&place)?, &bytes)?;
         tokens.extend(token.etcd.map(|name| (TokenId::from(&token.hash), name)));
@@ -267,7 +267,7 @@ pub(crate) fn remove_token(store: &mut Store<'_>, id: u64) -> Result<bool, Engin
 
 fn remove_tokens_of(store: &mut Store<'_>, name: &str) -> Result<(), EngineError> {
     let mut doomed = Vec::new();
-    for found in scan(&store.batch, keys::tokens(), false) {
+    for found in scan(&store.batch, keys::all(keys::TOKEN), false) {
         let (place, bytes) = found?;
         let key = Key::decode(&place)?;
         let Key::Token(id) = key else {

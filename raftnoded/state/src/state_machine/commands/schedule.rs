@@ -25,7 +25,7 @@ use crate::state_machine::store::Store;
 
 /// Returns all schedules, ordered by name.
 pub fn schedules(reader: &dyn Reader) -> Result<Vec<Schedule>, EngineError> {
-    let records = scan(reader, keys::schedules(), false);
+    let records = scan(reader, keys::all(keys::SCHEDULE), false);
     let schedules = records.map(|found| {
         let (place, bytes) = found?;
         record::decode(Key::decode(&place)?, &bytes)

@@ -224,7 +224,7 @@ pub(crate) fn all(
         // Without a view, it may have been deleted in between.
         Ok(namespace::find(reader, name)?.map(|space| (name.to_owned(), space)))
     };
-    scan(reader, keys::caches(), false)
+    scan(reader, keys::all(keys::CACHE), false)
         .map(read)
         .filter_map(Result::transpose)
 }

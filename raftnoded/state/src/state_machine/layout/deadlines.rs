@@ -37,8 +37,8 @@ impl Index {
     /// Returns the deadlines from a time on, earliest first.
     fn scan(self, reader: &dyn Reader, from: u64) -> Result<Scan<'_>, EngineError> {
         let range = match (self, record::find(reader, self.swept())?) {
-            (Self::Clock, swept) => keys::deadlines(from.max(swept.unwrap_or(0))),
-            (Self::Dates, Some(swept)) => keys::dates(from.max(swept)),
+            (Self::Clock, swept) => keys::since(keys::DEADLINE, from.max(swept.unwrap_or(0))),
+            (Self::Dates, Some(swept)) => keys::since(keys::DATE, from.max(swept)),
             // No key has ever had a date.
             (Self::Dates, None) => return Ok(Box::new(std::iter::empty())),
         };

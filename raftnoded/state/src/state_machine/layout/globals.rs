@@ -7,7 +7,7 @@ use common::{
 };
 
 use super::{
-    keys::Key,
+    keys::{self, Key},
     namespace,
     record::{self, scan},
 };
@@ -81,8 +81,8 @@ pub fn membership(reader: &dyn Reader) -> Result<Option<Slice>, EngineError> {
 
 /// Returns the number of leases and the number of sessions. It reads all of them.
 pub fn count_leases_and_sessions(reader: &dyn Reader) -> [usize; 2] {
-    [layout::keys::leases(None), layout::keys::sessions()]
-        .map(|range| scan(reader, range, false).map_while(Result::ok).count())
+    let records = |tag| scan(reader, keys::all(tag), false).map_while(Result::ok);
+    [keys::LEASE, keys::SESSION].map(|tag| records(tag).count())
 }
 
 /// Returns the level of a state.

@@ -60,12 +60,9 @@ pub(crate) fn is_usable(
 
 /// Returns the entries of a lease that are left, in the order of their removal.
 pub(crate) fn entries(reader: &dyn Reader, id: u64) -> Result<Scan<'_>, EngineError> {
-    let lease = require(reader, id)?;
-    let (mut start, end) = keys::leased(id, 0);
-    if let Some((space, key)) = &lease.removed_to {
-        start = std::ops::Bound::Excluded(Key::Leased(id, *space, key).encode());
-    }
-    Ok(scan(reader, (start, end), false))
+    let last = require(reader, id)?.removed_to;
+    let last = last.map(|(space, key)| Key::Leased(id, space, &key).encode());
+    Ok(scan(reader, keys::resume(keys::leased(id, 0), last), false))
 }
 
 /// Decodes a key in the index of a lease.

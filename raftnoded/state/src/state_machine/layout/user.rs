@@ -36,7 +36,7 @@ pub(crate) fn user_names(
     let ids = ids.into_iter().filter(|id| *id != 0);
     let mut names: BTreeMap<_, _> = ids.map(|id| (id, format!("#{id}"))).collect();
     if !names.is_empty() {
-        for found in scan(reader, keys::users(), false) {
+        for found in scan(reader, keys::all(keys::USER), false) {
             let (place, stored) = found?;
             let key = Key::decode(&place)?;
             let user: GranteeRecord = record::decode(key, &stored)?;

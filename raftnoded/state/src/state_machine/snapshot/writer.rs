@@ -74,12 +74,9 @@ impl SnapshotWriter {
         mut encoder: SnapshotEncoder,
         after: Option<RawKey>,
     ) -> Result<Vec<u8>, SnapshotError> {
-        let (mut start, end) = keys::data();
-        if let Some(after) = after {
-            start = Bound::Excluded(after);
-        }
+        let rest = keys::resume(keys::data(), after);
         let revision = self.header.applied.map_or(0, |position| position.index);
-        let mut records = scan(&*self.view, (start, end), false);
+        let mut records = scan(&*self.view, rest, false);
         while let Some((key, mut value)) = records.next().transpose()? {
             if let Some(filter) = &mut self.filter {
                 if let Some(after) = keys::after_chunks(&key) {

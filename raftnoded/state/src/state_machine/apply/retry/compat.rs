@@ -62,8 +62,12 @@ pub(super) fn once(
 
 fn remove_expired(store: &mut Store<'_>, all: &mut Outcomes) -> Result<(), EngineError> {
     let mut expired = Vec::new();
-    for found in
-        scan(&store.batch, keys::outcome_ends(all.from), false).take(LEVEL0_REMOVED_REPLIES)
+    for found in scan(
+        &store.batch,
+        keys::since(keys::OUTCOME_END, all.from),
+        false,
+    )
+    .take(LEVEL0_REMOVED_REPLIES)
     {
         let (place, _) = found?;
         let Key::OutcomeEnd(end, id) = Key::decode(&place)? else {

@@ -12,8 +12,6 @@
 //! - The [`Usage`] of a table includes the earlier tables of its user that were kept when it was created.
 //! - No reply is removed early. Instead, new ids are rejected; see [`has_room`].
 
-use std::ops::Bound;
-
 use common::types::ONCE_RETENTION;
 use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
@@ -173,12 +171,10 @@ pub(crate) fn store(cx: &mut Context<'_>, id: u128, reply: &[u8]) -> Result<(), 
 /// Returns the records of the tables that are no longer kept.
 fn expired(reader: &dyn Reader, clock: u64) -> Result<Scan<'_>, EngineError> {
     let oldest = kept_minutes(clock).last().unwrap_or_default();
-    let (mut start, end) = keys::recent_before(oldest);
     // An LSM tree would otherwise walk over its own tombstones.
-    if let Some(last) = reader.get(&Key::RecentReclaimed.encode())? {
-        start = Bound::Excluded(last[..].into());
-    }
-    Ok(scan(reader, (start, end), false))
+    let last = reader.get(&Key::RecentReclaimed.encode())?;
+    let rest = keys::resume(keys::recent_before(oldest), last.map(|key| key[..].into()));
+    Ok(scan(reader, rest, false))
 }
 
 /// Whether [`reclaim`] has work.

@@ -20,7 +20,7 @@ pub(crate) fn store(
     reply: &Reply,
 ) -> Result<(), EngineError> {
     let mut complete = Vec::new();
-    for found in scan(&store.batch, keys::large_change_outcomes(), false) {
+    for found in scan(&store.batch, keys::all(keys::LARGE_CHANGE_OUTCOME), false) {
         let (place, stored) = found?;
         let key = Key::decode(&place)?;
         let mut running = store.locks.holders().iter();

@@ -1,7 +1,5 @@
 //! Removes records that no read shows any more, a few in each log entry.
 
-use std::ops::Bound;
-
 use bytes::Bytes;
 
 use crate::engine::{EngineError, Reader};
@@ -17,17 +15,16 @@ use crate::state_machine::store::{Store, write};
 
 /// Whether entries of deleted namespaces are left, parts of deleted keys, or expired replies.
 pub fn has_dropped(reader: &dyn Reader) -> Result<bool, EngineError> {
-    let namespaces = scan(reader, keys::dropped(), false);
-    let first = namespaces
-        .chain(scan(reader, keys::dropped_parts(), false))
-        .next();
+    let marks = |tag| scan(reader, keys::all(tag), false);
+    let (namespaces, parts) = (marks(keys::DROPPED), marks(keys::DROPPED_PARTS));
+    let first = namespaces.chain(parts).next();
     Ok(first.transpose()?.is_some() || recent::has_expired(reader)?)
 }
 
 /// Removes entries of dropped namespaces and dropped parts, at most `limit`, lowest id
 /// first. Also removes as many records of expired replies.
 pub(crate) fn reclaim(store: &mut Store<'_>, limit: u32) -> Result<(), EngineError> {
-    let dropped = scan(&store.batch, keys::dropped(), false)
+    let dropped = scan(&store.batch, keys::all(keys::DROPPED), false)
         .take(limit as usize)
         .collect::<Result<Vec<_>, _>>()?;
     let mut left = limit as usize;
@@ -60,12 +57,10 @@ fn reclaim_from(
     state: DroppedRecord,
     limit: usize,
 ) -> Result<usize, EngineError> {
-    let (mut start, end) = keys::entries(id, KeyRange::ALL);
-    if let Some(last) = state.reclaimed_to {
-        start = Bound::Excluded(Key::Entry(id, &last).encode());
-    }
+    let last = state.reclaimed_to.map(|key| Key::Entry(id, &key).encode());
+    let rest = keys::resume(keys::entries(id, KeyRange::ALL), last);
     // One more than is removed, to learn whether more are left.
-    let mut doomed = scan(&store.batch, (start, end), false)
+    let mut doomed = scan(&store.batch, rest, false)
         .take(limit + 1)
         // Without the values, which may be large.
         .map(|found| {
@@ -96,7 +91,7 @@ fn reclaim_from(
 
 /// Removes dropped parts, at most `limit`, lowest id first.
 pub(crate) fn reclaim_parts(store: &mut Store<'_>, limit: usize) -> Result<(), EngineError> {
-    let marks = scan(&store.batch, keys::dropped_parts(), false).take(limit);
+    let marks = scan(&store.batch, keys::all(keys::DROPPED_PARTS), false).take(limit);
     let mut left = limit;
     for (place, state) in marks.collect::<Result<Vec<_>, _>>()? {
         if left == 0 {

@@ -1,11 +1,9 @@
 //! The steps of a [sweep](crate::state_machine::derived::erasure).
 
-use std::ops::Bound;
-
 use bytes::Bytes;
 
 use super::reclaim;
-use crate::engine::EngineError;
+use crate::engine::{EngineError, RawKey};
 use crate::limits::{SWEEP_BYTES, SWEEP_RECORDS};
 use crate::state_machine::apply::retry::blank;
 use crate::state_machine::derived::erasure::{Erasure, Mark, Sweep};
@@ -35,10 +33,8 @@ pub(crate) fn sweep(store: &mut Store<'_>, revision: u64) -> Result<(), EngineEr
 
 /// Blanks the next replies, or removes the next marks, which follow them. Returns whether it has reached the end.
 fn pass_records(store: &mut Store<'_>, sweep: &mut Sweep) -> Result<bool, EngineError> {
-    let (mut start, end) = keys::replies_and_marks();
-    if let Some(after) = &sweep.after {
-        start = Bound::Excluded(after[..].into());
-    }
+    let last = sweep.after.as_deref().map(RawKey::from);
+    let rest = keys::resume(keys::replies_and_marks(), last);
     let state = &store.batch;
     let may_be_erased = |revision: u64, key: Option<&[u8]>| {
         Ok(revision < sweep.revision
@@ -47,7 +43,7 @@ fn pass_records(store: &mut Store<'_>, sweep: &mut Sweep) -> Result<bool, Engine
                 || Mark::Anywhere(key).is_after(state, revision)?))
     };
     let (mut blanked, mut marks, mut bytes, mut is_complete) = (Vec::new(), Vec::new(), 0, true);
-    for (count, found) in (0..).zip(scan(state, (start, end), false)) {
+    for (count, found) in (0..).zip(scan(state, rest, false)) {
         if count == SWEEP_RECORDS || bytes >= SWEEP_BYTES {
             is_complete = false;
             break;

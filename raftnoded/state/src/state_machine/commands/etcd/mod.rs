@@ -103,7 +103,7 @@ impl<'a> Space<'a> {
 
 /// Returns the names of all etcd namespaces, in order.
 pub fn namespaces(reader: &dyn Reader) -> Result<Vec<String>, EngineError> {
-    let names = scan(reader, keys::etcd_namespaces(), false).map(|found| {
+    let names = scan(reader, keys::all(keys::ETCD), false).map(|found| {
         let (place, _) = found?;
         let key = Key::decode(&place)?;
         let Key::Etcd(name) = key else {

@@ -100,11 +100,11 @@ pub(crate) fn finish(store: &mut Store<'_>, large: &mut LargeChange) -> Result<b
     let (until, range) = match &large.task {
         Task::Postpone { until, next } => {
             let next = Bound::Included(RawKey::join(&[next]));
-            (*until, (next, keys::deadlines(0).1))
+            (*until, (next, keys::all(keys::DEADLINE).1))
         }
         Task::Delete(_) | Task::Plan(_) | Task::Restore(_) => (
             new_end(start, store.clock),
-            keys::deadlines(start.saturating_add(1)),
+            keys::since(keys::DEADLINE, start.saturating_add(1)),
         ),
     };
     let deadlines = scan(&store.batch, range, false).take(PIECE_KEYS as usize + 1);

@@ -204,7 +204,7 @@ pub(crate) fn find(
 fn all(
     reader: &dyn Reader,
 ) -> impl Iterator<Item = Result<(NamespaceId, HistoryRecord), EngineError>> {
-    scan(reader, keys::histories(), false).map(|found| {
+    scan(reader, keys::all(keys::HISTORY), false).map(|found| {
         let (place, stored) = found?;
         let key = Key::decode(&place)?;
         let Key::History(id) = key else {

@@ -295,45 +295,28 @@ impl fmt::Display for Due<'_> {
 /// Bounds of a range of engine keys.
 pub type Range = (Bound<RawKey>, Bound<RawKey>);
 
+/// Returns the range of all keys with a tag.
+pub(crate) fn all(tag: u8) -> Range {
+    (
+        Bound::Included(RawKey::from([tag])),
+        Bound::Excluded(RawKey::from([tag + 1])),
+    )
+}
+
+/// Returns the rest of a range after the last key that a scan has passed, if there is one.
+pub(crate) fn resume((start, end): Range, last: Option<RawKey>) -> Range {
+    (last.map_or(start, Bound::Excluded), end)
+}
+
 /// Returns the range of all namespaces.
 pub fn namespaces() -> Range {
-    tagged(NAMESPACE)
-}
-
-/// Returns the range of the records that mark etcd namespaces.
-pub fn etcd_namespaces() -> Range {
-    tagged(ETCD)
-}
-
-/// Returns the range of the records that mark caches.
-pub fn caches() -> Range {
-    tagged(CACHE)
+    all(NAMESPACE)
 }
 
 /// Returns the range of the leases of the etcd namespace that a revision has created.
 pub fn etcd_leases(created: u64) -> Range {
     let place = |id| Bound::Included(Key::EtcdLease(created, id).encode());
     (place(0), place(u64::MAX))
-}
-
-/// Returns the range of all dropped namespaces.
-pub fn dropped() -> Range {
-    tagged(DROPPED)
-}
-
-/// Returns the range of all dropped Bloom filters and collections.
-pub fn dropped_parts() -> Range {
-    tagged(DROPPED_PARTS)
-}
-
-/// Returns the range of the records of all histories.
-pub fn histories() -> Range {
-    tagged(HISTORY)
-}
-
-/// Returns the range of the outcomes of all large changes.
-pub fn large_change_outcomes() -> Range {
-    tagged(LARGE_CHANGE_OUTCOME)
 }
 
 /// Returns the range of the changes in some chunks of a history.
@@ -352,12 +335,10 @@ pub fn after_chunks(key: &[u8]) -> Option<RawKey> {
 
 /// Returns the range of the blocks of a Bloom filter after a layer and block.
 pub fn blocks(id: u64, after: Option<(u8, u32)>) -> Range {
-    let start = match after {
-        Some((layer, block)) => Bound::Excluded(Key::Block(id, layer, block).encode()),
-        None => Bound::Included(Key::Block(id, 0, 0).encode()),
-    };
-    let last = Key::Block(id, u8::MAX, u32::MAX).encode();
-    (start, Bound::Included(last))
+    let place = |(layer, block)| Key::Block(id, layer, block).encode();
+    let (first, last) = (place((0, 0)), place((u8::MAX, u32::MAX)));
+    let whole = (Bound::Included(first), Bound::Included(last));
+    resume(whole, after.map(place))
 }
 
 /// Returns the ranges of the blocks and elements with an id, after a key.
@@ -377,7 +358,7 @@ pub fn parts(id: u64, after: Option<&[u8]>) -> [Range; 2] {
 
 /// Returns the ranges of the scripts from an id on, and before it.
 pub fn scripts_around(id: [u8; 20]) -> [Range; 2] {
-    let ((start, end), middle) = (tagged(SCRIPT), Key::Script(id).encode());
+    let ((start, end), middle) = (all(SCRIPT), Key::Script(id).encode());
     [
         (Bound::Included(middle.clone()), end),
         (start, Bound::Excluded(middle)),
@@ -395,49 +376,26 @@ pub fn entries(id: NamespaceId, keys: KeyRange<'_>) -> Range {
     (start.map(place), end)
 }
 
-/// Returns the range of the deadlines at a time and later.
-pub fn deadlines(from: u64) -> Range {
-    let (_, end) = tagged(DEADLINE);
-    let first = RawKey::join(&[&[DEADLINE], &from.to_be_bytes()]);
-    (Bound::Included(first), end)
-}
-
-/// Returns the range of the entries that expire at a date and later.
-pub fn dates(from: u64) -> Range {
-    let (_, end) = tagged(DATE);
-    (Bound::Included(Key::Date(from, 0, &[]).encode()), end)
-}
-
-/// Returns the range of the deadlines of replies to single writes at a time and later.
-pub fn outcome_ends(from: u64) -> Range {
-    let (_, end) = tagged(OUTCOME_END);
-    let first = RawKey::join(&[&[OUTCOME_END], &from.to_be_bytes()]);
-    (Bound::Included(first), end)
+/// Returns the range of the keys with a tag whose first field is a time or a later one.
+pub(crate) fn since(tag: u8, time: u64) -> Range {
+    let first = RawKey::join(&[&[tag], &time.to_be_bytes()]);
+    (Bound::Included(first), all(tag).1)
 }
 
 /// Returns the range of the replies to single writes before a minute.
 pub fn recent_before(minute: u64) -> Range {
     let end = RawKey::join(&[&[RECENT], &minute.to_be_bytes()]);
-    (tagged(RECENT).0, Bound::Excluded(end))
+    (all(RECENT).0, Bound::Excluded(end))
 }
 
 /// Returns the range of the leases after an id.
 pub fn leases(above: Option<u64>) -> Range {
-    let (first, end) = tagged(LEASE);
-    match above {
-        Some(id) => (Bound::Excluded(Key::Lease(id).encode()), end),
-        None => (first, end),
-    }
+    resume(all(LEASE), above.map(|id| Key::Lease(id).encode()))
 }
 
 /// Returns the range of all kept replies, and of the marks of erased values after them.
 pub fn replies_and_marks() -> Range {
-    (tagged(SESSION).0, tagged(ERASED).1)
-}
-
-/// Returns the range of all sessions.
-pub fn sessions() -> Range {
-    tagged(SESSION)
+    (all(SESSION).0, all(ERASED).1)
 }
 
 /// Returns the range of the entries of a lease, from a namespace on.
@@ -455,24 +413,9 @@ pub fn leased_after(lease: u64, id: NamespaceId, prefix: &[u8]) -> Range {
     }
 }
 
-/// Returns the range of the schedules of backups.
-pub fn schedules() -> Range {
-    tagged(SCHEDULE)
-}
-
 /// Returns the range of all users, roles and tokens.
 pub fn access() -> Range {
-    (tagged(USER).0, tagged(TOKEN).1)
-}
-
-/// Returns the range of all users.
-pub fn users() -> Range {
-    tagged(USER)
-}
-
-/// Returns the range of all tokens.
-pub fn tokens() -> Range {
-    tagged(TOKEN)
+    (all(USER).0, all(TOKEN).1)
 }
 
 /// Returns the range of all records except the applied position, the membership and the layout
@@ -481,13 +424,6 @@ pub fn data() -> Range {
     (
         Bound::Included(Key::NextNamespaceId.encode()),
         Bound::Unbounded,
-    )
-}
-
-fn tagged(tag: u8) -> Range {
-    (
-        Bound::Included(RawKey::from([tag])),
-        Bound::Excluded(RawKey::from([tag + 1])),
     )
 }
 

@@ -140,10 +140,10 @@ proptest! {
         let is_namespace = matches!(key.key(), Key::Namespace(_));
         prop_assert_eq!(contains(&namespaces(), &bytes), is_namespace);
         let is_schedule = matches!(key.key(), Key::Schedule(_));
-        prop_assert_eq!(contains(&schedules(), &bytes), is_schedule);
-        prop_assert_eq!(contains(&dropped(), &bytes), matches!(key.key(), Key::Dropped(_)));
+        prop_assert_eq!(contains(&all(SCHEDULE), &bytes), is_schedule);
+        prop_assert_eq!(contains(&all(DROPPED), &bytes), matches!(key.key(), Key::Dropped(_)));
         let is_due = matches!(key.key(), Key::Deadline(at, _) if at >= number);
-        prop_assert_eq!(contains(&deadlines(number), &bytes), is_due);
+        prop_assert_eq!(contains(&since(DEADLINE, number), &bytes), is_due);
         prop_assert_eq!(contains(&leases(None), &bytes), matches!(key.key(), Key::Lease(_)));
         let is_above = matches!(key.key(), Key::Lease(id) if id > number);
         prop_assert_eq!(contains(&leases(Some(number)), &bytes), is_above);
